@@ -32,13 +32,16 @@ fn redeem(tx: &mut Tx<'_>, code: String, amount: Decimal) -> Result<Decimal, Abo
     if amount <= 0 {
         return Err(Abort::user(format!("the amount must be positive, not {amount:.2}")));
     }
+
     let Some(balance) = tx.vouchers().get(&code).map(|voucher| voucher.balance()) else {
         return Err(Abort::user(format!("unknown voucher {code}")));
     };
+
     let left = balance - amount;
     if left < 0 {
         return Err(Abort::user(format!("voucher {code} has {balance:.2}")));
     }
+
     tx.vouchers().update(&code, |voucher| voucher.set_balance(left))?;
     // Use the transaction's timestamp instead of the system clock to keep the procedure deterministic.
     let at = tx.now_us();

@@ -19,6 +19,7 @@ fn measure<T>(label: &str, mut work: impl FnMut() -> T) {
             start.elapsed().as_secs_f64() * 1e3
         })
         .collect();
+
     times.sort_by(f64::total_cmp);
     println!("{label}: {:.1} ms for {RULES} rules", times[ROUNDS / 2]);
 }

@@ -117,6 +117,7 @@ fn run_one(payments: &[Payment], expected: &RuleResults, options: &Options) -> a
             caller.label(labeled)?;
             labeled += 1;
         }
+
         caller.evaluate(number)?;
         if number % BATCH_CALLS == 0 {
             bar.set_position(number as u64);
@@ -162,6 +163,7 @@ fn pack(directory: &Path, name: &str, known_within: &str) -> anyhow::Result<Path
         let text = std::fs::read_to_string(original.join(file)).context("reading the pack")?;
         std::fs::write(pack.join(file), text.replace("\"14d\"", &format!("{known_within:?}")))?;
     }
+
     Ok(pack)
 }
 
@@ -181,6 +183,7 @@ fn read(data: &Path) -> anyhow::Result<Vec<Payment>> {
             is_fraud: number(5)? != 0,
         })
     });
+
     payments.collect()
 }
 
@@ -210,6 +213,7 @@ impl<'a> Caller<'a> {
             Parameter::Integer(terminal),
             Parameter::Integer(cents),
         ];
+
         self.call("JudgePayment", number, &parameters)
     }
 
@@ -245,12 +249,14 @@ impl<'a> Caller<'a> {
                 in_flight = in_flight - 1;
                 continue;
             }
+
             let mut bytes = [0; 64 << 10];
             match self.socket.read(&mut bytes)? {
                 0 => bail!("the node closed the connection"),
                 read => self.input.extend_from_slice(&bytes[..read]),
             }
         }
+
         self.input.drain(..at);
         Ok(())
     }
@@ -265,6 +271,7 @@ impl<'a> Caller<'a> {
 /// Counts a match for each rule whose reason appears in the response. Label responses contain no reasons.
 fn count(response: &[u8], is_fraud: bool, counts: &mut [HitCounts; 4]) {
     const REASONS: [&[u8]; 3] = [b"A large amount", b"More than three times", b"known payments were fraud"];
+
     let mut any_matched = false;
     for (reason, counts) in REASONS.iter().zip(&mut *counts) {
         if response.windows(reason.len()).any(|text| text == *reason) {
@@ -272,6 +279,7 @@ fn count(response: &[u8], is_fraud: bool, counts: &mut [HitCounts; 4]) {
             any_matched = true;
         }
     }
+
     if any_matched {
         counts[REASONS.len()].add(is_fraud);
     }
@@ -297,6 +305,7 @@ pub(crate) fn record(samples: &mut crate::samples::Samples, runs: &[Run]) {
             ("Resident MiB", run.resident_mib as f64),
             ("Backtest s", run.backtest_seconds),
         ];
+
         samples.record("Load", &row, &load);
         for (pack, counts) in [("Pack cards", &run.findings.review), ("Pack cards_tuned", &run.tuned)] {
             samples.record(pack, &row, &[("Reviews", counts.hits as f64), ("Frauds", counts.frauds as f64)]);
@@ -314,6 +323,7 @@ mod tests {
         count(b"[\"A large amount\",\"More than three times what\"]", true, &mut counts);
         count(b"[]", true, &mut counts);
         count(b"[\"A large amount\"]", false, &mut counts);
+
         let [one, two] = [(1, 1), (2, 1)].map(|(hits, frauds)| HitCounts { hits, frauds });
         assert_eq!(counts, [two, one, HitCounts::default(), two]);
     }

@@ -34,11 +34,13 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Measurement>> {
         "1,000 rules, 8 windows, a list, penalties",
         "AssessPayment",
     ];
+
     let mut harnesses = [
         harness(&many_rules::pack(100), "Pay", payment)?,
         harness(&many_rules::pack(1_000), "Pay", payment)?,
         harness(&payments, "AssessPayment", assessment)?,
     ];
+
     harnesses.iter_mut().for_each(|harness| _ = harness.decide(calls));
     let times_ns = run_interleaved(&mut harnesses, calls);
     let measurement = |((title, harness), decision_ns): ((&str, &PolicyHarness), f64)| {
@@ -48,6 +50,7 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Measurement>> {
         let hits = counters.hits().sum::<u64>() as f64 / decided as f64;
         Ok(Measurement { policy: title.to_owned(), decisions_per_s: 1e9 / decision_ns, hits })
     };
+
     titles.into_iter().zip(&harnesses).zip(times_ns).map(measurement).collect()
 }
 
@@ -86,6 +89,7 @@ fn store_with_blocklist(registry: &Registry) -> anyhow::Result<Store> {
         let row = ["blocked".into(), entry, Value::Null, Value::Null, Value::Null, at];
         dynamic::insert(&mut store, lists, &row, START_US)?;
     }
+
     Ok(store)
 }
 

@@ -34,11 +34,13 @@ pub(crate) fn run(options: &Options, samples: &mut Samples) -> Result<()> {
         let (_, ms) = timed(|| CompiledCatalog::from(registry.catalog().clone()));
         samples.record_values(&[("in-process compilation, ms", ms)]);
     }
+
     let node = Tollgate::start(options, "sync", Purpose::State)?;
     deploy(&node)?;
     let connect = |_| Connection::new(TcpStream::connect(node.http())?, Box::new(HttpCodec));
     let mut connections = (0..CALLERS).map(connect).collect::<Result<Vec<_>>>()?;
     let mut random = Random::new(1);
+
     machine::settle()?;
     for (load, per_second) in [("5,000 payments/s", Some(5_000.0)), ("Saturated", None)] {
         let calls = Calls { per_second, seconds: SLICE_SECONDS, max_calls: u64::MAX };
@@ -48,12 +50,14 @@ pub(crate) fn run(options: &Options, samples: &mut Samples) -> Result<()> {
             ensure!(tally.counts.failed == 0, "a payment failed: {:?}", tally.first_failure);
             Ok(tally.max_latency_ms())
         };
+
         for _ in 0..ROUNDS {
             for (measure, ms) in MEASURES.into_iter().zip(round(&node, &mut slowest_ms)?) {
                 samples.record("Milliseconds", measure, &[(load, ms)]);
             }
         }
     }
+
     Ok(())
 }
 
@@ -73,6 +77,7 @@ fn round(node: &Tollgate, slowest_ms: &mut impl FnMut() -> Result<f64>) -> Resul
         while !deployment.is_finished() {
             during.push(slowest_ms()?);
         }
+
         let baseline = during.iter().map(|_| slowest_ms()).collect::<Result<_>>()?;
         let [during, baseline] = [during, baseline].map(|slices| slices.into_iter().fold(0.0, f64::max));
         Ok([
@@ -89,6 +94,7 @@ fn deploy(node: &Tollgate) -> Result<f64> {
     let mut files = BTreeMap::from_iter(many_rules::pack(RULES).files);
     let policy = files.get_mut("payments.toml").expect("the pack contains payments.toml");
     writeln!(policy, "[http]\npath = '/pay'\n# {}", clock::now_ns())?;
+
     let body = json!({ "files": files }).to_string();
     let (outcome, ms) = timed(|| node.post("/api/v1/packs/payments", &body));
     outcome.map(|()| ms)

@@ -42,6 +42,7 @@ pub(crate) fn run(seconds: f64) -> anyhow::Result<Limits> {
             syncs.push(sync(preallocated, write_bytes, share).context("measuring fdatasync")?);
         }
     }
+
     Ok(Limits {
         syncs,
         echo_p50_us: echo_p50_us(share).context("measuring a loopback echo")?,
@@ -58,11 +59,13 @@ fn sync(preallocated: bool, write_bytes: usize, seconds: f64) -> anyhow::Result<
         file.write_all_at(&vec![0; PREALLOCATED_BYTES], 0)?;
         file.sync_all()?;
     }
+
     let block = vec![0x5a; write_bytes];
     let mut latency_ns = Histogram::<u64>::new(3)?;
     let start_ns = now_ns();
     let deadline_ns = start_ns + (seconds * 1e9) as u64;
     let mut at = 0;
+
     while now_ns() < deadline_ns {
         let before_ns = now_ns();
         file.write_all_at(&block, at as u64)?;
@@ -73,6 +76,7 @@ fn sync(preallocated: bool, write_bytes: usize, seconds: f64) -> anyhow::Result<
             at = 0;
         }
     }
+
     let elapsed_s = (now_ns() - start_ns) as f64 / 1e9;
     Ok(Sync {
         file: if preallocated { "preallocated" } else { "growing" },
@@ -99,6 +103,7 @@ fn echo_peer() -> anyhow::Result<TcpStream> {
             }
         }
     });
+
     Ok(socket)
 }
 
@@ -107,12 +112,14 @@ fn echo_p50_us(seconds: f64) -> anyhow::Result<f64> {
     let mut latency_ns = Histogram::<u64>::new(3)?;
     let deadline_ns = now_ns() + (seconds * 1e9) as u64;
     let mut byte = [0u8; 1];
+
     while now_ns() < deadline_ns {
         let before_ns = now_ns();
         socket.write_all(&byte)?;
         socket.read_exact(&mut byte)?;
         latency_ns.record(now_ns() - before_ns)?;
     }
+
     Ok(latency_ns.value_at_quantile(0.5) as f64 / 1e3)
 }
 
@@ -123,6 +130,7 @@ fn echo_per_second(seconds: f64) -> anyhow::Result<f64> {
     let start_ns = now_ns();
     let deadline_ns = start_ns + (seconds * 1e9) as u64;
     let mut messages = 0;
+
     socket.write_all(&buffer)?;
     while now_ns() < deadline_ns {
         // Send the next batch before reading, so that one batch is always in flight.
@@ -130,5 +138,6 @@ fn echo_per_second(seconds: f64) -> anyhow::Result<f64> {
         socket.read_exact(&mut buffer)?;
         messages += PIPELINE_BYTES / MESSAGE_BYTES;
     }
+
     Ok((messages as f64 * 1e9 / (now_ns() - start_ns) as f64).round())
 }

@@ -20,6 +20,7 @@ pub(crate) fn python(name: &str, requirements: &str) -> anyhow::Result<PathBuf> 
         run(Command::new("python3").args(["-m", "venv"]).arg(directory))?;
         let list = directory.join("requirements.txt");
         fs::write(&list, requirements)?;
+
         let mut pip = Command::new(directory.join("bin/python"));
         pip.args(["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check", "-r"])
             .arg(list);
@@ -46,16 +47,19 @@ fn install_once(
 ) -> anyhow::Result<PathBuf> {
     // Tests may call this concurrently.
     static INSTALLING: Mutex<()> = Mutex::new(());
+
     let _installing = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
     let directory = Path::new(DIRECTORY).join(name);
     let marker = directory.join("installed");
     if fs::read_to_string(&marker).is_ok_and(|found| found == manifest) {
         return Ok(directory);
     }
+
     eprintln!("installing {name}");
     if directory.exists() {
         fs::remove_dir_all(&directory).with_context(|| format!("removing {}", directory.display()))?;
     }
+
     fs::create_dir_all(&directory).with_context(|| format!("creating {}", directory.display()))?;
     install(&directory).with_context(|| format!("installing {name}"))?;
     fs::write(&marker, manifest).with_context(|| format!("writing {}", marker.display()))?;

@@ -22,11 +22,13 @@ impl Classes {
         let class_path = format!("{}:{}/*", directory.path().display(), jars.display());
         let mut javac = Command::new("javac");
         javac.args(["-proc:none", "-cp", &class_path, "-d"]).arg(directory.path());
+
         for (name, text) in sources {
             let path = directory.path().join(name);
             fs::write(&path, text)?;
             javac.arg(path);
         }
+
         run(&mut javac)?;
         Ok(Classes { directory, class_path, jars })
     }

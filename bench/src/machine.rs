@@ -39,6 +39,7 @@ pub(crate) fn settle() -> std::io::Result<()> {
     const STALL_NS: u64 = 25_000_000;
     const STABLE_NS: u64 = if cfg!(test) { 0 } else { 1_000_000_000 };
     const TIMEOUT_NS: u64 = 60_000_000_000;
+
     let file = tempfile::tempfile()?;
     let start_ns = clock::now_ns();
     let mut stable_since_ns = start_ns;
@@ -47,6 +48,7 @@ pub(crate) fn settle() -> std::io::Result<()> {
             stable_since_ns = clock::now_ns();
         }
     }
+
     Ok(())
 }
 
@@ -60,8 +62,10 @@ pub(crate) fn watch_disk<T>(work: impl FnOnce() -> T) -> std::io::Result<(T, f64
         while end.try_recv() == Err(TryRecvError::Empty) {
             slowest_ns = slowest_ns.max(sync_ns(&file)?);
         }
+
         std::io::Result::Ok(slowest_ns as f64 / 1e6)
     });
+
     let outcome = work();
     drop(working);
     Ok((outcome, watcher.join().expect("disk monitor thread panicked")?))
@@ -94,6 +98,7 @@ pub(crate) fn cpu_seconds(process_id: u32) -> f64 {
             ticks += used + reaped;
         }
     }
+
     ticks as f64 / TICKS_PER_SECOND
 }
 

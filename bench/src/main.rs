@@ -49,11 +49,13 @@ fn main() -> anyhow::Result<()> {
     if let Command::Suite(args) = &command {
         return suite::run(args);
     }
+
     let mut samples = Samples::default();
     let outcome = (1..=runs).try_for_each(|run| {
         eprintln!("run {run} of {runs}");
         measure(&command, &mut samples)
     });
+
     // Samples collected before a failure are still printed, and the exit status reports the failure.
     println!("{}", if json { serde_json::to_string(&samples)? } else { samples.to_markdown() });
     outcome
@@ -127,6 +129,7 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
         Command::NullServer { port } => contenders::null::serve(*port)?,
         Command::Suite(_) => unreachable!("the suite is handled in main"),
     }
+
     Ok(())
 }
 
@@ -142,6 +145,7 @@ fn measure_taps(args: &TapsArgs, samples: &mut Samples) -> anyhow::Result<()> {
             }
         }
     }
+
     anyhow::ensure!(failed.is_empty(), "could not measure {}", failed.join(", "));
     Ok(())
 }

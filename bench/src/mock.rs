@@ -35,6 +35,7 @@ impl Mock {
                 std::thread::spawn(move || serve(socket, &model, ignore_fraud));
             }
         });
+
         Self { address }
     }
 }
@@ -44,6 +45,7 @@ fn serve(mut socket: TcpStream, model: &Mutex<ReferenceModel>, ignore_fraud: boo
     let mut login = [0; 54];
     socket.read_exact(&mut login).ok()?;
     socket.write_all(&encode_login_reply("mock")).ok()?;
+
     let mut frame = [0; TAP_BYTES];
     loop {
         socket.read_exact(&mut frame).ok()?;
@@ -59,6 +61,7 @@ fn serve(mut socket: TcpStream, model: &Mutex<ReferenceModel>, ignore_fraud: boo
         if outcome == Outcome::Failed {
             message = "unknown station".into();
         }
+
         socket.write_all(&response(handle, outcome, &message)).ok()?;
     }
 }
@@ -67,6 +70,7 @@ fn response(handle: u64, outcome: Outcome, message: &str) -> Vec<u8> {
     if outcome != Outcome::Failed {
         return encode_tap_reply(handle, outcome == Outcome::Accepted, message);
     }
+
     let mut body = vec![0];
     body.extend_from_slice(&handle.to_be_bytes());
     body.extend_from_slice(&[0x20, 0xff]);

@@ -22,5 +22,6 @@ pub(crate) fn run(samples: &mut Samples) -> anyhow::Result<()> {
         ensure!(allowed == CHECKS as usize, "{grants} does not allow the call");
         samples.record("Grants", grants, &[("ns/check", ns_per_check)]);
     }
+
     Ok(())
 }

@@ -60,12 +60,14 @@ impl PolicyHarness {
             ([self.batch(numbers)], now_us)
         });
         let rounds: Vec<_> = rounds.collect();
+
         self.next += calls;
         let start_ns = clock::now_ns();
         for (batches, now_us) in &rounds {
             self.engine.run(batches, *now_us);
             self.log.settle(&mut self.engine);
         }
+
         clock::now_ns() - start_ns
     }
 
@@ -78,6 +80,7 @@ impl PolicyHarness {
             let mut writer = ParamWriter::new(&mut bytes);
             (self.events)(number, &mut writer);
             writer.finish();
+
             let parameters = start..bytes.len() as u32;
             Call {
                 handle: 0,
@@ -88,6 +91,7 @@ impl PolicyHarness {
                 idempotency_key: None,
             }
         };
+
         let calls = numbers.map(call).collect();
         Batch { sink: Arc::new(NullSink), received_us: 0, bytes: bytes.into(), calls, shortage: None }
     }

@@ -25,21 +25,25 @@ pub(crate) fn taps(samples: &mut Samples, run: &taps::Measurement) {
         ("Connections", run.connections as f64),
         ("Calls in flight", run.window as f64),
     ];
+
     samples.record(table, run.name, &saturated);
     samples.record("Open loop", run.name, &[("Calls/s", run.half_rate_per_s)]);
     samples.record_latency("Open loop", run.name, [run.p50_ms, run.p99_ms, run.p999_ms, run.max_ms]);
+
     let open_loop = [
         ("Server CPU µs/call", run.half_contender_ns_per_call / 1e3),
         ("Generator CPU µs/call", run.half_generator_ns_per_call / 1e3),
         ("Max generator lag ms", run.generator_lag_ms),
         ("Max calls in flight", run.half_rate_max_in_flight as f64),
     ];
+
     samples.record("Open-loop cost", run.name, &open_loop);
     samples.record(
         "One call at a time",
         run.name,
         &[("p50 ms", run.single_p50_ms), ("p99 ms", run.single_p99_ms)],
     );
+
     let taps = (run.accepted + run.rejected + run.fraud).max(1) as f64;
     let workload = [
         ("Taps", taps),
@@ -49,6 +53,7 @@ pub(crate) fn taps(samples: &mut Samples, run: &taps::Measurement) {
         ("Card load s", run.load_seconds),
         ("Resident MiB", run.resident_mib as f64),
     ];
+
     samples.record("Workload", run.name, &workload);
     samples.versions.insert(run.name.to_owned(), run.version.clone());
 }
@@ -61,6 +66,7 @@ pub(crate) fn kafka(samples: &mut Samples, results: &[kafka::Measurement]) {
             (_, Some(_)) => "Export lag",
             _ => "Throughput",
         };
+
         samples.record(
             table,
             &row,
@@ -69,6 +75,7 @@ pub(crate) fn kafka(samples: &mut Samples, results: &[kafka::Measurement]) {
         if let Some(kafka::Latency { p50_ms, p99_ms, p999_ms, max_ms }) = result.latency {
             samples.record_latency(table, &row, [p50_ms, p99_ms, p999_ms, max_ms]);
         }
+
         if let Some(kafka::Lag { max_lag_rows, last_lag_rows }) = result.lag {
             samples.record(
                 table,
@@ -84,6 +91,7 @@ pub(crate) fn risk(samples: &mut Samples, results: &risk::Results) {
         samples.record("In process, payments/s", &run.workload, &[(run.name, run.payments_per_s)]);
         samples.versions.insert(run.name.to_owned(), run.version.clone());
     }
+
     for run in &results.services {
         // The baseline service has no saturated phase.
         if run.responses_per_s > 0.0 {
@@ -96,6 +104,7 @@ pub(crate) fn risk(samples: &mut Samples, results: &risk::Results) {
             ];
             samples.record("HTTP, saturated", run.name, &columns);
         }
+
         let table = "HTTP, half load";
         samples.record_latency(table, run.name, [run.p50_ms, run.p99_ms, run.p999_ms, run.max_ms]);
         samples.record(
@@ -140,6 +149,7 @@ pub(crate) fn limits(samples: &mut Samples, limits: &Limits) {
         let columns = [("p50 ms", sync.p50_ms), ("p99 ms", sync.p99_ms), ("Syncs/s", sync.per_second)];
         samples.record("Write and fdatasync", &row, &columns);
     }
+
     samples.record_values(&[
         ("loopback round trip, p50 µs", limits.echo_p50_us),
         ("pipelined 100-byte round trips/s", limits.echo_messages_per_s),
@@ -198,15 +208,18 @@ pub(crate) fn sql(samples: &mut Samples, run: &Sql) {
             &[("Rust calls/s", rust), ("SQL calls/s", sql), ("SQL / Rust", sql / rust)],
         );
     }
+
     let table = format!("Query over {} taps", format_number(run.taps as f64));
     for (query, ms) in &run.queries {
         samples.record(&table, &format!("`{query}`"), &[("ms", *ms)]);
     }
+
     for phase in &run.phases {
         let table = "Dashboard panels";
         let row = phase.panels.to_string();
         samples.record(table, &row, &[("Taps/s", phase.taps_per_s)]);
         samples.record_latency(table, &row, [phase.p50_ms, phase.p99_ms, phase.p999_ms, phase.max_ms]);
+
         let columns = [
             ("Max disk sync ms", phase.disk_ms),
             ("Max query ms", phase.slowest_panel_ms),
@@ -223,6 +236,7 @@ pub(crate) fn snapshot(samples: &mut Samples, run: &Snapshot) {
             load,
             &[("p99.9 ms", pair.baseline_p999_ms), ("Max ms", pair.baseline_max_ms)],
         );
+
         let columns = [
             ("p99.9 ms", pair.snapshot_p999_ms),
             ("Max ms", pair.snapshot_max_ms),
@@ -230,6 +244,7 @@ pub(crate) fn snapshot(samples: &mut Samples, run: &Snapshot) {
         ];
         samples.record("Load", &format!("{load}, during a snapshot"), &columns);
     }
+
     samples.record_values(&[("initial taps", run.taps as f64), ("saturated taps/s", run.saturated_per_s)]);
 }
 
@@ -243,12 +258,14 @@ pub(crate) fn schema(samples: &mut Samples, run: &Schema) {
             &[("Duration s", phase.change_s), ("Max pause ms", phase.longest_hold_ms)],
         );
         samples.record_latency(table, row, [phase.p50_ms, phase.p99_ms, phase.p999_ms, phase.max_ms]);
+
         samples.record(
             table,
             row,
             &[("Max generator lag ms", phase.generator_lag_ms), ("Max disk sync ms", phase.disk_ms)],
         );
     }
+
     samples.record_values(&[
         ("cards", run.cards as f64),
         ("taps/s", run.calls_per_s),

@@ -64,6 +64,7 @@ impl Phase {
                 .get((latencies_ns.len() as f64 * quantile) as usize)
                 .map_or(0.0, |ns| *ns as f64 / 1e6)
         };
+
         let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
         eprintln!("{label}: {seconds:.1} s");
         Phase { label: label.to_owned(), seconds, latency_ms: [0.5, 0.99, 0.999].map(ms) }
@@ -77,26 +78,31 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     let ids = &directory.path().join("ids.csv");
     write_pack(pack, POLICY)?;
     node.deploy(pack)?;
+
     let mut load = Load {
         socket: node.connect()?,
         users: events / EVENTS_PER_USER,
         next_id: 0,
         per_second: LIVE_PER_SECOND,
     };
+
     load.fill(events)?;
     let import_rows = events / 10;
     std::fs::write(ids, (0..import_rows).map(|id| format!("{}\n", id * 10)).collect::<String>())?;
     machine::settle()?;
+
     let idle = |seconds| {
         clock::pause(Duration::from_secs_f64(seconds));
         Ok(())
     };
+
     // As a control experiment, measure how unrelated CPU-bound work on the machine affects tail latency.
     let busy = || {
         let until_ns = clock::now_ns() + 3_000_000_000;
         while clock::now_ns() < until_ns {}
         Ok(())
     };
+
     let count = |args: &[&str], target: &Path, pointer: &str, minimum: i32| {
         let found = node.rules(args, target)?.pointer(pointer).and_then(serde_json::Value::as_i64);
         ensure!(
@@ -105,6 +111,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
         );
         Ok(())
     };
+
     write_pack(pack, &POLICY.replace("> 3 *", "> 2 *"))?;
     // Let background work from the initial load finish, so that it does not inflate the baseline.
     load.send_during("warming up", || idle(3.0))?;
@@ -119,6 +126,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
         let seconds = backtest.seconds;
         phases.extend([backtest, load.send_during(&format!("{rate}none"), || idle(seconds))?]);
     }
+
     load.per_second = LIVE_PER_SECOND;
     phases.extend([
         load.send_during("`rules verify`", || {
@@ -137,6 +145,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     ]);
     write_pack(pack, &[POLICY, FINDING].concat())?;
     node.deploy(pack)?;
+
     let mut findings = None;
     phases.push(load.send_during("one timer per payment", || {
         measure_finding_delay(node.connect()?).map(|phase| findings = Some(phase))
@@ -163,6 +172,7 @@ pub(crate) fn reply(from: &mut impl Read) -> Result<(u64, bool)> {
     from.read_exact(&mut length)?;
     let mut frame = length.to_vec();
     from.take(u32::from_be_bytes(length).into()).read_to_end(&mut frame)?;
+
     let (_, handle, result) = any_reply(&frame)?.context("truncated reply")?;
     Ok((handle, result.map_err(anyhow::Error::msg)?.windows(5).any(|word| word == b"BLOCK")))
 }
@@ -181,10 +191,12 @@ fn measure_finding_delay(mut socket: TcpStream) -> Result<Phase> {
             if reply(&mut socket)?.1 {
                 break;
             }
+
             ensure!(cents < 100_000, "the user was not blocked after 100,000 payments");
         }
         latencies_ns.push(clock::now_ns() - sent_ns);
     }
+
     Ok(Phase::new("delay until a tag takes effect", start_ns, latencies_ns))
 }
 
@@ -211,10 +223,12 @@ impl Load {
         let reader = std::thread::spawn(move || {
             bar.wrap_iter(0..events).try_for_each(|_| reply(&mut replies).map(drop))
         });
+
         while self.next_id < events && !reader.is_finished() {
             let calls: Vec<u8> = (self.next_id..events).take(1_000).flat_map(|_| self.next(0)).collect();
             self.socket.write_all(&calls)?;
         }
+
         reader.join().expect("reader thread panicked")
     }
 
@@ -229,12 +243,14 @@ impl Load {
                 move |()| reply(&mut replies).map(|(due_ns, _)| clock::now_ns().saturating_sub(due_ns));
             let reader = scope.spawn(move || awaited.into_iter().map(latency_ns).collect::<Result<Vec<_>>>());
             let mut due_ns = start_ns;
+
             while !work.is_finished() && sent.send(()).is_ok() {
                 due_ns += 1_000_000_000 / self.per_second;
                 clock::pause(Duration::from_nanos(due_ns.saturating_sub(clock::now_ns())));
                 let call = self.next(due_ns);
                 self.socket.write_all(&call)?;
             }
+
             drop(sent);
             work.join().expect("worker thread panicked")?;
             Ok(Phase::new(label, start_ns, reader.join().expect("reader thread panicked")?))

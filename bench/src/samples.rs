@@ -75,6 +75,7 @@ impl Samples {
                 self.versions.iter().map(|(name, version)| format!("- `{name}`: {version}\n")).collect(),
             );
         }
+
         blocks.join("\n")
     }
 
@@ -89,9 +90,11 @@ impl Samples {
                 summaries.map(|summary| summary.map_or("-".to_owned(), |summary| summary.to_string()));
             lines.push([row.to_owned()].into_iter().chain(values).collect());
         }
+
         let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..=columns.len()).map(width).collect();
         lines.insert(1, widths.iter().map(|width| "-".repeat(*width)).collect());
+
         let render = |line: &Vec<String>| {
             let padded = line.iter().zip(&widths).map(|(cell, width)| format!("| {cell:<width$} "));
             padded.collect::<String>() + "|\n"
@@ -118,10 +121,12 @@ pub(crate) fn format_number(number: f64) -> String {
         let decimals = if number.fract() == 0.0 { 0 } else { 1 + usize::from(number < 10.0) };
         return format!("{number:.decimals$}");
     }
+
     let mut digits = format!("{number:.0}");
     for position in (1..digits.len() - 2).rev().step_by(3) {
         digits.insert(position, ',');
     }
+
     digits
 }
 
@@ -135,6 +140,7 @@ mod tests {
         for (rate, errors) in [(3.0, 0.0), (1.0, 2.0), (2.0, 0.0)] {
             samples.record("T", "b", &[("Rate", rate), ("Errors", errors)]);
         }
+
         samples.record("T", "a", &[("Rate", 7.0)]);
         let expected = [
             "| T | Rate    | Errors  |",
@@ -143,6 +149,7 @@ mod tests {
             "| a | 7       | -       |",
         ];
         assert_eq!(Vec::from_iter(samples.to_markdown().lines()), expected);
+
         samples.record("T", "a", &[("Rate", 8.0)]);
         assert_eq!(samples.summary("T", "a", "Rate").unwrap().median, 7.5);
     }

@@ -54,6 +54,7 @@ pub(crate) fn run(args: &SuiteArgs) -> Result<()> {
     for (name, contents) in render(&suite, &results)? {
         fs::write(path(name), contents).with_context(|| format!("cannot write {name}"))?;
     }
+
     Ok(())
 }
 
@@ -75,10 +76,12 @@ fn measure(suite: &Suite, args: &SuiteArgs) -> Result<Results> {
         );
         results = saved;
     }
+
     for (index, Benchmark { command, .. }) in suite.benchmark.iter().enumerate() {
         if results.samples.contains_key(command) {
             continue;
         }
+
         eprintln!("[{}/{}] bench {command}", index + 1, suite.benchmark.len());
         // A separate process keeps one benchmark's heap from affecting the next.
         let output = Command::new(&program)
@@ -91,6 +94,7 @@ fn measure(suite: &Suite, args: &SuiteArgs) -> Result<Results> {
             fs::write(path(SAMPLES_FILE), serde_json::to_string(&results)? + "\n")?;
         }
     }
+
     Ok(results)
 }
 
@@ -98,6 +102,7 @@ fn environment(program: &Path) -> Result<String> {
     let profile = program.parent().and_then(Path::file_name).context("cannot determine the build profile")?;
     let git =
         Command::new("git").args(["rev-parse", "--short", "HEAD"]).output().context("cannot run git")?;
+
     Ok(format!(
         "- Machine: {}\n- Build: commit {}, `{}` profile, {}\n",
         machine::description(),
@@ -123,6 +128,7 @@ fn render(suite: &Suite, results: &Results) -> Result<Vec<(&'static str, String)
             files.push(("../docs/images/throughput.svg", chart(samples)?));
         }
     }
+
     files.push(("RESULTS.md", page));
     Ok(files)
 }
@@ -136,6 +142,7 @@ fn chart(samples: &Samples) -> Result<String> {
         ("redis-always", "Redis + Lua, fsync"),
         ("postgres", "PostgreSQL"),
     ];
+
     let (table, column) = report::TAP_THROUGHPUT;
     let bar = |(row, label)| Some((label, samples.summary(table, row, column)?));
     let bars: Vec<_> = SYSTEMS.into_iter().filter_map(bar).collect();
@@ -146,6 +153,7 @@ fn chart(samples: &Samples) -> Result<String> {
          <text x='16' y='28' font-weight='bold'>Transit tap decisions per second (median and range)</text>\n",
         56 + 32 * bars.len()
     );
+
     for (index, (label, summary)) in bars.iter().enumerate() {
         let [median, min, max] = [summary.median, summary.min, summary.max].map(|value| value * scale);
         let color = if index == 0 { "#3b82f6" } else { "#b6c0cf" };
@@ -158,6 +166,7 @@ fn chart(samples: &Samples) -> Result<String> {
             format_number(summary.median)
         )?;
     }
+
     Ok(svg + "</svg>\n")
 }
 

@@ -83,15 +83,18 @@ fn prepare(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<(Box<dy
     let name = kind.name();
     let mut contender = kind.start(options).with_context(|| format!("starting {name}"))?;
     eprintln!("{name}: {}; loading {} cards", contender.version(), plan.population.len());
+
     let start_ns = clock::now_ns();
     contender.load(plan.population).with_context(|| format!("loading {name}"))?;
     let load_seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
     eprintln!("{name}: loaded in {load_seconds:.1} s");
+
     if kind.evaluates_rules() {
         eprintln!("{name}: verifying {} responses", plan.verification_taps);
         verify::run(&*contender, plan.population, plan.seed, plan.verification_taps)
             .with_context(|| format!("verifying {name}"))?;
     }
+
     machine::settle()?;
     Ok((contender, load_seconds))
 }

@@ -35,6 +35,7 @@ pub(crate) fn run(
     for _ in 0..shape.connections {
         connections.push(Connection::new(contender.connect()?, contender.codec())?);
     }
+
     compare(population, seed, taps, |taps, on_reply| {
         let plan = ClosedLoop { window: shape.window, seconds: 600.0, max_calls: taps.len() as u64 };
         let mut next = taps.iter();
@@ -72,6 +73,7 @@ pub(crate) fn compare(
             }
         }
     })?;
+
     if mismatches > 0 {
         bail!(
             "{mismatches} of {} responses differ from the reference model:\n  {}",
@@ -79,5 +81,6 @@ pub(crate) fn compare(
             differences.join("\n  ")
         );
     }
+
     Ok(counts)
 }

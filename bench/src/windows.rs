@@ -76,6 +76,7 @@ pub(crate) fn run(events_max: u32, calls: u32) -> anyhow::Result<Vec<Measurement
             });
         }
     }
+
     Ok(measurements)
 }
 
@@ -88,6 +89,7 @@ fn measure_sizes(entity: Entity, sizes: &[u32], calls: u32) -> anyhow::Result<Ve
         let full = harness.policy()?.stats.counters.hits().next().context("the policy has no rules")?;
         ensure!(full == u64::from(calls), "{}: {full} of {calls} decisions saw {events} events", entity.name);
     }
+
     Ok(times_ns)
 }
 
@@ -99,6 +101,7 @@ fn harness(entity: Entity, events: u32) -> anyhow::Result<PolicyHarness> {
         out.put_i64(random.below(entity.users).into()).put_timestamp(at_us);
         out.put_i64(1).put_i64(random.below(10_000).into());
     };
+
     let registry = Arc::new(Registry::new().pack(&pack(entity.name, events))?);
     let engine = engine::leading(&registry, entity.partitions);
     let mut harness = PolicyHarness::new(registry, engine, "Pay", entity.target, payment)?;
@@ -113,11 +116,13 @@ fn pack(entity: &str, events: u32) -> PackDef {
         |name: &str, when: String| format!("[[rule]]\nname = '{name}'\nwhen = '{when}'\naction = 'REVIEW'\n");
     let mut policy =
         POLICY.to_owned() + &rule("full", format!("{entity}.payments.within(\"7d\").size() == {events}"));
+
     for window in WINDOWS {
         let rows = format!("{entity}.payments.within(\"{window}\")");
         let when = format!("{rows}.map(p, p.amount).sum() > 10000 * {rows}.size()");
         policy += &rule(&format!("dear_{window}"), when);
     }
+
     let files = vec![("schema.sql".to_owned(), SCHEMA.to_owned()), ("payments.toml".to_owned(), policy)];
     PackDef { name: "payments".to_owned(), files }
 }

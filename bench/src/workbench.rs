@@ -66,6 +66,7 @@ pub(crate) fn run(sizes: [u32; 2], options: &Options, samples: &mut Samples) -> 
             &[(&titles[0], small), (&titles[1], large), ("Ratio", large / small)],
         );
     }
+
     Ok(())
 }
 
@@ -80,22 +81,26 @@ fn measure(size: u32, options: &Options, samples: &mut Samples) -> Result<Vec<(&
     };
     let cpu_ms = || machine::cpu_seconds(node.process_id()) * 1e3;
     let start_ms = clock::wall_ms();
+
     load(&node, size as usize)?;
     let end_ms = clock::wall_ms();
     let is_counted =
         || get("/totals").is_ok_and(|it| it["rows"][0]["count"] == size && it["rows"][0]["fraud"] == RARE);
     ensure!(clock::wait_until(Duration::from_secs(600), is_counted), "the totals are wrong");
+
     let columns = [
         ("Decisions/s", f64::from(size) * 1e3 / (end_ms - start_ms) as f64),
         ("Wait for complete totals ms", (clock::wall_ms() - end_ms) as f64),
     ];
     samples.record("Load", &format_number(size.into()), &columns);
+
     // Let the last index step, snapshots and compaction finish.
     clock::wait_until(Duration::from_secs(600), || {
         let before_ms = cpu_ms();
         clock::pause(Duration::from_secs(6));
         cpu_ms() - before_ms < 200.0
     });
+
     let first_day = iso((end_ms / 86_400_000 - 89) * 86_400_000_000);
     let requests = [
         ("Newest page", String::new()),
@@ -110,6 +115,7 @@ fn measure(size: u32, options: &Options, samples: &mut Samples) -> Result<Vec<(&
         ("Overview of 90 days", format!("/totals?from={first_day}&interval=1d&group_by=policy,action")),
         ("Rules over 90 days", format!("/totals?from={first_day}&interval=1d&group_by=policy,rule")),
     ];
+
     let time = |(name, path): (&'static str, String)| {
         let before_ms = cpu_ms();
         let until_ns = clock::now_ns() + MEASURE_NS;
@@ -121,8 +127,10 @@ fn measure(size: u32, options: &Options, samples: &mut Samples) -> Result<Vec<(&
             ensure!(is_full, "{name}: the response is partial");
             count += 1.0;
         }
+
         Ok((name, (cpu_ms() - before_ms) / count))
     };
+
     requests.into_iter().map(time).collect()
 }
 
@@ -132,11 +140,13 @@ fn load(node: &Tollgate, size: usize) -> Result<()> {
         "/api/v1/packs/bench",
         &json!({ "files": { "schema.sql": SCHEMA, "pay.toml": POLICY } }).to_string(),
     )?;
+
     let mut socket = node.connect()?;
     let mut random = Random::new(1);
     let mut replies = BufReader::new(socket.try_clone()?);
     let mut in_flight = 0;
     let rare: Vec<_> = (0..RARE).map(|number| number * (size / RARE)).collect();
+
     for first in (0..size).step_by(CALLS_PER_BATCH) {
         let ids = first..size.min(first + CALLS_PER_BATCH);
         let mut calls = Vec::new();
@@ -144,6 +154,7 @@ fn load(node: &Tollgate, size: usize) -> Result<()> {
             let is_rare = rare.binary_search(&id).is_ok();
             let [user, cents] =
                 [size as u32 / 20, 10_000].map(|max| if is_rare { 0 } else { 1 + random.below(max) });
+
             encode_call(
                 "pay",
                 0,
@@ -151,10 +162,12 @@ fn load(node: &Tollgate, size: usize) -> Result<()> {
                 &mut calls,
             );
         }
+
         // Two batches are in flight, so that the server never waits.
         socket.write_all(&calls)?;
         (0..std::mem::replace(&mut in_flight, ids.len())).try_for_each(|_| reply(&mut replies).map(drop))?;
     }
+
     (0..in_flight).try_for_each(|_| reply(&mut replies).map(drop))?;
     rare.iter().try_for_each(|id| {
         node.post("/api/v1/procedures/pay.label", &json!({ "parameters": [id, "fraud"] }).to_string())

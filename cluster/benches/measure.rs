@@ -32,6 +32,7 @@ fn syncs(path: &Path, write_bytes: usize, count: usize, prepare: impl Fn(&File, 
     let file = File::create(path).unwrap();
     prepare(&file, write_bytes * count);
     file.sync_all().unwrap();
+
     let data = vec![7u8; write_bytes];
     let times = (0..count)
         .map(|number| {
@@ -41,6 +42,7 @@ fn syncs(path: &Path, write_bytes: usize, count: usize, prepare: impl Fn(&File, 
             begin.elapsed()
         })
         .collect();
+
     std::fs::remove_file(path).unwrap();
     percentiles(times)
 }
@@ -56,6 +58,7 @@ fn measure_syncs(directory: &Path) {
                 file.write_all_at(&zeros, offset as u64).unwrap();
             }
         });
+
         println!("write + fdatasync of {:>2} KiB: growing file     {grows}", write_bytes >> 10);
         println!("write + fdatasync of {:>2} KiB: zeroed in advance {zeroed}", write_bytes >> 10);
     }
@@ -69,10 +72,12 @@ fn measure_replica(directory: &Path, block_bytes: usize) {
     let count = 200_000;
     let mut committed = 0;
     let begin = now();
+
     for number in 0..count + 1 {
         if number > 0 {
             replica.propose(block.clone()).unwrap();
         }
+
         while replica.poll(&mut out) {}
         let ready = out.appends.drain(..).last().unwrap().ready_number;
         replica.persisted(ready);
@@ -80,8 +85,10 @@ fn measure_replica(directory: &Path, block_bytes: usize) {
         if let Some(last) = out.committed.last() {
             replica.applied_to(last.position.index);
         }
+
         committed += out.committed.drain(..).count();
     }
+
     let each = begin.elapsed() / count;
     assert_eq!(committed as u32, count + 1);
     println!("one voter, {block_bytes}-byte blocks: {each:?} per block from propose to apply");
@@ -101,6 +108,7 @@ fn measure_append(directory: &Path, block_bytes: usize) {
             begin.elapsed()
         })
         .collect();
+
     println!("LogWriter::append of one block of {:>2} KiB: {}", block_bytes >> 10, percentiles(times));
     std::fs::remove_dir_all(&path).unwrap();
 }
@@ -112,14 +120,17 @@ fn measure_recovery(directory: &Path) {
     let block = Bytes::from(vec![1u8; 8 << 10]);
     let count = (500 << 20) / block.len() as u64;
     let begin = now();
+
     for number in 0..count {
         let batch =
             LogBatch { groups: vec![GroupAppend::from_blocks(1, 1, number + 1, vec![block.clone()])] };
         writer.append(&batch).unwrap();
     }
+
     writer.sync().unwrap();
     println!("500 MiB of 8 KiB blocks written in {:?}", begin.elapsed());
     drop(writer);
+
     let begin = now();
     let mut opened = log::open(Arc::new(RealDisk), &path, config).unwrap();
     println!("recovered in {:?}, {} entries", begin.elapsed(), opened.take_group(1).entries().count());
@@ -131,12 +142,15 @@ fn main() {
         std::env::args().nth(1).map_or_else(std::env::temp_dir, PathBuf::from).join("tollgate-measure");
     std::fs::create_dir_all(&directory).unwrap();
     measure_syncs(&directory);
+
     for block_bytes in [100, 8 << 10, 64 << 10] {
         measure_replica(&directory, block_bytes);
     }
+
     for block_bytes in [4 << 10, 64 << 10] {
         measure_append(&directory, block_bytes);
     }
+
     measure_recovery(&directory);
     std::fs::remove_dir_all(&directory).unwrap();
 }

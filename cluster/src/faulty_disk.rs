@@ -150,11 +150,13 @@ impl State {
         if self.crashed {
             return Err(power_cut());
         }
+
         self.operations += 1;
         if self.crash_at == Some(self.operations) {
             self.crashed = true;
             return Ok(OperationOutcome::PowerLoss);
         }
+
         Ok(if self.fail_at == Some(self.operations) {
             OperationOutcome::Failed
         } else {
@@ -192,6 +194,7 @@ impl Disk for FaultyDisk {
         if state.crashed {
             return Err(power_cut());
         }
+
         let inode = state.image.find(path)?;
         drop(state);
         Ok(Arc::new(FaultyFile { disk: self.clone(), inode, path: path.to_path_buf() }))
@@ -202,6 +205,7 @@ impl Disk for FaultyDisk {
         if state.crashed {
             return Err(power_cut());
         }
+
         let inode = state.image.find(path)?;
         Ok(Bytes::copy_from_slice(state.image.content(inode)))
     }
@@ -219,6 +223,7 @@ impl Disk for FaultyDisk {
         if state.crashed {
             return Err(power_cut());
         }
+
         let paths = state.image.paths();
         let names = paths
             .iter()
@@ -262,6 +267,7 @@ impl DiskFile for FaultyFile {
                     state.image.write(self.inode, offset, &bytes[..fitting]);
                     return Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is full"));
                 }
+
                 state.image.write(self.inode, offset, bytes);
                 Ok(())
             }
@@ -279,6 +285,7 @@ impl DiskFile for FaultyFile {
         if state.crashed {
             return Err(power_cut());
         }
+
         let content = state.image.content(self.inode);
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
         let slice = from.checked_add(buffer.len()).and_then(|to| content.get(from..to));

@@ -39,6 +39,7 @@ impl Nodes {
         for name in ["a", "b", "c"] {
             nodes.add(name);
         }
+
         nodes.run(2 * SECOND);
         assert_eq!(nodes.roles(0), [Role::Leader, Role::Follower, Role::Follower]);
         nodes
@@ -60,11 +61,13 @@ impl Nodes {
             election_timeout_ms,
             seed: member,
         };
+
         let mut consensus = Consensus::new(config, log).unwrap();
         for other in &mut self.0 {
             other.consensus.add_peer(member, name);
             consensus.add_peer(other.member, other.name);
         }
+
         let actions = Actions::default();
         self.0.push(Node {
             member,
@@ -94,13 +97,16 @@ impl Nodes {
             if consensus.needs_snapshots() {
                 consensus.record_snapshots(consensus.view().members[0].committed_index, None);
             }
+
             consensus.poll(actions);
             if !*is_disk_stalled {
                 consensus.persisted(LogBatch { groups: std::mem::take(&mut actions.appends) }.ready_number());
             }
+
             for _ in actions.fetch.take() {
                 consensus.fetched(true).unwrap();
             }
+
             for (to, frame) in std::mem::take(&mut actions.frames) {
                 let is_lost = self.0[from].faults.loses(&frame, &self.0[to as usize - 1].faults);
                 if !is_lost && !self.0[from].is_isolated && !self.0[to as usize - 1].is_isolated {
@@ -133,9 +139,11 @@ fn exited_leader_is_replaced_within_two_ticks() {
         nodes.propose();
         nodes.0[behind].is_isolated = false;
         nodes.0[0].is_isolated = true;
+
         for node in nodes.0[1..].iter_mut() {
             node.consensus.report_peer_down(1);
         }
+
         nodes.run(2);
         assert_eq!(nodes.leader(), Some(3 - behind));
     }
@@ -147,6 +155,7 @@ fn leader_with_stalled_disk_hands_over_within_a_second() {
     nodes.0[0].is_disk_stalled = true;
     nodes.propose();
     nodes.run(SECOND);
+
     let successor = nodes.leader().unwrap();
     let successor = &mut nodes.0[successor].consensus;
     successor.record_serving();
@@ -160,14 +169,18 @@ fn leader_stays_when_all_disks_stall() {
     for node in nodes.0.iter_mut() {
         node.is_disk_stalled = true;
     }
+
     nodes.propose();
     nodes.run(3 * SECOND / 2);
     assert_eq!(nodes.0[0].consensus.leader_epoch(), leader_epoch);
+
     nodes.run(SECOND);
     assert_eq!(nodes.leader(), None, "calls must be rejected instead of hanging");
+
     for node in nodes.0.iter_mut() {
         node.is_disk_stalled = false;
     }
+
     nodes.run(1);
     assert_eq!(nodes.leader(), Some(0));
 }
@@ -178,13 +191,16 @@ fn node_with_skewed_clock_cannot_lead() {
     nodes.0[0].clock_us = -60_000_000;
     nodes.run(3 * SECOND);
     assert_eq!(nodes.0[0].consensus.view().members[0].impediment, Some(Ineligibility::Clock));
+
     let leader = nodes.leader().filter(|&leader| leader != 0).unwrap();
     assert_eq!(nodes.0[leader].consensus.successor(Some(1)), Err(MembershipError::NoSuccessor));
+
     // Two nodes cannot determine whose clock is wrong, but node 0 remembers that its own was skewed.
     nodes.0[leader].is_isolated = true;
     for node in nodes.0.iter_mut() {
         node.consensus.report_peer_down(leader as u64 + 1);
     }
+
     nodes.run(3 * SECOND);
     assert_eq!(nodes.leader(), Some(3 - leader));
     assert_eq!(nodes.0[0].consensus.view().members[0].impediment, Some(Ineligibility::Clock));
@@ -193,14 +209,17 @@ fn node_with_skewed_clock_cannot_lead() {
 #[test]
 fn earlier_clock_is_used_until_clocks_agree() {
     const DAY_US: i64 = 86_400_000_000;
+
     let mut nodes = Nodes(Vec::new());
     for name in ["a", "b"] {
         nodes.add(name);
     }
+
     nodes.0[1].clock_us = DAY_US;
     nodes.run(SECOND);
     assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(500_000));
     assert_eq!(nodes.0[0].consensus.clock_ahead(), Some(("b".to_owned(), DAY_US)));
+
     nodes.0[0].clock_us = DAY_US;
     nodes.run(SECOND);
     assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(DAY_US + 500_000));
@@ -211,14 +230,17 @@ fn wiped_node_does_not_vote_until_caught_up() {
     let mut nodes = Nodes::three();
     nodes.0[2].is_isolated = true;
     nodes.propose();
+
     // Both nodes that have the entry go down, and one of them restarts with an empty disk.
     for node in nodes.0.iter_mut() {
         node.is_isolated ^= true;
     }
+
     nodes.add("b");
     nodes.run(5 * SECOND);
     assert_eq!(nodes.leader(), None);
     assert_eq!(nodes.roles(3), [Role::Applicant, Role::Follower], "the survivor is not reported as removed");
+
     nodes.0[0].is_isolated = false;
     nodes.run(5 * SECOND);
     assert_eq!(nodes.0[0].consensus.members_at(u64::MAX).voters, [1, 3, 4]);
@@ -231,8 +253,10 @@ fn duplicate_name_and_unsafe_removals_are_rejected() {
     nodes.0[2].is_isolated = true;
     nodes.run(2 * SECOND);
     assert_eq!(nodes.roles(3)[0], Role::Applicant);
+
     let removals = [1, 2, 3].map(|member| nodes.0[0].consensus.remove(member));
     assert_eq!(removals, [Err(MembershipError::IsLeader), Err(MembershipError::NoQuorum), Ok(())]);
+
     nodes.run(SECOND);
     nodes.0[2].is_isolated = false;
     nodes.run(2 * SECOND);
@@ -257,13 +281,16 @@ fn ticks_are_batched_only_while_idle_and_healthy() {
     let mut nodes = Nodes::three();
     nodes.propose();
     assert_eq!([0, 1].map(|node| nodes.0[node].consensus.tick_ahead()), [1, 1]);
+
     nodes.run(SECOND);
     for _ in 0..100 {
         assert_eq!([0, 1, 2].map(|node| nodes.0[node].consensus.tick_ahead()), [4; 3]);
         nodes.exchange();
     }
+
     assert_eq!(nodes.leader(), Some(0));
     assert_eq!([(); 3].map(|()| nodes.0[1].consensus.tick_ahead()), [4, 4, 1], "missed heartbeats");
+
     nodes.0[2].consensus.report_peer_down(1);
     assert_eq!(nodes.0[2].consensus.tick_ahead(), 1);
 }

@@ -30,6 +30,7 @@ fn record_of(disk: &FaultyDisk, index: u64) -> (PathBuf, u64) {
             found = Some((directory().join(record.file), record.offset));
         }
     };
+
     log::inspect(disk, directory(), &mut visit).unwrap();
     found.unwrap()
 }
@@ -70,10 +71,12 @@ impl Cluster {
             seed: member,
             election_timeout_ms: 500,
         };
+
         let mut consensus = Consensus::new(config, opened.take_group(GROUP)).unwrap();
         for other in (1..=self.disks.len() as u64).filter(|&other| other != member) {
             consensus.add_peer(other, &other.to_string());
         }
+
         self.running[node] = Some((consensus, opened.writer));
     }
 
@@ -92,10 +95,12 @@ impl Cluster {
             for (consensus, _) in self.running.iter_mut().flatten() {
                 consensus.tick();
             }
+
             for node in (0..self.disks.len()).cycle().take(4 * self.disks.len()) {
                 self.step(node);
             }
         }
+
         self.running.iter().position(|node| node.as_ref().is_some_and(|node| node.0.leader_epoch().is_some()))
     }
 
@@ -104,14 +109,17 @@ impl Cluster {
         if consensus.needs_snapshots() {
             consensus.record_snapshots(consensus.committed_and_last_index().0, None);
         }
+
         let mut actions = Actions::default();
         consensus.poll(&mut actions);
         let batch = LogBatch { groups: actions.appends };
         writer.append(&batch).unwrap();
         consensus.persisted(batch.ready_number());
+
         for _ in actions.fetch {
             consensus.fetched(true).unwrap();
         }
+
         for (to, mut frame) in actions.frames {
             if self.frames_to_corrupt > 0 && frame.entry_bytes() == PAYMENT.len() {
                 let mut bytes = Vec::new();
@@ -121,6 +129,7 @@ impl Cluster {
                 frame = Frame::decode(&bytes.into()).unwrap();
                 self.frames_to_corrupt -= 1;
             }
+
             if let Some((receiver, _)) = &mut self.running[to as usize - 1] {
                 receiver.receive(node as u64 + 1, frame).unwrap();
             }
@@ -150,6 +159,7 @@ impl Cluster {
         for node in 0..2 {
             cluster.crash(node, retention);
         }
+
         cluster
     }
 }
@@ -162,6 +172,7 @@ fn truncated_member_does_not_elect_leader_missing_its_entries() {
             let mut cluster = Cluster::with_two_copies(retention);
             cluster.flip_in_last_record(corrupt, at);
             assert_eq!(cluster.start([corrupt, 2]), None, "offset {at}, {retention:?}");
+
             cluster.crash(corrupt, CrashRetention::Durable);
             assert_eq!(cluster.start([corrupt]), None, "the restriction survives a restart");
             assert_eq!(cluster.start([1 - corrupt]), Some(1 - corrupt));
@@ -176,6 +187,7 @@ fn lost_record_is_detected_and_restored_from_one_replica() {
     let (path, offset) = record_of(&cluster.disks[1], u64::MAX);
     cluster.disks[1].open(&path).unwrap().set_len(offset).unwrap();
     assert_eq!(cluster.start([1, 2]), None);
+
     cluster.crash(2, CrashRetention::Everything);
     assert_eq!(cluster.start([0]), Some(0));
     cluster.assert_recovered();
@@ -191,6 +203,7 @@ fn cluster_restarts_after_torn_write_on_every_node() {
             cluster.crash(node, CrashRetention::Durable);
             cluster.flip_in_last_record(node, 40);
         }
+
         assert!(cluster.start(0..size).is_some(), "{size} nodes");
         cluster.assert_recovered();
     }
@@ -230,6 +243,7 @@ fn repair(disk: &FaultyDisk, index: u64) -> Result<bool, LogError> {
     if read_log(disk).is_ok() {
         return Ok(true);
     }
+
     let snapshot = SnapshotMeta { index, term: 2, members: Membership::from_voters(&[1]) };
     let plan = Repair::plan(disk, directory(), DatabaseId::UNKNOWN, GROUP, &snapshot)?;
     plan.map_or(Ok(false), |plan| plan.apply().map(|()| true))
@@ -241,17 +255,21 @@ fn corrupt_records_are_discarded_only_if_a_snapshot_covers_them() {
     for _ in 3..=20 {
         cluster.commit(PAYMENT);
     }
+
     for (corrupt, snapshot) in (2..20).flat_map(|corrupt| [(corrupt, 9), (corrupt, 20)]) {
         for operation in 1.. {
             let disk = cluster.disks[0].after_crash(CrashRetention::Durable, 1);
             let (path, offset) = record_of(&disk, corrupt);
             disk.flip_bit(&path, offset + 40, 0);
             disk.crash_at(disk.operations() + operation);
+
             let was_interrupted = repair(&disk, snapshot).is_err();
             let disk = disk.after_crash(CrashRetention::Subset, operation);
             assert_eq!(repair(&disk, snapshot).unwrap(), corrupt <= snapshot, "entry {corrupt}");
+
             let span = read_log(&disk).ok().map(|log| (log.start().unwrap().index, log.last_index()));
             assert_eq!(span, (corrupt <= snapshot).then_some((snapshot, 20)));
+
             if !was_interrupted {
                 break;
             }
@@ -265,6 +283,7 @@ fn corrupt_record_with_newest_entries_is_not_discarded() {
     for _ in 3..=4 {
         cluster.commit(PAYMENT);
     }
+
     let (consensus, _) = cluster.running[0].as_mut().unwrap();
     consensus.record_snapshots(3, Some(3));
     cluster.run(1);

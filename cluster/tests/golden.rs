@@ -21,6 +21,7 @@ fn golden(name: &str, written: &[u8]) -> Vec<u8> {
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, written).unwrap();
     }
+
     let golden = std::fs::read(&path).unwrap();
     assert_eq!(written, golden, "{name}: the format changed without a new version");
     golden
@@ -52,16 +53,19 @@ fn write_log(disk: &FaultyDisk) {
                 opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
                 replica.persisted(ready_number);
             }
+
             for entry in out.committed.drain(..) {
                 replica.applied_to(entry.position.index);
             }
         }
     };
+
     settle(&mut replica);
     replica.propose(Bytes::from_static(b"a block")).unwrap();
     settle(&mut replica);
     replica.propose_members(&[MemberChange::AddLearner(4)]).unwrap();
     settle(&mut replica);
+
     let blocks = vec![Bytes::from_static(b"one"), Bytes::new(), Bytes::from(vec![0xee; 100])];
     let start = LogStart { reset: true, index: 40, term: 6, members: members() };
     let first = GroupAppend::from_blocks(2, 7, 41, blocks).with_start(start.clone());

@@ -52,6 +52,7 @@ fn blocks(segments: &[Bytes]) -> Result<Vec<Bytes>, log::CopiedLogError> {
             found.extend(parts.iter().flat_map(GroupAppend::blocks).map(|(_, data)| data.clone()));
         })?;
     }
+
     Ok(found)
 }
 
@@ -79,20 +80,24 @@ fn corrupt_or_missing_copied_segment_is_detected() {
     let disk = FaultyDisk::new(1);
     let mut writer = writer(&disk);
     append(&mut writer, 1..25);
+
     let segments = copy(&writer.pin_files().unwrap());
     let written = blocks(&segments).unwrap();
     let [first, second, ..] = &segments[..] else { panic!("expected several segments") };
     assert!(blocks(&segments[1..]).is_ok(), "a log may begin anywhere");
     assert!(blocks(&[&segments[..1], &segments[2..]].concat()).is_err(), "a gap is rejected");
     assert!(blocks(&[second.clone(), first.clone()]).is_err());
+
     for at in 0..first.len() {
         let mut flipped = first.to_vec();
         flipped[at] ^= 1 << (at % 8);
+
         // Only a flip in the padding after a record goes undetected.
         if let Ok(read) = blocks(&[&[Bytes::from(flipped)], &segments[1..]].concat()) {
             assert_eq!(read, written);
             assert_eq!(first[at], 0);
         }
+
         let truncated = [&[first.slice(..at)], &segments[1..]].concat();
         let padding = 8;
         assert!(blocks(&truncated).is_err() || at + padding > first.len(), "truncated at {at}");

@@ -50,10 +50,12 @@ fn script(seed: u64, rounds: usize) -> Vec<LogBatch> {
                 batch.groups.push(part.0);
             }
         }
+
         if !batch.is_empty() {
             batches.push(batch);
         }
     }
+
     batches
 }
 
@@ -77,11 +79,13 @@ fn next_part(random: &mut SmallRng, group: u32, term: u64, current: &Group) -> P
         2 if last > current.start => first = random.random_range(current.start + 1..=last),
         _ => {}
     }
+
     match start {
         Some((true, index)) => first = index + 1,
         Some((false, index)) => first = first.max(index + 1),
         None => {}
     }
+
     let blocks: Vec<Bytes> = (0..random.random_range(0..4))
         .map(|_| {
             let mut block = vec![0u8; random.random_range(0..300)];
@@ -89,11 +93,13 @@ fn next_part(random: &mut SmallRng, group: u32, term: u64, current: &Group) -> P
             Bytes::from(block)
         })
         .collect();
+
     let entries = (first..).zip(&blocks).map(|(index, data)| (index, term, data.clone())).collect();
     let mut part = GroupAppend::from_blocks(group, term, first, blocks);
     if let Some((reset, index)) = start {
         part = part.with_start(LogStart { reset, index, term, members: Membership::from_voters(&[1, 2, 3]) });
     }
+
     Part(part, Change { group, start, entries })
 }
 
@@ -106,6 +112,7 @@ fn apply(model: &mut Model, part: &Part) {
     if let Some(first) = part.1.entries.first() {
         group.entries.retain(|entry| entry.0 < first.0);
     }
+
     group.entries.extend(part.1.entries.iter().cloned());
 }
 
@@ -121,6 +128,7 @@ fn states(batches: &[LogBatch], healthy_disk: &FaultyDisk) -> Vec<Model> {
             &mut open(&healthy_disk.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap(),
         ));
     }
+
     states
 }
 
@@ -144,6 +152,7 @@ fn healthy_log_matches_model() {
         let mut model = Model::new();
         let disk = FaultyDisk::new(seed);
         let mut opened = open(&disk, Durability::Sync).unwrap();
+
         for round in 0..60 {
             let mut batch = LogBatch::default();
             for group in 0..3u32 {
@@ -151,6 +160,7 @@ fn healthy_log_matches_model() {
                 apply(&mut model, &part);
                 batch.groups.push(part.0);
             }
+
             opened.writer.append(&batch).unwrap();
             if random.random_bool(0.1) {
                 opened = open(&disk.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap();
@@ -158,6 +168,7 @@ fn healthy_log_matches_model() {
                 opened = open(&disk, Durability::Sync).unwrap();
             }
         }
+
         let report = log::verify(&disk, Path::new(DIRECTORY)).unwrap().report;
         assert!(report.segments.len() < 60, "old segments were reclaimed");
     }
@@ -171,10 +182,12 @@ fn run(disk: &FaultyDisk, batches: &[LogBatch], durability: Durability) -> (usiz
         if opened.writer.append(batch).is_err() {
             return (durable, done + 1);
         }
+
         let preallocator = opened.writer.preallocator();
         if done % 5 == 2 && preallocator.is_low() && preallocator.begin().and_then(NewSpare::fill).is_err() {
             return (if durability == Durability::Sync { done + 1 } else { durable }, done + 1);
         }
+
         match durability {
             Durability::Sync => durable = done + 1,
             Durability::Async if done % 4 == 3 => {
@@ -186,6 +199,7 @@ fn run(disk: &FaultyDisk, batches: &[LogBatch], durability: Durability) -> (usiz
             Durability::Async => {}
         }
     }
+
     (durable, batches.len())
 }
 
@@ -194,6 +208,7 @@ fn check_every_crash(seed: u64, durability: Durability) {
     let states = states(&batches, &FaultyDisk::new(seed));
     let whole = FaultyDisk::new(seed);
     run(&whole, &batches, durability);
+
     for operation in 1..=whole.operations() {
         let disk = FaultyDisk::new(seed ^ operation);
         disk.crash_at(operation);
@@ -215,10 +230,12 @@ fn check_every_crash(seed: u64, durability: Durability) {
             let count = (acknowledged..=begun)
                 .find(|&count| states[count] == found)
                 .unwrap_or_else(|| panic!("{case}: not the state of {acknowledged}..={begun} batches"));
+
             // Appending can resume, and a second crash loses nothing.
             for batch in &batches[count..] {
                 opened.writer.append(batch).unwrap_or_else(|error| panic!("{case}: {error}"));
             }
+
             opened.writer.sync().unwrap();
             let mut again = open(&after.after_crash(CrashRetention::Subset, operation), durability)
                 .unwrap_or_else(|error| panic!("{case}, after resuming: {error}"));
@@ -246,19 +263,23 @@ fn crash_during_recovery_is_harmless() {
     let batches = script(77, 30);
     let disk = FaultyDisk::new(1);
     disk.crash_at(60);
+
     let (acknowledged, begun) = run(&disk, &batches, Durability::Sync);
     let states = states(&batches, &FaultyDisk::new(2));
     for seed in 0..8 {
         let torn = disk.after_crash(CrashRetention::Subset, seed);
         let counted = torn.after_crash(CrashRetention::Durable, 0);
         open(&counted, Durability::Sync).unwrap();
+
         let expected =
             recovered(&mut open(&torn.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap());
         assert!((acknowledged..=begun).any(|count| states[count] == expected));
+
         for operation in 1..=counted.operations() {
             let again = torn.after_crash(CrashRetention::Durable, 0);
             again.crash_at(operation);
             assert!(open(&again, Durability::Sync).is_err());
+
             for retention in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset] {
                 let mut opened = open(&again.after_crash(retention, operation), Durability::Sync).unwrap();
                 assert_eq!(
@@ -276,12 +297,14 @@ fn bit_flip_is_rejected_except_in_last_record_or_unused_bytes() {
     let batches = script(5, 14);
     let healthy = FaultyDisk::new(3);
     run(&healthy, &batches, Durability::Sync);
+
     let states = states(&batches, &FaultyDisk::new(3));
     let whole = states.last().unwrap();
     let without_last = &states[states.len() - 2];
     let mut rejected = 0;
     let mut truncated = 0;
     let mut harmless = 0;
+
     for path in healthy.files() {
         let length = healthy.read(&path).unwrap().len() as u64;
         for offset in 0..length {
@@ -298,6 +321,7 @@ fn bit_flip_is_rejected_except_in_last_record_or_unused_bytes() {
             }
         }
     }
+
     assert!(
         rejected > 1000 && truncated > 50 && harmless > 100,
         "{rejected} rejected, {truncated} truncated, {harmless} harmless"
@@ -313,13 +337,16 @@ fn oversized_record_gets_its_own_segment() {
         let part = GroupAppend::from_blocks(1, 1, index, vec![block.clone()]);
         opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
     }
+
     let mut again = open(&disk.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap();
     let group = again.take_group(1);
     assert!(group.entries().map(|(_, _, data)| data).eq(&blocks));
+
     // Compaction removes oversized segments and recycles those of normal size.
     let start = LogStart { reset: false, index: 4, term: 1, members: Membership::from_voters(&[1]) };
     let part = GroupAppend::from_blocks(1, 1, 5, vec![Bytes::from(vec![0; 1500])]).with_start(start);
     opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
+
     let stats = opened.writer.stats();
     assert_eq!((stats.segments, stats.spares), (1, 2), "{stats:?}");
     assert!(disk.files().iter().all(|path| disk.read(path).unwrap().len() <= 2048));
@@ -330,17 +357,21 @@ fn missing_or_swapped_segment_is_rejected() {
     let batches = script(9, 40);
     let healthy = FaultyDisk::new(4);
     run(&healthy, &batches, Durability::Sync);
+
     let segments: Vec<_> =
         healthy.files().into_iter().filter(|path| !path.to_string_lossy().contains("spare")).collect();
     assert!(segments.len() >= 3, "{segments:?}");
+
     let missing = healthy.after_crash(CrashRetention::Durable, 0);
     missing.remove(&segments[1]).unwrap();
     let error = open(&missing, Durability::Sync).map(|_| ()).unwrap_err().to_string();
     assert!(error.contains("is missing") && error.contains("cannot start"), "{error}");
+
     let swapped = healthy.after_crash(CrashRetention::Durable, 0);
     let content = swapped.read(&segments[0]).unwrap();
     swapped.overwrite(&segments[1], &content);
     assert!(open(&swapped, Durability::Sync).is_err());
+
     let empty = healthy.after_crash(CrashRetention::Durable, 0);
     empty.overwrite(&segments[1], b"");
     assert!(open(&empty, Durability::Sync).is_err());
@@ -352,16 +383,19 @@ fn disk_error_poisons_writer_without_losing_acknowledged_data() {
     let states = states(&batches, &FaultyDisk::new(1));
     let whole = FaultyDisk::new(1);
     run(&whole, &batches, Durability::Sync);
+
     let check = |disk: FaultyDisk, case: String| {
         let Ok(mut opened) = open(&disk, Durability::Sync) else { return };
         let mut acknowledged = 0;
         while acknowledged < batches.len() && opened.writer.append(&batches[acknowledged]).is_ok() {
             acknowledged += 1;
         }
+
         if acknowledged < batches.len() {
             assert!(matches!(opened.writer.append(&batches[0]), Err(LogError::Poisoned)), "{case}");
             assert!(matches!(opened.writer.sync(), Err(LogError::Poisoned)), "{case}");
         }
+
         for (seed, retention) in [CrashRetention::Durable, CrashRetention::Everything, CrashRetention::Subset]
             .into_iter()
             .enumerate()
@@ -374,11 +408,13 @@ fn disk_error_poisons_writer_without_losing_acknowledged_data() {
             assert!((acknowledged..=next).any(|count| states[count] == found), "{case} {retention:?}");
         }
     };
+
     for operation in 1..=whole.operations() {
         let disk = FaultyDisk::new(operation);
         disk.fail_at(operation);
         check(disk, format!("operation {operation} fails"));
     }
+
     for capacity_bytes in (0..40_000).step_by(977) {
         let disk = FaultyDisk::new(capacity_bytes);
         disk.set_capacity_bytes(capacity_bytes);
@@ -391,12 +427,14 @@ fn random_bytes_in_a_log_directory_never_panic() {
     let batches = script(5, 14);
     let healthy = FaultyDisk::new(3);
     run(&healthy, &batches, Durability::Sync);
+
     let mut random = SmallRng::seed_from_u64(8);
     for _ in 0..400 {
         let disk = healthy.after_crash(CrashRetention::Durable, 0);
         let files = disk.files();
         let path = &files[random.random_range(0..files.len())];
         let mut content = disk.read(path).unwrap().to_vec();
+
         match random.random_range(0..3) {
             0 => content.truncate(random.random_range(0..content.len())),
             1 => {
@@ -409,6 +447,7 @@ fn random_bytes_in_a_log_directory_never_panic() {
                 random.fill(&mut content[..]);
             }
         }
+
         disk.overwrite(path, &content);
         let verified = log::verify(&disk, Path::new(DIRECTORY)).is_ok();
         assert_eq!(open(&disk, Durability::Sync).is_ok(), verified, "verify must agree with recovery");

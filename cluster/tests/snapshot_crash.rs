@@ -54,12 +54,14 @@ fn write(disk: &FaultyDisk, index: u64) -> Result<Snapshot, SnapshotError> {
     };
     let mut writer =
         SnapshotWriter::create(Arc::new(disk.clone()), Path::new(DIRECTORY), &head(index), &mut throttle)?;
+
     for section in sections(index) {
         writer.section(section.kind)?;
         for piece in section.data.chunks(100) {
             writer.write(piece)?;
         }
     }
+
     let written = writer.finish()?;
     // Apply retention as a node would for its first snapshot after startup.
     let before = snapshot::open_latest(disk, Path::new(DIRECTORY), GROUP, index)?.snapshot;
@@ -83,11 +85,13 @@ fn latest_index(disk: &FaultyDisk) -> (u64, usize) {
 fn snapshots_round_trip_and_newest_two_are_retained() {
     let disk = FaultyDisk::new(1);
     assert_eq!(latest_index(&disk), (0, 0));
+
     for index in [3, 10, 0x1_0000_0000, 0x1_0000_0001] {
         let written = write(&disk, index).unwrap();
         assert_eq!((&written.head, &written.sections), (&head(index), &sections(index)));
         assert_eq!(latest_index(&disk), (index, 0));
     }
+
     assert_eq!(disk.files().len(), RETAINED);
 }
 
@@ -158,14 +162,17 @@ fn sections_can_span_write_chunks() {
         SnapshotWriter::create(Arc::new(disk.clone()), Path::new(DIRECTORY), &head(8), &mut throttle)
             .unwrap();
     let data: Vec<u8> = (0..1_000_003u32).map(|number| (number * 7 % 251) as u8).collect();
+
     for (kind, piece) in [(1, 1_000_003), (2, 262_144), (3, 262_143), (4, 1)] {
         writer.section(kind).unwrap();
         for part in data.chunks(piece) {
             writer.write(part).unwrap();
         }
     }
+
     let written = writer.finish().unwrap();
     assert!(written.sections.iter().all(|section| section.data == data));
+
     let file = disk.read(&written.path).unwrap();
     assert_eq!(snapshot::check(&mut &file[..]).unwrap(), Ok(head(8)));
     assert!(chunks.len() > 10 && chunks.iter().all(|&bytes| bytes <= 262_144 + 64), "{chunks:?}");
@@ -176,13 +183,16 @@ fn valid_snapshot_survives_crash_at_every_operation() {
     let before = FaultyDisk::new(1);
     write(&before, 10).unwrap();
     write(&before, 20).unwrap();
+
     let counted = before.after_crash(CrashRetention::Durable, 0);
     write(&counted, 30).unwrap();
     assert!(counted.operations() >= 6, "create, write, sync, rename, sync directory, remove");
+
     for operation in 1..=counted.operations() {
         let disk = before.after_crash(CrashRetention::Durable, operation);
         disk.crash_at(operation);
         assert!(write(&disk, 30).is_err());
+
         for (seed, retention) in [
             CrashRetention::Durable,
             CrashRetention::Everything,
@@ -210,6 +220,7 @@ fn corrupt_newest_snapshot_falls_back_to_previous() {
     let length = healthy.read(&newest).unwrap().len() as u64;
     let mut rejected = 0;
     let mut harmless = 0;
+
     for offset in 0..length {
         let disk = healthy.after_crash(CrashRetention::Durable, 0);
         disk.flip_bit(&newest, offset, (offset % 8) as u32);
@@ -224,6 +235,7 @@ fn corrupt_newest_snapshot_falls_back_to_previous() {
             },
         }
     }
+
     assert!(
         rejected as u64 > length - 40 && harmless < 40,
         "{rejected} rejected, {harmless} harmless of {length}"
@@ -240,6 +252,7 @@ fn disk_error_preserves_previous_snapshot() {
         let expected = if write(&disk, 20).is_ok() { 20 } else { 10 };
         assert_eq!(latest_index(&disk).0, expected);
     }
+
     for operation in 1..8 {
         let disk = before.after_crash(CrashRetention::Durable, 0);
         disk.fail_at(operation);
@@ -254,6 +267,7 @@ fn random_corruption_is_detected_without_panic() {
     let path = write(&healthy, 10).unwrap().path;
     let intact = healthy.read(&path).unwrap();
     let mut random = SmallRng::seed_from_u64(4);
+
     for _ in 0..2000 {
         let mut content = intact.to_vec();
         match random.random_range(0..3) {
@@ -269,11 +283,13 @@ fn random_corruption_is_detected_without_panic() {
                 content[..magic].copy_from_slice(&b"TOLLSNAP"[..magic]);
             }
         }
+
         let disk = FaultyDisk::new(1);
         disk.overwrite(&path, &content);
         let checked = snapshot::check(&mut &content[..]).unwrap();
         let read = snapshot::open_file(&disk, &path);
         assert_eq!(checked.is_ok(), read.is_ok(), "{checked:?}, {read:?}");
+
         if let Ok(read) = read {
             assert_eq!(
                 (read.head, read.sections),

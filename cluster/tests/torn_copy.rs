@@ -42,6 +42,7 @@ impl Member {
             spares_at_open: 0,
             ..LogConfig::default()
         };
+
         let mut opened =
             log::open(Arc::new(disk.clone()), Path::new(LOG), config).map_err(StartFailure::Log)?;
         let newest = snapshot::open_latest(disk, Path::new(SNAPSHOTS), GROUP, u64::MAX).unwrap().snapshot;
@@ -50,6 +51,7 @@ impl Member {
         let replica = Replica::new(&settings, opened.take_group(GROUP), meta.as_ref(), 1);
         let replica = replica.map_err(StartFailure::Start)?;
         let retained = RetainedSnapshots::recovered(GROUP, meta);
+
         Ok(Self { disk: disk.clone(), writer: opened.writer, replica, retained, out: Outbox::default() })
     }
 
@@ -61,10 +63,12 @@ impl Member {
             for part in batch.groups.iter() {
                 self.replica.persisted(part.ready_number);
             }
+
             for entry in self.out.committed.drain(..) {
                 self.replica.applied_to(entry.position.index);
             }
         }
+
         Some(())
     }
 
@@ -77,12 +81,14 @@ impl Member {
         let mut throttle = |_| Ok(());
         let disk = Arc::new(self.disk.clone());
         let writer = SnapshotWriter::create(disk, Path::new(SNAPSHOTS), &head, &mut throttle).ok()?;
+
         writer.finish().ok()?;
         let compact_to = self.retained.finished(&self.disk, Path::new(SNAPSHOTS), meta.clone()).ok()?;
         self.replica.set_snapshot(&meta, Bytes::new());
         for meta in compact_to.iter() {
             self.replica.compact(meta);
         }
+
         self.settle()
     }
 
@@ -96,9 +102,11 @@ impl Member {
                 self.settle()?;
                 observe(&self.disk);
             }
+
             self.snapshot()?;
             observe(&self.disk);
         }
+
         Some(())
     }
 }
@@ -109,12 +117,14 @@ fn sole_member_starts_after_crash_at_every_operation() {
         let healthy = FaultyDisk::new(1);
         Member::start(&healthy, durability).unwrap().run_workload(&mut |_| ()).unwrap();
         assert!(healthy.operations() > 100);
+
         for operation in 1..=healthy.operations() {
             let disk = FaultyDisk::new(operation);
             disk.crash_at(operation);
             if let Ok(mut member) = Member::start(&disk, durability) {
                 member.run_workload(&mut |_| ());
             }
+
             for retention in [
                 CrashRetention::Durable,
                 CrashRetention::Everything,
@@ -152,6 +162,7 @@ fn copy_with_snapshot_ahead_of_log_is_rejected() {
     member
         .run_workload(&mut |disk| disk_states.push(disk.after_crash(CrashRetention::Everything, 0)))
         .unwrap();
+
     let log_end = |disk: &FaultyDisk| log::verify(disk, Path::new(LOG)).unwrap().groups[0].last_index();
     let mut ahead = 0;
     let mut behind = 0;
@@ -170,6 +181,7 @@ fn copy_with_snapshot_ahead_of_log_is_rejected() {
             }
         }
     }
+
     assert!(ahead > 100 && behind > 100, "{ahead} and {behind} of {}", disk_states.len().pow(2));
 }
 
@@ -183,6 +195,7 @@ fn copy_missing_first_or_last_segments_is_rejected() {
     };
     let segments: Vec<_> = intact.files().iter().filter(is_segment).cloned().collect();
     assert!(segments.len() > 2, "{segments:?}");
+
     let start_without = |removed: &[std::path::PathBuf]| {
         let disk = intact.after_crash(CrashRetention::Everything, 0);
         for path in removed.iter() {
@@ -190,9 +203,11 @@ fn copy_missing_first_or_last_segments_is_rejected() {
         }
         (Member::start(&disk, Durability::Sync).is_ok(), log::verify(&disk, Path::new(LOG)))
     };
+
     for missing in 1..segments.len() {
         let (starts, _) = start_without(&segments[..missing]);
         assert!(!starts, "without the first {missing}");
+
         // Missing trailing segments go unnoticed if the remaining log still reaches the snapshot.
         let (starts, rest) = start_without(&segments[missing..]);
         let reaches = rest.is_ok_and(|rest| newest(&intact) <= rest.groups[0].last_index());

@@ -10,6 +10,7 @@ fn main() -> io::Result<()> {
     let mut names = Vec::new();
     collect("", &mut names)?;
     names.sort();
+
     let entry = |name| {
         format!("({name:?}, include_str!(concat!(env!(\"CARGO_MANIFEST_DIR\"), \"/console/\", {name:?})))")
     };
@@ -26,11 +27,13 @@ fn collect(prefix: &str, names: &mut Vec<String>) -> io::Result<()> {
         if name.starts_with('.') {
             continue;
         }
+
         if entry.file_type()?.is_dir() {
             collect(&format!("{prefix}{name}/"), names)?;
         } else if matches!(name.rsplit_once('.'), Some((_, "css" | "html" | "js" | "svg" | "txt"))) {
             names.push(format!("{prefix}{name}"));
         }
     }
+
     Ok(())
 }

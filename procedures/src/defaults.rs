@@ -45,6 +45,7 @@ pub fn for_table(catalog: &Arc<Catalog>, table: TableId) -> Vec<Procedure> {
             &[Action::Insert, Action::Upsert, Action::Update, Action::Delete, Action::Select]
         }
     };
+
     actions.iter().map(|&action| procedure(catalog, table, action)).collect()
 }
 
@@ -57,6 +58,7 @@ pub fn retired_stub(procedure: &Procedure) -> Procedure {
         Code::Multi(_) => Code::Multi(Box::new(move |_, _, _| reject())),
     };
     let stub = Procedure::new(&procedure.name, procedure.parameters.clone(), procedure.kind, code);
+
     Procedure { prepared_parameters: procedure.prepared_parameters.clone(), ..stub }.bounded()
 }
 
@@ -71,6 +73,7 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
         Action::Delete => ("delete", key.clone()),
         Action::Select => ("select", key.clone()),
     };
+
     // An update is routed by the key at the end of its parameters, not by the new values.
     let key_start = if action == Action::Update { parameters.len() - key.len() } else { 0 };
     let partition = def.partition_column.map(|column| {
@@ -84,18 +87,21 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
     } else {
         Code::Single(Box::new(move |tx, bytes, results| task.run(tx, bytes, results)))
     };
+
     let kind = match partition {
         Some(parameter) => Kind::Single { parameter },
         None if replicated_write => Kind::Multi,
         // Any partition can read a replicated table or append to an unpartitioned stream.
         None => Kind::Anywhere,
     };
+
     let parameters = parameters.iter().enumerate();
     let parameters = parameters.map(|(position, &column)| parameter(def, column, position, action)).collect();
     let procedure = Procedure::new(&format!("{}.{suffix}", def.name), parameters, kind, code);
     if action != Action::Select {
         return procedure.returning([("modified_tuples", tollgate_schema::types::Type::BigInt)]);
     }
+
     let result_types = vec![def.visible().iter().map(|column| column.column_type).collect()];
     let columns = def.visible().iter().map(|column| (column.name.as_str(), column.column_type));
     Procedure { result_types, ..procedure.read_only().returning(columns) }
@@ -144,6 +150,7 @@ impl DefaultProcedure {
         if self.action == Action::Select {
             return self.select(tx.store(), &input.values, results);
         }
+
         let modified = self.write(tx.store_mut(), &input, now_us)?;
         results.scalar("modified_tuples", modified);
         Ok(())
@@ -161,6 +168,7 @@ impl DefaultProcedure {
         for partition in 0..tx.partitions() {
             modified = self.write(tx.partition(partition).store_mut(), &input, now_us)?;
         }
+
         results.scalar("modified_tuples", modified);
         Ok(())
     }
@@ -187,6 +195,7 @@ impl DefaultProcedure {
         if !(min_count..=columns.len()).contains(&reader.total()) {
             return Err(ParameterError::count(&def.name, columns.len(), reader.total()).into());
         }
+
         let mut input = CallInput { values: Vec::with_capacity(columns.len()), omitted: Vec::new() };
         for (position, &number) in columns.iter().enumerate() {
             let column = &def.columns[number];
@@ -200,12 +209,15 @@ impl DefaultProcedure {
                     input.values.push(input.values[number].clone());
                     continue;
                 }
+
                 input.omitted.push(number);
                 input.values.push(default_value(column, now_us));
                 continue;
             }
+
             input.values.push(value_of(&raw, column.column_type).map_err(error)?);
         }
+
         reader.finish().map_err(ParameterError::from)?;
         Ok(input)
     }
@@ -245,6 +257,7 @@ impl DefaultProcedure {
                 });
             }
         });
+
         Ok(())
     }
 }
@@ -286,12 +299,14 @@ mod tests {
                     None => writer.put_omitted(),
                 };
             }
+
             writer.finish();
             let procedure = self
                 .procedures
                 .iter()
                 .find(|it| it.name == format!("VISIT.{action}"))
                 .expect("the procedure exists");
+
             let Code::Single(code) = &procedure.code else { panic!("expected a single-partition procedure") };
             let mut tx = Tx::new(&mut self.store, &[], now_us, 0);
             code(&mut tx, &bytes, &mut Results::new(&mut Vec::new())).map_err(|abort| abort.to_string())
@@ -324,15 +339,20 @@ mod tests {
             ]
         };
         assert_eq!(world.row(1), row(2, "new", 5));
+
         world.call("upsert", 6, &[number(1), None, text("old"), None]).unwrap();
         assert_eq!(world.row(1), row(2, "old", 5));
+
         world.call("upsert", 7, &[number(1), number(3), None, Some(Value::Timestamp(8))]).unwrap();
         assert_eq!(world.row(1), row(3, "old", 8));
+
         world.call("upsert", 9, &[number(2), number(4), None, None]).unwrap();
         assert_eq!(world.row(2)[2..], row(0, "new", 9)[2..]);
+
         // A required column can only be omitted if the row already exists.
         let error = world.call("upsert", 7, &[number(3), None, None, None]).unwrap_err();
         assert_eq!(error, "VISIT.DOOR must not be NULL");
+
         for (action, position) in [("upsert", 0), ("insert", 1)] {
             let mut parameters = [number(4), number(4), None, None];
             parameters[position] = None;
@@ -348,8 +368,10 @@ mod tests {
         let at = Some(Value::Timestamp(8));
         world.call("update", 6, &[number(1), number(3), text("old"), at.clone(), None]).unwrap();
         assert_eq!(world.row(1)[1], Value::Integer(3));
+
         world.call("update", 7, &[number(1), number(4), text("old"), at.clone(), number(1)]).unwrap();
         assert_eq!(world.row(1)[1], Value::Integer(4));
+
         let error = world.call("update", 7, &[None, number(4), text("old"), at, number(1)]).unwrap_err();
         assert!(error.ends_with("is missing"), "{error}");
     }

@@ -40,10 +40,12 @@ pub fn procedures() -> Vec<Procedure> {
         };
         list.iter().map(parameter).collect()
     };
+
     let single = Code::Single(Box::new(load_single_partition));
     let multi = Code::Multi(Box::new(load_multi_partition));
     let single_parameters = parameters(&[key, table, upsert, rows]);
     let multi_parameters = parameters(&[table, upsert, rows]);
+
     vec![
         Procedure::new("@LoadSinglepartitionTable", single_parameters, Kind::Single { parameter: 0 }, single),
         Procedure::new("@LoadMultipartitionTable", multi_parameters, Kind::Multi, multi),
@@ -70,9 +72,11 @@ impl<'a> Load<'a> {
         if given == 0 || !given.is_multiple_of(3) {
             return Err(ParameterError::count(procedure, skip + 3, reader.total()).into());
         }
+
         for _ in 0..skip {
             reader.next_param().map_err(ParameterError::from)?;
         }
+
         let loads = (0..given / 3).map(|_| Load::read(catalog, &mut reader)).collect::<Result<_, _>>()?;
         reader.finish().map_err(ParameterError::from)?;
         Ok(loads)
@@ -89,6 +93,7 @@ impl<'a> Load<'a> {
                 format!("expected {expected}, found {}", raw.type_name()),
             ))
         };
+
         let table = next()?;
         let upsert = next()?;
         let rows = next()?;
@@ -106,6 +111,7 @@ impl<'a> Load<'a> {
         if upsert && def.primary_key.is_none() {
             return Err(Abort::Row(format!("cannot upsert into {} because it has no primary key", def.name)));
         }
+
         if !(def.values_min()..=def.visible().len()).contains(&rows.column_count()) {
             return Err(rows_error(format!(
                 "got {} columns, but {} has {}",
@@ -114,6 +120,7 @@ impl<'a> Load<'a> {
                 def.visible().len()
             )));
         }
+
         Ok(Load { table, upsert, rows })
     }
 
@@ -128,12 +135,14 @@ impl<'a> Load<'a> {
             Abort::Write(error) => WriteError::message(&error, catalog),
             other => other.to_string(),
         };
+
         for row in self.rows.rows() {
             let malformed = |e: &dyn std::fmt::Display| Abort::Row(format!("row {}: {e}", count + 1));
             let values = row.and_then(|row| row.to_values()).map_err(|error| malformed(&error))?;
             visit(values).map_err(|abort| Abort::Row(format!("row {}: {}", count + 1, text(abort))))?;
             count += 1;
         }
+
         Ok(count)
     }
 }
@@ -151,6 +160,7 @@ fn put(store: &mut Store, table: TableId, upsert: bool, values: &[Value], now_us
     } else {
         dynamic::insert(store, table, values, now_us)?;
     }
+
     Ok(())
 }
 
@@ -164,10 +174,12 @@ fn load_single_partition(tx: &mut Tx<'_>, bytes: &[u8], results: &mut Results<'_
             let name = &catalog.table(table).name;
             return Err(Abort::Row(format!("{name} is replicated: use @LoadMultipartitionTable")));
         }
+
         let count =
             load.for_each_row(&catalog, |values| put(tx.store_mut(), table, upsert, &values, now_us))?;
         results.scalar("modified_tuples", count);
     }
+
     Ok(())
 }
 
@@ -185,6 +197,7 @@ fn distribute_rows(tx: &mut MultiTx<'_>, catalog: &Catalog, load: Load<'_>) -> R
     let upsert = load.upsert;
     let now_us = tx.now_us();
     let def = catalog.table(table);
+
     load.for_each_row(catalog, |values| {
         let partitions = match def.partition_column {
             // An unpartitioned stream is not replicated, so each row goes to only one partition.
@@ -195,6 +208,7 @@ fn distribute_rows(tx: &mut MultiTx<'_>, catalog: &Catalog, load: Load<'_>) -> R
                 partition..partition + 1
             }
         };
+
         for partition in partitions {
             put(tx.partition(partition).store_mut(), table, upsert, &values, now_us)?;
         }

@@ -152,14 +152,17 @@ fn convert_parameter(raw: &RawParam<'_>, to: Type) -> Result<Value, ValueError> 
     if is_null(raw, to) {
         return Ok(Value::Null);
     }
+
     if let (RawParam::Varchar(text), Type::Varchar { max, in_bytes }) = (raw, to) {
         // Avoid `convert`, which would copy the string again.
         check_text_length(text, max, in_bytes)?;
         return Ok(Value::from(*text));
     }
+
     let value = raw
         .to_value()
         .ok_or_else(|| ValueError::Invalid(format!("cannot convert {} to {to}", raw.type_name())))?;
+
     convert(&value, to).or_else(|error| match (raw, to) {
         (RawParam::Varchar(text), Type::Timestamp) => lenient_timestamp(text).ok_or_else(|| error.into()),
         _ => Err(error.into()),
@@ -175,6 +178,7 @@ fn lenient_timestamp(text: &str) -> Option<Value> {
     if let Ok(micros) = text.parse() {
         return convert(&Value::BigInt(micros), Type::Timestamp).ok();
     }
+
     let mut padded = String::new();
     for field in text.split_inclusive(['-', ' ', ':']) {
         if field.bytes().take_while(u8::is_ascii_digit).count() == 1 {
@@ -182,6 +186,7 @@ fn lenient_timestamp(text: &str) -> Option<Value> {
         }
         padded.push_str(field);
     }
+
     timestamp::parse_timestamp(&padded).map(Value::Timestamp)
 }
 
@@ -237,6 +242,7 @@ fn narrow<T: TryFrom<i64>>(wide: i64, to: Type) -> Result<T, ValueError> {
         Type::Integer => i64::from(i32::MIN),
         _ => i64::MIN,
     };
+
     match T::try_from(wide) {
         Ok(v) if wide != smallest => Ok(v),
         _ => Err(ValueError::Invalid(format!("{wide} is out of range for {to}"))),
@@ -257,6 +263,7 @@ impl FromParameter for bool {
             Some(text) if text.eq_ignore_ascii_case("false") => return Ok(false),
             _ => {}
         }
+
         match convert_integer(raw, Type::TinyInt)? {
             0 => Ok(false),
             1 => Ok(true),
@@ -331,6 +338,7 @@ pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u
     if let Some(key) = raw.as_integer().filter(|_| key_type.is_integer()) {
         return Ok(ring.partition_of_int(key));
     }
+
     match (key_type, raw) {
         (_, raw) if is_null(raw, key_type) => {
             Err(ValueError::Invalid("must not be NULL because it is the partitioning key".to_string()))
@@ -370,6 +378,7 @@ mod tests {
         {
             assert_eq!(parse(text), Ok(Value::Timestamp(1_714_979_289_500_000)), "{text}");
         }
+
         for text in ["", "\"", "2024-2-30", "24-5-6", "\"2024-05-06", "99999999999999999999"] {
             assert!(parse(text).is_err(), "{text}");
         }

@@ -153,9 +153,11 @@ mod tests {
     fn set_matches_sorted_list() {
         for count in 0..=256 {
             assert!(PartitionSet::all(count).iter().eq(0..count));
+
             let members: Vec<u16> = (0..256).rev().step_by(usize::from(count) + 1).rev().collect();
             let set: PartitionSet = members.iter().copied().collect();
             assert_eq!(set.iter().collect::<Vec<_>>(), members);
+
             for id in 0..256 {
                 assert_eq!(set.position(id), members.binary_search(&id).ok());
             }

@@ -254,6 +254,7 @@ impl<'a> Arguments<'a> {
             self.reader = quick;
             return Ok(value);
         }
+
         // Run the slow path on a copy so that the reader can stay in registers.
         let mut slow = Arguments { ..*self };
         let value = slow.take_any();

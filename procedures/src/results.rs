@@ -59,6 +59,7 @@ impl<'a> Results<'a> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; 4]);
         result.write(self.bytes);
+
         let length = i32::try_from(self.bytes.len() - start - 4).expect("a result is smaller than 2 GiB");
         self.bytes[start..start + 4].copy_from_slice(&length.to_be_bytes());
         self.tables += 1;
@@ -123,6 +124,7 @@ impl<R: ToRow> ToResults for Option<R> {
         if self.is_some() || !R::NULL_WHEN_MISSING {
             return results.rows(self);
         }
+
         results.one_row(&TableHeader::new(R::COLUMNS.iter().copied()), |row| {
             row.put_null();
         });

@@ -54,6 +54,7 @@ fn compile(
             .map_err(|error| plpgsql::locate(error, source, is_new)),
         None => compile_sql(declaration, declaration.statements()?, catalog, budget),
     };
+
     let tables = declaration.partition.iter().map(|clause| catalog.table(clause.table).name.clone());
     // Prefetch string data too, because an UPDATE copies the whole row.
     Some(procedure.map(|procedure| Procedure {
@@ -82,6 +83,7 @@ pub fn broken_by_change(
         if same.any(|existing| matches!(compile(existing, false, (before, old), earlier), Some(Err(_)))) {
             return None;
         }
+
         Some(SqlError {
             message: format!("procedure {} would be invalid: {error}", declaration.name),
             ..error
@@ -96,6 +98,7 @@ pub fn broken_by_change(
             .query_views
             .iter()
             .find_map(|view| plan_error(view, after, budget).filter(|_| was_valid(view)))?;
+
         Some(error.within("a view would be invalid"))
     })?;
 
@@ -124,6 +127,7 @@ fn compile_sql(
     let script = Script::parse(text, budget)?
         .ok_or_else(|| invalid("a procedure cannot change the schema".to_string()))?;
     let mut types = vec![SqlType::Unknown; script.parameters()];
+
     if let Some(clause) = &declaration.partition {
         let count = types.len();
         let key = types.get_mut(clause.parameter).ok_or_else(|| {
@@ -135,6 +139,7 @@ fn compile_sql(
         })?;
         *key = catalog.table(clause.table).columns[clause.column].column_type.into();
     }
+
     let plans = plan(&script, &PlanContext { types: &types, ..PlanContext::new(catalog) })?;
     let mut writes = false;
     let mut is_replicated = true;
@@ -155,12 +160,14 @@ fn compile_sql(
             Statement::Write(_) => writes = true,
         }
     }
+
     let kind = match &declaration.partition {
         Some(clause) => Kind::Single { parameter: clause.parameter },
         None if declaration.directed => Kind::Directed,
         None if is_replicated && !writes => Kind::Anywhere,
         None => Kind::Multi,
     };
+
     let parameters = declare_parameters(&plans.parameters);
     let mut tables: Vec<_> = plans.statements.iter().map(result_columns).collect();
     let headers = tables.iter().map(|table| TableHeader::new(table.iter().map(|it| (it.0.as_str(), it.1))));
@@ -173,6 +180,7 @@ fn compile_sql(
             .collect(),
         statements: headers.zip(plans.statements).collect(),
     };
+
     let mut procedure = Procedure::new(&declaration.name, parameters, kind, body.into_code(kind));
     procedure.result_types = tables.iter().map(|table| table.iter().map(|it| it.1).collect()).collect();
     procedure.result_columns = tables.pop().unwrap_or_default();
@@ -192,6 +200,7 @@ fn declare_parameters(planned: &[tollgate_sql::Parameter]) -> Vec<Parameter> {
         let column_type = parameter.sql_type.element().unwrap_or(parameter.sql_type).column_type();
         parameters.push(Parameter { name, column_type, nullable: true, omittable: false });
     }
+
     parameters
 }
 
@@ -267,6 +276,7 @@ impl Body {
                 self.run(CallContext::multi(tx), tx.stores(), bytes, results)
             }));
         }
+
         Code::Single(Box::new(move |tx, bytes, results| {
             self.run(CallContext::single(tx), &mut [tx.store_mut()], bytes, results)
         }))
@@ -282,6 +292,7 @@ impl Body {
         let parameters = &mut SmallVec::new();
         let watch = &mut call.watch();
         self.read(bytes, parameters)?;
+
         let environment = &mut call.environment(parameters, watch);
         let mut size = ChangeSize::default();
         let mut bytes_left = RESULT_BYTES_MAX;
@@ -299,6 +310,7 @@ impl Body {
                 results.one_row(header, |row| _ = row.put_i64(count as i64));
                 continue;
             };
+
             results.table(header, |table| {
                 outcome = match statement {
                     Statement::Query(query) => query.visit(Partitions::Stores(stores), environment, |row| {
@@ -312,6 +324,7 @@ impl Body {
             });
             outcome?;
         }
+
         Ok(())
     }
 
@@ -321,15 +334,18 @@ impl Body {
         if reader.total() != self.parameters.len() {
             return Err(ParameterError::count(&self.name, self.parameters.len(), reader.total()));
         }
+
         for (position, (parameter, sql_type)) in self.parameters.iter().enumerate() {
             if let Some(number) = take_integer(&mut reader, *sql_type) {
                 data.push(Datum::Integer(number));
                 continue;
             }
+
             let raw = reader.next_param()?.expect("the parameter count was checked");
             let invalid = |reason| ParameterError::value(&parameter.name, position, reason);
             data.push(datum_of(&raw, *sql_type).map_err(invalid)?);
         }
+
         Ok(reader.finish()?)
     }
 }
@@ -351,6 +367,7 @@ fn write_row<'d, I: Iterator<Item = &'d Datum>>(
     if !fits || table.len() > bytes_max {
         return Err(result_too_large());
     }
+
     Ok(())
 }
 
@@ -387,8 +404,10 @@ pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, ValueError> {
                 )))
             }
         };
+
         elements.enumerate().map(element).collect::<Result<_, _>>().map(Datum::Array)
     };
+
     match (*raw, to) {
         _ if is_null(raw, to.column_type()) => Ok(Datum::Null),
         (RawParam::Array(mut elements), SqlType::Array(_) | SqlType::Unknown) => array(&mut elements),

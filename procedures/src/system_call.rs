@@ -151,11 +151,13 @@ pub struct FailedResponse(pub String);
 /// Returns the status text if the result was too large for a response.
 pub fn decode_response<A: Message>(frame: Vec<u8>) -> Result<A, FailedResponse> {
     const WELL_FORMED: &str = "server-generated frames are well formed";
+
     let response: Result<_, ResponseError> = Response::from_frame(&frame);
     let response = response.expect(WELL_FORMED);
     if response.status != Status::Success {
         return Err(FailedResponse(response.status_text.unwrap_or_default().to_string()));
     }
+
     let length = size_of::<i32>();
     let start = response.tables.bytes.as_ptr() as usize - frame.as_ptr() as usize + length;
     let mut from = BytesMut::from(Bytes::from(frame));
@@ -353,6 +355,7 @@ mod tests {
             any::<[u8; 3]>(),
             parts,
         );
+
         fields.prop_map(|(is_good, name, number, maybe, id, parts)| {
             let verdict = if is_good { Verdict::Good } else { Verdict::Bad };
             Whole { verdict, name, number, maybe, id, parts }

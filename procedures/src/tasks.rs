@@ -94,6 +94,7 @@ impl Tasks {
         let task: Shared = Arc::new(Mutex::new(task));
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.last_number += 1;
+
         let number = waiting.last_number;
         waiting.tasks.insert(number, task.clone());
         Ticket { tasks: self, number, task }
@@ -140,6 +141,7 @@ pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
             tasks.run(number(call), tx.checkpoint(), &mut [tx.store_mut()])
         })
     }
+
     fn everywhere<C: SystemCall<Answer = Vec<i64>> + 'static>(
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
@@ -148,6 +150,7 @@ pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
             tasks.run(number(call), tx.checkpoint(), tx.stores())
         })
     }
+
     [
         in_partition(tasks.clone(), |ReadTaskInPartition { number }| number).read_only().bounded(),
         everywhere(tasks.clone(), |ReadTaskEverywhere { number }| number).read_only().bounded(),

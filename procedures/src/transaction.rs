@@ -323,6 +323,7 @@ impl<'a> MultiTx<'a> {
         for partition in 0..self.partitions() {
             last = Some(change(&mut self.partition(partition))?);
         }
+
         Ok(last.expect("a node has at least one partition"))
     }
 }

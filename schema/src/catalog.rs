@@ -190,6 +190,7 @@ impl CheckDef {
             let is_prefix = |next: &crate::lexer::Token<'_>| {
                 next.kind == Kind::String || next.is_any(&["(", ".", "TIME", "ZONE"])
             };
+
             // Functions, types and date parts can have the same names as columns.
             let is_date_part = follows(1, &["("]) && follows(2, &["EXTRACT"]);
             let is_column = matches!(token.kind, Kind::Word | Kind::QuotedName)
@@ -199,6 +200,7 @@ impl CheckDef {
             let column = is_column.then(|| table.column(&token.value())).flatten();
             columns.extend(column.filter(|column| !columns.contains(column)));
         }
+
         columns
     }
 }
@@ -517,6 +519,7 @@ impl TableDef {
             personal: false,
             added: 0,
         };
+
         TableDef {
             name: format!("{DROPPED_PREFIX}{id}"),
             layout: Layout::new([column.column_type]),

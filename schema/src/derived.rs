@@ -89,11 +89,13 @@ impl Derived {
             table.ttl.as_ref().map(|ttl| (table.columns[ttl.column].name.clone(), ttl.unit_us))
         };
         let period_us = |table: &TableDef| table.ttl.as_ref().map(|ttl| ttl.period_us);
+
         // Each table expires at its own pace, so a longer TTL would revive different rows in each.
         let has_same_rows = ttl_base(old) == ttl_base(new) && period_us(new) <= period_us(old);
         let TableKind::Table(TableOrganization::History { key, time }) = table.kind else {
             return has_same_rows.then_some(Derived::DecisionIds { source });
         };
+
         let old_type = table.columns[key].column_type;
         let key = new.column(&table.columns[key].name)?;
         let time = new.column(&table.columns[time].name)?;
@@ -114,6 +116,7 @@ impl Derived {
                     unique: false,
                     nulls_distinct: false,
                 };
+
                 let mut columns = source.columns.clone();
                 columns[key].nullable = false;
                 TableDef {
@@ -154,6 +157,7 @@ pub fn reconcile(before: &Catalog, after: &Catalog, mut wanted: BTreeSet<Derived
             _ => TableDef::dropped(id),
         };
     }
+
     for derived in wanted {
         if result.find(BACKFILLS).is_none() {
             result.tables.push(parse_table(&format!(
@@ -163,5 +167,6 @@ pub fn reconcile(before: &Catalog, after: &Catalog, mut wanted: BTreeSet<Derived
         }
         result.tables.push(derived.definition(after, result.tables.len() as TableId));
     }
+
     result
 }

@@ -79,6 +79,7 @@ pub fn parse_signed_us(text: &str) -> Result<i64, DurationError> {
     };
     let too_long = || DurationError::Overflow(text.to_string());
     let mut total = 0_i64;
+
     loop {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
         let (number, after) = rest.split_at(digits);
@@ -88,10 +89,12 @@ pub fn parse_signed_us(text: &str) -> Result<i64, DurationError> {
         let (Some((_, unit_us)), false) = (known, number.is_empty()) else {
             return Err(syntax_error(text, number, unit));
         };
+
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         if fraction.contains('.') || whole.is_empty() {
             return Err(syntax_error(text, number, unit));
         }
+
         let whole: i64 = whole.parse().map_err(|_| too_long())?;
         let mut part = whole.checked_mul(*unit_us).ok_or_else(too_long)?;
         let mut digit_us = *unit_us;
@@ -99,10 +102,12 @@ pub fn parse_signed_us(text: &str) -> Result<i64, DurationError> {
             digit_us /= 10;
             part = part.checked_add(i64::from(digit - b'0') * digit_us).ok_or_else(too_long)?;
         }
+
         total = total.checked_add(part).ok_or_else(too_long)?;
         if after.is_empty() {
             return Ok(if is_negative { -total } else { total });
         }
+
         rest = after;
     }
 }
@@ -112,6 +117,7 @@ fn syntax_error(text: &str, number: &str, unit: &str) -> DurationError {
     let number = if number.is_empty() { "1" } else { number };
     let word = unit.trim().to_ascii_lowercase();
     let suggestion = SUGGESTIONS.iter().find(|(name, _)| *name == word).map(|(_, unit)| *unit);
+
     match suggestion {
         Some(days) if days.len() > 2 => DurationError::CalendarUnit { text, days },
         Some(unit) => DurationError::MisspelledUnit { text, suggestion: format!("{number}{unit}") },
@@ -127,6 +133,7 @@ pub fn write(micros: i64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if micros < 0 {
         f.write_str("-")?;
     }
+
     let mut rest = micros.unsigned_abs();
     for (unit, unit_us) in &UNITS[1..7] {
         let unit_us = unit_us.unsigned_abs();
@@ -135,6 +142,7 @@ pub fn write(micros: i64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             rest %= unit_us;
         }
     }
+
     Ok(())
 }
 
@@ -155,6 +163,7 @@ mod tests {
         ] {
             assert_eq!(parse_signed_us(text), Ok(micros), "{text}");
         }
+
         for (text, part) in [
             ("1hour", "did you mean \"1h\""),
             ("10 minutes", "did you mean \"10m\""),

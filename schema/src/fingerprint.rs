@@ -20,6 +20,7 @@ pub fn fingerprint(catalog: &Catalog) -> u32 {
         // The organization can depend on an index, and the rendered DDL omits indexes.
         writeln!(text, "{}", organization(table)).expect("writing to a String cannot fail");
     }
+
     crc32c::crc32c(text.as_bytes())
 }
 
@@ -49,6 +50,7 @@ fn strip(table: &mut TableDef) {
         key.clear();
         *topic = None;
     }
+
     for column in &mut table.columns {
         column.default = Value::Null;
         column.default_now = false;
@@ -80,6 +82,7 @@ mod tests {
             "CREATE TABLE t (a INTEGER NOT NULL, b TIMESTAMP NOT NULL);",
             "CREATE STREAM t (a INTEGER NOT NULL, b TIMESTAMP NOT NULL);",
         ];
+
         let mut all: Vec<u32> = others.into_iter().chain([TABLE]).map(fingerprint_of).collect();
         all.sort_unstable();
         all.dedup();

@@ -128,6 +128,7 @@ impl Token<'_> {
             }
             _ => return Ok(()),
         };
+
         Err(E::at_token(*self, message))
     }
 }
@@ -232,6 +233,7 @@ fn scan(text: &str) -> Option<(Option<Kind>, usize)> {
             (Some(Kind::Symbol), Some(operator.map_or(first.len_utf8(), |operator| operator.len())))
         }
     };
+
     Some(length.map_or((Some(Kind::Unterminated), text.len()), |length| (kind, length)))
 }
 
@@ -260,6 +262,7 @@ fn comment_length(bytes: &[u8]) -> Option<usize> {
             _ => (at + 1, depth),
         };
     }
+
     Some(at)
 }
 
@@ -272,6 +275,7 @@ fn number_length(bytes: &[u8]) -> usize {
     if let [b'e' | b'E', b'0'..=b'9', ..] | [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] = bytes[end..] {
         end = digits(end + 2);
     }
+
     end + usize::from(bytes.get(end) == Some(&b'L'))
 }
 
@@ -299,8 +303,10 @@ impl StatementEnd {
                 _ if token.is("END") => self.blocks -= 1,
                 _ => {}
             }
+
             self.follows_as = token.is("AS");
         }
+
         self.blocks == 0 && token.text == ";"
     }
 }
@@ -340,6 +346,7 @@ impl<'a> Locator<'a> {
                 _ => Position { line, column: column.saturating_add(1) },
             };
         }
+
         self.offset = offset;
         self.position
     }

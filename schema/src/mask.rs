@@ -38,6 +38,7 @@ impl Mask {
         for column in table.columns.iter_mut().filter(|_| has_copies) {
             column.personal = NOTIFICATION_COLUMNS.contains(&column.name.as_str());
         }
+
         if let TableKind::View(view) = &table.kind {
             let source = catalog.table(view.source);
             // A computed value may depend on any source column.
@@ -48,16 +49,19 @@ impl Mask {
                 | GroupExpr::Truncate { column, .. }
                 | GroupExpr::TimeWindow { column, .. } => is_personal(column),
             });
+
             let aggregates = view.aggregates.iter().map(|aggregate| match *aggregate {
                 Aggregate::Sum(column) | Aggregate::Min(column) | Aggregate::Max(column) => {
                     is_personal(column)
                 }
                 Aggregate::CountAll | Aggregate::Count(_) | Aggregate::CountDistinct(_) => false,
             });
+
             for (column, personal) in table.columns.iter_mut().zip(groups.chain(aggregates)) {
                 column.personal = personal;
             }
         }
+
         table.has_personal().then_some(Mask { table })
     }
 
@@ -140,6 +144,7 @@ mod tests {
             let mut fixed = Vec::new();
             let mut tail = Vec::new();
             let given = if name.starts_with("VAR") { Value::Varchar("42".into()) } else { Value::BigInt(42) };
+
             encode_row(table, &[given, Value::Integer(7)], 0, &mut fixed, &mut tail).unwrap();
             let row = RowRef { fixed: &fixed, tail: &tail };
             let shown = decode_row(table, Mask::of(&catalog, 0).unwrap().row(row).as_ref());
@@ -155,6 +160,7 @@ mod tests {
                  CREATE VIEW v AS SELECT a, b, COUNT(*), MAX(b) FROM t GROUP BY a, b;"
             );
             let catalog = ddl::parse(&ddl::render(&ddl::parse(&text).unwrap())).unwrap();
+
             Mask::of(&catalog, 1)
                 .map(|mask| mask.table.columns.iter().map(|c| c.personal).collect::<Vec<_>>())
         };

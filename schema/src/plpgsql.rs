@@ -78,6 +78,7 @@ impl ParameterDecl {
             ("timestamp", &["timestamp without time zone"]),
             ("timestamptz", &["timestamp with time zone"]),
         ];
+
         let text = &self.type_name.text;
         let words = crate::lexer::Lexer::new(text).filter(|token| token.kind == crate::lexer::Kind::Word);
         let name = Vec::from_iter(words.map(|word| word.value())).join(" ");

@@ -57,6 +57,7 @@ pub fn encode_row(
             given: values.len(),
         });
     }
+
     encode_columns(table, fixed, tail, |position, column| match values.get(position) {
         Some(value) => column.put_value(value.borrow()),
         None => column.put_default(now_us),
@@ -82,6 +83,7 @@ pub fn encode_columns(
             return Err(error);
         }
     }
+
     debug_assert_eq!(fixed.len(), before.0 + table.layout.fixed_width);
     Ok(())
 }
@@ -116,6 +118,7 @@ impl ColumnWriter<'_> {
         let Type::Varchar { max, in_bytes } = self.column.column_type else {
             return self.put_value(&Value::from(text));
         };
+
         check_text_length(text, max, in_bytes)
             .map_err(|error| conversion_error(self.table, self.column, error))?;
         write_tail(text.as_bytes(), self.tail);
@@ -132,9 +135,11 @@ impl ColumnWriter<'_> {
         let Type::Varbinary { max } = self.column.column_type else {
             panic!("column {} is not VARBINARY", self.column.name)
         };
+
         let start = self.tail.len();
         write_tail(&[], self.tail);
         write(self.tail);
+
         let (length, bytes) = self.tail[start..].split_first_chunk_mut().expect("`write` only appends");
         *length = (bytes.len() as u32).to_le_bytes();
         check_binary_length(bytes, max).map_err(|error| conversion_error(self.table, self.column, error))
@@ -166,6 +171,7 @@ pub fn encode(
     if value.is_null() && !column.nullable {
         return Err(RowError::NotNull { table: table.name.clone(), column: column.name.clone() });
     }
+
     match (value, column.column_type) {
         (Value::Varchar(text), Type::Varchar { max, in_bytes }) => {
             check_text_length(text, max, in_bytes).map_err(|error| conversion_error(table, column, error))?;
@@ -175,6 +181,7 @@ pub fn encode(
         }
         _ => {}
     }
+
     write(value, column.column_type, fixed, tail);
     Ok(())
 }
@@ -277,11 +284,13 @@ fn fixed_value(row: RowRef<'_>, offset: usize, column_type: Type) -> Value {
             _ => Value::BigInt(number),
         };
     }
+
     let bytes = &row.fixed[offset..offset + width];
     if column_type == Type::Float {
         let number = f64::from_le_bytes(bytes.try_into().expect("a FLOAT is eight bytes"));
         return if number <= NULL_FLOAT { Value::Null } else { Value::Float(number) };
     }
+
     let unscaled = i128::from_le_bytes(bytes.try_into().expect("a DECIMAL is sixteen bytes"));
     if unscaled == NULL_DECIMAL { Value::Null } else { Value::Decimal(Decimal(unscaled)) }
 }
@@ -305,6 +314,7 @@ mod tests {
             assert_eq!((fixed, tail), (vec![9], vec![9]), "nothing is appended on error");
             return Err(error.to_string());
         }
+
         let image = [&fixed[1..], &tail[1..]].concat();
         let (row, rest) = table.layout.split(&image).unwrap();
         assert_eq!(rest, b"");
@@ -333,6 +343,7 @@ mod tests {
         check(&[null.clone(), null.clone()], "T.B must not be NULL");
         check(&[Value::Integer(128)], "T.A: 128 is out of range for TINYINT");
         check(&[Value::TinyInt(-128)], "T.A: -128 is out of range for TINYINT");
+
         let mut long = vec![Value::TinyInt(1); 6];
         long.push(Value::Varchar("sieben".to_owned()));
         check(&long, "T.G: a value of 6 characters is too long for VARCHAR(5)");

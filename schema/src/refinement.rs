@@ -75,6 +75,7 @@ impl DeclaredType {
             let is_time = matches!(declared.refinement, Some(Refinement::Time(_)));
             (std::mem::discriminant(&storage), is_time, declared.is_json())
         };
+
         family(self) == family(other)
     }
 
@@ -94,6 +95,7 @@ impl DeclaredType {
             Some(micros) => Value::Timestamp(micros),
             None => convert(value, self.storage)?,
         };
+
         refinement
             .round(&value)
             .ok_or_else(|| ConvertError::Overflow { value: value.to_string(), refinement })
@@ -124,11 +126,13 @@ impl Refinement {
     pub fn round(self, value: &Value) -> Option<Value> {
         /// PostgreSQL rounds timestamps away from its own epoch, 2000-01-01.
         const EPOCH_US: i128 = 946_684_800_000_000;
+
         let round_time = |micros: i64, origin: i128| {
             let dropped = 6_u8.saturating_sub(self.time_precision().unwrap_or(6));
             let rounded = origin + round_digits(i128::from(micros) - origin, dropped.into());
             i64::try_from(rounded).ok().map(Value::Timestamp)
         };
+
         match (self, value) {
             (Refinement::Numeric { precision, scale }, Value::Decimal(Decimal(unscaled))) => {
                 let dropped = DECIMAL_SCALE.saturating_sub(scale.into());
@@ -172,6 +176,7 @@ impl fmt::Display for Refinement {
             Refinement::Json => "JSON",
             Refinement::Jsonb => "JSONB",
         })?;
+
         self.time_precision().map_or(Ok(()), |digits| write!(f, "({digits})"))
     }
 }

@@ -41,6 +41,7 @@ impl Ring {
     /// Panics if `partitions` is 0 or greater than 16,384.
     pub fn new(partitions: u16) -> Ring {
         assert!(partitions > 0 && usize::from(partitions) <= TOKENS, "invalid partition count {partitions}");
+
         let mut slots = Box::new([0u16; TOKENS]);
         // The tokens of each partition, in descending order.
         let mut owned: Vec<Vec<usize>> = vec![(0..TOKENS).rev().collect()];
@@ -54,12 +55,14 @@ impl Ring {
                 if owned[from].len() - owned[to].len() <= 1 {
                     break;
                 }
+
                 let token = owned[from].pop().expect("the most loaded partition has tokens");
                 let index = owned[to].partition_point(|t| *t > token);
                 owned[to].insert(index, token);
                 slots[token] = to as u16;
             }
         }
+
         let runs = std::array::from_fn(|run| {
             let run = &slots[run * RUN..][..RUN];
             u8::try_from(run[0]).ok().filter(|_| run.iter().all(|partition| *partition == run[0]))
@@ -117,17 +120,20 @@ impl Ring {
             out.extend_from_slice(&token.to_be_bytes());
             out.extend_from_slice(&i32::from(partition).to_be_bytes());
         }
+
         out
     }
 
     /// Encodes the ring as a JSON object that maps tokens to partitions. The protocol sends it gzipped.
     pub fn json_config(&self) -> String {
         use std::fmt::Write;
+
         let mut out = String::with_capacity(TOKENS * 16);
         for (token, partition) in self.tokens() {
             let comma = if out.is_empty() { '{' } else { ',' };
             write!(out, "{comma}\"{token}\":{partition}").expect("writing to a String cannot fail");
         }
+
         out.push('}');
         out
     }
@@ -142,6 +148,7 @@ impl Ring {
                 KeyKind::Varchar => self.partition_of_bytes(key.to_string().as_bytes()),
                 KeyKind::Varbinary => self.partition_of_bytes(&key.to_be_bytes()),
             };
+
             let entry = &mut found[usize::from(partition)];
             if entry.is_none() {
                 *entry = Some(key);
@@ -151,6 +158,7 @@ impl Ring {
                 }
             }
         }
+
         found.into_iter().map(|key| key.expect("a key was found for every partition")).collect()
     }
 }
@@ -194,6 +202,7 @@ pub fn token_of_bytes(key: &[u8]) -> i32 {
         h2 = (h2 ^ mix_k2(word(&block[8..]))).rotate_left(31).wrapping_add(h1);
         h2 = h2.wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
+
     let (low, high) = blocks.remainder().split_at(blocks.remainder().len().min(8));
     h1 ^= mix_k1(word(low)) ^ key.len() as u64;
     h2 ^= mix_k2(word(high)) ^ key.len() as u64;
@@ -284,6 +293,7 @@ mod tests {
             let tokens: Vec<_> = ring.tokens().collect();
             let edges = tokens.iter().flat_map(|(t, _)| [t.saturating_sub(1), *t, t + 1]);
             let random = (0..5_000).map(|_| rng.random());
+
             for hash in edges.chain(random).chain([i32::MIN, i32::MAX]) {
                 let at = tokens.partition_point(|(token, _)| *token <= hash) - 1;
                 assert_eq!(ring.partition_of_token(hash), tokens[at].1, "hash {hash}");
@@ -297,6 +307,7 @@ mod tests {
             let ring = Ring::new(partitions);
             let mut loads = vec![0; usize::from(partitions)];
             ring.tokens().for_each(|(_, p)| loads[usize::from(p)] += 1);
+
             let min = loads.iter().min().unwrap();
             let max = loads.iter().max().unwrap();
             assert!(max - min <= 1, "{loads:?}");
@@ -309,6 +320,7 @@ mod tests {
         let raw = ring.raw_config();
         assert_eq!(raw.len(), 4 + 16_384 * 8);
         assert_eq!(raw[..8], [0, 0, 0x40, 0, 0x80, 0, 0, 0]);
+
         let json = ring.json_config();
         assert!(json.starts_with(&format!("{{\"-2147483648\":{}", ring.slots[0])), "{}", &json[..40]);
         assert!(json.ends_with('}'));
@@ -322,9 +334,11 @@ mod tests {
             assert_eq!(usize::from(ring.partition_of_int(i64::from(key))), partition);
             assert!((0..key).all(|k| usize::from(ring.partition_of_int(i64::from(k))) != partition));
         }
+
         for (partition, key) in ring.keys(KeyKind::Varchar).into_iter().enumerate() {
             assert_eq!(usize::from(ring.partition_of_bytes(key.to_string().as_bytes())), partition);
         }
+
         for (partition, key) in ring.keys(KeyKind::Varbinary).into_iter().enumerate() {
             assert_eq!(usize::from(ring.partition_of_bytes(&key.to_be_bytes())), partition);
         }

@@ -60,9 +60,11 @@ impl Layout {
         order.sort_by_key(|&column| columns[usize::from(column)].added);
         let physical = Layout::new(order.iter().map(|&column| columns[usize::from(column)].column_type));
         let mut slots = physical.slots.clone();
+
         for (&column, slot) in order.iter().zip(&physical.slots) {
             slots[usize::from(column)] = *slot;
         }
+
         Layout { slots, order, ..physical }
     }
 
@@ -82,6 +84,7 @@ impl Layout {
                 }
             });
         }
+
         self
     }
 
@@ -140,6 +143,7 @@ impl Layout {
         if self.tail_columns == 0 {
             return Ok((RowRef { fixed, tail: &[] }, rest));
         }
+
         let length = self.tail_length(rest)?;
         let (tail, rest) = rest.split_at(length);
         Ok((RowRef { fixed, tail }, rest))
@@ -156,12 +160,15 @@ impl Layout {
             if length == TAIL_NULL {
                 continue;
             }
+
             let left = bytes.len() - at;
             if length > VALUE_BYTES_MAX || length as usize > left {
                 return Err(ImageError::TailValue { ordinal, length, left });
             }
+
             at += length as usize;
         }
+
         Ok(at)
     }
 }
@@ -225,6 +232,7 @@ impl RowBuf {
                     "value of {} bytes is too long",
                     value.len()
                 );
+
                 self.tail.extend_from_slice(&(value.len() as u32).to_le_bytes());
                 self.tail.extend_from_slice(value);
             }
@@ -246,6 +254,7 @@ mod tests {
         let mut row = RowBuf { fixed: vec![1, 0, 0, 0x80, 0xFF], tail: Vec::new() };
         row.push_tail(Some(b"abc"));
         row.push_tail(None);
+
         let mut bytes = [row.fixed.clone(), row.tail.clone()].concat();
         bytes.extend_from_slice(b"next");
         let (split, rest) = layout().split(&bytes).unwrap();
@@ -272,6 +281,7 @@ mod tests {
             personal: false,
             added,
         };
+
         let columns = [
             column(Type::Integer, 0),
             column(Type::BigInt, 2),
@@ -279,6 +289,7 @@ mod tests {
             column(text, 0),
             column(Type::TinyInt, 0),
         ];
+
         let layout = Layout::from_columns(&columns);
         let fixed = |offset| Slot::Fixed { offset };
         let tail = |ordinal| Slot::Tail { ordinal };
@@ -292,11 +303,14 @@ mod tests {
         let mut row = RowBuf { fixed: vec![0; 5], tail: Vec::new() };
         row.push_tail(Some(b"abc"));
         row.push_tail(Some(b""));
+
         let bytes = [row.fixed.clone(), row.tail.clone()].concat();
         assert!(layout().split(&bytes).is_ok());
+
         for cut in 0..bytes.len() {
             assert!(layout().split(&bytes[..cut]).is_err(), "cut at {cut}");
         }
+
         let long = [&bytes[..5], &(VALUE_BYTES_MAX + 1).to_le_bytes()].concat();
         let expected = ImageError::TailValue { ordinal: 0, length: VALUE_BYTES_MAX + 1, left: 0 };
         assert_eq!(layout().split(&long), Err(expected));

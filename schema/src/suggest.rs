@@ -15,6 +15,7 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
         let distance = strsim::osa_distance(&wanted, &folded);
         (distance <= distance_max).then_some((distance, candidate))
     });
+
     close.min_by_key(|(distance, _)| *distance).map(|(_, candidate)| candidate)
 }
 
@@ -48,6 +49,7 @@ mod tests {
         ] {
             assert_eq!(nearest(input, KNOWN), Some(suggestion), "{input}");
         }
+
         assert_eq!(did_you_mean("card", KNOWN), "; did you mean CARDS?");
     }
 

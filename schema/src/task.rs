@@ -105,6 +105,7 @@ impl fmt::Display for Schedule {
             Schedule::Every { ms } => ("EVERY", ms),
             Schedule::Cron(cron) => return write!(f, "CRON '{}'", cron.text),
         };
+
         let mut units = Schedule::UNITS.into_iter();
         let (unit, unit_ms) =
             units.find(|(_, unit_ms)| ms % unit_ms == 0).expect("the smallest unit is 1 ms");
@@ -144,13 +145,16 @@ impl Cron {
         let Ok(source) = <[&str; 6]>::try_from(text.split_whitespace().collect::<Vec<_>>()) else {
             return Err("CRON requires six fields: second, minute, hour, day, month and weekday".to_string());
         };
+
         let parser = CronParser::builder().dom_and_dow(true).build();
         let mut fields = ["*"; 6].map(String::from);
+
         // Add one field at a time, because croner's errors do not name the field.
         let mut add_field = |index: usize| {
             let field = source[index];
             let (name, min, max) = FIELDS[index];
             fields[index] = field.split(',').map(|item| normalize(item, max)).collect::<Vec<_>>().join(",");
+
             parser.parse(&fields.join(" ")).map_err(|_| {
                 format!(
                     "invalid CRON {name} `{field:.40}`: expected * or values from {min} to {max}, \
@@ -158,13 +162,16 @@ impl Cron {
                 )
             })
         };
+
         let mut pattern = add_field(0)?;
         for index in 1..FIELDS.len() {
             pattern = add_field(index)?;
         }
+
         if pattern.find_next_occurrence(&PROBE_START, true).is_err() {
             return Err("CRON specifies a day that does not exist in the given months".to_string());
         }
+
         Ok(Cron { text: source.join(" "), pattern: Box::new(pattern) })
     }
 
@@ -185,6 +192,7 @@ fn normalize(item: &str, max: u32) -> String {
         Some((range, step)) => (range, format!("/{}", number(step))),
         None => (item, String::new()),
     };
+
     match range.split_once('-') {
         // croner would read this as 0-7.
         Some((first, "SUN")) if number(first) == "0" => format!("SUN-SUN{step}"),
@@ -223,6 +231,7 @@ mod tests {
             let due_us = Cron::parse(cron).unwrap().next_us(parse_timestamp(after).unwrap());
             assert_eq!(due_us, parse_timestamp(next), "{cron}");
         }
+
         for (cron, part) in [
             ("* * * * *", "six fields"),
             ("60 * * * * *", "invalid CRON second"),

@@ -146,6 +146,7 @@ fn new_password() -> Result<String> {
         let line = std::io::stdin().lines().next();
         return Ok(line.context("standard input is empty; expected the password on the first line")??);
     }
+
     let prompt =
         |question| Term::stderr().write_str(question).and_then(|()| Term::stderr().read_secure_line());
     let password = prompt("New password: ")?;
@@ -183,6 +184,7 @@ impl Name {
             "user {name} already exists; use `tollgate user set-roles` or `tollgate user password` to \
              modify the user"
         );
+
         let is_first = !api.get::<SessionInfo>(&path(&["session"]))?.login_required;
         let password = has_password.then(new_password).transpose()?;
         let change = UserChange { password, roles: Some(roles), disabled: None };
@@ -191,6 +193,7 @@ impl Name {
             "\nAuthentication is now required on every port. Set TOLLGATE_USER={name} and \
              TOLLGATE_PASSWORD for further commands."
         );
+
         api.print(&response, |user| {
             format!("{name} created; roles: {}{}", cell(&user.roles), if is_first { &advice } else { "" })
         })
@@ -256,6 +259,7 @@ impl Role {
                         ("grants", |role| cell(&role.grants)),
                     ],
                 );
+
                 format!("{roles}\nPermissions (docs/operations/security.md): {}", cell(&list.permissions))
             }),
             RoleAction::Set { role: Name { name, api }, grants } => {
@@ -290,6 +294,7 @@ impl ApiKey {
                     expires_in: expires_in.map(DurationArg),
                     expires_at,
                 };
+
                 api.print(&api.post(&path(&["api-keys"]), &request)?, |created: &CreatedApiKey| {
                     eprintln!(
                         "{name} created; roles: {}\nStore the key now, because it is not shown again. Send it \

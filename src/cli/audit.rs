@@ -82,6 +82,7 @@ fn for_each_row(api: &Api, mut from: u64, mut visit: impl FnMut(AuditRow) -> Res
         rows.into_iter().map(AuditRow::from).try_for_each(&mut visit)?;
         bar.set_position(from);
     }
+
     Ok(())
 }
 
@@ -98,10 +99,12 @@ fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Re
             );
             is_anchored = true;
         }
+
         first.get_or_insert(row.serial);
         last = Some(row);
         Ok(())
     };
+
     match file {
         None => for_each_row(api, 0, visit)?,
         Some(file) => {
@@ -115,13 +118,16 @@ fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Re
             }
         }
     }
+
     ensure!(
         is_anchored,
         "anchor row not found: the audit log was truncated, or its oldest rows were trimmed"
     );
+
     let Some((first, last)) = first.zip(last) else {
         return print_line("the audit log is empty").map(|()| ExitCode::SUCCESS);
     };
+
     let anchor = format!("{}:{}", last.serial, last.hash);
     api.print(&json!({ "first": first, "last": last.serial, "anchor": anchor }), |_| {
         let rows = counted(grouped(last.serial - first + 1), "row");
@@ -146,6 +152,7 @@ impl Audit {
                         [row.serial.to_string(), time_text(row.at_us)].into_iter().chain(texts).collect(),
                     );
                 }
+
                 api.print(&page, |_| grid.render())
             }
             Action::Export { from, api } => {

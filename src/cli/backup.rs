@@ -72,6 +72,7 @@ impl Backup {
         let started = clock::now();
         let target =
             target::open_for_write(self.destination.location(), &self.destination.s3(), Retries::Command)?;
+
         // Check the address first, because reading the existing backups can take a long time.
         http::get(self.url.address()?, "/api/v1/health")?;
         let path =
@@ -81,14 +82,17 @@ impl Backup {
             let response = http::post(self.url.address()?, &path, &request)?;
             Ok(Box::new(response) as Box<dyn std::io::Read>)
         };
+
         let keep_s = self.keep.map(|keep| keep.as_secs());
         let saved = save::run(&*target, keep_s, &mut send, &mut Bar::default())?;
         for corruption in &saved.corrupt {
             eprintln!("warning: {corruption}");
         }
+
         if let Some(error) = &saved.pruning_error {
             eprintln!("warning: expired backups remain until a later run can delete them: {error}");
         }
+
         let taken = PointInTime(saved.taken_us);
         let seconds = started.elapsed().as_secs_f64();
         let all = bytes_text(saved.bytes);
@@ -98,6 +102,7 @@ impl Backup {
             let oldest = PointInTime(saved.oldest_us);
             print_line(&format!("{} backups retained, the oldest from {oldest}", saved.backups))?;
         }
+
         Ok(ExitCode::SUCCESS)
     }
 }

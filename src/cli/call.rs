@@ -49,12 +49,14 @@ impl Call {
         } else {
             convert(&catalog::procedure(&mut connection, &self.procedure)?, &self.arguments)?
         };
+
         let response = connection.call(&self.procedure, &values)?;
         print_notices(&response.notices);
         self.print(&response)?;
         if response.is_success() {
             return Ok(ExitCode::SUCCESS);
         }
+
         let CallResponse { status, status_text, .. } = &response;
         print_error(&format!("{} returned {}: {status_text}", self.procedure, status.name()));
         Ok(ExitCode::FAILURE)
@@ -71,6 +73,7 @@ impl Call {
             });
             return print_json(&line);
         }
+
         let tables: Vec<_> = response.tables.iter().map(table_text).collect();
         if tables.is_empty() { Ok(()) } else { print_line(tables.join("\n").trim_end()) }
     }
@@ -97,6 +100,7 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
             usage.join(", ")
         );
     }
+
     let convert = |(parameter, text): (&catalog::DeclaredField, &String)| match text.as_str() {
         text if is_null(text) => Ok(Value::Null),
         // An integer timestamp is in microseconds, as in the other APIs.
@@ -108,6 +112,7 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
         }
         text => parameter.parse(text).map_err(|reason| anyhow::anyhow!("parameter {reason}")),
     };
+
     parameters.iter().zip(texts).map(convert).collect()
 }
 
@@ -138,11 +143,13 @@ mod tests {
                 is_time_of_day: false,
             }
         };
+
         let procedure = DeclaredProcedure {
             name: "P".to_string(),
             optional: 0,
             parameters: vec![parameter("count", Type::TinyInt), parameter("since", Type::Timestamp)],
         };
+
         let texts = |texts: &[&str]| texts.iter().map(|t| t.to_string()).collect::<Vec<_>>();
         assert_eq!(
             convert(&procedure, &texts(&["-1", "1970-01-01 00:00:01"])).unwrap(),
@@ -150,11 +157,13 @@ mod tests {
         );
         assert_eq!(convert(&procedure, &texts(&["NULL", r"\N"])).unwrap(), [Value::Null, Value::Null]);
         assert_eq!(convert(&procedure, &texts(&["1", "7"])).unwrap()[1], Value::BigInt(7));
+
         let error = convert(&procedure, &texts(&["1"])).unwrap_err().to_string();
         assert_eq!(
             error,
             "P expects 2 parameters, got 1; the parameters are (count TINYINT, since TIMESTAMP)"
         );
+
         let error = convert(&procedure, &texts(&["300", "0"])).unwrap_err().to_string();
         assert!(error.starts_with("parameter count: "), "{error}");
     }

@@ -101,6 +101,7 @@ impl Cluster {
                 for warning in config.warnings.iter() {
                     print_warning(warning);
                 }
+
                 joining::init_cluster(&config)?;
                 format!(
                     "{} initialized a cluster in {}; to add a node, start it with an empty data directory \
@@ -127,12 +128,14 @@ impl Cluster {
                     name.is_some() || url.named()?.len() <= 1,
                     "several URLs are given; name the node to drain"
                 );
+
                 let done = drain(url.address()?, name.as_deref())?;
                 StopSignal::default().wait_until(clock::now() + Duration::from_secs_f64(wait.unwrap_or(0.0)));
                 done
             }
             Action::Explain(url) => list_elections(url.address()?)?,
         };
+
         print_line(done.trim_end())?;
         Ok(ExitCode::SUCCESS)
     }
@@ -164,6 +167,7 @@ fn contact(
         .parse::<ServerAddress>()
         .ok()
         .with_context(|| format!("the address of {name} is not known"))?;
+
     let address = address.with_tls_of(origin);
     let reached = report(&address)?;
     ensure!(
@@ -186,11 +190,13 @@ fn status(node: &ServerAddress, as_json: bool) -> Result<ExitCode> {
     } else {
         print_line(&status_text(&report))?
     }
+
     let is_healthy = report
         .nodes
         .iter()
         .all(|node| node.view.is_caught_up && node.view.warnings.is_empty() || !node.view.role.is_member());
     let is_member = report.nodes[0].view.role.is_member();
+
     // A deliberate pause must not hold up a rolling restart.
     let serves = report.leader().is_some() && matches!(report.outage, None | Some(Outage::Paused));
     Ok(if is_healthy && is_member && serves { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -212,6 +218,7 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
             state_text(report, node),
         ]);
     }
+
     let voters = report.voters();
     let summary = match (&report.id, report.leader(), report.caught_up().saturating_sub(voters / 2 + 1)) {
         (None, ..) => "not initialized; run `tollgate cluster init` so that other nodes can join".to_string(),
@@ -225,11 +232,13 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
         (.., 0) => "cannot tolerate a voter failure".to_string(),
         (.., spare) => format!("tolerates the failure of {spare} of {voters} voters"),
     };
+
     let name = &report.nodes[0].view.name;
     let term = report.term;
     let version = report.cluster_version();
     let mut text =
         format!("{}reported by {name} (term {term}, cluster version {version}): {summary}", grid.render());
+
     text.extend(report.outage.map(|outage| format!("\nno decisions are being made: {outage}")));
     let newest = report.members().map(|node| node.cluster_version).max();
     text.extend(
@@ -254,11 +263,13 @@ fn state_text(report: &ClusterReport, node: &NodeReport) -> String {
         _ => "catching up",
     }
     .to_string();
+
     text.extend(view.impediment.map(|impediment| format!("; {impediment}")));
     text.extend(view.warnings.iter().map(|warning| format!("; {warning}")));
     if !node.differs_in.is_empty() {
         text += &format!("; differs in {}", node.differs_in.join(", "));
     }
+
     text
 }
 
@@ -275,6 +286,7 @@ fn wait_for(node: &ServerAddress, pending: impl Fn(&ClusterReport) -> Option<Str
         {
             since = clock::now();
         }
+
         ensure!(since.elapsed() < STALL_TIMEOUT, "{text}");
         bar.set_message(text);
         std::thread::park_timeout(POLL_INTERVAL);
@@ -296,6 +308,7 @@ fn add(node: &ServerAddress, name: &str) -> Result<String> {
             eprintln!("waiting for node {name}; reachable nodes: {names}");
         }
     }
+
     wait_for(node, |report| {
         let end = grouped(report.leader().map_or(0, |leader| leader.view.committed_index));
         match report.nodes.iter().filter(|node| node.view.name == name).max_by_key(|node| node.view.is_alive)
@@ -313,6 +326,7 @@ fn add(node: &ServerAddress, name: &str) -> Result<String> {
             )),
         }
     })?;
+
     Ok(format!("{name} has caught up and is now a voter"))
 }
 
@@ -330,6 +344,7 @@ fn drain(node: &ServerAddress, name: Option<&str>) -> Result<String> {
         }
         None => (&report.nodes[0], node.clone()),
     };
+
     let name = &leaving.view.name;
     let stays = |other: &&NodeReport| {
         other.view != leaving.view && other.view.is_caught_up && other.view.impediment.is_none()
@@ -339,6 +354,7 @@ fn drain(node: &ServerAddress, name: Option<&str>) -> Result<String> {
         staying > report.voters() / 2,
         "the cluster would lose quorum without {name}; see `tollgate cluster status`"
     );
+
     send_request(&address, "/api/v1/admin/drain", None)?;
     Ok(format!("{name} is drained and may be stopped"))
 }
@@ -351,6 +367,7 @@ fn remove(node: &ServerAddress, name: &str) -> Result<String> {
         check_removal(report.nodes.iter().map(|node| &node.view), leaving.member)?;
         eprintln!("transferred leadership from {name}: {}", transfer(node, None)?);
     }
+
     send_request(node, "/api/v1/cluster/remove", Some(name))?;
     let stays = |other: &NodeReport| other.view.member == leaving.member && other.view.role.is_member();
     wait_for(node, |report| report.nodes.iter().any(stays).then(|| format!("{name} is still a member")))?;
@@ -369,9 +386,11 @@ fn list_elections(node: &ServerAddress) -> Result<String> {
             Err(error) => eprintln!("skipping {}: {error:#}", other.view.name),
         }
     }
+
     if changes.is_empty() {
         return Ok("no leader changes recorded since the reachable nodes started".to_string());
     }
+
     changes.sort_by_key(|(_, change)| change.term);
     let mut grid =
         Grid::new(&["time", ">term", "leader", ">noticed", ">elected", ">committed", ">serving", "reason"]);
@@ -380,5 +399,6 @@ fn list_elections(node: &ServerAddress) -> Result<String> {
         let cells = [time_text(change.at_us), change.term.to_string(), leader].into_iter();
         grid.row(cells.chain(steps.map(|ms| format!("{ms} ms"))).chain([change.reason]).collect());
     }
+
     Ok(grid.render())
 }

@@ -31,6 +31,7 @@ impl Completions {
     pub(super) fn run(self) -> Result<ExitCode> {
         let program = program();
         let name = program.rsplit('/').next().unwrap_or(&program);
+
         // The generator panics on a write error, such as a closed pipe.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), name, &mut script);

@@ -137,6 +137,7 @@ fn model(model: &ModelExplanation) -> String {
             text += &format!("    {contribution:+.6}  {} is {}\n", cell(input), value_text(value));
         }
     }
+
     text
 }
 

@@ -50,6 +50,7 @@ impl Status {
         } else {
             print_line(text(&list.exports).trim_end())?;
         }
+
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -58,6 +59,7 @@ fn text(partition_exports: &[PartitionExportStatus]) -> String {
     if partition_exports.is_empty() {
         return "no exports are configured; add an [[export]] section to the configuration".to_string();
     }
+
     let headings = [
         "export",
         "stream",
@@ -71,6 +73,7 @@ fn text(partition_exports: &[PartitionExportStatus]) -> String {
         ">dead letters",
         ">lost",
     ];
+
     let mut grid = Grid::new(&headings);
     for partition_export in partition_exports {
         grid.row(vec![
@@ -87,18 +90,21 @@ fn text(partition_exports: &[PartitionExportStatus]) -> String {
             grouped(partition_export.lost_rows),
         ]);
     }
+
     let mut text = grid.render();
     for partition_export in partition_exports {
         let PartitionExportStatus { export, stream, partition, lake, .. } = partition_export;
         if let Some(file) = lake.as_ref().and_then(|lake| lake.last_file.as_ref()) {
             text.push_str(&format!("\n{export} {stream}:{partition}: the last file is {file}"));
         }
+
         if let Some(error) =
             partition_export.last_error.as_deref().filter(|_| partition_export.state != ExportState::Running)
         {
             text.push_str(&format!("\n{export} {stream}:{partition}: {error}"));
         }
     }
+
     text
 }
 
@@ -116,6 +122,7 @@ mod tests {
             {"export":"e","mode":"at_least_once","stream":"S","partition":1,"topic":"s","state":"waiting",
              "first_offset":5,"next_offset":3000,"acknowledged":7,"lag_rows":2993,"rows":2,"errors":4,
              "dead_letters":1,"lost_rows":5,"last_error":"1/1 brokers are down"}]}"#;
+
         let response: ExportList = serde_json::from_str(response).unwrap();
         expect![[r#"
             export  stream  partition  topic  state    first   next  acknowledged    lag  dead letters  lost

@@ -38,10 +38,12 @@ impl Init {
             write_sample(&self.dir, &path, binary.enables_compiled_schemas(self.example)?)?;
             print_line(&format!("created configuration file {}", path.display()))?;
         }
+
         let Config { data_dir, warnings, .. } = Config::load(Some(&path))?;
         for warning in warnings.iter() {
             print_warning(warning);
         }
+
         if directory::is_database(&data_dir) {
             directory::check_format(&data_dir)?;
             print_line(&format!("{} already contains a database and was not modified", data_dir.display()))?;
@@ -49,6 +51,7 @@ impl Init {
             directory::create(&data_dir)?;
             print_line(&format!("created data directory {}", data_dir.display()))?;
         }
+
         print_line(&format!("start a server with `{} serve --config {}`", program(), path.display()))?;
         Ok(ExitCode::SUCCESS)
     }
@@ -69,6 +72,7 @@ fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result
         ),
         Err(error) => return Err(error).with_context(|| format!("cannot create {display_path}")),
     };
+
     file.write_all(sample.as_bytes()).with_context(|| format!("cannot write {display_path}"))
 }
 
@@ -81,11 +85,13 @@ fn sample_for(directory: &Path) -> Result<String> {
     if directory == canonical(Path::new("."))? {
         return Ok(SAMPLE.to_string());
     }
+
     let data_dir = directory.join(&default);
     let line = |path: &Path| path.to_str().map(|path| format!("data_dir = {}\n", toml::Value::from(path)));
     let (Some(new), Some(old)) = (line(&data_dir), line(&default)) else {
         bail!("{}: paths in the configuration must be valid UTF-8", directory.display());
     };
+
     Ok(SAMPLE.replacen(&old, &new, 1))
 }
 
@@ -102,6 +108,7 @@ mod tests {
             Init { dir: temporary.path().into(), config: None, example }.run(program).ok()?;
             Some(Config::load(Some(&temporary.path().join("tollgate.toml"))).unwrap().compiled_schemas)
         };
+
         let custom = Program::Custom(Box::new(Registry::new()));
         let metro = Some(Example::Metro);
         assert_eq!(setting(&Program::Standard, None), Some(Disabled));
@@ -116,8 +123,10 @@ mod tests {
         let dir = temporary.path().join("new");
         let path = dir.join("tollgate.toml");
         write_sample(&dir, &path, false).unwrap();
+
         let data_dir = dir.canonicalize().unwrap().join("tollgate-data");
         assert_eq!(Config::load(Some(&path)).unwrap().data_dir, data_dir, "data_dir should be absolute");
+
         fs::write(&path, "mine").unwrap();
         let error = write_sample(&dir, &path, false).unwrap_err();
         assert!(error.to_string().contains("already exists"), "{error}");
@@ -135,6 +144,7 @@ mod tests {
         let path = temporary.path().join("some.toml");
         let data = temporary.path().join("disk/data");
         fs::write(&path, format!("data_dir = {data:?}")).unwrap();
+
         let init =
             || Init { dir: ".".into(), config: Some(path.clone()), example: None }.run(&Program::Standard);
         init().unwrap();

@@ -78,6 +78,7 @@ impl Inspect {
                 printed = print_line(&record_text(&record));
             }
         })?;
+
         printed?;
         print_line(report_text(&report).trim_end())?;
         Ok(ExitCode::SUCCESS)
@@ -99,10 +100,12 @@ impl Verify {
                 path.display()
             );
         }
+
         let ValidLog { report, groups } = verified?;
         if snapshots.is_dir() {
             check_snapshots(&groups, &self.dir)?;
         }
+
         let records = grouped(report.records);
         let entries = grouped(report.entries);
         print_line(&format!(
@@ -112,6 +115,7 @@ impl Verify {
         if let Some((file, offset)) = &report.torn {
             print_line(&torn_text(file, *offset))?;
         }
+
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -130,9 +134,11 @@ fn check_snapshot(partition: u32, log: &RecoveredGroup, blocks: &Blocks, snapsho
     for invalid in &newest.invalid {
         print_line(&format!("{invalid}; recovery will use an older snapshot and replay more of the log"))?;
     }
+
     for &file in newest.snapshot.iter().flat_map(|snapshot| &snapshot.head.files) {
         disk_tier::verify_file(&RealDisk, &snapshots.join(data_file_name(partition, file.id)), file)?;
     }
+
     recover::check(log, blocks, newest.snapshot.as_ref().map(|snapshot| &snapshot.head))
 }
 
@@ -157,6 +163,7 @@ fn record_text(record: &RecordSummary) -> String {
         "record {} at {}:{}, {} bytes",
         record.sequence, record.file, record.offset, record.payload_bytes
     );
+
     for group in &record.groups {
         text.push_str(&format!("\n  group {}", group.group));
         if let Some((reset, index, term)) = group.start {
@@ -166,6 +173,7 @@ fn record_text(record: &RecordSummary) -> String {
         if let Some((term, vote, commit)) = group.hard_state {
             text.push_str(&format!(", term {term}, vote {vote}, commit {commit}"));
         }
+
         for entry in &group.entries {
             let kind = if entry.membership { "membership" } else { "round" };
             text.push_str(&format!(
@@ -174,6 +182,7 @@ fn record_text(record: &RecordSummary) -> String {
             ));
         }
     }
+
     text
 }
 
@@ -187,11 +196,13 @@ fn report_text(report: &LogReport) -> String {
             bytes_text(segment.bytes),
         ]);
     }
+
     let mut text = grid.render();
     text.push_str(&format!("{} records, {} entries\n", grouped(report.records), grouped(report.entries)));
     if let Some((file, offset)) = &report.torn {
         text.push_str(&torn_text(file, *offset));
     }
+
     text
 }
 

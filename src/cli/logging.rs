@@ -25,6 +25,7 @@ pub(super) fn start_logging(level: &str, format: LogFormat) -> Result<()> {
     let default = |_| EnvFilter::new(format!("object_store=off,{level}"));
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(default);
     let builder = tracing_subscriber::fmt().with_env_filter(filter.add_directive(FAILURE.parse()?));
+
     match format {
         LogFormat::Text => {
             let builder = builder.with_writer(|| Stderr).fmt_fields(log_fields());
@@ -37,6 +38,7 @@ pub(super) fn start_logging(level: &str, format: LogFormat) -> Result<()> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -83,10 +85,12 @@ mod tests {
             start_logging("off", LogFormat::Json).unwrap();
             panic!("two\nlines\u{2028}");
         }
+
         let mut child = Command::new(env::current_exe().unwrap());
         child.arg("panic_is_one_json_line").env("PANIC_IN_CHILD", "1").env("RUST_BACKTRACE", "0");
         let log = String::from_utf8(child.output().unwrap().stderr).unwrap();
         assert!(log.is_ascii() && log.lines().count() == 1, "{log}");
+
         let line: serde_json::Value = serde_json::from_str(&log).unwrap();
         assert!(line["message"].as_str().unwrap().ends_with("two\nlines\u{2028}"), "{log}");
     }

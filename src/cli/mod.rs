@@ -59,6 +59,7 @@ static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
         ("otlp", cfg!(feature = "otlp")),
         ("protobuf", cfg!(feature = "protobuf")),
     ];
+
     let enabled =
         features.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
     format!("{}\nfeatures: {}", env!("CARGO_PKG_VERSION"), if enabled.is_empty() { "none" } else { &enabled })
@@ -133,6 +134,7 @@ pub fn main(program: Program) -> ExitCode {
             return ExitCode::from(u8::try_from(code).unwrap_or(2));
         }
     };
+
     let _flush = tollgate_sys::logging::FlushOnDrop;
     match run(cli.command, program) {
         Ok(code) => code,
@@ -197,6 +199,7 @@ mod tests {
         while let Some(command) = pending.pop() {
             let name = command.get_name();
             assert!(command.get_about().is_some(), "{name}");
+
             for argument in command.get_arguments() {
                 assert!(argument.get_help().is_some(), "{name} {}", argument.get_id());
                 if argument.get_action().takes_values() && !argument.is_hide_possible_values_set() {
@@ -205,6 +208,7 @@ mod tests {
                     }
                 }
             }
+
             pending.extend(command.get_subcommands());
         }
     }
@@ -224,6 +228,7 @@ mod tests {
             "restore",
             "completions",
         ];
+
         let root = Cli::command();
         let mut pending = vec![(String::new(), &root)];
         let mut missing = Vec::new();
@@ -231,6 +236,7 @@ mod tests {
             if local.contains(&path.trim()) {
                 continue;
             }
+
             let url = command.get_arguments().find(|argument| argument.get_long() == Some("url"));
             let is_shared =
                 url.is_some_and(|url| url.get_help().unwrap().to_string().contains(node::URL_VARIABLE));
@@ -241,6 +247,7 @@ mod tests {
                 missing.push(path);
             }
         }
+
         assert!(missing.is_empty(), "commands without --url: {missing:?}");
     }
 
@@ -263,6 +270,7 @@ mod tests {
             };
             assert_eq!(parse_error(&format!("{old} {rest}")), None);
             assert_eq!(parse_error(&format!("{new} {rest}")), None);
+
             let help = parse_error("--help").unwrap();
             let is_listed =
                 |name: &str| help.lines().any(|line| line.split_whitespace().next() == Some(name));
@@ -277,6 +285,7 @@ mod tests {
             assert_eq!(help.contains(&format!("\n  {name}")), cfg!(feature = "demo"), "{help}");
             assert_eq!(help.contains(name), cfg!(feature = "demo"), "{help}");
         }
+
         assert_eq!(Cli::try_parse_from(["tollgate", "simulate", "riders"]).is_ok(), cfg!(feature = "demo"));
         assert!(help.contains("tollgate serve --config"), "{help}");
     }

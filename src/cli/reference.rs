@@ -27,10 +27,12 @@ fn table(heading: &str, rows: &[(String, String)]) -> String {
     if rows.is_empty() {
         return String::new();
     }
+
     let mut text = format!("\n| {heading} | Description |\n|---|---|\n");
     for (name, description) in rows {
         text.push_str(&format!("| {name} | {} |\n", description.replace('|', "\\|")));
     }
+
     text
 }
 
@@ -49,6 +51,7 @@ fn argument_row(argument: &Arg) -> (String, String) {
             let meaning = sentence(&value.get_help().unwrap().to_string());
             description.push_str(&format!(" `{}`: {meaning}", value.get_name()));
         }
+
         if let Some(default) = argument.get_default_values().first() {
             description.push_str(&format!(" Default: `{}`.", default.to_string_lossy()));
         }
@@ -100,6 +103,7 @@ fn cli_reference_is_current() {
     command.build();
     let mut page = INTRODUCTION.to_string();
     render(&command, "tollgate", &mut page);
+
     let page: String = page.lines().flat_map(|line| [line.trim_end(), "\n"]).collect();
     expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/cli.md")].assert_eq(&page);
 }

@@ -52,19 +52,23 @@ impl Restore {
             if partitions == restorable.partitions() {
                 return Ok((data_dir, restorable.write(data_dir, &mut bar)?));
             }
+
             let options = Repartition { partitions, drops_duplicate_ids: self.drop_duplicate_ids };
             let contents;
             (contents, warnings) = restorable.write_repartitioned(data_dir, options, &mut bar)?;
             anyhow::Ok((data_dir, contents))
         });
+
         let written = written.transpose()?;
         drop(bar);
         for corruption in archive.corrupt.values().chain(&restorable.corrupt) {
             eprintln!("warning: {corruption}; this restore does not need it");
         }
+
         for warning in warnings.iter() {
             eprintln!("warning: {warning}");
         }
+
         let plan = &restorable.plan;
         let earliest = PointInTime(plan.earliest_us);
         let latest = PointInTime(restorable.latest_us());
@@ -79,6 +83,7 @@ impl Restore {
                     "restored to {}, the time of the last change: {rows} in {tables} (including streams)",
                     PointInTime(plan.last_change_us)
                 ))?;
+
                 if partitions != restorable.partitions() {
                     print_line(&format!(
                         "changed the partition count from {} to {partitions}: stream rows have new offsets, \
@@ -86,12 +91,14 @@ impl Restore {
                         restorable.partitions()
                     ))?;
                 }
+
                 print_line(
                     "in a cluster, run `tollgate cluster init` on this node only; the others start empty",
                 )?;
                 print_line(&start_advice(data_dir, partitions))?;
             }
         }
+
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -71,6 +71,7 @@ impl Schema {
                 }
             }
         }
+
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -84,6 +85,7 @@ impl Comparison {
         warnings
             .iter()
             .for_each(|(file, warning)| eprintln!("warning: {}", sanitized(&format!("{file}: {warning}"))));
+
         let mut current = fetch_schema(connection)?;
         let migration = ddl::migration(&current, &target, self.drop);
         if !migration.retained.is_empty() {
@@ -94,6 +96,7 @@ impl Comparison {
             eprintln!("there is nothing to change");
             return Ok(None);
         }
+
         let text = migration.statements.join("\n");
         print_line(&text)?;
         ddl::change(&mut current, &text).context("the server would reject these statements")?;

@@ -90,6 +90,7 @@ impl Serve {
         if let Some(data_dir) = &self.data_dir {
             config.data_dir.clone_from(data_dir);
         }
+
         config.create_data_dir |=
             self.create || file.is_some_and(|file| is_missing_beside(&config.data_dir, file));
         if let Some(port) = self.volt_port {
@@ -104,9 +105,11 @@ impl Serve {
         if let Some(port) = self.postgres_port {
             config.listen.set_postgres_port(port);
         }
+
         config.cluster.name = self.name.clone().unwrap_or(config.cluster.name);
         config.cluster.host = self.host.clone().unwrap_or(config.cluster.host);
         config.log_format = self.log_format.unwrap_or(config.log_format);
+
         let options = [
             ("data_dir", self.data_dir.is_some()),
             ("create_data_dir", self.create),
@@ -114,6 +117,7 @@ impl Serve {
             ("cluster.host", self.host.is_some()),
             ("log_format", self.log_format.is_some()),
         ];
+
         config.overrides.retain(|item| !options.contains(&(item.key.as_str(), true)));
         config.check_cluster().map_err(|error| config.name_variables(error))?;
         Ok(config)
@@ -132,6 +136,7 @@ fn candidate_registries(program: Program, config: &Config) -> Result<Vec<Registr
     if setting.unwrap_or(program.enables_compiled_schemas(None)?) {
         return Ok(vec![load(program.into_registry())?]);
     }
+
     let without_example = load(Registry::without_compiled_schemas());
     if setting.is_none()
         && config.cluster.is_enabled()
@@ -141,6 +146,7 @@ fn candidate_registries(program: Program, config: &Config) -> Result<Vec<Registr
         // ignored, which leaves the registry with the example as the only candidate.
         return Ok(without_example.into_iter().chain([with_example]).collect());
     }
+
     Ok(vec![without_example?])
 }
 
@@ -156,6 +162,7 @@ fn with_schemas(registry: Registry, files: &[PathBuf]) -> Result<Registry> {
                 let remedy = "set `compiled_schemas = false` to exclude it";
                 return anyhow!("{error} (it is compiled into this server; {remedy})");
             }
+
             error.into()
         })
     })
@@ -183,6 +190,7 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("some.toml");
         std::fs::write(&path, "data_dir = \"a\"\npartitions = 3\n[listen]\nvolt = \"0.0.0.0:1\"\n").unwrap();
+
         let serve = Serve {
             config: Some(path),
             data_dir: Some("b".into()),
@@ -193,10 +201,12 @@ mod tests {
             postgres_port: None,
             ..Serve::default()
         };
+
         let config = serve.config().unwrap();
         assert_eq!((config.data_dir, config.partitions), ("b".into(), 3));
         assert_eq!(config.listen.volt.to_string(), "0.0.0.0:2");
         assert_eq!((config.listen.http.port(), config.listen.kafka.port()), (8080, 3));
+
         let serve = Serve { config: Some("missing.toml".into()), ..serve };
         assert!(serve.config().unwrap_err().to_string().contains("tollgate init"));
     }
@@ -206,6 +216,7 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("some.toml");
         std::fs::write(&path, "").unwrap();
+
         let creates = |data_dir: PathBuf, create| {
             let config = Some(path.clone());
             let data_dir = Some(data_dir);
@@ -215,6 +226,7 @@ mod tests {
         assert!(creates(temporary.path().join("data"), false));
         assert!(!creates(temporary.path().join("disk/data"), false));
         assert!(creates(temporary.path().join("disk/data"), true));
+
         std::fs::create_dir(temporary.path().join("disk")).unwrap();
         assert!(!creates(temporary.path().join("disk"), false), "an empty directory may be a mount point");
         assert!(!creates(temporary.path().join("disk/data"), false));

@@ -139,6 +139,7 @@ fn reasons(health: &Health) -> Vec<String> {
         health.clock_warning.clone(),
         is_follower.then(|| "this node is not the leader (see `tollgate cluster status`)".to_string()),
     ];
+
     conditions.into_iter().flatten().chain(health.long_calls.iter().map(long_call_text)).collect()
 }
 
@@ -154,6 +155,7 @@ fn long_call_text(call: &LongCall) -> String {
     } else {
         "and is blocking other calls"
     };
+
     format!("a call of {procedure} from {caller} has run in {location} for {running}, {consequence}")
 }
 

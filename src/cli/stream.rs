@@ -88,11 +88,13 @@ impl Tail {
         let partitions = partitions(stream, self.partition)?;
         let mut next: Vec<(u16, u64)> =
             partitions.into_iter().map(|partition| (partition, self.from)).collect();
+
         loop {
             let mut rows = 0;
             for (partition, offset) in &mut next {
                 rows += self.print_from(stream, *partition, offset, &stop)?;
             }
+
             let done = !self.follow && rows == 0;
             if done || stop.is_stopped() || (rows == 0 && stop.wait_until(clock::now() + POLL_INTERVAL)) {
                 return Ok(ExitCode::SUCCESS);
@@ -116,6 +118,7 @@ impl Tail {
                 super::rules::api::path(&["streams", &stream.name])
             );
             let page: Page = self.get(&path)?;
+
             for row in &page.rows {
                 if self.json {
                     print_json(&row.json(partition))
@@ -123,12 +126,15 @@ impl Tail {
                     print_line(&row.text(partition, stream))
                 }?;
             }
+
             printed += page.rows.len();
             if page.rows.is_empty() || page.next_offset <= *offset {
                 break;
             }
+
             *offset = page.next_offset;
         }
+
         Ok(printed)
     }
 
@@ -182,6 +188,7 @@ impl Row {
                 _ => format!("{name}={value}"),
             })
         });
+
         let values = values.collect::<Vec<_>>().join(" ");
         format!("{partition}:{} {} {values}", self.offset, time_text(self.timestamp_us))
     }
@@ -215,6 +222,7 @@ mod tests {
         let expected =
             r#"2:7 1970-01-01T00:00:01.500000Z CARD_ID=3 NAME="A \u{1b} b" AT=1970-01-01T00:00:00.000001Z"#;
         assert_eq!(text, expected);
+
         let line = row().json(2);
         assert_eq!((&line["partition"], &line["offset"]), (&json!(2), &json!(7)));
         assert_eq!((&line["timestamp_us"], &line["values"]["AT"]), (&json!(1_500_000), &json!(1)));

@@ -9,12 +9,14 @@ pub(super) fn parse(text: &str, now_us: i64) -> Result<i64> {
     if let Some(ago) = text.strip_suffix("ago") {
         return Ok(now_us - duration::parse_us(&ago.replace(' ', ""))?);
     }
+
     let invalid = || {
         format!(
             "invalid timestamp {text:?}; expected a value such as 2026-12-17T14:02:11Z, \
              2026-12-17T15:02:11+01:00 or `5m ago`"
         )
     };
+
     // A timestamp without a time zone would be ambiguous.
     let timestamp = ParsedTimestamp::parse(text).filter(|timestamp| timestamp.has_zone());
     timestamp.map(ParsedTimestamp::utc_us).with_context(invalid)
@@ -35,6 +37,7 @@ mod tests {
         check("5m ago", now_us - 300_000_000);
         check("1h30m ago", now_us - 5_400_000_000);
         check("5 m ago", now_us - 300_000_000);
+
         for invalid in [
             "",
             "2024-02-29T12:00:00",

@@ -51,6 +51,7 @@ fn start(sections: String) -> Server {
         "/api/v1/lists/watched",
         &json!({ "put": [{ "entry": 0 }, { "entry": 1 }, { "entry": 2 }] }),
     );
+
     server
 }
 
@@ -77,6 +78,7 @@ fn answers(server: &Server, count: u32) -> Vec<Json> {
         );
         assert_eq!(reply.expect("a response").status, 200);
     }
+
     let queries = ["SELECT * FROM pays ORDER BY id", "SELECT * FROM noted ORDER BY who"];
     let mut all = Vec::from(queries.map(|sql| server.post_ok("/api/v1/sql", &json!({ "sql": sql }))));
     for id in 0..count {
@@ -85,6 +87,7 @@ fn answers(server: &Server, count: u32) -> Vec<Json> {
         assert_eq!(reply.status, 200, "{}", reply.body);
         all.push(reply.json());
     }
+
     [all, pay(server, 0..count)].concat()
 }
 
@@ -152,6 +155,7 @@ fn answers_survive_changing_the_partition_count() {
     let pay_and_flush = |ids| {
         pay(&server, ids);
         flush(&server);
+
         // A snapshot is uploaded after one backup, and is part of the next.
         for _ in 0..2 {
             let now_us = Some(clock::wall_us());

@@ -71,8 +71,10 @@ fn new_index_on_disk_rows_starts_a_flush() {
     deploy(&server);
     pay(&server, 0..10);
     snapshot(&server);
+
     let before = data_files(&server);
     assert_eq!(server.http_sql("CREATE INDEX pays_by_id ON pays (id)").status, 200);
+
     wait::until(|| (!data_files(&server).is_subset(&before)).then_some(())).unwrap();
     assert_rows(&server, "pays", 10);
 }
@@ -89,6 +91,7 @@ fn acknowledged_decisions_survive_kills_during_flushes() {
         });
         let before = data_files(&server);
         let first = count;
+
         wait::until(|| {
             pay(&server, count..count + 5);
             count += 5;
@@ -99,6 +102,7 @@ fn acknowledged_decisions_survive_kills_during_flushes() {
         flusher.join().unwrap();
         server.restart();
         assert_rows(&server, "pays", count);
+
         // Retries are recognized, so they add no rows.
         pay(&server, first..count);
         assert_rows(&server, "pays", count);
@@ -114,6 +118,7 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
         let before = data_files(&server);
         pay(&server, round * 10..round * 10 + 10);
         snapshot(&server);
+
         flushed.push(
             data_files(&server)
                 .difference(&before)
@@ -122,6 +127,7 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
                 .clone(),
         );
     }
+
     pay(&server, 30..35);
     let mut flipped = fs::read(&flushed[2]).unwrap();
     flipped[100] ^= 1;
@@ -130,13 +136,16 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
         content.map_or_else(|| fs::remove_file(&flushed[2]), |bytes| fs::write(&flushed[2], bytes)).unwrap();
         let verified = server.command(&["log", "verify", server.data_directory().to_str().unwrap()]).output();
         assert!(String::from_utf8_lossy(&verified.unwrap().stderr).contains(".sst"));
+
         server.restart();
         assert_rows(&server, "pays", 35);
     }
+
     server.kill();
     fs::remove_file(&flushed[0]).unwrap();
     server.spawn();
     assert!(!server.wait_for_exit().success());
+
     server.wait_for_log(flushed[0].file_name().unwrap().to_str().unwrap());
     assert!(flushed[1].exists(), "a failed start removes nothing");
 }
@@ -145,6 +154,7 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
 fn erasure_purges_the_data_files() {
     let mut server = Server::with(&settings());
     deploy(&server);
+
     // Compression leaves the first occurrence of a name intact, because it shares no substring with other
     // data.
     let erased = "QzXwVuKjHgFy";
@@ -153,9 +163,11 @@ fn erasure_purges_the_data_files() {
         succeed(&server, "/pay", &json!({ "account": format!("{account}!"), "id": id }));
         snapshot(&server);
     }
+
     assert!(data_files(&server).iter().any(|path| files::contents(path).contains(erased)));
     run_cli(&server, &["rules", "erase", "shop", "user", &format!("{erased}!")]);
     server.kill();
+
     let contents = files::contents(&server.data_directory());
     assert!(!contents.contains(erased) && contents.contains(retained));
 }
@@ -165,25 +177,30 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
     let mut cluster = Cluster::start(&Settings { partitions: 1, ..settings() });
     let leader = cluster.leader();
     deploy(&cluster.nodes[leader]);
+
     let follower = (leader + 1) % 3;
     for (round, expected) in [(0, "fetched=2 reused=0"), (1, "fetched=2 reused=1")] {
         cluster.nodes[follower].kill();
         if round == 0 {
             fs::remove_dir_all(cluster.nodes[follower].data_directory()).unwrap();
         }
+
         // The log is not truncated while the follower seems alive.
         wait::until(|| {
             cluster::report(&cluster.nodes[leader]).members().any(|node| !node.view.is_alive).then_some(())
         })
         .unwrap();
         pay(&cluster.nodes[leader], round * 20..round * 20 + 20);
+
         for _ in 0..3 {
             snapshot(&cluster.nodes[leader]);
         }
+
         cluster.nodes[follower].spawn();
         cluster.nodes[follower].wait_for_log(expected);
         cluster.leader();
     }
+
     cluster::transfer(&cluster.nodes[leader], &follower.to_string());
     cluster.nodes[leader].kill();
     pay(&cluster.nodes[follower], 30..50);
@@ -194,6 +211,7 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
 fn data_and_log_larger_than_the_memory_limit_are_served() {
     let mut server = Server::with(&Settings { sections: "[limits]\nmemory_bytes = '8GiB'\n", ..settings() });
     assert_eq!(server.http_sql(NOTES).status, 200);
+
     let add_megabytes = |server: &Server, steps: Range<u64>| {
         for step in steps {
             let series = format!("GENERATE_SERIES({}, {}) AS s(g)", step * 50, step * 50 + 49);
@@ -202,13 +220,16 @@ fn data_and_log_larger_than_the_memory_limit_are_served() {
             assert_eq!(reply.status, 200, "step {step}: {}", reply.body);
         }
     };
+
     add_megabytes(&server, 0..150);
     server.kill();
     assert!(data_files(&server).is_empty());
+
     server.change_config("8GiB", "128MiB");
     server.restart();
     add_megabytes(&server, 150..350);
     assert_rows(&server, "notes", 350 * 50);
+
     let reply = server.http_sql("CREATE UNIQUE INDEX one_note ON notes (id)");
     assert!(reply.body.contains("back into memory"), "{}", reply.body);
     assert!(!server.log().contains("writes are rejected"));

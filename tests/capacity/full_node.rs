@@ -37,6 +37,7 @@ fn out_of_memory_node_serves_retries_and_recovers() {
         let server =
             Server::with(&Settings { sections: "[limits]\nmemory_bytes = '120MiB'", ..Settings::default() });
         assert_eq!((server.http_sql(BALLAST).status, note(&server, "insert", 1)), (200, 200));
+
         let mut step = 0;
         wait::until(|| {
             step += 1;
@@ -45,12 +46,14 @@ fn out_of_memory_node_serves_retries_and_recovers() {
         })
         .expect("the limit is reached");
         assert_eq!(note(&server, "insert", 1), 200, "a retry returns the stored reply");
+
         // The size of a transaction is limited, so rows are deleted in batches.
         let batches = if remedy.starts_with("DELETE") { (step * 250).div_ceil(2000) } else { 1 };
         for _ in 0..batches {
             let reply = server.http_sql(remedy);
             assert_eq!(reply.status, 200, "{remedy}: {}", reply.body);
         }
+
         wait::until(|| (note(&server, "insert", 2) == 200).then_some(())).expect(remedy);
     }
 }
@@ -60,17 +63,21 @@ fn low_disk_node_accepts_only_deletes_and_compacts() {
     let mut server =
         Server::with(&Settings { sections: "[limits]\ndisk_free_bytes = 1", ..Settings::default() });
     assert_eq!((server.http_sql(BALLAST).status, note(&server, "insert", 1)), (200, 200));
+
     for step in 0..5 {
         assert_eq!(add_ballast(&server, step).status, 200);
     }
+
     server.kill();
     server.change_config("disk_free_bytes = 1", "disk_free_bytes = '1000000GiB'");
     server.restart();
+
     let wait_until_small = |directory: &str| {
         let files = || std::fs::read_dir(server.data_directory().join(directory)).unwrap().flatten();
         let bytes = || files().filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>();
         wait::until(|| (bytes() < 1 << 20).then_some(())).expect(directory);
     };
+
     wait_until_small("log");
     for write in [
         "DELETE FROM notes; INSERT INTO notes VALUES (5)",
@@ -80,6 +87,7 @@ fn low_disk_node_accepts_only_deletes_and_compacts() {
     ] {
         assert_eq!(server.http_sql(write).status, 503, "{write}");
     }
+
     assert_eq!(
         [("insert", 1), ("insert", 2), ("delete", 1)].map(|(verb, id)| note(&server, verb, id)),
         [200, 503, 200]

@@ -60,6 +60,7 @@ fn uncommitted_changes_reach_no_reply_in_any_partition() {
             vec![Call { handle: 0, procedure, target, payload_kind, parameters, idempotency_key: None }];
         let batch =
             Batch { sink: sink.clone(), received_us: 0, bytes: bytes.clone().into(), calls, shortage: None };
+
         engine.submit(Submission::new(batch, &registry, &ring, false));
         engine.run_queued(1);
         move || sink.0.lock().clone()

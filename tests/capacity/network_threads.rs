@@ -14,6 +14,7 @@ fn context_switches(server: &Server) -> BTreeMap<String, u64> {
         let counts = status.lines().filter_map(|line| line.split_once("_ctxt_switches:\t"));
         Some((name.to_string(), counts.map(|(_, count)| count.parse::<u64>().unwrap()).sum()))
     };
+
     tasks.flatten().filter_map(switches).collect()
 }
 
@@ -21,6 +22,7 @@ fn context_switches(server: &Server) -> BTreeMap<String, u64> {
 /// of `leader` they wake.
 fn responding_threads(entry: &Server, leader: &Server) -> usize {
     const REQUESTS: u64 = 100;
+
     let before = context_switches(leader);
     let mut connections = [(); 8].map(|()| PersistentConnection::open(entry.http).unwrap());
     for _ in 0..REQUESTS {
@@ -29,6 +31,7 @@ fn responding_threads(entry: &Server, leader: &Server) -> usize {
             assert_eq!(connection.receive().unwrap().status, 400);
         }
     }
+
     context_switches(leader).into_iter().filter(|(name, count)| count - before[name] >= REQUESTS / 2).count()
 }
 
@@ -36,11 +39,13 @@ fn responding_threads(entry: &Server, leader: &Server) -> usize {
 fn eight_executors_get_four_network_threads() {
     let mut server = Server::with(&Settings { partitions: 8, keys: "executors = 8", ..Settings::default() });
     assert_eq!(responding_threads(&server, &server), 4);
+
     // Every thread reaches the group coordinator.
     let mut clients = [(); 4].map(|()| KafkaClient::connect(&server));
     for client in clients.iter_mut() {
         client.commit("readers", "FRAUD", &[(0, 0)]);
     }
+
     assert!(server.stop().success());
 }
 

@@ -118,6 +118,7 @@ impl Pair {
         for answer in answers.iter_mut() {
             self.hide_clock(answer);
         }
+
         assert!(answers[0] == answers[1], "{path} {body}\nmemory: {}\ndisk:   {}", answers[0], answers[1]);
         answers[0].take()
     }
@@ -132,12 +133,15 @@ impl Pair {
         self.sql("SELECT id FROM pays WHERE account = 'a3' ORDER BY id");
         self.sql("SELECT id FROM pays WHERE device = 2 ORDER BY id");
         self.sql("SELECT id FROM pays WHERE device = 2 AND cents > (SELECT AVG(cents) FROM pays) ORDER BY 1");
+
         for path in ["links?entity=user&key=a2&via=phone", "reviews", "reviews?state=closed"] {
             self.compare(&format!("{PAYS}/{path}"), &Json::Null);
         }
+
         for path in ["?limit=200", "/about/a3"] {
             self.compare(&format!("/api/v1/decisions{path}"), &Json::Null);
         }
+
         self.compare("/api/v1/packs/shop/report", &json!({}));
         self.compare("/api/v1/packs/shop/backtest", &json!({}));
         self.compare("/api/v1/packs/shop/backtest", &pack(&POLICY.replace("300", "200")));
@@ -158,10 +162,12 @@ fn answers_do_not_depend_on_flushes_or_crashes() {
             let cents = random.random_range(1..100);
             let id = format!("p{number}");
             let at = minute(number + random.random_range(0..10));
+
             events.push(json!({ "account": account, "id": id, "at": at, "device": device, "cents": cents }));
             pair.compare("/pay", &events[number]);
             let earlier = random.random_range(0..=number);
             let id = format!("p{earlier}");
+
             match number % 10 {
                 1 => pair.compare(&format!("{PAYS}/labels"), &json!({ "labels": [[id, "fraud"]] })),
                 2 => pair.compare(
@@ -172,10 +178,12 @@ fn answers_do_not_depend_on_flushes_or_crashes() {
                 6..=8 => pair.compare(&format!("/api/v1/decisions/{id}"), &Json::Null),
                 _ => Json::Null,
             };
+
             if number % 30 == 20 {
                 flush(&pair.disk);
             }
         }
+
         if round % 2 == 1 {
             pair.disk.kill();
             pair.disk.restart();

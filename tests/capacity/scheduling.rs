@@ -48,6 +48,7 @@ fn step(tx: &mut MultiTx<'_>, id: i64, other: i64, step: i64) -> Result<i64, Abo
     if step > 0 && tx.partition_of(id).steps().get(id, step - 1).is_none() {
         return Err(Abort::user("out of order"));
     }
+
     tx.partition_of(id).steps().insert(Steps { id, step })?;
     tx.partition_of(other).steps().insert(Steps { id: other, step: -1 - step })?;
     Ok(0)
@@ -61,6 +62,7 @@ fn with_keys(procedure: Procedure, count: usize) -> Procedure {
         for _ in 0..count {
             footprint.add_integer(ring, reader.take_integer()?);
         }
+
         Some(footprint)
     })
 }
@@ -104,6 +106,7 @@ impl Harness {
         for value in values {
             writer.put_i64(value);
         }
+
         writer.finish();
         bytes.extend(vec![0; padding]);
         let calls = vec![Call {
@@ -114,6 +117,7 @@ impl Harness {
             parameters: 0..bytes.len() as u32,
             idempotency_key: None,
         }];
+
         let sink = self.sink.clone();
         let bytes = bytes.into();
         let batch = Batch { sink, received_us: 0, bytes, calls, shortage: None };
@@ -142,6 +146,7 @@ fn restarted_calls_keep_their_order_and_share_a_round() {
     for step in 0..40 {
         harness.submit("Unforeseen", [keys[0], keys[step % 8], step as i64], 0);
     }
+
     harness.engine.run_queued(1);
     harness.engine.flush(&mut harness.log, true);
     assert_eq!((harness.log.due.len(), harness.engine.counters.restarts), (1, 35));
@@ -157,9 +162,11 @@ fn call_waits_for_other_procedures_of_its_own_connection() {
     harness.submit("Unforeseen", [key(4), key(5), 0], 0);
     harness.submit("Step", [key(4), key(5), 1], 0);
     assert_eq!(harness.settle(), (1, vec![]));
+
     let first = std::mem::take(&mut harness.sink);
     harness.submit("Unforeseen", [key(6), key(7), 0], 0);
     assert_eq!(harness.settle(), (1, vec![]), "other connections do not wait");
+
     harness.sink = first;
     harness.engine.finish(&mut job);
     assert_eq!(harness.settle(), (3, vec![]));
@@ -172,9 +179,11 @@ fn job_that_outlives_its_epoch_is_rolled_back() {
     harness.submit("Step", [key(0), key(1), 0], 0);
     let mut job = harness.start();
     harness.submit("Step", [key(1), key(2), 0], 0);
+
     for event in [LogEvent::EpochEnd, LogEvent::EpochStart(LeaderEpoch(2))] {
         harness.engine.handle_event(&event).unwrap();
     }
+
     assert!(!harness.engine.is_serving());
     harness.engine.finish(&mut job);
     harness.submit("Step", [key(0), key(1), 0], 0);
@@ -186,18 +195,22 @@ fn queue_behind_long_call_is_bounded_and_spares_other_partitions() {
     let mut harness = Harness::new();
     let id = key(0);
     harness.submit("Unforeseen", [id, id, 0], 0);
+
     let mut deferred = harness.start();
     harness.engine.finish(&mut deferred);
     let mut long = harness.start();
     assert!(long.long_call().is_some(), "a new procedure starts as a long call");
+
     harness.sink = Arc::default();
     harness.submit("Step", [id, id, 1], 0);
     for _ in 0..4 {
         harness.submit("Step", [id, id, 2], limits::LONG_CALL_WAITING_BYTES_MAX / 4);
     }
+
     harness.submit("Step", [key(1), key(2), 0], 0);
     assert!(!harness.engine.is_full());
     assert_eq!(harness.settle(), (1, vec![FailureKind::Unavailable]));
+
     harness.engine.finish(&mut long);
     assert_eq!(harness.settle(), (1, vec![FailureKind::Parameter; 3]), "the padding is invalid");
 }
@@ -205,6 +218,7 @@ fn queue_behind_long_call_is_bounded_and_spares_other_partitions() {
 #[test]
 fn blocked_call_does_not_delay_calls_on_other_partitions() {
     static IS_BLOCKED: AtomicBool = AtomicBool::new(false);
+
     let block = |_: &mut MultiTx<'_>, _: i64, _: i64, _: i64| {
         IS_BLOCKED.store(true, SeqCst);
         wait::until(|| (!IS_BLOCKED.load(SeqCst)).then_some(0_i64)).ok_or(Abort::user("never released"))
@@ -216,6 +230,7 @@ fn blocked_call_does_not_delay_calls_on_other_partitions() {
          [log]\nsegment_bytes = 1048576\n",
         directory.path().join("data")
     );
+
     let block = with_keys(Procedure::multi("Block", ["id", "other", "step"], block), 2).bounded();
     let node = Node::start(Config::parse(&config).unwrap(), registry(vec![block])).unwrap();
     let address = node.volt_address;
@@ -224,10 +239,12 @@ fn blocked_call_does_not_delay_calls_on_other_partitions() {
         connection.call(name, &[key(first), key(second), 0].map(Value::BigInt)).unwrap().is_success()
     };
     let blocked = std::thread::spawn(move || call("Block", 1, 2));
+
     wait::until(|| IS_BLOCKED.load(SeqCst).then_some(())).expect("the call starts");
     let conflicting = std::thread::spawn(move || call("Step", 2, 3));
     assert!(call("Step", 4, 5) && call("Step", 6, 7));
     assert!(!blocked.is_finished() && !conflicting.is_finished());
+
     IS_BLOCKED.store(false, SeqCst);
     assert!(blocked.join().unwrap() && conflicting.join().unwrap());
     node.stop();

@@ -88,6 +88,7 @@ fn write(node: SocketAddr, register: Option<u64>, number: u64) -> Outcome {
         Some(register) => call(node, "WriteRegister", &[register, number]),
         None => call(node, "Transfer", &[number, from, to]),
     };
+
     match reply.map(|reply| reply.status) {
         Some(200) => Outcome::Done,
         Some(503) => Outcome::Refused,
@@ -115,6 +116,7 @@ fn read(node: SocketAddr, register: Option<u64>, turn: u64) -> Option<Outcome> {
             return Some(Outcome::Balances(found[0][0] as usize, found.pop()?));
         }
     };
+
     let response = reply.filter(|reply| reply.status == 200)?.json();
     let [position, writer] =
         [0, 1].map(|column| response["results"][0]["rows"][0][column].as_i64().unwrap_or(0));
@@ -131,6 +133,7 @@ fn streamed_writers(node: SocketAddr, register: u64) -> Option<Vec<i64>> {
         writers
             .extend(rows.filter(|row| row["REGISTER"] == register).filter_map(|row| row["WRITER"].as_i64()));
     }
+
     Some(writers)
 }
 
@@ -155,6 +158,7 @@ fn strictly_serializable_under_network_faults() {
             3 => (vec![(leader, one), (one, leader)], false),
             _ => (vec![(leader, one), (one, leader), (one, other), (other, one)], false),
         };
+
         network.cut(&cuts);
         if is_deposed {
             cluster.wait_for_successor(leader);
@@ -162,6 +166,7 @@ fn strictly_serializable_under_network_faults() {
             let is_detected = || report(&cluster.nodes[leader]).caught_up() < 3;
             wait::until(|| is_detected().then_some(())).expect("the leader detects an unreachable follower");
         }
+
         wait_for_writes();
         network.cut(&[]);
     });
@@ -170,6 +175,7 @@ fn strictly_serializable_under_network_faults() {
 #[test]
 fn strictly_serializable_under_disk_and_clock_faults() {
     const FAULTS: [Fault; 4] = [Fault::StalledDisk, Fault::LowDiskSpace, Fault::FullDisk, Fault::ClockAhead];
+
     run_bank(
         Cluster::start(&faults::settings()),
         failovers().max(FAULTS.len()),
@@ -179,6 +185,7 @@ fn strictly_serializable_under_disk_and_clock_faults() {
             faults::set(&cluster.nodes[leader], fault);
             cluster.wait_for_successor(leader);
             wait_for_writes();
+
             let node = &mut cluster.nodes[leader];
             if fault == Fault::FullDisk {
                 assert!(
@@ -188,6 +195,7 @@ fn strictly_serializable_under_disk_and_clock_faults() {
                 );
                 node.restart();
             }
+
             faults::set(node, Fault::None);
         },
     );
@@ -200,6 +208,7 @@ fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Clus
     for id in 0..ACCOUNTS {
         drop(cluster.nodes[0].volt_sql(&format!("INSERT INTO accounts VALUES ({id}, 0)")));
     }
+
     cluster.nodes[0].volt_sql("INSERT INTO tally VALUES (0, 0)");
     let clock = AtomicU64::new(1);
     let done = AtomicU64::new(0);
@@ -220,8 +229,10 @@ fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Clus
             }));
             std::thread::park_timeout(std::time::Duration::from_millis(20));
         }
+
         calls
     };
+
     let wait_for_writes = || {
         let wanted = done.load(SeqCst) + 10;
         wait::until(|| (done.load(SeqCst) >= wanted).then_some(())).expect("writes make progress");
@@ -236,11 +247,13 @@ fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Clus
             }
             wait_for_writes();
         }));
+
         should_stop.store(true, SeqCst);
         faults.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
     assert!(calls.iter().any(|call| matches!(call.outcome, Outcome::Balances(1.., _))), "balances were read");
+
     let leader = cluster.leader();
     let leader = cluster.nodes[leader].http;
     for register in (0..REGISTERS).map(Some).chain([None]) {
@@ -253,6 +266,7 @@ fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Clus
         let [writers, positions]: [Vec<i64>; 2] =
             wait::until(|| columns(leader, &queries)?.try_into().ok()).unwrap();
         assert!(positions.iter().copied().eq(1..=positions.len() as i64), "two writes saw the same state");
+
         check(&calls.iter().filter(|call| call.register == register).collect::<Vec<_>>(), &writers);
         if let Some(register) = register {
             assert_eq!(wait::until(|| streamed_writers(leader, register)), Some(writers));
@@ -288,6 +302,7 @@ fn check(calls: &[&Call], journal: &[i64]) {
         balances[to as usize] += transfer;
         states.push(balances);
     }
+
     // Assign each call a position in the serial order. A read directly follows the last write it saw.
     let mut positions = Vec::new();
     for call in calls {
@@ -308,10 +323,12 @@ fn check(calls: &[&Call], journal: &[i64]) {
             _ => panic!("{call:?} is in the journal at {found:?}"),
         }
     }
+
     assert!(
         calls.iter().any(|call| matches!(call.outcome, Outcome::LastWrite(1.., _))),
         "no read observed a write"
     );
+
     for (_, ended, position) in &positions {
         let overtaken = positions.iter().find(|(began, _, other)| began > ended && other < position);
         assert_eq!(

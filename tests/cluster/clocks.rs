@@ -42,14 +42,17 @@ fn cluster_wide_clock_jump_is_ignored_until_accepted() {
         faults::set(node, Fault::ClockAhead);
         wait_for_jump(node, 172_800);
     }
+
     let leader_index = cluster.leader();
     let [leader, second, third] = [0, 1, 2].map(|offset| &cluster.nodes[(leader_index + offset) % 3]);
     assert!(insert(leader) < tomorrow_us && has_rows(leader, 2));
+
     accept(second);
     let is_warned = || report(third).nodes[0].view.warnings.concat().contains("is ahead of this node's");
     wait::until(|| is_warned().then_some(())).expect("the difference is reported");
     assert!(http::get(third.http, "/metrics").unwrap().body.contains("\ntollgate_cluster_warnings 1\n"));
     assert!(insert(leader) < tomorrow_us, "one node does not move the cluster's time");
+
     accept(leader);
     wait_for_jump(third, 0);
     let leader_index = cluster.leader();
@@ -64,13 +67,16 @@ fn restart_does_not_accept_clock_jump() {
     node.volt_sql(SCHEMA);
     faults::set(&node, Fault::ClockAhead);
     accept(&node);
+
     let before_us = insert(&node);
     node.kill();
+
     // The restart clears the fault, so the clock is now two days behind the accepted time.
     node.restart();
     wait_for_jump(&node, -172_800);
     assert_eq!(http::get(node.http, "/api/v1/health").unwrap().json()["status"], "degraded");
     assert!(insert(&node) > before_us);
+
     node.wait_for_log("jumped by -172800 s");
     faults::set(&node, Fault::ClockAhead);
     wait_for_jump(&node, 0);

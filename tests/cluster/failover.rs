@@ -21,17 +21,21 @@ fn acknowledged_decisions_survive_failovers_exactly_once() {
         wait_for_decisions(&audit);
         cluster.fail_over();
     }
+
     let leader = cluster.leader();
     cluster.nodes[leader].pause();
     cluster.wait_for_successor(leader);
     wait_for_decisions(&audit);
     cluster.nodes[leader].resume();
+
     let elections = run_cli(&cluster.nodes[(leader + 1) % 3], &["cluster", "elections"]);
     assert!(elections.contains("stopped responding"), "{elections}");
+
     cluster.nodes.iter_mut().for_each(Server::kill);
     cluster.nodes.iter_mut().for_each(Server::spawn);
     wait_for_decisions(&audit);
     verify(audit, &mut cluster);
+
     let are_compared = || cluster.nodes.iter().all(|node| report(node).compared_index > 0);
     wait::until(|| are_compared().then_some(())).expect("the replicas pass the consistency check");
 }
@@ -79,12 +83,14 @@ fn leadership_transfer_acknowledges_all_applied_records() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
     let mut cents = 100_000;
+
     // Produce to the leader first, then through a follower.
     for distance in [0, 1] {
         let leader = cluster.leader();
         let hand_over = || drop(transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string()));
         cents += KafkaClient::connect(&cluster.nodes[(leader + distance) % 3]).recharge_during(hand_over);
     }
+
     assert_eq!(line::balance(&mut cluster.nodes[0].connect(), 1), cents);
 }
 
@@ -111,10 +117,12 @@ fn isolated_leader_does_not_serve_cached_metadata() {
     let node = &cluster.nodes[leader];
     let sessions = [(); 2].map(|()| PostgresClient::connect(node.postgres));
     let mut connection = node.connect();
+
     // The leader cannot rule out that the followers have elected a new leader and changed the schema.
     for offset in 1..3 {
         cluster.nodes[(leader + offset) % 3].pause();
     }
+
     let post = |path, body| http::post_json(node.http, path, body);
     std::thread::scope(|scope| {
         let replies = [
@@ -122,11 +130,13 @@ fn isolated_leader_does_not_serve_cached_metadata() {
             scope.spawn(|| post("/api/v1/procedures/NEW.select", "{}")),
             scope.spawn(|| post("/api/v1/sql", r#"{"sql": "SELECT * FROM later"}"#)),
         ];
+
         for (mut session, table) in sessions.into_iter().zip(["later", "pg_catalog.pg_class"]) {
             scope.spawn(move || {
                 assert!(session.query(&format!("SELECT * FROM {table}")).starts_with("E 57P01"))
             });
         }
+
         assert_eq!(connection.call("NEW.select", &[]).unwrap().status, Status::ServerUnavailable);
         assert_eq!(replies.map(|reply| reply.join().unwrap().unwrap().status), [503; 3]);
     });
@@ -140,6 +150,7 @@ fn hand_over_during(procedure: &'static str) -> (Cluster, usize) {
     let former = cluster.leader();
     let node = &cluster.nodes[former];
     let mut connection = cluster.nodes[former].connect();
+
     std::thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]));
     wait::until(|| is_running(node, procedure).then_some(())).expect("the call is reported as long-running");
     transfer(node, &((former + 1) % 3).to_string());
@@ -164,6 +175,7 @@ fn node_with_uncancelable_call_gives_up_leadership() {
     let other = &cluster.nodes[(stuck + 1) % 3];
     let is_blocked = || report(&cluster.nodes[stuck]).nodes[0].view.warnings.concat().contains("is blocked");
     wait::until(|| is_blocked().then_some(())).expect("the stall is reported");
+
     let back = ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()];
     // The blocked node is either rejected as a successor or transfers leadership again.
     other.command(&back).output().unwrap();

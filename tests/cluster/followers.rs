@@ -64,14 +64,17 @@ fn newly_joined_node_requires_authentication() {
     let user = r#"{"password": "long enough to be one", "roles": ["admin"]}"#;
     let created = cluster.nodes[leader].post("/api/v1/users/ann", user);
     assert!(created.status < 300, "{}", created.body);
+
     let node = &mut cluster.nodes[(leader + 1) % 3];
     let headers = "Content-Type: application/json\r\nMax-Age-Ms: 3600000";
     let body = r#"{"sql": "SELECT * FROM cards"}"#;
+
     // Users are reloaded five times per second, so a single join could miss the race.
     for _ in 0..4 {
         node.kill();
         std::fs::remove_dir_all(node.data_directory()).unwrap();
         node.spawn();
+
         let knows_users = || http::get(node.http, "/api/v1/cluster").is_ok_and(|reply| reply.status == 401);
         let probe = || {
             let has_users = knows_users();
@@ -95,6 +98,7 @@ fn sums(node: &Server, selector: &str, name: &str, column: &str) -> BTreeMap<i64
         *sums.entry(table.integer(row, "HOST_ID").unwrap()).or_default() +=
             table.integer(row, column).unwrap();
     }
+
     sums
 }
 

@@ -51,6 +51,7 @@ fn volt(node: &Server, name: &'static str, params: Vec<u8>, depth: i64, batch_ro
         for _ in 0..depth {
             connection.send(&call);
         }
+
         for _ in 0..depth {
             let (handle, response) = connection.receive();
             assert!(handle == 7 && response.is_success(), "{name}: {}", response.status_text);
@@ -58,6 +59,7 @@ fn volt(node: &Server, name: &'static str, params: Vec<u8>, depth: i64, batch_ro
             let expected = i64::from(call.batch || name == "@AdHoc");
             assert!(response.into_first_table().rows.iter().all(|row| row[0].as_integer() == Some(expected)));
         }
+
         depth * batch_rows.unwrap_or(1)
     })
 }
@@ -77,6 +79,7 @@ fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
     let mut table = TableWriter::new(&mut rows, &header);
     (0..5).for_each(|_| _ = table.row(|row| _ = row.put_i32(card + 1).put_i32(1).put_i32(4)));
     table.finish();
+
     let mut session = PostgresClient::connect(node.postgres);
     [
         volt(node, "RechargeCard", parameters(|it| _ = it.put_i32(card).put_i32(1).put_i32(4)), 25, None),
@@ -91,12 +94,15 @@ fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
         Box::new(move || {
             let response = session.query(&add_cent(card + 5));
             assert!(response.starts_with("C UPDATE 1"), "{response}");
+
             session.pipeline(&[&add_cent(card + 5)[..]; 2]);
             assert_eq!(session.sync(), "1; 2; C UPDATE 1; 1; 2; C UPDATE 1; Z I");
+
             // Returned rows do not survive a failover, but the client learns that the write has committed.
             let response = session.query(&format!("{} RETURNING card_id", add_cent(card + 5)));
             let is_lost = response.starts_with("E 40003: the request was committed");
             assert!(is_lost || response == format!("T; D {}; C UPDATE 1; Z I", card + 5), "{response}");
+
             let response = session.query(&format!("CALL RechargeCard({}, 1, 4)", card + 5));
             assert!(response.ends_with("C CALL; Z I"), "{response}");
             5
@@ -119,8 +125,10 @@ fn assert_invisible(mut cluster: Cluster, fault: impl FnOnce(&mut Cluster, usize
                 cents.fetch_add(deposit(), Relaxed);
             }
         };
+
         (total, thread::spawn(work))
     };
+
     let all = [(1, 1), (2, 7)].map(|(offset, card)| deposits(&cluster.nodes[(leader + offset) % 3], card));
     let clients: Vec<(_, JoinHandle<()>)> = all.into_iter().flatten().map(start).collect();
     let wait_for_progress = || {
@@ -129,10 +137,12 @@ fn assert_invisible(mut cluster: Cluster, fault: impl FnOnce(&mut Cluster, usize
             wait::until(|| (cents.load(Relaxed) > before || client.is_finished()).then_some(())).unwrap();
         }
     };
+
     wait_for_progress();
     fault(&mut cluster, leader);
     wait_for_progress();
     stop.store(true, Relaxed);
+
     let mut connection = cluster.nodes[(leader + 1) % 3].connect();
     for ((cents, client), card) in clients.into_iter().zip(1..) {
         client.join().expect("the client sees no error");
@@ -176,6 +186,7 @@ fn assert_not_resubmitted(procedure: &'static str, reason: &str, meanwhile: impl
     let leader = cluster.leader();
     let mut connection = cluster.nodes[(leader + 1) % 3].connect();
     let call = thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]).unwrap());
+
     meanwhile(&mut cluster.nodes[leader]);
     let response = call.join().unwrap();
     assert!(
@@ -217,6 +228,7 @@ fn postgres_sessions_work_on_every_node_across_leader_change() {
             "{responses:?}"
         );
     };
+
     check("SET application_name = 'report'", "C SET");
     check("SET TIME ZONE 'Asia/Tokyo'", "S TimeZone Asia/Tokyo");
     check("DECLARE ids CURSOR WITH HOLD FOR SELECT card_id FROM cards ORDER BY 1", "C DECLARE");
@@ -228,6 +240,7 @@ fn postgres_sessions_work_on_every_node_across_leader_change() {
     check("SELECT date_trunc('day', to_timestamp(0))", "D 1970-01-01 00:00:00+09");
     check("SELECT INTERVAL '1 day 25 hours'", "D 1 day 25:00:00");
     check("SELECT nothing FROM cards", "E 42703 at 8");
+
     let values = "NULL, true, 1.5, 2.5::float, INTERVAL '1 month', ARRAY['é', NULL], '\\x01'::bytea";
     check(
         &format!("SELECT {values}, TIMESTAMP '2024-01-02 03:04:05', * FROM cards ORDER BY card_id"),
@@ -235,12 +248,14 @@ fn postgres_sessions_work_on_every_node_across_leader_change() {
     );
     sessions[0]
         .query("CREATE PROCEDURE fail() LANGUAGE plpgsql AS 'BEGIN RAISE INFO ''a''; RAISE ''b''; END'");
+
     for session in &mut sessions {
         assert_eq!(session.query("CALL fail()"), "N 00000: a; E P0001: b; Z I");
         let reply = session.query("BEGIN; CALL cards.select(1); CALL cards.delete(1)");
         assert!(reply.contains("C CALL; E 25006"), "{reply}");
         session.query("ROLLBACK");
     }
+
     sessions[0].query("CREATE TABLE loaded (id INTEGER NOT NULL PRIMARY KEY)");
     let rows = String::from_iter((0..4_000).map(|id| format!("{id}\n")));
     for session in &mut sessions {
@@ -248,6 +263,7 @@ fn postgres_sessions_work_on_every_node_across_leader_change() {
             session.copy("loaded FROM STDIN", &format!("{rows}7\n")).contains("line 4001: duplicate key")
         );
         assert_eq!(session.copy("loaded FROM STDIN", &rows), "G; C COPY 4000; Z I");
+
         session.pipeline(&["DELETE FROM loaded"]);
         session.send("H", "");
         assert_eq!(session.replies_until("CE"), ["1", "2", "C DELETE 4000"]);

@@ -28,20 +28,24 @@ fn schemas_and_rules_survive_leader_changes_and_restore() {
     let directory = tempfile::tempdir().unwrap();
     let copy = files::copy_pack("bonus", directory.path());
     run_cli(&cluster.nodes[2], &["rules", "deploy", copy.to_str().unwrap()]);
+
     for (round, leader) in ["0", "1", "2", "0"].into_iter().enumerate() {
         cluster.leader();
         let node = &cluster.nodes[1];
         transfer(node, leader);
+
         // The device is in a different partition from most players.
         let claim = json!({ "player_id": round, "claim_id": round.to_string(), "bonus": "welcome", "device_id": "d" });
         assert_eq!(
             node.post_ok("/api/v1/bonus/claims", &claim)["action"],
             if round == 0 { "GRANT" } else { "REFUSE" }
         );
+
         node.volt_sql(&format!("ALTER TABLE cards ADD COLUMN c{round} INTEGER DEFAULT 1"));
         assert_eq!(http::get(node.http, "/subjects").unwrap().json().as_array().unwrap().len(), round);
         node.post_ok(&format!("/subjects/s{round}/versions"), &json!({ "schema": "\"int\"" }));
     }
+
     cluster.fail_over();
     // The first node's log includes the membership changes. The second node's log starts after the snapshots
     // that it received when it joined.
@@ -98,6 +102,7 @@ fn pending_pack_files_do_not_replace_later_deployment() {
             "policy = 'visit'\nevent = {{ table = 'visits', time = 'at' }}\nentities = {{ k = 'k' }}
              otherwise = {{ action = '{action}' }}\nhttp = {{ path = '/visit' }}"
         );
+
         fs::create_dir_all(&pack_directory).unwrap();
         fs::write(pack_directory.join("schema.sql"), schema).unwrap();
         fs::write(pack_directory.join("visit.toml"), policy).unwrap();
@@ -157,12 +162,14 @@ fn export_starts_without_failover_once_all_nodes_configure_it() {
     let mut cluster = Cluster::start(&Settings::default());
     let lake = tempfile::tempdir().unwrap();
     load(&cluster.nodes[0]);
+
     let recharge = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } });
     cluster.nodes[0].post_ok("/api/v1/procedures/RechargeCard", &recharge);
     let export = format!(
         "[[export]]\nname = 'lake'\nto = {:?}\nstreams = ['CARD_ALERT_EXPORT']\nevery_ms = '1s'\n[cluster]",
         lake.path()
     );
+
     for node in 0..3 {
         assert!(cluster.nodes[node].stop().success());
         cluster.nodes[node].change_config("[cluster]", &export);
@@ -170,6 +177,7 @@ fn export_starts_without_failover_once_all_nodes_configure_it() {
         cluster.leader();
         transfer(&cluster.nodes[0], "0");
     }
+
     let sent = || {
         let status = http::get(cluster.nodes[0].http, "/api/v1/exports").unwrap().json();
         status["exports"].as_array()?.iter().any(|export| export["acknowledged"] == 1).then_some(())
@@ -180,26 +188,31 @@ fn export_starts_without_failover_once_all_nodes_configure_it() {
 #[test]
 fn producer_and_consumer_group_survive_failovers() {
     const RECORDS: usize = 100;
+
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
     let mut config = ClientConfig::new();
     config
         .set("bootstrap.servers", cluster.nodes[1].kafka.to_string())
         .set("reconnect.backoff.max.ms", "200");
+
     let producer: BaseProducer =
         config.clone().set("enable.idempotence", "true").set("batch.num.messages", "5").create().unwrap();
     config.set("group.id", "alerts").set("auto.offset.reset", "earliest").set("enable.auto.commit", "false");
+
     // librdkafka 2.12 does not retry a metadata request that blocks a group join. See
     // docs/operations/cluster.md.
     config.set("topic.metadata.refresh.interval.ms", "2000");
     let consumer: BaseConsumer = config.create().unwrap();
     consumer.subscribe(&["CARD_ALERT_EXPORT"]).unwrap();
+
     let mut read = BTreeSet::new();
     let failovers = failovers();
     for round in 1..=failovers {
         for card in (1..=CARDS).cycle().take(RECORDS) {
             producer.send(BaseRecord::<(), _>::to("RECHARGE").payload(&format!("{card},1,4"))).unwrap();
         }
+
         cluster.fail_over();
         producer.flush(wait::TIMEOUT).unwrap();
         let has_all = wait::until(|| {
@@ -211,6 +224,7 @@ fn producer_and_consumer_group_survive_failovers() {
         });
         assert!(has_all.is_some(), "{} alerts in round {round}", read.len());
     }
+
     let cents = i64::from(CARDS) * 100_000 + (failovers * RECORDS) as i64;
     assert_eq!(cluster.nodes[2].volt_sql("SELECT SUM(balance) FROM cards"), Some(Value::BigInt(cents)));
 }
@@ -228,10 +242,12 @@ fn isolated_leader_does_not_report_end_offsets() {
         _ => false,
     };
     assert!(returns_offset());
+
     // The leader cannot rule out that the followers have elected a new leader.
     for offset in 1..3 {
         cluster.nodes[(leader + offset) % 3].pause();
     }
+
     assert!(!returns_offset());
 }
 
@@ -242,6 +258,7 @@ fn pause_persists_across_failovers() {
     let body = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } }).to_string();
     let recharge = |node: &Server| node.post("/api/v1/procedures/RechargeCard", &body);
     line::succeed(&mut cluster.nodes[1].connect(), "@Pause", &[]);
+
     for _ in 0..2 {
         cluster.fail_over();
         let leader = cluster.leader();
@@ -249,6 +266,7 @@ fn pause_persists_across_failovers() {
         assert!(rejection.contains("paused by an operator"), "{rejection}");
         assert_eq!(report(&cluster.nodes[leader]).nodes[0].view.warnings, [""; 0]);
     }
+
     line::succeed(&mut cluster.nodes[2].connect(), "@Resume", &[]);
     cluster.fail_over();
     let leader = cluster.leader();

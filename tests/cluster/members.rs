@@ -24,6 +24,7 @@ fn run_failing(node: &Server, arguments: &[&str]) -> String {
     let errors = tempfile::NamedTempFile::new().unwrap();
     let mut command = node.command(arguments);
     let mut child = command.stdout(Stdio::null()).stderr(errors.reopen().unwrap()).spawn().unwrap();
+
     // Wait with a timeout, because a server that starts by mistake never exits.
     let status = wait::until(|| child.try_wait().unwrap());
     child.kill().and_then(|()| child.wait()).unwrap();
@@ -199,6 +200,7 @@ fn member_with_truncated_log_does_not_start() {
     let leader = cluster.leader();
     cluster.nodes[leader].volt_sql("CREATE TABLE t (text VARCHAR(99))");
     cluster.nodes[leader].volt_sql("INSERT INTO t VALUES ('the last decision')");
+
     let committed = report(&cluster.nodes[leader]).nodes[0].view.committed_index;
     let node = &mut cluster.nodes[(leader + 1) % 3];
     let recorded_index =
@@ -206,6 +208,7 @@ fn member_with_truncated_log_does_not_start() {
     wait::until(|| recorded_index().filter(|recorded_index| *recorded_index >= committed))
         .expect("the follower records the commit index");
     node.kill();
+
     let (path, at) = last_decision(node).expect("the record is in the log");
     fs::File::options().write(true).open(path).unwrap().set_len(at as u64).unwrap();
     assert!(run_failing(node, &["serve"]).contains("the end of the log is corrupt"));
@@ -227,6 +230,7 @@ fn node_with_separate_data_does_not_start_while_seed_serves() {
     let [founder, stray] = &mut cluster.nodes[..] else { panic!("expected two nodes") };
     founder.restart();
     assert!(run_failing(stray, &["serve"]).contains("the seed 0 is already serving"));
+
     fs::remove_file(stray.data_directory().join("cluster.toml")).unwrap();
     assert!(run_failing(stray, &["serve"]).contains("the seed 0 is already serving"));
     assert_eq!(http::get(founder.http, "/api/v1/packs").unwrap().status, 200);
@@ -286,11 +290,14 @@ fn node_with_corrupt_record(snapshots: i64) -> Server {
     });
     node.volt_sql("CREATE TABLE t (text VARCHAR(99))");
     node.volt_sql("INSERT INTO t VALUES ('the last decision')");
+
     for _ in 0..snapshots {
         assert_eq!(node.post("/api/v1/admin/snapshot", "{}").status, 200);
         node.volt_sql("INSERT INTO t VALUES ('later')");
     }
+
     assert!(node.stop().success());
+
     let (path, at) = last_decision(&node).expect("the record is in the log");
     let mut bytes = fs::read(&path).unwrap();
     bytes[at] ^= 1;
@@ -316,6 +323,7 @@ fn removal_is_rejected_right_after_another_node_fails() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
     cluster.nodes[(leader + 1) % 3].pause();
+
     let removal = format!(r#"{{"node": "{}"}}"#, (leader + 2) % 3);
     let reply = http::post_json(cluster.nodes[leader].http, "/api/v1/cluster/remove", &removal);
     let body = reply.unwrap().body;
@@ -331,9 +339,11 @@ fn certificates(directory: &Path) -> String {
     let certificate =
         CertificateParams::new(["127.0.0.1".to_string()]).unwrap().signed_by(&key, &authority).unwrap();
     let files = [("certificate", certificate.pem()), ("key", key.serialize_pem()), ("ca", authority.pem())];
+
     for (name, pem) in files.iter() {
         fs::write(directory.join(name), pem).unwrap();
     }
+
     files.map(|(name, _)| format!("tls.{name} = {:?}\n", directory.join(name))).concat()
 }
 
@@ -345,10 +355,12 @@ fn joining_requires_trusted_certificate_and_matching_settings() {
         &Settings { dynamic_sections: certificates(trusted.path()), ..Settings::default() },
     );
     let mut outsider = cluster.nodes.pop().unwrap();
+
     cluster.bootstrap();
     load(&cluster.nodes[1]);
     outsider.change_config("partitions = 4", "partitions = 5");
     assert!(run_failing(&outsider, &["serve"]).contains("in partitions"));
+
     // The node trusts the cluster's certificates, but the cluster does not trust the node's.
     certificates(untrusted.path());
     fs::copy(trusted.path().join("ca"), untrusted.path().join("ca")).unwrap();

@@ -12,6 +12,7 @@ fn wait_for_problem(node: &Server, problem: &str) {
     let health = || http::get(node.http, "/api/v1/health").ok().filter(|reply| reply.body.contains(problem));
     let health = wait::until(health).expect("health reports the problem");
     assert_eq!((health.status, health.json()["deciding"].as_bool()), (503, Some(false)));
+
     let status = node.command(&["status", "--http", &node.http.to_string()]).output().unwrap();
     assert!(
         !status.status.success() && String::from_utf8_lossy(&status.stdout).contains(problem),
@@ -33,6 +34,7 @@ fn leader_with_a_blocked_partition_is_replaced() {
     let mut connection = cluster.nodes[leader].connect();
     std::thread::spawn(move || connection.call("Hang", &[Value::Integer(1)]));
     cluster.wait_for_successor(leader);
+
     let other = &cluster.nodes[(leader + 1) % 3];
     let count = || other.connect().call("CountEverywhere", &[]).ok().filter(|response| response.is_success());
     wait::until(count).expect("all partitions serve");
@@ -58,6 +60,7 @@ fn full_output_pipe_blocks_neither_calls_nor_panics_nor_exits() {
     let mut server = Server::with(&Settings { shell, ..Settings::example("every_type") });
     assert!(!server.connect().call("InsertAndPanic", &[Value::Integer(1)]).unwrap().is_success());
     assert!(server.stop().success());
+
     server.restart();
     let mut connection = server.connect();
     faults::set(&server, Fault::FullDisk);
@@ -75,6 +78,7 @@ fn status_reports_only_the_named_node() {
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(text.starts_with(&format!("{http}  ok")) && text.contains("CARDS"), "{output:?}");
     }
+
     let mixed = named.command(&["status", "--http", &http, "--server", &other_volt]).output().unwrap();
     assert!(!mixed.status.success() && String::from_utf8_lossy(&mixed.stderr).contains("different nodes"));
 }

@@ -71,14 +71,17 @@ fn unprivileged_api_key_works_over_tls_with_system_trust() {
         "--url",
         &url,
     ]));
+
     let key = created.json()["key"].as_str().unwrap().to_string();
     let run = |arguments: &[&str]| {
         let mut command = server.command(arguments);
         command.env_remove("TOLLGATE_CA_FILE").env("SSL_CERT_FILE", authority.file());
         outcome(command.env("TOLLGATE_URL", &url).env("TOLLGATE_API_KEY", &key))
     };
+
     let called = run(&["call", "@Ping"]);
     assert_eq!(called.code, 0, "{called:?}");
+
     let denied = run(&["export", "status"]);
     assert!(denied.code == 1 && denied.err.contains("MONITOR"), "{denied:?}");
 }
@@ -115,6 +118,7 @@ fn configuration_errors_use_the_configured_log_format() {
         let line: Value = serde_json::from_str(&failed.err).expect(&failed.err);
         assert!(failed.code == 1 && line["message"].as_str().unwrap().contains(expected), "{failed:?}");
     };
+
     check(&[("TOLLGATE_LOG_FORMAT", "json"), ("TOLLGATE_CLUSTER_NAME", "a b")], "TOLLGATE_CLUSTER_NAME");
     fs::write(directory.path().join("tollgate.toml"), "log_format = 'json'\n[listen").unwrap();
     check(&[("RUST_LOG", "off")], "line 2");

@@ -27,10 +27,12 @@ fn second_run_recovers_data_directory() {
         let line = timed_run(directory.path());
         assert_eq!(line["fraud_read"], line["fraud"], "the Kafka consumer missed fraud alerts: {line}");
         assert_eq!(line["errors"].as_u64(), Some(0), "{line}");
+
         eprintln!("{line}");
         let counts = [("decisions", 300), ("fraud", 0), ("train_events", 0), ("recharges", 0)];
         counts.iter().all(|(key, count)| line[key].as_u64() > Some(*count)).then_some(line)
     };
+
     for blocks_min in [0, 10] {
         let line = wait::until(run).expect("all simulators report activity");
         for key in ["decisions_per_s", "accepted", "rejected", "p50_ms", "p99_ms", "p999_ms"] {
@@ -38,6 +40,7 @@ fn second_run_recovers_data_directory() {
         }
         assert!(line["recovered_blocks"].as_u64() >= Some(blocks_min), "{line}");
     }
+
     assert!(directory.path().join("tollgate-demo").is_dir());
 }
 
@@ -86,6 +89,7 @@ fn signal_stops_demo_with_summary() {
         let mut lines = BufReader::new(process.stderr.take().expect("the output is piped")).lines();
         let running = lines.any(|line| line.expect("valid UTF-8").contains("decisions/s"));
         assert!(running, "the demo exited before the signal");
+
         // Keep draining the pipe so that the demo can write to it.
         let rest = std::thread::spawn(move || lines.for_each(drop));
         programs::signal(process.id(), signal);
@@ -95,6 +99,7 @@ fn signal_stops_demo_with_summary() {
             panic!("the demo did not stop on {signal}")
         });
         assert!(status.success(), "{signal}: {status}");
+
         rest.join().expect("the reader thread panicked");
         let mut out = String::new();
         process.stdout.take().expect("the output is piped").read_to_string(&mut out).expect("valid UTF-8");
@@ -107,10 +112,12 @@ fn cluster_demo_survives_leader_kill() {
     let directory = tempfile::tempdir().unwrap();
     let keys = directory.path().join("keys");
     std::fs::write(&keys, "k").unwrap();
+
     let arguments = "demo --nodes 3 --cards 100 --rate 300 --seconds 60 --json \
         --volt-port 0 --http-port 0 --kafka-port 0";
     let mut demo = super::command(directory.path(), &arguments.split(' ').collect::<Vec<_>>());
     demo.stdin(std::fs::File::open(keys).unwrap()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
     let mut demo = demo.spawn().unwrap();
     let mut err = String::new();
     let mut is_stopping = false;
@@ -122,6 +129,7 @@ fn cluster_demo_survives_leader_kill() {
         }
         err.extend([line.as_str(), "\n"]);
     }
+
     let output = demo.wait_with_output().unwrap();
     let out = String::from_utf8(output.stdout).unwrap();
     let ran = super::Outcome { code: output.status.code().unwrap_or(-1), out, err };

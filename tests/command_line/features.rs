@@ -60,6 +60,7 @@ fn auto_adopts_the_setting_of_the_cluster() {
         cluster.nodes[0].change_config(AUTO, founder);
         cluster.bootstrap();
         cluster.fail_over();
+
         let leader = cluster.leader();
         assert_eq!(has_metro(&cluster.nodes[leader]), expected);
     }

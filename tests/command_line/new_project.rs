@@ -49,6 +49,7 @@ fn newest_library(directory: &Path) -> PathBuf {
     let files = fs::read_dir(directory).unwrap().map(Result::unwrap);
     let is_library = |name: &str| name.starts_with("libtollgate-") && name.ends_with(".rlib");
     let libraries = files.filter(|file| is_library(&file.file_name().to_string_lossy()));
+
     libraries
         .max_by_key(|file| file.metadata().unwrap().modified().unwrap())
         .expect("the library has been built")

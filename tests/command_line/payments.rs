@@ -34,6 +34,7 @@ fn check(line: &Value) {
     assert!(number("sent") > 0 && number("kafka_sent") > 0, "{line}");
     assert_eq!((number("answered"), number("failed")), (number("sent"), 0), "{line}");
     assert_eq!((number("kafka_decisions"), number("kafka_failed")), (number("kafka_sent"), 0), "{line}");
+
     let verdicts = line["verdicts"].as_array().expect("a list").iter();
     let payments: u64 = verdicts.map(|verdict| verdict["payments"].as_u64().expect("a number")).sum();
     assert_eq!(payments, number("answered"), "{line}");
@@ -50,11 +51,13 @@ fn second_run_reuses_data_directory() {
         let line = outcome.json();
         (line["sent"] != 0 && line["kafka_sent"] != 0).then_some(line)
     };
+
     for _ in 0..2 {
         let line = wait::until(timed_run).expect("payments are sent");
         check(&line);
         assert_eq!(line["rulesets"].as_array().map(Vec::len), Some(1), "{line}");
     }
+
     assert!(directory.path().join("payments-pack/assess.toml").is_file());
 }
 
@@ -65,6 +68,7 @@ fn deploy(server: SocketAddr, pack_directory: &Path, from: &str, to: &str) {
         let name = path.file_name().expect("a name").to_string_lossy().into_owned();
         (name, Value::from(fs::read_to_string(path).expect("valid UTF-8").replace(from, to)))
     });
+
     let body = json!({ "files": files.collect::<serde_json::Map<_, _>>(), "skip_tests": true }).to_string();
     let reply = http::post_json(server, "/api/v1/packs/payments_pack", &body).expect("a response");
     assert_eq!(reply.status, 200, "{}", reply.body);
@@ -110,13 +114,16 @@ fn rules_can_be_deployed_under_load() {
     let address =
         console.split("http://").nth(1).and_then(|rest| rest.split('/').next()).expect("an address");
     let address: SocketAddr = address.parse().expect("an address");
+
     line_with("MINIMAL APPROVE");
     let pack_directory = directory.path().join("payments-pack");
     analyze_past_payments(directory.path(), address);
+
     // Send all payments that used to be approved to review.
     deploy(address, &pack_directory, "action = \"APPROVE\"", "action = \"REVIEW\"");
     line_with("deployed");
     line_with("MINIMAL REVIEW");
+
     // Keep draining the pipe so that the demo can write to it.
     let rest = std::thread::spawn(move || lines.for_each(drop));
     programs::signal(process.id(), libc::SIGINT);
@@ -126,9 +133,11 @@ fn rules_can_be_deployed_under_load() {
         panic!("the demo did not stop")
     });
     assert!(status.success(), "{status}");
+
     rest.join().expect("the reader thread panicked");
     let mut out = String::new();
     process.stdout.take().expect("the output is piped").read_to_string(&mut out).expect("valid UTF-8");
+
     let line: Value = serde_json::from_str(&out).unwrap_or_else(|error| panic!("{error} in {out:?}"));
     check(&line);
     assert_eq!(line["rulesets"].as_array().map(Vec::len), Some(2), "{line}");

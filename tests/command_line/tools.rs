@@ -116,11 +116,13 @@ fn status_of_recovering_server() {
         let (mut stream, _) = listener.accept().unwrap();
         let mut request = BufReader::new(stream.try_clone().unwrap()).lines();
         assert!(request.any(|line| line.unwrap().is_empty()), "a request ends with an empty line");
+
         let body = r#"{"status":"recovering","deciding":false,"timestamp":"","timestamp_us":1,
             "version":"1.2","uptime_s":3,"partitions":[],"recovery":{"applied_bytes":7,"total_bytes":9}}"#;
         write!(stream, "HTTP/1.1 503 Service Unavailable\r\ncontent-length: {}\r\n\r\n{body}", body.len())
             .unwrap();
     });
+
     let directory = tempfile::tempdir().unwrap();
     let status = run(directory.path(), &["status", "--http", &http, "--server", "127.0.0.1:1"]);
     let details = "version 1.2, up 3 s, applied_bytes 7, total_bytes 9";
@@ -147,6 +149,7 @@ impl Fixture {
         if let ["status" | "stream", ..] = arguments {
             all.extend(["--http", &http]);
         }
+
         run(self.directory.path(), &all)
     }
 
@@ -177,16 +180,20 @@ fn load(fixture: &Fixture) {
     assert_eq!(loaded.code, 1, "rows are missing: {loaded:?}");
     assert!(loaded.out.contains("line 4: STATION_ID: cannot convert 'x' to SMALLINT"), "{loaded:?}");
     assert!(loaded.out.contains("STATIONS: 2 rows loaded") && loaded.out.contains("2 failed"), "{loaded:?}");
+
     let rejects = fs::read_to_string(fixture.directory.path().join("stations.csv.rejects.csv")).unwrap();
     let mut rejects: Vec<&str> = rejects.lines().collect();
     rejects.sort_unstable();
     assert!(rejects[0].starts_with("4,STATION_ID: "), "{rejects:?}");
     assert!(rejects[1].starts_with("5,GRACEFUL_FAILURE: "), "{rejects:?}");
+
     let loaded =
         fixture.run(&["load", "STATIONS", "stations.csv", "--max-errors", "1", "--rejects", "r.csv"]);
     assert_eq!(loaded.code, 1, "{loaded:?}");
+
     let loaded = fixture.run(&["load", "station", "stations.csv"]);
     assert!(loaded.code == 1 && loaded.err.contains("did you mean STATIONS?"), "{loaded:?}");
+
     fixture.write("more.csv", "station_id;name\r\n3;Por\u{1b}[2Jter\r\n");
     let loaded = fixture.run(&["load", "STATIONS", "more.csv"]);
     assert!(loaded.code == 0 && loaded.err.contains("semicolons"), "{loaded:?}");
@@ -197,12 +204,15 @@ fn sql(fixture: &Fixture) {
         INSERT INTO shops VALUES (7); SELECT id FROM shops;";
     let result = fixture.run(&["sql", text]);
     assert!(result.code == 0 && result.out.contains("(1 row)") && result.out.contains('7'), "{result:?}");
+
     fixture.write(
         "more.sql",
         "ALTER TABLE shops ADD COLUMN city VARCHAR(9) DEFAULT 'Wien';\nSELECT * FROM shops",
     );
+
     let result = fixture.run(&["sql", "--file", "more.sql"]);
     assert!(result.code == 0 && result.out.contains("Wien"), "{result:?}");
+
     let rejected = fixture.run(&["sql", "DROP TABLE shops; DROP TABLE shop"]);
     assert!(rejected.code == 1 && rejected.err.contains("table SHOP does not exist"), "{rejected:?}");
     assert!(fixture.run(&["sql", "SELECT id FROM shops"]).out.contains('7'), "the DDL batch is atomic");
@@ -221,6 +231,7 @@ CREATE FUNCTION tax FROM METHOD a.B.tax\nEND_OF_IT\nfile rows.sql\nshow tables\n
         "rows.sql",
         "exec stalls.insert 1 'Ann''s, \"fish\"' 2.5 '2024-05-06';\nEXEC stalls.insert 2, NULL, NULL, 7;",
     );
+
     let result = fixture.run(&["sql", "--voltdb", "--file", "stalls.sql"]);
     assert!(
         result.code == 0 && result.err.contains("line 4, column 1: CREATE FUNCTION TAX is ignored"),
@@ -232,9 +243,11 @@ CREATE FUNCTION tax FROM METHOD a.B.tax\nEND_OF_IT\nfile rows.sql\nshow tables\n
             .all(|part| result.out.contains(part)),
         "{result:?}"
     );
+
     let all = || fixture.run(&["sql", "--csv", "SELECT * FROM stalls ORDER BY id"]).out;
     let rows = all();
     assert!(rows.contains("\n1,\"Ann's, \"\"fish\"\"\",2.5") && rows.contains("\n2,,,1970"), "{rows}");
+
     for file in ["stalls.csv", "stalls.parquet"] {
         let result = fixture.run(&[
             "sql",
@@ -243,6 +256,7 @@ CREATE FUNCTION tax FROM METHOD a.B.tax\nEND_OF_IT\nfile rows.sql\nshow tables\n
         assert!(result.code == 0 && result.out.contains("2 rows changed"), "{result:?}");
         assert_eq!(all(), rows, "{file}");
     }
+
     // Both calls fail now.
     let errors = |more: &[&str]| {
         let result = fixture.run(&[&["sql", "--file", "rows.sql"], more].concat());
@@ -255,12 +269,14 @@ fn schema(fixture: &Fixture) {
     let current = fixture.run(&["schema", "show"]).out;
     fixture.write("same.sql", &current);
     assert_eq!(fixture.run(&["schema", "diff", "same.sql"]).code, 0);
+
     fixture.write("next.sql", &current.replace("RENT DECIMAL,", "size INTEGER DEFAULT 4,"));
     let diff = fixture.run(&["schema", "diff", "next.sql"]);
     let statement = "ALTER TABLE STALLS ADD COLUMN SIZE INTEGER DEFAULT 4 BEFORE SINCE;\n";
     assert!(diff.code == 1 && diff.out == statement && diff.err.contains("column STALLS.RENT"), "{diff:?}");
     assert_eq!(fixture.run(&["schema", "apply", "next.sql", "--drop"]).code, 0);
     assert_eq!(fixture.run(&["schema", "diff", "next.sql", "--drop"]).code, 0);
+
     let result = fixture.run(&["sql", "--csv", "SELECT * FROM stalls WHERE id = 2; DROP TABLE stalls"]);
     assert!(result.out.starts_with("id,name,size,since\n2,,4,"), "{result:?}");
 }
@@ -268,26 +284,33 @@ fn schema(fixture: &Fixture) {
 fn call(fixture: &Fixture) {
     let called = fixture.run(&["call", "STATIONS.select", "2"]);
     assert_eq!(called.code, 0, "{called:?}");
+
     let [heading, row, count] = called.out.lines().collect::<Vec<_>>()[..] else { panic!("{called:?}") };
     assert!(heading.contains("STATION_ID") && row.contains("Davis") && row.contains("250"), "{called:?}");
     assert_eq!(count, "(1 row)");
+
     let called =
         fixture.run(&["call", "--json", "ValidateEntry", "9", "1700000000000", "1", "1", "0"]).json();
     assert_eq!(called["status"], json!(1));
     assert_eq!(called["tables"][0]["rows"][0]["message"], json!("Card Invalid"), "{called}");
+
     let rejected = fixture.run(&["call", "ValidateEntry", "9", "1700000000000", "77", "1", "0"]);
     assert!(rejected.code == 1 && rejected.err.contains("77"), "{rejected:?}");
+
     let rejected = fixture.run(&["call", "ValidateEntry", "9"]);
     let reason = "expects 5 parameters, got 1";
     assert!(rejected.code == 1 && rejected.err.contains(reason), "{rejected:?}");
+
     let rejected = fixture.run(&["call", "ValidateEntry", "9", "1700000000000", "1", "entry", "0"]);
     let reason = "parameter activity_code: cannot convert 'entry' to";
     assert!(rejected.code == 1 && rejected.err.contains(reason), "{rejected:?}");
+
     for (procedure, suggestion) in [("ValidateEntri", "ValidateEntry"), ("@Statistic", "@Statistics")] {
         let rejected = fixture.run(&["call", procedure]);
         let hint = format!("; did you mean {suggestion}?");
         assert!(rejected.code == 1 && rejected.err.contains(&hint), "{rejected:?}");
     }
+
     let hostile = fixture.run(&["call", "STATIONS.select", "3"]);
     assert!(hostile.out.contains("Por\\u{1b}[2Jter") && !hostile.out.contains('\u{1b}'), "{hostile:?}");
 }
@@ -344,10 +367,12 @@ fn status(fixture: &Fixture) {
     assert_eq!(status.code, 0, "{status:?}");
     assert!(status.out.contains("  ok,") && status.out.contains("partitions 4"), "{status:?}");
     assert!(status.out.contains("CARD_EVENTS") && status.out.contains("ValidateEntry"), "{status:?}");
+
     let status = fixture.run(&["status", "--json"]).json();
     assert_eq!(status["health"]["status"], json!("ok"));
     assert_eq!(status["partitioncount"][0]["PARTITION_COUNT"], 4);
     assert_eq!(fixture.run(&["call", "@Pause"]).code, 0);
+
     let status = fixture.run(&["status"]);
     assert!(status.code == 0 && status.out.contains("  paused: writes are rejected"), "{status:?}");
     assert_eq!(fixture.run(&["call", "@Resume"]).code, 0);
@@ -358,10 +383,13 @@ fn backup(fixture: &Fixture) {
     let backup = || run(fixture.directory.path(), &["backup", "copies", "--http", &http, "--keep", "7d"]);
     let first = backup();
     assert!(first.code == 0 && first.out.starts_with("backup taken at "), "{first:?}");
+
     let second = backup();
     assert!(second.code == 0 && second.out.contains("2 backups retained"), "{second:?}");
+
     let checked = run(fixture.directory.path(), &["restore", "copies"]);
     assert!(checked.code == 0 && checked.out.starts_with("backup is valid: "), "{checked:?}");
+
     // A custom project has a different binary name, which the output must use.
     let program = fixture.directory.path().join("my-store");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_tollgate"), &program).unwrap();
@@ -370,16 +398,20 @@ fn backup(fixture: &Fixture) {
         command.args(["restore", "copies", "--data-dir", to]).current_dir(fixture.directory.path());
         outcome(&mut command)
     };
+
     let restored = restore("restored");
     assert!(
         restored.code == 0 && restored.out.contains("my-store serve --data-dir restored`"),
         "{restored:?}"
     );
+
     let inside = restore("copies/restored");
     assert!(inside.code == 1 && inside.err.contains("is inside the backup directory"), "{inside:?}");
+
     let inside = fixture.server.data_directory().join("copies");
     let inside = run(fixture.directory.path(), &["backup", inside.to_str().unwrap(), "--http", &http]);
     assert!(inside.code == 1 && inside.err.contains("is inside the data directory"), "{inside:?}");
+
     let long_ago = run(fixture.directory.path(), &["restore", "copies", "--until", "9d ago"]);
     assert!(long_ago.code == 1 && long_ago.err.contains("available ranges: from"), "{long_ago:?}");
 }
@@ -390,6 +422,7 @@ fn log(fixture: &Fixture) {
     let data = data.to_str().unwrap();
     let verified = run(fixture.directory.path(), &["log", "verify", data]);
     assert!(verified.code == 0 && verified.out.starts_with("log is valid: "), "{verified:?}");
+
     let inspected = run(fixture.directory.path(), &["log", "inspect", data, "--records"]);
     assert!(inspected.code == 0 && inspected.out.contains("round, "), "{inspected:?}");
 }

@@ -41,6 +41,7 @@ fn alerts(output: &str) -> Vec<i64> {
             alert["CARD_ID"].as_i64().unwrap_or_else(|| panic!("no card in {alert}"))
         })
         .collect();
+
     cards.sort_unstable();
     cards
 }
@@ -50,15 +51,19 @@ fn check_round_trip(server: &mut Server, registry: SocketAddr) {
     let lines = ["3,1,500", "4,2,700", "5,1,20", "3,9,100"];
     let arguments = [&["recharges.avro"][..], &lines].concat();
     client(server, registry, "produce", &arguments);
+
     let balances = |server: &Server| [1, 2, 3].map(|card| balance(&mut server.connect(), card));
     assert_eq!(balances(server), [520, 700, 0].map(|cents| Some(Value::Integer(cents))));
+
     let output = client(server, registry, "read", &["alerts.avro", "4"]);
     assert_eq!(alerts(&output), [1, 1, 2, 9], "{output}");
+
     server.kill();
     server.restart();
     let arguments = ["recharges.avro", "6,3,42"];
     client(server, registry, "produce", &arguments);
     assert_eq!(balances(server), [520, 700, 42].map(|cents| Some(Value::Integer(cents))));
+
     let output = client(server, registry, "read", &["alerts.avro", "5"]);
     assert_eq!(alerts(&output), [1, 1, 2, 3, 9], "{output}");
 }
@@ -76,13 +81,16 @@ fn round_trip_with_external_registry() {
     let other = Server::start();
     let mut server = start(format!("[schema_registry]\nurl = \"http://{}\"\n", other.http));
     check_round_trip(&mut server, other.http);
+
     let subjects = get(other.http, "/subjects");
     assert!(
         subjects.as_array().is_some_and(|names| names.contains(&json!("alerts.avro-value"))),
         "{subjects}"
     );
+
     let reply = http::get(server.http, "/subjects").expect("HTTP request failed");
     assert_eq!(reply.status, 404);
+
     let text = reply.json()["message"].to_string();
     assert!(text.contains(&other.http.to_string()), "the error must name the external registry: {text}");
 }
@@ -94,10 +102,12 @@ fn registry_outage_loses_no_records() {
     other.kill();
     let server = start(format!("[schema_registry]\nurl = \"http://{}\"\n", other.http));
     other.restart();
+
     let arguments = ["recharges.avro", "3,1,500"];
     client(&server, other.http, "produce", &arguments);
     other.kill();
     assert_eq!(balance(&mut server.connect(), 1), Some(Value::Integer(500)));
+
     other.restart();
     let output = client(&server, other.http, "read", &["alerts.avro", "1"]);
     assert_eq!(alerts(&output), [1], "{output}");
@@ -113,15 +123,19 @@ fn avro_export_registers_target_topic_subjects() {
          topic_prefix = \"metro.\"\nformat = \"avro\"\n",
         target.kafka
     ));
+
     for (card, cents) in [(1, 500), (2, 700)] {
         let arguments = [card, cents, 1].map(Value::Integer);
         line::succeed(&mut server.connect(), "RechargeCard", &arguments);
     }
+
     let topic = "metro.CARD_ALERT_EXPORT";
     let arrived = read(&target, topic, 2);
     assert!(arrived.iter().all(|message| message.payload().is_some_and(|value| value[0] == 0)));
+
     let subjects = get(server.http, "/subjects").to_string();
     assert!(subjects.contains("\"metro.CARD_ALERT_EXPORT-value\""), "{subjects}");
+
     let output = client(&target, server.http, "read", &[topic, "2"]);
     assert_eq!(alerts(&output), [1, 2], "{output}");
 }
@@ -135,16 +149,19 @@ fn undecodable_records_become_dead_letters() {
         &json!({ "schema": r#"{"type":"record","name":"R","fields":[{"name":"card_id","type":"string"}]}"# }),
     );
     assert_eq!(status, 200, "{response}");
+
     let other = response["id"].as_u64().expect("numeric schema ID");
     let values = ["00ffffffff", "0102", "", &format!("00{other:08x}020a")];
     let arguments = [&["recharges.avro"][..], &values].concat();
     client(&server, server.http, "produce_raw", &arguments);
+
     let dead_letters = read(&server, "recharges.avro.errors", values.len());
     let reason = |letter: &OwnedMessage| {
         let headers = letter.headers().expect("a dead letter has headers");
         let found = headers.iter().find(|header| header.key == "tollgate.error").and_then(|it| it.value);
         String::from_utf8_lossy(found.expect("missing error header")).into_owned()
     };
+
     let reasons: Vec<String> = dead_letters.iter().map(reason).collect();
     for part in [
         "unknown schema ID 4294967295",
@@ -159,10 +176,12 @@ fn undecodable_records_become_dead_letters() {
 #[test]
 fn nested_records_reach_tables_and_policies_in_every_format() {
     const FORMATS: [&str; 3] = ["avro", "json", "protobuf"];
+
     let directory = tempfile::tempdir().unwrap();
     let pack = directory.path().join("pay");
     let mut schema = String::new();
     std::fs::create_dir(&pack).unwrap();
+
     for format in FORMATS {
         for table in ["rows", "events"] {
             schema += &format!(
@@ -171,6 +190,7 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
                  PARTITION TABLE {format}_{table} ON COLUMN id;"
             );
         }
+
         schema +=
             &format!("CREATE TOPIC {format}_in EXECUTE PROCEDURE {format}_rows.insert FORMAT {format};");
         let at = if format == "avro" { "milliseconds(at)" } else { "at" };
@@ -193,6 +213,7 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
         );
         std::fs::write(pack.join(format!("{format}.toml")), policy).unwrap();
     }
+
     std::fs::write(pack.join("schema.sql"), schema).unwrap();
     let keys = "token_key_file = 'key'";
     let shell = "echo a-key-that-is-long-enough-for-tokens >key";
@@ -201,6 +222,7 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
     let server =
         Server::with(&Settings { packs: vec![pack], keys, shell, dynamic_sections, ..Settings::default() });
     let mut command = tools::kafka::python("confluent-kafka", "nested_records.py");
+
     programs::run(command.arg(server.kafka.to_string()).arg("produce").arg(registry.http.to_string()));
     for format in FORMATS {
         for (table, condition) in

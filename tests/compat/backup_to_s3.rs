@@ -48,6 +48,7 @@ impl Store {
             "[backup]\nto = \"s3://copies/{prefix}\"\nevery_ms = \"200ms\"\nkeep_ms = {keep:?}\n\
              [backup.s3]\nendpoint = {endpoint:?}\ncredentials_file = {credentials_file:?}\n"
         );
+
         Settings {
             partitions: 2,
             sections: SMALL_SEGMENTS,
@@ -173,16 +174,19 @@ fn kill_command_at_each_step(store: &Store) {
         let (_, rows) = cards.add(&server);
         snapshot(&server);
         store.gate(&format!("hold/{step}"));
+
         let mut command = backup().stdout(Stdio::null()).spawn().unwrap();
         let held_or_exited =
             wait::until(|| (store.is_held() || command.try_wait().unwrap().is_some()).then_some(()));
         command.kill().and_then(|()| command.wait()).unwrap();
         store.gate("open");
+
         let before = std::mem::replace(&mut restored, store.restored_rows("by hand", None));
         assert!(
             held_or_exited.is_some() && [before, rows].contains(&restored),
             "step {step}: {restored} rows"
         );
+
         was_complete.push(restored == rows);
         if step == 1 {
             let until = PointInTime(first_us).to_string();
@@ -226,6 +230,7 @@ fn kill_node_at_each_step(store: &Store) {
         store.wait_until_held();
         server.kill();
         store.gate("open");
+
         let rows = store.restored_rows("killed", None);
         assert!((cards.0 - 1..=cards.0).contains(&rows), "step {step}: {rows} rows of {}", cards.0);
     }
@@ -286,15 +291,18 @@ fn continue_after_failover(store: &Store) {
     let first = cluster.leader();
     let mut restore_points = vec![cards.add(&cluster.nodes[first])];
     wait_for_leaders_backup(&cluster.nodes);
+
     // The first leader acknowledges this insert but cannot back it up.
     store.gate("away");
     restore_points.push(cards.add(&cluster.nodes[first]));
     cluster.fail_over();
     store.gate("open");
+
     let second = cluster.leader();
     restore_points.push(cards.add(&cluster.nodes[second]));
     wait_for_leaders_backup(&cluster.nodes);
     drop(cluster);
+
     for (timestamp_us, rows) in restore_points {
         assert_eq!(store.restored_rows("cluster", Some(timestamp_us)), rows);
     }
@@ -307,12 +315,14 @@ fn delete_expired_backups(store: &Store) {
     let pieces = || target.list("pieces").unwrap().into_iter().map(|(name, _)| name);
     cards.add(&server);
     snapshot(&server);
+
     let old =
         wait::until(|| pieces().find(|name| name.contains(".snapshot"))).expect("no snapshot was uploaded");
     for _ in 0..2 {
         cards.add(&server);
         snapshot(&server);
     }
+
     wait::until(|| pieces().all(|name| name != old).then_some(())).expect("the old snapshot was not deleted");
     server.kill();
     assert_eq!(store.restored_rows("short", None), cards.0);

@@ -14,6 +14,7 @@ fn demo_exports_streams_to_kafka() {
     let broker = KafkaBroker::start();
     let directory = tempfile::tempdir().unwrap();
     let address = broker.address.to_string();
+
     // On a busy machine, a run can end before the broker responds, so runs are retried.
     let run = || {
         let mut demo = Command::new(env!("CARGO_BIN_EXE_tollgate"));
@@ -21,9 +22,11 @@ fn demo_exports_streams_to_kafka() {
         let line: serde_json::Value = serde_json::from_str(&programs::run(&mut demo)).unwrap();
         let export = &line["export"];
         assert_ne!(export["state"], "stopped", "{line}");
+
         let has_run = export["state"] == "running" && line["fraud"].as_u64() > Some(0);
         export["rows"].as_u64().filter(|rows| *rows > 0 && has_run)
     };
+
     let reported: u64 = (0..2).map(|_| wait::until(run).expect("no rows were exported")).sum();
     let consumer = broker.consumer(&[]);
     let record_count = |topic: &str| {
@@ -35,8 +38,10 @@ fn demo_exports_streams_to_kafka() {
         });
         bounds.map(|(first, end)| (end - first) as u64).sum::<u64>()
     };
+
     let records = ["FRAUD", "TRIPS", "CARD_ALERT_EXPORT"].map(record_count);
     assert!(records[0] > 0 && records[2] > 0, "{records:?}");
+
     // Rows in flight at the end of a run can arrive without being reported. The next run resends them.
     assert!(
         records.iter().sum::<u64>() >= reported,

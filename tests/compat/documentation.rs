@@ -37,6 +37,7 @@ fn parse_steps(page: &str) -> Vec<Step> {
                 steps.push(Step { command, expected: String::new() });
             }
         }
+
         if language == "console" {
             for step in format!("\n{block}").replace("\\\n", "").split("\n$ ").skip(1) {
                 let (command, expected) = step.split_once('\n').unwrap_or((step, ""));
@@ -44,6 +45,7 @@ fn parse_steps(page: &str) -> Vec<Step> {
             }
         }
     }
+
     steps
 }
 
@@ -60,6 +62,7 @@ fn output_matches(output: &str, expected: &str) -> bool {
 fn run_page(page: &str, directory: &Path) {
     let steps = parse_steps(&documents::read(page));
     assert!(steps.iter().any(|step| !step.expected.is_empty()), "{page} has no output to check");
+
     let mut script = PRELUDE.to_owned();
     for Step { command, .. } in &steps {
         // The reader leaves these commands running and continues in a second terminal.
@@ -67,6 +70,7 @@ fn run_page(page: &str, directory: &Path) {
         let suffix = if is_server { " >server.log 2>&1 & wait_for_server" } else { "" };
         script += &format!("{command}{suffix}\necho '{SEPARATOR}'\n");
     }
+
     let mut shell = Command::new("unshare");
     // The PID namespace stops the server when the script exits.
     shell.args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-ec", &script]);
@@ -74,6 +78,7 @@ fn run_page(page: &str, directory: &Path) {
     shell.env("PYTHON", python.get_program()).env("OMP_NUM_THREADS", "1");
     shell.envs(python.get_envs().map(|(name, value)| (name, value.unwrap_or_default())));
     shell.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python"));
+
     let output = programs::run(shell.env("TOLLGATE", env!("CARGO_BIN_EXE_tollgate")).current_dir(directory));
     for (Step { command, expected }, output) in steps.iter().zip(output.split(SEPARATOR)) {
         assert!(output_matches(output, expected), "$ {command}\nexpected:\n{expected}\nfound:{output}");
@@ -116,6 +121,7 @@ fn book_builds_without_warnings() {
     let mut mdbook = Command::new(if installed.exists() { installed } else { "mdbook".into() });
     let directory = tempfile::tempdir().unwrap();
     mdbook.args(["build", env!("CARGO_MANIFEST_DIR"), "--dest-dir"]).arg(directory.path());
+
     let output = mdbook.output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && !log.contains("WARN"), "{log}");

@@ -51,6 +51,7 @@ fn stored_procedure_guide_examples() {
     let curl = blocks(page, "sh").concat().replace("127.0.0.1:8080", &server.http.to_string());
     let printed = programs::run(Command::new("bash").args(["-e", "-c", &curl]));
     assert!(printed.contains("\"1.500000000000\""), "{printed}");
+
     let mut python = tools::python();
     let program = blocks(page, "python").concat().replace("21212", &server.volt.port().to_string());
     assert_eq!(programs::run(python.args(["-c", &program])), "1.000000000000\n");

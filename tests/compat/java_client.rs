@@ -40,22 +40,27 @@ fn client_discovers_nodes_and_survives_rolling_restart() {
     let java = Java::compile(tools::JAVA_CLIENT_VERSIONS[0], &sources);
     let mut cluster = Cluster::start(&Settings::default());
     line::load(&cluster.nodes[0]);
+
     for card in 1..=20 {
         line::new_card(&mut cluster.nodes[0].connect(), card, 100_000);
     }
+
     let mut command = java.start("RollingRestart");
     command.arg(cluster.nodes[1].volt.port().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut client = command.spawn().unwrap();
     let mut lines = BufReader::new(client.stdout.take().unwrap()).lines().map(Result::unwrap);
+
     for node in 0..3 {
         assert_eq!(lines.next().as_deref(), Some("connected to all"));
         assert!(cluster.nodes[node].stop().success());
         cluster.nodes[node].restart();
         cluster.leader();
     }
+
     drop(client.stdin.take());
     let last = lines.last().unwrap();
     assert!(client.wait().unwrap().success());
+
     let query = "SELECT COUNT(*) FROM card_events";
     let count = line::succeed(&mut cluster.nodes[0].connect(), "@AdHoc", &[query.into()]);
     let Some(Value::BigInt(rows)) = count else { panic!() };

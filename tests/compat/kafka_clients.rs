@@ -40,6 +40,7 @@ fn check(start: Launcher<'_>, scenarios: &str, extra_arguments: &[&str]) {
     });
     let output = run(start, &server, &[&[scenarios][..], extra_arguments].concat());
     assert!(output.ends_with("done\n"), "the client did not finish: {output}");
+
     check_metro_topics(start, &server, extra_arguments);
     check_logins(start, extra_arguments);
 }
@@ -52,12 +53,14 @@ fn check_metro_topics(start: Launcher<'_>, server: &Server, extra_arguments: &[&
     for card in 1..=3 {
         line::new_card(&mut connection, card, 0);
     }
+
     let lines = ["1,500,3", "2,700,4", "1,20,5", "9,100,3", "3,1000,17", "2,5,1960-13-01 00:00:00"];
     let arguments =
         [&["recharge"][..], &lines, &["4,7,1,2018-05-14 10:11:12.123456"], extra_arguments].concat();
     run(start, server, &arguments);
     assert_eq!([1, 2, 3].map(|card| balance(&mut connection, card)), [520, 700, 1000]);
     assert_eq!(query_scalar(&mut connection, "SELECT COUNT(*) FROM train_events WHERE train_id = 4"), 1);
+
     let arguments = [&["read", "CARD_ALERT_EXPORT", "5", "metro"][..], extra_arguments].concat();
     let output = run(start, server, &arguments);
     let alerts = output.lines().filter(|line| line.starts_with('{'));
@@ -68,6 +71,7 @@ fn check_metro_topics(start: Launcher<'_>, server: &Server, extra_arguments: &[&
             value.split(',').next().expect("at least one field").to_string()
         })
         .collect();
+
     cards.sort();
     assert_eq!(cards, ["1", "1", "2", "3", "9"], "{output}");
 }
@@ -90,6 +94,7 @@ fn balance(connection: &mut Connection, card: i32) -> i64 {
 fn check_logins(start: Launcher<'_>, extra_arguments: &[&str]) {
     let signer = Authority::new();
     let authority = signer.file().display().to_string();
+
     // Some clients retry a wrong password for two seconds, which would trigger the default lockout.
     let users_config = "[security]\nlogin_attempts = 1000\n\
         [[users]]\nname = 'alice'\npassword = 'alice-secret'\nroles = ['application']\n\
@@ -103,6 +108,7 @@ fn check_logins(start: Launcher<'_>, extra_arguments: &[&str]) {
         credentials,
         ..Settings::default()
     });
+
     line::load(&server);
     line::new_card(&mut server.connect(), 1, 0);
     let login = |scenario: &[&str], mechanism: &str, password: &str| {
@@ -111,10 +117,12 @@ fn check_logins(start: Launcher<'_>, extra_arguments: &[&str]) {
         let arguments = [scenario, &login_arguments, extra_arguments].concat();
         run(start, &server, &arguments);
     };
+
     for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         login(&["recharge", "1,500,3"], mechanism, "alice-secret");
         login(&["denied"], mechanism, "wrong");
     }
+
     assert_eq!(balance(&mut server.connect(), 1), 1500);
 }
 

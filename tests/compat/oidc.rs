@@ -25,12 +25,14 @@ fn start() -> (Provider, Server) {
     let mut node = Command::new("node");
     node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/oidc_provider.js"))
         .arg(address.port().to_string());
+
     let mut provider = Provider { address, process: node.stdout(Stdio::piped()).spawn().unwrap() };
     BufReader::new(provider.process.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
     let config = format!(
         "{GROUPS}[security.oidc]\nissuer = 'http://{address}'\nclient_id = 'tollgate'\nclient_secret_file = 'secret'\n\
          public_url = 'http://localhost:1'\n"
     );
+
     (
         provider,
         Server::with(&Settings {
@@ -51,11 +53,13 @@ fn browser_login_accepts_each_code_once() {
             http::get(provider.address, response.header(&format!("location: http://{}", provider.address)))
                 .unwrap()
                 .body;
+
         (
             response.cookie("tollgate_sign_on"),
             format!("GET {}", callback_url.strip_prefix("http://localhost:1").expect(&callback_url)),
         )
     };
+
     let (cookie, callback) = begin("/console/cases");
     let (other_cookie, other_callback) = begin("//elsewhere");
     let finish = |callback: &str, cookie: &str| Exchange::send(&server, 1, callback, &[cookie], "");
@@ -64,8 +68,10 @@ fn browser_login_accepts_each_code_once() {
         401,
         "a code issued to another browser must be rejected"
     );
+
     let finished = finish(&callback, &cookie);
     assert_eq!(finished.header("location: "), "/console/cases");
+
     let session =
         Exchange::send(&server, 1, "GET /api/v1/session", &[&finished.cookie("tollgate_session")], "")
             .reply
@@ -83,11 +89,14 @@ fn bearer_token_requires_valid_signature_and_claims() {
         let token = http::get(provider.address, &format!("/mint?{overrides}")).unwrap().body;
         status_with(&server, 1, &[&format!("Authorization: Bearer {token}")])
     };
+
     for algorithm in ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"] {
         let statuses = ["", "&tamper=1"].map(|change| status(&format!("alg={algorithm}{change}")));
         assert_eq!(statuses, [200, 401], "{algorithm}");
     }
+
     assert_eq!(status("kid=padded"), 200);
+
     let forgeries = [
         "alg=none",
         "alg=HS256",
@@ -101,8 +110,10 @@ fn bearer_token_requires_valid_signature_and_claims() {
         "email=admin",
         "email_verified=false",
     ];
+
     for overrides in forgeries {
         assert_eq!(status(overrides), 401, "{overrides}");
     }
+
     assert_recorded(&server, "login_refused||http 127.0.0.1|the token has no valid signature");
 }

@@ -36,9 +36,11 @@ impl Project {
             shell: "echo a-key-that-is-long-enough-for-tokens >key",
             ..secured()
         });
+
         let directory = tempfile::tempdir().unwrap();
         let document = administer(&server, "GET", "/openapi.json", &json!({}));
         fs::write(directory.path().join("openapi.json"), document.to_string()).unwrap();
+
         let created =
             administer(&server, "POST", "/api/v1/api-keys", &json!({ "name": "shop", "roles": ["admin"] }));
         Project { server, directory, api_key: created["key"].as_str().unwrap().to_string() }
@@ -80,9 +82,11 @@ fn generated_typescript_client_makes_decisions() {
     let directory = project.directory.path();
     std::os::unix::fs::symlink(&modules, directory.join("node_modules")).unwrap();
     fs::copy(source("tests/openapi/client.mts"), directory.join("client.mts")).unwrap();
+
     let shell = |line: &str| project.run(Command::new("sh").args(["-c", line]));
     let output = shell("node_modules/.bin/openapi-typescript openapi.json --output tollgate.ts 2>&1");
     assert!(!output.contains('⚠'), "{output}");
+
     shell("node_modules/.bin/tsc --strict --skipLibCheck --module nodenext --target es2022 client.mts");
     shell("node client.mjs");
 }

@@ -25,8 +25,10 @@ fn psql_describes_catalog_objects() {
         let commands = commands.split(';').flat_map(|command| ["--command", command.trim()]);
         programs::run(psql.arg("--echo-all").args(commands))
     };
+
     expect_file!["../postgres/psql.txt"]
         .assert_eq(&run(commands).lines().map(|line| format!("{}\n", line.trim_end())).collect::<String>());
+
     // Match loosely, because this output includes sizes and all built-in objects.
     assert_like(
         &run(r"\d;\dt+;\di+;\l+;\dn+;\df+;\du+;\dS;\d pg_class"),
@@ -40,6 +42,7 @@ fn pgjdbc_reads_metadata_and_runs_batches() {
     let java = Java::compile_with(&jars, &tools::java_sources("tests/postgres/java"));
     let (server, _) = start();
     let url = format!("jdbc:postgresql://{}/tollgate?user=ann", server.postgres);
+
     for class in ["Batches", "Metadata"] {
         assert_eq!(programs::run(java.start(class).arg(&url)), "done\n");
     }
@@ -69,6 +72,7 @@ fn psql_copies_a_table_to_a_file_and_back() {
     let directory = tempfile::tempdir().unwrap();
     let mut rows = || client.query("SELECT * FROM accounts ORDER BY id");
     let expected = rows();
+
     for format in ["", "CSV HEADER", "(FORMAT binary)"] {
         let [save, load] =
             ["TO", "FROM"].map(|direction| format!(r"\copy accounts {direction} file {format}"));
@@ -84,6 +88,7 @@ fn compare_with_postgresql(arguments: impl IntoIterator<Item = impl AsRef<std::f
     let mut python = tools::venv_python(&tools::installed("pyarrow"));
     let server = Server::start();
     python.args(["-B", &format!("{DIFFERENTIAL}/run.py"), &url(&server)]).args(arguments);
+
     let output = python.output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && report.contains(" 0 differences"), "{report}");

@@ -45,6 +45,7 @@ fn reconnects_after_restart() {
     let mut python = program("across_a_restart.py");
     let mut server = Server::start();
     python.arg(server.volt.port().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
+
     let mut python = python.spawn().expect("cannot start Python");
     let mut to_python = python.stdin.take().expect("stdin is piped");
     let mut output = Vec::new();
@@ -56,10 +57,12 @@ fn reconnects_after_restart() {
         } else if line.contains("start it") {
             server.restart();
         }
+
         output.push(line);
         // The write can fail, because the program exits after its last line of output.
         let _ = to_python.write_all(b"done\n");
     }
+
     let status = python.wait().expect("cannot wait for Python");
     assert!(status.success(), "{status} after {output:?}");
     assert_eq!(output.last().map(String::as_str), Some("done"));

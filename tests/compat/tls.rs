@@ -15,6 +15,7 @@ fn curl_gets_a_secure_cookie_over_tls_1_2() {
     let server = start_with_tls(&authority, "");
     let mut curl = Command::new("curl");
     curl.args(["--silent", "--include", "--tls-max", "1.2", "--cacert"]).arg(authority.file());
+
     let login = json!({ "user": "admin", "password": PASSWORD }).to_string();
     let output =
         programs::run(curl.args(["--json", &login, &format!("https://{}/api/v1/session", server.http)]));
@@ -28,6 +29,7 @@ fn librdkafka_logs_in_with_a_client_certificate() {
     let config = format!("client_ca = {:?}\nclient_certificates = 'required'\n", authority.file());
     let server = start_with_tls(&authority, &config);
     administer(&server, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
+
     let identity = authority.issue("gate-7");
     let mut config = rdkafka::ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("security.protocol", "ssl");
@@ -38,6 +40,7 @@ fn librdkafka_logs_in_with_a_client_certificate() {
     ] {
         config.set(key, file.display().to_string());
     }
+
     let consumer: BaseConsumer = config.create().unwrap();
     assert_eq!(consumer.fetch_watermarks("FRAUD", 0, wait::TIMEOUT).unwrap(), (0, 0));
     assert_recorded(&server, "login|gate-7|kafka 127.0.0.1|certificate");
@@ -51,6 +54,7 @@ fn voltdb_python_client_logs_in_over_tls() {
     line::load(&server);
     add_user_with(&server, "gate", &["call:STATIONS.select"]);
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/secured.py"));
+
     let output =
         programs::run(python.arg(server.volt.port().to_string()).arg(authority.file()).arg(PASSWORD));
     assert_eq!(output, "done\n");
@@ -64,11 +68,13 @@ fn psql_logs_in_to_follower_with_password_or_certificate() {
         authority.section(),
         authority.file()
     );
+
     let credentials = Credentials { ca_file: Some(authority.file()), ..user("admin") };
     let mut cluster = Cluster::start(&Settings { dynamic_sections, credentials, ..secured() });
     let follower = (cluster.leader() + 1) % 3;
     let node = &cluster.nodes[follower];
     administer(node, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["analyst"] }));
+
     let (certificate, key) = authority.issue("gate-7");
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     let address = node.postgres;
@@ -79,6 +85,7 @@ fn psql_logs_in_to_follower_with_password_or_certificate() {
         psql.env("PGPASSWORD", if user == "admin" { PASSWORD } else { "" });
         psql.args(["--tuples-only", "--command", text]).output().unwrap()
     };
+
     let verified = "sslmode=verify-ca";
     let query = "SELECT current_user, COUNT(*) FROM stations";
     let certified = format!("{verified}&sslcert={}&sslkey={}", certificate.display(), key.display());
@@ -90,6 +97,7 @@ fn psql_logs_in_to_follower_with_password_or_certificate() {
         node,
         &format!("login_refused||postgres 127.0.0.1 at {follower}|TLS: the client did not use TLS"),
     );
+
     cluster.fail_over();
     cluster.leader();
     assert_eq!(printed(&run("admin", verified, query), true), "admin|0\n");

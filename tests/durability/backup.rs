@@ -118,12 +118,15 @@ fn backup_under_load_is_consistent_and_complete() {
             let progressed =
                 wait::until(|| (done().0 > before.0 + 50 && done().1 > before.1 + 50).then_some(()));
             assert!(progressed.is_some(), "the node stopped serving calls");
+
             let before = done();
             saved.push(back_up(&node, &path("backup"), 3600, u64::MAX).unwrap());
             snapshot(&node);
+
             let contents = restore(&path("backup"), &path(&format!("restored-{round}")), None).unwrap();
             assert!(contents.rows >= (before.0 + before.1) as u64 && contents.tables == 2, "{contents:?}");
         }
+
         stop.store(true, Ordering::Relaxed);
         assert!(saved[1].new_bytes < saved[1].bytes, "the second backup must be incremental: {saved:?}");
         assert_eq!(saved[2].backups, 3);
@@ -210,11 +213,13 @@ fn node_with_backup() -> (TempDir, PathBuf, Node, i64) {
     for number in 0..20 {
         add_tap(&mut connection, number);
     }
+
     let timestamp_us = timestamp_barrier();
     snapshot(&node);
     for number in 20..30 {
         add_tap(&mut connection, number);
     }
+
     let target = directory.path().join("backup");
     back_up(&node, &target, 0, u64::MAX).unwrap();
     (directory, target, node, timestamp_us)
@@ -229,11 +234,13 @@ fn verify_detects_flipped_bit() {
     };
     let files: Vec<PathBuf> = files("pieces").chain(files("backups")).collect();
     assert!(files.len() > usize::from(PARTITIONS) + 1);
+
     for path in files {
         let original = fs::read(&path).unwrap();
         let mut flipped = original.clone();
         flipped[original.len() / 2] ^= 4;
         fs::write(&path, &flipped).unwrap();
+
         let directory = Directory::open_for_read(&target).unwrap();
         let archive = Archive::open(&directory).unwrap();
         let found = match Restorable::verify(&archive, None, &mut ()) {
@@ -241,19 +248,23 @@ fn verify_detects_flipped_bit() {
             Ok(restorable) => restorable.corrupt.join(" "),
             Err(error) => format!("{error:#}"),
         };
+
         let name = path.file_name().unwrap().to_str().unwrap();
         assert!(found.contains(name), "{name}: {found}");
+
         if name.contains(".log") {
             flipped[original.len() / 2] ^= 4;
             flipped[original.len() - 9] ^= 4;
             fs::write(&path, &flipped).unwrap();
             assert!(Restorable::verify(&archive, None, &mut ()).is_err());
+
             let before = Restorable::verify(&archive, Some(timestamp_us), &mut ()).unwrap();
             assert!(
                 before.plan.last_change_us <= timestamp_us,
                 "corruption after the recovery point must be ignored"
             );
         }
+
         fs::write(&path, &original).unwrap();
     }
 }
@@ -302,8 +313,10 @@ fn corrupt_or_missing_pieces_are_copied_again() {
     let (directory, target, node, _) = node_with_backup();
     let mut connection = connect(&node);
     add_tap(&mut connection, 30);
+
     let first = back_up(&node, &target, 3600, u64::MAX).unwrap();
     assert_eq!(first.corrupt, Vec::<String>::new());
+
     let corruptions: [fn(&Path); 3] = [
         |path| fs::remove_file(path).unwrap(),
         |path| {
@@ -314,25 +327,30 @@ fn corrupt_or_missing_pieces_are_copied_again() {
         },
         |path| fs::OpenOptions::new().append(true).open(path).unwrap().set_len(1).unwrap(),
     ];
+
     let all = pieces(&target);
     let mut rows = 31;
     assert!(all.iter().filter(|path| path.to_str().unwrap().contains(".log-")).count() > 1, "{all:?}");
+
     for (index, path) in all.iter().enumerate() {
         corruptions[index % corruptions.len()](path);
         if index % 2 == 0 {
             add_tap(&mut connection, rows);
             rows += 1;
         }
+
         let saved = back_up(&node, &target, 3600, u64::MAX).unwrap();
         let name = path.file_name().unwrap().to_str().unwrap();
         let [warning] = &saved.corrupt[..] else { panic!("{name}: {saved:?}") };
         assert!(warning.contains(name) && warning.contains("copied again from the node"), "{warning}");
+
         let restored = |name: &str, until_us| {
             restore(&target, &directory.path().join(format!("{name}-{index}")), until_us).unwrap().rows
         };
         assert_eq!(restored("newest", None), rows as u64, "{name}");
         assert_eq!(restored("first", Some(first.taken_us)), 31, "earlier backups must be repaired too");
     }
+
     node.stop();
 }
 
@@ -341,14 +359,17 @@ fn restore_out_of_range_lists_available_ranges() {
     let (directory, target, node, _) = node_with_backup();
     let mut connection = connect(&node);
     let first = back_up(&node, &target, 3600, u64::MAX).unwrap();
+
     // Roll over to a new log segment and compact the first, leaving a gap between the two backups.
     for number in 30..2500 {
         add_tap(&mut connection, number);
     }
+
     for number in 2500..2503 {
         snapshot(&node);
         add_tap(&mut connection, number);
     }
+
     let second = back_up(&node, &target, 3600, u64::MAX).unwrap();
     node.stop();
     let restore_error = restore(&target, &directory.path().join("refused"), Some(1)).unwrap_err().to_string();

@@ -46,17 +46,21 @@ fn registry() -> Registry {
         let now_us = Access::now_us(tx);
         Ok(dynamic::insert(tx.store_mut(), table, &[Value::BigInt(id)], now_us)?)
     }
+
     fn put(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
         write(tx, id)?;
         Ok(Access::now_us(tx))
     }
+
     fn count(tx: &mut Tx<'_>, _: i64) -> Result<i64, Abort> {
         Ok(tx.store().count(tx.tables()[0]) as i64)
     }
+
     fn put_and_panic(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
         write(tx, id)?;
         panic!("the procedure has a bug")
     }
+
     fn put_large(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
         let table = tx.tables()[1];
         let now_us = Access::now_us(tx);
@@ -64,8 +68,10 @@ fn registry() -> Registry {
             let row = [Value::BigInt(id), Value::BigInt(part), Value::Varchar("x".repeat(1 << 20))];
             dynamic::insert(tx.store_mut(), table, &row, now_us)?;
         }
+
         Ok(tx.store().count(table) as i64)
     }
+
     fn put_everywhere(tx: &mut MultiTx<'_>, id: i64) -> Result<i64, Abort> {
         for partition in 0..tx.partitions() {
             let key = key_in(tx.ring(), partition as PartitionId, id.abs());
@@ -73,29 +79,34 @@ fn registry() -> Registry {
         }
         if id < 0 { Err(Abort::user("no")) } else { Ok(id) }
     }
+
     // The following procedures ignore write errors.
     fn put_and_ignore(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
         let _ = write(tx, id);
         Ok(id)
     }
+
     fn put_replicated(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
         let table = tx.tables()[2];
         let now_us = Access::now_us(tx);
         let _ = dynamic::insert(tx.store_mut(), table, &[Value::BigInt(id)], now_us);
         Ok(id)
     }
+
     fn put_in_wrong_partition(tx: &mut MultiTx<'_>, id: i64) -> Result<i64, Abort> {
         for partition in 0..tx.partitions() {
             let _ = write(&mut tx.partition(partition), id);
         }
         Ok(id)
     }
+
     fn put_replicated_everywhere(tx: &mut MultiTx<'_>, id: i64) -> Result<i64, Abort> {
         for partition in 0..tx.partitions() {
             put_replicated(&mut tx.partition(partition), id)?;
         }
         Ok(id)
     }
+
     let procedures = vec![
         Procedure::single("Put", ["id"], put),
         Procedure::single("PutAndIgnore", ["id"], put_and_ignore),
@@ -108,6 +119,7 @@ fn registry() -> Registry {
         Procedure::single("PutMuch", ["id"], put_large),
         Procedure::multi("PutEverywhere", ["id"], put_everywhere),
     ];
+
     let ddl = "CREATE TABLE t (id BIGINT NOT NULL, PRIMARY KEY (id));
         PARTITION TABLE t ON COLUMN id;
         CREATE TABLE much (id BIGINT NOT NULL, part BIGINT NOT NULL, text VARCHAR(1048576 BYTES) NOT NULL,
@@ -126,6 +138,7 @@ impl ReplySink for Replies {
         let failed =
             failed.into_iter().map(|(call, failure)| (call, SystemError::from(failure).status, None));
         self.0.lock().expect("the lock is not poisoned").extend(failed);
+
         let mut rest = &frames[..];
         while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
             let response = Response::read(body).expect("valid response");
@@ -134,6 +147,7 @@ impl ReplySink for Replies {
                 Value::BigInt(result) => result,
                 ref other => panic!("expected a BIGINT, got {other:?}"),
             });
+
             self.0.lock().expect("the lock is not poisoned").push((response.handle, response.status, result));
             rest = after;
         }
@@ -172,6 +186,7 @@ impl Harness {
         params.put_i64(argument);
         params.finish();
         self.calls += 1;
+
         let call = Call {
             handle: self.calls,
             procedure: self.registry.find(procedure).expect("the procedure is registered"),
@@ -180,6 +195,7 @@ impl Harness {
             payload_kind: PayloadKind::Parameters,
             idempotency_key: None,
         };
+
         let sink = self.replies.clone();
         self.engine.run(
             &[Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None }],
@@ -214,15 +230,19 @@ fn replies_wait_for_durability() {
     let mut harness = Harness::new();
     harness.call("Put", FIRST_PARTITION, 7, 1000);
     assert_eq!(harness.replies(), [], "replied before the block was logged");
+
     harness.flush();
     assert_eq!(harness.replies(), [], "replied before the block was durable");
+
     // A read must wait too, because the write that it observed could still be lost.
     harness.call("Count", FIRST_PARTITION, 0, 1001);
     harness.flush();
     assert_eq!(harness.replies(), []);
+
     harness.log.deliver(&mut harness.engine);
     harness.flush();
     assert_eq!(harness.replies(), [(1, Status::Success, Some(1000)), (2, Status::Success, Some(1))]);
+
     // With no writes in flight, a read returns immediately.
     harness.call("Count", FIRST_PARTITION, 0, 1002);
     harness.flush();
@@ -235,8 +255,10 @@ fn transaction_timestamps_strictly_increase() {
     for (id, clock_us) in [(1, 5000), (2, 5000), (3, 100), (4, 9000)] {
         harness.call("Put", FIRST_PARTITION, id, clock_us);
     }
+
     let times: Vec<_> = harness.settle().into_iter().map(|(_, _, time_us)| time_us).collect();
     assert_eq!(times, [Some(5000), Some(5001), Some(5002), Some(9000)]);
+
     harness.call("PutEverywhere", Target::All, 5, 10);
     harness.call("Put", Target::Partition(1), 6, 10);
     let (_, _, after) = harness.settle()[1];
@@ -252,9 +274,11 @@ fn multi_partition_transaction_is_one_log_record() {
     harness.call("Put", Target::Partition(1), 1, 1000);
     harness.call("PutEverywhere", Target::All, 2, 1000);
     harness.flush();
+
     let [LogEvent::Commit(entry)] = &harness.log.due[..] else {
         panic!("expected one entry, got {:?}", harness.log.due)
     };
+
     assert_eq!(
         round::decode(&entry.data, PARTITIONS).unwrap().len(),
         2,
@@ -262,10 +286,12 @@ fn multi_partition_transaction_is_one_log_record() {
     );
     assert_eq!(harness.replies(), []);
     assert_eq!(harness.settle().len(), 2);
+
     // An abort rolls back every partition.
     harness.call("PutEverywhere", Target::All, -3, 1000);
     harness.call("Count", Target::Partition(0), 0, 1000);
     harness.call("Count", Target::Partition(1), 0, 1000);
+
     let replies = harness.settle();
     assert!(
         replies.contains(&(4, Status::Success, Some(1))) && replies.contains(&(5, Status::Success, Some(2)))
@@ -283,6 +309,7 @@ fn read_confirms_leadership_without_logging() {
     assert_eq!(harness.log.due, [LogEvent::ReadIndexConfirmed(1)]);
     assert_eq!(harness.replies(), []);
     assert_eq!(harness.settle().len(), 2);
+
     harness.call("Count", FIRST_PARTITION, 0, 1000);
     harness.flush();
     harness.deliver(&LogEvent::EpochEnd);
@@ -300,6 +327,7 @@ fn deposed_leader_reports_accurate_outcomes() {
         harness
     };
     assert_eq!(deposed().settle(), [(1, Status::Success, Some(1))], "the next leader commits the entry");
+
     let mut overwritten = deposed();
     let position = Position { term: 2, index: 1 };
     overwritten.deliver(&LogEvent::Commit(CommittedEntry {
@@ -308,10 +336,12 @@ fn deposed_leader_reports_accurate_outcomes() {
         kind: EntryKind::Empty,
     }));
     assert_eq!(overwritten.replies(), [(1, Status::ServerUnavailable, None)]);
+
     let mut isolated = deposed();
     for _ in 0..limits::OUTCOME_TICKS_MAX {
         isolated.engine.tick();
     }
+
     isolated.flush();
     assert_eq!(isolated.replies(), [(1, Status::ResponseUnknown, None)]);
 }
@@ -322,6 +352,7 @@ fn panicking_procedure_rolls_back_and_returns_error() {
     harness.call("PutAndPanic", FIRST_PARTITION, 1, 1000);
     harness.call("PutThoughReadOnly", FIRST_PARTITION, 2, 1000);
     harness.call("Count", FIRST_PARTITION, 0, 1000);
+
     let failed = Status::UnexpectedFailure;
     assert_eq!(harness.settle(), [(1, failed, None), (2, failed, None), (3, Status::Success, Some(0))]);
 }
@@ -331,12 +362,14 @@ fn writes_to_wrong_partition_are_rejected() {
     let mut harness = Harness::new();
     let other_partition_key = key_in(&Ring::new(PARTITIONS), 1, 0);
     let rejected = |call| (call, Status::GracefulFailure, None);
+
     // The transaction aborts even if the procedure ignores the error.
     harness.call_with("PutAndIgnore", FIRST_PARTITION, other_partition_key, 1000);
     harness.call_with("PutReplicated", FIRST_PARTITION, 1, 1000);
     harness.call_with("PutAstray", Target::All, other_partition_key, 1000);
     harness.call_with("PutReplicatedEverywhere", Target::All, 1, 1000);
     harness.call_with("PutAndIgnore", Target::Partition(1), other_partition_key, 1000);
+
     let expected = [
         rejected(1),
         rejected(2),
@@ -344,9 +377,11 @@ fn writes_to_wrong_partition_are_rejected() {
         (4, Status::Success, Some(1)),
         (5, Status::Success, Some(other_partition_key)),
     ];
+
     let mut replies = harness.settle();
     replies.sort_by_key(|(call, ..)| *call);
     assert_eq!(replies, expected);
+
     harness.call("Count", FIRST_PARTITION, 0, 1000);
     harness.call("Count", Target::Partition(1), 0, 1000);
     let count = |call, rows| (call, Status::Success, Some(rows));
@@ -366,6 +401,7 @@ fn read_snapshot_is_published_after_commit() {
         &(Arc::new(move |snapshot| published.lock().expect("the lock is not poisoned").push(snapshot)) as _),
     );
     harness.call("Put", FIRST_PARTITION, 2, 1000);
+
     let table = harness.registry.catalog().find("t").expect("the table exists");
     let first_partition_rows = |snapshots: &Mutex<Vec<PositionedSnapshot>>| {
         let snapshots = snapshots.lock().expect("the lock is not poisoned");
@@ -374,12 +410,14 @@ fn read_snapshot_is_published_after_commit() {
             .find(|snapshot| snapshot.partition == 0)
             .map(|snapshot| snapshot.rows.scan(table).count())
     };
+
     harness.flush();
     assert_eq!(
         first_partition_rows(&snapshots),
         None,
         "the snapshot was published before its last block committed"
     );
+
     harness.settle();
     assert_eq!(first_partition_rows(&snapshots), Some(1), "the snapshot must not include later writes");
 }
@@ -392,7 +430,9 @@ fn stalled_disk_delays_calls_without_rejecting_them() {
         harness.call("PutMuch", FIRST_PARTITION, id, 1000);
         harness.flush();
     }
+
     assert_eq!(harness.replies(), []);
+
     let done = (1..=calls).map(|call| (call, Status::Success, Some(call * LARGE_ROWS)));
     assert_eq!(harness.settle(), done.collect::<Vec<_>>());
 }
@@ -408,6 +448,7 @@ fn calls_are_rejected_while_rolled_back_entries_may_commit() {
     harness.call("Put", FIRST_PARTITION, 7, 1001);
     assert_eq!(harness.replies(), [(2, Status::ServerUnavailable, None)]);
     assert_eq!(harness.settle(), [(1, Status::Success, Some(1000))]);
+
     harness.deliver(&LogEvent::EpochStart(LeaderEpoch(2)));
     harness.call("Put", FIRST_PARTITION, 7, 1002);
     harness.call("Count", FIRST_PARTITION, 0, 1003);
@@ -421,9 +462,11 @@ fn calls_are_rejected_when_round_is_full() {
     for id in 0..fitting {
         harness.call("PutMuch", Target::Partition(id as PartitionId % PARTITIONS), id, 1000);
     }
+
     assert_eq!(harness.replies(), []);
     harness.call("Put", FIRST_PARTITION, 0, 1000);
     assert!(matches!(harness.replies()[..], [(_, status, None)] if status != Status::Success));
+
     harness.flush();
     harness.call("Put", FIRST_PARTITION, 0, 1000);
     let successes = harness.settle().into_iter().filter(|(_, status, _)| *status == Status::Success);

@@ -39,6 +39,7 @@ fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.to_str().is_some_and(|path| path.ends_with(suffix)))
         .collect();
+
     found.sort();
     found
 }
@@ -112,6 +113,7 @@ fn snapshots_of_idle_server_compact_log() {
     let mut server = Server::start();
     line::load(&server);
     assert!(server.stop().success());
+
     // Restarting opens a second segment, which receives no transactions.
     server.restart();
     let segments = |server: &Server| {
@@ -119,8 +121,10 @@ fn snapshots_of_idle_server_compact_log() {
         logs.into_iter().filter(|path| !path.to_str().unwrap().contains("spare")).count()
     };
     assert_eq!(segments(&server), 2);
+
     take_snapshot(&server);
     assert_eq!(segments(&server), 2, "the log must be retained while there is only one snapshot");
+
     // The second snapshot allows the log to be compacted up to the first snapshot. The compaction takes
     // effect with the next log write.
     take_snapshot(&server);
@@ -137,6 +141,7 @@ fn log_and_snapshots_of_another_database_are_rejected() {
         assert!(server.stop().success());
         server
     });
+
     let swap = |own: &Server, name: &str| {
         let [here, there] = [own, &other].map(|server| server.data_directory().join(name));
         let aside = here.with_extension("aside");
@@ -144,15 +149,18 @@ fn log_and_snapshots_of_another_database_are_rejected() {
             .iter()
             .for_each(|(from, to)| fs::rename(from, to).unwrap());
     };
+
     for (name, expected) in
         [("log", "belongs to a different database"), ("snapshots", "belongs to another database")]
     {
         swap(&own, name);
         own.spawn();
         assert!(!own.wait_for_exit().success());
+
         let is_report = |line: &str| line.contains(&format!("/{name}/")) && line.contains(expected);
         assert!(own.log().lines().any(is_report), "{}", own.log());
         swap(&own, name);
     }
+
     own.restart();
 }

@@ -54,6 +54,7 @@ fn sample_store() -> (Store, Vec<u8>) {
             Value::Null,
         ]
     };
+
     for n in 0..5 {
         let insert = |store: &mut Store, table: &str, row: &[Value]| {
             dynamic::insert(store, find(table), row, i64::from(n)).expect("the insert succeeds");
@@ -68,6 +69,7 @@ fn sample_store() -> (Store, Vec<u8>) {
         insert(&mut store, "marks", &[Value::SmallInt(-1), text("")]);
         insert(&mut store, "said", &[Value::Integer(n % 2), Value::BigInt(n.into()), text("x")]);
     }
+
     let key = [Value::Integer(1)];
     dynamic::update(&mut store, find("accounts"), &key, &account(1, text("Zoë"), 2), 0)
         .expect("the row exists");
@@ -75,10 +77,12 @@ fn sample_store() -> (Store, Vec<u8>) {
         .expect("the row exists");
     dynamic::delete(&mut store, find("accounts"), &[Value::Integer(3)]).expect("the row exists");
     dynamic::delete(&mut store, find("names"), &[text("a\0b"), Value::TinyInt(3)]).expect("the row exists");
+
     for table in ["events", "marks"] {
         let row = store.scan(find(table)).next().expect("the table is not empty").row().to_buf();
         assert_eq!(store.delete_equal(find(table), row.as_ref()), Ok(true));
     }
+
     store.trim_stream(find("said"), 2);
     let mut block = Vec::new();
     block::begin(&mut block);
@@ -92,11 +96,13 @@ fn block_format_is_stable() {
     let (store, written) = sample_store();
     let bytes = golden("block.bin", || written.clone());
     assert_eq!(bytes, written, "the block or effect encoding changed without a version bump");
+
     let block = block::decode(&bytes).expect("valid block");
     assert_eq!(
         (block.catalog, block.timestamp_us, block.transactions),
         (0xfeed_beef, 1_700_000_000_000_000, 42)
     );
+
     let mut follower = Store::new(store.catalog().clone());
     follower.apply(&block.effects).expect("the effects apply");
     assert_eq!(follower.state_digest(), store.state_digest());

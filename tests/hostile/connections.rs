@@ -30,11 +30,13 @@ fn thousand_idle_connections_stay_usable() {
     under_attack(|server| {
         let mut idle: Vec<TcpStream> = (0..1000).map(|_| raw::log_in(server)).collect();
         assert!(connections(server) >= 1000);
+
         // The idle connections still work.
         for socket in idle.iter_mut().step_by(97) {
             socket.write_all(&raw::framed(&raw::call("@Ping", 5, &[0, 0]))).unwrap();
             assert!(raw::read_frame(socket).unwrap().is_some());
         }
+
         drop(idle);
         wait_for_connection_cleanup(server);
     });
@@ -51,16 +53,19 @@ fn incomplete_logins_time_out() {
             for socket in &mut callers {
                 socket.write_all(&[*byte]).unwrap();
             }
+
             for socket in &mut readers {
                 socket.write_all(&[*letter]).unwrap();
             }
             wait::pause(Duration::from_millis(20));
         }
+
         // Complete logins are not delayed.
         raw::log_in(server);
         for socket in &mut callers {
             assert!(raw::is_closed_by_server(socket), "a login times out after ten seconds");
         }
+
         for socket in &mut readers {
             assert_eq!(socket.read(&mut [0]).unwrap(), 0, "HTTP request headers time out");
         }
@@ -78,6 +83,7 @@ fn slowly_sent_calls_succeed() {
                 socket.write_all(&[*byte]).unwrap();
             }
         }
+
         // Each call gets a response as soon as its last byte arrives.
         for socket in &mut callers {
             socket.write_all(&call[call.len() - 1..]).unwrap();
@@ -110,6 +116,7 @@ fn query_is_canceled_on_disconnect() {
     socket.write_all(&raw::framed(&raw::call("@AdHoc", 1, &raw::string_parameter(endless)))).unwrap();
     socket.shutdown(Shutdown::Write).unwrap();
     socket.read_to_end(&mut response).unwrap();
+
     let response = String::from_utf8_lossy(&response);
     assert!(response.contains("the client requested it or disconnected"), "{response}");
 }
@@ -132,8 +139,10 @@ fn clients_that_never_read_get_backpressure() {
                 socket
             })
             .collect();
+
         let grown = resident_bytes(server).saturating_sub(before);
         assert!(grown < 1 << 30, "{} MiB for callers that do not read", grown >> 20);
+
         drop(callers);
         wait_for_connection_cleanup(server);
     });
@@ -157,6 +166,7 @@ fn connection_churn_leaks_no_connections() {
 #[test]
 fn connection_limit_evicts_idle_connections() {
     const OPERATORS: usize = 16;
+
     let sections = "[limits]\nconnections = 20\n";
     let server = Server::with(&crate::support::Settings { sections, ..Default::default() });
     let ping = raw::framed(&raw::call("@Ping", 5, &[0, 0]));
@@ -165,9 +175,11 @@ fn connection_limit_evicts_idle_connections() {
         assert!(raw::read_frame(socket).unwrap().is_some(), "an active connection stays open");
     };
     let mut callers: Vec<TcpStream> = (0..20).map(|_| raw::log_in(&server)).collect();
+
     callers[1..].iter_mut().for_each(calls);
     callers.push(raw::log_in(&server));
     assert!(raw::is_closed_by_server(&mut callers[0]), "the unused connection is evicted");
+
     callers[1..].iter_mut().for_each(calls);
     let mut operators: Vec<TcpStream> = (0..OPERATORS).map(|_| raw::log_in(&server)).collect();
     operators.iter_mut().for_each(calls);
@@ -194,6 +206,7 @@ fn malformed_http_requests_are_rejected() {
                 socket
             })
             .collect();
+
         for bytes in [&b"\0\x01\x02\x03\xff\xfe\r\n\r\n"[..], b"GET / HTTP/9.9\r\n\r\n", &[b'a'; 100_000]] {
             let mut socket = http_socket(server);
             // The server may disconnect before it has read everything.
@@ -203,6 +216,7 @@ fn malformed_http_requests_are_rejected() {
             let _ = socket.read_to_end(&mut response);
             assert!(!response.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&response));
         }
+
         let json = "application/json";
         let deep = format!("{{\"parameters\": {}{}}}", "[".repeat(100_000), "]".repeat(100_000));
         let path = "/api/v1/procedures/ValidateEntry";
@@ -210,11 +224,13 @@ fn malformed_http_requests_are_rejected() {
             let status = http::post(server.http, path, json, body).unwrap().status;
             assert!((400..500).contains(&status), "{status} for {}", &body[..body.len().min(100)]);
         }
+
         let huge = format!("{{\"parameters\": [\"{}\"]}}", "x".repeat(3 << 20));
         // The server may disconnect before it has read the whole oversized body.
         if let Ok(reply) = http::post(server.http, path, json, &huge) {
             assert_eq!(reply.status, 413, "{}", reply.body);
         }
+
         drop(slow);
     });
 }

@@ -26,10 +26,12 @@ fn malformed_logins_are_rejected() {
     let good = raw::login();
     let mut digest_too_short = good.clone();
     digest_too_short.pop();
+
     let mut text_too_long = good.clone();
     text_too_long[2..6].copy_from_slice(&i32::MAX.to_be_bytes());
     let mut text_of_negative_length = good.clone();
     text_of_negative_length[2..6].copy_from_slice(&(-2_i32).to_be_bytes());
+
     let mut other_service = good.clone();
     other_service[6..14].copy_from_slice(b"exporter");
     let bodies = [
@@ -41,14 +43,17 @@ fn malformed_logins_are_rejected() {
         vec![1],
         b"GET / HT".to_vec(),
     ];
+
     under_attack(|server| {
         for body in &bodies {
             let mut socket = raw::connect(server);
             socket.write_all(&raw::framed(body)).unwrap();
+
             // The server either sends nothing or a two-byte rejection: a version and a nonzero code.
             if let Some(reply) = raw::read_frame(&mut socket).unwrap() {
                 assert!(reply.len() == 2 && reply[1] != 0, "{body:?}: {reply:?}");
             }
+
             assert!(raw::is_closed_by_server(&mut socket), "{body:?}");
         }
     });
@@ -71,6 +76,7 @@ fn malformed_calls_get_error_or_disconnect() {
         raw::call("@AdHoc", 77, &[0, 1, 21, 0x7f, 0xff, 0xff, 0xff]),
         raw::call(&"x".repeat(1 << 20), 77, &[0, 0]),
     ];
+
     under_attack(|server| {
         for body in &bodies {
             let mut socket = raw::log_in(server);
@@ -80,11 +86,13 @@ fn malformed_calls_get_error_or_disconnect() {
             assert_eq!(handle, 77, "{text}");
             assert!([GRACEFUL_FAILURE, UNEXPECTED_FAILURE].contains(&status), "{status}: {text}");
             assert!(!text.is_empty());
+
             // The connection is still usable.
             socket.write_all(&raw::framed(&raw::call("@Ping", 78, &[0, 0]))).unwrap();
             let reply = raw::read_frame(&mut socket).unwrap().expect("a response");
             assert_eq!(raw::response(&reply).0, 78);
         }
+
         for body in [&[9_u8][..], &[0], &[0, 0x7f, 0xff, 0xff, 0xff], &[2, 0xff, 0xff, 0xff, 0xff]] {
             let mut socket = raw::log_in(server);
             socket.write_all(&raw::framed(body)).unwrap();
@@ -107,6 +115,7 @@ fn declared_frame_lengths_are_not_preallocated() {
                 socket
             })
             .collect();
+
         ping(server);
         let grown = resident_bytes(server).saturating_sub(before);
         assert!(grown < 500 << 20, "{} MiB allocated for data that was never sent", grown >> 20);
@@ -122,6 +131,7 @@ fn random_bytes() {
             let mut socket = if n % 3 == 0 { raw::connect(server) } else { raw::log_in(server) };
             let mut bytes = vec![0; random.random_range(1..2000)];
             random.fill_bytes(&mut bytes);
+
             // Give most inputs a valid length prefix, so that the server also parses the body.
             let bytes = if random.random_bool(0.7) { raw::framed(&bytes) } else { bytes };
             // The server may have disconnected already.
@@ -145,6 +155,7 @@ fn mutated_calls() {
         raw::call("@Statistics", 1, &raw::string_parameter("TOPO")),
         raw::call("CARDS.insert", 1, &[0, 1, 5, 0, 0, 0, 9]),
     ];
+
     under_attack(|server| {
         for n in 0..300 {
             let mut socket = raw::log_in(server);
@@ -154,11 +165,14 @@ fn mutated_calls() {
                     let index = random.random_range(0..body.len());
                     body[index] = random.random();
                 }
+
                 if random.random_bool(0.2) {
                     body.truncate(random.random_range(1..body.len()));
                 }
+
                 let _ = socket.write_all(&raw::framed(&body));
             }
+
             let _ = socket.shutdown(std::net::Shutdown::Write);
             assert!(raw::is_closed_by_server(&mut socket), "the server closes the connection after EOF");
         }

@@ -25,6 +25,7 @@ impl HonestClient {
         let stop = Arc::new(AtomicBool::new(false));
         let mut connection = server.connect();
         line::new_card(&mut connection, 1, BALANCE_CENTS);
+
         let caller = {
             let completed = completed.clone();
             let stop = stop.clone();
@@ -43,6 +44,7 @@ impl HonestClient {
                 }
             })
         };
+
         HonestClient { completed, stop, caller }
     }
 

@@ -34,6 +34,7 @@ pub(super) fn assert_serving(server: &Server) {
     let Response::ApiVersions(response) = client.request(3, &versions()) else {
         panic!("unexpected response type")
     };
+
     assert_eq!(response.error, ErrorCode::None);
     recharge(&mut client, 1, 1);
 }
@@ -51,6 +52,7 @@ fn invalid_request_lengths_close_connection() {
         for length in [0, -1, i32::MIN, i32::MAX, FRAME_BYTES_MAX + 1] {
             assert_closes(server, &length.to_be_bytes(), &format!("length {length}"));
         }
+
         // Declare large requests without sending them.
         let before = super::resident_bytes(server);
         let callers: Vec<KafkaClient> = (0..100)
@@ -62,8 +64,10 @@ fn invalid_request_lengths_close_connection() {
             })
             .collect();
         assert_serving(server);
+
         let grown = super::resident_bytes(server).saturating_sub(before);
         assert!(grown < 300 << 20, "{} MiB allocated for data that was never sent", grown >> 20);
+
         drop(callers);
         assert_serving(server);
     });
@@ -84,6 +88,7 @@ fn partial_requests_do_not_block_other_clients() {
                 silent.push((client, length));
             }
         }
+
         assert_serving(server);
         // A slow client gets its response as soon as the rest of the request arrives.
         for (mut client, length) in silent {
@@ -99,15 +104,18 @@ fn malformed_requests_close_connection() {
         let metadata = kafka_client::frame(9, &Request::Metadata(MetadataRequest::default()));
         let mut unknown_api = metadata.clone();
         unknown_api[4..6].copy_from_slice(&999i16.to_be_bytes());
+
         let mut negative_api = metadata.clone();
         negative_api[4..6].copy_from_slice(&(-1i16).to_be_bytes());
         let mut unknown_version = metadata.clone();
         unknown_version[6..8].copy_from_slice(&99i16.to_be_bytes());
+
         let mut long_client = metadata.clone();
         long_client[12..14].copy_from_slice(&i16::MAX.to_be_bytes());
         let garbled = [&metadata[..18], &[0xff; 8]].concat();
         let mut garbled_whole = garbled.clone();
         let length = garbled.len() as i32 - 4;
+
         garbled_whole[..4].copy_from_slice(&length.to_be_bytes());
         assert_closes(server, &unknown_api, "an unknown API");
         assert_closes(server, &negative_api, "a negative API");
@@ -115,17 +123,21 @@ fn malformed_requests_close_connection() {
         assert_closes(server, &long_client, "a client id longer than its frame");
         assert_closes(server, &garbled_whole, "a malformed body");
         assert_closes(server, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", "another protocol");
+
         // An ApiVersions request with an unknown version gets a version 0 response.
         let mut client = KafkaClient::connect(server);
         let mut newer = kafka_client::frame(3, &versions());
         newer[6..8].copy_from_slice(&77i16.to_be_bytes());
         client.socket.write_all(&newer).unwrap();
+
         let frame = client.frame().unwrap();
         assert_eq!(frame[..6], [0, 0, 0, 7, 0, 35], "the correlation id, then the error");
+
         let mut reader = Reader::new(frame.slice(4..), 0, false);
         let reply = Response::read(ApiKey::ApiVersions, &mut reader).unwrap();
         let Response::ApiVersions(reply) = reply else { panic!("unexpected response type") };
         assert_eq!(reply.api_keys.len(), ApiKey::ALL.len());
+
         client.request(3, &versions());
         assert_serving(server);
     });
@@ -139,6 +151,7 @@ fn kafka_random_bytes() {
         kafka_client::frame(9, &Request::Metadata(MetadataRequest::default())),
         kafka_client::frame(PRODUCE_VERSION, &produce_request(&[("RECHARGE", 0, vec![0; 80].into())])),
     ];
+
     under_attack(|server| {
         for n in 0..300 {
             let mut client = KafkaClient::connect(server);
@@ -151,10 +164,12 @@ fn kafka_random_bytes() {
                     bytes[index] = random.random();
                 }
             }
+
             let _ = client.socket.write_all(&bytes);
             let _ = client.socket.shutdown(Shutdown::Write);
             assert!(client.is_closed_by_server(), "the server closes the connection after EOF");
         }
+
         assert_serving(server);
     });
 }
@@ -176,6 +191,7 @@ fn invalid_batches(values: &[String]) -> Vec<(&'static str, Vec<u8>, ErrorCode)>
         batch(values, Compression::None, Some(producer))
     };
     let mut wrong_crc = good.clone();
+
     *wrong_crc.last_mut().unwrap() ^= 1;
     let count = |count: i32| {
         modify_batch(&good, |batch| {
@@ -183,9 +199,11 @@ fn invalid_batches(values: &[String]) -> Vec<(&'static str, Vec<u8>, ErrorCode)>
             batch[57..61].copy_from_slice(&count.to_be_bytes());
         })
     };
+
     let attribute = |bits: u8| modify_batch(&good, |batch| batch[22] |= bits);
     let bomb = |compression| batch(&["0".repeat(100 << 20)], compression, None);
     let invalid = ErrorCode::InvalidRecord;
+
     vec![
         ("a wrong checksum", wrong_crc, ErrorCode::CorruptMessage),
         ("a gzip bomb", bomb(Compression::Gzip), ErrorCode::MessageTooLarge),
@@ -230,6 +248,7 @@ fn invalid_batches_are_rejected() {
         let values = ["2,100,1".to_string(), "2,10,1".to_string(), "2,1,1".to_string()];
         let mut client = KafkaClient::connect(server);
         let before = super::resident_bytes(server);
+
         for (case, batch, error) in invalid_batches(&values) {
             let response = client.produce("RECHARGE", 0, batch.into());
             assert_eq!((response.error, response.base_offset), (error, -1), "{case}: {response:?}");
@@ -237,14 +256,17 @@ fn invalid_batches_are_rejected() {
             // The connection is still usable.
             recharge(&mut client, 1, 1);
         }
+
         for (topic, part) in [("RECHARGE", -1), ("RECHARGE", 1_000_000), ("nothing", 0), ("", 0)] {
             let batch = batch(&values, Compression::None, None);
             let response = client.produce(topic, part, batch.into());
             assert_eq!(response.error, ErrorCode::UnknownTopicOrPartition, "{topic:?} {part}");
         }
+
         let grown = super::resident_bytes(server).saturating_sub(before);
         assert!(grown < 300 << 20, "{} MiB allocated for rejected batches", grown >> 20);
         assert_eq!(balance(server, 2), Some(Value::Integer(1000)));
+
         let good = batch(&values, Compression::Gzip, None);
         assert_eq!(client.produce("RECHARGE", 1, good.into()).error, ErrorCode::None);
         assert_eq!(balance(server, 2), Some(Value::Integer(1111)));
@@ -262,10 +284,12 @@ fn invalid_batches_are_rejected_by_plain_topic() {
             replication_factor: -1,
             ..CreatableTopic::default()
         };
+
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
         client.request(5, &Request::CreateTopics(request));
         let values = ["a".to_string(), "b".to_string(), "c".to_string()];
         let good = batch(&values, Compression::Zstd, None);
+
         for (number, (case, invalid, error)) in invalid_batches(&values).into_iter().enumerate() {
             let response = client.produce("plain", 0, invalid.into());
             assert_eq!((response.error, response.base_offset), (error, -1), "{case}: {response:?}");
@@ -285,6 +309,7 @@ fn start_with_authentication() -> Server {
         password: "pencil and paper".into(),
         ..Default::default()
     };
+
     Server::with(&Settings { sections, credentials, ..Settings::default() })
 }
 
@@ -293,14 +318,18 @@ fn requests_before_authentication_close_connection() {
     let server = start_with_authentication();
     line::load(&server);
     line::new_card(&mut server.connect(), 1, 0);
+
     let frames = [
         kafka_client::frame(9, &Request::Metadata(MetadataRequest::default())),
         kafka_client::frame(PRODUCE_VERSION, &produce_request(&[("RECHARGE", 0, vec![0; 80].into())])),
     ];
+
     for frame in frames {
         assert_closes(&server, &frame, "a request before the login");
     }
+
     assert_closes(&server, &((64 << 10) + 1i32).to_be_bytes(), "a long frame before the login");
+
     let handshake = Request::SaslHandshake(SaslHandshakeRequest { mechanism: "PLAIN".to_string() });
     let log_in = |client: &mut KafkaClient, token: &'static [u8]| {
         let request = SaslAuthenticateRequest { auth_bytes: Secret(token.into()) };
@@ -310,16 +339,19 @@ fn requests_before_authentication_close_connection() {
         };
         response.error
     };
+
     for token in [&b"\0clerk\0wrong"[..], b"", b"\0\0", b"\0clerk\0pencil and paper\0", &[0xff; 5000]] {
         let mut client = KafkaClient::connect(&server);
         client.request(1, &handshake);
         assert_eq!(log_in(&mut client, token), ErrorCode::SaslAuthenticationFailed);
         assert!(client.is_closed_by_server(), "a connection gets only one attempt");
     }
+
     let mut client = KafkaClient::connect(&server);
     client.request(3, &versions());
     client.request(1, &handshake);
     assert_eq!(log_in(&mut client, b"\0clerk\0pencil and paper"), ErrorCode::None);
+
     recharge(&mut client, 1, 7);
     assert_eq!(balance(&server, 1), Some(Value::Integer(7)));
 }
@@ -349,16 +381,19 @@ fn login_failure_is_reported_before_delayed_disconnect() {
     let fast_rejection = wait::until(|| {
         let mut client = before_login(&server);
         let sent = wait::now();
+
         // A pipelined second attempt is ignored, even with the correct password.
         client.socket.write_all(&[login(WRONG), login(RIGHT)].concat()).unwrap();
         let Response::SaslAuthenticate(reply) = client.receive(ApiKey::SaslAuthenticate, 2).unwrap() else {
             panic!("unexpected response type")
         };
+
         let reply_delay = sent.elapsed();
         assert_eq!(reply.error, ErrorCode::SaslAuthenticationFailed);
         assert!(reply.error_message.is_some_and(|text| text.contains("password")));
         assert!(client.frame().is_err(), "no further response is sent");
         assert!(sent.elapsed() >= REJECTION_DELAY, "disconnected after {:?}", sent.elapsed());
+
         // Retry if a busy machine delayed the response.
         (reply_delay < REJECTION_DELAY).then_some(())
     });
@@ -368,8 +403,10 @@ fn login_failure_is_reported_before_delayed_disconnect() {
 #[test]
 fn password_guessing_is_throttled_across_connections() {
     const GUESSES: usize = 40;
+
     let _permit = super::Permit::acquire();
     let server = start_with_authentication();
+
     // Guess sequentially, on connections that were opened in advance.
     let mut clients: Vec<KafkaClient> = (0..5).map(|_| before_login(&server)).collect();
     let start = wait::now();
@@ -377,7 +414,9 @@ fn password_guessing_is_throttled_across_connections() {
         client.socket.write_all(&login(WRONG)).unwrap();
         client.receive(ApiKey::SaslAuthenticate, 2).unwrap();
     }
+
     assert!(start.elapsed() >= REJECTION_DELAY * 4, "five guesses took {:?}", start.elapsed());
+
     // A valid login from the same address does not queue behind all guesses. A busy machine can delay any
     // attempt, so one fast attempt is enough.
     let fast_login = wait::until(|| {
@@ -385,12 +424,14 @@ fn password_guessing_is_throttled_across_connections() {
         for client in guessing.iter_mut() {
             client.socket.write_all(&login(WRONG)).unwrap();
         }
+
         let mut client = before_login(&server);
         client.socket.write_all(&login(RIGHT)).unwrap();
         let start = wait::now();
         let Response::SaslAuthenticate(reply) = client.receive(ApiKey::SaslAuthenticate, 2).unwrap() else {
             panic!("unexpected response type")
         };
+
         assert_eq!(reply.error, ErrorCode::None);
         (start.elapsed() < REJECTION_DELAY * (GUESSES as u32 / 2)).then_some(())
     });

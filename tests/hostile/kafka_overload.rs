@@ -38,17 +38,21 @@ fn connection_flood_evicts_oldest_idle_connections() {
         let before = resident_bytes(server);
         let mut clients: Vec<KafkaClient> = (0..count).map(|_| KafkaClient::connect(server)).collect();
         let versions = Request::ApiVersions(ApiVersionsRequest::default());
+
         // All connections are idle, so the oldest ones have been evicted.
         let evicted = count.saturating_sub(connections_max(server));
         for client in clients.iter_mut().skip(evicted).step_by(97) {
             client.request(3, &versions);
         }
+
         for client in clients.iter_mut().take(evicted).step_by(97) {
             let _ = client.socket.write_all(&kafka_client::frame(3, &versions));
             assert!(client.is_closed_by_server(), "not evicted with {count} connections");
         }
+
         let grown = resident_bytes(server).saturating_sub(before);
         assert!(grown < 600 << 20, "{} MiB for {count} connections", grown >> 20);
+
         drop(clients);
         let again = wait::until(|| KafkaClient::connect(server).try_request(3, &versions).ok());
         assert!(again.is_some(), "new connections are accepted again");
@@ -64,6 +68,7 @@ fn long_poll_fetch() -> Vec<u8> {
         partitions: vec![partition],
         ..FetchTopic::default()
     };
+
     let topics = vec![topic];
     let fetch = FetchRequest { max_wait_ms: 30_000, min_bytes: 1, topics, ..FetchRequest::default() };
     kafka_client::frame(11, &Request::Fetch(fetch))
@@ -77,6 +82,7 @@ fn sync_of_30_mib() -> Vec<u8> {
         assignments: vec![assignment],
         ..SyncGroupRequest::default()
     };
+
     kafka_client::frame(3, &Request::SyncGroup(sync))
 }
 
@@ -90,10 +96,12 @@ fn requests_behind_long_poll_get_backpressure() {
         let mut client = KafkaClient::connect(server);
         client.socket.write_all(&fetch).unwrap();
         client.socket.set_write_timeout(Some(Duration::from_millis(1500))).unwrap();
+
         let stuck = (0..60).find_map(|_| client.socket.write_all(&sync).err());
         let grown = resident_bytes(server).saturating_sub(before);
         assert!(grown < 600 << 20, "{} MiB allocated for queued requests", grown >> 20);
         assert!(stuck.is_some(), "the server stops reading");
+
         drop(client);
         kafka::assert_serving(server);
     });
@@ -118,11 +126,14 @@ fn large_requests_share_memory_limit() {
                 (client, is_accepted)
             })
             .collect();
+
         let grown = resident_bytes(server).saturating_sub(before);
         // Allow twice the request memory, because memory is also allocated in advance.
         assert!(grown < 700 << 20, "{} MiB allocated for queued requests", grown >> 20);
+
         let accepted = clients.iter().filter(|(_, is_accepted)| *is_accepted).count();
         assert!(accepted < 20, "{accepted} large requests were read");
+
         kafka::assert_serving(server);
         drop(clients);
         kafka::assert_serving(server);
@@ -141,17 +152,20 @@ fn stalled_large_requests_time_out() {
                 client
             })
             .collect();
+
         wait_for_reserved(server, |bytes| bytes >= 128 << 20);
         kafka::assert_serving(server);
         let records: Vec<String> = (0..5).map(|_| "x".repeat(40 << 10)).collect();
         let large = batch(&records, Compression::None, None);
         let response = KafkaClient::connect(server).produce("RECHARGE", 0, large.into());
         assert_eq!(response.error, ErrorCode::None, "invalid records become dead letters");
+
         wait_for_reserved(server, |bytes| bytes >= 128 << 20);
         for client in &mut stalling {
             client.socket.set_read_timeout(Some(3 * wait::TIMEOUT)).unwrap();
             assert!(client.is_closed_by_server());
         }
+
         wait_for_reserved(server, |bytes| bytes < 1 << 20);
         kafka::assert_serving(server);
     });
@@ -176,8 +190,10 @@ fn clients_that_never_read_get_backpressure() {
                 client
             })
             .collect();
+
         let grown = resident_bytes(server).saturating_sub(before);
         assert!(grown < 300 << 20, "{} MiB for clients that do not read", grown >> 20);
+
         // A client that finally reads still gets its first response.
         clients[0].receive(ApiKey::Metadata, 9).unwrap();
         drop(clients);
@@ -200,23 +216,28 @@ fn fast_producers_are_throttled() {
     const CONNECTIONS: usize = 12;
     const REQUESTS: usize = 60;
     const RECHARGES: usize = 120;
+
     under_attack(|server| {
         let values: Vec<String> = (0..RECHARGES).map(|_| "2,1,1".to_string()).collect();
         let batch = Bytes::from(batch(&values, Compression::None, None));
         let request = kafka_client::frame(PRODUCE_VERSION, &produce_request(&[("RECHARGE", 0, batch)]));
         line::new_card(&mut server.connect(), 2, 0);
+
         let flood = |_| {
             let mut client = KafkaClient::connect(server);
             client.socket.write_all(&request.repeat(REQUESTS)).unwrap();
             (0..REQUESTS).map(|_| read_throttle_ms(&mut client)).max().unwrap()
         };
+
         let throttle_times: Vec<i32> = thread::scope(|scope| {
             let threads: Vec<_> = (0..CONNECTIONS).map(|number| scope.spawn(move || flood(number))).collect();
             threads.into_iter().map(|thread| thread.join().unwrap()).collect()
         });
         assert!(throttle_times.iter().any(|&ms| ms > 0), "{throttle_times:?}");
+
         let all = i32::try_from(CONNECTIONS * REQUESTS * RECHARGES).unwrap();
         assert_eq!(kafka::balance(server, 2), Some(Value::Integer(all)));
+
         let mut client = KafkaClient::connect(server);
         client.socket.write_all(&request).unwrap();
         assert_eq!(read_throttle_ms(&mut client), 0);

@@ -46,8 +46,10 @@ fn under_attack_with(sections: &str, attack: impl FnOnce(&Server)) {
     let _permit = Permit::acquire();
     let server = Server::with(&Settings { dynamic_sections: sections.to_string(), ..Settings::default() });
     crate::support::line::load(&server);
+
     let honest = HonestClient::start(&server);
     attack(&server);
+
     // Require responses to calls that were sent after the attack took effect.
     honest.wait_for_responses(50);
     let completed = honest.finish();

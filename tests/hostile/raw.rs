@@ -32,6 +32,7 @@ pub(super) fn login() -> Vec<u8> {
         0xe3, 0xb0, 0xc4, 0x42, 0x98, 0xfc, 0x1c, 0x14, 0x9a, 0xfb, 0xf4, 0xc8, 0x99, 0x6f, 0xb9, 0x24, 0x27,
         0xae, 0x41, 0xe4, 0x64, 0x9b, 0x93, 0x4c, 0xa4, 0x95, 0x99, 0x1b, 0x78, 0x52, 0xb8, 0x55,
     ]);
+
     body
 }
 
@@ -68,6 +69,7 @@ pub(super) fn read_frame(socket: &mut TcpStream) -> io::Result<Option<Vec<u8>>> 
         Err(e) if closed(&e) => return Ok(None),
         other => other?,
     }
+
     let mut body = vec![0; usize::try_from(i32::from_be_bytes(length)).expect("a length")];
     match socket.read_exact(&mut body) {
         Err(e) if closed(&e) => Ok(None),
@@ -90,6 +92,7 @@ pub(super) fn response(body: &[u8]) -> (i64, i8, String) {
     if fields & 0x20 == 0 {
         return (handle, status, String::new());
     }
+
     let length = i32::from_be_bytes(body[11..15].try_into().expect("four bytes"));
     let end = 15 + usize::try_from(length).unwrap_or(0);
     (handle, status, String::from_utf8_lossy(&body[15..end]).into_owned())

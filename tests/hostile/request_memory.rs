@@ -54,6 +54,7 @@ fn send(server: &Server, path: &str, body: &str, missing: usize) -> TcpStream {
     let mut socket = TcpStream::connect(server.http).unwrap();
     let length = body.len() + missing;
     let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json");
+
     // The server may reject the request before all of it has been written.
     let _ = write!(socket, "{head}\r\nContent-Length: {length}\r\n\r\n{body}");
     socket
@@ -81,9 +82,11 @@ fn json_is_charged_for_its_expanded_size() {
     let dense = format!("[{}0]", "[0],".repeat(500_000));
     let request = server.post("/mcp", &dense);
     let response = server.http_sql("SELECT repeat(chr(1), 1000000) FROM generate_series(1, 30)");
+
     for reply in [request, response] {
         assert!(reply.status >= 422 && reply.body.contains(OUT_OF_MEMORY), "{:.200}", reply.body);
     }
+
     wait_for_reserved(&server, |bytes| bytes < 1 << 20);
 }
 
@@ -109,6 +112,7 @@ fn cursors_of_all_connections_share_the_pool() {
     });
     assert!(clients.len() > 1 && rejection.unwrap().contains(OUT_OF_MEMORY));
     assert_eq!(server.http_sql("DELETE FROM cards").status, 200);
+
     drop(clients);
     wait_for_reserved(&server, |bytes| bytes < 1 << 20);
 }
@@ -121,16 +125,19 @@ fn pipelined_volt_calls_cannot_buffer_unlimited_replies() {
     for text in [ddl, "INSERT INTO blobs VALUES ('a', repeat('x', 1000000))"] {
         assert_eq!(server.http_sql(text).status, 200);
     }
+
     let mut socket = raw::log_in(&server);
     socket
         .write_all(&raw::framed(&raw::call("BLOBS.select", 1, &raw::string_parameter("a"))).repeat(500))
         .unwrap();
     wait::until(|| (metric(&server, "tollgate_request_memory_rejections_total") > 300).then_some(()))
         .unwrap();
+
     for _ in 0..500 {
         let (_, status, text) = raw::response(&raw::read_frame(&mut socket).unwrap().unwrap());
         assert!(status == 1 || text.contains(OUT_OF_MEMORY), "{text}");
     }
+
     wait_for_reserved(&server, |bytes| bytes < 1 << 20);
 }
 
@@ -141,9 +148,11 @@ fn unfinished_frames_are_charged_on_every_port() {
     let mut volt = raw::log_in(&server);
     volt.write_all(&start).unwrap();
     wait_for_reserved(&server, |bytes| bytes >= 4 << 20);
+
     let mut kafka = KafkaClient::connect(&server);
     kafka.socket.write_all(&start).unwrap();
     wait_for_reserved(&server, |bytes| bytes >= 8 << 20);
+
     let mut postgres = PostgresClient::connect(server.postgres);
     postgres.send_bytes(&[b"Q", &start[..]].concat());
     wait_for_reserved(&server, |bytes| bytes >= 12 << 20);
@@ -166,6 +175,7 @@ fn a_produce_request_decompresses_to_a_bounded_size() {
     let Response::Produce(response) = client_with_topic(&server).request(PRODUCE_VERSION, &request) else {
         panic!()
     };
+
     let errors =
         response.responses.iter().flat_map(|topic| &topic.partition_responses).map(|part| part.error);
     assert_eq!(
@@ -203,10 +213,12 @@ fn queries_stop_when_their_client_leaves() {
         ("/mcp", json!({ "jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": tool }).to_string()),
         ("/api/1.0/", format!("Procedure=@AdHoc&Parameters=[\"{ENDLESS}\"]")),
     ];
+
     let message = |body: &str| [&(body.len() as u32 + 4).to_be_bytes(), body.as_bytes()].concat();
     let mut postgres = TcpStream::connect(server.postgres).unwrap();
     let query = [message("\0\x03\0\0user\0u\0\0"), b"Q".to_vec(), message(&format!("{ENDLESS}\0"))];
     postgres.write_all(&query.concat()).unwrap();
+
     for mut socket in
         [postgres].into_iter().chain(requests.iter().map(|(path, body)| send(&server, path, body, 0)))
     {

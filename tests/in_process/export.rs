@@ -64,6 +64,7 @@ impl Server {
              segment_bytes = 4194304\n[[export]]\nname = \"e\"\nstreams = [\"told\"]\n{export}",
             directory.join("data")
         );
+
         let mut config = Config::parse(&text).unwrap();
         // A real broker rejects a batch that follows a failed one. The mock ignores sequence numbers outside
         // transactions, so allow only one request in flight.
@@ -106,6 +107,7 @@ impl Server {
             assert!(start.elapsed() < TIMEOUT, "rows were not exported: {:#?}", self.status());
             std::thread::sleep(Duration::from_millis(5));
         }
+
         self.wait("the lag is zero", |partition_export| partition_export.lag_rows == 0);
     }
 }
@@ -130,10 +132,12 @@ fn read(
         .set("enable.partition.eof", "true")
         .create()
         .unwrap();
+
     let mut assignment = TopicPartitionList::new();
     for partition in 0..partitions {
         assignment.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
     }
+
     consumer.assign(&assignment).unwrap();
     let mut records = Vec::new();
     let mut ended = 0;
@@ -149,8 +153,10 @@ fn read(
                 };
                 assert_eq!(header("tollgate-stream"), b"TOLD");
                 assert_eq!(header("tollgate-cluster").len(), 16);
+
                 let source: i32 = std::str::from_utf8(header("tollgate-partition")).unwrap().parse().unwrap();
                 assert_eq!(source % partitions, message.partition());
+
                 records.push(ExportedRecord {
                     partition: source,
                     offset: u64::from_be_bytes(header("tollgate-offset").try_into().unwrap()),
@@ -160,6 +166,7 @@ fn read(
             }
         }
     }
+
     records
 }
 
@@ -175,10 +182,12 @@ fn check(records: &[ExportedRecord], rows: u64, missing: u64) -> u64 {
             duplicates += 1;
             continue;
         }
+
         gaps += message.offset - *next;
         *next = message.offset + 1;
         assert!(message.value.starts_with(&format!("{},", message.key)), "{}", message.value);
     }
+
     assert_eq!(gaps, missing);
     assert_eq!(next.values().sum::<u64>(), rows, "every row arrived");
     duplicates
@@ -202,9 +211,11 @@ fn export_preserves_order_and_resumes_after_restart() {
     server.publish(1_000, 3);
     server.wait_until_exported();
     server.node.stop();
+
     let mut server = Server { published: 1_000, ..Server::start(directory.path(), &export(&cluster)) };
     server.publish(500, 3);
     server.wait_until_exported();
+
     let status = server.status();
     assert!(
         status
@@ -218,6 +229,7 @@ fn export_preserves_order_and_resumes_after_restart() {
         500,
         "earlier rows are not exported again"
     );
+
     server.node.stop();
     let records = read(&cluster, "told", 2);
     assert_eq!(check(&records, 1_500, 0), 0, "there are no duplicates without failures");
@@ -233,12 +245,14 @@ fn rows_are_retained_while_target_is_down() {
     server.wait_until_exported();
     cluster.broker_down(1).unwrap();
     cluster.broker_down(2).unwrap();
+
     // Publish more rows than limits.stream_rows retains.
     server.publish(1_500, 1);
     server.wait("the outage is detected", |partition_export| {
         partition_export.state == ExportState::Waiting && partition_export.last_error.is_some()
     });
     assert!(server.status().iter().map(|partition_export| partition_export.lag_rows).sum::<u64>() > 1_000);
+
     // The backlog also survives a restart.
     server.node.stop();
     let mut server = Server { published: 1_800, ..Server::start(directory.path(), &export(&cluster)) };
@@ -247,6 +261,7 @@ fn rows_are_retained_while_target_is_down() {
     cluster.broker_up(2).unwrap();
     server.wait_until_exported();
     assert!(server.status().iter().all(|partition_export| partition_export.lost_rows == 0));
+
     server.wait("exported rows are trimmed", |partition_export| {
         let bounds =
             server.node.status().storage.partitions[usize::from(partition_export.partition)].streams.clone();
@@ -267,6 +282,7 @@ fn rows_beyond_backlog_limit_are_counted_as_lost() {
     server.node.stop();
     cluster.broker_down(1).unwrap();
     cluster.broker_down(2).unwrap();
+
     let mut server = Server {
         published: 90,
         ..Server::start(directory.path(), &format!("{}backlog_rows_max = 200\n", export(&cluster)))
@@ -280,8 +296,10 @@ fn rows_beyond_backlog_limit_are_counted_as_lost() {
     cluster.broker_up(1).unwrap();
     cluster.broker_up(2).unwrap();
     server.wait_until_exported();
+
     let lost = server.status().iter().map(|partition_export| partition_export.lost_rows).sum::<u64>();
     assert!(lost > 900, "{lost}");
+
     server.node.stop();
     check(&read(&cluster, "told", 3), 1_890, lost);
 }
@@ -293,6 +311,7 @@ fn failed_requests_leave_no_gap() {
     let mut server = Server::start(directory.path(), &export(&cluster));
     server.publish(50, 1);
     use RDKafkaRespErr as Error;
+
     for error in [
         Error::RD_KAFKA_RESP_ERR__TRANSPORT,
         Error::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION,
@@ -307,6 +326,7 @@ fn failed_requests_leave_no_gap() {
         server.publish(200, 1);
         server.wait_until_exported();
     }
+
     let errors = server.status().iter().map(|partition_export| partition_export.errors).sum::<u64>();
     server.node.stop();
     let duplicates = check(&read(&cluster, "told", 3), 1_650, 0);
@@ -319,16 +339,20 @@ fn rejected_rows_become_dead_letters() {
     let directory = tempfile::tempdir().unwrap();
     let mut server = Server::start(directory.path(), &export(&cluster));
     server.publish(60, 1);
+
     // librdkafka rejects this oversized row before sending it.
     server.publish(1, 1_040_000);
     server.publish(60, 1);
     server.wait_until_exported();
+
     let dead = server.status().iter().map(|partition_export| partition_export.dead_letters).sum::<u64>();
     assert_eq!(dead, 1);
+
     // The cluster rejects the next row twice: in its batch, and when it is retried alone.
     cluster.broker_down(1).unwrap();
     cluster.broker_down(2).unwrap();
     server.publish(1, 1);
+
     let rejected = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE; 2];
     cluster.request_errors(RDKafkaApiKey::Produce, &rejected);
     cluster.broker_up(1).unwrap();
@@ -336,8 +360,10 @@ fn rejected_rows_become_dead_letters() {
     server.wait_until_exported();
     server.publish(60, 1);
     server.wait_until_exported();
+
     let dead = server.status().iter().map(|partition_export| partition_export.dead_letters).sum::<u64>();
     assert_eq!(dead, 2);
+
     let letters: usize = (0..PARTITIONS)
         .map(|partition| {
             let topic = number_of(&declared_id("TOLD.export-errors"));
@@ -346,6 +372,7 @@ fn rejected_rows_become_dead_letters() {
         })
         .sum();
     assert_eq!(letters, 2);
+
     server.node.stop();
     check(&read(&cluster, "told", 3), 182, 2);
 }

@@ -14,9 +14,11 @@ fn node(directory: &std::path::Path) -> Node {
         partitions: 2,
         ..Config::default()
     };
+
     for listen in [&mut config.listen.volt, &mut config.listen.http, &mut config.listen.kafka] {
         *listen = ([127, 0, 0, 1], 0).into();
     }
+
     config.log.segment_bytes = 1 << 20;
     config.limits.disk_free_bytes = 0;
     Node::start(config, Arc::new(tollgate_metro::registry())).expect("the node starts")
@@ -38,6 +40,7 @@ fn registry_instances_see_each_others_changes() {
         let ours = Schemas::new(&Default::default(), node.router().clone()).unwrap();
         let theirs = node.schemas();
         assert_eq!(ours.register("s", &schema("A")).await, Ok(1));
+
         // Each instance sees the other's changes without being notified.
         assert_eq!(theirs.register("s", &schema("B")).await.map_err(drop), Err(()), "incompatible");
         assert_eq!(theirs.register("t", &schema("B")).await, Ok(2));
@@ -52,6 +55,7 @@ fn registry_instances_see_each_others_changes() {
 #[test]
 fn concurrent_registrations_get_consistent_ids() {
     const CALLERS: u32 = 40;
+
     let directory = tempfile::tempdir().expect("a directory");
     let running = node(directory.path());
     let ids = runtime().block_on(async {
@@ -62,19 +66,24 @@ fn concurrent_registrations_get_consistent_ids() {
             let text = schema(&format!("R{}", number / 2));
             tokio::spawn(async move { schemas.register(&subject, &text).await })
         });
+
         let mut ids = Vec::new();
         for caller in callers.collect::<Vec<_>>() {
             ids.push(caller.await.expect("the task panicked").expect("registration failed"));
         }
+
         ids
     });
+
     for (number, pair) in ids.chunks(2).enumerate() {
         assert_eq!(pair[0], pair[1], "R{number} has a single ID");
     }
+
     let mut distinct = ids.clone();
     distinct.sort_unstable();
     distinct.dedup();
     assert_eq!(distinct, (1..=CALLERS / 2).collect::<Vec<_>>());
+
     running.stop();
     let running = node(directory.path());
     runtime().block_on(async {
@@ -95,6 +104,7 @@ fn changes_load_in_pages_and_corruption_is_reported() {
     let store = |number: i64, change: Vec<u8>| {
         system::call(node.router(), Some(0), SchemaAppend { number, change: change.into() })
     };
+
     runtime().block_on(async {
         // Store more than one page of changes.
         let doc = "x".repeat(250_000);
@@ -107,8 +117,10 @@ fn changes_load_in_pages_and_corruption_is_reported() {
             });
             store(number, change.to_string().into_bytes()).await.expect("the change is stored");
         }
+
         let text = node.schemas().source(40).await.expect("a response").expect("the schema exists").text;
         assert!(text.contains("\"R39\""));
+
         store(40, b"nonsense".to_vec()).await.expect("the change is stored");
         let fresh = Schemas::new(&Default::default(), node.router().clone()).unwrap();
         let error = fresh.source(1).await.expect_err("the corrupt change is detected");

@@ -17,6 +17,7 @@ fn start(directory: &Path) -> Node {
          segment_bytes = 1048576\n",
         directory.join("data")
     );
+
     let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).expect("a schema");
     let node = Node::start(Config::parse(&text).expect("a configuration"), Arc::new(registry));
     node.expect("the node starts")

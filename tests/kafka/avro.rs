@@ -17,10 +17,12 @@ fn one_stream_in_two_formats() {
         let arguments = [card, cents, 1].map(Value::Integer);
         line::succeed(&mut server.connect(), "RechargeCard", &arguments);
     }
+
     for _ in 0..2 {
         let json = read(&server, "alerts.json", 2);
         let is_json = |message: &OwnedMessage| serde_json::from_slice::<Json>(message.payload()?).ok();
         assert!(json.iter().all(|message| is_json(message).is_some()), "{json:?}");
+
         let avro = read(&server, "alerts.avro", 2);
         let is_avro = |message: &OwnedMessage| message.payload().is_some_and(|value| value[0] == 0);
         assert!(avro.iter().all(is_avro), "{avro:?}");
@@ -34,25 +36,31 @@ fn schema_registry_survives_crash() {
     let schema =
         |name: &str| json!({ "schema": format!(r#"{{"type":"record","name":"{name}","fields":[]}}"#) });
     let mut ids = Vec::new();
+
     for (subject, name) in [("plain", "A"), ("a%2Fb%20c", "B"), ("plain%20", "C")] {
         let (status, response) = post(server.http, &format!("/subjects/{subject}/versions"), &schema(name));
         assert_eq!(status, 200, "{response}");
         ids.push(response["id"].clone());
     }
+
     let reply = http::get(server.http, "/subjects/nobody/versions").expect("the server responds");
     assert_eq!((reply.status, reply.json()["error_code"].clone()), (404, json!(40401)));
+
     let (status, response) = post(server.http, "/subjects/plain/versions", &json!({ "schema": "{" }));
     assert_eq!((status, response["error_code"].clone()), (422, json!(42201)), "{response}");
+
     server.kill();
     server.restart();
     assert_eq!(get(server.http, "/subjects"), json!(["a/b c", "plain", "plain "]));
     assert_eq!(get(server.http, "/subjects/"), get(server.http, "/subjects"));
+
     for ((subject, name), id) in [("plain", "A"), ("a%2Fb%20c", "B"), ("plain%20", "C")].iter().zip(ids) {
         let found = get(server.http, &format!("/subjects/{subject}/versions/latest"));
         assert_eq!(found["id"], id, "{name}");
         let text = get(server.http, &format!("/schemas/ids/{id}"));
         assert_eq!(text["schema"], schema(name)["schema"]);
     }
+
     let (_, response) = post(server.http, "/subjects/new/versions", &schema("D"));
     assert_eq!(response["id"], 4, "schema IDs must continue after a restart");
 }

@@ -43,21 +43,26 @@ fn registry() -> Registry {
         dynamic::insert(tx.store_mut(), table, &[Value::BigInt(id), Value::BigInt(now_us)], now_us)?;
         if fails != 0 { Err(Abort::user("requested failure")) } else { Ok(id) }
     }
+
     fn put_anywhere(tx: &mut MultiTx<'_>, id: i64, fails: i8) -> Result<i64, Abort> {
         put(&mut tx.partition_of(id), id, fails)
     }
+
     fn rows(tx: &mut Tx<'_>, _: i64) -> Result<i64, Abort> {
         Ok(tx.store().count(tx.tables()[0]) as i64)
     }
+
     fn ids(tx: &mut Tx<'_>, _: i64) -> Result<i64, Abort> {
         Ok(tx.store().count(tx.tables()[1]) as i64)
     }
+
     let procedures = vec![
         Procedure::single("Put", ["id", "fails"], put),
         Procedure::multi("PutAnywhere", ["id", "fails"], put_anywhere),
         Procedure::single("Rows", ["id"], rows).read_only(),
         Procedure::single("Ids", ["id"], ids).read_only(),
     ];
+
     let ddl = "CREATE TABLE t (id BIGINT NOT NULL, at BIGINT NOT NULL, PRIMARY KEY (id, at));
         PARTITION TABLE t ON COLUMN id;
         CREATE VIEW ids (id, times) AS SELECT id, COUNT(*) FROM t GROUP BY id;";
@@ -115,6 +120,7 @@ impl Harness {
             payload_kind: form,
             idempotency_key: None,
         };
+
         let sink = replies.clone();
         self.now_us += 1;
         let batch = Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None };
@@ -130,6 +136,7 @@ impl Harness {
             let mut set = ParamWriter::new(&mut bytes);
             set.put_i64(0);
             set.finish();
+
             let frame = self.call(procedure, Target::Partition(partition), PayloadKind::Parameters, bytes);
             let response = Response::from_frame(&frame).expect("valid response");
             let table = response.tables.iter().next().expect("valid table").expect("valid table");
@@ -138,6 +145,7 @@ impl Harness {
                 ref other => panic!("expected a BIGINT, got {other:?}"),
             }
         });
+
         counts.sort_unstable();
         assert_eq!(counts[0], counts[1], "a record was applied twice");
         counts[0]
@@ -167,14 +175,17 @@ impl Harness {
             dead_letters: None,
             topic_name: "topic",
         });
+
         for (offset_delta, record) in (0..).zip(&sent.records) {
             if ![Target::All, Target::Partition(record.partition)].contains(&target) {
                 continue;
             }
+
             let mut bytes = Vec::new();
             let mut set = ParamWriter::new(&mut bytes);
             set.put_i64(record.id).put_i8(i8::from(record.fails));
             set.finish();
+
             let call = IngestCall::Parameters(&bytes);
             feed.push(&IngestRecord {
                 partition: record.partition,
@@ -186,6 +197,7 @@ impl Harness {
                 headers: &[],
             });
         }
+
         feed.bytes
     }
 }
@@ -243,6 +255,7 @@ impl Oracle {
             if sent.epoch < *epoch {
                 return vec![FENCED, -1, 0];
             }
+
             if sent.epoch == *epoch {
                 let latest = &batches[batches.len().saturating_sub(DEDUP_WINDOW)..];
                 let same =
@@ -251,18 +264,21 @@ impl Oracle {
                     return vec![REPEATED, *offset, 0];
                 }
             }
+
             let (first, records, _) = *batches.last().expect("a known producer has at least one batch");
             let next = if sent.epoch > *epoch { 0 } else { first + records as i32 };
             if sent.sequence != next {
                 return vec![OUT_OF_ORDER, -1, 0];
             }
         }
+
         let mut offset = -1;
         if partition == sent.home() {
             let end = self.ends.entry(sent.part).or_default();
             offset = *end;
             *end += count as i64;
         }
+
         let done = sent.records.iter().filter(|record| record.partition == partition && !record.fails);
         *self.applied.entry(partition).or_default() += done.count() as i64;
         if sent.producer >= 0 {
@@ -272,6 +288,7 @@ impl Oracle {
             }
             accepted.batches.push((sent.sequence, count, offset));
         }
+
         vec![NEW, offset, 0]
     }
 
@@ -283,6 +300,7 @@ impl Oracle {
         if let Some(rejection) = [FENCED, OUT_OF_ORDER].into_iter().find(was_returned) {
             return vec![rejection, -1, 0];
         }
+
         *self = after;
         results[usize::from(sent.home())].clone()
     }
@@ -313,22 +331,26 @@ fn batch_for_replaced_procedure_is_not_dead_lettered() {
     let old_procedure = before.find("T.update").expect("default procedure exists");
     let mut catalog = (**before.catalog()).clone();
     ddl::change(&mut catalog, "ALTER TABLE t ADD COLUMN more BIGINT").expect("valid DDL");
+
     let mut harness = Harness::new(before.bind(Arc::new(catalog)));
     assert_ne!(
         harness.registry.find("T.update"),
         Some(old_procedure),
         "adding a column must replace the procedure"
     );
+
     let mut random = SmallRng::seed_from_u64(1);
     let mut ids = RecordGenerator { ring: Ring::new(PARTITIONS), next: 0 };
     let records = ids.records(&mut random);
     let sent = SentBatch { part: 0, producer: 5, epoch: 0, sequence: 0, records };
+
     for _ in 0..2 {
         let first = Target::Partition(0);
         let result =
             harness.try_call(old_procedure, first, PayloadKind::Ingest, Harness::encode_part(first, &sent));
         assert_eq!(result.expect_err("the batch must be rejected").kind, FailureKind::Unavailable);
     }
+
     assert_eq!(harness.feed(0, &sent), [NEW, 0, 0], "a rejected batch must not count as a duplicate");
 }
 
@@ -344,6 +366,7 @@ fn batch_admission_matches_model() {
         let mut ids = RecordGenerator { ring: Ring::new(PARTITIONS), next: 0 };
         let mut sent: Vec<SentBatch> = Vec::new();
         let mut results: BTreeMap<i64, usize> = BTreeMap::new();
+
         for step in 0..250 {
             let batch = match sent.len() {
                 count if count > 0 && random.random_ratio(1, 3) => {
@@ -353,12 +376,14 @@ fn batch_admission_matches_model() {
                 }
                 _ => next_batch(&mut random, &mut ids, &sent),
             };
+
             let is_multi_partition = random.random_ratio(1, 3);
             if is_multi_partition {
                 let result = harness.ingest("PutAnywhere", Target::All, &batch);
                 let expected = oracle.feed_all(&batch);
                 assert_eq!(result, expected, "seed {seed}, step {step}: {batch:?}");
             }
+
             for partition in 0..PARTITIONS {
                 // Occasionally skip a partition to simulate a lost or rejected part.
                 if !is_multi_partition && random.random_ratio(7, 8) {
@@ -370,13 +395,16 @@ fn batch_admission_matches_model() {
                     );
                     *results.entry(result[0]).or_default() += 1;
                 }
+
                 let done = oracle.applied.get(&partition).copied().unwrap_or_default();
                 if batch.producer >= 0 {
                     assert_eq!(harness.applied(partition), done, "seed {seed}, step {step}: {batch:?}");
                 }
             }
+
             sent.push(batch);
         }
+
         for result in [NEW, REPEATED, OUT_OF_ORDER, FENCED] {
             assert!(results.get(&result).is_some_and(|&count| count > 5), "seed {seed}: {results:?}");
         }
@@ -392,6 +420,7 @@ fn next_batch(random: &mut SmallRng, ids: &mut RecordGenerator, sent: &[SentBatc
     let Some(epoch) = sent.iter().filter(same_producer).map(|batch| batch.epoch).max() else {
         return SentBatch { part, producer, epoch: 0, sequence: 0, records };
     };
+
     let same_epoch = sent.iter().filter(same_producer).filter(|batch| batch.epoch == epoch);
     let next = same_epoch.map(|batch| batch.sequence + batch.records.len() as i32).max().unwrap_or_default();
     match random.random_range(0..20) {
@@ -416,6 +445,7 @@ fn retried_batches_are_applied_exactly_once() {
         let mut acknowledged = 0;
         let mut expected = [0; PARTITIONS as usize];
         let mut retries = 0;
+
         while acknowledged < 100 {
             while window.len() < DEDUP_WINDOW {
                 let records = ids.records(&mut random);
@@ -423,6 +453,7 @@ fn retried_batches_are_applied_exactly_once() {
                 sequence += batch.records.len() as i32;
                 window.push(batch);
             }
+
             let mut done = 0;
             for (index, batch) in window.iter().enumerate() {
                 let mut accepted = true;
@@ -432,19 +463,23 @@ fn retried_batches_are_applied_exactly_once() {
                         accepted = false;
                         continue;
                     }
+
                     let result = harness.feed(partition, batch);
                     assert!([NEW, REPEATED, OUT_OF_ORDER].contains(&result[0]), "{result:?}");
+
                     accepted &= result[0] != OUT_OF_ORDER;
                     if result[0] != OUT_OF_ORDER && partition == batch.home() {
                         assert_eq!(result[1], i64::from(batch.sequence), "wrong offset for {batch:?}");
                     }
                 }
+
                 // Acknowledgments are processed in order, so all batches after a rejected one are retried
                 // too.
                 if accepted && index == done {
                     done += 1;
                 }
             }
+
             retries += window.len() - done;
             for batch in window.drain(..done) {
                 acknowledged += 1;
@@ -452,6 +487,7 @@ fn retried_batches_are_applied_exactly_once() {
                     expected[usize::from(record.partition)] += 1;
                 }
             }
+
             // Unacknowledged batches may already be applied in some partitions.
             for partition in 0..PARTITIONS {
                 let unacknowledged = window.iter().flat_map(|batch| &batch.records);
@@ -466,6 +502,7 @@ fn retried_batches_are_applied_exactly_once() {
                 );
             }
         }
+
         for batch in &window {
             for partition in 0..PARTITIONS {
                 assert!(
@@ -473,10 +510,12 @@ fn retried_batches_are_applied_exactly_once() {
                     "the final retry was rejected"
                 );
             }
+
             for record in batch.records.iter().filter(|record| !record.fails) {
                 expected[usize::from(record.partition)] += 1;
             }
         }
+
         let actual: Vec<i64> = (0..PARTITIONS).map(|partition| harness.applied(partition)).collect();
         assert_eq!(actual, expected, "seed {seed}");
         assert!(retries > 100, "seed {seed}: {retries}");

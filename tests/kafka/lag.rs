@@ -34,10 +34,12 @@ fn create_topic(client: &mut KafkaClient, name: &str, num_partitions: i32) {
         replication_factor: 1,
         ..CreatableTopic::default()
     };
+
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     let Response::CreateTopics(created) = client.request(5, &Request::CreateTopics(request)) else {
         panic!("unexpected response type")
     };
+
     assert_eq!(created.topics[0].error, ErrorCode::None);
 }
 
@@ -97,16 +99,20 @@ fn reports_lag_offsets_and_members() {
             LAG,
             &[&lags[..], &[plain("wild", 0, 0), plain("wild", 1, 0), (fraud.clone(), 0)]].concat(),
         );
+
         let read = [plain("readers", 0, 0), plain("readers", 1, 2), plain(escaped, 1, 5)];
         let wild = [plain("wild", 0, i64::MIN + 1), plain("wild", 1, i64::MAX), (fraud, 0)];
         assert_samples(CURRENT, &[&read[..], &wild].concat());
+
         let members = [("members", 1), ("readers", 0), ("wild", 0), (escaped, 0)];
         let members = members.map(|(group, count)| (format!("consumergroup=\"{group}\"}}"), count));
         assert_samples(MEMBERS, &members);
+
         let ends = samples(&server, END);
         assert_eq!(ends.get(&format!("{END}topic=\"plain\",partition=\"0\"}}")), Some(&0));
         assert_eq!(ends.get(&format!("{END}topic=\"plain\",partition=\"1\"}}")), Some(&5));
         assert_eq!(ends.get(&format!("{END}topic=\"FRAUD\",partition=\"3\"}}")), Some(&0));
+
         server.kill();
         server.restart();
     }
@@ -122,16 +128,20 @@ fn series_are_limited_and_omissions_counted() {
     const SERIES_MAX: usize = 10_000;
     const PARTITIONS: i32 = 1000;
     const GROUPS: usize = 11;
+
     let server = Server::start();
     let mut client = KafkaClient::connect(&server);
     create_topic(&mut client, "wide", PARTITIONS);
+
     let offsets: Vec<(i32, i64)> = (0..PARTITIONS).map(|part| (part, 0)).collect();
     for group in 0..GROUPS {
         client.commit(&format!("group {group}"), "wide", &offsets);
     }
+
     // Retry, because a busy partition may miss a scrape.
     let lags = wait::until(|| Some(samples(&server, LAG)).filter(|lags| !lags.is_empty()));
     assert_eq!(lags.map(|lags| lags.len()), Some(SERIES_MAX));
+
     let all = GROUPS * PARTITIONS as usize + GROUPS + samples(&server, END).len();
     let omitted = samples(&server, "tollgate_kafka_facts_left_out")["tollgate_kafka_facts_left_out"];
     assert!(omitted >= (all - SERIES_MAX) as i64 + i64::from(PARTITIONS), "{omitted}");

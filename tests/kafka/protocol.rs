@@ -54,6 +54,7 @@ fn create_topic(client: &mut KafkaClient, name: &str, configs: &[(&str, &str)]) 
         configs: configs.iter().map(config).collect(),
         ..CreatableTopic::default()
     };
+
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     assert_eq!(send!(client, 5, CreateTopics, request).topics[0].error, ErrorCode::None);
 }
@@ -106,15 +107,19 @@ fn dead_letter_wakes_waiting_fetch() {
     let mut producer = KafkaClient::connect(&server);
     let partitions = i32::from(server.partitions);
     assert_eq!(fetched(reader.request(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, 0))).len(), 4);
+
     let long_poll = kafka_client::frame(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, i32::MAX));
     let start = wait::now();
     reader.socket.write_all(&long_poll).expect("the write succeeds");
+
     let response = producer.produce("RECHARGE", 2, invalid_recharge());
     assert_eq!(response.error, ErrorCode::None);
+
     let response = reader.receive(fetch("", 0, 0).api(), FETCH_VERSION).expect("the server responds");
     let dead_letters: usize = fetched(response).iter().map(|partition| batches(partition).len()).sum();
     assert_eq!(dead_letters, 1);
     assert!(start.elapsed().as_secs() < 30, "the fetch timed out instead of being woken");
+
     let metrics = http::get(server.http, "/metrics").expect("the server responds").body;
     let ends = metrics.lines().filter(|line| line.contains("_current_offset{topic=\"RECHARGE.errors\""));
     assert_eq!(
@@ -140,23 +145,29 @@ fn drop_topic_deletes_records_and_dead_letters() {
         let directory = send!(KafkaClient::connect(server), 2, DescribeLogDirs, request).results.remove(0);
         directory.topics.iter().flat_map(|topic| &topic.partitions).map(|log| log.partition_size).sum::<i64>()
     };
+
     server.volt_sql(topics);
     assert_eq!([produce(&server, "plain"), produce(&server, "calls")], [0, 0]);
     assert_eq!([first(&server, "plain"), first(&server, "calls.errors")], [(ErrorCode::None, 1); 2]);
     assert!(bytes(&server) > 0);
+
     server.volt_sql("DROP TOPIC plain; DROP TOPIC calls");
     server.kill();
     server.restart();
     server.volt_sql(topics);
+
     let gone = (ErrorCode::OffsetOutOfRange, 0);
     assert_eq!([first(&server, "plain"), first(&server, "calls.errors")], [gone; 2]);
+
     wait::until(|| (bytes(&server) == 0).then_some(())).expect("the records' memory is freed");
     assert_eq!(produce(&server, "plain"), 1, "offsets must continue in a recreated topic");
+
     server.volt_sql(&format!("DROP TOPIC Plain; DROP TOPIC calls; {topics}"));
     let mut request = fetch("plain", 1, 0);
     if let Request::Fetch(request) = &mut request {
         request.topics[0].partitions[0].fetch_offset = 1;
     }
+
     let response = fetched(KafkaClient::connect(&server).request(FETCH_VERSION, &request));
     assert_eq!(
         response[0].error,
@@ -186,8 +197,10 @@ fn delete_topic_deletes_committed_offsets() {
     create_topic(&mut client, "again", &[]);
     commit(&mut client, "g", "again", 10);
     commit(&mut client, "g", "FRAUD", 3);
+
     let request = DeleteTopicsRequest { topic_names: vec!["again".to_string()], ..Default::default() };
     assert_eq!(send!(client, 3, DeleteTopics, request).responses[0].error, ErrorCode::None);
+
     create_topic(&mut client, "again", &[]);
     assert_eq!(committed_offsets(&mut client, "g"), [("FRAUD".to_string(), 3)]);
 }
@@ -198,6 +211,7 @@ fn offset_delete_rejects_subscribed_topics() {
     let mut client = KafkaClient::connect(&server);
     commit(&mut client, "g", "FRAUD", 3);
     commit(&mut client, "g", "TRIPS", 4);
+
     let metadata = Bytes::from_static(b"\0\0\0\0\0\x01\0\x05FRAUD\xff\xff\xff\xff");
     let join = JoinGroupRequest {
         group_id: "g".to_string(),
@@ -207,6 +221,7 @@ fn offset_delete_rejects_subscribed_topics() {
         protocols: vec![JoinGroupRequestProtocol { name: "range".to_string(), metadata }],
         ..JoinGroupRequest::default()
     };
+
     let joined = send!(client, 3, JoinGroup, join);
     let sync = SyncGroupRequest {
         group_id: "g".to_string(),
@@ -215,6 +230,7 @@ fn offset_delete_rejects_subscribed_topics() {
         ..SyncGroupRequest::default()
     };
     assert_eq!(send!(client, 3, SyncGroup, sync).error, ErrorCode::None);
+
     let topic = |name: &str| OffsetDeleteRequestTopic {
         name: name.to_string(),
         partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
@@ -227,6 +243,7 @@ fn offset_delete_rejects_subscribed_topics() {
         [ErrorCode::GroupSubscribedToTopic, ErrorCode::None, ErrorCode::UnknownTopicOrPartition];
     assert_eq!((deleted.error, errors), (ErrorCode::None, vec![subscribed, gone, unknown]));
     assert_eq!(committed_offsets(&mut client, "g"), [("FRAUD".to_string(), 3)]);
+
     let unknown_group = OffsetDeleteRequest { group_id: "nobody".to_string(), ..request };
     assert_eq!(send!(client, 0, OffsetDelete, unknown_group).error, ErrorCode::GroupIdNotFound);
 }
@@ -298,6 +315,7 @@ fn kip_848_group_protocol_is_rejected_immediately() {
     let mut client = KafkaClient::connect(&server);
     let versions = send!(client, 3, ApiVersions, ApiVersionsRequest::default());
     assert!(versions.api_keys.iter().any(|api| api.api_key == 68));
+
     let request = ConsumerGroupHeartbeatRequest { group_id: "next".to_string(), ..Default::default() };
     let response = send!(client, 1, ConsumerGroupHeartbeat, request);
     assert_eq!(response.error, ErrorCode::UnsupportedVersion);
@@ -307,19 +325,23 @@ fn kip_848_group_protocol_is_rejected_immediately() {
 #[test]
 fn rejected_connections_are_logged_and_counted() {
     const TLS_CLIENT_HELLO: &[u8] = b"\x16\x03\x01\x02\x00\x01";
+
     let server = Server::start();
     let ports = [
         ("kafka", server.kafka, "unreadable", "the client is using TLS"),
         ("volt", server.volt, "login", "malformed login"),
     ];
+
     for (name, address, reason, detail) in ports {
         let mut client = KafkaClient::open(address).expect("the server accepts connections");
         let peer = client.socket.local_addr().expect("valid address").to_string();
         client.socket.write_all(TLS_CLIENT_HELLO).expect("the write succeeds");
         assert!(client.is_closed_by_server());
+
         let line = wait::until(|| server.log().lines().find(|line| line.contains(&peer)).map(str::to_string));
         let line = line.expect("the client's address is logged");
         assert!(line.contains("WARN") && line.contains(detail), "{line}");
+
         let metrics = http::get(server.http, "/metrics").expect("the server responds").body;
         let labels = format!("protocol=\"{name}\",reason=\"{reason}\"");
         let count = format!("tollgate_connections_refused_total{{{labels}}} 1\n");
@@ -336,6 +358,7 @@ fn topics_follow_recreated_streams_and_added_columns() {
             "CREATE STREAM words PARTITION ON COLUMN n EXPORT TO TOPIC said (n INTEGER NOT NULL, w VARCHAR)",
         );
         server.volt_sql(&format!("INSERT INTO words VALUES (5, '{word}')"));
+
         let parts = fetched(client.request(FETCH_VERSION, &fetch("said", 4, 10_000)));
         let bytes: Vec<u8> = parts.iter().flat_map(|part| part.records.0.concat()).collect();
         assert!(String::from_utf8_lossy(&bytes).contains(&format!("5,{word}")), "{bytes:?}");

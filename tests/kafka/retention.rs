@@ -25,6 +25,7 @@ fn create_topic(server: &Server, name: &str, settings: &[(&str, &str)]) {
     for (setting, value) in settings {
         topic = topic.set(setting, value);
     }
+
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("the runtime starts");
     let created = runtime.block_on(admin.create_topics([&topic], &AdminOptions::new()));
@@ -41,6 +42,7 @@ fn send(server: &Server, topic: &str, records: &[(String, Option<Vec<u8>>)]) {
         record.payload = value.as_ref();
         producer.send(record).map_err(|(error, _)| error).expect("the record is queued");
     }
+
     producer.flush(wait::TIMEOUT).expect("the records are delivered");
 }
 
@@ -63,10 +65,12 @@ fn retention_by_size_survives_restart() {
     create_topic(&server, "sized", &[("retention.bytes", "100000")]);
     let records: Vec<_> = (0..100).map(|n| (n.to_string(), Some(vec![n; 10_000]))).collect();
     send(&server, "sized", &records);
+
     let (first, end) =
         wait::until(|| Some(watermarks(&server, "sized")).filter(|watermarks| watermarks.0 > 80))
             .expect("the oldest records are deleted");
     assert!(end == 100 && first < 100, "{first} to {end}");
+
     server.kill();
     server.restart();
     assert_eq!(watermarks(&server, "sized"), (first, end), "the watermarks changed after a restart");
@@ -78,6 +82,7 @@ fn read(server: &Server, topic: &str) -> BTreeMap<i64, (String, Option<Vec<u8>>)
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(topic, 0, Offset::Beginning).expect("valid offset");
     consumer.assign(&list).expect("the partition is assigned");
+
     let (_, end) = watermarks(server, topic);
     let mut all = BTreeMap::new();
     while all.last_key_value().is_none_or(|(&offset, _)| offset + 1 < end) {
@@ -87,6 +92,7 @@ fn read(server: &Server, topic: &str) -> BTreeMap<i64, (String, Option<Vec<u8>>)
             String::from_utf8(message.key().expect("the record has a key").to_vec()).expect("valid UTF-8");
         all.insert(message.offset(), (key, message.payload().map(<[u8]>::to_vec)));
     }
+
     all
 }
 
@@ -96,11 +102,13 @@ fn compaction_retains_latest_record_per_key() {
     let settings = Settings { partitions: 2, ..Settings::default() };
     let mut server = Server::with(&settings);
     create_topic(&server, "kept", &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
+
     let mut records: Vec<_> =
         (0..200_u8).map(|n| (format!("key {}", n % 7), (n % 30 != 29).then(|| vec![n; 10]))).collect();
     records.push(("key 3".to_string(), None));
     records.push(("last".to_string(), Some(b"one".to_vec())));
     send(&server, "kept", &records);
+
     let mut expected = BTreeMap::new();
     for (offset, (key, value)) in (0..).zip(&records) {
         expected.retain(|_, (known, _)| known != key);
@@ -108,10 +116,12 @@ fn compaction_retains_latest_record_per_key() {
             expected.insert(offset, (key.clone(), value.clone()));
         }
     }
+
     assert!(wait::until(|| (read(&server, "kept") == expected).then_some(())).is_some(), "{expected:?}");
     server.kill();
     server.restart();
     assert_eq!(read(&server, "kept"), expected, "the records changed after a restart");
+
     send(&server, "kept", &[("last".to_string(), Some(b"two".to_vec()))]);
     let end = expected.pop_last().expect("at least one record remains").0 + 1;
     expected.insert(end, ("last".to_string(), Some(b"two".to_vec())));

@@ -53,6 +53,7 @@ impl Card {
         } else {
             Operation::Tap { at_ms: self.tap_time_ms(self.taps + taps) }
         };
+
         self.sent.push(Sent { operation, acknowledged: false });
         operation
     }
@@ -79,6 +80,7 @@ impl Card {
             self.id,
             self.sent.len()
         );
+
         let mut expected_taps = Vec::new();
         for sent in self.sent.drain(..).take(applied) {
             match sent.operation {
@@ -93,6 +95,7 @@ impl Card {
                 }
             }
         }
+
         assert_eq!(taps, expected_taps, "card {}: taps since the last restart", self.id);
         assert_eq!(self.stored_balance(connection), self.balance_cents, "card {}: balance", self.id);
     }
@@ -102,6 +105,7 @@ impl Card {
         let expected: Vec<i64> = (0..self.taps).map(|number| self.tap_time_ms(number) * 1000).collect();
         assert_eq!(self.taps_since(connection, 0), expected, "card {}: all taps", self.id);
         assert_eq!(self.stored_recharges(connection), self.recharges, "card {}: all recharges", self.id);
+
         let recharged: i64 = (1..=self.recharges).sum();
         let balance = i64::from(INITIAL_BALANCE_CENTS) + recharged - FARE_CENTS * self.taps;
         assert_eq!(self.stored_balance(connection), balance, "card {}: balance", self.id);
@@ -116,8 +120,10 @@ impl Card {
              {since_us} ORDER BY date_time",
             self.id
         );
+
         let response = connection.call("@AdHoc", &[Value::Varchar(sql)]).expect("the server responds");
         assert!(response.is_success(), "{}", response.status_text);
+
         let rows = response.into_first_table().rows.into_iter().map(|row| match row.as_slice() {
             [Value::Timestamp(at), Value::Integer(250), Value::TinyInt(1)] => *at,
             other => panic!("card {}: unexpected tap {other:?}", self.id),

@@ -79,6 +79,7 @@ impl Load {
                 wait::pause(Duration::from_millis(5));
             }
         }
+
         assert!(last_error.is_some(), "the producer never lost its connection");
         self.totals
     }
@@ -89,6 +90,7 @@ impl Load {
             client.socket.write_all(&sent.frame)?;
             self.totals.retries += 1;
         }
+
         loop {
             while window.len() < WINDOW && !self.stop.load(Ordering::Relaxed) {
                 let next = self.next();
@@ -97,6 +99,7 @@ impl Load {
                 let next = window.back().expect("just pushed");
                 client.socket.write_all(&next.frame)?;
             }
+
             let Some(first) = window.front() else { return Ok(()) };
             check(client.receive(ApiKey::Produce, PRODUCE_VERSION)?, first)?;
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -110,6 +113,7 @@ impl Load {
         let producer = Producer { id: self.producer_id, epoch: 0, base_sequence: self.sequence };
         let mut recharges = Vec::new();
         let mut plain = Vec::new();
+
         for _ in 0..records {
             let card = self.random.random_range(1..=CARDS);
             let cents = self.random.random_range(1..100);
@@ -118,12 +122,14 @@ impl Load {
             plain.push(format!("record {}", self.totals.log_records.len()));
             self.totals.log_records.push(plain.last().expect("just pushed").clone());
         }
+
         let batches = [
             ("RECHARGE", 1, batch(&recharges, Compression::Lz4, Some(producer)).into()),
             (PLAIN_TOPIC, 0, batch(&plain, Compression::Gzip, Some(producer)).into()),
         ];
         let frame = kafka_client::frame(PRODUCE_VERSION, &produce_request(&batches));
         let log_base_offset = i64::from(self.sequence);
+
         self.sequence += records;
         PendingRequest { frame, records, log_base_offset }
     }
@@ -134,6 +140,7 @@ fn check(response: Response, sent: &PendingRequest) -> io::Result<()> {
     let Response::Produce(response) = response else { panic!("unexpected response type") };
     let parts: Vec<_> = response.responses.iter().flat_map(|topic| &topic.partition_responses).collect();
     assert_eq!(parts.len(), 2);
+
     for part in &parts {
         match part.error {
             ErrorCode::None => {}
@@ -143,6 +150,7 @@ fn check(response: Response, sent: &PendingRequest) -> io::Result<()> {
             other => panic!("{other:?} for {} records: {part:?}", sent.records),
         }
     }
+
     // With a single producer, the offset equals the sequence number regardless of retries.
     assert_eq!(parts[0].base_offset, sent.log_base_offset, "wrong offset in the recharge topic");
     assert_eq!(parts[1].base_offset, sent.log_base_offset, "wrong offset in the plain topic");
@@ -157,6 +165,7 @@ fn idempotent_producer_survives_repeated_kills() {
     for card in 1..=CARDS {
         line::new_card(&mut server.connect(), card, 0);
     }
+
     let mut client = KafkaClient::connect(&server);
     create_plain_topic(&mut client);
     let member = join(&mut client);
@@ -164,6 +173,7 @@ fn idempotent_producer_survives_repeated_kills() {
     let Response::InitProducerId(init) = client.request(4, &Request::InitProducerId(init)) else {
         panic!("unexpected response type")
     };
+
     let stop = Arc::new(AtomicBool::new(false));
     let acknowledged = Arc::new(AtomicUsize::new(0));
     let load = Load {
@@ -175,6 +185,7 @@ fn idempotent_producer_survives_repeated_kills() {
         sequence: 0,
         totals: Totals { cents: vec![0; CARDS as usize + 1], ..Totals::default() },
     };
+
     let load = std::thread::spawn(|| load.run());
     for round in 0..ROUNDS {
         commit(&mut KafkaClient::connect(&server), &member, i64::from(round) * 7);
@@ -186,6 +197,7 @@ fn idempotent_producer_survives_repeated_kills() {
             reached.is_some() && !load.is_finished(),
             "round {round}: the producer stopped making progress"
         );
+
         server.kill();
         if round % 4 == 3 {
             // Kill the server again during recovery.
@@ -193,12 +205,15 @@ fn idempotent_producer_survives_repeated_kills() {
             wait::pause(Duration::from_millis(random.random_range(0..60)));
             server.kill();
         }
+
         server.restart();
         check_group(&mut KafkaClient::connect(&server), &member, i64::from(round) * 7);
     }
+
     stop.store(true, Ordering::Relaxed);
     let totals = load.join().expect("the producer thread panicked");
     assert!(totals.retries > 0, "no kill interrupted a request");
+
     let mut connection = server.connect();
     for card in 1..=CARDS {
         let sql = format!("SELECT balance FROM cards WHERE card_id = {card}");
@@ -206,6 +221,7 @@ fn idempotent_producer_survives_repeated_kills() {
         let expected = totals.cents[card as usize];
         assert_eq!(balance, Some(Value::Integer(expected as i32)), "card {card}");
     }
+
     assert_eq!(log_records(&mut KafkaClient::connect(&server)), totals.log_records);
     assert!(server.stop().success(), "{}", server.log());
 }
@@ -220,10 +236,12 @@ fn create_plain_topic(client: &mut KafkaClient) {
         configs: vec![retention],
         ..CreatableTopic::default()
     };
+
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     let Response::CreateTopics(created) = client.request(5, &Request::CreateTopics(request)) else {
         panic!("unexpected response type")
     };
+
     assert_eq!(created.topics[0].error, ErrorCode::None, "{created:?}");
 }
 
@@ -237,25 +255,31 @@ fn log_records(client: &mut KafkaClient) -> Vec<String> {
             partition_max_bytes: 1 << 20,
             ..FetchPartition::default()
         };
+
         let topic = FetchTopic {
             topic: PLAIN_TOPIC.to_string(),
             partitions: vec![partition],
             ..FetchTopic::default()
         };
+
         let request = FetchRequest { topics: vec![topic], max_wait_ms: 0, ..FetchRequest::default() };
         let Response::Fetch(response) = client.request(11, &Request::Fetch(request)) else {
             panic!("unexpected response type")
         };
+
         let response = &response.responses[0].partitions[0];
         assert_eq!(response.error, ErrorCode::None, "{response:?}");
+
         let bytes = response.records.0.concat();
         if bytes.is_empty() {
             assert_eq!(response.high_watermark, records.len() as i64);
             return records;
         }
+
         for batch in Batches::new(bytes.into()) {
             let batch = batch.expect("valid batch");
             assert_eq!(batch.head.base_offset, records.len() as i64, "gap in the offsets");
+
             for record in batch.records(1 << 20).expect("the batch decompresses") {
                 let value = record.expect("valid record").value.expect("the record has a value");
                 records.push(String::from_utf8(value.to_vec()).expect("valid UTF-8"));
@@ -281,16 +305,19 @@ fn join(client: &mut KafkaClient) -> Member {
         protocols: vec![JoinGroupRequestProtocol { name: "range".to_string(), metadata: "m".into() }],
         ..JoinGroupRequest::default()
     };
+
     let joined = loop {
         let Response::JoinGroup(joined) = client.request(5, &Request::JoinGroup(request.clone())) else {
             panic!("unexpected response type")
         };
+
         match joined.error {
             ErrorCode::None => break joined,
             ErrorCode::MemberIdRequired => request.member_id = joined.member_id,
             other => panic!("{other:?}"),
         }
     };
+
     let assignment =
         SyncGroupRequestAssignment { member_id: joined.member_id.clone(), assignment: "all".into() };
     let request = SyncGroupRequest {
@@ -303,6 +330,7 @@ fn join(client: &mut KafkaClient) -> Member {
     let Response::SyncGroup(synced) = client.request(3, &Request::SyncGroup(request)) else {
         panic!("unexpected response type")
     };
+
     assert_eq!((synced.error, &synced.assignment[..]), (ErrorCode::None, &b"all"[..]));
     Member { id: joined.member_id, generation: joined.generation_id }
 }
@@ -320,6 +348,7 @@ fn commit(client: &mut KafkaClient, member: &Member, offset: i64) {
     let Response::OffsetCommit(response) = client.request(7, &Request::OffsetCommit(request)) else {
         panic!("unexpected response type")
     };
+
     assert_eq!(response.topics[0].partitions[0].error, ErrorCode::None, "{response:?}");
 }
 
@@ -332,7 +361,9 @@ fn check_group(client: &mut KafkaClient, member: &Member, offset: i64) {
     let Response::Heartbeat(response) = client.request(3, &Request::Heartbeat(request)) else {
         panic!("unexpected response type")
     };
+
     assert_eq!(response.error, ErrorCode::None, "the session must survive a restart");
+
     let request = SyncGroupRequest {
         group_id: GROUP.to_string(),
         generation_id: member.generation,
@@ -342,12 +373,15 @@ fn check_group(client: &mut KafkaClient, member: &Member, offset: i64) {
     let Response::SyncGroup(synced) = client.request(3, &Request::SyncGroup(request)) else {
         panic!("unexpected response type")
     };
+
     assert_eq!((synced.error, &synced.assignment[..]), (ErrorCode::None, &b"all"[..]));
+
     let topics =
         Some(vec![OffsetFetchRequestTopic { name: PLAIN_TOPIC.to_string(), partition_indexes: vec![0] }]);
     let request = OffsetFetchRequest { group_id: GROUP.to_string(), topics, ..OffsetFetchRequest::default() };
     let Response::OffsetFetch(response) = client.request(5, &Request::OffsetFetch(request)) else {
         panic!("unexpected response type")
     };
+
     assert_eq!(response.topics[0].partitions[0].committed_offset, offset, "{response:?}");
 }

@@ -52,12 +52,15 @@ impl<'a> Load<'a> {
                 if let Some(error) = wrong(&decoded) {
                     results.errors.push(error);
                 }
+
                 results.acknowledged.push(tag);
                 acknowledged.fetch_add(1, Ordering::Relaxed);
             }
         };
+
         let owned: Vec<Card> =
             cards.iter_mut().map(|card| std::mem::replace(card, Card::new(card.id))).collect();
+
         // Connect before spawning the thread. Otherwise the other loads could trigger the kill first.
         let pipeline = Pipeline::open(&server.volt.into(), WINDOW, on_reply);
         let pipeline = pipeline.expect("the server is running at the start of a round");
@@ -75,11 +78,14 @@ impl<'a> Load<'a> {
         for (slot, card) in self.cards.iter_mut().zip(sent) {
             *slot = card;
         }
+
         let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
         assert!(results.errors.is_empty(), "unexpected responses: {:?}", results.errors);
+
         for &(card, call) in &results.acknowledged {
             self.cards[card].sent[call].acknowledged = true;
         }
+
         let sent: usize = self.cards.iter().map(|card| card.sent.len()).sum();
         let acknowledged = results.acknowledged.len();
         Counts { acknowledged, in_doubt: sent - acknowledged }
@@ -116,6 +122,7 @@ fn send_call(
         }
         Operation::Recharge { cents } => ("RechargeCard", vec![id, Value::Integer(cents), station]),
     };
+
     pipeline.call(procedure, tag, wait::now(), |params| {
         for value in &values {
             params.put_value(value);

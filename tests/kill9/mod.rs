@@ -41,18 +41,21 @@ fn acknowledged_calls_survive_fifty_kills() {
         let reached =
             wait::until(|| (loads.iter().map(Load::acknowledged).sum::<usize>() >= threshold).then_some(()));
         assert!(reached.is_some(), "round {round}: {threshold} calls were not acknowledged in time");
+
         server.kill();
         for load in loads {
             let counts = load.finish();
             acknowledged += counts.acknowledged;
             in_doubt += counts.in_doubt;
         }
+
         if round % 5 == 4 {
             // Kill the server again during recovery.
             server.spawn();
             wait::pause(Duration::from_millis(random.random_range(0..60)));
             server.kill();
         }
+
         server.restart();
         let mut connection = server.connect();
         for card in &mut cards {
@@ -76,6 +79,7 @@ fn check_alerts(server: &Server, cards: &[Card]) {
         let id = row["CARD_ID"].as_i64().and_then(|id| usize::try_from(id).ok()).expect("valid card ID");
         alerts[id] += 1;
     }
+
     let recharges = cards.iter().map(|card| card.recharges);
     assert_eq!(alerts[1..], recharges.collect::<Vec<i64>>());
 }

@@ -28,6 +28,7 @@ fn shutdown_acknowledges_accepted_records() {
     let mut server = Server::start();
     line::load(&server);
     line::new_card(&mut server.connect(), 1, 0);
+
     let all_acknowledged = |_| {
         let before = line::balance(&mut server.connect(), 1);
         let cents = KafkaClient::connect(&server).recharge_during(|| assert!(server.stop().success()));
@@ -49,8 +50,10 @@ fn shutdown_interrupts_snapshot() {
         files.flatten().find(|file| file.path().extension().is_some_and(|extension| extension == "tmp"))
     };
     assert!(wait::until(temporary_file).is_some(), "a snapshot is being written");
+
     let status = server.stop();
     assert!(status.success(), "{status}:\n{}", server.log());
+
     let _ = request.join().unwrap();
     server.restart();
 }
@@ -64,12 +67,14 @@ fn data_files_are_accessible_only_to_owner() {
         for entry in fs::read_dir(directory).unwrap() {
             let (path, metadata) = entry.map(|entry| (entry.path(), entry.metadata().unwrap())).unwrap();
             assert_eq!(metadata.permissions().mode() & 0o077, 0, "{}", path.display());
+
             seen += 1;
             if metadata.is_dir() {
                 directories.push(path);
             }
         }
     }
+
     assert!(seen >= 4, "expected at least four files and directories");
 }
 
@@ -95,12 +100,15 @@ fn preallocates_memory_and_log_segments() {
         let line = text.lines().find(|line| line.starts_with("process_resident_memory_bytes ")).unwrap();
         line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()
     };
+
     let more = resident(&ready) - resident(&plain);
     // Startup allocations use part of the preallocated memory, so the difference is less than 256 MiB.
     assert!(more > f64::from(192 << 20), "{more} more bytes are resident");
+
     let log = std::fs::read_dir(ready.data_directory().join("log")).unwrap();
     let is_spare = |name: &str| name.starts_with("spare-");
     let spares = log.filter(|file| is_spare(&file.as_ref().unwrap().file_name().to_string_lossy())).count();
+
     // One of the six spares has become the active segment.
     assert!(spares >= 5, "{spares} spare segments");
 }
@@ -114,6 +122,7 @@ fn net_core_reserves_core_for_network_thread() {
     let query = [Value::Varchar("SELECT COUNT(*) FROM stations".to_string())];
     let response = server.connect().call("@AdHoc", &query).unwrap();
     assert!(response.is_success(), "{}", response.status_text);
+
     let tasks = format!("/proc/{}/task", server.process_id());
     let threads: Vec<(String, String)> = fs::read_dir(tasks)
         .unwrap()
@@ -124,6 +133,7 @@ fn net_core_reserves_core_for_network_thread() {
             (value("Name:"), value("Cpus_allowed_list:"))
         })
         .collect();
+
     let cores = |name: &str| -> Vec<&str> {
         threads.iter().filter(|(n, _)| n.starts_with(name)).map(|(_, cores)| cores.as_str()).collect()
     };
@@ -132,6 +142,7 @@ fn net_core_reserves_core_for_network_thread() {
     let log = cores("log");
     let queries = cores("tokio");
     assert_eq!((net.len(), log.len(), queries.is_empty()), (1, 1, false), "{threads:?}");
+
     if std::thread::available_parallelism().unwrap().get() > 1 {
         let starts_with_net = |cores: &str| cores.split([',', '-']).next() == Some(net[0]);
         assert!(

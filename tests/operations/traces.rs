@@ -26,6 +26,7 @@ fn respond(mut stream: TcpStream, status: &str) -> String {
         reader.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
     let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
     let mut body = vec![0; length.parse().unwrap()];
+
     reader.read_exact(&mut body).unwrap();
     write!(stream, "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").unwrap();
     head.join("\n") + &String::from_utf8_lossy(&body)
@@ -37,12 +38,14 @@ fn unresponsive_collector_blocks_neither_calls_nor_shutdown() {
         "export OTEL_BSP_MAX_QUEUE_SIZE=4 OTEL_EXPORTER_OTLP_TIMEOUT=600000 OTEL_EXPORTER_OTLP_PROTOCOL=grpc",
     );
     server.wait_for_log("grpc is not supported");
+
     let call = || assert_eq!(post(&server, SELECT, &traceparent(1, "01")), 200);
     call();
     let unanswered = accept(&collector);
     for _ in 0..20 {
         call();
     }
+
     assert_eq!(spans(&server, "dropped"), 16);
     respond(unanswered, "401 Unauthorized");
     respond(accept(&collector), "401 Unauthorized");
@@ -63,11 +66,13 @@ fn spans_follow_the_variables_and_are_retried() {
         traceparent(1, "01")
     );
     assert_eq!(http::post_with(server.http, SELECT, &headers, r#"{"parameters":[1]}"#).unwrap().status, 200);
+
     respond(accept(&collector), "503 Service Unavailable");
     let request = respond(accept(&collector), "200 OK");
     for part in ["x-protobuf", "x-tenant: a b", "x-key: not%20decoded", "risk-eu", "a,b", "a=1,b=2,c=3"] {
         assert!(request.contains(part), "{part}: {request}");
     }
+
     wait::until(|| (spans(&server, "sent") == 1).then_some(())).expect("the span is counted");
     assert_eq!(spans(&server, "dropped"), 0);
 }

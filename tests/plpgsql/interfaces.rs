@@ -144,6 +144,7 @@ fn http_results_have_the_types_of_the_branch_taken() {
 #[test]
 fn replacement_is_atomic_under_load_and_survives_failover() {
     const LAST: i64 = 5;
+
     let mut cluster = Cluster::start(&Settings::default());
     let follower = &cluster.nodes[1];
     let deploy = |version: i64| {
@@ -154,6 +155,7 @@ fn replacement_is_atomic_under_load_and_survives_failover() {
              CREATE OR REPLACE PROCEDURE plain AS SELECT {version}"
         )
     };
+
     follower.volt_sql(&format!("{TABLES}{}", deploy(1)));
     follower.volt_sql("INSERT INTO accounts VALUES (1, 0)");
     let mut connection = follower.connect();
@@ -169,6 +171,7 @@ fn replacement_is_atomic_under_load_and_survives_failover() {
         }
     });
     assert!(seen.is_sorted(), "{seen:?}");
+
     cluster.fail_over();
     cluster.leader();
     let restarted = &cluster.nodes[0];

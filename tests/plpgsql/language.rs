@@ -13,10 +13,12 @@ fn database(header: &str, body: &str) -> Database {
     let ddl = format!("{TABLES} CREATE PROCEDURE p{header} LANGUAGE plpgsql AS $$ {body} $$");
     let registry = Registry::new().schema("test", &ddl, []).unwrap();
     assert_eq!(registry.unavailable_reason("p"), None);
+
     let mut database = Database::new(registry);
     for id in 1..=20 {
         drop(database.call("accounts.insert", (id, 100)).unwrap());
     }
+
     database
 }
 
@@ -27,6 +29,7 @@ fn rejection(schema: &str, change: &str) -> Option<String> {
     if let Err(error) = ddl::change(&mut after, change) {
         return Some(error.to_string());
     }
+
     tollgate_procedures::sql::broken_by_change(
         &before,
         &after,
@@ -68,6 +71,7 @@ fn errors_in_dead_branches_have_positions() {
              BEGIN IF false THEN\n{};\nEND IF; END $$; ALTER TABLE rates ADD COLUMN more INTEGER",
             statement.replace('^', "")
         );
+
         let error = rejection(TABLES, &change).expect(statement);
         let column = statement.chars().position(|letter| letter == '^').unwrap() + 1;
         assert!(
@@ -82,6 +86,7 @@ fn errors_refer_to_the_file_or_the_stored_body() {
     let procedure = "\n\nCREATE PROCEDURE p() LANGUAGE plpgsql AS $$ BEGIN DELETE FROM rates; END $$;";
     let error = rejection(&format!("{TABLES}{procedure}"), "DROP TABLE rates").unwrap();
     assert!(error.contains("procedure p would be invalid: line 1, column 20 of the body"), "{error}");
+
     let registry = Registry::new().schema("p.sql", procedure, []).unwrap();
     let stored = std::sync::Arc::new(ddl::parse(procedure.trim()).unwrap());
     let error = registry.bind(stored).unavailable_reason("p").unwrap();
@@ -96,9 +101,11 @@ fn malformed_bodies_are_rejected() {
     let check =
         |body: &str| rejection(TABLES, &format!("CREATE PROCEDURE p() LANGUAGE plpgsql AS $${body}$$"));
     assert_eq!(check(body), None);
+
     for (end, _) in body.match_indices(' ') {
         assert!(check(&body[..end]).is_some(), "{}", &body[..end]);
     }
+
     assert!(check(&"BEGIN ".repeat(10_000)).unwrap().contains("nested at most"));
 }
 
@@ -124,6 +131,7 @@ fn partitioning_affects_locks_but_not_results() {
         });
         assert_eq!(held.max(), Some(partitions_max), "{body}");
     }
+
     for (header, insert) in [
         ("(k text) PARTITION ON TABLE notes COLUMN author", "notes VALUES (k, 'a'), (k, 'b')"),
         ("(k bigint) PARTITION ON TABLE accounts COLUMN id", "accounts SELECT k, rate FROM rates"),
@@ -132,6 +140,7 @@ fn partitioning_affects_locks_but_not_results() {
         let registry = database.registry();
         assert_eq!(registry.get(registry.find("p").unwrap()).procedure.kind, Kind::Single { parameter: 0 });
     }
+
     let mut directed = database("() DIRECTED", "BEGIN DELETE FROM accounts WHERE id = 1; END");
     assert_eq!((0..4).filter(|partition| directed.call_in(*partition, "p", ()).is_ok()).count(), 1);
 }
@@ -174,13 +183,16 @@ fn recharge_card_matches_the_rust_procedure() {
         SELECT n, n / 8, n - 5, nullif('N' || n, 'N2'), n, n || '@example.com', n % 3
         FROM generate_series(1, 9) n;
         END $$";
+
     let [rust, plpgsql] = ["RechargeCard", "recharge_card"].map(|name| {
         let registry =
             tollgate_metro::registry().schema("test", &format!("{RECHARGE_CARD}{setup}"), []).unwrap();
         assert_eq!(registry.get(registry.find(name).unwrap()).procedure.kind, Kind::Single { parameter: 0 });
+
         let mut database = Database::new(registry);
         let mut random = SmallRng::seed_from_u64(1);
         database.call("setup", ()).unwrap();
+
         let results: Vec<_> = (0..2_000)
             .map(|_| {
                 let card = Value::Integer(random.random_range(0..=10));
@@ -192,9 +204,11 @@ fn recharge_card_matches_the_rust_procedure() {
                 database.call(name, arguments).ok().map(|answer| answer.tables[0].rows.clone())
             })
             .collect();
+
         (results, ["card_alert_export", "cards", "card_export_stats"].map(|table| database.table(table)))
     });
     assert!(rust == plpgsql);
+
     let messages = std::collections::BTreeSet::from_iter(rust.1[0].column::<String>("alert_message"));
     assert_eq!(messages.len(), 8, "{messages:?}");
 }

@@ -21,6 +21,7 @@ fn produce(server: &Server, topic: &str, base_sequence: i32, records: &[&str]) {
         let value = Some(record.as_bytes());
         writer.push(&NewRecord { timestamp_ms, value, ..NewRecord::default() });
     }
+
     let batch = writer.finish(Compression::None, Some(Producer { id: 7, epoch: 0, base_sequence })).unwrap();
     let response = KafkaClient::connect(server).produce(topic, 1, batch.to_vec().into());
     assert_eq!((response.error, response.base_offset), (ErrorCode::None, base_sequence.into()));
@@ -42,6 +43,7 @@ fn transfers_run_in_order_and_exactly_once() {
     server.volt_sql(include_str!("../../examples/plpgsql/transfer.sql"));
     server.volt_sql("CREATE TOPIC tr EXECUTE PROCEDURE transfer");
     server.volt_sql("INSERT INTO p2p_accounts VALUES (1, 100), (2, 0), (3, 0), (4, 0), (5, 0)");
+
     // Each transfer spends the money of the previous one. The one to account 99 fails after its debit.
     let records = ["1,2,50", "2,99,50", "2,3,40", "x", "3,4,30", "4,5,31", "4,5,20"];
     produce(&server, "tr", 0, &records);
@@ -62,9 +64,11 @@ fn topic_follows_replacements_of_its_procedure() {
     const KEYED: &str = "(k int) PARTITION ON TABLE accounts COLUMN id";
     const LOCAL: &str = "UPDATE accounts SET cents = cents + 1 WHERE id = k";
     const GLOBAL: &str = "UPDATE accounts SET cents = cents + 1";
+
     let server = Server::start();
     server.volt_sql(TABLES);
     server.volt_sql("INSERT INTO accounts VALUES (1, 0), (2, 0), (3, 0)");
+
     let keys = ["1", "2", "3"];
     let versions = [
         (KEYED, LOCAL, keys, "3"),
@@ -74,6 +78,7 @@ fn topic_follows_replacements_of_its_procedure() {
         (KEYED, LOCAL, keys, "24"),
         ("()", GLOBAL, [""; 3], "33"),
     ];
+
     for (sequence, (head, body, records, total)) in (0..).step_by(3).zip(versions) {
         server.volt_sql(&format!(
             "CREATE OR REPLACE PROCEDURE p{head} LANGUAGE plpgsql AS $$BEGIN {body}; END$$"
@@ -84,8 +89,10 @@ fn topic_follows_replacements_of_its_procedure() {
             }
             _ => produce(&server, "calls", sequence - 3, &keys),
         }
+
         produce(&server, "calls", sequence, &records);
         assert_row(&server, "SELECT sum(cents) FROM accounts", total);
     }
+
     assert_eq!(dead_letters(&server, "calls", 1), ["2"]);
 }

@@ -37,12 +37,15 @@ fn transfer_commits_the_decision_and_the_money_together() {
     ] {
         assert_like(&client.query(&format!("CALL transfer({arguments})")), &format!("{expected}; Z I"));
     }
+
     assert_like(&client.query("DROP PACK p2p"), "E …transfer…p2p.risk…");
     server.kill();
     server.restart();
+
     let mut client = PostgresClient::connect(server.postgres);
     let balances = client.query("SELECT balance FROM p2p_accounts ORDER BY account_id LIMIT 4");
     assert_like(&balances, "T; D 50000; D 130000; D 120000; D 100000; C …");
+
     let decisions = client.query("SELECT action, count(*) FROM tollgate.decisions GROUP BY 1 ORDER BY 1");
     assert_like(&decisions, "T; D APPROVE|2; D REJECT|1; C …");
     assert_like(&client.query("CALL transfer(1, 2, 1)"), "T; D REJECT…");
@@ -62,6 +65,7 @@ fn concurrent_transfers_respect_the_limit_and_preserve_the_total() {
             });
         }
     });
+
     let totals = "SELECT count(*), sum(cents) FILTER (WHERE action = 'APPROVE'),
         (SELECT sum(balance) FROM p2p_accounts) FROM p2p_transfers";
     assert_like(&client.query(totals), "T; D 160|400000|800000; C …");
@@ -74,11 +78,13 @@ fn policy_calls_tokenize_see_earlier_calls_and_follow_deployments() {
     let directory = tempfile::tempdir().unwrap();
     let pack: &Path = &directory.path().join("shop");
     fs::create_dir(pack).unwrap();
+
     let schema =
         "CREATE TABLE pays (card VARCHAR(36 BYTES) NOT NULL, device BIGINT NOT NULL, at TIMESTAMP NOT NULL);
         PARTITION TABLE pays ON COLUMN card;
         CREATE INDEX by_card ON pays (card, at); CREATE INDEX by_device ON pays (device, at);";
     fs::write(pack.join("schema.sql"), schema).unwrap();
+
     let deploy = |limit: u32| {
         let policy = format!(
             "policy = 'pay'\nprocedure = 'Pay'\nentities = {{ holder = 'card', phone = 'device' }}
@@ -86,11 +92,13 @@ fn policy_calls_tokenize_see_earlier_calls_and_follow_deployments() {
             [[rule]]\nname = 'shared'\naction = 'REJECT'\nreason = 'Shared device'
             when = 'phone.pays.within(\"1h\").size() >= {limit}'"
         );
+
         fs::write(pack.join("pay.toml"), policy).unwrap();
         programs::run(
             server.command(&["rules", "deploy", "--url", &format!("http://{}", server.http)]).arg(pack),
         );
     };
+
     deploy(6);
     let mut client = PostgresClient::connect(server.postgres);
     let body = "DECLARE result text; BEGIN FOR i IN 1..8 LOOP
@@ -98,9 +106,11 @@ fn policy_calls_tokenize_see_earlier_calls_and_follow_deployments() {
         END LOOP; END";
     assert_like(&client.query(&procedure("burst(phone bigint, OUT actions text)", body)), "C CREATE…");
     assert_eq!(client.query("CALL burst(1, NULL)"), "T; D AAAAAARR; C CALL; Z I");
+
     deploy(2);
     assert_eq!(client.query("CALL burst(2, NULL)"), "T; D AARRRRRR; C CALL; Z I");
     assert_like(&client.query("CALL burst(NULL, NULL)"), "E …policy shop.pay: …device…must not be NULL…");
+
     let stored = "SELECT count(DISTINCT card), count(*) FILTER (WHERE card LIKE '4111%') FROM pays";
     assert_like(&client.query(stored), "T; D 8|0; C …");
     assert_like(&client.query(&procedure("typo()", "BEGIN PERFORM shop.pai(); END")), "E …shop.pay…");
@@ -112,14 +122,17 @@ fn call_returns_notices_and_result_sets() {
     let body = "BEGIN RAISE NOTICE 'got %', price; RETURN QUERY SELECT 'first';
         FOR i IN 1..times LOOP RETURN QUERY SELECT price * i; END LOOP; PERFORM 1 / times; END";
     client.query(&procedure("report(price numeric, times int DEFAULT 2)", body));
+
     let all = "N 00000: got 1.50; T; D first; C CALL; T; D 1.50; C CALL; T; D 3.00; C CALL; Z I";
     assert_eq!(client.query("CALL report(1.50)"), all);
     assert_eq!(client.query("CALL report(1, 0)"), "N 00000: got 1; E 22012: division by zero; Z I");
+
     client.pipeline(&["CALL public.report(1.50)"]);
     assert_like(
         &client.sync(),
         "1; 2; N 00000: got 1.50; N 01000: …cannot return 1 of…; D 1.50; D 3.00; C CALL; Z I",
     );
+
     for (call, expected) in [
         ("report()", "42883: procedure report(price, times): price is missing"),
         ("report(1, 2, 3)", "42883: …too many arguments"),
@@ -143,6 +156,7 @@ fn only_read_only_procedures_run_in_blocks_and_read_only_sessions() {
     assert_eq!(client.query(&format!("BEGIN; {read}")), format!("C BEGIN; T; {row}; Z T"));
     assert_like(&client.query(write), "E 25006…autocommit…; Z E");
     assert_like(&client.query(read), "E 25P02…");
+
     for (start, reason) in [
         ("BEGIN", "autocommit"),
         ("BEGIN READ ONLY", "read-only"),
@@ -153,6 +167,7 @@ fn only_read_only_procedures_run_in_blocks_and_read_only_sessions() {
         client.pipeline(&[read, read, write]);
         assert_like(&client.sync(), &format!("1; 2; {row}; 1; 2; {row}; 1; 2; E 25006…{reason}…"));
     }
+
     client.query("RESET ALL");
     client.pipeline(&["BEGIN", write, "COMMIT"]);
     assert_like(&client.sync(), "…D 1; C CALL; 1; 2; C COMMIT; Z I");

@@ -57,6 +57,7 @@ fn copy_loads_all_rows_or_none() {
         );
         assert_eq!(take_notes(&mut client), rows);
     }
+
     for (text, response) in [
         ("notes FROM '/etc/passwd'", "E 0A000…"),
         ("notes FROM STDIN WHERE id > 1", "E 0A000…"),
@@ -68,11 +69,13 @@ fn copy_loads_all_rows_or_none() {
     ] {
         assert_like(&client.copy(text, "7\n8\n9\n"), response);
     }
+
     assert_like(&client.query("SELECT name FROM accounts WHERE id = 8"), "T; D nobody; …");
     client.query("SET tollgate.copy_batch_rows = 2");
     let response = client.copy("notes (id) FROM STDIN", "1\n2\n3\n1\n5\n");
     assert_like(&response, "G; E 23505: …line 4…NOT ROLLED BACK: the first 2 rows were committed; Z I");
     assert_eq!(take_notes(&mut client), "D 1|NULL; D 2|NULL");
+
     client.query("BEGIN");
     assert_like(&client.copy("notes (id) FROM STDIN", "1\n"), "E 25006…; Z E");
 }
@@ -85,9 +88,11 @@ fn unfinished_copy_holds_no_partition() {
         client.pipeline(&["COPY notes (id) FROM STDIN"]);
         client.send("S", "");
         assert_eq!(client.replies_until("GE"), ["1", "2", "G"]);
+
         for data in ["1", "2\n"].iter() {
             client.send("d", data);
         }
+
         assert_eq!(take_notes(&mut other), "");
         client.send(end, "");
         assert_like(&client.sync(), response);
@@ -102,6 +107,7 @@ fn copy_may_exceed_the_row_and_message_limits() {
     let data = String::from_iter((0..rows).map(|id| format!("{id}\t{id:040}\n")));
     assert!(data.len() > tollgate_config::limits::POSTGRES_MESSAGE_BYTES_MAX);
     assert_eq!(client.copy("notes (id, words) FROM STDIN", &data), format!("G; C COPY {rows}; Z I"));
+
     // The default value makes each stored row far larger than its input.
     let columns = format!("id INTEGER, filler TEXT DEFAULT '{}'", "x".repeat(100_000));
     client.query(&format!("CREATE TABLE wide ({columns})"));
@@ -116,6 +122,7 @@ fn statements_up_to_sync_are_one_transaction() {
     let one = &insert(1)[..];
     let count = "SELECT COUNT(*) FROM notes";
     let update = "UPDATE notes SET words = 'a' RETURNING id";
+
     for (statements, response, rows) in [
         (
             &[count, one, count, update][..],
@@ -146,6 +153,7 @@ fn statements_up_to_sync_are_one_transaction() {
         client.query("ROLLBACK");
         assert_eq!(take_notes(&mut client), rows, "{statements:?}");
     }
+
     // To the client, this Parse was skipped, so the name must remain available.
     for (statements, response) in [(&[one, one][..], "1; 2; E 23505…; Z I"), (&[], "1; Z I")] {
         client.pipeline(statements);
@@ -163,16 +171,19 @@ fn results_before_sync_commit_only_if_they_still_hold() {
         client.pipeline(&[stamped]);
         assert_like(&flush(&mut client), "1; 2; D …; C INSERT 0 1");
         assert_eq!(take_notes(&mut other), "");
+
         client.pipeline(&[&insert(id)]);
         assert_like(&client.sync(), &format!("1; 2; {response}; Z I"));
         assert_eq!(take_notes(&mut other), rows);
     }
+
     let increment = "UPDATE accounts SET tier = tier + 1 WHERE id = 1 RETURNING tier";
     client.pipeline(&[increment]);
     assert_eq!(flush(&mut client), "1; 2; D 3; C UPDATE 1");
     assert_eq!(other.query(increment), "T; D 3; C UPDATE 1; Z I");
     assert_like(&client.sync(), "E 40001…rolled back; Z I");
     assert_eq!(other.query(increment), "T; D 4; C UPDATE 1; Z I");
+
     client.query("BEGIN");
     client.pipeline(&[increment]);
     assert_like(&flush(&mut client), "1; 2; E 25006…");
@@ -183,10 +194,12 @@ fn write_does_not_commit_if_its_result_cannot_be_sent() {
     let (_server, mut client) = start();
     client.send("P", format!("stale\0{} RETURNING *\0\0\0", insert(1)));
     assert_eq!(client.sync(), "1; Z I");
+
     client.query("ALTER TABLE notes ADD COLUMN extra BIGINT");
     client.send("B", "\0stale\0\0\0\0\0\0\0");
     client.execute("", 0);
     assert_like(&client.sync(), "2; E 0A000: the result columns have changed…; Z I");
+
     let large =
         "INSERT INTO notes (id) SELECT generate_series(1, 50) RETURNING (SELECT repeat('x', 1000000))";
     assert_like(&client.query(large), "E 54000: …cannot return more than…; Z I");

@@ -21,6 +21,7 @@ fn tool_queries_return_expected_results() {
             wrong.push(format!("{text}\nexpected {pattern}\n   found {response:.600}"));
         }
     }
+
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
     // Query every catalog view, because a row with an unknown column is detected only when the view is
     // computed.

@@ -67,10 +67,12 @@ fn rollback_never_appears_to_undo_committed_write() {
             (count, "T; D 1; C SELECT 1; Z I"),
         ],
     );
+
     for id in [2, 1, 3] {
         client.bind("", &format!("INSERT INTO notes (id) VALUES ({id})"));
         client.execute("", 0);
     }
+
     assert_like(&client.sync(), "1; 2; E 23505: statement 2 of the batch…whole batch was rolled back; Z I");
     run_script(&mut client, &[("SELECT id FROM notes ORDER BY id", "T; D 1; C SELECT 1; Z I")]);
 }
@@ -134,17 +136,21 @@ fn session_supports_settings_savepoints_cursors_and_portals() {
 #[test]
 fn query_stops_on_cancel_or_timeout() {
     const ENDLESS: &str = "SELECT COUNT(*) FROM generate_series(1, 9000000000000000000)";
+
     let (server, mut client) = start();
     let mut watcher = PostgresClient::connect(server.postgres);
     let mut active = || watcher.query("SELECT COUNT(*) FROM pg_stat_activity WHERE state = 'active'");
     client.send("Q", format!("{ENDLESS}\0"));
     wait::until(|| active().contains("D 2").then_some(())).expect("the query runs");
+
     let mut wrong_key = client.key.clone();
     wrong_key[7] ^= 1;
     client.canceler(&wrong_key)();
     assert_like(&active(), "T; D 2; …");
+
     client.canceler(&client.key)();
     assert_like(&client.replies().join("; "), "E 57014…the client requested it…; Z I");
+
     // Canceling an idle session does not affect its next statement.
     client.canceler(&client.key)();
     run_script(
@@ -180,6 +186,7 @@ fn shutdown_notifies_clients() {
                 std::iter::repeat_with(|| busy.query("UPDATE accounts SET name = 'A' WHERE id = 1"));
             responses.find(|response| !response.starts_with("C UPDATE 1")).expect("the iterator is infinite")
         });
+
         server.restart();
         rejection.starts_with("E 57P01")
             && idle.replies().concat().starts_with("E 57P01: the server is shutting down")
@@ -200,16 +207,21 @@ fn malformed_or_oversized_messages_are_rejected() {
         new_client.send_bytes(&bytes[..if bytes[0] == 0 { bytes.len() } else { 4 }]);
         assert_like(&new_client.replies().join("; "), pattern);
     }
+
     client.send("Q", b"SELECT '\xff'\0");
     assert_like(&client.replies().join("; "), "E 22021…; Z I");
+
     client.send("B", "\0\0\0\0\x7f\x7f");
     assert_like(&client.sync(), "E 08P01…; Z I");
+
     for number in 0..=tollgate_config::limits::POSTGRES_PORTALS_MAX {
         client.bind(&number.to_string(), "");
     }
+
     assert_like(&client.sync(), "…; E 54000: limit of 64 cursors…; Z I");
     client.send_bytes(b"Q\x7f\0\0\0");
     assert_like(&client.replies().join("; "), "E 08P01: invalid message length 2130706432;…bytes");
+
     let metrics = server.request(&server.credentials, "GET", "/metrics", "").unwrap().body;
     assert!(metrics.contains("refused_total{protocol=\"postgres\",reason=\"unreadable\"} 4"), "{metrics}");
 }
@@ -225,8 +237,10 @@ fn port_in_use_fails_startup_only_if_configured() {
         config.listen.postgres = postgres;
         tollgate::server::Node::start(config, tollgate::product_registry().into())
     };
+
     let rejection = start(Some(named.local_addr().unwrap())).err().unwrap();
     assert!(rejection.to_string().contains("set listen.postgres"), "{rejection}");
+
     let node = start(None).unwrap();
     assert_like(&PostgresClient::connect(node.postgres_address).query("SELECT 1"), "T; D 1; …");
     node.stop();
@@ -242,11 +256,14 @@ fn settings_that_change_results_are_honored_or_rejected() {
     };
     assert_like(&connect("TimeZone\0GMT-01:00").0, "…S TimeZone GMT-01:00…Z I");
     assert_like(&connect("TimeZone\0Nowhere").0, "…E 22023…");
+
     let (greeting, mut client) = connect("options\0-c timezone=asia/tokyo --DateStyle=ISO,\\ MDY");
     assert_like(&greeting, "…S TimeZone Asia/Tokyo…Z I");
+
     client.bind("", "SELECT to_timestamp(0)");
     client.execute("", 0);
     assert_like(&client.sync(), "…D 1970-01-01 09:00:00+09; C SELECT 1; Z I");
+
     run_script(
         &mut client,
         &[

@@ -48,22 +48,26 @@ fn buy(tx: &mut Tx<'_>, code: String, product: String) -> Result<Receipt, Abort>
     let Some(balance) = tx.vouchers().get(&code).map(|voucher| voucher.balance()) else {
         return Err(Abort::user(format!("unknown voucher {code}")));
     };
+
     let hour_ago = tx.now_us() - HOUR_US;
     if tx.sales().history(&code).take_while(|sale| sale.at() > hour_ago).count() >= 5 {
         return Err(Abort::user("the limit is five purchases per hour"));
     }
+
     let won = tx.random().is_multiple_of(100);
     let paid = if won { Decimal::ZERO } else { price };
     let remaining = balance - paid;
     if remaining < 0 {
         return Err(Abort::user(format!("{product} costs {price:.2}, but {code} has {balance:.2}")));
     }
+
     tx.vouchers().update(&code, |voucher| voucher.set_balance(remaining))?;
     tx.sales().insert(Sales { code: &code, product: &product, paid, ..Sales::default() })?;
     if won {
         let at = tx.now_us();
         tx.winners().append(Winners { code: &code, at })?;
     }
+
     Ok(Receipt { paid, remaining, won })
 }
 
@@ -83,6 +87,7 @@ fn outstanding(tx: &mut MultiTx<'_>) -> Result<(Decimal, i64), Abort> {
             vouchers += 1;
         }
     }
+
     Ok((owed, vouchers))
 }
 
@@ -94,12 +99,15 @@ fn transfer(tx: &mut MultiTx<'_>, from: String, to: String, amount: Decimal) -> 
         let Some(balance) = tx.vouchers().get(code).map(|voucher| voucher.balance() + change) else {
             return Err(Abort::user(format!("unknown voucher {code}")));
         };
+
         tx.vouchers().update(code, |voucher| voucher.set_balance(balance))?;
         balances.push(balance);
     }
+
     if amount <= 0 || balances[0] < 0 {
         return Err(Abort::user(format!("cannot transfer {amount:.2} from {from}")));
     }
+
     Ok(balances)
 }
 
@@ -112,6 +120,7 @@ fn raise_prices(tx: &mut MultiTx<'_>, percent: i32) -> Result<i64, Abort> {
         let price = (*price * factor).round(2);
         tx.everywhere(|tx| tx.prices().update(product, |row| row.set_price(price)))?;
     }
+
     Ok(old.len() as i64)
 }
 
@@ -123,6 +132,7 @@ fn registry() -> Registry {
         Procedure::multi("Transfer", ["from", "to", "amount"], transfer),
         Procedure::multi("RaisePrices", ["percent"], raise_prices),
     ];
+
     Registry::new().schema("cafe", cafe::DDL, procedures).expect("valid schema")
 }
 
@@ -148,6 +158,7 @@ fn aborted_call_changes_nothing() {
     let mut cafe = cafe();
     let before = cafe.table("VOUCHERS");
     cafe.call("PRICES.insert", ("cake", 30)).unwrap();
+
     let error = cafe.call("Buy", ("V-7", "cake")).unwrap_err();
     assert_eq!(error, Abort::user("cake costs 30.00, but V-7 has 20.00"));
     assert_eq!(cafe.table("VOUCHERS"), before);
@@ -161,9 +172,11 @@ fn hourly_purchase_limit_expires() {
     for _ in 0..5 {
         cafe.call("Buy", ("V-7", "latte")).unwrap();
     }
+
     assert!(cafe.call("Buy", ("V-7", "latte")).is_err());
     cafe.now_us += 2 * HOUR_US;
     cafe.call("Buy", ("V-7", "latte")).unwrap();
+
     let latest = cafe.call("Statement", ("V-7", Timestamp(cafe.now_us))).unwrap();
     assert_eq!(latest.tables[0].columns, ["CODE", "AT", "PRODUCT", "PAID"]);
     assert_eq!(latest.tables[0].column::<Decimal>("paid"), [Decimal::ONE]);
@@ -175,10 +188,13 @@ fn multi_partition_procedures_commit_atomically() {
     for code in ["V-1", "V-2", "V-3", "V-4", "V-5"] {
         cafe.call("VOUCHERS.insert", (code, "0.10", "Ada")).unwrap();
     }
+
     let owed = cafe.call("Outstanding", ()).unwrap();
     assert_eq!((owed.get("C1"), owed.get("C2")), (Decimal::new(2050, 2), 6_i64));
+
     let moved = cafe.call("Transfer", ("V-7", "V-1", 5)).unwrap();
     assert_eq!(moved.tables[0].column::<Decimal>(""), [Decimal::from(15), Decimal::new(510, 2)]);
+
     let before = cafe.table("VOUCHERS");
     assert!(
         cafe.call("Transfer", ("V-7", "V-1", 16)).is_err()
@@ -187,6 +203,7 @@ fn multi_partition_procedures_commit_atomically() {
     assert_eq!(cafe.table("VOUCHERS"), before, "a failed transfer must roll back in both partitions");
     assert_eq!(cafe.call("RaisePrices", (3,)).unwrap().scalar::<i64>(), 1);
     assert_eq!(cafe.table("PRICES").column::<Decimal>("price"), [Decimal::new(464, 2)]);
+
     let price = cafe.partition_of("V-3").prices().get("latte").unwrap().price();
     assert_eq!(price, Decimal::new(464, 2), "the price must change in every partition");
 }

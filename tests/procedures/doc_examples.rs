@@ -31,6 +31,7 @@ fn calls_in_the_project_template_succeed() {
     let readme = read("src/cli/new/README.md");
     let calls: Vec<_> = readme.lines().filter_map(|line| line.strip_prefix("$ cargo run -- call ")).collect();
     assert!(calls.len() >= 2, "{calls:?}");
+
     for call in calls {
         let arguments = call.split_whitespace().take_while(|word| *word != "#");
         programs::run(server.command(&["call"]).args(arguments).args(["--server", &server.volt.to_string()]));

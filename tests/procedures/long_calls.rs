@@ -36,6 +36,7 @@ fn spin(tx: &mut Tx<'_>, id: i32, for_ever: i8) -> Result<i64, Abort> {
     if for_ever == 0 {
         return Ok(0);
     }
+
     loop {
         std::hint::black_box(tx.now_us());
     }
@@ -51,6 +52,7 @@ fn spin_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
     for id in 0..100 {
         tx.partition_of(id).visits().insert(Visits { id, n: 1 })?;
     }
+
     loop {
         std::hint::black_box(tx.now_us());
     }
@@ -90,6 +92,7 @@ impl Server {
              time_limits_ms = {{ Spin = 50, SpinEverywhere = 50 }}\n",
             directory.path().join("data")
         );
+
         let release = Arc::new(AtomicBool::new(false));
         let released = release.clone();
         let hold = move |tx: &mut Tx<'_>, id: i32| -> Result<i64, Abort> {
@@ -99,6 +102,7 @@ impl Server {
             }
             Ok(1)
         };
+
         let procedures = vec![
             Procedure::single("Hold", ["id"], hold),
             Procedure::single("Nap", ["id"], nap),
@@ -107,6 +111,7 @@ impl Server {
             Procedure::single("Flood", ["id", "mebibytes"], flood),
             Procedure::multi("FloodEverywhere", [], flood_everywhere),
         ];
+
         let registry = Registry::new().schema("shop", shop::DDL, procedures).expect("the schema is valid");
         let config = Config::parse(&text).expect("valid configuration");
         let node = Node::start(config, Arc::new(registry)).expect("the node starts");
@@ -143,6 +148,7 @@ impl Server {
                 assert!(nap());
                 scope.spawn(move || while !self.release.load(Ordering::Acquire) && nap() {});
             }
+
             let outcome = catch_unwind(AssertUnwindSafe(work));
             self.release.store(true, Ordering::Release);
             outcome.unwrap_or_else(|panic| resume_unwind(panic))
@@ -182,15 +188,18 @@ fn long_call_does_not_block_other_partitions() {
         let long = long.expect("the health endpoint reports the long call");
         assert_eq!((&long["procedure"], &long["partition"]), (&"Hold".into(), &0.into()), "{long}");
         assert!(long["caller"].as_str().is_some_and(|caller| caller.starts_with("127.0.0.1:")), "{long}");
+
         for &key in &keys[1..] {
             assert!(
                 server.call("VISITS.insert", &[key, 7]).is_success(),
                 "other partitions on the same executor must stay available"
             );
         }
+
         let queued = scope.spawn(|| server.call("VISITS.update", &[keys[0], 7, keys[0]]));
         let multi_partition = scope.spawn(|| server.rows());
         assert_eq!(server.health()["status"], "ok");
+
         server.release.store(true, Ordering::Release);
         assert!(held.join().expect("the server responds").is_success());
         assert!(queued.join().expect("the server responds").is_success(), "the queued update must succeed");
@@ -222,7 +231,9 @@ fn multi_partition_calls_are_not_starved_by_long_calls() {
         for statement in ["INSERT INTO visits VALUES (1000, 1)", "UPDATE visits SET n = 2"] {
             assert!(sql(statement).is_success(), "{statement}");
         }
+
         assert_eq!(server.rows(), 1);
+
         let long = server.call("SpinEverywhere", &[]);
         assert!(long.status_text.contains("exceeded its time limit"), "{}", long.status_text);
         assert!(server.call("Nap", &[1]).is_success(), "long calls must still run");
@@ -242,15 +253,18 @@ fn call_exceeding_time_limit_is_rolled_back() {
     };
     assert_timed_out(&server.call("Spin", &[1, 1]));
     assert_eq!(server.rows(), 0);
+
     // Once classified as short, the procedure starts on the shared executor and must yield when it runs long.
     let is_short = || {
         let procedures = server.node().status().calls.procedures;
         procedures.iter().any(|procedure| procedure.name == "Spin" && procedure.is_short)
     };
+
     while !is_short() {
         assert!(server.call("Spin", &[1, 0]).is_success());
         assert!(server.call("VISITS.delete", &[1]).is_success());
     }
+
     assert_timed_out(&server.call("Spin", &[1, 1]));
     assert_timed_out(&server.call("SpinEverywhere", &[]));
     assert_eq!(server.rows(), 0);
@@ -264,6 +278,7 @@ fn call_exceeding_log_record_size_is_rejected() {
     for response in [server.call("Flood", &[1, 512]), server.call("FloodEverywhere", &[])] {
         assert!(response.status_text.contains("more than 512 MiB"), "{}", response.status_text);
     }
+
     assert!(server.call("Flood", &[1, 2]).is_success());
     assert_eq!(server.rows(), 1);
 }

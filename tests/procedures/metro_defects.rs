@@ -12,11 +12,13 @@ fn stations_by_train(server: &Server) -> BTreeMap<i32, Vec<i32>> {
     let sql = "SELECT train_id, station_id FROM train_events ORDER BY time";
     let response = ad_hoc::response(&mut server.connect(), sql);
     assert!(response.is_success(), "{}", response.status_text);
+
     let mut lines: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     for row in response.into_first_table().rows {
         let [Value::Integer(train), Value::Integer(station)] = row[..] else { panic!("{row:?}") };
         lines.entry(train).or_default().push(station);
     }
+
     lines
 }
 
@@ -45,6 +47,7 @@ fn defect_08_trains_turn_at_the_terminus() {
     assert_eq!(lines.len(), 8, "expected eight trains: {output:?}");
     for (train, stations) in &lines {
         assert!(stations.iter().all(|station| (1..=17).contains(station)), "train {train}: {stations:?}");
+
         let steps = stations.windows(2).map(|pair| pair[1] - pair[0]);
         assert!(
             steps.into_iter().all(|step| step.abs() <= 1),
@@ -61,6 +64,7 @@ fn defect_10_idempotent_call_is_applied_once() {
     line::load(&server);
     let mut connection = server.connect();
     line::new_card(&mut connection, 1, 1000);
+
     let recharge = |key: &str| {
         let body = "{\"parameters\": {\"card_id\": 1, \"amount\": 500, \"station_id\": 4}}";
         let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}");
@@ -68,6 +72,7 @@ fn defect_10_idempotent_call_is_applied_once() {
         assert_eq!(reply.status, 200, "{}", reply.body);
         reply.json()["results"].clone()
     };
+
     let balance = || {
         let sql = Value::Varchar("SELECT balance FROM cards WHERE card_id = 1".to_string());
         line::succeed(&mut server.connect(), "@AdHoc", &[sql])
@@ -76,6 +81,7 @@ fn defect_10_idempotent_call_is_applied_once() {
     assert_eq!(balance(), Some(Value::Integer(1500)));
     assert_eq!(recharge("till 7, receipt 1"), first, "a retry must return the original response");
     assert_eq!(balance(), Some(Value::Integer(1500)), "a retry must not recharge the card again");
+
     recharge("till 7, receipt 2");
     assert_eq!(balance(), Some(Value::Integer(2000)));
 }

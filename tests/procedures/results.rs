@@ -74,6 +74,7 @@ fn every_type_round_trips() {
             "missing"
         ]
     );
+
     let expected = vec![
         Value::TinyInt(1),
         Value::SmallInt(2),
@@ -97,11 +98,13 @@ fn bool_parameter_accepts_numbers_and_strings() {
     let mut database = database(Procedure::directed("P", ["truth"], not));
     let mut response =
         |input: Value| database.call_in(0, "P", (input,)).map(|response| response.scalar::<bool>());
+
     for (input, expected) in
         [(Value::from(1), false), (Value::from("False"), true), (Value::from("1"), false)]
     {
         assert_eq!(response(input), Ok(expected));
     }
+
     let error = response(Value::from(2)).unwrap_err().to_string();
     assert_eq!(error, "parameter truth (position 0): 2 is neither 1 (true) nor 0 (false)");
 }
@@ -138,6 +141,7 @@ fn manually_written_results() {
             });
         })
     }
+
     let response = call(Procedure::single("P", ["key"], two_tables), (1,)).unwrap();
     assert_eq!((response.tables.len(), response.tables[1].column::<i64>("number")), (2, vec![1]));
 }
@@ -148,9 +152,11 @@ fn table_rows_as_result() {
     fn all_notes(tx: &mut Tx<'_>, _: i64) -> Result<Rows, Abort> {
         Ok(tx.notes().scan().collect())
     }
+
     let mut database = database(Procedure::single("P", ["key"], all_notes));
     let empty = database.call("P", (1,)).unwrap();
     assert_eq!((empty.tables[0].columns.len(), empty.tables[0].rows.len()), (2, 0));
+
     database.partition_of(1).notes().insert(Notes { id: 1, note: None, secret: Some(5) }).unwrap();
     assert_eq!(database.call("P", (1,)).unwrap().tables[0].rows, [[Value::BigInt(1), Value::Null]]);
 }
@@ -165,6 +171,7 @@ fn error_of(end: fn(&mut Tx<'_>) -> Result<(), Abort>) -> String {
     let mut database = database(procedure);
     let error = database.call("P", (1,)).unwrap_err();
     assert_eq!(database.table("NOTES").rows.len(), 0);
+
     error.to_string()
 }
 
@@ -180,14 +187,17 @@ fn failed_procedures_roll_back() {
         "{error}"
     );
     assert!(error.ends_with(" + 1.000000000000 is out of range for DECIMAL"), "{error}");
+
     let duplicate = |tx: &mut Tx<'_>| Ok(tx.notes().insert(Notes { id: 1, ..Notes::default() })?);
     assert_eq!(
         error_of(duplicate),
         "duplicate key in NOTES violates unique constraint VOLTDB_AUTOGEN_IDX_PK_NOTES_ID"
     );
+
     let long =
         |tx: &mut Tx<'_>| Ok(tx.notes().insert(Notes { id: 2, note: Some("longer"), secret: None })?);
     assert_eq!(error_of(long), "value is too long for column NOTES.NOTE of type VARCHAR(5)");
+
     // The transaction aborts even if the procedure ignores the error.
     let wrong_partition = |tx: &mut Tx<'_>| {
         let _ = (2..9).map(|id| tx.notes().insert(Notes { id, ..Notes::default() })).count();
@@ -197,6 +207,7 @@ fn failed_procedures_roll_back() {
         error_of(wrong_partition),
         "cannot write to NOTES: the row belongs to another partition (partitioning column ID)"
     );
+
     let replicated = |tx: &mut Tx<'_>| Ok(tx.everywhere().insert(Everywhere { id: 1 })?);
     assert!(error_of(replicated).starts_with("EVERYWHERE is replicated"));
 }
@@ -219,6 +230,7 @@ fn time_advances_and_random_is_deterministic() {
     let calls = [first.call("P", (1,)).unwrap(), first.call("P", (1,)).unwrap()];
     assert_eq!(calls.each_ref().map(|response| response.get::<i64>("C1")), [start_us, start_us + 1]);
     assert_eq!(call(now(), (1,)).unwrap(), calls[0]);
+
     first.now_us += 50;
     assert_eq!(first.call("P", (1,)).unwrap().get::<i64>("C1"), start_us + 50);
 }

@@ -73,10 +73,12 @@ fn every_script_is_listed() {
 /// Returns the server shared by all running scripts. It stops when the last script drops it.
 fn shared_server() -> Arc<Server> {
     static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
+
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(server) = shared.upgrade() {
         return server;
     }
+
     let server = Arc::new(Server::start());
     line::load(&server);
     *shared = Arc::downgrade(&server);
@@ -85,10 +87,12 @@ fn shared_server() -> Arc<Server> {
 
 fn run(name: &str) {
     static NEXT_CARD: AtomicI64 = AtomicI64::new(1000);
+
     let first_card = NEXT_CARD.fetch_add(1000, Ordering::Relaxed);
     let text = fs::read_to_string(directory().join(name).with_extension("txt")).unwrap();
     let server = shared_server();
     let mut connection = server.connect();
+
     for step in steps(&with_cards(&text, first_card)) {
         let actual = match &step.action {
             Action::Given { procedure, arguments } => {
@@ -101,6 +105,7 @@ fn run(name: &str) {
             }
             Action::Stream { stream, card, columns } => stream_rows(&server, stream, *card, columns),
         };
+
         let expected = &step.expected;
         let lines = (expected.len() == actual.len()).then(|| expected.iter().zip(&actual));
         let same = lines.is_some_and(|mut lines| lines.all(|(expected, actual)| matches(expected, actual)));
@@ -139,6 +144,7 @@ fn steps(script: &str) -> Vec<Step> {
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
+
         let (kind, rest) = text
             .split_once(' ')
             .unwrap_or_else(|| panic!("line {line}: expected a command and its arguments"));
@@ -158,14 +164,17 @@ fn steps(script: &str) -> Vec<Step> {
             "call" => Action::Call { procedure: word(), arguments: words.map(|w| value(&w)).collect() },
             other => panic!("line {line}: unknown command {other}; expected given, call, sql or stream"),
         };
+
         let mut expected = Vec::new();
         if !matches!(action, Action::Given { .. }) {
             while let Some((_, text)) = lines.next_if(|(_, text)| !text.is_empty()) {
                 expected.push(text.to_string());
             }
         }
+
         steps.push(Step { line, text: text.to_string(), action, expected });
     }
+
     steps
 }
 
@@ -193,6 +202,7 @@ fn words(text: &str) -> Vec<String> {
             }
         }
     }
+
     words
 }
 
@@ -203,12 +213,14 @@ fn value(word: &str) -> Value {
     if word == "NULL" {
         return Value::Null;
     }
+
     if word.starts_with('t') {
         return match word.strip_suffix(":us") {
             Some(time) => Value::BigInt(time_ms(time) * 1000),
             None => Value::BigInt(time_ms(word)),
         };
     }
+
     Value::BigInt(word.parse().unwrap_or_else(|error| panic!("{word}: {error}")))
 }
 
@@ -228,9 +240,11 @@ fn time_ms(word: &str) -> i64 {
             "h" => 3_600_000,
             other => panic!("{word}: unknown unit {other}"),
         };
+
         time += sign * amount * unit_ms;
         rest = &rest[unit_end..];
     }
+
     time
 }
 
@@ -240,6 +254,7 @@ fn format_response(response: &CallResponse) -> Vec<String> {
         let text = response.status_text.split_whitespace().collect::<Vec<_>>().join(" ");
         return vec![format!("{:?}: {text}", response.status)];
     }
+
     let mut lines = Vec::new();
     for table in &response.tables {
         let names = table.columns.iter().map(|(name, _)| if name.is_empty() { "(no name)" } else { name });
@@ -253,6 +268,7 @@ fn format_response(response: &CallResponse) -> Vec<String> {
             lines.push(line.trim_end().to_string());
         }
     }
+
     lines
 }
 
@@ -267,6 +283,7 @@ fn stream_rows(server: &Server, stream: &str, card: i64, columns: &[String]) -> 
         });
         lines.push(cells.collect::<Vec<_>>().join(" | "));
     }
+
     lines
 }
 
@@ -277,6 +294,7 @@ fn matches(expected: &str, text: &str) -> bool {
     if rest.is_empty() {
         return true;
     }
+
     text.char_indices().any(|(at, _)| matches(rest, &text[at..])) || matches(rest, "")
 }
 
@@ -287,6 +305,7 @@ fn parses_script_notation() {
     assert_eq!(value("t:us"), Value::BigInt(line::MORNING_MS * 1000));
     assert!(matches("a…c", "abc") && matches("a…", "a") && matches("…c…", "abcd") && !matches("a…c", "abd"));
     assert_eq!(with_cards("$1_1 $2", 1000), "1001_1 1002");
+
     let steps = steps("# why\ngiven P 1\n\nsql SELECT 1\nC1\n1\n\ncall Q\n");
     assert_eq!(steps.len(), 3);
     assert_eq!(steps[1].expected, ["C1", "1"]);

@@ -42,14 +42,17 @@ fn compare_in_process(seed: u64, requests: u32) {
     let policy = registry.get(procedure).policy.clone().expect("a policy procedure");
     let inputs = &policy.trigger.http.as_ref().expect("an HTTP endpoint").inputs;
     let mut database = Database::new(registry);
+
     for (list, entry) in [("blocked_users", BLOCKED_USER), ("blocked_merchants", BLOCKED_MERCHANT)] {
         database.add_to_list(list, &[entry.to_string()]).expect("the list exists");
     }
+
     let mut random = SmallRng::seed_from_u64(seed);
     let mut counters = Counters::default();
     let mut at_ms = MORNING_MS;
     let mut parameters = Vec::new();
     let mut json = Vec::new();
+
     for number in 0..requests {
         at_ms = random_time_after(at_ms, &mut below(&mut random));
         let request = random_request(USERS, &mut below(&mut random));
@@ -62,13 +65,16 @@ fn compare_in_process(seed: u64, requests: u32) {
             &mut parameters,
         )
         .unwrap_or_else(|error| panic!("{error}: {}", request.body()));
+
         let values = ParamReader::new(&parameters).expect("a parameter set");
         let values: Vec<_> =
             values.map(|value| value.expect("a parameter").to_value().expect("a value")).collect();
         database.now_us = at_ms * 1000;
+
         let response = database.call(&policy.trigger.procedure, values).expect("a decision");
         json.clear();
         json_response::write_json(&policy, &response.tables[0].rows[0], 0.0, &mut json);
+
         let response = serde_json::from_slice(&json).expect("valid JSON");
         let published = published_assessment(&request, &mut counters, at_ms);
         compare(&response, &published)
@@ -89,34 +95,41 @@ fn in_process_responses_match_the_published_service() {
 #[test]
 fn http_responses_match_the_published_service() {
     const IN_FLIGHT: usize = 32;
+
     let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     for (list, entry) in [("blocked_users", BLOCKED_USER), ("blocked_merchants", BLOCKED_MERCHANT)] {
         let put = json!({ "put": [{ "entry": entry }] }).to_string();
         let reply = http::post_json(server.http, &format!("/api/v1/lists/{list}"), &put);
         assert_eq!(reply.expect("a response").status, 200);
     }
+
     let send_requests = |seed| {
         let mut random = SmallRng::seed_from_u64(seed);
         let requests: Vec<Request> =
             (0..1000).map(|_| random_request(USERS, &mut below(&mut random))).collect();
         let mut connection = PersistentConnection::open(server.http).expect("a connection");
         let mut responses = Vec::with_capacity(requests.len());
+
         for requests in requests.chunks(IN_FLIGHT) {
             for request in requests {
                 connection.send("/api/v1/risk/assess", &request.body()).expect("the request is sent");
             }
+
             for request in requests {
                 let reply = connection.receive().expect("a response");
                 assert_eq!(reply.status, 200, "{}: {}", request.body(), reply.body);
                 responses.push((decided_us(&reply.json()), request.clone(), reply.json()));
             }
         }
+
         responses
     };
+
     let mut responses: Vec<_> = thread::scope(|scope| {
         let callers: Vec<_> = (10..14).map(|seed| scope.spawn(move || send_requests(seed))).collect();
         callers.into_iter().flat_map(|caller| caller.join().expect("all requests succeed")).collect()
     });
+
     // Decisions for one user have distinct timestamps, so sorting restores their order.
     responses.sort_by_key(|(at_us, ..)| *at_us);
     let mut counters = Counters::default();

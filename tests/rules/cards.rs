@@ -38,6 +38,7 @@ fn payments(file: &Path, days: i64) -> Vec<Payment> {
         if payments.first().is_some_and(|first| at_us >= first.at_us + days * DAY_US) {
             break;
         }
+
         let customer = number(2);
         let terminal = number(3);
         if customer % CUSTOMER_STRIDE == 0 || terminal % TERMINAL_STRIDE == 0 {
@@ -47,6 +48,7 @@ fn payments(file: &Path, days: i64) -> Vec<Payment> {
             payments.push(Payment { id, at_us, customer, terminal, cents, is_fraud });
         }
     }
+
     payments
 }
 
@@ -92,10 +94,12 @@ fn expected(payments: &[Payment]) -> Vec<Vec<String>> {
             terminal.add(known.at_us, known.is_fraud.into());
             to_label.next();
         }
+
         let past: &mut Window = customers.entry(payment.customer).or_default();
         let known = terminals.entry(payment.terminal).or_default();
         past.expire_until(at_us - 30 * DAY_US);
         known.expire_until(at_us - 14 * DAY_US);
+
         let cents = i64::from(cents);
         let mut reasons = Vec::new();
         if cents > 22_000 {
@@ -104,14 +108,17 @@ fn expected(payments: &[Payment]) -> Vec<Vec<String>> {
         if past.len() >= 5 && cents * past.len() > 3 * past.sum {
             reasons.push("More than three times the customer's average payment".to_string());
         }
+
         if known.len() >= 2 && 2 * known.sum >= known.len() {
             let frauds = known.sum;
             let count = known.len();
             reasons.push(format!("{frauds} of the terminal's last {count} known payments were fraud"));
         }
+
         past.add(at_us, cents);
         reasons
     };
+
     payments.iter().map(evaluate).collect()
 }
 
@@ -130,6 +137,7 @@ fn actual_reasons(server: &Server, payments: &[Payment]) -> Vec<Vec<String>> {
             reply.response.map(|response| CallResponse::decode(&response).expect("a valid response"));
         sender.send((call, response)).expect("the receiver is alive");
     };
+
     let mut pipeline = Pipeline::open(&server.volt.into(), 1000, on_reply).expect("a connection");
     let mut labeled = 0;
     for (number, payment) in payments.iter().enumerate() {
@@ -140,29 +148,36 @@ fn actual_reasons(server: &Server, payments: &[Payment]) -> Vec<Vec<String>> {
                 pipeline.call("JudgePayment.label", Call::Label(labeled), wait::now(), |parameters| {
                     parameters.put_i64(known.id).put_str(label);
                 });
+
             called.expect("the request is sent");
             labeled += 1;
         }
+
         let Payment { id, at_us, customer, terminal, cents, .. } = *payment;
         let called = pipeline.call("JudgePayment", Call::Evaluate(number), wait::now(), |parameters| {
             parameters.put_i32(customer).put_timestamp(at_us).put_i64(id).put_i32(terminal).put_i32(cents);
         });
         called.expect("the request is sent");
     }
+
     pipeline.finish(wait::TIMEOUT).expect("all calls complete");
     let mut responses: Vec<_> = responses.iter().collect();
     responses.sort_by_key(|(call, _)| *call);
+
     let reasons = responses.into_iter().filter_map(|(call, response)| {
         let response = response.expect("a response");
         assert!(response.is_success(), "{call:?}: {}", response.status_text);
+
         let table = response.into_first_table();
         if let Call::Label(_) = call {
             assert_eq!(table.rows, [[Value::BigInt(1)]], "{call:?}: the label must find its payment");
             return None;
         }
+
         let reasons = table.text(&table.rows[0], "reasons").expect("reasons");
         Some(serde_json::from_str(reasons).expect("an array of strings"))
     });
+
     reasons.collect()
 }
 
@@ -173,25 +188,30 @@ fn payment_dataset_matches_the_reference_model() {
         .join("fdh-2018.csv.gz");
     let payments = payments(&file, DAYS);
     let expected = expected(&payments);
+
     for rule in ["A large", "More than", "known payments"] {
         let hits = expected.iter().flatten().filter(|reason| reason.contains(rule)).count();
         assert!(hits > 10, "{hits} hits of {rule} in {} payments", payments.len());
     }
+
     let server = Server::with(&Settings { packs: vec![pack_directory("cards")], ..Settings::default() });
     run_cli(&server, &["rules", "shadow", &pack_directory("cards").to_string_lossy()]);
     let actual_reasons = actual_reasons(&server, &payments);
     assert_eq!(actual_reasons.len(), expected.len());
+
     let response = |command| {
         run_cli(&server, &["rules", command, "cards", "--json"]).parse::<serde_json::Value>().unwrap()
     };
     let report = &response("report")["policies"][0];
     let backtest = &response("verify")["policies"][0];
+
     for scorecard in [&report["all"], &report["shadows"][0]["after"], &backtest["after"]] {
         assert_eq!(
             scorecard["declined"]["hits"],
             expected.iter().filter(|reasons| !reasons.is_empty()).count()
         );
     }
+
     for ((payment, actual_reasons), expected) in payments.iter().zip(actual_reasons).zip(expected) {
         assert_eq!(actual_reasons, expected, "payment {}", payment.id);
     }

@@ -126,6 +126,7 @@ impl Load {
     /// number of deployments acknowledged before it was sent, its amount and the response.
     fn pay(&self, server: &Server) -> Vec<(usize, i64, Json)> {
         const IN_FLIGHT: usize = 4;
+
         let mut connection = PersistentConnection::open(server.http).expect("a connection");
         let mut responses = Vec::new();
         while !self.stop.load(Ordering::Relaxed) {
@@ -133,11 +134,13 @@ impl Load {
             let first = self.next_payment.fetch_add(IN_FLIGHT as i64, Ordering::Relaxed);
             let payments = first..first + IN_FLIGHT as i64;
             let amount = |payment: i64| LIMIT + payment % 30;
+
             for payment in payments.clone() {
                 let user = format!("u{}", payment % 100);
                 let body = json!({ "user_id": user, "payment_id": payment, "amount": amount(payment) });
                 connection.send("/pay", &body.to_string()).expect("the request is sent");
             }
+
             for payment in payments {
                 let reply = connection.receive().expect("a response");
                 assert_eq!(reply.status, 200, "{}", reply.body);
@@ -145,6 +148,7 @@ impl Load {
                 self.completed.fetch_add(1, Ordering::Relaxed);
             }
         }
+
         responses
     }
 
@@ -164,6 +168,7 @@ impl Load {
                 self.0.store(true, Ordering::Relaxed);
             }
         }
+
         thread::scope(|scope| {
             let callers: Vec<_> = (0..4).map(|_| scope.spawn(|| self.pay(server))).collect();
             {
@@ -178,6 +183,7 @@ impl Load {
 #[test]
 fn each_payment_uses_either_the_old_or_the_new_rules() {
     const DEPLOYMENTS: i64 = 20;
+
     let Fixture { server, _directory } = start();
     let load = Load::new(ruleset(&server));
     let responses = load.during(&server, || {
@@ -190,20 +196,26 @@ fn each_payment_uses_either_the_old_or_the_new_rules() {
         }
         load.wait(20);
     });
+
     let rulesets = load.rulesets();
     let mut seen = vec![0; rulesets.len()];
     for (deployed, amount, response) in responses {
         let ruleset = text(&response, "ruleset");
         let ruleset = rulesets.iter().position(|known| *known == ruleset).expect("a deployed ruleset");
+
         // A payment must see every deployment that was acknowledged before it was sent.
         assert!(ruleset + 1 >= deployed, "{response} used ruleset {ruleset} after {deployed} deployments");
+
         let limit = LIMIT + ruleset as i64;
         assert_eq!(response["action"], if amount > limit { "REFUSE" } else { "PASS" }, "{response}");
+
         if amount > limit {
             assert_eq!(response["reasons"], json!([format!("{amount} is more than {limit}")]));
         }
+
         seen[ruleset] += 1;
     }
+
     assert!(seen.iter().all(|count| *count > 0), "every ruleset must decide a payment: {seen:?}");
 }
 
@@ -243,6 +255,7 @@ fn stale_or_invalid_deployment_changes_nothing() {
                 deploy(server, "limits", &[("schema.sql", SCHEMA), ("limit.toml", &policy)], Some(seen))
             })
         };
+
         let changes: Vec<_> = (1..=4).map(change).collect();
         changes.into_iter().map(|change| change.join().expect("a response")).collect::<Vec<_>>()
     });
@@ -261,6 +274,7 @@ fn pack_cannot_take_over_a_path_or_table() {
          pack elsewhere";
     assert!(rejected.status == 422 && rejected.body.contains(expected), "{}", rejected.body);
     assert_eq!(pay(&server, 1, 1)["ruleset"], ruleset(&server));
+
     let other = other.replace("\"/pay\"", "\"/pay/elsewhere\"");
     let rejected = deploy(&server, "elsewhere", &[("schema.sql", SCHEMA), ("limit.toml", &other)], None);
     assert!(rejected.body.contains("table PAYMENTS is already declared by pack limits"), "{}", rejected.body);
@@ -371,6 +385,7 @@ fn added_ttl_expires_earlier_decisions() {
     pay(server, 1, 10);
     let status = || http::get(server.http, "/api/v1/decisions/1").expect("a response").status;
     assert_eq!(status(), 200);
+
     let ddl = [Value::from("ALTER TABLE payments ADD USING TTL 1 SECONDS ON COLUMN at")];
     line::succeed(&mut server.connect(), "@AdHoc", &ddl);
     wait::until(|| (status() == 404).then_some(())).expect("the decision expires with its row");
@@ -383,6 +398,7 @@ fn idempotency_key_survives_switching_between_single_and_multi_partition_rules()
     let wide =
         local.replace("reason = ", "list = { large = \"1d\" }\nreason = ") + "[lists]\nlarge = \"user_id\"";
     let mut payments = 0;
+
     for rules in [&local, &wide, &local] {
         deploy_ok(server, "limits", &[("schema.sql", SCHEMA), ("limit.toml", rules)], None);
         payments += 8;
@@ -393,6 +409,7 @@ fn idempotency_key_survives_switching_between_single_and_multi_partition_rules()
                 http::post_with(server.http, "/pay", &headers, &body.to_string()).expect("a response");
             assert_eq!(reply.status, 200, "{}", reply.body);
         }
+
         let count = [Value::from("SELECT COUNT(*) FROM payments")];
         assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &count), Some(Value::BigInt(payments)));
     }

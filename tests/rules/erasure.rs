@@ -54,6 +54,7 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
         ..Settings::default()
     });
     deploy(&server);
+
     let snapshot = |server: &Server| http::post_json(server.http, "/api/v1/admin/snapshot", "{}");
     // Full log segments are retained as spare files for reuse, and still contain their old records.
     for round in 0..3 {
@@ -62,14 +63,18 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
         }
         assert_eq!(snapshot(&server).unwrap().status, 200);
     }
+
     let first = pay(&server, JOHN, 0);
     let printed = erase(&server, &["--keep-files"]);
     assert!(printed.contains("TOLLGATE_SESSIONS: 450 deleted") && files_contain(&server, JANE), "{printed}");
+
     let printed = erase(&server, &["--trim-streams"]);
     assert!(printed.contains("was purged from the log"), "{printed}");
     assert!(!printed.contains("remaining") && !printed.contains("the key remains"), "{printed}");
+
     server.kill();
     assert_eq!((files_contain(&server, JANE), files_contain(&server, JOHN)), (false, true));
+
     server.restart();
     assert_eq!(pay(&server, JOHN, 0), first);
 }
@@ -84,11 +89,13 @@ fn erasure_preserves_decisions_and_points_of_others() {
         let reply = server.request(&server.credentials, "POST", "/api/v1/wallet/spends", &body.to_string());
         reply.unwrap().json()["action"].take()
     };
+
     let rules =
         |words: &str| run_cli(&server, &["rules"].into_iter().chain(words.split(' ')).collect::<Vec<_>>());
     for id in 1..=3 {
         assert_eq!(spend("tom", id, 90_000), "BLOCK");
     }
+
     // In a different partition, the same ID identifies a separate event.
     assert_eq!(spend("ruth", 3, 100), "PASS");
     rules("ledger give wallet.heat ruth 10");
@@ -110,10 +117,13 @@ fn erasure_finds_the_key_in_stream_reasons() {
     let policy = format!("{POLICY}\nentities.payee = {{ column = 'note', read = 'strict' }}")
         + "\n[[rule]]\nname = 'any'\nwhen = 'pay_id > 0'\naction = 'STOP'\nreason = 'paid to {note}'";
     deploy_ok(&server, "pays", &[("schema.sql", &schema), ("pays.toml", &policy)], None);
+
     let body = json!({ "user_id": JOHN, "pay_id": 1, "note": JANE }).to_string();
     assert_eq!(server.post("/pay", &body).status, 200);
+
     let erase = |option| run_cli(&server, &["rules", "erase", "pays", "payee", JANE, option]);
     assert!(erase("--keep-files").contains("OUTBOX: 1 remaining"));
+
     erase("--trim-streams");
     server.kill();
     assert!(!files_contain(&server, JANE));
@@ -124,23 +134,28 @@ fn offline_node_purges_its_files_when_it_rejoins() {
     let mut cluster = Cluster::start(&Settings::default());
     deploy(&cluster.nodes[0]);
     pay(&cluster.nodes[0], JANE, 1);
+
     let first = pay(&cluster.nodes[0], JOHN, 2);
     let leader = cluster.leader();
     let [follower, offline] = [1, 2].map(|offset| (leader + offset) % 3);
     let has_both = |node| files_contain(node, JANE) && files_contain(node, JOHN);
     wait::until(|| cluster.nodes.iter().all(has_both).then_some(())).expect("both users replicate");
     cluster.nodes[offline].kill();
+
     let printed = erase(&cluster.nodes[follower], &["--trim-streams"]);
     assert!(printed.contains(&format!("node {offline} is unreachable")), "{printed}");
+
     for (index, node) in cluster.nodes.iter().enumerate() {
         // A node that stalls briefly may also be reported as unreachable.
         let was_unreachable = printed.contains(&format!("node {index} is unreachable"));
         assert!(files_contain(node, JOHN) && (was_unreachable || !files_contain(node, JANE)), "node {index}");
     }
+
     // The purge request must survive a restart of the nodes that received it.
     cluster.nodes[leader].kill();
     cluster.nodes[follower].kill();
     cluster.nodes.iter_mut().for_each(Server::spawn);
+
     let is_gone = || cluster.nodes.iter().all(|node| files_contain(node, JOHN) && !files_contain(node, JANE));
     wait::until(|| is_gone().then_some(())).expect("all nodes purge the erased user");
     assert_eq!(pay(&cluster.nodes[offline], JOHN, 2), first);

@@ -38,6 +38,7 @@ fn change_rules(server: &Server, file: &str, from: &str, to: &str) {
     let mut files = payments().files;
     let (_, changed) = files.iter_mut().find(|(name, _)| name == file).expect("the file exists");
     assert!(changed.contains(from), "{from} is not in {file}");
+
     *changed = changed.replace(from, to);
     let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
     let reply = deploy(server, "payments", &files, None);
@@ -154,6 +155,7 @@ fn decisions_can_be_filtered_by_outcome() {
         });
         server.post_ok("/api/v1/risk/assess", &payment);
     };
+
     payment("first", "good");
     payment("second", "bad");
     payment("third", "good");
@@ -161,6 +163,7 @@ fn decisions_can_be_filtered_by_outcome() {
     assert_eq!(listed(&server, "outcome=reject,block"), ["second"]);
     assert_eq!(listed(&server, "outcome=accept&about=good"), ["third", "first"]);
     assert_eq!(listed(&server, "outcome=accept,reject,block&limit=2"), ["third", "second"]);
+
     let reply = http::get(server.http, "/api/v1/decisions?outcome=refused").expect("a response");
     assert_eq!(reply.status, 400, "{}", reply.body);
     assert!(reply.body.contains("accept, review, reject, block"), "{}", reply.body);
@@ -188,6 +191,7 @@ fn history_ends_at_the_decision_and_rule_filter_returns_grounds() {
     for (id, size) in [("a", 1), ("b", 9), ("c", 1)] {
         server.post_ok("/uses", &json!({ "who": 7, "id": id, "size": size }));
     }
+
     let get =
         |path: &str| http::get(server.http, &format!("/api/v1/decisions{path}")).expect("a response").json();
     let history = &get("/b")["history"];
@@ -195,11 +199,13 @@ fn history_ends_at_the_decision_and_rule_filter_returns_grounds() {
         json!([history[0]["action"], history[1]["action"], history[2]]),
         json!(["STOP", "PASS", null])
     );
+
     let listed = &get("?rule=large")["decisions"];
     assert_eq!(
         json!([listed[0]["reasons"], listed[0]["grounds"], listed[1]]),
         json!([["Large", "Known"], ["Large"], null])
     );
+
     // These rows reuse the event ID `b` but have no decision. Some of them are in the same partition as the
     // existing decision for `b`, which must not be attributed to them.
     for who in 8..24 {
@@ -225,6 +231,7 @@ fn explanations_survive_a_column_type_change() {
         explained.push((ids[1], explain(&server, ids[1])));
         server.volt_sql("ALTER TABLE uses ALTER COLUMN size DECIMAL");
     }
+
     for when in ["user.uses.sum(u, u.size) > 5", "size > 5"] {
         deploy_uses(&server, when);
         for (id, before) in &explained {
@@ -238,10 +245,12 @@ fn inserted_row_with_the_same_key_and_time_is_not_mistaken_for_the_event() {
     let server = Server::with(&Settings::default());
     deploy_uses(&server, "size > 5 && user.uses.size() > 0");
     let at = "2026-03-02 10:00:00";
+
     // Insert a row on each side of the event, so that one precedes it in either scan direction.
     server.volt_sql(&format!("INSERT INTO uses VALUES (7, '{at}', 'a', 1)"));
     server.post_ok("/uses", &json!({ "who": 7, "at": at, "id": "b", "size": 9 }));
     server.volt_sql(&format!("INSERT INTO uses VALUES (7, '{at}', 'c', 1)"));
+
     let verified = run_cli(&server, &["rules", "verify", "uses"]);
     assert!(verified.contains("1 decision, 0 differ"), "{verified}");
 }
@@ -250,6 +259,7 @@ fn inserted_row_with_the_same_key_and_time_is_not_mistaken_for_the_event() {
 fn cursor_misses_no_decision_under_concurrent_load() {
     const CALLERS: usize = 6;
     const EVENTS: usize = 100;
+
     let server = Server::with(&Settings::default());
     deploy_uses(&server, "size > 5");
     let mut listed = std::collections::BTreeSet::new();
@@ -262,19 +272,23 @@ fn cursor_misses_no_decision_under_concurrent_load() {
         listed.extend(page["decisions"].as_array().expect("an array").iter().map(|one| text(one, "event")));
         cursor = text(&page, "cursor");
     };
+
     let send = move |caller: usize| {
         for who in caller * EVENTS..(caller + 1) * EVENTS {
             let event = json!({ "who": who, "id": who.to_string() }).to_string();
             assert_eq!(http::post_json(address, "/uses", &event).expect("a response").status, 200);
         }
     };
+
     let callers: Vec<_> = (0..CALLERS).map(|caller| std::thread::spawn(move || send(caller))).collect();
     while !callers.iter().all(|caller| caller.is_finished()) {
         poll();
     }
+
     for caller in callers {
         caller.join().expect("all requests succeed");
     }
+
     poll();
     assert_eq!(listed.len(), CALLERS * EVENTS);
 }
@@ -287,6 +301,7 @@ fn decision_history_excludes_events_that_arrived_later() {
         let at_us = (now_s(&server) - 3_600 * hours_ago) * 1_000_000;
         server.post_ok("/uses", &json!({ "who": 7, "id": id, "at": at_us }));
     }
+
     let history = explanation(&server, "c2")["history"].clone();
     let ids = history.as_array().expect("an array").iter().map(|event| text(&event["values"], "id"));
     assert_eq!(Vec::from_iter(ids), ["c2", "c1"]);

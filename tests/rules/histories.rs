@@ -79,12 +79,15 @@ fn simultaneous_taps_have_distinct_ids_and_share_a_page() {
     for minute in [0, 1, 1, 1] {
         tap(&server, 4242, minute, 4);
     }
+
     let history = &get(&server, "decisions/about/4242?limit=1")["histories"][0];
     assert_eq!(pluck(&history["events"], "rules"), [json!(["double_tap"]), json!(["double_tap"]), json!([])]);
+
     for id in pluck(&history["events"], "id") {
         let explained = get(&server, &format!("decisions/{}", id.as_str().expect("an ID")));
         assert_eq!((&explained["id"], &explained["judged_otherwise"]), (&id, &json!(false)));
     }
+
     let rest = get(&server, &format!("decisions/about/4242?before={}", text(history, "before")));
     assert_eq!(pluck(&rest["histories"][0]["events"], "action"), ["ACCEPT"]);
     assert_eq!(rest["histories"][0]["before"], Json::Null);
@@ -96,9 +99,11 @@ fn the_newest_taps_are_listed_with_the_check_that_they_failed() {
     call(&server, "CARDS.insert", json!({ "card_id": 2, "enabled": 0 }));
     call(&server, "CARDS.insert", json!({ "card_id": 3, "balance": 249 }));
     call(&server, "CARDS.insert", json!({ "card_id": 4, "card_type": 1, "expires": 0 }));
+
     for card in 1..=4 {
         tap(&server, card, card.into(), card.into());
     }
+
     tap(&server, 4242, 5, 1);
     let declined = get(&server, "decisions?outcome=reject,block");
     let reasons = [
@@ -108,13 +113,16 @@ fn the_newest_taps_are_listed_with_the_check_that_they_failed() {
         "The card was unknown",
     ];
     assert_eq!(pluck(&declined["decisions"], "reasons"), reasons.map(|reason| json!([reason])));
+
     let explained = get(&server, &format!("decisions/{}", text(&declined["decisions"][1], "id")));
     assert_eq!(explained["passed"], json!(["The card was known", "The card was enabled"]));
+
     let cards = |query: &str| pluck(&json!(pluck(&get(&server, query)["decisions"], "about")), "card");
     assert_eq!(cards(&format!("decisions?after={}", text(&declined, "cursor"))), [4242]);
     assert_eq!(cards("decisions?limit=2"), [4242, 4]);
     assert_eq!(cards("decisions?about=3"), [3]);
     assert_eq!(cards("decisions?action=ACCEPT"), [4242]);
+
     for key in ["5", "no-number", "99999999999", "-2147483648"] {
         assert_eq!(get(&server, &format!("decisions/about/{key}"))["histories"], json!([]), "{key}");
     }
@@ -145,6 +153,7 @@ fn the_events_of_a_device_are_gathered_from_all_partitions() {
             &get(&server, &format!("decisions/about/d1?kind=device&limit=3{query}"))["histories"][0];
         let page = pluck(&json!(pluck(&history["events"], "values")), "who");
         assert_eq!((page.len(), history["before"].is_null()), (length, length < 3), "{history}");
+
         guests.extend(page);
         query = format!("&before={}", history["before"].as_str().unwrap_or_default());
     }
@@ -168,12 +177,15 @@ fn event_without_an_id_links_to_its_decision_only_with_server_time() {
         http = { path = "/visits", body = { who = "who", at = "at" } }
         rule = [{ name = "seven", when = "who == 7", action = "REJECT", reason = "Seven" }]
         otherwise = { action = "ACCEPT" }"#;
+
     deploy_ok(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
     call(&server, "Visit", json!([7, MORNING_MS * 1000]));
     call(&server, "Visit", json!([7, null]));
+
     let events = &get(&server, "decisions/about/7")["histories"][0]["events"];
     assert_eq!(pluck(events, "outcome"), ["reject", "reject"]);
     assert_eq!(pluck(events, "reasons"), [json!(["Seven"]), Json::Null]);
+
     let explained = get(&server, &format!("decisions/{}", text(&events[0], "id")));
     assert_eq!((&explained["sentence"], &events[1]["id"]), (&json!("REJECT: Seven."), &Json::Null));
 }

@@ -38,10 +38,12 @@ fn invalid_events_are_rejected() {
         );
         assert!(error["message"].as_str().is_some_and(|text| text.contains(message)), "{excerpt}: {error}");
     };
+
     let malformed = "invalid JSON object";
     for body in ["", "null", "[]", "5", "{", "{\"user_id\": }", "\u{1}"] {
         check(body, 400, "", malformed);
     }
+
     check("{\"user_id\": \"\\ud800\"}", 422, "user_id", "hex escape");
     check(&payment("other", &json!("x".repeat(3 << 20))), 413, "", "exceeds the limit");
     let deep = |open: &str, close: &str| format!("{}1{}", open.repeat(100_000), close.repeat(100_000));
@@ -56,6 +58,7 @@ fn invalid_events_are_rejected() {
     check(&payment("device_info", &json!(5)), 422, "device_info", "is not an object");
     check(&payment("device_info", &json!({ "is_rooted": 2.5 })), 422, "device_info.is_rooted", "2.5");
     check(&payment("location_info", &json!({ "country": "GER" })), 422, "location_info.country", "2");
+
     let twice = payment("user_id", &json!("u1")).replacen('{', "{\"user_id\":\"u2\",", 1);
     check(&twice, 422, "user_id", "specified more than once");
     let twice = payment("device_info", &json!({})).replace("{}", "{\"device_id\":\"a\",\"device_id\":\"b\"}");

@@ -30,6 +30,7 @@ fn repeated_import_stores_each_row_once_and_decides_nothing() {
     for (name, text) in [("shop/schema.sql", SCHEMA), ("shop/sales.toml", POLICY), ("past.csv", EVENTS)] {
         fs::write(directory.path().join(name), text).unwrap();
     }
+
     let run = |arguments: &str, succeeds: bool| {
         let mut command = server.command(&["rules"]);
         command.args(arguments.split(' ')).current_dir(&directory);
@@ -37,16 +38,20 @@ fn repeated_import_stores_each_row_once_and_decides_nothing() {
         assert_eq!(output.status.success(), succeeds, "{output:?}");
         serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap_or_default()
     };
+
     run("deploy shop", true);
     run("backtest shop", false);
     for (name, counter) in [("shop", "imported"), ("sales", "duplicates")] {
         let result = run(&format!("import {name} past.csv"), false);
         assert!(result[counter] == 3 && result["rejected"] == 2, "{result}");
     }
+
     let rejects = fs::read_to_string(directory.path().join("past.csv.rejects.csv")).unwrap();
     assert!(rejects.contains("malformed") && rejects.contains("yesterday,a@x,d"), "{rejects}");
+
     let after = &run("backtest shop", true)["policies"][0]["after"];
     assert!(after["decisions"] == 3 && after["declined"]["hits"] == 2, "{after}");
+
     let report = &run("report shop", true)["policies"][0];
     assert!(report["imported"] == 3 && report["reviews"]["open"] == 0, "{report}");
 }

@@ -107,12 +107,14 @@ fn misspelled_field_is_logged_or_rejected_in_every_record_format() {
 #[test]
 fn response_header_names_a_misspelled_field() {
     use std::io::{Read as _, Write as _};
+
     let server = Server::start();
     deploy_ok(&server, "site", &pack(POLICY), None);
     let body = r#"{"id": "a", "user\nname": "Ann"}"#;
     let mut response = String::new();
     let head = "POST /visits HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json";
     let mut socket = std::net::TcpStream::connect(server.http).unwrap();
+
     write!(socket, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
     socket.read_to_string(&mut response).unwrap();
     assert!(response.contains(r"tollgate-warning: user\nname: unknown field; did you mean"), "{response}");
@@ -125,11 +127,13 @@ fn import_splits_large_events_and_rejects_oversized_options() {
     let schema = SCHEMA.replace("user_name VARCHAR(9)", "user_name TEXT");
     let policy = POLICY.replace(r#", visitor = "user_name""#, "");
     let policy = policy.replace("lowerAscii()", r#"replace("a", user_name)"#);
+
     deploy_ok(&server, "site", &[("schema.sql", schema.as_str()), ("visit.toml", policy.as_str())], None);
     let rows: Vec<_> = (0..7).map(|id| json!([id, "2026-03-02 10:00:00", "a".repeat(500)])).collect();
     let mut body = json!({ "columns": ["id", "at", "user_name"], "rows": rows });
     let result = server.post_ok(path, &body);
     assert_eq!(json!([result["imported"], result["duplicates"]]), json!([7, 0]), "{result}");
+
     body["time_format"] = json!("%n".repeat(1000));
     let reply = server.post(path, &body);
     assert!(reply.status == 422 && reply.body.contains("the limit is 1024 bytes"), "{}", reply.body);

@@ -41,6 +41,7 @@ fn produce_to(server: &Server, topic: &str, records: &[Json], in_order: bool) {
         record.partition = in_order.then_some(0);
         producer.send(record).map_err(|(error, _)| error).expect("the producer queue has capacity");
     }
+
     producer.flush(wait::TIMEOUT).expect("all records are acknowledged");
 }
 
@@ -50,9 +51,11 @@ pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
     config.set("bootstrap.servers", server.kafka.to_string()).set("group.id", "rules");
     let consumer: BaseConsumer = config.create().expect("a consumer");
     let mut all = TopicPartitionList::new();
+
     for partition in 0..i32::from(server.partitions) {
         all.add_partition_offset(topic, partition, Offset::Beginning).expect("a partition");
     }
+
     consumer.assign(&all).expect("assignment succeeds");
     let mut messages = Vec::new();
     while messages.len() < count {
@@ -61,6 +64,7 @@ pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
             message.unwrap_or_else(|| panic!("expected {count} records in {topic}, got {messages:?}"));
         messages.push(message.expect("a record").detach());
     }
+
     assert!(consumer.poll(Duration::ZERO).is_none(), "{topic} has more than {count} records");
     messages
 }
@@ -283,6 +287,7 @@ fn large_batch_is_evaluated_in_order() {
     deploy_counted_visits(&server, "CREATE TOPIC visits\nEXECUTE PROCEDURE Visit;", "");
     let records: Vec<_> = (0..900).map(|id| counted_visit(1 + id % 6, id)).collect();
     produce_to(&server, "visits", &records, true);
+
     for (action, expected) in [("ACCEPT", "id < '0600'"), ("REVIEW", "id >= '0600'")] {
         let count = format!("SELECT COUNT(*) FROM visits WHERE action = '{action}' AND {expected}");
         let count = server.volt_sql(&count);
@@ -311,6 +316,7 @@ fn on_error_setting_follows_deployment_and_rollback() {
 #[test]
 fn events_without_ids_get_unique_decision_ids_across_partitions() {
     const EVENTS: usize = 400;
+
     let schema = "CREATE TABLE uses (who BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(32));
         PARTITION TABLE uses ON COLUMN who;";
     let policy = "policy = 'uses'\nevent = { table = 'uses', time = 'at', columns.id = 'decision.id' }
@@ -319,6 +325,7 @@ fn events_without_ids_get_unique_decision_ids_across_partitions() {
     let pack = json!({ "files": { "schema.sql": schema, "uses.toml": policy } }).to_string();
     let deployed = server.post("/api/v1/packs/uses", &pack);
     assert_eq!(deployed.status, 200, "{}", deployed.body);
+
     produce_to(&server, "used", &(0..EVENTS).map(|who| json!({ "who": who })).collect::<Vec<_>>(), true);
     let query = json!({ "sql": "SELECT COUNT(DISTINCT id) FROM uses" }).to_string();
     let counted = server.post("/api/v1/sql", &query).body;

@@ -49,6 +49,7 @@ impl Analyst {
             &["rules"].into_iter().chain(arguments.iter().map(String::as_str)).collect::<Vec<_>>(),
         );
         assert!(printed.contains(expected), "{arguments:?}: no {expected:?} in\n{printed}");
+
         printed
     }
 }
@@ -146,6 +147,7 @@ fn casework_commands_act_on_one_customer() {
     let server = Server::with(&Settings { packs: vec![pack_directory("wallet")], ..Settings::default() });
     analyst.rules(&server, "ledger give wallet.watched w1 --for 1h", "w1 has a balance of 1");
     assert_eq!(spend(&server, 1, 1, 1), "REVIEW");
+
     analyst.rules(&server, "suppress wallet.spends w1 --for 1h --author cleo", "w1 is exempt from");
     let suppress =
         |options, expected| analyst.rules(&server, &format!("suppress wallet.spends w2 {options}"), expected);
@@ -153,10 +155,12 @@ fn casework_commands_act_on_one_customer() {
     suppress("--for 1h --rule suspect", "this ends the suppression of burst");
     assert!(!suppress("--for 1h", "exempt from all non-final rules").contains("ends"));
     assert!(!analyst.rules(&server, "suppressions wallet.spends w2", "w2").contains("w1"));
+
     suppress("--for 0s", "no active suppression\nthis ends the suppression of all");
     assert!(!analyst.rules(&server, "suppressions wallet.spends", "cleo").contains("w2"));
     assert_eq!(spend(&server, 1, 2, 1), "PASS");
     assert!(run_cli(&server, &["explain", "s2"]).contains("Ignored (suppressed or demoted): suspect"));
+
     analyst.rules(&server, "ledger appeal wallet.watched w1 --reason unfair", "appealed");
     analyst.rules(&server, "ledger appeals wallet.watched", "unfair");
     analyst.rules(&server, "ledger revoke wallet.watched w1", "w1 has a balance of 0");
@@ -164,14 +168,17 @@ fn casework_commands_act_on_one_customer() {
     analyst.rules(&server, "review close wallet.spends s1 --verdict fraud --author ann", "closed");
     analyst.rules(&server, "run wallet.nightly", "1 evaluated, 1 changed");
     assert_eq!(spend(&server, 1, 3, 1), "BLOCK");
+
     analyst.rules(&server, "erase wallet wallet w1", "SPENDS: 3 deleted");
     analyst.rules(&server, "erase wallet wallet W1 --keep-files", "NO rows found");
     assert_eq!(spend(&server, 1, 3, 1), "PASS");
+
     for (key, balance) in [("a", 5), ("a", 5), ("b", 10)] {
         let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}");
         let path = "/api/v1/packs/wallet/ledgers/heat/w2/give";
         let given = http::post_with(server.http, path, &headers, r#"{"points": 5}"#).unwrap();
         assert_eq!(given.json()["balance"], balance, "{key}");
+
         let other = http::post_with(server.http, path, &headers, r#"{"points": 6}"#).unwrap();
         assert_eq!(other.status, 409, "{key}");
     }
@@ -183,15 +190,18 @@ fn four_eyes_approval_requires_an_identical_change() {
         Settings { packs: vec![pack_directory("wallet")], keys: "four_eyes = true", ..Settings::default() };
     let analyst = Analyst::new();
     let server = Server::with(&settings);
+
     for (id, (limit, author)) in (0..).zip([("100", "ann"), ("100", "Ann"), ("200", "bob --guard 1d")]) {
         analyst.edit(&[("50000", limit)]);
         analyst.rules(&server, &format!("deploy ~/wallet --author {author}"), "is proposed");
         assert_eq!(spend(&server, id, id, 500), "PASS");
     }
+
     analyst.rules(&server, "history wallet", "deploy --guard 1d");
     for other_options in ["", " --guard 1d --reinstate"] {
         analyst.rules(&server, &format!("deploy ~/wallet --author ann{other_options}"), "is proposed");
     }
+
     analyst.rules(&server, "deploy ~/wallet --author ann --guard 1d", "guarded until");
     analyst.rules(&server, "rollback wallet --author ann", "is proposed");
     analyst.edit(&[("50000", "100")]);
@@ -213,6 +223,7 @@ fn approver_cannot_tighten_or_loosen_a_guard() {
         let body = json!({ "files": files, "author": author, "guard": guard }).to_string();
         server.post("/api/v1/packs/wallet", &body).json()
     };
+
     deploy("ann", "0s", json!({ "over_limit": 70_000, "burst": 0 }));
     for (lasts, rules) in [
         ("1d", json!({ "over_limit": 70_000, "burst": 0 })),
@@ -223,10 +234,12 @@ fn approver_cannot_tighten_or_loosen_a_guard() {
     ] {
         assert_eq!(deploy("bob", lasts, rules.clone())["proposal"], true, "{lasts} {rules}");
     }
+
     let response = deploy("bob", "0s", json!({ "over_limit": 60_000, "burst": 0 }));
     let [guard] = &response["guards"].as_array().unwrap()[..] else { panic!("{response}") };
     assert_eq!((&guard["rule"], &guard["expected_percent"]), (&json!("over_limit"), &json!(7.0)));
     assert!(response["warnings"].to_string().contains("cannot guard spends.burst"), "{response}");
+
     // The guard period starts at approval.
     let history = http::get(server.http, "/api/v1/packs/wallet/history").unwrap().json();
     let lines = history["history"].as_array().unwrap();
@@ -286,13 +299,16 @@ fn deployments_and_findings_survive_leader_failover() {
         ]);
         analyst.rules(node, "deploy ~/wallet", "active");
         analyst.rules(node, &format!("edit-list sanctioned_payees {round}"), "1 put");
+
         for id in round * 30..(round + 1) * 30 {
             assert_eq!(spend(node, id, id, 90_000), "BLOCK");
         }
+
         analyst.write("fraud.csv", &format!("s{round},fraud\n"));
         analyst.rules(node, "label wallet.spends ~/fraud.csv", "1 labeled");
         cluster.fail_over();
     }
+
     let leader = cluster.leader();
     let node = &cluster.nodes[(leader + 1) % 3];
     let alerts = || {
@@ -302,16 +318,20 @@ fn deployments_and_findings_survive_leader_failover() {
                 &format!("/api/v1/streams/WALLET_ALERTS?partition={part}&offset=0&limit=1000"),
             )
         });
+
         let all: String = parts.map(|part| part.unwrap().body).collect();
         (all.matches("gave_up").count() as u32 >= rounds * 30
             && all.matches("known_fraud").count() as u32 >= rounds)
             .then_some(all)
     };
+
     let alerts = wait::until(alerts).expect("all findings are published");
     for id in 0..rounds * 30 {
         assert_eq!(alerts.matches(&format!("\"s{id}\"")).count(), 1, "s{id}");
     }
+
     assert_eq!(alerts.matches("known_fraud").count() as u32, rounds);
+
     let frozen = node.volt_sql("SELECT COUNT(*) FROM wallets");
     assert_eq!(frozen, Some(Value::BigInt(rounds.into())));
     assert_eq!(spend(node, 29, 1_000_000, 1), "REVIEW");

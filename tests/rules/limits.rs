@@ -63,9 +63,11 @@ struct Payment {
 /// Sends the payments concurrently, half over HTTP and half over the VoltDB protocol. Returns the actions.
 fn pay(server: &Server, path: &str, procedure: &str, payments: &[Payment]) -> Vec<String> {
     const CONNECTIONS: usize = 20;
+
     let barrier = Barrier::new(2 * CONNECTIONS);
     let share = payments.len().div_ceil(2 * CONNECTIONS);
     assert_eq!(payments.len().div_ceil(share), 2 * CONNECTIONS, "each connection has payments");
+
     thread::scope(|scope| {
         let callers = payments.chunks(share).enumerate().map(|(number, payments)| {
             let barrier = &barrier;
@@ -74,6 +76,7 @@ fn pay(server: &Server, path: &str, procedure: &str, payments: &[Payment]) -> Ve
                 _ => pay_over_volt(server, procedure, payments, barrier),
             })
         });
+
         let callers: Vec<_> = callers.collect();
         callers.into_iter().flat_map(|caller| caller.join().expect("all requests succeed")).collect()
     })
@@ -86,6 +89,7 @@ fn pay_over_http(server: &Server, path: &str, payments: &[Payment], barrier: &Ba
         let body = json!({ "user_id": user, "payment_id": id, "device_id": device });
         connection.send(path, &body.to_string()).expect("the request is sent");
     }
+
     let responses = payments.iter().map(|_| {
         let reply = connection.receive().expect("a response");
         assert_eq!(reply.status, 200, "{}", reply.body);
@@ -101,6 +105,7 @@ fn pay_over_volt(server: &Server, procedure: &str, payments: &[Payment], barrier
             reply.response.map(|response| CallResponse::decode(&response).expect("a valid response"));
         sender.send(response).expect("the receiver is alive");
     };
+
     let mut pipeline = Pipeline::open(&server.volt.into(), 1000, on_reply).expect("a connection");
     barrier.wait();
     for Payment { user, id, device } in payments {
@@ -109,6 +114,7 @@ fn pay_over_volt(server: &Server, procedure: &str, payments: &[Payment], barrier
         });
         called.expect("the request is sent");
     }
+
     pipeline.finish(wait::TIMEOUT).expect("all calls complete");
     let actions = responses.iter().map(|response| {
         let response = response.expect("a response");
@@ -116,6 +122,7 @@ fn pay_over_volt(server: &Server, procedure: &str, payments: &[Payment], barrier
         let table = response.into_first_table();
         table.text(&table.rows[0], "action").expect("an action").to_string()
     });
+
     actions.collect()
 }
 
@@ -142,12 +149,14 @@ fn shared_device_is_new_for_exactly_one_concurrent_user() {
     let is_known = r#"device.payments.within("1d").size() > 0"#;
     let policy = policy("PayByDevice", entities, "/pay-by-device", [is_known, "KNOWN", "FIRST"]);
     let server = start(&policy);
+
     for device in 0..5_i64 {
         let payment = |user| Payment {
             user: format!("u{user}"),
             id: device * 1000 + user,
             device: format!("d{device}"),
         };
+
         let payments: Vec<Payment> = (0..200).map(payment).collect();
         let actions = pay(&server, "/pay-by-device", "PayByDevice", &payments);
         assert_eq!((count(&actions, "FIRST"), count(&actions, "KNOWN")), (1, 199));

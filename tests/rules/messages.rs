@@ -47,6 +47,7 @@ pub(super) fn produce(server: &Server, topic: &str, values: &[String]) {
         let record = BaseRecord::to(topic).key(PAN).payload(value).headers(headers);
         producer.send(record).map_err(|(error, _)| error).expect("the producer queue has capacity");
     }
+
     producer.flush(wait::TIMEOUT).expect("all records are acknowledged");
 }
 
@@ -64,6 +65,7 @@ fn assert_only_tokens_are_stored(server: &mut Server, numbers: &[&str]) {
     for (number, token) in numbers.iter().zip(tokens) {
         assert_eq!((stored.contains(&token), stored.contains(&number[2..])), (true, false), "{number}");
     }
+
     assert!(!stored.contains("long-enough"), "the token key must not be stored");
 }
 
@@ -113,11 +115,14 @@ fn transfers_are_evaluated_in_order_and_once() {
     let transfers = fixture("pacs.008.001.08.xml");
     send(&transfers.replace(">4000<", ">0<"), 422);
     assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 0, "an invalid message has no decisions");
+
     // Skip the decision IDs, which depend on the token key.
     let statuses = |xml: String| String::from_iter(xml.split("<StsId>").skip(1).map(|status| &status[32..]));
     assert_eq!(statuses(send(&transfers, 200)), statuses(fixture("pacs.008.001.08.answer.xml")));
+
     produce(&server, "transfer_messages", &[transfers, fixture("pain.001.001.09.xml")]);
     assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 4);
+
     post(&server, "/bank/statuses", "text/xml", &fixture("pacs.002.001.10.xml"), 204);
     assert_only_tokens_are_stored(
         &mut server,
@@ -154,6 +159,7 @@ fn json_and_csv_are_tokenized_and_require_the_key() {
             ("@AdHoc", vec![format!("INSERT INTO uses VALUES ('{number}', NOW)").into()]),
             ("@AdHoc", vec![format!("INSERT INTO outbox VALUES ('{number}')").into()]),
         ];
+
         for (procedure, parameters) in writes {
             let response = format!("{:?}", connection.call(procedure, &parameters).unwrap());
             assert_eq!(response.contains(".PAN is tokenized"), !is_accepted, "{response}");
@@ -178,9 +184,11 @@ fn rollback_cannot_disable_tokenization() {
         entities.card = 'pan'\notherwise.action = 'PASS'\nhttp = { path = '/uses', body = { pan = 'pan' } }";
     let with_tokens = plaintext.replace("time = 'at'", "time = 'at', tokens = ['pan']");
     let mut server = start(&[]);
+
     for policy in [plaintext, &with_tokens] {
         deploy_ok(&server, "uses", &[("schema.sql", schema), ("uses.toml", policy)], None);
     }
+
     let rejected = http::post(server.http, "/api/v1/packs/uses/rollback", JSON, "{}").expect("a response");
     assert!(
         rejected.status >= 400
@@ -188,6 +196,7 @@ fn rollback_cannot_disable_tokenization() {
         "{}",
         rejected.body
     );
+
     post(&server, "/uses", JSON, &json!({ "pan": PAN }).to_string(), 200);
     assert_only_tokens_are_stored(&mut server, &[PAN]);
 }
@@ -195,11 +204,13 @@ fn rollback_cannot_disable_tokenization() {
 #[test]
 fn node_starts_only_with_its_original_token_key() {
     const KEY_MISMATCH: &str = "does not match the key that this data directory was used with";
+
     let mut server = start(&[]);
     let original = token(&server, PAN);
     server.kill();
     fs::write(server.data_directory().with_file_name("other"), "another-key-that-is-long-enough-for-it")
         .unwrap();
+
     for (failures, line) in (1..).zip(["token_key_file = 'other'", "# no key"]) {
         server.change_config(KEY_LINE, line);
         server.spawn();
@@ -207,6 +218,7 @@ fn node_starts_only_with_its_original_token_key() {
         assert_eq!(server.log().matches(KEY_MISMATCH).count(), failures, "{}", server.log());
         server.change_config(line, KEY_LINE);
     }
+
     server.restart();
     assert_eq!(token(&server, PAN), original);
 }

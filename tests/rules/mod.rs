@@ -50,6 +50,7 @@ fn write_pack(directory: &Path, name: &str, files: &[(&str, &str)]) -> PathBuf {
     for (file, text) in files {
         fs::write(pack_directory.join(file), text).expect("the directory is writable");
     }
+
     pack_directory
 }
 

@@ -27,6 +27,7 @@ fn model(score: f64, padding: usize) -> String {
         "split_type": [0], "default_left": [0], "sum_hessian": [1.0],
         "tree_param": { "num_nodes": "1", "size_leaf_vector": "1" },
     });
+
     let learner = json!({
         "attributes": {},
         "gradient_booster": { "name": "gbtree", "model": { "trees": [tree], "tree_info": [0] } },
@@ -63,26 +64,35 @@ fn large_models_survive_restart_and_failover() {
     let run = |node: &Server, line: &str| cli(node, home.path(), line).unwrap();
     let follower = (cluster.leader() + 1) % 3;
     let node = &cluster.nodes[follower];
+
     run(node, "rules deploy shop");
     assert_eq!(score(node, "a"), 1.5);
+
     fs::write(pack.join("m.json"), &second).unwrap();
     assert!(run(node, "rules diff shop").contains(&model_store::hash(second.as_bytes())));
+
     for line in ["rules backtest shop", "rules shadow shop", "rules deploy shop"] {
         run(node, line);
     }
+
     let edited = node.post("/api/v1/packs/shop/edit", &json!({})).json();
     assert!(edited["policies"][0]["scope"]["definitions"]["fraud"].is_string(), "{edited}");
+
     let draft = json!({ "files": edited["files"], "base": 1 }).to_string();
     node.request(&node.credentials, "PUT", "/api/v1/packs/shop/drafts/a", &draft).unwrap();
     assert_eq!(http::get(node.http, "/api/v1/packs/shop/drafts/a").unwrap().json()["files"], edited["files"]);
+
     cluster.fail_over();
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
     assert_eq!(score(node, "b"), 2.5);
+
     run(node, "rules verify shop");
     assert!(run(node, "explain a").contains("1.5"));
+
     run(node, "rules rollback shop");
     assert_eq!(score(node, "c"), 1.5);
+
     cli(node, elsewhere.path(), "rules pull shop").unwrap();
     assert!(fs::read_to_string(elsewhere.path().join("shop/m.json")).unwrap() == first);
 }

@@ -21,6 +21,7 @@ impl Checkout {
         for file in ["schema.sql", "spends.toml", "nightly.toml"] {
             fs::copy(pack_directory("wallet").join(file), copy.path(file)).unwrap();
         }
+
         copy
     }
 
@@ -57,6 +58,7 @@ fn stale_checkout() -> (Server, Checkout) {
     analyst.run(&server, "pull", true);
     analyst.edit("spends.toml", |text| text + RULE);
     analyst.run(&server, "deploy", true);
+
     (server, engineer)
 }
 
@@ -104,15 +106,18 @@ fn pull_preserves_local_edits() {
     for file in ["spends.toml", "nightly.toml"] {
         engineer.edit(file, |text| text + "# mine\n");
     }
+
     let edited = engineer.read("spends.toml");
     assert!(engineer.run(&server, "pull", false).contains("your changes to spends.toml,"));
     assert_eq!(engineer.read("spends.toml"), edited);
+
     engineer.run(&server, "deploy", false);
     engineer.run(&server, "pull --force", true);
     assert_eq!(engineer.read("spends.toml.orig"), edited);
     assert!(
         engineer.read("spends.toml").ends_with(RULE) && engineer.read("nightly.toml").ends_with("# mine\n")
     );
+
     engineer.edit("spends.toml", |text| text.replace(RULE, ""));
     engineer.run(&server, "deploy", true);
 }

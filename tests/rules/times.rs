@@ -64,10 +64,12 @@ fn common_timestamp_formats_are_parsed_over_http_and_kafka() {
             ("/pay", event(number, at)),
             ("/api/v1/procedures/PAYMENTS.insert", format!(r#"{{"parameters": {}}}"#, event(number + 1, at))),
         ];
+
         for (path, body) in calls {
             let reply = server.post(path, &body);
             assert_eq!(reply.status, 200, "{path} {at}: {}", reply.body);
         }
+
         for (id, topic) in [(number + 2, "events"), (number + 3, "rows")] {
             let event = event(id, at);
             let record = BaseRecord::<(), str>::to(topic).payload(&event);

@@ -112,11 +112,13 @@ fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
     let mut responses = Vec::new();
     let mut pending = Vec::new();
     let mut hours = vec![String::new(); 30];
+
     for (hour, lines) in (0..).zip(&mut hours) {
         for _ in 0..random.random_range(0..8) {
             let id = format!("p{}", responses.len());
             let at_us = START_US + hour * HOUR_US;
             pending.extract_if(.., |(known_us, _)| *known_us <= at_us).for_each(label);
+
             let customer = random.random_range(0..5);
             let cents = random.random_range(1..1000);
             let at = iso(at_us);
@@ -127,6 +129,7 @@ fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
             );
             let name = ["", "fraud", "genuine"][random.random_range(0..3)];
             let known_us = at_us + random.random_range(0..5) * HOUR_US;
+
             pending.extend((!name.is_empty()).then(|| (known_us, json!([id, name, iso(known_us)]))));
             let shop = shop.unwrap_or_default();
             let action = &response["action"];
@@ -135,6 +138,7 @@ fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
             responses.push(response);
         }
     }
+
     pending.into_iter().for_each(label);
     hours.shuffle(random);
     (responses, format!("ID,At,Customer ID,shop_id,cents,action,label,known\n{}", hours.concat()))
@@ -148,11 +152,14 @@ fn offline_and_server_exports_equal_live_features() {
             Server::with(&Settings { packs: vec![workspace.0.path().join("shop")], ..Settings::default() });
         let online = format!("--http {}", server.http);
         let offline = "--events e.csv --label-time known";
+
         workspace.rules(&format!("export shop --output t.parquet {online}"), 1, "nothing to evaluate for");
         let (responses, file) = decide_live(&server, &mut SmallRng::seed_from_u64(seed));
         workspace.write("e.csv", &file);
+
         let rows = workspace.export(offline);
         assert_eq!(rows.len(), responses.len());
+
         for (row, response) in rows.iter().zip(&responses) {
             for (number, (value, text)) in row[5..].iter().zip(features).enumerate() {
                 let live = &response[format!("f{number}")];
@@ -160,15 +167,19 @@ fn offline_and_server_exports_equal_live_features() {
                 assert_eq!(value.to_string().parse().ok(), live, "{text} in {row:?}");
             }
         }
+
         assert_eq!(workspace.export(&online), rows);
+
         let period = START_US + 9 * HOUR_US..START_US + 20 * HOUR_US;
         let mut selected = rows;
         selected.retain(|row| matches!(row[1], Value::Timestamp(at_us) if period.contains(&at_us)));
+
         let [one, other] = [offline, &online].map(|source| {
             let arguments = format!("{source} --since {} --until {}", iso(period.start), iso(period.end));
             assert_eq!(workspace.export(&arguments), selected, "{source}");
             workspace.rules(&format!("backtest shop {arguments}"), 0, "")
         });
+
         for part in ["after/rules", "after/decisions", "after/declined", "before/declined", "differing"] {
             let pointer = format!("/policies/0/{part}");
             assert_eq!(one.pointer(&pointer).expect(part), other.pointer(&pointer).expect(part), "{part}");
@@ -183,6 +194,7 @@ fn offline_run_expires_rows_and_fires_delayed_rules() {
         "{EFFECTS}[[rule]]\nname = 'later'\nafter = '36h'\nwhen = 'cents == 1'\ngive = {{ heat = 5 }}"
     );
     let workspace = Workspace::new(&schema, &delayed, &["customer.payments.size()", FEATURES[9]]);
+
     workspace.write("a.csv", "at;customer_id;cents\n03/04/2026;1;2\n03/01/2026;1;1\n");
     workspace.write("b.csv", "cents,at,customer_id\r\n2,2026-03-02,1\r\n2.0,2026/03/02 13:00,1\r\n");
     let rows = workspace.export("--events a.csv --events pay=b.csv --map id=#row --time-format %m/%d/%Y");
@@ -211,10 +223,12 @@ fn problems_in_event_files_are_reported() {
         workspace.write("e.csv", &file);
         workspace.rules(&format!("backtest shop --events e.csv{options}"), code, expected);
     }
+
     workspace
         .write("e.csv", &format!("{header}\n{row}\nq,,1,1\nr,2026-03-02,1,x\ns\n{row}1\np,2026-03-02,2,900"));
     let result = &workspace.rules("backtest shop --events e.csv", 1, "5 of 6 rows rejected")["policies"][0];
     assert_eq!((&result["after"]["decisions"], &result["has_baseline"]), (&json!(1), &json!(false)));
+
     let rejects = fs::read_to_string(workspace.0.path().join("e.csv.rejects.csv")).expect("a rejects file");
     assert_eq!(String::from_iter(rejects.lines().map(|line| &line[..1])), "34567", "{rejects}");
     workspace.rules("backtest shop --label-delay 1d", 2, "--events");
@@ -223,8 +237,10 @@ fn problems_in_event_files_are_reported() {
 #[test]
 fn truncated_download_keeps_the_previous_file() {
     use std::io::{Read, Write};
+
     let workspace = Workspace::new(SCHEMA, "", &FEATURES[..1]);
     workspace.write("t.parquet", "previous");
+
     // A proxy can turn an aborted response into one that ends normally.
     for response in ["Transfer-Encoding: chunked\r\n\r\n4\r\nPAR1\r\n", "Content-Length: 4\r\n\r\nPAR1"] {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -74,6 +74,7 @@ fn api_key_cannot_create_credentials() {
         let reply = send(&server, &key, &format!("POST /api/v1/{path}"), &body.to_string()).reply;
         assert!(reply.status == 403 && reply.body.contains("instead of an API key"), "{}", reply.body);
     }
+
     let ddl = "CREATE ROLE clerk WITH ADMIN;";
     let mut volt = Connection::open_as(&server.volt.into(), &as_password(&key)).unwrap();
     assert!(ad_hoc::response(&mut volt, ddl).status_text.contains("instead of an API key"));
@@ -89,6 +90,7 @@ fn small_pack(ddl: &str) -> String {
     let policy = "policy = 'visits'\n[event]\ntable = 'visits'\ntime = 'at'\n[entities]\nguest = 'id'\n\
                   [[rule]]\nname = 'high'\nwhen = 'id > 5'\naction = 'DENY'\nreason = 'High ID'\n\
                   [otherwise]\naction = 'ALLOW'";
+
     json!({ "files": { "schema.sql": schema, "visits.toml": policy } }).to_string()
 }
 
@@ -97,6 +99,7 @@ fn api_key_is_not_a_second_person_for_its_creator() {
     let server = Server::with(&Settings { keys: "four_eyes = true", ..secured() });
     let key = as_password(&create(&server, &["--roles", "admin"]));
     add_user(&server, "bob", &["admin"]);
+
     let deploy = |login: &Credentials, ddl| {
         server.request(login, "POST", "/api/v1/packs/small", &small_pack(ddl)).unwrap().status
     };
@@ -109,12 +112,14 @@ fn api_key_expiry_ends_open_connections() {
     let server = Server::with(&secured());
     let past = ["api-key", "create", "old", "--roles", "admin", "--expires-at", "2020-01-01"];
     assert!(printed(&command(&server, &past, ""), false).contains("in the future"));
+
     // On a busy machine, the key can expire before the login.
     let connect = |lifetime| {
         command(&server, &["api-key", "revoke", "pay_1"], "");
         let key = create(&server, &["--roles", "analyst", "--expires-in", lifetime]);
         Some((Connection::open_as(&server.volt.into(), &as_password(&key)).ok()?, key))
     };
+
     let (mut volt, key) = ["1s", "4s", "16s"].into_iter().find_map(connect).unwrap();
     wait::until(|| ad_hoc::response(&mut volt, "SELECT 1").status_text.contains("has expired").then_some(()))
         .unwrap();
@@ -129,11 +134,14 @@ fn api_key_works_through_followers_and_across_failover() {
     let node = &cluster.nodes[follower];
     let key = create(node, &["--roles", "analyst"]);
     assert_eq!(status(node, &key), 200);
+
     let mut volt = wait::until(|| Connection::open_as(&node.volt.into(), &as_password(&key)).ok()).unwrap();
     assert!(ad_hoc::response(&mut volt, "SELECT * FROM stations").is_success());
+
     cluster.fail_over();
     cluster.leader();
     assert!(cluster.nodes.iter().all(|node| status(node, &key) == 200));
+
     administer(&cluster.nodes[follower], "DELETE", "/api/v1/api-keys/pay_1", &json!({}));
     assert!(!ad_hoc::response(&mut volt, "SELECT * FROM stations").is_success());
     assert!(cluster.nodes.iter().all(|node| status(node, &key) == 401));

@@ -12,11 +12,13 @@ fn acknowledged_changes_stay_in_audit_log_after_kill() {
     run_sql(&server, "CREATE TABLE notes (id INTEGER)");
     run_sql(&server, "DELETE FROM cards WHERE name = 'Ann Smith'");
     assert!(!ad_hoc::response(&mut server.connect(), "CREATE TABLE notes (other FLOAT)").is_success());
+
     // Auditing and logins keep working while writes are paused.
     assert!(volt(&server, "ann").call("@Pause", &[]).unwrap().is_success());
     begin_session(&server, "ann");
     server.kill();
     server.restart();
+
     let rows = audit_log(&server);
     for expected in [
         "change|admin|http 127.0.0.1|user ann: created, password set, roles [operator]",
@@ -29,8 +31,10 @@ fn acknowledged_changes_stay_in_audit_log_after_kill() {
     ] {
         assert!(rows.iter().any(|row| row == expected), "no {expected} in {rows:#?}");
     }
+
     assert_eq!(rows.iter().filter(|row| row.starts_with("node|") && row.ends_with("started")).count(), 2);
     assert!(!rows.concat().contains("Ann Smith"));
+
     for attempt in [
         "DELETE FROM tollgate_audit",
         "DROP STREAM tollgate_audit",
@@ -46,9 +50,11 @@ fn verify_detects_modified_removed_and_truncated_rows() {
     for name in ["ann", "bob", "eve"].iter() {
         add_user(&server, name, &["auditor"]);
     }
+
     let verified = printed(&command(&server, &["audit", "verify"], ""), true);
     let anchor = verified.trim().rsplit(' ').next().unwrap();
     assert!(printed(&command(&server, &["audit", "show"], ""), true).contains("user bob: created"));
+
     let export = printed(&command(&server, &["audit", "export"], ""), true);
     let file = server.data_directory().with_file_name("audit.jsonl");
     let verify = |text: &str, succeeds| {
@@ -58,8 +64,10 @@ fn verify_detects_modified_removed_and_truncated_rows() {
             succeeds,
         )
     };
+
     verify(&export, true);
     assert!(verify(&export.replace("user eve", "user ada"), false).contains("was changed"));
+
     let lines = |keeps: &dyn Fn(usize) -> bool| -> String {
         export.lines().enumerate().filter(|(at, _)| keeps(*at)).map(|(_, line)| format!("{line}\n")).collect()
     };
@@ -70,6 +78,7 @@ fn verify_detects_modified_removed_and_truncated_rows() {
 #[test]
 fn exported_audit_log_can_be_verified() {
     use tollgate_protocol::kafka::records::Batches;
+
     let target = Server::with(&Settings {
         sections: "[[kafka.topics]]\nname = 'TOLLGATE_AUDIT'\npartitions = 1\n",
         ..Settings::default()
@@ -79,6 +88,7 @@ fn exported_audit_log_can_be_verified() {
         target.kafka
     );
     let server = Server::with(&Settings { dynamic_sections, partitions: 2, ..secured() });
+
     add_user(&server, "ann", &["auditor"]);
     let arrived = wait::until(|| {
         let records = fetch(&mut KafkaClient::connect(&target), "TOLLGATE_AUDIT").records.0.concat();
@@ -89,8 +99,10 @@ fn exported_audit_log_can_be_verified() {
                 lines += &format!("{}\n", str::from_utf8(&record.unwrap().value.unwrap()).unwrap())
             });
         }
+
         lines.contains("user ann: created").then_some(lines)
     });
+
     let file = server.data_directory().with_file_name("audit.jsonl");
     fs::write(&file, arrived.expect("the rows arrive")).unwrap();
     assert!(
@@ -112,10 +124,12 @@ fn writes_are_audited_on_every_interface() {
     );
     run_sql(&server, &format!("/*{}*/ ALTER TABLE t ALTER COLUMN mail SET NOT PERSONAL", " ".repeat(2000)));
     assert!(server.connect().call("Wipe", &[]).unwrap().is_success());
+
     // Attempts are recorded too, so the rows do not have to be valid.
     server.connect().call("@LoadMultipartitionTable", &["t".into(), Value::TinyInt(0), Value::Null]).unwrap();
     let batch = kafka_client::batch(&["1".to_string()], Compression::None, None);
     assert_eq!(kafka(&server, "admin").produce("removals", 0, batch.into()).error, ErrorCode::None);
+
     administer(&server, "POST", "/subjects/s/versions", &json!({ "schema": "\"int\"" }));
     add_user(&server, "eve", &[&["monitor"; 150][..], &["admin"]].concat());
     for row in [
@@ -128,6 +142,7 @@ fn writes_are_audited_on_every_interface() {
     ] {
         assert_recorded(&server, &format!("change|{row}"));
     }
+
     assert!(audit_log(&server).iter().any(|row| row.ends_with("monitor, admin]")));
 }
 
@@ -138,9 +153,11 @@ fn audit_log_topic_requires_audit_permission() {
     run_sql(&server, "CREATE TOPIC USING STREAM TOLLGATE_AUDIT");
     add_user_with(&server, "program", &["STREAMREAD", "read:trail"]);
     add_user(&server, "ann", &["auditor"]);
+
     for topic in ["trail", "TOLLGATE_AUDIT"] {
         let errors = ["program", "ann"].map(|name| fetch(&mut kafka(&server, name), topic).error);
         assert_eq!(errors, [ErrorCode::TopicAuthorizationFailed, ErrorCode::None]);
     }
+
     assert_recorded(&server, "personal_read|ann|kafka 127.0.0.1|TOLLGATE_AUDIT");
 }

@@ -55,21 +55,25 @@ fn client_certificate_identity_is_forwarded_over_cluster_tls() {
         clients.section(),
         clients.file()
     );
+
     let credentials = Credentials { ca_file: Some(clients.file()), ..user("admin") };
     let mut cluster = Cluster::start(&Settings { dynamic_sections, credentials, ..secured() });
     let follower = (cluster.leader() + 1) % 3;
     let follower = &cluster.nodes[follower];
     line::load(follower);
     administer(follower, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
+
     let gate = Credentials {
         ca_file: Some(clients.file()),
         certificate: Some(clients.issue("gate-7")),
         ..Credentials::default()
     };
+
     let select =
         follower.request(&gate, "POST", "/api/v1/procedures/STATIONS.select", r#"{"parameters": [4]}"#);
     assert_eq!(select.unwrap().status, 200);
     assert_eq!(follower.request(&gate, "GET", "/api/v1/users", "").unwrap().status, 403);
+
     let mut connection = wait::until(|| Connection::open_as(&follower.volt.into(), &gate).ok()).unwrap();
     line::new_card(&mut connection, 1, 0);
     assert!(
@@ -93,6 +97,7 @@ fn users_and_topics_change_once_running_nodes_agree() {
         cluster.leader();
         let node = &cluster.nodes[leader];
         transfer(node, &leader.to_string());
+
         let status = |name| node.request(&user(name), "GET", "/api/v1/users", "").unwrap().status;
         let has_topic = |name| fetch(&mut kafka(node, "admin"), name).error == ErrorCode::None;
         (["former", "latter"].map(has_topic), ["former", "latter"].map(status))
@@ -132,6 +137,7 @@ fn follower_connection_does_not_inherit_recreated_user() {
     let leader = cluster.leader();
     let (leader, follower) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
     add_user(leader, "sam", &["monitor"]);
+
     let mut idle = wait::until(|| Connection::open_as(&follower.volt.into(), &user("sam")).ok()).unwrap();
     administer(leader, "DELETE", "/api/v1/users/sam", &json!({}));
     add_user(leader, "sam", &["admin"]);
@@ -146,16 +152,19 @@ fn known_address_lockout_exemption_survives_failover() {
     let leader = cluster.leader();
     let follower = &cluster.nodes[(leader + 1) % 3];
     add_user(follower, "switch", &["monitor"]);
+
     // Use an `admin` session to wait until the follower knows the new user. Polling with the new user's
     // credentials could cause a failed login.
     let cookie = begin_session(follower, "admin");
     Exchange::send(follower, 1, "GET /api/v1/session", &[&cookie], "");
     volt(follower, "switch");
     assert_recorded(follower, "login|switch|volt");
+
     cluster.fail_over();
     cluster.leader();
     let node = &cluster.nodes[leader];
     transfer(node, &leader.to_string());
+
     let log_in = |host, password: &str| {
         let body = json!({ "user": "switch", "password": password }).to_string();
         Exchange::send(node, host, "POST /api/v1/session", &[], &body).reply.status

@@ -13,11 +13,13 @@ fn remotely_reachable_node_requires_user() {
         assert_eq!(server.wait_for_exit().code(), Some(1));
         server.log().split_off(before)
     };
+
     let error = startup_error(&mut server);
     assert!(
         error.contains("add [[users]]") && error.contains("[tls]") && error.contains("insecure = true"),
         "{error}"
     );
+
     // An existing database satisfies the check only if it contains a user.
     server.change_config("[listen]", "insecure = true\n[security]\nbehind_tls_proxy = true\n[listen]");
     server.restart();
@@ -25,6 +27,7 @@ fn remotely_reachable_node_requires_user() {
     server.stop();
     server.change_config("insecure = true", "insecure = false");
     assert!(startup_error(&mut server).contains("add [[users]]"));
+
     server.change_config("insecure = false", "insecure = true");
     server.restart();
     add_user(&server, "ann", &["admin"]);
@@ -181,6 +184,7 @@ fn session_expires_by_age_and_idle_time() {
         wait::until(|| (status_with(&server, 1, &[&cookie]) == 401).then_some(())).is_some(),
         "activity does not extend the maximum lifetime"
     );
+
     let server = with("session_idle_ms = '1s'");
     let cookie = begin_session(&server, "admin");
     wait::pause(std::time::Duration::from_millis(1100));
@@ -192,6 +196,7 @@ fn session_expires_by_age_and_idle_time() {
 fn replayed_login_is_rejected_and_audited() {
     use base64::{Engine, engine::general_purpose::STANDARD};
     use ring::{digest, hmac, pbkdf2};
+
     let server = Server::with(&secured());
     let step = |client: &mut KafkaClient, text: &str| {
         let request = SaslAuthenticateRequest { auth_bytes: Secret(text.to_string().into()) };
@@ -201,15 +206,18 @@ fn replayed_login_is_rejected_and_audited() {
         };
         (response.error, String::from_utf8_lossy(&response.auth_bytes).into_owned())
     };
+
     let begin = || {
         let mut client = KafkaClient::connect(&server);
         client.request(
             1,
             &Request::SaslHandshake(SaslHandshakeRequest { mechanism: "SCRAM-SHA-256".to_string() }),
         );
+
         let (_, challenge) = step(&mut client, "n,,n=admin,r=abc");
         (client, challenge)
     };
+
     let (mut honest, challenge) = begin();
     let parts: Vec<&str> = challenge.split(',').collect();
     let mut salted = [0; 32];
@@ -221,6 +229,7 @@ fn replayed_login_is_rejected_and_audited() {
         PASSWORD.as_bytes(),
         &mut salted,
     );
+
     let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
     let key = sign(&salted, "Client Key");
     let unsigned = format!("c=biws,{}", parts[0]);

@@ -40,9 +40,11 @@ fn shop() -> Server {
     let server = Server::with(&secured());
     let pack = json!({ "files": { "schema.sql": SCHEMA, "orders.toml": POLICY } });
     administer(&server, "POST", "/api/v1/packs/shop", &pack);
+
     let order = json!({ "customer": 7, "at": "2026-03-02 10:00:00", "id": "o1", "email": EMAIL, "pan": PAN, "cents": 777 });
     let checked = administer(&server, "POST", "/api/v1/packs/shop/check", &pack);
     assert!(checked["findings"].to_string().contains("ORDERS.REASONS stores it unmasked"), "{checked}");
+
     administer(&server, "POST", "/api/v1/orders", &order);
     run_sql(&server, &format!("INSERT INTO letters VALUES ('{EMAIL}', 777)"));
     let grants = ["SQL", "STREAMREAD", "REVIEW", "PERSONAL"];
@@ -72,6 +74,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
             "SELECT * FROM per_email",
             "SELECT * FROM letters",
         ];
+
         let mut seen: Vec<String> = queries
             .iter()
             .map(|query| format!("{:?}", ad_hoc::response(&mut connection, query).into_first_table().rows))
@@ -83,6 +86,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
             "decisions/about/7",
             "packs/shop/policies/orders/reviews",
         ];
+
         seen.extend(
             paths
                 .map(|path| server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body),
@@ -91,6 +95,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
             String::from_utf8_lossy(&fetch(&mut kafka(&server, name), "letters").records.0.concat())
                 .into_owned(),
         );
+
         seen
     };
     // Alternate between the users to check that cached responses do not leak from one to the other.
@@ -171,19 +176,25 @@ fn decision_ids_do_not_reveal_personal_keys() {
     line::load(&server);
     line::new_card(&mut server.connect(), 987_654, 1000);
     run_sql(&server, "ALTER TABLE card_events ALTER COLUMN card_id SET PERSONAL");
+
     let tap = json!({ "parameters": [987_654, 1_700_000_000_000_i64, 4, 1, 0] });
     administer(&server, "POST", "/api/v1/procedures/ValidateEntry", &tap);
     add_user_with(&server, "clerk", &["DECISIONS"]);
+
     let path = "/api/v1/decisions/ValidateEntry:987654:1700000000000000:0";
     assert!(administer(&server, "GET", path, &json!({}))["id"].to_string().contains("987654"));
+
     let get = |path: &str| server.request(&user("clerk"), "GET", path, "").unwrap();
     let seen = get("/api/v1/decisions").body;
     assert!(seen.contains(r#""id":"****""#) && !seen.contains("987654"), "{seen}");
+
     // The clerk cannot confirm a guessed card number either.
     assert_eq!(get(path).status, 404);
+
     let seen = get("/api/v1/decisions?about=987654&after=1").body;
     assert!(seen.contains(r#""cursor":"1""#), "{seen}");
     assert!(get("/api/v1/decisions").body.contains("entry at"));
+
     run_sql(&server, "ALTER TABLE card_events ALTER COLUMN station_id SET PERSONAL");
     assert!(get("/api/v1/decisions").body.contains(r#""what":"****""#), "the station is now masked");
     assert_recorded(&server, "personal_read|admin|http 127.0.0.1|decision ****");
@@ -253,6 +264,7 @@ fn decision_stays_masked_after_column_is_unused_or_dropped() {
     let plain = POLICY.replace("{address} is", "It is");
     let with_row =
         plain.replace(r#"buyer = "customer""#, r#"buyer = { column = "customer", row = "people" }"#);
+
     deploy(&with_row.replace("It is", "{buyer.note} has").replace("cents > 500", "buyer.name != ''"));
     run_sql(&server, "INSERT INTO people VALUES (7, 'Annabel', 'Elm Street')");
     administer(
@@ -262,6 +274,7 @@ fn decision_stays_masked_after_column_is_unused_or_dropped() {
         &json!({ "customer": 7, "id": "o2", "email": EMAIL, "cents": 1 }),
     );
     deploy(&plain);
+
     for change in [
         "ALTER TABLE people ALTER note SET PERSONAL",
         "ALTER TABLE people DROP name",
@@ -294,8 +307,10 @@ fn suppressing_personal_key_needs_permission_and_reports_are_audited() {
             .status
     };
     assert_eq!(suppress("clerk"), 200);
+
     run_sql(&server, "ALTER TABLE orders ALTER COLUMN customer SET PERSONAL");
     assert_eq!(["clerk", "officer"].map(suppress), [403, 200]);
+
     administer(&server, "POST", "/api/v1/packs/shop/report", &json!({}));
     assert_recorded(&server, "personal_read|admin|http 127.0.0.1|a report of shop");
 }
@@ -339,6 +354,7 @@ fn tokenizing_through_list_requires_personal_permission() {
         PARTITION TABLE pays ON COLUMN card; CREATE INDEX of_card ON pays (card, at);";
     let policy = "policy = 'pay'\nprocedure = 'Pay'\nentities.holder = 'card'\nlists.stolen = 'card'
         event = { table = 'pays', time = 'at', tokens = ['card'] }\notherwise.action = 'PASS'";
+
     administer(
         &server,
         "POST",
@@ -346,6 +362,7 @@ fn tokenizing_through_list_requires_personal_permission() {
         &json!({ "files": { "schema.sql": schema, "pay.toml": policy } }),
     );
     add_user(&server, "clerk", &["reviewer"]);
+
     let change = |name: &str, entry: &str| {
         [json!({ "put": [{ "entry": entry }] }), json!({ "remove": [entry] })].map(|body| {
             server.request(&user(name), "POST", "/api/v1/lists/stolen", &body.to_string()).unwrap().status
@@ -363,6 +380,7 @@ fn masked_amount_of_a_review_is_a_string() {
     let pack = json!({ "files": { "schema.sql": SCHEMA, "orders.toml": policy } });
     administer(&server, "POST", "/api/v1/packs/shop", &pack);
     run_sql(&server, "ALTER TABLE orders ALTER COLUMN cents SET PERSONAL");
+
     let amounts = ["clerk", "officer"].map(|name| {
         let reply = server.request(&user(name), "GET", "/api/v1/packs/shop/policies/orders/reviews", "");
         reply.unwrap().json()["reviews"][0]["money"].take()

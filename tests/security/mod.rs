@@ -77,6 +77,7 @@ fn command(server: &Server, arguments: &[&str], input: &str) -> Output {
     command.args(["--http", &server.http.to_string()]);
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+
     // A command that reads no input may have exited already.
     let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
     child.wait_with_output().unwrap()

@@ -134,6 +134,7 @@ fn kafka_request(api: &str, name: String) -> (i16, Request) {
     fn part<T: Default>() -> Vec<T> {
         vec![T::default()]
     }
+
     match api {
         "Produce" => {
             (9, produce_request(&[(&name, 0, batch(&["1,1,1".into()], Compression::None, None).into())]))
@@ -200,6 +201,7 @@ impl UserClients<'_> {
             assert!(reply.status != 403 || !is_authorized(&reply.body), "{path}: {}", reply.body);
             is_authorized(&reply.body)
         };
+
         let (first, second) = action.split_once(' ').unwrap_or_default();
         let (procedure, parameters) = match interface {
             "http" => return vec![http(first, second, if first == "GET" { "" } else { "[" })],
@@ -212,6 +214,7 @@ impl UserClients<'_> {
             "sql" => ("@AdHoc", vec![action]),
             _ => (action, Vec::new()),
         };
+
         let values: Vec<_> = parameters.iter().map(|text| Value::Varchar(text.to_string())).collect();
         let mut form = form_urlencoded::Serializer::new(String::new());
         let form = form
@@ -230,6 +233,7 @@ impl UserClients<'_> {
         if !procedure.starts_with('@') {
             results.push(http("POST", &format!("/api/v1/procedures/{procedure}"), "["));
         }
+
         results
     }
 }
@@ -245,6 +249,7 @@ fn permissions_are_enforced_identically_on_every_port() {
          CREATE VIEW news_count (text, n) AS SELECT text, COUNT(*) FROM news GROUP BY text;
          CREATE TOPIC offers EXECUTE PROCEDURE bets.insert ALLOW vip;",
     );
+
     let mut names = vec!["admin".to_string()];
     for permission in Permission::ALL.into_iter().filter(|permission| *permission != Permission::Admin) {
         // The prefix is needed because some permissions share their name with a built-in role.
@@ -257,10 +262,12 @@ fn permissions_are_enforced_identically_on_every_port() {
         );
         names.push(name);
     }
+
     for (name, grants) in EXTRA_USERS {
         add_user_with(&server, name, grants);
         names.push(name.to_string());
     }
+
     let mut mismatches = Vec::new();
     for name in &names {
         let mut clients = UserClients {
@@ -270,6 +277,7 @@ fn permissions_are_enforced_identically_on_every_port() {
             kafka: kafka(&server, name),
             postgres: postgres(&server, name),
         };
+
         for (interface, action, allowed) in TABLE {
             let is_allowed =
                 name == "admin" || *allowed == EVERYBODY || allowed.split(' ').any(|user| user == name);
@@ -279,6 +287,7 @@ fn permissions_are_enforced_identically_on_every_port() {
             }
         }
     }
+
     assert!(mismatches.is_empty(), "{mismatches:#?}");
     for row in
         ["volt 127.0.0.1|call RechargeCard", "http 127.0.0.1|GET /metrics", "kafka 127.0.0.1|write RECHARGE"]
@@ -297,8 +306,10 @@ fn anonymous_clients_get_only_health_and_console_files() {
         assert_eq!(response.reply.status, 401, "{action}");
         response.header("www-authenticate: Basic");
     }
+
     let status = |line, headers| Exchange::send(&server, 1, line, headers, "").reply.status;
     assert_eq!(status("GET /api/1.0/?Procedure=@Ping", &[]), 401);
+
     // Forge the client identity that a follower would forward: {"address":"127.0.0.1:1","user":"admin"}.
     assert_eq!(
         status(
@@ -311,6 +322,7 @@ fn anonymous_clients_get_only_health_and_console_files() {
     assert!(Connection::open_as(&server.volt.into(), &Credentials::default()).is_err());
     assert!(KafkaClient::connect(&server).try_request(11, &fetch_request("FRAUD")).is_err());
     assert!(PostgresClient::log_in(server.postgres, "", "").is_err());
+
     for port in ["http", "volt", "kafka", "postgres"] {
         assert_recorded(&server, &format!("login_refused||{port} 127.0.0.1"));
     }
@@ -324,6 +336,7 @@ fn user_changes_apply_to_open_connections() {
     let mut kafka = kafka(&server, "gate");
     assert!(ad_hoc::response(&mut volt, "SELECT * FROM stations").is_success());
     assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::None);
+
     administer(&server, "POST", "/api/v1/roles/gate", &json!({ "grants": [] }));
     assert!(
         ad_hoc::response(&mut volt, "SELECT * FROM stations")
@@ -331,6 +344,7 @@ fn user_changes_apply_to_open_connections() {
             .contains("requires a role with SQLREAD")
     );
     assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::TopicAuthorizationFailed);
+
     administer(&server, "POST", "/api/v1/users/gate", &json!({ "disabled": true }));
     assert!(volt.call("@Ping", &[]).unwrap().status_text.contains("disabled"));
     assert!(kafka.try_request(11, &fetch_request("FRAUD")).is_err());
@@ -348,14 +362,17 @@ fn four_eyes_requires_two_authenticated_users() {
     for name in ["ann", "bob"].iter() {
         add_user(&server, name, &["analyst"]);
     }
+
     let mut files = bonus_files(&server);
     files["claims.toml"] = files["claims.toml"].as_str().unwrap().replace(">= 3", ">= 4").into();
     let deploy = |name, author| {
         let body = json!({ "files": files, "author": author }).to_string();
         server.request(&user(name), "POST", "/api/v1/packs/bonus", &body).unwrap().status
     };
+
     add_user(&server, "eve", &["analyst"]);
     assert_eq!(deploy("eve", "eve"), 202);
+
     administer(&server, "DELETE", "/api/v1/users/eve", &json!({}));
     add_user(&server, "eve", &["analyst"]);
     assert_eq!(deploy("ann", "ann"), 202, "the proposal of a removed user does not count");
@@ -370,6 +387,7 @@ fn pack_cannot_escalate_author_privileges() {
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
     let server = Server::with(&Settings { packs, ..secured() });
     add_user(&server, "ann", &["analyst"]);
+
     let deploy = |name: &str, file: &str, from: &str, to: &str| {
         let mut files = bonus_files(&server);
         files[file] = files[file].as_str().unwrap().replacen(from, to, 1).into();
@@ -377,17 +395,21 @@ fn pack_cannot_escalate_author_privileges() {
             .request(&user(name), "POST", "/api/v1/packs/bonus", &json!({ "files": files }).to_string())
             .unwrap()
     };
+
     let topic = "CREATE TOPIC mine EXECUTE PROCEDURE RechargeCard ALLOW analyst; CREATE TABLE";
     assert_eq!(deploy("ann", "schema.sql", "CREATE TABLE", topic).status, 403);
     assert_eq!(deploy("ann", "schema.sql", "(32 BYTES)", "(40 BYTES)").status, 403);
+
     let mut files = bonus_files(&server);
     files["schema.sql"] =
         format!("{} CREATE VIEW mine AS SELECT bonus FROM claims;", files["schema.sql"].as_str().unwrap())
             .into();
+
     let body = json!({ "files": files }).to_string();
     assert_eq!(server.request(&user("ann"), "POST", "/api/v1/packs/bonus", &body).unwrap().status, 403);
     assert_eq!(deploy("ann", "schema.sql", "-- An example", "-- Another").status, 200);
     assert_eq!(deploy("admin", "schema.sql", "(32 BYTES)", "(40 BYTES)").status, 200);
+
     let accounts = "[entities]\nuser = { column = \"bonus\", row = \"tollgate_accounts\" }";
     let rejection = deploy("admin", "claims.toml", "[entities]", accounts);
     assert!(rejection.body.contains("unknown table tollgate_accounts"), "{}", rejection.body);
@@ -402,6 +424,7 @@ fn only_listed_system_procedures_are_callable() {
         registry.named().filter(|found| found.procedure.name.starts_with('@') && !found.procedure.internal);
     let mut callable: Vec<_> =
         callable.map(|found| format!("{} {}", found.procedure.name, found.permission())).collect();
+
     callable.sort();
     assert_eq!(
         callable,
@@ -421,12 +444,14 @@ fn dry_run_requires_its_own_grant_and_personal_for_personal_features() {
         PARTITION TABLE pays ON COLUMN who;";
     let policy = "policy = 'Pay'\nevent = { table = 'pays', time = 'at' }\notherwise = { action = 'PASS' }
         http = { path = '/pay', answer = { ok = 'adult' } }\nfeatures = { adult = 'age >= 18' }";
+
     administer(
         &server,
         "POST",
         "/api/v1/packs/shop",
         &json!({ "files": { "schema.sql": schema, "pay.toml": policy } }),
     );
+
     for (name, grants, expected) in [
         ("shop", ["call:Pay", "PERSONAL"], "ALLPROC or call:Pay.dry_run"),
         ("tester", ["call:Pay.dry_run", "MONITOR"], "features derive from personal columns"),

@@ -10,13 +10,17 @@ fn permissions_filter_rows_and_catalog() {
     run_sql(&server, schema);
     run_sql(&server, "INSERT INTO people VALUES ('ann@mail.example')");
     add_user_with(&server, "clerk", &["SQLREAD"]);
+
     for (name, password) in [("clerk", "a wrong password"), ("eve", PASSWORD)] {
         let rejection = PostgresClient::log_in(server.postgres, name, password).err();
         assert_eq!(rejection.as_deref(), Some("E 28P01: invalid user name or password"));
     }
+
     assert_recorded(&server, "login_refused|clerk|postgres 127.0.0.1|wrong password");
+
     let mut admin = postgres(&server, "admin");
     let mut clerk = postgres(&server, "clerk");
+
     // Table sizes are published periodically, so a new table does not appear immediately.
     let is_measured =
         || admin.query("SELECT table_name FROM tollgate.partitions").contains("D people").then_some(());
@@ -35,6 +39,7 @@ fn permissions_filter_rows_and_catalog() {
         assert!(for_admin.contains(secret), "{text}: {for_admin}");
         assert!(!for_clerk.contains(secret) && !for_clerk.starts_with('E'), "{text}: {for_clerk}");
     }
+
     // A disabled user cannot fetch the rows buffered in an open cursor.
     assert_eq!(clerk.query("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM people"), "C DECLARE CURSOR; Z I");
     administer(&server, "POST", "/api/v1/users/clerk", &json!({ "disabled": true }));
@@ -51,13 +56,16 @@ fn writes_do_not_reveal_protected_data() {
     add_user_with(&server, "clerk", &["SQLREAD"]);
     add_user_with(&server, "loader", &["SQLREAD", "SQL"]);
     assert!(postgres(&server, "clerk").copy("copies FROM STDIN", "a\n").starts_with("E 42501"));
+
     let mut loader = postgres(&server, "loader");
     loader.pipeline(&[
         "INSERT INTO people VALUES (1, 'ann@mail.example') RETURNING email",
         "SELECT * FROM people",
     ]);
+
     let response = loader.sync();
     assert!(response.ends_with("C SELECT 1; Z I") && !response.contains("ann@mail"), "{response}");
+
     for text in [
         "INSERT INTO people VALUES (1) ON CONFLICT (id) DO UPDATE SET email = '' WHERE people.email > 'a'",
         "INSERT INTO copies VALUES ('') RETURNING (SELECT email FROM people)",
@@ -80,8 +88,10 @@ fn call_needs_only_permission_for_the_procedure() {
     add_user_with(&server, "clerk", &["SQL"]);
     add_user_with(&server, "app", &["call:answer"]);
     assert!(postgres(&server, "clerk").query("CALL answer(NULL)").starts_with("E 42501"));
+
     let mut app = postgres(&server, "app");
     assert_eq!(app.query("CALL answer(NULL)"), "T; D 42; C CALL; Z I");
+
     app.pipeline(&["CALL RechargeCard(1, 1)"]);
     assert!(app.sync().starts_with("E 42501"));
 }

@@ -27,6 +27,7 @@ fn begin_post(server: &Server, path: &str, body: &str) -> TcpStream {
         "POST {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {login}\r\nConnection: close\r\n\
          Content-Type: application/json\r\nContent-Length: {length}\r\nExpect: 100-continue\r\n\r\n"
     );
+
     socket.write_all(head.as_bytes()).unwrap();
     expect(&mut socket, "HTTP/1.1 100 Continue\r\n\r\n");
     socket
@@ -59,12 +60,14 @@ fn revocation_ends_long_poll_and_queued_requests() {
     let Request::Fetch(fetch) = fetch_request("FRAUD") else { unreachable!() };
     let poll = Request::Fetch(FetchRequest { min_bytes: 1, max_wait_ms: i32::MAX, ..fetch });
     let requests = [fetch_request("FRAUD"), poll, fetch_request("FRAUD")];
+
     client.socket.write_all(&requests.map(|request| kafka_client::frame(11, &request)).concat()).unwrap();
     let mut next = || match client.receive(ApiKey::Fetch, 11).unwrap() {
         Response::Fetch(response) => response.responses[0].partitions[0].error,
         other => panic!("{other:?}"),
     };
     assert_eq!(next(), ErrorCode::None);
+
     grant(&server, &[]);
     assert_eq!([next(), next()], [ErrorCode::TopicAuthorizationFailed; 2]);
 }
@@ -76,6 +79,7 @@ fn revocation_ends_cursors_and_queries_but_grant_does_not() {
     reader.query("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM generate_series(1, 9)");
     grant(&server, &["SQLREAD", "PERSONAL", "MONITOR"]);
     assert!(reader.query("FETCH 1 FROM c").contains("D 1"));
+
     runner.send("Q", "SELECT COUNT(*) FROM generate_series(1, 9000000000000000000)\0");
     let active = "SELECT COUNT(*) FROM pg_stat_activity WHERE state = 'active'";
     wait::until(|| admin.query(active).contains("D 2").then_some(())).expect("the query runs");

@@ -23,8 +23,10 @@ fn ports_reject_plaintext_and_old_tls_versions() {
             .contains("TOLLGATE_CA_FILE")
     );
     assert!(KafkaClient::connect(&server).try_request(11, &fetch_request("FRAUD")).is_err());
+
     for (name, port) in [("volt", server.volt), ("http", server.http), ("kafka", server.kafka)] {
         assert_recorded(&server, &format!("login_refused||{name} 127.0.0.1|TLS: the client did not use TLS"));
+
         let mut stream = TcpStream::connect(port).unwrap();
         let mut response = Vec::new();
         stream.write_all(&old_hello()).unwrap();
@@ -41,6 +43,7 @@ fn cli_transfers_large_data_over_tls() {
     let file = server.data_directory().with_file_name("cards.csv");
     let rows: String =
         (0..20_000).map(|card| format!("{card},1,0,500,\\N,a name of card {card},\\N,\\N,0\n")).collect();
+
     fs::write(&file, rows).unwrap();
     let run = |arguments: &[&str]| {
         programs::run(server.command(arguments).args(["--server", &server.volt.to_string()]))
@@ -56,6 +59,7 @@ fn client_certificate_authenticates_common_name() {
         &authority,
         &format!("client_ca = {:?}\nclient_certificates = 'required'\n", authority.file()),
     );
+
     line::load(&server);
     administer(&server, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
     let with =
@@ -67,11 +71,13 @@ fn client_certificate_authenticates_common_name() {
             "/api/v1/procedures/STATIONS.select",
             r#"{"parameters": [4]}"#,
         );
+
         [
             reply.is_ok_and(|reply| reply.status == 200),
             Connection::open_as(&server.volt.into(), credentials).is_ok(),
         ]
     };
+
     let valid = authority.issue("gate-7");
     let untrusted = Authority::new();
     assert_eq!(can_log_in(&with(Some(valid))), [true; 2]);
@@ -92,12 +98,14 @@ fn certificate_is_reloaded_without_restart() {
         server.request(&credentials, "GET", "/metrics", "").is_ok()
             && Connection::open_as(&server.volt.into(), &credentials).is_ok()
     };
+
     fs::copy(certificate, old.file().with_file_name("server.pem")).unwrap();
     wait::until(|| {
         server.log().contains("cannot reload the certificate, keeping the current one").then_some(())
     })
     .expect("the key mismatch is logged");
     assert!(trusts(&old) && !trusts(&new));
+
     fs::copy(key, old.file().with_file_name("server.key")).unwrap();
     wait::until(|| trusts(&new).then_some(())).expect("the new certificate is served");
     assert!(before.call("@Ping", &[]).unwrap().is_success());

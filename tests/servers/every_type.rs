@@ -43,6 +43,7 @@ fn hang_alone(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
     while std::thread::current().name() != Some("long call") {
         std::hint::black_box(tx.now_us());
     }
+
     loop {
         std::thread::park();
     }
@@ -92,6 +93,7 @@ fn main() -> std::process::ExitCode {
         Procedure::directed("PlacesHere", [], places_here).read_only(),
         Procedure::multi("CountEverywhere", [], count_everywhere).read_only(),
     ];
+
     let registry = Registry::new().schema("every_type", every_type::DDL, procedures).expect("valid schema");
     tollgate::main(registry)
 }

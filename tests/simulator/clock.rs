@@ -46,6 +46,7 @@ impl Clock {
         if self.guard.jump_us != 0 && consensus.confirms_clock_jump(self.guard.jump_us) {
             self.guard = ClockGuard::trusting(self.reading(now_us));
         }
+
         consensus.set_clock_jumped(self.guard.jump_us != 0);
         let latest_us = engine.partitions().map(|partition| partition.last_timestamp_us()).max();
         assert!(latest_us < Some(now_us + 2 * SKEW_MAX_US), "a clock jump reached a transaction");

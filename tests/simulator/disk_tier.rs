@@ -25,6 +25,7 @@ impl SimulatedTier {
     pub(super) fn new(disk: &FaultyDisk, catalog: &Catalog, seed: u64) -> SimulatedTier {
         let mut rng = SmallRng::seed_from_u64(seed);
         let files = DataFiles::new(Arc::new(disk.clone()), SNAPSHOTS.into(), rng.random());
+
         // With the small limit, recovery flushes too.
         let memory_bytes = if rng.random_bool(0.25) { 256 << 10 } else { 1 << 30 };
         let tier = Arc::new(DiskTier::new(files.clone(), Box::new(MapEngine(files)), memory_bytes));
@@ -46,6 +47,7 @@ impl SimulatedTier {
             }
             _ => {}
         }
+
         Ok(())
     }
 }
@@ -71,6 +73,7 @@ impl tollgate_lsm::Engine for MapEngine {
             };
             entries.extend(std::iter::from_fn(|| field().zip(field())));
         }
+
         Ok(Arc::new(MapTree {
             files: self.0.clone(),
             partition,

@@ -66,6 +66,7 @@ impl ReplySink for Inbox {
         let mut rest = &frames[..];
         let before = replies.len();
         let status_of = |failure| SystemError::from(failure).status.code();
+
         replies.extend(failed.into_iter().map(|(call, failure)| (call, status_of(failure), None)));
         while let Ok(frame::Frame::Whole { body, rest: after }) = frame::split(rest) {
             let response = Response::read(body).expect("valid response");
@@ -74,6 +75,7 @@ impl ReplySink for Inbox {
                 .iter()
                 .next()
                 .map(|t| t.expect("valid table").to_values().expect("valid rows"));
+
             let result = table.map(|rows| match rows[0][0] {
                 Value::BigInt(v) => v,
                 ref other => panic!("expected a BIGINT, got {other:?}"),
@@ -81,6 +83,7 @@ impl ReplySink for Inbox {
             replies.push((response.handle, response.status.code(), result));
             rest = after;
         }
+
         assert_eq!(replies.len() - before, calls as usize, "expected one reply per call");
     }
 
@@ -161,6 +164,7 @@ impl Running {
             self.engine.finish(&mut job);
             self.engine.flush(&mut self.consensus, false);
         }
+
         self.engine.catch_up().expect("committed entries are valid");
         self.engine.run_queued(now_us);
     }
@@ -197,6 +201,7 @@ impl Member {
     /// Panics if recovery fails. Every injected fault must be recoverable.
     pub(super) fn start(&mut self, seed: u64) {
         assert!(self.up.is_none());
+
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let config = LogConfig {
             segment_bytes: 64 << 10,
@@ -205,6 +210,7 @@ impl Member {
             replicated_group: Some(GROUP),
             ..LogConfig::default()
         };
+
         let mut opened = log::open(disk.clone(), Path::new(LOG), config)
             .unwrap_or_else(|error| panic!("member {} cannot open its log: {error}", self.id));
         let disk_tier =
@@ -220,9 +226,11 @@ impl Member {
             },
             progress: &RecoveryProgress::default(),
         };
+
         let log = opened.take_group(GROUP);
         let state = recovery.run(&log, log.committed_index());
         let mut state = state.unwrap_or_else(|error| panic!("member {} cannot recover: {error:#}", self.id));
+
         // A small entry cache often forces the leader to read entries for followers back from disk.
         let config = MemberConfig {
             member: self.id,
@@ -231,14 +239,17 @@ impl Member {
             election_timeout_ms: ClusterConfig::default().election_timeout_ms,
             seed,
         };
+
         let mut consensus = Consensus::new(config, log).expect("valid log");
         state.snapshots.report(&mut consensus);
         let to_compare = SnapshotQueue::default();
         let high_watermarks = Arc::new(HighWatermarks::new(PARTITIONS));
+
         for partition in &mut state.partitions {
             partition.digest_publisher = Some(to_compare.publish());
             partition.attach_high_watermarks(high_watermarks.clone());
         }
+
         let procedures = Arc::new(SharedRegistry::from(self.registry.clone()));
         self.up = Some(Running {
             engine: Engine::new(procedures.clone(), self.ring.clone(), state.partitions),
@@ -312,6 +323,7 @@ impl Member {
         for event in events.iter() {
             up.engine.handle_event(event).unwrap_or_else(|error| panic!("member {}: {error}", self.id))
         }
+
         // Allow fewer rounds (log entries) in flight than the server does, so that the engine often has to
         // keep adding transactions to its open blocks before it can propose them.
         let has_capacity = up.engine.rounds_in_flight() < 2;
@@ -319,6 +331,7 @@ impl Member {
         for view in up.to_compare.take() {
             up.consensus.publish_digest(view.digest()).expect("replicas match at the same log position");
         }
+
         up.consensus.poll(&mut up.actions);
         events
     }
@@ -353,6 +366,7 @@ impl Member {
             up.consensus.poll(&mut up.actions);
             written += 1;
         }
+
         up.disk_tier.step(&mut up.engine)?;
         Ok(written)
     }
@@ -366,6 +380,7 @@ impl Member {
             let path = directory.tier.files.path(partition.into(), file.id);
             files.push((path.clone(), self.disk.read(&path).ok()?));
         }
+
         Some(files)
     }
 
@@ -382,10 +397,12 @@ impl Member {
             file.set_len(bytes.len() as u64)?;
             file.write_at(0, bytes).and_then(|()| file.sync())?;
         }
+
         self.disk.sync_dir(Path::new(SNAPSHOTS))?;
         let state = up.snapshots.adopt(partition, index, Path::new(FETCHED))?;
         up.engine.install(partition, Box::new(state)).expect("the snapshot installs");
         up.snapshots.report(&mut up.consensus);
+
         // The log no longer reaches back to the older snapshots, so they cannot serve as fallbacks.
         self.corrupted.extend(self.disk.files().into_iter().filter(|file| file.starts_with(SNAPSHOTS)));
         Ok(())

@@ -55,6 +55,7 @@ fn single_node_preserves_acknowledged_writes() {
         snapshots += report.snapshots;
         rejected += report.snapshots_rejected;
     }
+
     assert!(
         env_number("TOLLGATE_SEED").is_some() || (crashes > 0 && snapshots > 0 && rejected > 0),
         "insufficient fault coverage: {crashes} crashes, {snapshots} snapshots, {rejected} corrupt snapshots"
@@ -85,6 +86,7 @@ fn run_cluster(members: usize, default_seeds: u64) {
         ("disks lost", sum(|report| report.wiped)),
         ("snapshots fetched", sum(|report| report.fetched)),
     ];
+
     println!("{members} members, {} seeds: {counts:?}", reports.len());
     assert!(
         reports.len() == 1 || counts.iter().all(|(_, count)| *count > 0),
@@ -116,6 +118,7 @@ fn same_seed_produces_same_history() {
         for seed in [7, 8] {
             assert_eq!(run(members, seed), run(members, seed), "{members} members, seed {seed}");
         }
+
         assert_ne!(
             run(members, 7).history,
             run(members, 8).history,

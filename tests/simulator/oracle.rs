@@ -36,6 +36,7 @@ impl Observation {
             self.attempts > 1 || self.outcome == Outcome::Unknown,
             "operation {number} received two replies: {self:?}, now {outcome:?}"
         );
+
         match (self.outcome, outcome) {
             (Outcome::Done(first), Outcome::Done(now)) => {
                 assert_eq!(first, now, "a retry of operation {number} must return the original result");
@@ -90,6 +91,7 @@ pub(super) struct FinalState {
 /// Panics with a description of the first violation.
 pub(super) fn check(history: &BTreeMap<i64, Observation>, final_state: &FinalState) {
     assert_eq!(final_state.expired, 0, "expired rows were not deleted");
+
     let mut journal: BTreeMap<i64, (i64, i64)> = BTreeMap::new();
     let mut counters: BTreeMap<i64, i64> = BTreeMap::new();
     for &(key, operation, value) in &final_state.journal {
@@ -99,15 +101,18 @@ pub(super) fn check(history: &BTreeMap<i64, Observation>, final_state: &FinalSta
         *counter += 1;
         assert_eq!(value, *counter, "counter {key} must increase by one per journal row");
     }
+
     for (number, observed) in history {
         check_one(*number, observed, &journal, final_state);
     }
+
     for operation in journal.keys() {
         assert!(
             history.contains_key(&(operation % SECOND)),
             "operation {operation} was applied but never sent"
         );
     }
+
     check_serializable(history, &journal);
 }
 
@@ -122,6 +127,7 @@ fn check_one(
         let second = journal.get(&(number + SECOND)).map(|(key, _)| *key);
         assert_eq!(second, found.map(|_| other), "operation {number} was partly applied");
     }
+
     match (observed.operation, observed.outcome) {
         (Operation::Append { key } | Operation::Pair { key, .. }, Outcome::Done(value)) => {
             assert_eq!(
@@ -148,6 +154,7 @@ fn check_one(
                 copies == 0 || copies == final_state.partitions,
                 "operation {number} is in {copies} partitions"
             );
+
             match outcome {
                 Outcome::Done(_) => assert_eq!(copies, final_state.partitions, "operation {number} is lost"),
                 Outcome::NotApplied | Outcome::Aborted => {
@@ -170,12 +177,14 @@ fn check_serializable(history: &BTreeMap<i64, Observation>, journal: &BTreeMap<i
             writes.map(|&(key, value)| (key, 2 * value, number)).collect()
         }
     };
+
     let mut remaining: Vec<_> = history.keys().map(|&number| (number, steps_of(number))).collect();
     remaining.retain(|(_, steps)| !steps.is_empty());
     let mut steps = BTreeSet::from_iter(remaining.iter().flat_map(|(_, steps)| steps).copied());
     let reply_of = |number: i64| (history[&number].replied_us.unwrap_or(i64::MAX), number);
     let mut replies = BTreeSet::from_iter(remaining.iter().map(|(number, _)| reply_of(*number)));
     let mut values = BTreeMap::new();
+
     while let Some(&(first_reply_us, first)) = replies.first() {
         let is_next = |&(key, step, _): &(i64, i64, i64)| {
             steps.range((key, 0, 0)..(key, step, 0)).next().is_none()
@@ -186,6 +195,7 @@ fn check_serializable(history: &BTreeMap<i64, Observation>, journal: &BTreeMap<i
             .position(|(number, own)| history[number].invoked_us <= first_reply_us && own.iter().all(is_next))
             .unwrap_or_else(|| panic!("no serial order explains operation {first}: {:?}", history[&first]));
         let (number, own) = remaining.remove(next);
+
         replies.remove(&reply_of(number));
         for step in own {
             steps.remove(&step);

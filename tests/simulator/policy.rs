@@ -69,6 +69,7 @@ fn pack(version: usize) -> PackDef {
         reason = 'the device was used for fraud'
         action = 'REVIEW'"#
     );
+
     let files = vec![("pay.toml".to_string(), policy), ("schema.sql".to_string(), SCHEMA.to_string())];
     PackDef { name: PACK.to_string(), files }
 }
@@ -169,6 +170,7 @@ fn stored_events(stores: &[&Store], table: TableId) -> BTreeMap<i64, Value> {
             assert_eq!(events.insert(id, values[LABEL_COLUMN].clone()), None, "event {id} was stored twice");
         }
     }
+
     events
 }
 

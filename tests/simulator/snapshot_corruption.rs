@@ -40,6 +40,7 @@ fn snapshots_of(disk: &FaultyDisk, partition: PartitionId) -> Vec<PathBuf> {
         path.starts_with(start.to_str().expect("names are ASCII")) && path.ends_with(".snapshot")
     };
     let mut found: Vec<PathBuf> = disk.files().into_iter().filter(is_match).collect();
+
     found.sort();
     found.reverse();
     found
@@ -60,6 +61,7 @@ pub(super) fn corrupt_newest(
     if corrupted.contains(newest) || corrupted.contains(before) {
         return None;
     }
+
     let content = disk.read(newest).expect("the file was just listed");
     match kind {
         Corruption::FlippedBit => {
@@ -69,6 +71,7 @@ pub(super) fn corrupt_newest(
         Corruption::Missing => disk.remove(newest).expect("the file was just listed"),
         Corruption::InvalidContents => write_invalid_contents(disk, newest),
     }
+
     corrupted.insert(newest.clone());
     Some(())
 }
@@ -116,9 +119,11 @@ impl Harness {
             let target = Target::Partition(self.ring.partition_of_int(key));
             let sink = self.member.up.as_ref().expect("the member is running").inbox.clone();
             let batch = workload::batch(self.member.registry(), operation, number, target, sink);
+
             self.member.call(&batch, number);
             self.member.pump(false);
         }
+
         self.calls += calls;
         self.settle();
     }
@@ -136,6 +141,7 @@ impl Harness {
             if self.member.up.as_ref().expect("the member is running").actions.appends.is_empty() {
                 return;
             }
+
             self.member.write_log().expect("no disk faults are injected");
         }
     }
@@ -191,6 +197,7 @@ fn log_is_retained_until_second_snapshot() {
     harness.run_appends(500);
     harness.snapshot();
     harness.run_appends(100);
+
     let before = harness.digests();
     harness.power_cut();
     for partition in 0..PARTITIONS {
@@ -199,6 +206,7 @@ fn log_is_retained_until_second_snapshot() {
         };
         harness.member.disk.remove(only).unwrap();
     }
+
     harness.start();
     assert_eq!(harness.digests(), before);
 }

@@ -65,6 +65,7 @@ fn value_of(tx: &Tx<'_>, id: i64) -> Result<i64, Abort> {
     let catalog = tx.store().catalog();
     let latest = catalog.find("latest").expect("the table exists");
     let history = tx.store().history(latest, id).map(|row| decode_row(catalog.table(latest), row).remove(2));
+
     Ok(if history.eq((1..=value).rev().take(LATEST_VALUES).map(Value::BigInt)) {
         value
     } else {
@@ -78,16 +79,20 @@ fn append(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<i64, Abort> {
     if operation % ALTER_EVERY == 0 {
         alter(tx, id, operation)?;
     }
+
     let table = tx.tables()[0];
     let now_us = Access::now_us(tx);
     dynamic::upsert(tx.store_mut(), table, &[Value::BigInt(id), Value::BigInt(value)], &[], now_us)?;
+
     let row = [Value::BigInt(id), Value::BigInt(operation), Value::BigInt(value)];
     dynamic::insert(tx.store_mut(), table + 2, &row, now_us)?;
     let recent = [Value::BigInt(id), Value::BigInt(operation), Value::Timestamp(now_us)];
     dynamic::insert(tx.store_mut(), table + 3, &recent, now_us)?;
+
     let latest = tx.store().catalog().find("latest").expect("the table exists");
     let row = [Value::BigInt(id), Value::Timestamp(now_us), Value::BigInt(value)];
     dynamic::insert(tx.store_mut(), latest, &row, now_us)?;
+
     let oldest = tx.store().history(latest, id).nth(LATEST_VALUES).map(|row| row.to_buf());
     if let Some(oldest) = oldest {
         dynamic::delete_row(tx.store_mut(), latest, oldest.as_ref())?;
@@ -95,6 +100,7 @@ fn append(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<i64, Abort> {
     if operation % ABORT_EVERY == 0 {
         return Err(Abort::user("deliberate abort after writing"));
     }
+
     Ok(value)
 }
 
@@ -115,6 +121,7 @@ fn alter(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<(), Abort> {
         ),
         _ => format!("ALTER TABLE counters ADD COLUMN c{operation} BIGINT DEFAULT {operation} NOT NULL"),
     };
+
     ddl::change(&mut catalog, &statement).expect("valid DDL");
     let extra = catalog.find(&format!("extra{operation}"));
     let changed = tx.store_mut().change_catalog(&Arc::new(catalog), now_us);
@@ -122,6 +129,7 @@ fn alter(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<(), Abort> {
     if let Some(extra) = extra {
         dynamic::insert(tx.store_mut(), extra, &[Value::BigInt(id)], now_us)?;
     }
+
     Ok(())
 }
 
@@ -158,10 +166,12 @@ fn pair_footprint(ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
     let mut reader = ParamReader::new(parameters).ok()?;
     let mut footprint = Footprint::default();
     footprint.add_integer(ring, reader.take_integer()?);
+
     let other = reader.take_integer()?;
     if reader.take_integer()? % 3 != 0 {
         footprint.add_integer(ring, other);
     }
+
     Some(footprint)
 }
 
@@ -212,14 +222,17 @@ pub(super) fn batch(
         Operation::Label { event, .. } => ("pay.label", vec![event]),
         Operation::Deploy => ("Deploy", vec![number]),
     };
+
     let mut bytes = Vec::new();
     let mut writer = ParamWriter::new(&mut bytes);
     for parameter in parameters {
         writer.put_i64(parameter);
     }
+
     if matches!(operation, Operation::Label { .. }) {
         writer.put_str("fraud");
     }
+
     writer.finish();
     let parameters = 0..bytes.len() as u32;
     let identity = operation.is_keyed(number).then(|| {
@@ -234,5 +247,6 @@ pub(super) fn batch(
         parameters,
         idempotency_key: identity,
     };
+
     Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None }
 }

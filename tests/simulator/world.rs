@@ -137,6 +137,7 @@ impl World {
             Workload::Policy => policy::registry(),
         });
         let ring = Arc::new(Ring::new(PARTITIONS));
+
         // The first member creates the cluster, and the others join while faults are being injected.
         let new = |id| Member::new(id, seed ^ id, registry.clone(), ring.clone());
         let members: Vec<Member> = (FOUNDER..).take(members).map(new).collect();
@@ -163,6 +164,7 @@ impl World {
             report: Report::default(),
             ring,
         };
+
         world.prepare();
         world
     }
@@ -173,9 +175,11 @@ impl World {
             self.restart(member);
             self.schedule(member as i64 * 1_000, Event::Tick(member));
         }
+
         for client in 0..CLIENTS {
             self.schedule(100_000 + client as i64 * 777, Event::Client(client));
         }
+
         let Faults { crash_every_us, net_split_every_us, clock_jump_every_us, snapshot_every_us, .. } =
             self.faults;
         self.schedule(crash_every_us, Event::Crash);
@@ -195,6 +199,7 @@ impl World {
     pub(super) fn run(mut self) -> Report {
         self.run_until(CHAOS_US);
         self.heal();
+
         // Let in-flight calls finish or time out.
         self.run_until(CHAOS_US + CLIENT_TIMEOUT_US);
         let before = self.report.acknowledged;
@@ -203,6 +208,7 @@ impl World {
         });
         self.check();
         self.report.history = self.hasher.finish();
+
         self.report
     }
 
@@ -229,6 +235,7 @@ impl World {
             if entry.key().0 > end_us {
                 break;
             }
+
             let ((now_us, _), event) = entry.remove_entry();
             self.now_us = now_us;
             self.handle(event);
@@ -253,6 +260,7 @@ impl World {
         if wait_us > 0 {
             return self.schedule(wait_us, event);
         }
+
         match event {
             Event::Tick(member) => self.tick(member),
             Event::CheckProgress => self.check_progress(),
@@ -301,6 +309,7 @@ impl World {
         let Some(up) = self.members[member].running_at(self.now_us) else { return };
         up.consensus.tick();
         up.finish_jobs(member_us);
+
         // The executor ticks at half the consensus rate, and the snapshot thread polls twice per second.
         let ticks = self.now_us / TICK_US;
         if ticks % 2 == 0 {
@@ -309,6 +318,7 @@ impl World {
                 Retention { stream_rows: u64::MAX, sessions_us: 3600 * 1_000_000, exports: Vec::new() };
             up.engine.expire(member_us, may_expire, &retention);
         }
+
         if self.chaos && chance(&mut self.rng, 15) {
             up.engine.visit(Visit::once(self.rng.random_range(0..PARTITIONS), |it| it.request_digest()));
             up.engine.run_queued(member_us);
@@ -316,6 +326,7 @@ impl World {
         if ticks % 20 == 0 && up.consensus.needs_snapshots() {
             self.members[member].freeze(Target::All);
         }
+
         self.pump(member);
     }
 
@@ -333,6 +344,7 @@ impl World {
         let up = self.members[member].up.as_ref().expect("the member is running");
         let behind = (0..PARTITIONS).find(|&partition| up.snapshots.newest_index(partition) < offer.index);
         let source = self.index_of(offer.member).filter(|&source| self.connected[source][member]);
+
         if let Some((partition, source)) = behind.zip(source)
             && let Some(file) = self.members[source].newest_snapshot(partition)
             && self.members[member].adopt(partition, offer.index, &file).is_ok()
@@ -343,6 +355,7 @@ impl World {
             let up = self.members[member].running_at(self.now_us).expect("the member is running");
             up.consensus.fetched(behind.is_none()).expect("replicas do not diverge");
         }
+
         self.pump(member);
     }
 
@@ -401,6 +414,7 @@ impl World {
                 self.members[member].disk.crash_at(next)
             }
         }
+
         match self.members[member].write_log() {
             Ok(()) => self.pump(member),
             // A failed write or sync ends the process.
@@ -414,15 +428,18 @@ impl World {
         let is_behind = self.stalls.blocks_calls(member, self.now_us)
             || self.chaos && chance(&mut self.rng, self.faults.executor_lag);
         self.deliver_log_events(member, is_behind);
+
         let actions = &mut self.members[member].up.as_mut().expect("the member is running").actions;
         let frames = std::mem::take(&mut actions.frames);
         let fetch = actions.fetch.take();
         for (to, frame) in frames.iter() {
             self.send(member, *to, frame);
         }
+
         for offer in fetch {
             self.begin_fetch(member, offer);
         }
+
         let incarnation = self.members[member].incarnation;
         let up = self.members[member].up.as_mut().expect("the member is running");
         if !up.disk_busy && !up.actions.appends.is_empty() {
@@ -431,6 +448,7 @@ impl World {
                 self.rng.random_range(1..=self.faults.disk_us * 2) + self.stalls.sync_delay_us(self.now_us);
             self.schedule(disk_us, Event::Log { member, incarnation });
         }
+
         self.replies(member);
         match self.members[member].write_snapshots() {
             Ok(count) => self.report.snapshots += u64::from(count),
@@ -450,15 +468,18 @@ impl World {
         frame.encode(&mut bytes);
         self.corrupt_in_transit(frame, &mut bytes);
         bytes.hash(&mut self.hasher);
+
         let copies = if self.chaos && chance(&mut self.rng, self.faults.duplication) { 2 } else { 1 };
         for _ in 0..copies {
             let lost = self.chaos && chance(&mut self.rng, self.faults.loss);
             if lost || !self.connected[from][to] {
                 continue;
             }
+
             let tail = if chance(&mut self.rng, 20) { self.faults.delay_tail } else { 1 };
             let delay_us = self.rng.random_range(1..=self.faults.delay_us * 2) * tail;
             let incarnation = self.members[to].incarnation;
+
             self.schedule(
                 delay_us,
                 Event::Deliver {
@@ -475,20 +496,24 @@ impl World {
         if self.members[member].up.is_none() {
             return;
         }
+
         // Replies sent before the crash still reach their clients.
         self.replies(member);
         self.count_repeated(member);
         self.report.crashes += 1;
         self.report.tiered_crashes += u64::from(stores(&self.members[member]).any(Store::is_tiered));
+
         let retention =
             [KeepOnDisk::Durable, KeepOnDisk::Subset, KeepOnDisk::Everything][self.rng.random_range(0..3)];
         let seed = self.rng.random();
         self.members[member].crash(retention, seed);
         self.pending_replies.retain(|&(owner, _), _| owner != member);
+
         // Peers notice a process crash through closed connections, but a power failure is silent.
         if matches!(retention, KeepOnDisk::Everything) {
             self.notify_disconnect(member);
         }
+
         let down_us = self.rng.random_range(1_000..2_000_000);
         self.schedule(down_us, Event::Restart(member));
     }
@@ -504,6 +529,7 @@ impl World {
             if chance(&mut self.rng, self.faults.snapshot_corruption) {
                 self.members[member].corrupt_snapshot(&mut self.rng);
             }
+
             self.members[member].start(seed);
             self.introduce_all();
             self.report.snapshots_rejected +=
@@ -518,6 +544,7 @@ impl World {
                 self.connected[from][to] = from == to || self.rng.random_bool(0.5);
             }
         }
+
         let duration_us = self.rng.random_range(100_000..3_000_000);
         self.schedule(duration_us, Event::Heal);
         self.schedule(self.faults.net_split_every_us, Event::NetSplit);
@@ -532,6 +559,7 @@ impl World {
                 let disk = &self.members[member].disk;
                 disk.crash_at(disk.operations() + self.rng.random_range(1..14));
             }
+
             self.members[member].freeze(if self.rng.random() { one } else { Target::All });
             self.pump(member);
         }
@@ -542,6 +570,7 @@ impl World {
             if self.now_us - since_us < CLIENT_TIMEOUT_US {
                 return self.schedule(CLIENT_TIMEOUT_US / 4, Event::Client(client));
             }
+
             self.report.unknown += 1;
             number.hash(&mut self.hasher);
             self.clients[client].waits_for = None;
@@ -624,6 +653,7 @@ impl World {
         self.clients[client].last = Some(number).filter(|&number| operation.is_keyed(number));
         self.clients[client].waits_for = Some((number, self.now_us));
         self.pending_replies.insert((member, number), self.now_us);
+
         let sink = self.members[member].up.as_ref().expect("the member is running").inbox.clone();
         let batch = workload::batch(self.members[member].registry(), operation, number, target, sink);
         let now_us = self.now_us;
@@ -632,6 +662,7 @@ impl World {
         } else {
             self.members[member].call(&batch, now_us)
         }
+
         self.pump(member);
     }
 
@@ -644,6 +675,7 @@ impl World {
             let waited_us = self.now_us
                 - sent_us.max(paused_until_us).max(stalled_until_us).max(self.stalls.end_us(member));
             assert!(waited_us <= REPLY_DEADLINE_US, "the reply to operation {number} took {waited_us} us");
+
             let observed = self.history.get_mut(&number).expect("every reply belongs to a known operation");
             let outcome = match (Status::from_code(status), result) {
                 (Some(Status::Success), Some(value)) => Outcome::Done(value),
@@ -652,17 +684,20 @@ impl World {
                 (Some(Status::UserAbort), None) => Outcome::Aborted,
                 other => panic!("operation {number}: {other:?}"),
             };
+
             observed.record_reply(number, outcome, self.now_us);
             match outcome {
                 Outcome::Done(_) => self.report.acknowledged += 1,
                 Outcome::NotApplied => self.report.not_applied += 1,
                 _ => {}
             }
+
             match (observed.operation, outcome) {
                 (Operation::Label { .. }, Outcome::Done(1)) => self.report.labels += 1,
                 (Operation::Deploy, Outcome::Done(_)) => self.report.deployments += 1,
                 _ => {}
             }
+
             for client in &mut self.clients {
                 if client.waits_for.is_some_and(|(waiting, _)| waiting == number) {
                     client.waits_for = None;
@@ -676,6 +711,7 @@ impl World {
         for row in self.connected.iter_mut() {
             row.fill(true);
         }
+
         for member in 0..self.members.len() {
             self.members[member].clock = Clock::skewed(0);
             self.schedule(0, Event::Restart(member));
@@ -694,6 +730,7 @@ impl World {
                     && member.up.as_ref().is_some_and(|up| up.engine.is_settled())
             };
             let leaders = world.members.iter().filter(|member| member.serves()).count();
+
             leaders != 1
                 || !world.pending_replies.is_empty()
                 || !world.members.iter().all(is_idle)
@@ -752,6 +789,7 @@ fn final_state(member: &Member) -> FinalState {
     let everywhere = BTreeMap::new();
     let partitions = PARTITIONS.into();
     let mut last = FinalState { journal, everywhere, partitions, expired: 0 };
+
     for partition in member.up.as_ref().expect("all members are running").engine.partitions() {
         let store = partition.store();
         last.expired += store.count(recent_table);
@@ -759,10 +797,12 @@ fn final_state(member: &Member) -> FinalState {
             let values = record::decode_row(catalog.table(journal_table), row);
             last.journal.push((integer(&values[0]), integer(&values[1]), integer(&values[2])));
         }
+
         for row in store.scan(everywhere_table) {
             let operation = record::decode_row(catalog.table(everywhere_table), row.row());
             *last.everywhere.entry(integer(&operation[0])).or_default() += 1;
         }
     }
+
     last
 }

@@ -25,6 +25,7 @@ fn procedures_obey_types_and_constraints_after_restart() {
          CREATE VIEW thirds AS SELECT sum(id::bigint) / 3 AS third, sum(fee) AS fee FROM fees",
     );
     assert!(created.contains("not materialized"), "{created}");
+
     server.kill();
     server.restart();
     for (fee, extra, expected) in [
@@ -35,10 +36,13 @@ fn procedures_obey_types_and_constraints_after_restart() {
         let error = call(&server, "FEES.upsert", &["1", fee, "2026-03-02", extra]);
         assert!(error.contains(expected), "{error}");
     }
+
     assert_eq!(call(&server, "FEES.insert", &["1", "1.095", "2026-03-02 10:00:00", r#"{"b":1,"a":2}"#]), "");
+
     let stored = PostgresClient::connect(server.postgres)
         .query("SELECT fee::text, due::timestamp::text, extra::text FROM fees");
     assert!(stored.contains(r#"1.10|2026-03-02 00:00:00|{"a": 2, "b": 1}"#), "{stored}");
+
     let thirds = ad_hoc::response(&mut server.connect(), "SELECT third FROM thirds");
     assert_eq!(thirds.into_first_table().rows[0][0].to_string(), "0.333333333333");
 }

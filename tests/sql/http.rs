@@ -21,6 +21,7 @@ fn sql_over_http_and_mcp() {
             '1970-01-01 00:00:01.000005')"#;
     let changes = post_sql(&server, &json!({ "sql": inserts })).json();
     assert_eq!(changes["results"], json!([{ "changed_rows": 1 }, { "changed_rows": 1 }]));
+
     json_and_csv(&server);
     error_responses(&server);
     mcp(&server);
@@ -32,13 +33,16 @@ fn json_and_csv(server: &Server) {
     let response = post_sql(server, &all).json();
     let result = &response["results"][0];
     assert_eq!(result["columns"][5], json!({ "name": "exact", "type": "DECIMAL" }));
+
     let big = 9_007_199_254_740_993_i64;
     let first = json!([1, -127, 300, big, 0.5, "-1.25", "Zürich, \"HB\"", "00FF", 1_000_005]);
     assert_eq!(result["rows"], json!([first, [2, null, null, null, null, null, null, null, null]]));
     assert!(response["age_ms"].is_u64(), "{response}");
+
     let csv = "id,tiny,small,big,ratio,exact,words,octets,moment\r\n1,-127,300,9007199254740993,0.5,-1.25,\
                \"Zürich, \"\"HB\"\"\",00FF,1970-01-01 00:00:01.000005\r\n2,,,,,,,,\r\n";
     assert_eq!(post(server, "/api/v1/sql", "application/json;q=0.5, text/csv", &all).body, csv);
+
     let money = json!({ "sql": "SELECT ? + ? AS total", "parameters": [0.1, 0.2] });
     assert_eq!(post(server, "/api/v1/sql", "text/*", &money).body, "total\r\n0.3\r\n");
     assert_eq!(post(server, "/api/v1/sql?format=csv", "application/json", &all).body, csv);
@@ -49,11 +53,13 @@ fn error_responses(server: &Server) {
     let error = &reply.json()["error"];
     assert_eq!((reply.status, &error["code"]), (422, &"unknown_column".into()), "{error}");
     assert_eq!((&error["line"], &error["column"]), (&2.into(), &3.into()), "{error}");
+
     let delete = json!({ "sql": "DELETE FROM things" });
     assert_eq!(post(server, "/api/v1/sql", "image/png", &delete).status, 406);
     assert_eq!(post(server, "/api/v1/sql?format=xml", "*/*", &delete).status, 400);
     assert_eq!(post_sql(server, &json!({ "sql": "DELETE FROM things", "read_only": true })).status, 422);
     assert_eq!(post_sql(server, &json!({ "sql": "INSERT INTO things (id) VALUES (1)" })).status, 409);
+
     let reply = post_sql(server, &json!({ "sql": "SELECT ?", "parameters": [{}] }));
     assert_eq!(reply.json()["error"]["parameter"], "parameters[0]");
 }
@@ -66,20 +72,24 @@ fn mcp(server: &Server) {
         assert_eq!(response["id"], "a");
         response
     };
+
     for (offer, version) in [("2025-06-18", "2025-06-18"), ("2099-01-01", "2025-11-25")] {
         let response = request("initialize", json!({ "protocolVersion": offer }));
         assert_eq!(response["result"]["protocolVersion"], version);
     }
+
     assert_eq!(send(json!({ "jsonrpc": "2.0", "method": "notifications/initialized" })).status, 202);
     assert_eq!(send(json!([])).status, 400);
     assert_eq!(http::get(server.http, "/mcp").unwrap().status, 405);
     assert_eq!(request("resources/list", json!({}))["error"]["code"], -32_601);
     assert_eq!(request("tools/list", json!({}))["result"]["tools"][2]["name"], "query");
+
     let call = |name: &str, arguments: Json| {
         let result = request("tools/call", json!({ "name": name, "arguments": arguments }))["result"].take();
         let text = result["content"][0]["text"].as_str().unwrap();
         if result["isError"] == true { Err(text.to_string()) } else { Ok(text.parse::<Json>().unwrap()) }
     };
+
     let tables = call("list_tables", json!({})).unwrap().to_string();
     assert!(
         tables.contains(r#"{"name":"EVENTS","kind":"stream"}"#) && !tables.contains("TOLLGATE_"),
@@ -87,12 +97,15 @@ fn mcp(server: &Server) {
     );
     assert_eq!(call("describe_table", json!({ "table": "things" })).unwrap()["primary_key"], json!(["ID"]));
     assert!(call("describe_table", json!({ "table": "thing" })).unwrap_err().contains("did you mean THINGS"));
+
     let one =
         call("query", json!({ "sql": "SELECT moment FROM things WHERE id = ?", "parameters": [1] })).unwrap();
     assert_eq!(one["rows"], json!([["1970-01-01 00:00:01.000005"]]));
+
     let tables = (0..10).map(|number| format!("things t{number}")).collect::<Vec<_>>().join(", ");
     let many = call("query", json!({ "sql": format!("SELECT t0.id FROM {tables}") })).unwrap();
     assert_eq!((many["rows"].as_array().unwrap().len(), &many["row_count"]), (1000, &1024.into()));
+
     for text in ["DELETE FROM things", "SELECT 1; DELETE FROM things", "DROP TABLE things"] {
         assert!(call("query", json!({ "sql": text, "read_only": false })).is_err(), "{text}");
     }
@@ -109,11 +122,13 @@ fn stale_query_counts_rows_once_during_concurrent_writes() {
         "CREATE TABLE visits (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, old INTEGER, room DECIMAL);
         PARTITION TABLE visits ON COLUMN k; CREATE INDEX visits_of ON visits (k, at)",
     );
+
     let insert = |first: u32, count: u32, old: u32| {
         let rows = format!("generate_series({first}, {}) AS s (n)", first + count - 1);
         format!("INSERT INTO visits SELECT MOD(n, 9000), TO_TIMESTAMP(SECOND, n), {old}, 0 FROM {rows}")
     };
     (0..5).for_each(|part| _ = ad_hoc::value(&mut connection, &insert(part * 50_000, 50_000, 1)));
+
     for moves in [false, true] {
         std::thread::scope(|scope| {
             let dashboard = scope.spawn(|| {
@@ -127,6 +142,7 @@ fn stale_query_counts_rows_once_during_concurrent_writes() {
                     "{responses:?}"
                 );
             });
+
             for round in (0..300).take_while(|_| !dashboard.is_finished()) {
                 ad_hoc::value(
                     &mut connection,
@@ -187,8 +203,10 @@ fn call_returns_its_notices() {
     let server = Server::with(&settings(String::new()));
     let ddl = "CREATE PROCEDURE greet(n int) LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE 'got %', n; END $$";
     assert_eq!(post_sql(&server, &json!({ "sql": ddl })).status, 200);
+
     let called = post_sql(&server, &json!({ "sql": "CALL greet(7)" })).json();
     assert_eq!(called["notices"][0]["message"], "got 7");
+
     let direct = post(&server, "/api/v1/procedures/greet", "*/*", &json!({ "parameters": [7] })).json();
     assert_eq!(called["notices"], direct["notices"]);
 }

@@ -70,13 +70,17 @@ fn columns_used_by_compiled_procedures_cannot_be_dropped() {
     let error = run(&mut connection, "ALTER TABLE cards DROP COLUMN balance")
         .expect_err("a procedure uses the column");
     assert!(error.contains("ValidateEntry") && error.contains("BALANCE"), "{error}");
+
     ad_hoc::rows(&mut connection, "ALTER TABLE cards ADD COLUMN country VARCHAR(2)");
     line::load(&server);
     line::new_card(&mut connection, 7, 1000);
+
     let recharge = [Value::Integer(7), Value::Integer(50), Value::Integer(1)];
     assert!(connection.call("RechargeCard", &recharge).expect("the server responds").is_success());
+
     ad_hoc::rows(&mut connection, "UPDATE cards SET country = 'AT' WHERE card_id = 7");
     assert!(connection.call("RechargeCard", &recharge).expect("the server responds").is_success());
+
     let card = ad_hoc::rows(&mut connection, "SELECT balance, country FROM cards WHERE card_id = 7");
     assert_eq!(card, [[Value::Integer(1100), Value::Varchar("AT".to_string())]]);
     assert!(server.stop().success(), "{}", server.log());
@@ -92,6 +96,7 @@ fn schema_changes_under_load_survive_crash() {
         &mut connection,
         "CREATE TABLE taps (id BIGINT NOT NULL, PRIMARY KEY (id)); PARTITION TABLE taps ON COLUMN id;",
     );
+
     for round in 0..6 {
         let address = server.volt;
         let stop = AtomicBool::new(false);
@@ -110,8 +115,10 @@ fn schema_changes_under_load_survive_crash() {
                         Err(_) => return written,
                     }
                 }
+
                 written
             });
+
             let column = format!("ALTER TABLE taps ADD COLUMN c{round} INTEGER DEFAULT {round} NOT NULL");
             ad_hoc::rows(&mut connection, &column);
             ad_hoc::rows(&mut connection, &format!("CREATE TABLE other{round} (id INTEGER)"));
@@ -120,6 +127,7 @@ fn schema_changes_under_load_survive_crash() {
             stop.store(true, Ordering::Relaxed);
             load.join().expect("the load thread panicked")
         });
+
         server.restart();
         connection = server.connect();
         let condition = format!("id >= {} AND c{round} = {round}", round * 1_000_000);
@@ -130,6 +138,7 @@ fn schema_changes_under_load_survive_crash() {
         );
         assert_eq!(count(&mut connection, &format!("other{round}")), 0);
     }
+
     assert!(server.stop().success(), "{}", server.log());
 }
 
@@ -141,10 +150,12 @@ fn open_connection_sees_updated_default_procedure() {
         &mut connection,
         "CREATE TABLE shops (id INTEGER NOT NULL, name VARCHAR(20), PRIMARY KEY (id))",
     );
+
     let before = connection
         .call("SHOPS.insert", &[Value::Integer(1), Value::from("Ann's")])
         .expect("the server responds");
     assert!(before.is_success(), "{}", before.status_text);
+
     ad_hoc::rows(&mut connection, "ALTER TABLE shops DROP COLUMN name");
     let after = connection.call("SHOPS.insert", &[Value::Integer(2)]).expect("the server responds");
     assert!(after.is_success(), "{}", after.status_text);

@@ -84,6 +84,7 @@ fn check(server: &mut Server, cards: i32) {
     assert_eq!(server.sql("SELECT COUNT(*) FROM cards"), [cards.to_string()]);
     assert_eq!(server.sql("SELECT SUM(n) FROM alert_counts"), [cards.to_string()]);
     assert_eq!(server.sql("SELECT SUM(n) FROM station_taps"), [cards.to_string()]);
+
     let taps = server.sql("SELECT station, COUNT(*) FROM taps GROUP BY station ORDER BY station");
     assert_eq!(
         server.sql("SELECT station, SUM(n) FROM station_taps GROUP BY station ORDER BY station"),
@@ -91,6 +92,7 @@ fn check(server: &mut Server, cards: i32) {
     );
     assert_eq!(server.sql("SELECT SUM(cents) FROM card_sums"), server.sql("SELECT SUM(cents) FROM cards"));
     assert_eq!(server.sql("SELECT card FROM cards WHERE cents = 500"), ["5"]);
+
     let response = server.call("Cents", &[Value::Integer(5)]);
     assert_eq!(response.into_first_table().rows, [[Value::BigInt(500)]]);
 }
@@ -104,6 +106,7 @@ fn without_and_with_a_snapshot(test: impl Fn(&Path, Server, bool)) {
         if with_snapshot {
             server.snapshot();
         }
+
         test(directory.path(), server, with_snapshot);
     }
 }
@@ -174,16 +177,19 @@ fn restart_applies_compatible_changes_and_rejects_others() {
             &changed("cents BIGINT", "cents TINYINT"),
             "column CARDS.CENTS contains a value that is not a valid TINYINT NOT NULL",
         );
+
         let stream = "alerts PARTITION ON COLUMN card (card INTEGER NOT NULL";
         assert_rejected(
             &changed(stream, &format!("{stream}, at TIMESTAMP")),
             "cannot change the columns of stream ALERTS",
         );
+
         // The failed starts must leave the data unchanged.
         let mut server = Server::start(directory, &[BEFORE, MORE].concat()).unwrap();
         check(&mut server, 10);
         server.sql("INSERT INTO rates VALUES (1)");
         server.stop();
+
         // An upgrade may declare a new table before the existing ones and add a column.
         let column =
             changed("cents BIGINT NOT NULL,", "cents BIGINT NOT NULL, name VARCHAR(9) DEFAULT 'Ann',");
@@ -191,8 +197,10 @@ fn restart_applies_compatible_changes_and_rejects_others() {
             Server::start(directory, &["CREATE TABLE first (a FLOAT);", &column].concat()).unwrap();
         check(&mut server, 10);
         assert_eq!(server.sql("SELECT name FROM cards WHERE card = 3"), ["Ann"]);
+
         server.sql("INSERT INTO first VALUES (1.5)");
         server.stop();
+
         // Downgrading to the original schema preserves the added tables and columns.
         let mut server = Server::start(directory, BEFORE).unwrap();
         check(&mut server, 10);

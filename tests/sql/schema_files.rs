@@ -158,8 +158,10 @@ fn compiled_schemas_can_be_disabled_and_reenabled() {
         server.change_config(&format!("compiled_schemas = {before}"), &format!("compiled_schemas = {now}"));
         server.restart();
         assert_eq!(ad_hoc::rows(&mut server.connect(), "SELECT name FROM stations"), [["Davis".into()]]);
+
         let response = server.connect().call("RechargeCard", &[1, 1, 1].map(Value::Integer)).unwrap();
         assert_eq!(response.is_success(), now, "{}", response.status_text);
+
         let record = kafka_client::batch(&["1,1,1".to_string()], Compression::None, None);
         let error = KafkaClient::connect(&server).produce("RECHARGE", 0, record.into()).error_message;
         assert_eq!(error.is_some_and(|text| text.contains("RECHARGE cannot accept records")), !now);

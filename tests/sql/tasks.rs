@@ -68,6 +68,7 @@ fn tasks_resume_on_new_leader() {
     wait_for_rows(&cluster.nodes[leader], "ticks", 1);
     cluster.nodes[leader].kill();
     cluster.wait_for_successor(leader);
+
     let other = &cluster.nodes[(leader + 1) % 3];
     wait_for_rows(other, "ticks", count(other, "ticks") + 1);
 }

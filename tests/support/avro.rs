@@ -31,10 +31,12 @@ pub(crate) fn start(sections: String) -> Server {
     let server =
         Server::with(&Settings { sections: TOPICS, dynamic_sections: sections, ..Settings::default() });
     line::load(&server);
+
     let mut connection = server.connect();
     for card in 1..=3 {
         line::new_card(&mut connection, card, 0);
     }
+
     server
 }
 
@@ -43,11 +45,13 @@ pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("auto.offset.reset", "earliest");
     config.set("group.id", "avro").set("enable.auto.commit", "false");
+
     let consumer: BaseConsumer = config.create().expect("a client");
     let mut all = rdkafka::TopicPartitionList::new();
     for part in 0..4 {
         all.add_partition_offset(topic, part, rdkafka::Offset::Beginning).expect("a partition");
     }
+
     consumer.assign(&all).expect("cannot assign the partitions");
     let mut messages = Vec::new();
     let all = wait::until(|| {
@@ -60,6 +64,7 @@ pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
         all.is_some() && messages.len() == count,
         "expected {count} records in {topic}, got {messages:?}"
     );
+
     messages
 }
 

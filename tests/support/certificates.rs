@@ -16,6 +16,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, "an authority of the tests");
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
+
         let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap().pem();
         let authority =
@@ -34,6 +35,7 @@ impl Authority {
         let mut params = CertificateParams::new(["localhost", "127.0.0.1"].map(String::from)).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.use_authority_key_identifier_extension = true;
+
         let key = KeyPair::generate().unwrap();
         let files = ["pem", "key"].map(|kind| self.directory.path().join(format!("{name}.{kind}")));
         fs::write(&files[0], params.signed_by(&key, &self.issuer).unwrap().pem()).unwrap();

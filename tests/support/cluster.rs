@@ -29,6 +29,7 @@ impl Cluster {
             );
             Server::prepare(&Settings { dynamic_sections, ..settings.clone() })
         };
+
         Cluster { nodes: ports.iter().enumerate().map(node).collect(), peer_ports: ports.to_vec() }
     }
 
@@ -66,6 +67,7 @@ impl Cluster {
                 && [status.caught_up(), status.nodes.len()] == [self.nodes.len(); 2]
                 && self.nodes.iter().all(|node| report(node).term == status.term)
         };
+
         let leader = wait::until(|| self.nodes.iter().position(|node| leads(report(node))));
         leader.unwrap_or_else(|| panic!("{:#?}", self.nodes.iter().map(report).collect::<Vec<_>>()))
     }
@@ -110,8 +112,10 @@ pub(crate) fn transfer(node: &Server, name: &str) -> String {
             .iter()
             .any(|text| rejection.contains(text));
         assert!(output.status.success() || is_transient, "{rejection}");
+
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     });
+
     printed.unwrap_or_else(|| panic!("{name} did not become the leader: {:#?}", report(node)))
 }
 

@@ -19,10 +19,12 @@ pub(crate) fn allow_open_up_to(count: u64) -> u64 {
     // SAFETY: getrlimit writes to the structure it is given and to nothing else.
     let read = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) };
     assert_eq!(read, 0, "getrlimit failed");
+
     let count = count.min(limit.rlim_max);
     if limit.rlim_cur >= count {
         return count;
     }
+
     limit.rlim_cur = count;
     #[allow(unsafe_code, reason = "the standard library has no resource limits")]
     // SAFETY: setrlimit only reads the structure it is given.
@@ -48,5 +50,6 @@ pub(crate) fn copy_pack(name: &str, directory: &Path) -> PathBuf {
     for (file, text) in tollgate_node::settings::packs::read(&source).unwrap().files {
         fs::write(copy.join(file), text).unwrap();
     }
+
     copy
 }

@@ -63,6 +63,7 @@ fn exchange(server: SocketAddr, request: &str) -> io::Result<Reply> {
     let mut connection = TcpStream::connect(server)?;
     connection.set_read_timeout(Some(wait::TIMEOUT))?;
     connection.write_all(request.as_bytes())?;
+
     let mut text = String::new();
     connection.read_to_string(&mut text)?;
     let bad = || io::Error::new(io::ErrorKind::InvalidData, format!("invalid HTTP response: {text:?}"));
@@ -70,6 +71,7 @@ fn exchange(server: SocketAddr, request: &str) -> io::Result<Reply> {
     let status = head.split(' ').nth(1).and_then(|word| word.parse().ok()).ok_or_else(bad)?;
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
     let body = if chunked { decode_chunked(body).ok_or_else(bad)? } else { body.to_string() };
+
     Ok(Reply { status, body })
 }
 
@@ -103,6 +105,7 @@ impl PersistentConnection {
         };
         let mut line = String::new();
         self.stream.read_line(&mut line)?;
+
         let status = line.split(' ').nth(1).and_then(|word| word.parse().ok()).ok_or_else(|| bad(&line))?;
         let mut length = None;
         loop {
@@ -113,6 +116,7 @@ impl PersistentConnection {
                 length = value.trim().parse().ok();
             }
         }
+
         let mut body = vec![0; length.ok_or_else(|| bad(&line))?];
         self.stream.read_exact(&mut body)?;
         let body = String::from_utf8(body).map_err(|error| bad(&error.to_string()))?;
@@ -129,6 +133,7 @@ fn decode_chunked(mut body: &str) -> Option<String> {
         if length == 0 {
             return Some(decoded);
         }
+
         decoded.push_str(rest.get(..length)?);
         body = rest.get(length..)?.strip_prefix("\r\n")?;
     }

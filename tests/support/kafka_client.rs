@@ -52,6 +52,7 @@ impl KafkaClient {
         let mut head = Reader::new(frame.clone(), version, flexible_head);
         head.int32().map_err(|error| broken(&error))?;
         head.tagged_fields().map_err(|error| broken(&error))?;
+
         let body = frame.slice(frame.len() - head.left()..);
         let mut reader = Reader::new(body, version, api.is_flexible(version));
         Response::read(api, &mut reader).map_err(|error| broken(&error))
@@ -72,6 +73,7 @@ impl KafkaClient {
         let Response::Produce(response) = self.request(PRODUCE_VERSION, &request) else {
             panic!("unexpected response type")
         };
+
         let topic = response.responses.into_iter().next().expect("a response for the topic");
         topic.partition_responses.into_iter().next().expect("a response for the partition")
     }
@@ -88,6 +90,7 @@ impl KafkaClient {
         let Response::OffsetCommit(done) = self.request(5, &Request::OffsetCommit(request)) else {
             panic!("unexpected response type")
         };
+
         let mut errors = done.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error);
         assert!(errors.all(|error| error == ErrorCode::None));
     }
@@ -96,10 +99,12 @@ impl KafkaClient {
     /// Returns the number of acknowledged recharges.
     pub(crate) fn recharge_during(mut self, event: impl FnOnce()) -> i64 {
         const IN_FLIGHT: usize = 32;
+
         let batch = batch(&["1,1,4".to_string()], Compression::None, None);
         let request = frame(PRODUCE_VERSION, &produce_request(&[("RECHARGE", 0, batch.into())]));
         recharge(&mut self, 1, 1);
         self.socket.write_all(&request.repeat(IN_FLIGHT)).expect("the connection is open");
+
         let producer = std::thread::spawn(move || {
             let mut acknowledged = 1;
             while let Ok(Response::Produce(response)) = self.receive(ApiKey::Produce, PRODUCE_VERSION) {
@@ -109,6 +114,7 @@ impl KafkaClient {
             }
             acknowledged
         });
+
         event();
         wait::until(|| producer.is_finished().then_some(())).expect("the connection ends");
         producer.join().expect("the producer does not panic")
@@ -139,6 +145,7 @@ pub(crate) fn produce_request(batches: &[(&str, i32, Bytes)]) -> Request {
         name: (*topic).to_string(),
         partition_data: vec![PartitionProduceData { index: *part, records: Some(batch.clone()) }],
     });
+
     Request::Produce(ProduceRequest {
         transactional_id: None,
         acks: -1,

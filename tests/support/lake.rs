@@ -50,6 +50,7 @@ pub(crate) fn wait_for(
             lines.filter(|line| line["export"] == export && line["stream"] == source).collect();
         condition(&lines).then(|| lines[0].clone())
     });
+
     found.unwrap_or_else(|| panic!("{export} of {source}: {:#}", status()))
 }
 

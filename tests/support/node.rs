@@ -13,5 +13,6 @@ pub(crate) fn config(data_dir: &Path, partitions: u16) -> Config {
     config.listen.set_postgres_port(0);
     config.limits.disk_free_bytes = 0;
     config.log.segment_bytes = 1 << 20;
+
     config
 }

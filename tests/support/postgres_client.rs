@@ -30,6 +30,7 @@ fn line(kind: u8, body: &[u8]) -> String {
                 cells.push(if length.is_ok() { String::from_utf8_lossy(cell) } else { "NULL".into() });
                 rest = tail;
             }
+
             cells.join("|")
         }
         b'E' | b'N' => {
@@ -41,6 +42,7 @@ fn line(kind: u8, body: &[u8]) -> String {
         b'C' | b'S' | b'Z' | b'd' => strings(body).join(" "),
         _ => String::new(),
     };
+
     format!("{} {}", char::from(kind), text).trim_end_matches(' ').to_string()
 }
 
@@ -83,6 +85,7 @@ impl PostgresClient {
         let salt = STANDARD.decode(parts[1]).unwrap();
         let rounds = parts[2].parse().unwrap();
         let mut salted = [0; 32];
+
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &salt, password.as_bytes(), &mut salted);
         let key = sign(&salted, "Client Key");
         let last = format!("c=biws,r={}", parts[0]);
@@ -125,6 +128,7 @@ impl PostgresClient {
                 break;
             }
         }
+
         lines
     }
 

@@ -99,6 +99,7 @@ impl Exchange {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from((Ipv4Addr::new(127, 0, 0, host), 0)).into()).unwrap();
         socket.connect(&server.http.into()).unwrap();
+
         let mut stream = TcpStream::from(socket);
         let mut text = String::new();
         let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
@@ -106,9 +107,11 @@ impl Exchange {
         let request = format!(
             "{line} HTTP/1.0\r\n{headers}Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
         );
+
         stream.write_all(request.as_bytes()).unwrap();
         stream.read_to_string(&mut text).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
+
         Exchange {
             head: head.to_string(),
             reply: Reply { status: head[9..12].parse().unwrap(), body: body.to_string() },

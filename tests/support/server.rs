@@ -120,12 +120,14 @@ postgres = \"{postgres}\"
 {small}",
             settings.partitions, settings.packs, settings.keys
         );
+
         fs::write(directory.path().join("tollgate.toml"), config).expect("cannot write the configuration");
         let program = settings.program.clone();
         let partitions = settings.partitions;
         let shell = settings.shell;
         let config = directory.path().join("tollgate.toml").display().to_string();
         let arguments = vec!["serve".to_string(), "--config".to_string(), config];
+
         Server {
             program,
             shell,
@@ -162,6 +164,7 @@ postgres = \"{postgres}\"
             if let Some(status) = ended {
                 panic!("the server exited with {status}:\n{}", self.log());
             }
+
             self.request(&self.credentials, "GET", "/api/v1/health", "")
                 .ok()
                 .filter(|reply| reply.status == 200)
@@ -172,11 +175,13 @@ postgres = \"{postgres}\"
     /// Starts the server without waiting for it.
     pub(crate) fn spawn(&mut self) {
         assert!(self.process.is_none(), "the server is already running");
+
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
             .open(self.log_path())
             .expect("cannot open the server log");
+
         let mut command = Command::new("sh");
         command.arg("-c").arg(format!("{}; exec \"$0\" \"$@\"", self.shell)).arg(&self.program);
         command.args(&self.arguments);
@@ -245,6 +250,7 @@ postgres = \"{postgres}\"
         programs::signal(self.process_id(), libc::SIGSTOP);
         let mut report = MaybeUninit::<libc::siginfo_t>::zeroed();
         let events = libc::WSTOPPED | libc::WEXITED | libc::WNOWAIT;
+
         // SAFETY: waitid writes only to `report`, which is a whole `siginfo_t`. WNOWAIT leaves reaping to
         // `Child`.
         let result = unsafe { libc::waitid(libc::P_PID, self.process_id(), report.as_mut_ptr(), events) };
@@ -308,6 +314,7 @@ impl Drop for Server {
             let _ = process.kill();
             let _ = process.wait();
         }
+
         if std::thread::panicking() {
             let log = self.log();
             let lines: Vec<&str> = log.lines().collect();
@@ -320,6 +327,7 @@ impl Drop for Server {
 /// range, so it stays free while a server restarts.
 pub(crate) fn free_address() -> SocketAddr {
     static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
+
     let mut ports = RESERVED.lock();
     loop {
         let mut addresses = ports.by_ref().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));

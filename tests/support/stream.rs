@@ -17,11 +17,13 @@ fn partition_rows(server: &Server, stream: &str, partition: u16) -> Vec<Map<Stri
         let query = format!("partition={partition}&offset={offset}&limit={PAGE_ROWS}");
         let page = http::get(server.http, &format!("/api/v1/streams/{stream}?{query}")).expect("a response");
         assert_eq!(page.status, 200, "{stream}: {}", page.body);
+
         let mut page = page.json();
         let Value::Array(found) = page["rows"].take() else { panic!("no rows in {page}") };
         if found.is_empty() {
             return rows;
         }
+
         for mut row in found {
             assert_eq!(row["offset"], rows.len(), "{stream} has a gap in partition {partition}");
             let Value::Object(values) = row["values"].take() else { panic!("no values in {row}") };

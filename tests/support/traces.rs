@@ -13,6 +13,7 @@ pub(crate) fn traced(collector: SocketAddr, sample: f64, shell: &'static str) ->
     );
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/wallet").into()];
     let server = Server::with(&Settings { dynamic_sections, packs, shell, ..Settings::default() });
+
     line::load(&server);
     line::new_card(&mut server.connect(), CARD, 100);
     server

@@ -30,6 +30,7 @@ fn call_partition(
     for value in more {
         writer.put_value(value);
     }
+
     writer.finish();
     let call = Invocation {
         destination: Some(partition),
@@ -46,6 +47,7 @@ fn all_partition_call_substitutes_local_key() {
     for partition in 0..PARTITIONS {
         let reply = call_partition(&mut connection, "WORDS.insert", partition, &[]);
         assert!(reply.is_success(), "{reply:?}");
+
         let name = Value::Varchar("Ann".to_string());
         let reply = call_partition(
             &mut connection,
@@ -54,9 +56,11 @@ fn all_partition_call_substitutes_local_key() {
             &[name, Value::Integer(0), Value::Null],
         );
         assert!(reply.is_success(), "{reply:?}");
+
         let words = call_partition(&mut connection, "WordsHere", partition, &[Value::Integer(10)]);
         assert_eq!(words.tables[0].rows, [[Value::BigInt(10)]], "one word, in this partition");
     }
+
     // Every call passed the key 7. The partition that owns that key uses it unchanged, and each other
     // partition gets a key of its own instead.
     expect![[r#"
@@ -67,15 +71,18 @@ fn all_partition_call_substitutes_local_key() {
           7
     "#]]
     .assert_eq(&server.sql("SELECT card_id FROM cards ORDER BY card_id"));
+
     for partition in [-1, PARTITIONS] {
         let reply = call_partition(&mut connection, "CARDS.select", partition, &[]);
         assert!(!reply.is_success() && reply.status_text.contains("partition"), "{reply:?}");
     }
+
     // Without the all-partitions flag, a partitioned procedure ignores the destination.
     let mut params = Vec::new();
     let mut writer = ParamWriter::new(&mut params);
     writer.put_i32(7);
     writer.finish();
+
     for partition in 0..PARTITIONS {
         let call = Invocation { destination: Some(partition), ..Invocation::new("CARDS.select", 1, &params) };
         assert_eq!(connection.call(&call).tables[0].rows.len(), 1);
@@ -90,6 +97,7 @@ fn batch(name: &str, rows: &[(Option<i32>, &str)], connection: &mut RawConnectio
         ("C", Type::Integer),
         ("D", Type::Timestamp),
     ]);
+
     let mut bytes = Vec::new();
     let mut table = TableWriter::new(&mut bytes, &header);
     for (card, name) in rows {
@@ -97,6 +105,7 @@ fn batch(name: &str, rows: &[(Option<i32>, &str)], connection: &mut RawConnectio
             row.put_value(&card.map_or(Value::Null, Value::Integer)).put_str(name).put_i32(5).put_null();
         });
     }
+
     table.finish();
     let mut params = Vec::new();
     let mut writer = ParamWriter::new(&mut params);
@@ -157,18 +166,22 @@ fn malformed_batch_call_is_rejected() {
         for value in values {
             writer.put_value(value);
         }
+
         if let Some(table) = table {
             writer.put_table(table);
         }
+
         writer.finish();
         let reply =
             connection.call(&Invocation { batch: true, ..Invocation::new("CARDS.select", 3, &params) });
         assert!(!reply.is_success() && reply.status_text.contains(text), "{reply:?}");
     };
+
     check(&[], None, "one parameter");
     check(&[Value::Integer(1)], None, "one parameter");
     check(&[Value::Integer(1), Value::Integer(2)], None, "one parameter");
     check(&[], Some(&[0, 0, 0, 3, 1, 2, 3]), "malformed table in batch call");
+
     let mut bytes = Vec::new();
     let header = TableHeader::new([("A", Type::TinyInt)]);
     let mut table = TableWriter::new(&mut bytes, &header);
@@ -177,6 +190,7 @@ fn malformed_batch_call_is_rejected() {
             row.put_i8(1);
         });
     }
+
     table.finish();
     check(&[], Some(&bytes), "20000 rows, but the limit is 16384");
 }

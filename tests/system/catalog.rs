@@ -11,6 +11,7 @@ fn system_tables_and_procedures_are_not_listed() {
         assert!(texts.contains("CARDS"), "{selector}: {texts}");
         assert!(!texts.contains("TOLLGATE_") && !texts.contains("@Load"), "{selector}: {texts}");
     }
+
     for selector in ["FUNCTIONS", "TYPEINFO", "CLASSES", "ROLES", "USERS", "TASKS", "TOPICS", "CONFIG"] {
         assert!(server.call_strings("@SystemCatalog", &[selector]).is_success(), "{selector}");
     }
@@ -30,10 +31,12 @@ fn system_information_reports_connected_address() {
         assert_eq!(value("CLIENTPORT"), Some(port.to_string()));
         assert_eq!(value("CLUSTERSTATE").as_deref(), Some("RUNNING"));
     }
+
     let deployment = super::render(&server.call_strings("@SystemInformation", &["deployment"]));
     for line in ["  hostcount | 1\n", "  sitesperhost | 4\n", "  kfactor | 0\n"] {
         assert!(deployment.contains(line), "{deployment}");
     }
+
     assert!(server.call_strings("@SystemInformation", &["LICENSE"]).is_success());
     assert_eq!(server.call_strings("@GetPartitionKeys", &["INTEGER"]).tables[0].rows.len(), 4);
 }

@@ -59,6 +59,7 @@ impl Server {
         let directory = tempfile::tempdir().expect("a directory for a test");
         let mut config = config(&directory.path().join("data"), Config::default().partitions);
         config.executors = 2;
+
         let node = Node::start(config, Arc::new(registry)).expect("the node starts");
         let connection = open(&node);
         Server { node: Some(node), connection, _directory: directory }
@@ -84,6 +85,7 @@ impl Server {
         let mut writer = ParamWriter::new(&mut params);
         writer.put_str(text);
         writer.finish();
+
         let call = Invocation { query_timeout_ms: Some(timeout_ms), ..Invocation::new("@AdHoc", 1, &params) };
         render(&RawConnection::open(node.volt_address).call(&call))
     }
@@ -113,6 +115,7 @@ fn render(response: &CallResponse) -> String {
     if !response.is_success() {
         return format!("{}: {}\n", response.status.name(), response.status_text);
     }
+
     let mut out = String::new();
     for table in &response.tables {
         let names: Vec<_> = table.columns.iter().map(|(name, _)| name.as_str()).collect();
@@ -122,5 +125,6 @@ fn render(response: &CallResponse) -> String {
             out += &format!("  {}\n", cells.join(" | "));
         }
     }
+
     out
 }

@@ -14,6 +14,7 @@ fn paused_server_is_read_only() {
     let mut server = Server::start();
     server.sql("INSERT INTO stations VALUES (1, 'Davis')");
     assert!(server.call("@Pause", &[]).is_success());
+
     expect![[r#"
         SERVER_UNAVAILABLE: Server is paused and is available in read-only mode - please try again later. (paused by an operator)
     "#]]
@@ -21,6 +22,7 @@ fn paused_server_is_read_only() {
     assert!(!server.call("STATIONS.delete", &[Value::Integer(1)]).is_success());
     assert!(server.call("STATIONS.select", &[Value::Integer(1)]).is_success());
     assert_eq!(server.sql("SELECT COUNT(*) FROM stations"), "C1\n  1\n");
+
     let overview = render(&server.call("@SystemInformation", &[]));
     assert!(overview.contains("CLUSTERSTATE | PAUSED"), "{overview}");
     assert!(server.call("@Resume", &[]).is_success());
@@ -32,8 +34,10 @@ fn snapshot_save_succeeds() {
     let mut server = Server::start();
     server.sql("INSERT INTO stations VALUES (1, 'Davis')");
     assert_eq!(render(&server.call("@Quiesce", &[])), "STATUS\n  0\n");
+
     let saved = server.call_strings("@SnapshotSave", &["/tmp", "nonce", "1"]).into_first_table();
     assert_eq!(saved.text(&saved.rows[0], "RESULT"), Some("SUCCESS"));
+
     let status = server.call_strings("@Statistics", &["SNAPSHOTSTATUS"]).into_first_table();
     assert_eq!(status.text(&status.rows[0], "RESULT"), Some("SUCCESS"));
 }
@@ -45,6 +49,7 @@ fn unsupported_procedures_report_reason() {
         let response = render(&server.call(procedure, &[]));
         assert!(response.starts_with(status) && response.contains(text), "{response}");
     };
+
     check(&mut server, "@UpdateClasses", "GRACEFUL_FAILURE", "Java classes are not supported");
     check(&mut server, "@UpdateApplicationCatalog", "GRACEFUL_FAILURE", "Java classes are not supported");
     check(&mut server, "@Shutdown", "GRACEFUL_FAILURE", "SIGTERM");
@@ -60,6 +65,7 @@ fn cards(ids: &[i32]) -> Vec<u8> {
         ("CENTS", Type::Integer),
         ("SINCE", Type::Timestamp),
     ]);
+
     let mut bytes = Vec::new();
     let mut writer = TableWriter::new(&mut bytes, &header);
     for &id in ids {
@@ -67,6 +73,7 @@ fn cards(ids: &[i32]) -> Vec<u8> {
             row.put_i32(id).put_null().put_i32(0).put_null();
         });
     }
+
     writer.finish();
     bytes
 }
@@ -89,6 +96,7 @@ fn loader_rejects_rows_of_other_partitions() {
     assert_eq!(load(&[1], 0, "cards"), "modified_tuples\n  1\n");
     assert_eq!(load(&[1], 1, "CARDS"), "modified_tuples\n  1\n");
     assert!(load(&[1], 0, "CARDS").contains("CONSTRAINT VIOLATION"));
+
     let rejected = load(&[1, away], 1, "CARDS");
     assert!(rejected.contains("row 2") && rejected.contains("another partition"), "{rejected}");
     assert!(load(&[1], 0, "moon").contains("unknown table moon"));

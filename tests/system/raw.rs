@@ -25,6 +25,7 @@ impl RawConnection {
         let mut login = Vec::new();
         LoginRequest::write(&mut login, "", "");
         stream.write_all(&login).expect("cannot send the request");
+
         let mut connection = RawConnection { stream, buffer: Vec::new() };
         connection.frame();
         connection
@@ -58,6 +59,7 @@ impl RawConnection {
                 self.buffer = rest;
                 return body;
             }
+
             let mut bytes = [0; 4096];
             let count = self.stream.read(&mut bytes).expect("the server responds in time");
             assert!(count > 0, "the server closed the connection");

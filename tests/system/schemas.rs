@@ -22,6 +22,7 @@ fn views_evaluate_expressions() {
          END_OF_BATCH
          INSERT INTO move VALUES (0, 1, 1, NOW);",
     );
+
     server.sql("INSERT INTO move VALUES (1, 1, 5, '2024-05-06 07:08:09')");
     server.sql("INSERT INTO move VALUES (2, 2, 7, '2024-05-06 07:08:10')");
     expect![[r#"
@@ -30,8 +31,10 @@ fn views_evaluate_expressions() {
           1 | 1 | -1
     "#]]
     .assert_eq(&server.sql("SELECT n, paid, owed FROM minutes ORDER BY m"));
+
     let rejected = server.sql("INSERT INTO move VALUES (3, 0, 7, '2024-05-06 07:08:10')");
     assert!(rejected.contains("cannot update view TOTALS: division by zero"), "{rejected}");
+
     expect![[r#"
         N | MOST
           3 | 5
@@ -46,6 +49,7 @@ fn wide_table_is_supported() {
         "CREATE TABLE wide (id INTEGER NOT NULL{columns}, PRIMARY KEY (id)); PARTITION TABLE wide ON \
          COLUMN id;"
     ));
+
     server.sql("INSERT INTO wide (id, c0, c999) VALUES (1, 2.5, 7)");
     expect![[r#"
         ID | C0 | C1 | C999
@@ -61,6 +65,7 @@ fn procedure_with_invalid_sql_reports_reason() {
          CREATE PROCEDURE CountShelves AS SELECT COUNT(*) FROM shelves;",
     );
     let response = server.call("countshelves", &[]);
+
     expect!["procedure CountShelves has invalid SQL: line 1, column 22: table shelves does not exist"]
         .assert_eq(&response.status_text);
     assert_eq!(server.call("Books", &[Value::Integer(1)]).status_text, "Procedure Books was not found");

@@ -48,6 +48,7 @@ fn queries_span_all_partitions() {
           39
     "#]],
     );
+
     // Each partition has a part of each group.
     check(
         &mut server,
@@ -70,8 +71,10 @@ fn statements_are_atomic() {
     let insert = format!("INSERT INTO cards (card_id) VALUES {}", rows.join(", "));
     let rejected = server.sql(&insert);
     assert!(rejected.starts_with("GRACEFUL_FAILURE: VOLTDB ERROR: CONSTRAINT VIOLATION"), "{rejected}");
+
     let two = server.sql("INSERT INTO cards (card_id) VALUES (1); INSERT INTO cards (card_id) VALUES (30)");
     assert!(two.starts_with("GRACEFUL_FAILURE"), "{two}");
+
     check(
         &mut server,
         "SELECT COUNT(*) FROM cards",
@@ -80,6 +83,7 @@ fn statements_are_atomic() {
           1
     "#]],
     );
+
     // Statements on several tables, including a replicated one, also form one transaction.
     check(
         &mut server,
@@ -99,6 +103,7 @@ fn statements_are_atomic() {
               b
         "#]],
     );
+
     let later = server.sql("INSERT INTO cards (card_id) VALUES (2); SELECT cents / 0 FROM cards");
     assert!(later.contains("division by zero (the preceding statement completed)"), "{later}");
 }
@@ -119,6 +124,7 @@ fn upsert_changes_only_named_columns() {
               NULL | 6
         "#]],
     );
+
     check(
         &mut server,
         "UPSERT INTO cards (name) VALUES ('Bob')",
@@ -135,6 +141,7 @@ fn update_and_delete_span_all_partitions() {
     let rows: Vec<_> = (1..=40).map(|id| format!("({id}, 'n{}', {})", id % 2, id * 10)).collect();
     server.sql(&format!("INSERT INTO cards (card_id, name, cents) VALUES {}", rows.join(", ")));
     server.sql("INSERT INTO stations VALUES (1, 'Davis'), (2, 'Porter')");
+
     // Cover a single partition, all partitions, a replicated table and a multi-statement transaction.
     check(
         &mut server,
@@ -177,10 +184,12 @@ fn update_and_delete_span_all_partitions() {
               all | 20 | 4001
         "#]],
     );
+
     let text = |text: &str| Value::Varchar(text.into());
     let update = text("UPDATE cards SET name = ?, cents = ? WHERE card_id = ?");
     let response = server.call("@AdHoc", &[update, text("\\N"), text("5"), Value::Integer(3)]);
     assert_eq!(response.tables[0].rows, [[Value::BigInt(1)]]);
+
     check(
         &mut server,
         "SELECT name, cents FROM cards WHERE card_id = 3; TRUNCATE TABLE cards; SELECT COUNT(*) FROM cards",
@@ -231,6 +240,7 @@ fn failed_write_is_rolled_back() {
           line 1, column 13: NEWS is an append-only stream; its rows cannot be updated or deleted
     "#]],
     );
+
     check(
         &mut server,
         "SELECT SUM(cents), COUNT(*) FROM cards",
@@ -247,6 +257,7 @@ fn acknowledged_writes_are_visible_to_queries() {
     let mut other = server.connect();
     for id in 1..=50 {
         assert!(other.call("STATIONS.insert", &[Value::Integer(id), Value::Null]).unwrap().is_success());
+
         let row = [Value::Integer(id), Value::Null, Value::Integer(0), Value::Null];
         assert!(other.call("CARDS.insert", &row).unwrap().is_success());
         assert_eq!(
@@ -266,12 +277,14 @@ fn parameters_are_bound() {
     let text = Value::Varchar("INSERT INTO words VALUES (?)".into());
     let word = Value::Varchar("it's".into());
     assert!(server.call("@AdHoc", &[text.clone(), word.clone()]).is_success());
+
     let response = server.call("@AdHoc", &[text]);
     assert!(
         response.status_text.contains("wrong number of parameters: expected 1, got 0"),
         "{}",
         response.status_text
     );
+
     let select = Value::Varchar("SELECT word FROM words WHERE word = ?".into());
     assert_eq!(server.call("@AdHoc", &[select, word.clone()]).tables[0].rows, [[word]]);
 }
@@ -314,8 +327,10 @@ fn errors_describe_problem() {
           line 1, column 1: CARDS.CARD_ID must not be NULL
     "#]],
     );
+
     let system_table = server.sql("SELECT * FROM tollgate_sessions");
     assert!(system_table.contains("table tollgate_sessions does not exist"), "{system_table}");
+
     let none = server.call("@AdHoc", &[]);
     assert_eq!(none.status_text, "@AdHoc: the first parameter must be a SQL string");
 }
@@ -347,6 +362,7 @@ fn ad_hoc_ddl_is_idempotent_and_validated() {
             GRACEFUL_FAILURE: [Ad Hoc DDL Input:1]: DDL Error: "table WORDS must match the definition compiled into WordsHere: the table would be dropped"
         "#]],
     );
+
     check(
         &mut server,
         "CREATE TABEL moon (id INTEGER)",
@@ -363,6 +379,7 @@ fn query_is_canceled_on_timeout() {
         let rows: Vec<_> = (start..start + 10_000).map(|id| format!("({id}, 0, 1)")).collect();
         server.sql(&format!("INSERT INTO cards (card_id, cents, name) VALUES {}", rows.join(", ")));
     }
+
     let conditions = vec!["name LIKE '%a%b%c%d%'"; 400].join(" OR ");
     let response = server.sql_within(&format!("SELECT COUNT(*) FROM cards WHERE {conditions}"), 1);
     assert!(response.contains("after 0.001 seconds because it exceeded the query timeout"), "{response}");
@@ -374,6 +391,7 @@ fn amplifying_statements_are_rejected_and_the_node_keeps_serving() {
     server.sql("INSERT INTO cards (card_id, name, cents) VALUES (1, 'A', 0)");
     let long = ["length(repeat(name, 1000000))"; 200].join(",");
     let constants = ["repeat('x', 1000000)"; 500].join(",");
+
     for (text, error) in [
         (format!("SELECT {}'1'", "INTERVAL ".repeat(2_900)), "nested too deeply"),
         (format!("CREATE PROCEDURE p AS SELECT {}1 +{}", "FLOOR(".repeat(40), ")".repeat(40)), "too complex"),
@@ -387,5 +405,6 @@ fn amplifying_statements_are_rejected_and_the_node_keeps_serving() {
         let response = server.sql(&text);
         assert!(response.contains(error), "{text:.60}: {response:.300}");
     }
+
     assert!(server.sql("SELECT name FROM cards WHERE card_id = 1").contains("  A"));
 }

@@ -78,14 +78,17 @@ fn schema_changes_keep_procedures_and_views_valid() {
     server.sql(
         "INSERT INTO cards (card_id, name) VALUES (1, 'Davis'); INSERT INTO stations VALUES (5, 'Davis')",
     );
+
     let changes = "CREATE TABLE notes (id INTEGER NOT NULL, text VARCHAR(9), PRIMARY KEY (id));
         CREATE PROCEDURE Notes AS SELECT * FROM notes WHERE text <> ?;
         CREATE VIEW homes AS SELECT card_id, id FROM cards JOIN notes ON text = name;";
     assert_eq!(server.sql(changes), "STATUS\n  0\n");
+
     server.sql("INSERT INTO notes VALUES (3, 'Davis')");
     assert_eq!(server.sql("ALTER TABLE notes ADD COLUMN nr INTEGER DEFAULT 4 BEFORE text"), "STATUS\n  0\n");
     assert_eq!(call(&mut server, "Notes", &[""]), "ID | NR | TEXT\n  3 | 4 | Davis\n");
     assert_eq!(server.sql("SELECT * FROM homes WHERE card_id = 1"), "CARD_ID | ID\n  1 | 3\n");
+
     for (change, reason) in [
         (
             "ALTER TABLE notes DROP COLUMN text",
@@ -98,6 +101,7 @@ fn schema_changes_keep_procedures_and_views_valid() {
         let rejection = server.sql(change);
         assert!(rejection.contains(reason), "{change}: {rejection}");
     }
+
     server.sql("DROP PROCEDURE Notes");
     assert_eq!(server.call("Notes", &[Value::Null]).status_text, "Procedure Notes was not found");
 }
@@ -110,6 +114,7 @@ fn long_lookup_falls_back_to_read_snapshot() {
         "modified_tuples\n  300\n"
     );
     assert_eq!(server.sql("SELECT COUNT(*) FROM stations a, stations b"), "C1\n  90000\n");
+
     let rejection = server.sql(
         "DELETE FROM stations WHERE station_id < (SELECT COUNT(*) FROM stations a, stations b, stations c)",
     );
@@ -123,6 +128,7 @@ fn returning_works_in_procedures_and_ad_hoc() {
         CREATE PROCEDURE Hit PARTITION ON TABLE hits COLUMN id AS
             INSERT INTO hits VALUES (?, ?)
             ON CONFLICT (id) DO UPDATE SET n = hits.n + excluded.n RETURNING n;";
+
     let mut server = Server::with(Registry::new().schema("test", ddl, []).unwrap());
     assert_eq!(["2", "3"].map(|n| call(&mut server, "Hit", &["7", n])), ["N\n  2\n", "N\n  5\n"]);
     assert_eq!(server.sql("DELETE FROM hits RETURNING *"), "ID | N\n  7 | 5\n");

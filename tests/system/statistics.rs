@@ -27,8 +27,10 @@ fn table_statistics_are_current() {
         server.sql(&format!("INSERT INTO cards (card_id) VALUES ({count})"));
         assert_eq!(server.sum("TABLE", 0, "TUPLE_COUNT", ("TABLE_NAME", "CARDS")), count);
     }
+
     assert!(server.sum("TABLE", 0, "TUPLE_ALLOCATED_MEMORY", ("TABLE_NAME", "CARDS")) > 0);
     assert_eq!(server.sum("INDEX", 0, "ENTRY_COUNT", ("TABLE_NAME", "CARDS")), 20);
+
     let memory = server.statistics("MEMORY", 0).remove(0);
     assert!(memory.integer(&memory.rows[0], "RSS").unwrap() > 1_000);
     assert!(memory.integer(&memory.rows[0], "TUPLECOUNT").unwrap() >= 20);
@@ -69,11 +71,14 @@ fn expired_rows_are_counted_per_partition() {
         let at = if id < 7 { "2001-01-01 00:00:00" } else { "2999-01-01 00:00:00" };
         server.sql(&format!("INSERT INTO passing VALUES ({id}, '{at}')"));
     }
+
     let filter = ("TABLE_NAME", "PASSING");
     while server.sum("TTL", 0, "ROWS_DELETED", filter) != 7 {}
     assert_eq!(server.sum("TTL", 0, "ROWS_REMAINING", filter), 3);
+
     let table = server.statistics("TTL", 0).remove(0);
     assert_eq!(table.rows.len(), 4, "a row for each partition");
+
     let timestamps = table.rows.iter().map(|row| table.integer(row, "LAST_DELETE_TIMESTAMP").unwrap());
     assert!(timestamps.into_iter().all(|ms| ms > 1_600_000_000_000), "expiry ran in every partition");
 }
@@ -116,9 +121,11 @@ fn each_connection_is_listed_while_it_is_open() {
     let mut server = Server::start();
     let clients = |server: &mut Server| server.statistics("LIVECLIENTS", 0).remove(0).rows.len();
     assert_eq!(clients(&mut server), 1);
+
     let mut second = server.connect();
     assert!(second.call("@Ping", &[]).unwrap().is_success());
     assert_eq!(clients(&mut server), 2);
+
     let io = server.statistics("IOSTATS", 0).remove(0);
     let other = io
         .rows
@@ -128,6 +135,7 @@ fn each_connection_is_listed_while_it_is_open() {
     assert!(
         io.integer(other, "BYTES_READ").unwrap() > 20 && io.integer(other, "BYTES_WRITTEN").unwrap() > 20
     );
+
     drop(second);
     while clients(&mut server) != 1 {}
 }
@@ -160,10 +168,13 @@ fn every_selector_returns_tables() {
             assert!(!server.statistics(selector, flag).is_empty(), "{selector}");
         }
     }
+
     let latency = server.statistics("LATENCY", 0).remove(0);
     assert!(latency.integer(&latency.rows[0], "COUNT").unwrap() > 0);
+
     let count = server.statistics("PARTITIONCOUNT", 0).remove(0);
     assert_eq!(count.integer(&count.rows[0], "PARTITION_COUNT"), Some(4));
+
     let topology = server.statistics("TOPO", 0);
     assert_eq!((topology[0].rows.len(), topology[1].rows.len()), (5, 1));
 }

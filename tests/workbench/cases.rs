@@ -47,6 +47,7 @@ fn open_cases(server: &Server) -> Vec<String> {
         ("b@x", 0.25, "USD"),
         ("a@x", 0.2, "USD"),
     ];
+
     for (id, (email, amount, currency)) in orders.into_iter().enumerate() {
         post_as_admin(
             server,
@@ -54,7 +55,9 @@ fn open_cases(server: &Server) -> Vec<String> {
             json!({ "id": id.to_string(), "email": email, "amount": amount, "currency": currency }),
         );
     }
+
     assert_eq!(get(server, "cases")["partial"], false);
+
     let page = get(server, "cases");
     let column = |name| {
         Json::from_iter(
@@ -63,6 +66,7 @@ fn open_cases(server: &Server) -> Vec<String> {
     };
     assert_eq!(column("amount"), json!([7.5, 0.3, 0.25, -2.5]));
     assert_eq!(column("currency"), json!(["EUR", "USD", "USD", "USD"]));
+
     serde_json::from_value(column("id")).unwrap()
 }
 
@@ -72,11 +76,13 @@ fn cases_are_authorized_masked_and_audited() {
     let id = &open_cases(&server)[0];
     add_user_with(&server, "clerk", &["REVIEW"]);
     add_user_with(&server, "viewer", &["DECISIONS"]);
+
     let send = |name, method, path: &str, body: Json| {
         server.request(&user(name), method, &format!("/api/v1/{path}"), &body.to_string()).unwrap()
     };
     let thread = format!("comments?case={id}");
     post_as_admin(&server, &thread, json!({ "text": "wrote to a@x" }));
+
     for (method, path, body) in [
         ("GET", "cases", json!({})),
         ("GET", &format!("cases/{id}"), json!({})),
@@ -89,15 +95,19 @@ fn cases_are_authorized_masked_and_audited() {
         let body = send("clerk", method, path, body).body;
         assert!(body.contains("****") && !body.contains("@x") && !body.contains("\":7.5"), "{path}: {body}");
     }
+
     assert_eq!(send("clerk", "GET", &thread, json!({})).json()["comments"][1]["text"], "called");
     assert_eq!(send("clerk", "GET", "cases", json!({})).json()["sort"], "due");
+
     for path in ["cases?sort=amount", "cases?customer=a@x", "comments?type=buyer&key=a@x"] {
         assert_eq!(["clerk", "admin"].map(|name| send(name, "GET", path, json!({})).status), [403, 200]);
     }
+
     for query in ["limit=0", "cursor=x", "queue=orders", "unassigned=true&assignee=a"] {
         let error = send("admin", "GET", &format!("cases?{query}"), json!({})).json();
         assert_eq!(error["error"]["parameter"].as_str(), query.split('=').next(), "{error}");
     }
+
     let verdict = json!({ "verdict": "fraud", "author": "clerk", "cases": [{ "id": id, "revision": 1 }] });
     assert_eq!(send("viewer", "POST", "cases/verdicts", verdict.clone()).status, 403);
     assert_eq!(
@@ -106,6 +116,7 @@ fn cases_are_authorized_masked_and_audited() {
         "the author cannot be forged"
     );
     assert_eq!(send("clerk", "POST", "cases/verdicts", verdict).json()["failed"], 0);
+
     let entry = format!("verdict fraud on case {id}");
     assert!(audit_log(&server).iter().any(|line| line.contains("|clerk|") && line.contains(&entry)));
 }
@@ -129,6 +140,7 @@ fn cases_survive_failover_and_repartitioning_and_expire_with_their_reviews() {
             json!({ "verdict": "fraud", "author": "ann", "cases": cases }),
         );
         assert_eq!(reply["failed"], 2);
+
         Json::from_iter(
             reply["results"].as_array().unwrap().iter().map(|it| json!([it["closed"], it["pending"]])),
         )

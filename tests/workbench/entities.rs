@@ -81,17 +81,22 @@ fn totals_keep_types_and_currencies_apart() {
     order(&server, "c", 8, "7", 30);
     order(&server, "d", 9, "7", 5);
     post_as_admin(&server, "packs/shop/policies/orders/labels", json!({ "labels": [["c", "fraud"]] }));
+
     let found = &get(&server, "entities?key=7")["entities"];
     assert_eq!(pluck(found, "type"), ["account", "device"]);
+
     let totals = &found[1]["totals"];
     assert_eq!(["events", "declined", "fraud"].map(|name| totals[name].clone()), [3, 1, 1]);
     assert_eq!((&totals["labels"], &totals["complete"]), (&json!({ "fraud": 1 }), &json!(true)));
+
     let amounts = ["currency", "total", "declined", "fraud"].map(|name| pluck(&totals["amounts"], name));
     assert_eq!(json!(amounts), json!([["EUR", "USD"], [2030.0, 5.0], [2000.0, 0.0], [30.0, 0.0]]));
+
     for (query, key) in [("007", "7"), ("..%2Fa+b%26%C3%A9", "../a b&é")] {
         let found = &get(&server, &format!("entities?key={query}"))["entities"];
         assert_eq!((pluck(found, "key"), &found[0]["totals"]["events"]), (vec![json!(key)], &json!(1)));
     }
+
     for (query, expected) in [
         ("?key=7&type=acount", "expected one of: account"),
         ("?key=x&type=account", "BIGINT"),
@@ -114,12 +119,14 @@ fn the_timeline_pages_through_equal_timestamps_in_two_packs() {
         order(&server, &format!("o{number}"), number % 5, "p", number * 60);
         let id = format!("r{number}");
         let at = format!("2026-03-02 {:02}:00:00", number - 5);
+
         post_as_admin(
             &server,
             "refunds",
             json!({ "id": id, "buyer": number, "phone": "p", "store": "mall", "at": at }),
         );
     }
+
     for (filter, count) in [
         ("type=device&key=p", 24),
         ("type=merchant&key=mall", 24),
@@ -129,6 +136,7 @@ fn the_timeline_pages_through_equal_timestamps_in_two_packs() {
     ] {
         let all = get(&server, &format!("entities/events?{filter}"))["events"].take();
         assert!(pluck(&all, "at").iter().rev().map(Json::as_str).is_sorted(), "{all}");
+
         let mut paged = Vec::new();
         let mut cursor = Some(String::new());
         while let Some(query) = cursor {
@@ -136,6 +144,7 @@ fn the_timeline_pages_through_equal_timestamps_in_two_packs() {
             paged.extend(pluck(&page["events"], "event_id"));
             cursor = page["next_cursor"].as_str().map(|cursor| format!("&cursor={cursor}"));
         }
+
         assert_eq!((paged.len(), paged), (count, pluck(&all, "event_id")), "{filter}");
     }
 }
@@ -177,14 +186,17 @@ fn large_histories_are_reported_as_partial() {
         "sql",
         json!({ "sql": format!("{insert} VALUES (1, NOW, 'x', 'old', 'mall', 'ACCEPT')") }),
     );
+
     for power in 0..14 {
         let sql = format!("{insert} SELECT buyer + {}, at, id, phone, store, action FROM orders", 1 << power);
         post_as_admin(&server, "sql", json!({ "sql": sql }));
     }
+
     order(&server, "recent", 99_999, "new", 1);
     let totals = &get(&server, "entities?type=merchant&key=mall")["entities"][0]["totals"];
     assert_eq!((&totals["events"], &totals["complete"]), (&json!(5000), &json!(false)));
     assert_eq!(pluck(&get(&server, "entities/events?type=device&key=new")["events"], "event_id"), ["recent"]);
+
     let remedy = "CREATE INDEX orders_of_device ON orders (phone, at);";
     let paths = [
         "entities?key=",
@@ -192,10 +204,13 @@ fn large_histories_are_reported_as_partial() {
         "entities/links?type=device&key=",
         "decisions/about/",
     ];
+
     let warns = || paths.map(|path| get(&server, &format!("{path}unseen")).to_string().contains(remedy));
     assert_eq!(warns(), [true; 4]);
+
     let pack = json!({ "files": { "schema.sql": SCHEMA, "policy.toml": POLICY } });
     assert!(post_as_admin(&server, "packs/shop/check", pack)["findings"].to_string().contains(remedy));
+
     deploy(&server, "shop", &format!("{SCHEMA}{remedy}"), POLICY);
     assert_eq!(warns(), [false; 4]);
 }
@@ -247,6 +262,7 @@ fn blocking_overrides_an_allow_entry_and_survives_failover() {
 fn uuids_tokens_and_addresses_are_blocked_by_points() {
     const UUID: &str = "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11";
     const PAN: &str = "4111111111111111";
+
     let keys = "token_key_file = 'key'";
     let shell = "echo a-key-that-is-long-enough-for-tokens >key";
     let server = Server::with(&Settings { keys, shell, ..Settings::default() });
@@ -266,20 +282,24 @@ fn uuids_tokens_and_addresses_are_blocked_by_points() {
         score = {}
         level = [{ from = 80, level = "H", action = "REJECT" }, { from = 0, level = "L", action = "ACCEPT" }]
     "#;
+
     deploy(&server, "visits", schema, policy);
     let visit = || {
         post_as_admin(&server, "visits", json!({ "who": UUID, "pan": PAN, "ip": "10.0.0.1" }))["action"]
             .take()
     };
     let token = post_as_admin(&server, "tokens", json!({ "numbers": [PAN] }))["tokens"][0].take();
+
     for (entity_type, key) in [("guest", UUID), ("card", token.as_str().unwrap()), ("address", "10.0.0.1")] {
         assert_eq!(visit(), "ACCEPT");
         post_as_admin(&server, "entities/block", one(entity_type, key));
         assert_eq!(visit(), "REJECT", "{entity_type}");
+
         let nodes = &get(&server, &format!("entities/links?type={entity_type}&key={key}"))["nodes"];
         assert_eq!(json!(pluck(nodes, "status")), json!(["blocked", null, null]), "{entity_type}");
         post_as_admin(&server, "entities/reset", one(entity_type, key));
     }
+
     let reply =
         server.request(&server.credentials, "GET", &format!("/api/v1/entities?key={PAN}"), "").unwrap();
     assert!(reply.body.contains("tokenized") && !reply.body.contains(PAN), "{}", reply.body);
@@ -294,6 +314,7 @@ fn personal_keys_and_amounts_are_hidden() {
     post_as_admin(&server, "entities/block", one("account", "7"));
     add_user_with(&server, "clerk", &["REVIEW"]);
     add_user_with(&server, "reader", &["DECISIONS"]);
+
     let read = |name: &str, path: &str| {
         server.request(&user(name), "GET", &format!("/api/v1/entities{path}"), "").unwrap()
     };
@@ -304,13 +325,16 @@ fn personal_keys_and_amounts_are_hidden() {
         assert!(!masked.body.contains("987654321") && !masked.body.contains("secret"), "{}", masked.body);
         assert_eq!(read("clerk", &format!("{path}?type=device&key=secret")).status, 403);
     }
+
     assert_eq!(read("clerk", "?key=secret").body, read("clerk", "?key=wrong").body);
     assert_eq!(read("clerk", "/links?type=account&key=7").json()["complete"], false);
     assert_eq!(["clerk", "reader"].map(|name| read(name, "?key=7").body.contains("blocked")), [true, false]);
+
     for (name, entity_type) in [("clerk", "device"), ("reader", "account")] {
         let body = one(entity_type, "8").to_string();
         assert_eq!(server.request(&user(name), "POST", "/api/v1/entities/block", &body).unwrap().status, 403);
     }
+
     assert_recorded(&server, "personal_read|admin|http 127.0.0.1|linked entities");
     assert_recorded(&server, "change|admin|http 127.0.0.1|done: POST /api/v1/entities/block");
 }

@@ -27,6 +27,7 @@ fn pack(keys: &str) -> Json {
         otherwise = {{ action = 'ALLOW' }}
         rule = [{{ name = 'large', when = 'net_cents > 500', action = 'DENY' }}]"
     );
+
     json!({ "files": { "schema.sql": SCHEMA, "orders.toml": policy } })
 }
 
@@ -55,6 +56,7 @@ fn currency_is_validated_and_published_with_the_policy() {
             server.request(&user("admin"), "POST", "/api/v1/packs/shop", &pack(keys).to_string()).unwrap();
         assert!(reply.status >= 400 && reply.body.contains(error), "{keys}: {}", reply.body);
     }
+
     let metadata = |name: &str| {
         let (_, overview) = get(&server, "viewer", "/api/v1/casework");
         overview["policies"].as_array().unwrap().iter().find(|it| it["policy"] == name).unwrap().clone()
@@ -62,6 +64,7 @@ fn currency_is_validated_and_published_with_the_policy() {
     let money = |name| {
         json!(["currency", "currency_column", "minor_units"].map(|key| metadata(name)["money"][key].take()))
     };
+
     for (keys, expected) in [
         ("money = 'total'", json!([null, null, false])),
         ("money = 'net_cents', currency = 'EUR'", json!(["EUR", null, true])),
@@ -70,6 +73,7 @@ fn currency_is_validated_and_published_with_the_policy() {
         administer(&server, "POST", "/api/v1/packs/shop", &pack(keys));
         assert_eq!(money("orders"), expected, "{keys}");
     }
+
     assert_eq!(money("entry_fraud"), json!(["USD", null, true]));
     assert_eq!(metadata("orders")["actions"][0], json!({ "action": "DENY", "outcome": "reject" }));
     assert_eq!(metadata("orders")["rules"], json!(["large"]));
@@ -86,11 +90,13 @@ fn count(server: &Server, from_us: i64, to_us: i64, interval_s: i64) -> (Totals,
         let path = format!("{ACTIVITY}&from={}&to={to}&interval_s={interval_s}", iso(from_us));
         let (status, part) = get(server, "admin", &path);
         assert_eq!(status, 200, "{part}");
+
         for row in part["totals"].as_array().unwrap() {
             let key = ["at", "source", "outcome"].map(|name| row[name].as_str().unwrap().to_string());
             let total = totals.entry(key).or_default();
             *total = (total.0 + row["count"].as_i64().unwrap(), total.1 + row["amount"].as_i64().unwrap());
         }
+
         to = part["from"].as_str().unwrap().to_string();
         requests = requests + 1;
         if part["partial"] == false {
@@ -114,6 +120,7 @@ fn taps_are_counted_exactly_across_steps_and_partial_responses() {
         let code = if n % 17 == 0 { -1 } else { 1 };
         let outcome = ["block", "reject", "accept"][n as usize % 3];
         rows.push(format!("({}, '{}', {station}, {code}, {n}, {})", n / 5 % 101, iso(at_us), n % 3 - 1));
+
         for (seconds, totals) in expected.iter_mut().filter(|_| code == 1 && range.contains(&at_us)) {
             let key =
                 [iso(at_us - at_us % (*seconds * 1_000_000)), format!("S{station}"), outcome.to_string()];
@@ -145,6 +152,7 @@ fn taps_are_counted_through_a_follower() {
     let follower = (cluster.leader() + 1) % 3;
     let node = &cluster.nodes[follower];
     line::load(node);
+
     let insert = format!("INSERT INTO card_events VALUES (1, {MORNING_MS}000, 4, 1, 250, 1)");
     line::succeed(&mut node.connect(), "@AdHoc", &[insert.into()]);
     let reply = crate::support::http::get(node.http, &format!("{ACTIVITY}&from={}", iso(0))).unwrap();

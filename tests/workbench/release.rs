@@ -13,6 +13,7 @@ fn sample(count: u32) -> Json {
         let text = format!("e{n} {} =u,\"{n} {n} {currency} {label}", 1_500_000_000 + n * 60);
         text.split(' ').map(String::from).collect::<Vec<_>>()
     };
+
     let rows: Vec<_> = (0..count).map(|n| row(n * 7 % count)).collect();
     json!({ "columns": ["id", "at", "customer", "amount", "currency", "is_fraud"], "rows": rows })
 }
@@ -34,6 +35,7 @@ fn set_up(server: &Server, count: u32) -> Json {
     let mut files = post(server, "/generate", &sample(count))["files"].take();
     post(server, "", &json!({ "files": files }));
     assert_eq!(post(server, "/policies/events/import", &sample(count))["imported"], count);
+
     files["events.toml"] =
         files["events.toml"].as_str().unwrap().replace("'amount > ", "'amount > 9 || amount > ").into();
     files
@@ -132,6 +134,7 @@ fn a_generation_problem_names_the_field_and_keeps_the_preview() {
     let mut body = sample(20);
     let taken = administer(&server, "POST", "/api/v1/packs/card/generate", &body);
     assert_eq!(taken["problem"], "table card_events already exists; choose another pack name");
+
     for (options, problem) in [
         (json!({ "entities": ["custmer"] }), "`entities`: the file has no column custmer"),
         (json!({ "time": "a--id" }), "`time`: the file has no column a--id"),

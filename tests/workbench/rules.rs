@@ -35,6 +35,7 @@ when = 'cents < {small}'
 action = 'BLOCK'
 "
     );
+
     json!({ "pays.toml": policy, "schema.sql": SCHEMA })
 }
 
@@ -98,6 +99,7 @@ fn a_draft_remains_until_its_tests_are_deployed() {
     ok(server, "PUT", "/drafts/a", json!({ "files": with_tests, "base": 1 }));
     deploy(server, files(200, 1));
     assert_eq!(ok(server, "GET", "/drafts/a", json!({}))["files"], with_tests);
+
     ok(server, "POST", "", json!({ "files": with_tests, "skip_tests": true }));
     assert_fails(server, "GET", "/drafts/a", json!({}), "has no draft");
 }
@@ -111,9 +113,11 @@ fn drafts_are_bounded_and_audited() {
     assert_recorded(server, "change|admin|http 127.0.0.1|done: PUT /api/v1/packs/shop/drafts/0");
     assert_fails(server, "PUT", "/drafts/large", draft("\n".repeat(600_000)), "1048576");
     assert_fails(server, "PUT", &format!("/drafts/{}", "n".repeat(129)), draft(String::new()), "128 bytes");
+
     for name in 1..200 {
         ok(server, "PUT", &format!("/drafts/{name}"), draft(String::new()));
     }
+
     assert_fails(server, "PUT", "/drafts/200", draft(String::new()), "limit of 200 drafts");
 }
 
@@ -126,10 +130,12 @@ fn version_numbers_are_stable_and_accepted_as_rulesets() {
         programs::run(command.args(["--url", &server.http.to_string()]).current_dir(home.path()))
     };
     assert_eq!([100, 200].map(|limit| deploy(server, files(limit, 1))), [1, 2]);
+
     pay(server, "a", 5);
     ok(server, "POST", "/shadow", json!({ "files": files(999, 1) }));
     assert!(cli("rules rollback shop --to 1").contains("(version 1) is active"));
     assert_eq!([200, 300].map(|limit| deploy(server, files(limit, 1))), [2, 3]);
+
     let history = ok(server, "GET", "/history", json!({}))["history"].take();
     let versions = Json::from_iter(history.as_array().unwrap().iter().map(|entry| entry["version"].clone()));
     assert_eq!(versions, json!([1, 2, null, 1, 2, 3]));
@@ -138,6 +144,7 @@ fn version_numbers_are_stable_and_accepted_as_rulesets() {
     assert_eq!(files(200, 1)["pays.toml"], fs::read_to_string(home.path().join("shop/pays.toml")).unwrap());
     assert!(cli("rules diff shop --against 1").contains("- cents > 100"));
     assert_fails(server, "GET", "/rulesets/4", json!({}), "its latest version is 3");
+
     let roll_back = |version: u32| {
         let headers = format!("Content-Type: application/json\r\nIf-Match: {version}");
         let reply =
@@ -154,6 +161,7 @@ fn edits_locate_errors_add_indexes_and_disable_rules() {
     let edit = |edits: Json| ok(server, "POST", "/edit", json!({ "policy": "pays", "edits": edits }));
     let add =
         |when: &str| json!({ "type": "add_rule", "rule": { "name": "new", "when": when, "action": "DENY" } });
+
     for (when, line, column) in [("ip == \"é\" && cnts > 1", 1, 14), ("ip == 'a\\\\'\n  && cnts > 1", 2, 6)]
     {
         let finding = edit(json!([add(when)]))["policies"][0]["rules"][2]["findings"][0].take();
@@ -162,6 +170,7 @@ fn edits_locate_errors_add_indexes_and_disable_rules() {
             json!(["when", line, column])
         );
     }
+
     let disabled = json!({ "name": "large", "when": "cents > 100", "action": "PARK", "enabled": false });
     let mut edited = edit(json!([
         { "type": "update_rule", "name": "large", "rule": disabled },
@@ -170,6 +179,7 @@ fn edits_locate_errors_add_indexes_and_disable_rules() {
     ]));
     assert_eq!(edited["added_indexes"], json!(["CREATE INDEX pays_of_address ON pays (ip, at)"]));
     assert_eq!(pay(server, "a", 500), "PARK");
+
     deploy(server, edited["files"].take());
     assert_eq!(["b", "c"].map(|id| pay(server, id, 500)), ["PASS", "DENY"]);
 }

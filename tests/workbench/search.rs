@@ -72,6 +72,7 @@ fn search(server: &Server, query: &str, field: &str) -> Vec<String> {
             page["decisions"].as_array().unwrap().iter().map(|it| it[field].as_str().unwrap().to_string()),
         );
         assert_eq!(page["complete"], page["next_cursor"].is_null());
+
         let Some(next) = page["next_cursor"].as_str() else { return found };
         cursor = format!("&cursor={next}");
     }
@@ -81,6 +82,7 @@ fn search(server: &Server, query: &str, field: &str) -> Vec<String> {
 fn totals(server: &Server, query: &str) -> Json {
     let mut report = get(server, &format!("/totals?{query}"));
     assert_eq!(report["complete"], true, "{report}");
+
     report["rows"]
         .as_array_mut()
         .unwrap()
@@ -113,6 +115,7 @@ fn filters_apply_to_pages_totals_and_exports() {
     ] {
         assert_eq!(search(&server, &format!("{query}&limit=1"), "event").concat(), expected, "{query}");
         assert_eq!(String::from_iter(export(&server, "admin", query).iter().map(|row| &row[1])), expected);
+
         if !query.starts_with("from") {
             assert_eq!(
                 totals(&server, query)[0]["count"].as_u64().unwrap_or(0),
@@ -121,6 +124,7 @@ fn filters_apply_to_pages_totals_and_exports() {
             );
         }
     }
+
     let amount = |currency, amount, fraud: Json| {
         json!({ "pack": "shop", "policy": "orders", "currency": currency, "amount": amount,
                 "labeled": fraud, "fraud": fraud })
@@ -130,17 +134,20 @@ fn filters_apply_to_pages_totals_and_exports() {
         "shadow_changed": 1, "amounts": [amount("EUR", 15.75, json!(7.5)), amount("USD", 0.3, json!(0))],
     }]);
     assert_eq!(totals(&server, ""), expected);
+
     let expected = json!([{
         "rule": "large", "action": "DENY", "outcome": "reject", "count": 2, "labeled": 1, "fraud": 1,
         "amounts": [amount("EUR", 15.75, json!(7.5))],
     }]);
     assert_eq!(totals(&server, "group_by=rule,action"), expected);
     assert_eq!(get(&server, "/totals?from=2001-01-01")["complete"], false);
+
     let rows = export(&server, "admin", "pack=shop");
     assert_eq!(
         [&rows[2][10], &rows[2][11], &rows[2][12], &rows[2][13], &rows[3][18]],
         ["7.5", "EUR", "false", "fraud", "'=1+1,\"x\""]
     );
+
     for query in
         "?cursor=1 ?from=x ?from=2031-01-01&to=2030-01-01 ?min_score=101 ?label=:x ?entity_type=buyer \
         /totals?interval=90s /totals?interval=1m&from=2020-01-01 /totals?group_by=x /export?limit=1"
@@ -161,6 +168,7 @@ fn personal_values_cannot_be_read_searched_or_summed() {
     fill(&server);
     add_user_with(&server, "clerk", &["DECISIONS"]);
     add_user_with(&server, "outsider", &["MONITOR"]);
+
     let send = |name, path: &str| {
         server.request(&user(name), "GET", &format!("/api/v1/decisions{path}"), "").unwrap()
     };
@@ -170,16 +178,21 @@ fn personal_values_cannot_be_read_searched_or_summed() {
             [403; 2]
         );
     }
+
     let page = send("clerk", "?rule=large").json()["decisions"][1].take();
     assert_eq!(json!([page["amount"], page["label"], page["is_fraud"]]), json!(["****", "****", null]));
+
     let row = &export(&server, "clerk", "pack=shop")[2];
     assert!([&row[10], &row[13]] == ["****"; 2] && !row.as_slice().contains("secret"), "{row:?}");
+
     let row = send("clerk", "/totals").json()["rows"][0].take();
     assert_eq!(json!([row["count"], row["amounts"], row["fraud"]]), json!([4, [], null]));
+
     for (path, rows) in [("", "decisions"), ("/totals", "rows")] {
         let reply = send("clerk", &format!("{path}?entity=a@secret.example")).json();
         assert!(reply[rows] == json!([]) && reply["warnings"].to_string().contains("PERSONAL"), "{reply}");
     }
+
     assert_eq!(export(&server, "clerk", "entity=s&entity_type=seller").len(), 2);
     wait::until(|| format!("{:?}", audit_log(&server)).contains("an export of decisions").then_some(()))
         .expect("the audit record");
@@ -196,11 +209,13 @@ fn taps_with_equal_times_are_paged_and_exported() {
             format!("({}, '{time}', {}, 1, 250, 1)", number % 40, 1 + number % 3)
         })
         .collect();
+
     post_as_admin(
         &server,
         "sql",
         json!({ "sql": format!("INSERT INTO card_events VALUES {}", rows.join(", ")) }),
     );
+
     let range = format!("from={}&to={}", iso(time_us(100)), iso(time_us(700)));
     let ids = search(&server, &format!("{range}&limit=37"), "id");
     assert_eq!([ids.len(), BTreeSet::from_iter(&ids).len()], [600; 2]);

@@ -15,6 +15,7 @@ fn populate(server: &Server, schema: &str) {
     for (id, cents) in [("b", 250), ("c", 7), ("d", 8)] {
         order(server, id, cents);
     }
+
     post_as_admin(
         server,
         "packs/shop/policies/orders/labels",
@@ -98,6 +99,7 @@ fn views_are_read_only_authorized_and_masked_on_every_port() {
     add_user_with(&server, "reader", &["SQLREAD"]);
     add_user_with(&server, "viewer", &["SQLREAD", "DECISIONS"]);
     add_user_with(&server, "clerk", &["SQLREAD", "REVIEW"]);
+
     for (name, sql, expected) in [
         ("reader", "SELECT COUNT(*) FROM decisions", "[[0]]"),
         ("reader", "SELECT (SELECT COUNT(*) FROM tollgate.decisions)", "DECISIONS"),
@@ -121,23 +123,29 @@ fn views_are_read_only_authorized_and_masked_on_every_port() {
         let found = query(&server, name, sql);
         assert!(found.contains(expected), "{sql}: {found}");
     }
+
     let mut volt = server.connect();
     let mut postgres = PostgresClient::log_in(server.postgres, "clerk", &user("clerk").password).unwrap();
     let listed =
         postgres.query("SELECT table_name FROM information_schema.tables WHERE table_schema = 'tollgate'");
     let page = "docs/reference/system-views.md";
     let reference = documents::read(page);
+
     for view in tollgate_casework::system_views::definitions() {
         let sql = format!("SELECT * FROM tollgate.{}", view.name);
         assert_eq!(ad_hoc::rows(&mut volt, &sql)[0].len(), view.columns.len());
+
         let rows = postgres.query(&sql);
         assert!(listed.contains(view.name) && rows.contains("shop") && !rows.contains('@'), "{rows}");
+
         for (name, _) in view.columns.iter() {
             assert!(reference.contains(&format!("`{name}`")), "{name}");
         }
     }
+
     for sql in documents::blocks(page, "sql").iter() {
         drop(ad_hoc::rows(&mut volt, sql));
     }
+
     wait::until(|| audit_log(&server).concat().find("TOLLGATE_CASES")).expect("the read is audited");
 }

@@ -84,6 +84,7 @@ impl Endpoint {
                 |prefix| head.iter().find_map(|line| line.strip_prefix::<&str>(prefix)?.split(' ').next());
             let status = field("POST /")?.parse().ok()?;
             let mut body = vec![0; field("content-length: ")?.parse().ok()?];
+
             socket.read_exact(&mut body).ok()?;
             requests.lock().push((
                 status,
@@ -94,6 +95,7 @@ impl Endpoint {
                 unanswered.push(socket);
                 return None;
             }
+
             // The body exceeds the amount that the server reads.
             let body = " ".repeat(70_000);
             write!(
@@ -102,6 +104,7 @@ impl Endpoint {
             )
             .ok()
         };
+
         std::thread::spawn(move || {
             listener.incoming().flatten().for_each(|it| _ = serve(BufReader::new(it)))
         });
@@ -260,9 +263,11 @@ fn undelivered_messages_survive_failover_trimming_and_repartitioning() {
         post_as_admin(server, "webhooks/app", json!({ "url": endpoint.url(status), "enabled": true }));
         post_as_admin(server, "webhooks/app/retry", json!({}));
         wait_for(server, "app", json!({ "status": "active", "pending": 0, "dropped": 0 }));
+
         let received = endpoint.received(status);
         let events = BTreeSet::from_iter(received.values().map(|it| it["data"]["event_id"].as_str()));
         assert_eq!((received.len(), events.len()), (13, 13));
+
         for (id, body) in endpoint.received(500).into_iter().chain(endpoint.received(0)) {
             assert_eq!(received[&id], body, "every attempt has the same ID and body");
         }

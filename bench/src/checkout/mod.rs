@@ -49,11 +49,13 @@ pub(crate) fn run(args: &CheckoutArgs, samples: &mut Samples) -> Result<()> {
     let timed = workload.take(&workload::TIMED, args.checkouts);
     let mut tollgate = None;
     let mut peers = Vec::new();
+
     for &kind in &args.contenders {
         let name = kind.name();
         let system = System::start(kind, &args.tollgate.options())?;
         eprintln!("{name}: {}; verifying {} responses", system.version(), verified.len());
         verify(&system, &verified).with_context(|| format!("verifying {name}"))?;
+
         let connections = args.connections.unwrap_or(system.connections());
         let rate = measure(name, &system, connections, &timed, samples)
             .with_context(|| format!("measuring {name}"))?;
@@ -62,9 +64,11 @@ pub(crate) fn run(args: &CheckoutArgs, samples: &mut Samples) -> Result<()> {
             _ => peers.push(rate),
         }
     }
+
     if let Some((tollgate, peer)) = tollgate.zip(peers.into_iter().reduce(f64::max)) {
         samples.record_values(&[("decisions per CPU-second, Tollgate / best peer", tollgate / peer)]);
     }
+
     Ok(())
 }
 
@@ -75,6 +79,7 @@ fn verify(system: &System, checkouts: &[Checkout]) -> Result<()> {
     if let Some((index, response)) = send(system, connection, checkouts)?.1.first() {
         bail!("request {index} returned {response}: {:?}", checkouts[*index]);
     }
+
     let reused = Checkout { card: "another".to_owned(), ..checkouts[0].clone() };
     ensure!(send(system, connection, &[reused])?.0.tally.counts.failed == 1, "a reused ID was accepted");
     Ok(())
@@ -95,24 +100,28 @@ fn measure(
     let start = cpu_seconds();
     let (result, different) = send(system, &mut connections, checkouts)?;
     let responded = cpu_seconds();
+
     system.checkpoint()?;
     let end = cpu_seconds();
     let decisions = checkouts.len() as f64;
     if let Some(error) = &result.tally.first_failure {
         bail!("{} requests failed, the first with: {error}", result.tally.counts.failed);
     }
+
     let different_percent = 100.0 * different.len() as f64 / decisions;
     ensure!(
         different_percent <= DIFFERENT_PERCENT_MAX,
         "{different_percent:.1}% of the responses differ from the model"
     );
     ensure!(end > start, "the CPU time is too short to measure; increase --checkouts");
+
     let rate = decisions / (end - start);
     let cost = [
         ("Decisions per CPU-second", rate),
         ("CPU µs/decision", 1e6 / rate),
         ("Of which final checkpoint", (end - responded) * 1e6 / decisions),
     ];
+
     samples.record("Server CPU", name, &cost);
     let load = [
         ("Decisions/s", result.per_second()),
@@ -120,6 +129,7 @@ fn measure(
         ("Connections", count.into()),
         ("Differ from sequential order %", different_percent),
     ];
+
     samples.record("Saturated", name, &load);
     samples.versions.insert(name.to_owned(), system.version());
     Ok(rate)
@@ -141,6 +151,7 @@ fn send(
             different.push((index as usize, String::from_utf8_lossy(reply.message).into_owned()));
         }
     })?;
+
     Ok((result, different))
 }
 

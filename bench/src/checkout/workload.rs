@@ -64,6 +64,7 @@ impl Workload {
                 self.checkout(traffic)
             });
         }
+
         requests
     }
 
@@ -84,14 +85,17 @@ impl Workload {
         } else {
             format!("device{number:06}")
         };
+
         let card = format!("card{number:08}");
         let merchant = format!("shop{:06}", self.zipf(traffic.merchants));
         let cents = 100 * (1 + self.random.below(200));
         let at_ms = self.now_ms;
         let expected = self.decide(&card, &device, &merchant, cents);
+
         for key in [&card, &device, &merchant] {
             self.histories.entry(key.clone()).or_default().push((at_ms, cents, number));
         }
+
         Checkout {
             id: format!("{:016x}", self.random.next_u64()),
             card,
@@ -114,6 +118,7 @@ impl Workload {
             BTreeSet::from_iter(within(device, 60).map(|(.., card)| card)).len() >= 4,
             cents > 15_000 && within(merchant, 1).count() >= 20,
         ];
+
         let matched = RULES.into_iter().zip(matches).filter_map(|(rule, is_match)| is_match.then_some(rule));
         let (rules, actions): (Vec<_>, Vec<_>) = matched.unzip();
         serde_json::json!({ "action": actions.first().unwrap_or(&"ACCEPT"), "rules": rules }).to_string()
@@ -131,6 +136,7 @@ mod tests {
             let hits = requests.iter().filter(|request| request.expected.contains(rule)).count();
             assert!((100..2_000).contains(&hits), "{rule} matches {hits} times");
         }
+
         assert!(BTreeSet::from_iter(requests.iter().map(|request| &request.id)).len() < 2_980);
         assert!(requests.iter().any(|request| request.at_ms > START_MS + 90 * MINUTE_MS));
     }

@@ -43,6 +43,7 @@ impl LocalCluster {
         let library = directory.path().join("slow_disk.so");
         std::fs::write(&source, include_str!("slow_disk.c"))?;
         process::run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source))?;
+
         let seeds: Vec<_> = ports.iter().map(|port| format!("{host}:{}", port.port())).collect();
         let mut nodes = Vec::new();
         let mut sync_delays = Vec::new();
@@ -50,6 +51,7 @@ impl LocalCluster {
             let delay = directory.path().join(format!("delay-{number}"));
             sync_delays.push(File::create(&delay)?);
             sync_delays[number].set_len(4)?;
+
             let mut node = Tollgate::start(options, "sync", Purpose::Speed)?;
             node.stop();
             std::fs::remove_dir_all(node.data_dir())?;
@@ -60,9 +62,11 @@ impl LocalCluster {
             if number == 0 {
                 node.init_cluster()?;
             }
+
             node.restart()?;
             nodes.push(node);
         }
+
         Ok(LocalCluster { nodes, sync_delays, _directory: directory })
     }
 
@@ -78,6 +82,7 @@ impl LocalCluster {
                 .all(is_healthy)
                 .then(|| self.nodes.iter().position(leads_healthy_cluster))
                 .flatten();
+
             leader.is_some()
         });
         ensure!(
@@ -85,6 +90,7 @@ impl LocalCluster {
             "timed out waiting for a healthy cluster:\n{}",
             self.nodes.iter().map(Tollgate::log_tail).collect::<Vec<_>>().join("\n\n")
         );
+
         leader.context("the cluster has no leader")
     }
 

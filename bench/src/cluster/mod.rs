@@ -50,6 +50,7 @@ pub(crate) fn run(plan: &Plan, options: &Options, samples: &mut Samples) -> anyh
     let single_rate = run.fill("one node", &mut single, 0)?;
     run.latency("one node", &single[0])?;
     drop(single);
+
     let mut cluster = LocalCluster::start(options)?;
     let leader = cluster.leader()?;
     let rate = run.fill("three nodes", &mut cluster.nodes, leader)?;
@@ -60,6 +61,7 @@ pub(crate) fn run(plan: &Plan, options: &Options, samples: &mut Samples) -> anyh
     run.measure_outages(&mut cluster)?;
     drop(cluster);
     run.measure_network_partition(options)?;
+
     run.idle(&LocalCluster::start(&Options { partitions: Some(16), ..options.clone() })?)
 }
 
@@ -73,6 +75,7 @@ impl Run<'_> {
         for failure in tally.first_failure.iter() {
             eprintln!("first failure: {failure}");
         }
+
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| tally.latency_ms(quantile));
         self.samples.record_latency(table, row, [p50, p99, p999, tally.max_latency_ms()]);
         self.samples.record(table, row, &[("Errors", tally.counts.failed as f64)]);
@@ -84,6 +87,7 @@ impl Run<'_> {
         self.stream = TapStream::new(seed, population);
         nodes[leader].load(population)?;
         machine::settle()?;
+
         let before = cpu_seconds(nodes);
         let rate = self.saturate(&nodes[leader], taps)?;
         self.samples.record("Saturated", name, &[("Decisions/s", rate)]);
@@ -91,6 +95,7 @@ impl Run<'_> {
             let column = if node == leader { "Leader CPU µs/call" } else { "Follower CPU µs/call" };
             self.samples.record("Saturated", name, &[(column, (after - before) * 1e6 / taps as f64)]);
         }
+
         Ok(rate)
     }
 
@@ -108,6 +113,7 @@ impl Run<'_> {
         work: impl FnOnce() -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<OpenResult> {
         const MARGIN: Duration = Duration::from_millis(200);
+
         std::thread::scope(|scope| {
             let worker = scope.spawn(|| {
                 clock::pause(MARGIN);
@@ -120,6 +126,7 @@ impl Run<'_> {
                 &mut || self.stream.next_tap(),
                 &mut connections,
             );
+
             worker.join().expect("worker thread panicked").and(result)
         })
     }
@@ -141,6 +148,7 @@ impl Run<'_> {
             disk_ms = slowest_ms;
             outcome
         })?;
+
         self.record_latency("Operation", row, &result);
         self.samples.record("Operation", row, &[("Duration s", seconds), ("Max disk sync ms", disk_ms)]);
         Ok(result)
@@ -163,17 +171,21 @@ impl Run<'_> {
             self.latency(&format!("20 ms sync delay on {role}"), &cluster.nodes[leader])?;
             cluster.delay_syncs((leader + offset) % 3, 0)?;
         }
+
         Ok(())
     }
 
     fn measure_multi_partition(&mut self, cluster: &LocalCluster) -> anyhow::Result<()> {
         const TAPS_RATE: f64 = 100_000.0;
+
         let leader = &cluster.nodes[cluster.leader()?];
         let seconds = self.plan.seconds;
         leader.sql(TRANSFER)?;
+
         let result =
             self.send_during(history::connections(leader)?, TAPS_RATE, || leader.transfer(1_000.0, seconds))?;
         self.record_latency("100,000 taps/s", "with 1,000 multi-partition transfers/s", &result);
+
         let add_column = || {
             leader.sql("ALTER TABLE cards ADD COLUMN note INTEGER DEFAULT 0").and(cluster.leader().map(drop))
         };
@@ -200,6 +212,7 @@ impl Run<'_> {
                 cluster.delay_syncs(leader, 0)
             },
         )?;
+
         // Without snapshots, each restart would replay the whole write-ahead log.
         cluster.take_snapshots()?;
         self.measure_outage("SIGKILL of the leader", kills, cluster, |cluster, leader| {
@@ -215,6 +228,7 @@ impl Run<'_> {
         let leader = cluster.leader()?;
         cluster.nodes[leader].load(self.plan.history.population)?;
         machine::settle()?;
+
         self.measure_outage(
             "network partition isolates the leader",
             self.plan.kills.div_ceil(5),
@@ -252,6 +266,7 @@ impl Run<'_> {
         clock::pause(Duration::from_secs_f64(self.plan.seconds));
         let before = cpu_seconds(&cluster.nodes);
         clock::pause(Duration::from_secs_f64(self.plan.seconds));
+
         let used = cpu_seconds(&cluster.nodes).into_iter().zip(before).map(|(after, before)| after - before);
         let max_percent = used.fold(0.0, f64::max) * 100.0 / self.plan.seconds;
         self.samples

@@ -19,20 +19,24 @@ impl Run<'_> {
         cluster.take_snapshots()?;
         self.samples.record("Saturated", "three nodes, before the restarts", &[("Decisions/s", 2.0 * rate)]);
         self.baseline(cluster, rate)?;
+
         let leader = cluster.leader()?;
         self.restart("SIGKILL of a follower", cluster, [(leader + 1) % 3, leader], rate, Tollgate::kill)?;
         let wipe: StopFn = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
         let leader = cluster.leader()?;
         self.restart("a follower loses its disk", cluster, [(leader + 1) % 3, leader], rate, wipe)?;
+
         let stop: StopFn = |node| {
             node.stop();
             Ok(())
         };
         let leader = cluster.leader()?;
+
         for (name, offset) in [("a follower", 1), ("a follower", 2), ("the leader", 0)] {
             let node = (leader + offset) % 3;
             self.restart(&format!("rolling restart: {name}"), cluster, [node, (node + 1) % 3], rate, stop)?;
         }
+
         Ok(())
     }
 
@@ -45,6 +49,7 @@ impl Run<'_> {
             clock::pause(Duration::from_secs_f64(seconds));
             Ok(())
         };
+
         self.record_during("half load, no fault", connections, rate, wait).map(drop)
     }
 
@@ -64,6 +69,7 @@ impl Run<'_> {
             cluster.nodes[victim].restart()?;
             cluster.leader().map(drop)
         };
+
         self.record_during(&format!("half load, {name}"), connections, rate, restart).map(drop)
     }
 }

@@ -29,6 +29,7 @@ pub(crate) fn run(
     let mut run = Run { plan: &plan, stream, samples };
     let mut cluster = LocalCluster::start(options)?;
     let leader = cluster.leader()?;
+
     run.fill("three nodes", &mut cluster.nodes, leader)?;
     // docs/operations/upgrade.md recommends a snapshot before an upgrade.
     cluster.take_snapshots()?;
@@ -38,6 +39,7 @@ pub(crate) fn run(
         decisions += result.tally.counts.total() - result.tally.counts.failed;
         anyhow::Ok(())
     };
+
     step(
         "before the upgrade".to_owned(),
         history::connections(&cluster.nodes[cluster.leader()?])?,
@@ -46,11 +48,13 @@ pub(crate) fn run(
             Ok(())
         },
     )?;
+
     for number in (0..3).rev() {
         let role = if cluster.leader()? == number { "the leader" } else { "a follower" };
         // Clients stay connected to a node while it drains.
         let node = &cluster.nodes[number];
         step(format!("drain {role}"), history::connections(node)?, &mut || node.drain(DRAIN))?;
+
         let connections = history::connections(&cluster.nodes[(number + 1) % 3])?;
         step("restart a node and wait for readiness".to_owned(), connections, &mut || {
             cluster.nodes[number].stop();
@@ -58,6 +62,7 @@ pub(crate) fn run(
             cluster.leader().map(|_| clock::pause(READY_FOR))
         })?;
     }
+
     history::wait_for_taps(&cluster.nodes[cluster.leader()?], decisions)?;
     Ok(())
 }

@@ -36,6 +36,7 @@ impl Null {
         let port = free_port()?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("null-server").arg(port.to_string());
+
         let mut server = Server::start(&mut command, &directory.path().join("null.log"))?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         server.wait_for_port(address, Duration::from_secs(10))?;
@@ -82,6 +83,7 @@ struct Caller {
 /// Runs the null server until the process is killed.
 pub(crate) fn serve(port: u16) -> anyhow::Result<()> {
     use std::os::fd::AsRawFd;
+
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).context("listening")?;
     listener.set_nonblocking(true)?;
     let mut callers: Vec<Caller> = Vec::new();
@@ -90,6 +92,7 @@ pub(crate) fn serve(port: u16) -> anyhow::Result<()> {
         for caller in &callers {
             interests.push(Interest::new(caller.socket.as_raw_fd(), caller.written < caller.out.len()));
         }
+
         poll::wait(&mut interests, 1_000_000_000)?;
         // Drop connections that have failed or closed.
         callers.retain_mut(|caller| caller.process().is_ok());
@@ -111,12 +114,14 @@ impl Caller {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
         }
+
         let mut at = 0;
         if !self.logged_in && self.filled >= login_request().len() {
             at = login_request().len();
             self.logged_in = true;
             self.out.extend_from_slice(&encode_login_reply("null"));
         }
+
         let mut response = encode_tap_reply(0, true, "Remaining Balance: 12.50");
         while self.logged_in && self.filled - at >= TAP_BYTES {
             let handle = &self.input[at + HANDLE_AT..at + HANDLE_AT + 8];
@@ -124,6 +129,7 @@ impl Caller {
             self.out.extend_from_slice(&response);
             at += TAP_BYTES;
         }
+
         self.input.copy_within(at..self.filled, 0);
         self.filled -= at;
         match self.socket.write(&self.out[self.written..]) {
@@ -131,10 +137,12 @@ impl Caller {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
         }
+
         if self.written == self.out.len() {
             self.out.clear();
             self.written = 0;
         }
+
         Ok(())
     }
 }

@@ -61,18 +61,22 @@ impl Postgres {
         if let Some((user_id, group_id)) = identity {
             std::os::unix::fs::chown(directory.path(), Some(user_id), Some(group_id))?;
         }
+
         let data = directory.path().join("data");
         initialize(&binary.with_file_name("initdb"), &data, identity)?;
         let port = free_port()?;
         let mut command = Command::new(&binary);
         as_user(&mut command, identity).current_dir(directory.path()).arg("-D").arg(&data);
         command.arg("-p").arg(port.to_string()).args(["-h", "127.0.0.1"]);
+
         for setting in SETTINGS {
             command.args(["-c", setting]);
         }
+
         let mut server = Server::start(&mut command, &directory.path().join("postgres.log"))?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         server.wait_for_port(address, START_LIMIT)?;
+
         let started = Self { server, _directory: directory, address, version };
         // PostgreSQL opens its port before it accepts sessions.
         if !clock::wait_until(START_LIMIT, || started.session().is_ok()) {
@@ -81,6 +85,7 @@ impl Postgres {
                 started.server.log_tail()
             );
         }
+
         Ok(started)
     }
 
@@ -127,6 +132,7 @@ impl Contender for Postgres {
                 format!("INSERT INTO stations VALUES ({}, '{}', {FARE_CENTS})", station.id, station.name);
             exchange(&mut session, &query(&sql))?;
         }
+
         let mut cards = population.all_cards().peekable();
         while cards.peek().is_some() {
             let rows: Vec<String> = cards
@@ -149,9 +155,11 @@ impl Contender for Postgres {
                 .collect();
             exchange(&mut session, &query(&format!("INSERT INTO cards VALUES {}", rows.join(","))))?;
         }
+
         for sql in ["VACUUM ANALYZE", "CHECKPOINT"] {
             exchange(&mut session, &query(sql)).context("vacuuming and checkpointing after the load")?;
         }
+
         Ok(())
     }
 
@@ -178,10 +186,12 @@ fn exchange(socket: &mut TcpStream, request: &[u8]) -> anyhow::Result<()> {
         if filled == input.len() {
             input.resize(input.len() * 2, 0);
         }
+
         match socket.read(&mut input[filled..])? {
             0 => bail!("PostgreSQL closed the connection: {}", String::from_utf8_lossy(&input[..filled])),
             count => filled += count,
         }
+
         if let Some((_, result)) = until_ready(&input[..filled])? {
             return result.map_err(anyhow::Error::msg);
         }
@@ -194,6 +204,7 @@ fn find_server() -> anyhow::Result<PathBuf> {
         .map(|entries| entries.flatten().map(|entry| entry.path()).collect())
         .unwrap_or_default();
     versions.sort();
+
     let mut candidates: Vec<PathBuf> = versions.iter().rev().map(|path| path.join("bin/postgres")).collect();
     candidates.push(PathBuf::from("postgres"));
     match find_binary(&candidates) {
@@ -209,6 +220,7 @@ fn server_identity() -> anyhow::Result<Option<(u32, u32)>> {
     if unsafe { libc::geteuid() } != 0 {
         return Ok(None);
     }
+
     for name in ["postgres", "nobody"] {
         let name = CString::new(name).expect("the names contain no NUL byte");
         // SAFETY: `name` is a C string that outlives the call. The result is null or points to static storage
@@ -218,6 +230,7 @@ fn server_identity() -> anyhow::Result<Option<(u32, u32)>> {
             return Ok(Some((entry.pw_uid, entry.pw_gid)));
         }
     }
+
     bail!("PostgreSQL cannot run as root; create a user named postgres or nobody")
 }
 
@@ -232,6 +245,7 @@ fn initialize(initdb: &Path, data: &Path, identity: Option<(u32, u32)>) -> anyho
     let mut command = Command::new(initdb);
     as_user(&mut command, identity).current_dir("/").arg("-D").arg(data);
     command.args(["-U", USER, "--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync"]);
+
     let output = command.output().with_context(|| format!("running {}", initdb.display()))?;
     ensure!(output.status.success(), "initdb failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
@@ -248,6 +262,7 @@ mod tests {
         let population = Population { cards: 600 };
         let mut postgres = Postgres::start().unwrap();
         postgres.load(population).unwrap();
+
         // The fraud rules only match after a card has tapped several times.
         let counts = verify::run(&postgres, population, 3, 6_000).unwrap();
         assert!(counts.fraud > 0 && counts.failed > 0, "{counts:?}");

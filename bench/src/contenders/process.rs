@@ -31,6 +31,7 @@ pub(crate) fn find_binary(candidates: &[PathBuf]) -> Option<PathBuf> {
 /// while the server restarts.
 pub(crate) fn free_port() -> anyhow::Result<u16> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
+
     let next =
         |_| (22_000 + (std::process::id() * 64 + TRIED.fetch_add(1, Ordering::Relaxed)) % 10_000) as u16;
     (0..10_000)
@@ -56,6 +57,7 @@ pub(crate) fn run(command: &mut Command) -> anyhow::Result<String> {
         last_lines(&stdout),
         last_lines(&stderr)
     );
+
     Ok(stdout)
 }
 
@@ -80,6 +82,7 @@ impl Server {
             .stderr(log)
             .spawn()
             .with_context(|| format!("starting {}", command.get_program().display()))?;
+
         Ok(Self { child, log_path: log_path.to_owned() })
     }
 
@@ -98,6 +101,7 @@ impl Server {
             exit_status = self.child.try_wait().ok().flatten();
             exit_status.is_some() || TcpStream::connect(address).is_ok()
         });
+
         match exit_status {
             Some(status) => bail!("the server exited during startup ({status}):\n{}", self.log_tail()),
             None if !ready => {

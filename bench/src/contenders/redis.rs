@@ -43,14 +43,17 @@ impl Redis {
         let Some(binary) = find_binary(&[PathBuf::from("redis-server")]) else {
             bail!("redis-server is not installed; on Debian: apt-get install redis-server");
         };
+
         let version = Command::new(&binary).arg("--version").output().context("reading the Redis version")?;
         let version = String::from_utf8_lossy(&version.stdout).into_owned();
         let version = version.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or("?");
         let directory = tempfile::Builder::new().prefix("bench-redis-").tempdir()?;
         let port = free_port()?;
         let mut command = Command::new(&binary);
+
         command.arg("--port").arg(port.to_string()).args(["--bind", "127.0.0.1"]);
         command.arg("--dir").arg(directory.path());
+
         // Disable optional overhead: RDB snapshots, the slow log and latency histograms.
         command.args(["--save", "", "--slowlog-log-slower-than", "-1", "--latency-tracking", "no"]);
         match persistence {
@@ -58,6 +61,7 @@ impl Redis {
             Persistence::EverySecond => command.args(["--appendonly", "yes", "--appendfsync", "everysec"]),
             Persistence::Always => command.args(["--appendonly", "yes", "--appendfsync", "always"]),
         };
+
         let mut server = Server::start(&mut command, &directory.path().join("redis.log"))?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         server.wait_for_port(address, Duration::from_secs(20))?;
@@ -79,6 +83,7 @@ impl Contender for Redis {
             Persistence::EverySecond => "AOF, appendfsync everysec",
             Persistence::Always => "AOF, appendfsync always",
         };
+
         let form = match self.form {
             Form::Packed => "one packed argument",
             Form::Plain => "five arguments, two columns",
@@ -99,9 +104,11 @@ impl Contender for Redis {
             let arguments = [id.as_bytes(), fare.as_bytes(), station.name.as_bytes()];
             loader.command(&[&[b"FCALL".as_slice(), b"PutStation", b"0"], &arguments[..]].concat())?;
         }
+
         for card in population.all_cards() {
             loader.command(&[b"SET", format!("c:{}", card.id).as_bytes(), &packed(&card)])?;
         }
+
         loader.finish()
     }
 
@@ -154,19 +161,23 @@ impl Loader {
         self.out.clear();
         let mut input = vec![0u8; 64 * 1024];
         let mut filled = 0;
+
         while self.waiting > 0 {
             match self.socket.read(&mut input[filled..]).context("loading Redis")? {
                 0 => bail!("Redis closed the connection during loading"),
                 count => filled += count,
             }
+
             let mut at = 0;
             while let Some(used) = simple_reply(&input[at..filled])? {
                 at += used;
                 self.waiting -= 1;
             }
+
             input.copy_within(at..filled, 0);
             filled -= at;
         }
+
         Ok(())
     }
 }

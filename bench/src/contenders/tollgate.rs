@@ -75,6 +75,7 @@ impl Tollgate {
             let path = options.tollgate_binary.display();
             bail!("{path} not found; run `cargo build --release` or pass --tollgate");
         };
+
         let version = Command::new(&binary).arg("-V").output().context("reading the Tollgate version")?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
         let directory = tempfile::Builder::new().prefix("bench-tollgate-").tempdir_in(&options.directory)?;
@@ -82,6 +83,7 @@ impl Tollgate {
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let kafka = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let mut config = String::new();
+
         writeln!(config, "data_dir = {:?}", directory.path().join("data"))?;
         if let Some(partitions) = options.partitions {
             writeln!(config, "partitions = {partitions}")?;
@@ -89,12 +91,14 @@ impl Tollgate {
         if let Some(executors) = options.executors {
             writeln!(config, "executors = {executors}")?;
         }
+
         writeln!(config, "durability = {durability:?}\n\n[listen]\nvolt = \"{volt}\"\nhttp = \"{http}\"")?;
         writeln!(config, "kafka = \"{kafka}\"")?;
         writeln!(config, "\n[kafka]\nauto_create_topics = true\ntopic_partitions = 8")?;
         if purpose == Purpose::State {
             writeln!(config, "\n[snapshot]\nlog_bytes = {UNREACHABLE_LOG_BYTES}")?;
         }
+
         std::fs::write(directory.path().join("tollgate.toml"), config)?;
         let server = launch(&binary, directory.path(), volt, &[])?;
         Ok(Self {
@@ -176,6 +180,7 @@ impl Tollgate {
             loader.call("Transfer", &cards)?;
             loader.socket.write_all(&std::mem::take(&mut loader.out))?;
         }
+
         loader.finish()
     }
 
@@ -189,9 +194,11 @@ impl Tollgate {
         let mut chunk = [0; 4096];
         socket.set_read_timeout(Some(Duration::from_secs(60)))?;
         socket.write_all(&post(path, body))?;
+
         loop {
             let bytes = socket.read(&mut chunk)?;
             ensure!(bytes > 0, "{path}: the node closed the connection");
+
             response.extend_from_slice(&chunk[..bytes]);
             if let Some((_, reply)) = HttpCodec.decode_reply(&response)? {
                 ensure!(
@@ -232,6 +239,7 @@ impl Tollgate {
             "--http",
             &self.http.to_string(),
         ]);
+
         let output = command.output().context("starting tollgate rules")?;
         let [response, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
         anyhow::ensure!(output.status.success(), "tollgate rules {}: {error}{response}", args[0]);
@@ -260,6 +268,7 @@ fn launch(
     let mut command = Command::new(binary);
     command.envs(environment.iter().cloned());
     command.arg("serve").arg("--config").arg(directory.join("tollgate.toml"));
+
     let mut server = Server::start(&mut command, &directory.join("tollgate.log"))?;
     server.wait_for_port(volt, START_LIMIT)?;
     Ok(server)
@@ -284,9 +293,11 @@ impl Contender for Tollgate {
                 loader.call("stations.insert", &parameters)?;
             }
         }
+
         for card in population.all_cards() {
             load_card(&mut loader, &card)?;
         }
+
         loader.finish()
     }
 
@@ -309,6 +320,7 @@ pub(crate) fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
     socket.set_nodelay(true)?;
     socket.set_read_timeout(Some(START_LIMIT))?;
     socket.write_all(&login_request()).context("logging in")?;
+
     let mut input = [0u8; 4096];
     let mut filled = 0;
     loop {
@@ -316,6 +328,7 @@ pub(crate) fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
             0 => bail!("Tollgate closed the connection during the login"),
             count => filled += count,
         }
+
         if login_reply(&input[..filled])?.is_some() {
             socket.set_read_timeout(None)?;
             return Ok(socket);
@@ -352,6 +365,7 @@ fn load_card(loader: &mut Loader, card: &Card) -> anyhow::Result<()> {
         Parameter::Text(&email),
         Parameter::TinyInt(card.notify as i8),
     ];
+
     loader.call("cards.insert", &parameters)
 }
 
@@ -395,15 +409,18 @@ impl Loader {
                 0 => bail!("Tollgate closed the connection during loading"),
                 count => self.filled += count,
             }
+
             let mut at = 0;
             while let Some((used, result)) = call_reply(&self.input[at..self.filled])? {
                 first_error = first_error.or(result.err());
                 at += used;
                 self.waiting -= 1;
             }
+
             self.input.copy_within(at..self.filled, 0);
             self.filled -= at;
         }
+
         first_error.map_or(Ok(()), |text| Err(anyhow::Error::msg(text).context("loading Tollgate")))
     }
 }

@@ -30,6 +30,7 @@ impl Broker {
     pub(super) fn start() -> anyhow::Result<Broker> {
         let jars = PathBuf::from(JARS);
         ensure!(jars.join("installed").exists(), "Kafka broker not found in {JARS}; run `cargo xtask tools`");
+
         let directory = tempfile::Builder::new().prefix("bench-kafka-").tempdir()?;
         let address = SocketAddr::from(([127, 0, 0, 1], free_port()?));
         let controller = SocketAddr::from(([127, 0, 0, 1], free_port()?));
@@ -45,10 +46,12 @@ impl Broker {
              group.initial.rebalance.delay.ms=0\n",
             directory.path().join("data").display()
         );
+
         fs::write(&properties, text)?;
         run(java(&jars)
             .args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"])
             .arg(&properties))?;
+
         let mut command = java(&jars);
         command.arg("kafka.Kafka").arg(&properties);
         let mut server = Server::start(&mut command, &directory.path().join("log"))?;
@@ -65,6 +68,7 @@ impl Broker {
         if !setting.is_empty() {
             command.args(["--config", setting]);
         }
+
         run(&mut command)?;
         Ok(())
     }

@@ -54,6 +54,7 @@ fn catch_up(node: &mut Tollgate) -> anyhow::Result<Measurement> {
     let rate = (BACKLOG_ROWS - first.acknowledged) as f64 * 1e9 / (done_ns - first_ns) as f64;
     let start_s = (first_ns - launched_ns) as f64 / 1e9;
     let done_s = (done_ns - launched_ns) as f64 / 1e9;
+
     eprintln!(
         "kafka: tollgate: export: node ready after {start_s:.1} s with {} rows exported; backlog empty \
          after {done_s:.1} s",
@@ -74,10 +75,12 @@ fn steady(node: &Tollgate) -> anyhow::Result<Measurement> {
             max_lag_rows = max_lag_rows.max(exports::progress(http)?.lag_rows);
             clock::pause(SAMPLE_INTERVAL);
         }
+
         let last_lag_rows = exports::progress(http)?.lag_rows;
         producer.join().map_err(|_| anyhow!("producer thread panicked"))??;
         Ok(Lag { max_lag_rows: max_lag_rows.max(last_lag_rows), last_lag_rows })
     })?;
+
     let done_ns = wait_for(http, BACKLOG_ROWS + STEADY_ROWS)?;
     let rate = STEADY_ROWS as f64 * 1e9 / (done_ns - start_ns) as f64;
     Ok(Measurement::new("tollgate", "export, steady", STEADY_ROWS, rate).with_lag(lag))
@@ -93,9 +96,11 @@ fn wait_for(http: SocketAddr, rows: u64) -> anyhow::Result<u64> {
             progress.acknowledged <= rows,
             "more rows were acknowledged than the {rows} written: {progress:?}"
         );
+
         if progress.acknowledged == rows {
             return Ok(now_ns);
         }
+
         ensure!(now_ns - start_ns < ARRIVAL_LIMIT_NS, "timed out waiting for the export: {progress:?}");
         clock::pause(SAMPLE_INTERVAL / 5);
     }

@@ -19,6 +19,7 @@ impl Generator {
             .find(|directory| directory.join("src/librdkafka.a").exists())
             .context("cannot find Cargo's build of librdkafka; run bench from the target directory")?
             .join("examples");
+
         let program = examples.join("rdkafka_performance");
         if !program.exists() {
             let mut make = Command::new("make");
@@ -27,6 +28,7 @@ impl Generator {
             let stderr = String::from_utf8_lossy(&output.stderr);
             ensure!(output.status.success(), "make failed with {}: {stderr}", output.status);
         }
+
         Ok(Generator { program })
     }
 
@@ -45,6 +47,7 @@ impl Generator {
         if is_idempotent {
             command.args(["-X", "enable.idempotence=true"]);
         }
+
         run(&command, records, parse_producer_row)
     }
 
@@ -63,10 +66,12 @@ impl Generator {
             let mut command = self.command(from, records);
             command.args(["-G", &format!("{group}-{number}"), "-t", topic, "-o", "beginning"]);
             command.args(["-X", "auto.offset.reset=earliest"]);
+
             let outcome = run(&command, records, parse_consumer_row)?;
             seconds += records as f64 / outcome.records_per_s;
             value_bytes = outcome.value_bytes;
         }
+
         Ok(Outcome { records_per_s: (u64::from(READS) * records) as f64 / seconds, value_bytes })
     }
 
@@ -96,6 +101,7 @@ fn run(command: &Command, records: u64, read: fn(&[u64]) -> Option<Row>) -> anyh
     let stdout = String::from_utf8_lossy(&output.stdout);
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command:?} failed with {}: {stdout}{stderr}", output.status);
+
     let rows = stdout.lines().filter_map(|line| {
         let cells = line.split('|').filter_map(|cell| cell.trim().parse().ok());
         read(&cells.collect::<Vec<u64>>())
@@ -108,6 +114,7 @@ fn run(command: &Command, records: u64, read: fn(&[u64]) -> Option<Row>) -> anyh
         row.records >= records && row.failed == 0,
         "expected {records} records and no failures, found {row:?}"
     );
+
     Ok(Outcome {
         records_per_s: row.records as f64 * 1000.0 / row.elapsed_ms.max(1) as f64,
         value_bytes: (row.bytes / row.records.max(1)) as u32,

@@ -100,6 +100,7 @@ fn entries_of_distinct_cards(population: Population) -> Vec<Tap> {
             entries.push(tap);
         }
     }
+
     entries
 }
 
@@ -119,13 +120,16 @@ fn summarize(
         let call = call.with_context(|| format!("{workload}: unexpected record {}", receipt.number))?;
         let is_duplicate = std::mem::replace(&mut is_read[call as usize], true);
         ensure!(!is_duplicate, "{workload}: duplicate record {}", receipt.number);
+
         if call >= WARM_UP {
             latency_ns.saturating_record(receipt.at_ns.saturating_sub(schedule.intended_ns(call)));
             last_ns = last_ns.max(receipt.at_ns);
         }
     }
+
     let samples = latency_ns.len();
     ensure!(samples == CALLS - WARM_UP, "{workload}: received {samples} of {} records", CALLS - WARM_UP);
+
     let seconds = last_ns.saturating_sub(schedule.intended_ns(WARM_UP)) as f64 / 1e9;
     Ok(Measurement::new(name, workload, samples, samples as f64 / seconds).with_latency(&latency_ns))
 }

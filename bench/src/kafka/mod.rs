@@ -71,6 +71,7 @@ fn measure_kafka(
     let measurement = |workload, outcome: generator::Outcome| {
         Measurement::new("kafka", workload, plan.records, outcome.records_per_s)
     };
+
     for (topic, settings) in [
         ("warm", ""),
         ("plain", ""),
@@ -81,6 +82,7 @@ fn measure_kafka(
     ] {
         broker.create_topic(topic, settings)?;
     }
+
     // Warm up the broker's JIT compiler.
     generator.produce(address, "warm", plan.records, VALUE_BYTES, false)?;
     generator.consume(address, "warm", "warm", plan.records)?;
@@ -88,10 +90,12 @@ fn measure_kafka(
     let synced = generator.produce(address, "synced", plan.records, VALUE_BYTES, false)?;
     let plain = generator.produce(address, "plain", plan.records, VALUE_BYTES, false)?;
     let idempotent = generator.produce(address, "numbered", plan.records, VALUE_BYTES, true)?;
+
     generator.produce(address, "alerts", plan.records, alert_bytes, false)?;
     let consumed = generator.consume(address, "alerts", "short", plan.records)?;
     let long = LONG_STREAM_FACTOR * plan.records;
     generator.produce(address, "alerts", long - plan.records, alert_bytes, false)?;
+
     let consumed_long = generator.consume(address, "alerts", "long", long)?;
     Ok(vec![
         measurement("append, synced (flush.messages=1)", synced),
@@ -115,6 +119,7 @@ fn measure_tollgate(
     let measurement =
         |workload, records_per_s| Measurement::new("tollgate", workload, plan.records, records_per_s);
     let population = Population { cards: CARDS };
+
     node.load(population)?;
     let decision_latency =
         latency::decision_to_consumer(&node, population).context("from decision to consumer")?;
@@ -125,6 +130,7 @@ fn measure_tollgate(
     let calls_per_s = recharges::run(address, node.http(), plan.records)?;
     let consumed = generator.consume(address, "CARD_ALERT_EXPORT", "short", plan.records)?;
     let long = LONG_STREAM_FACTOR * plan.records;
+
     recharges::run(address, node.http(), long - plan.records)?;
     let consumed_long = generator.consume(address, "CARD_ALERT_EXPORT", "long", long)?;
     let measurements = vec![
@@ -136,5 +142,6 @@ fn measure_tollgate(
         decision_latency,
         produce_latency,
     ];
+
     Ok((measurements, consumed.value_bytes))
 }

@@ -33,12 +33,14 @@ impl Reader {
         config.set("enable.auto.commit", "false").set("enable.partition.eof", "true");
         config.set("fetch.wait.max.ms", "500").set("fetch.min.bytes", "1");
         config.set("socket.nagle.disable", "true");
+
         let consumer: BaseConsumer = config.create()?;
         let partitions = partitions(&consumer, topic)?;
         let mut assignment = TopicPartitionList::new();
         for &partition in &partitions {
             assignment.add_partition_offset(topic, partition, Offset::Beginning)?;
         }
+
         consumer.assign(&assignment)?;
         let mut ends = 0;
         while ends < partitions.len() {
@@ -56,6 +58,7 @@ impl Reader {
                 }
             }
         }
+
         let topic = topic.to_owned();
         Ok(Reader { thread: std::thread::spawn(move || read(&consumer, &topic, records)) })
     }
@@ -77,6 +80,7 @@ pub(super) fn count_records(address: SocketAddr, topic: &str) -> anyhow::Result<
             .with_context(|| format!("fetching the watermarks of {topic}-{partition}"))?;
         records += (high - low) as u64;
     }
+
     Ok(records)
 }
 
@@ -103,6 +107,7 @@ fn read(consumer: &BaseConsumer, topic: &str, records: u64) -> anyhow::Result<Ve
                 ));
             }
         };
+
         let at_ns = now_ns();
         let value = message.payload().unwrap_or_default();
         let number = leading_number(value);
@@ -110,6 +115,7 @@ fn read(consumer: &BaseConsumer, topic: &str, records: u64) -> anyhow::Result<Ve
             .with_context(|| format!("value {:?} does not start with a number", value.escape_ascii()))?;
         receipts.push(Receipt { number, at_ns });
     }
+
     Ok(receipts)
 }
 

@@ -21,6 +21,7 @@ pub(super) fn run(kafka: SocketAddr, http: SocketAddr, records: u64) -> anyhow::
         increase_cents == expected_cents,
         "{records} recharges increased the total balance by {increase_cents} cents, expected {expected_cents}"
     );
+
     eprintln!(
         "kafka: tollgate: {records} recharges increased the total balance by {increase_cents} cents, as \
          expected"

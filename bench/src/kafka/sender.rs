@@ -64,6 +64,7 @@ impl Sender {
         for (name, value) in properties {
             config.set(*name, *value);
         }
+
         let producer: BaseProducer<Delivered> = config.create_with_context(Delivered::default())?;
         let metadata = producer.client().fetch_metadata(Some(topic), METADATA_LIMIT);
         metadata.with_context(|| format!("fetching metadata for topic {topic} from {address}"))?;
@@ -79,6 +80,7 @@ impl Sender {
                 self.producer.poll(Duration::ZERO);
             }
         }
+
         self.finish(records)?;
         Ok(records as f64 * 1e9 / (now_ns() - start_ns) as f64)
     }
@@ -98,10 +100,12 @@ impl Sender {
                 self.send(&value(number))?;
                 number += 1;
             }
+
             self.producer.poll(Duration::ZERO);
             let next_ns = schedule.intended_ns(number).max(now + TICK_NS);
             poll::wait(&mut [], next_ns.saturating_sub(now_ns()))?;
         }
+
         self.finish(records)?;
         Ok(schedule)
     }
@@ -116,6 +120,7 @@ impl Sender {
             self.producer.poll(FULL_POLL);
             record = unsent;
         }
+
         Ok(())
     }
 
@@ -127,6 +132,7 @@ impl Sender {
         let failed = delivered.failed.swap(0, Ordering::Relaxed);
         let all_delivered = arrived == records && failed == 0;
         ensure!(all_delivered, "delivered {arrived} of {records} records to {topic}; {failed} failed");
+
         Ok(())
     }
 }

@@ -51,6 +51,7 @@ pub(crate) fn run<Call>(
     let schedule = calls.per_second.map(|per_second| Schedule::new(start_ns, per_second));
     let deadline_ns = start_ns + (calls.seconds * 1e9) as u64;
     let mut scheduled_ns = vec![0; connections.len()];
+
     // Rotate through the connections, because servers close idle ones.
     let mut idle: VecDeque<usize> = (0..connections.len()).collect();
     let mut sent = 0u64;
@@ -59,6 +60,7 @@ pub(crate) fn run<Call>(
     let mut last_reply_ns = start_ns;
     let mut busy = Vec::new();
     let mut interests = Vec::new();
+
     loop {
         let mut now = now_ns();
         let intended_ns = |call| schedule.map_or(now, |schedule| schedule.intended_ns(call));
@@ -70,18 +72,22 @@ pub(crate) fn run<Call>(
             connections[free].flush()?;
             sent += 1;
         }
+
         if completed == sent && is_done(sent) {
             return Ok(CallersResult { tally, elapsed_ns: now_ns() - start_ns, max_lag_ns });
         }
+
         let is_due_later = schedule.is_some() && !idle.is_empty() && !is_done(sent);
         let wake_ns = if is_due_later { intended_ns(sent).max(now + TICK_NS) } else { now + 100_000_000 };
         interests.clear();
+
         // Poll only busy sockets. Most are idle at a fixed rate, and polling takes CPU time from the server.
         busy.clear();
         busy.extend((0..connections.len()).filter(|number| connections[*number].is_waiting()));
         interests.extend(busy.iter().map(|number| connections[*number].interest()));
         now = wait_for(&mut interests, wake_ns)?;
         max_lag_ns = max_lag_ns.max(now.saturating_sub(wake_ns));
+
         for (&number, interest) in busy.iter().zip(&interests) {
             let connection = &mut connections[number];
             // Send the rest of a partially written request.
@@ -95,6 +101,7 @@ pub(crate) fn run<Call>(
                 last_reply_ns = now;
             }
         }
+
         let timed_out = completed < sent && now - last_reply_ns > REPLY_TIMEOUT_NS;
         ensure!(!timed_out, "no reply within 60 s with {} calls in flight", sent - completed);
     }
@@ -124,6 +131,7 @@ mod tests {
                 });
             }
         });
+
         let connect = |_| Connection::new(TcpStream::connect(address).unwrap(), Box::new(HttpCodec)).unwrap();
         (0..count).map(connect).collect()
     }
@@ -137,6 +145,7 @@ mod tests {
                 numbers.push(call);
             });
             assert_eq!(result.unwrap().tally.latency_ns.len(), 1_000);
+
             numbers.sort_unstable();
             assert_eq!(numbers, (0..1_000).collect::<Vec<u64>>());
         }

@@ -52,6 +52,7 @@ impl SendTimes {
             tally.latency_ns.saturating_record_n(now_ns - sent_ns, count as u64);
             calls = &calls[count..];
         }
+
         Ok(())
     }
 }
@@ -74,6 +75,7 @@ pub(crate) fn run(
     let mut last_reply_ns = start_ns;
     let mut interests = Vec::new();
     let mut handles = Vec::new();
+
     loop {
         let mut now = now_ns();
         let calls = sent..plan.max_calls.min(completed + plan.window as u64);
@@ -82,17 +84,21 @@ pub(crate) fn run(
                 let tap = next_tap();
                 connections[tap.card_id as usize % connections.len()].queue(call, &tap);
             }
+
             sent = calls.end;
             send_times.0.push((calls, now));
         }
+
         interests.clear();
         for connection in connections.iter_mut() {
             connection.flush()?;
             interests.push(connection.interest());
         }
+
         if completed == sent {
             return Ok(ClosedResult { tally, elapsed_ns: now_ns() - start_ns });
         }
+
         poll::wait(&mut interests, 1_000_000_000)?;
         now = now_ns();
         for (connection, interest) in connections.iter_mut().zip(&interests) {
@@ -105,6 +111,7 @@ pub(crate) fn run(
                 last_reply_ns = now;
             }
         }
+
         send_times.record(&handles, now, &mut tally)?;
         handles.clear();
         ensure!(

@@ -59,6 +59,7 @@ impl<Call> Connection<Call> {
                 Err(error) => return Err(error).context("writing calls"),
             }
         }
+
         self.out.clear();
         self.written = 0;
         Ok(())
@@ -78,6 +79,7 @@ impl<Call> Connection<Call> {
         if self.filled == self.input.len() {
             self.input.resize(self.input.len() * 2, 0);
         }
+
         match self.socket.read(&mut self.input[self.filled..]) {
             Ok(0) => bail!("the contender closed the connection"),
             Ok(count) => self.filled += count,
@@ -86,6 +88,7 @@ impl<Call> Connection<Call> {
             }
             Err(error) => return Err(error).context("reading replies"),
         }
+
         let mut at = 0;
         let mut replies = 0;
         while let Some((used, reply)) = self.codec.decode_reply(&self.input[at..self.filled])? {
@@ -94,6 +97,7 @@ impl<Call> Connection<Call> {
             let oldest = self.in_flight.pop_front().context("received a reply with no call in flight")?;
             on_reply(reply.handle.unwrap_or(oldest), reply);
         }
+
         self.input.copy_within(at..self.filled, 0);
         self.filled -= at;
         Ok(replies)

@@ -83,6 +83,7 @@ pub(crate) fn run_until(
     let mut last_decision_ns = start_ns;
     let mut longest_outage_ns = 0;
     let mut interests = Vec::new();
+
     while completed < calls {
         let mut now = now_ns();
         while sent < calls && intended_ns(sent) <= now && sent - completed < MAX_IN_FLIGHT {
@@ -91,15 +92,18 @@ pub(crate) fn run_until(
             connections[connection].queue(sent, &tap);
             sent += 1;
         }
+
         if is_done() {
             calls = sent;
         }
+
         max_in_flight = max_in_flight.max(sent - completed);
         interests.clear();
         for connection in connections.iter_mut() {
             connection.flush()?;
             interests.push(connection.interest());
         }
+
         let next_ns = if sent < calls { intended_ns(sent).max(now + TICK_NS) } else { now + 100_000_000 };
         now = wait_for(&mut interests, next_ns)?;
         max_lag_ns = max_lag_ns.max(now.saturating_sub(next_ns));
@@ -112,16 +116,19 @@ pub(crate) fn run_until(
                         last_decision_ns = now;
                     }
                 })?;
+
                 completed += replies as u64;
                 last_reply_ns = now;
             }
         }
+
         ensure!(
             now - last_reply_ns < REPLY_TIMEOUT_NS,
             "no reply within 60 s with {} calls in flight",
             sent - completed
         );
     }
+
     Ok(OpenResult { schedule, tally, max_in_flight, max_lag_ns, longest_outage_ns })
 }
 
@@ -135,5 +142,6 @@ pub(super) fn wait_for(interests: &mut [poll::Interest], until_ns: u64) -> anyho
     } else {
         poll::wait(interests, wait_ns)?;
     }
+
     Ok(now_ns())
 }

@@ -35,6 +35,7 @@ pub(crate) fn wait(interests: &mut [Interest], timeout_ns: u64) -> std::io::Resu
         tv_sec: (timeout_ns / 1_000_000_000) as libc::time_t,
         tv_nsec: (timeout_ns % 1_000_000_000) as libc::c_long,
     };
+
     // SAFETY: `Interest` is a transparent wrapper of `pollfd`, so the slice is a valid `pollfd` array of the
     // same length. The kernel writes only `revents`. `timeout` outlives the call, and a null mask is allowed.
     let ready = unsafe {
@@ -48,6 +49,7 @@ pub(crate) fn wait(interests: &mut [Interest], timeout_ns: u64) -> std::io::Resu
     if ready >= 0 {
         return Ok(ready > 0);
     }
+
     let error = std::io::Error::last_os_error();
     if error.kind() == std::io::ErrorKind::Interrupted { Ok(false) } else { Err(error) }
 }

@@ -35,16 +35,19 @@ impl Caller {
         self.out.clear();
         self.codec.encode(1, tap, &mut self.out);
         self.socket.write_all(&self.out).context("writing a call")?;
+
         let mut filled = 0;
         loop {
             let read = self.socket.read(&mut self.input[filled..]);
             if read.as_ref().is_err_and(|error| error.kind() == ErrorKind::Interrupted) {
                 continue;
             }
+
             match read.with_context(|| format!("waiting for the reply to {tap:?}"))? {
                 0 => bail!("the contender closed the connection"),
                 count => filled += count,
             }
+
             if let Some((_, reply)) = self.codec.decode_reply(&self.input[..filled])? {
                 on_reply(&reply);
                 return Ok(());
@@ -69,5 +72,6 @@ pub(crate) fn run(
         }
         caller.call(&next_tap(), &mut |reply| tally.reply(reply, now_ns() - start_ns))?;
     }
+
     Ok(tally)
 }

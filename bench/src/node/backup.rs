@@ -44,16 +44,19 @@ pub(crate) fn run(
     if !destination.contains("://") {
         destination = std::path::absolute(&destination)?.display().to_string();
     }
+
     let mut node = history.start(options)?;
     node.stop();
     node.configure(&format!("\n[backup]\nto = {destination:?}\n"))?;
     node.restart()?;
+
     let address = node.http();
     catch_up(address)?;
     let mut stream = TapStream::new(history.seed, history.population);
     let mut connections = history::connections(&node)?;
     let mut taps = 0;
     let plan = OpenLoop { calls_per_s: per_s, seconds: history.taps as f64 / per_s };
+
     eprintln!("sending {} taps in {:.0} s, with backups to {destination}", history.taps, plan.seconds);
     let is_done = AtomicBool::new(false);
     let start_ns = clock::now_ns();
@@ -70,19 +73,24 @@ pub(crate) fn run(
         let load = open_loop::run(&plan, &mut next_tap, &mut connections);
         let load = load.map(|load| (load, seconds_since(start_ns)));
         let caught_up = snapshot.join().expect("snapshot thread panicked").and_then(|_| catch_up(address));
+
         is_done.store(true, Ordering::Relaxed);
         anyhow::Ok((load?, caught_up.and(watcher.join().expect("lag monitor thread panicked"))?))
     })?;
+
     let (load, load_s) = load;
     ensure!(load.tally.counts.failed == 0, "calls failed; first error: {:?}", load.tally.first_failure);
+
     let written_mib = status(address)?["written_bytes"].as_u64().unwrap_or(0) >> 20;
     node.kill()?;
     std::fs::remove_dir_all(node.data_dir())?;
+
     let start_ns = clock::now_ns();
     node.restore(&destination)?;
     let restore_s = seconds_since(start_ns);
     node.restart()?;
     wait_until_serving(&node, &mut stream)?;
+
     let recovery_s = seconds_since(start_ns);
     history::wait_for_taps(&node, taps + 1)?;
     let taps_per_s = (taps as f64 / load_s).round();
@@ -111,6 +119,7 @@ fn catch_up(address: SocketAddr) -> anyhow::Result<()> {
         !last_backup.as_ref().is_ok_and(|last_backup_ms| *last_backup_ms <= now_ms)
     });
     ensure!(last_backup? > now_ms, "timed out waiting for the backup to catch up");
+
     Ok(())
 }
 

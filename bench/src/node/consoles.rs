@@ -40,6 +40,7 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
         seconds: seconds / ROUNDS as f64,
         max_calls: u64::MAX,
     };
+
     let mut phase = |consoles: usize| {
         let is_done = AtomicBool::new(false);
         std::thread::scope(|scope| {
@@ -51,12 +52,14 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
             anyhow::Ok(load?.per_second())
         })
     };
+
     let mut without_per_s = Vec::new();
     let mut with_per_s = Vec::new();
     for _ in 0..ROUNDS {
         without_per_s.push(phase(0)?);
         with_per_s.push(phase(CONSOLES)?);
     }
+
     Ok(Consoles { consoles: CONSOLES, without_per_s, with_per_s })
 }
 
@@ -71,5 +74,6 @@ fn poll_live_page(address: SocketAddr, is_done: &AtomicBool) -> anyhow::Result<(
         after = format!("&after={}", response["cursor"].as_str().context("the response has no cursor")?);
         clock::pause(POLL_INTERVAL);
     }
+
     Ok(())
 }

@@ -75,6 +75,7 @@ pub(crate) fn wait_for_taps(node: &Tollgate, taps: u64) -> anyhow::Result<BTreeM
         }
         rows(&result) == taps as f64
     });
+
     let found = rows(&result);
     let tables = result?;
     ensure!(found == taps as f64, "card_events has {found} rows, but {taps} taps were acknowledged");

@@ -23,5 +23,6 @@ pub(crate) fn request(
     let body =
         io::read_to_string(response.take(RESPONSE_BYTES_MAX)).with_context(|| format!("{method} {path}"))?;
     ensure!(status.is_success(), "{method} {path}: status {status}: {body}");
+
     Ok(body)
 }

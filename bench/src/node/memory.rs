@@ -28,6 +28,7 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Memory
     let mut node = Tollgate::start(options, "sync", Purpose::State)?;
     let empty = machine::resident_bytes(node.process_id());
     node.load(history.population)?;
+
     let with_cards = machine::resident_bytes(node.process_id());
     let filled = history.fill(node)?;
     let with_taps = machine::resident_bytes(filled.node.process_id());
@@ -36,6 +37,7 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Memory
         |name: &str| tables.get(name).copied().with_context(|| format!("/metrics has no table {name}"));
     let cards = size("cards")?;
     let taps = size("card_events")?;
+
     Ok(Memory {
         cards: cards.rows,
         taps: taps.rows,

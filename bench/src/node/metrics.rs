@@ -28,10 +28,12 @@ fn parse(text: &str) -> BTreeMap<String, TableSize> {
         let Some((name, rest)) = line.split_once('{') else { continue };
         let Some((labels, value)) = rest.rsplit_once('}') else { continue };
         let Ok(value) = value.split_whitespace().next().unwrap_or("").parse::<f64>() else { continue };
+
         // Skip the precomputed total to avoid counting bytes twice.
         if labels.contains("kind=\"total\"") {
             continue;
         }
+
         let table = labels.split(',').find_map(|label| label.trim().strip_prefix("table=\""));
         let Some(table) = table.and_then(|table| table.strip_suffix('"')) else { continue };
         let size = tables.entry(table.to_ascii_lowercase()).or_default();
@@ -41,6 +43,7 @@ fn parse(text: &str) -> BTreeMap<String, TableSize> {
             _ => {}
         }
     }
+
     tables
 }
 

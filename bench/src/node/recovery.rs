@@ -38,6 +38,7 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Recove
     let log_only_s = crash_and_recover(&mut filled, history.taps).context("recovering from the log")?;
     let start_ns = clock::now_ns();
     http::request(filled.node.http(), "POST", SNAPSHOT_PATH, SNAPSHOT_LIMIT)?;
+
     let taking_snapshot_s = seconds_since(start_ns);
     let snapshot_s =
         crash_and_recover(&mut filled, history.taps + 1).context("recovering from the snapshot")?;
@@ -51,6 +52,7 @@ fn crash_and_recover(filled: &mut LoadedNode, taps: u64) -> anyhow::Result<f64> 
     let start_ns = clock::now_ns();
     filled.node.restart()?;
     wait_until_serving(&filled.node, &mut filled.stream)?;
+
     let seconds = seconds_since(start_ns);
     history::wait_for_taps(&filled.node, taps + 1)?;
     Ok(seconds)
@@ -61,6 +63,7 @@ pub(super) fn wait_until_serving(node: &Tollgate, stream: &mut TapStream) -> any
     let mut caller = Caller::new(node.connect()?, node.codec())?;
     let tap = stream.next_tap();
     let mut text = String::new();
+
     // The node rejects calls until its partitions have leaders. Failed calls store nothing, so retries are
     // safe.
     let succeeded = clock::wait_until(START_LIMIT, || {
@@ -72,6 +75,7 @@ pub(super) fn wait_until_serving(node: &Tollgate, stream: &mut TapStream) -> any
         call.is_ok() && outcome != Outcome::Failed
     });
     ensure!(succeeded, "timed out waiting for a successful tap after startup: {text}");
+
     Ok(())
 }
 
@@ -88,5 +92,6 @@ fn directory_bytes(directory: &Path) -> u64 {
             Err(_) => {}
         }
     }
+
     bytes
 }

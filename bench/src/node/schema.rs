@@ -84,6 +84,7 @@ impl Change {
                 node.post("/api/v1/packs/payments", &serde_json::json!({ "files": files }).to_string())?;
             }
         }
+
         let elapsed_s = (clock::now_ns() - start_ns) as f64 / 1e9;
         clock::pause(CLEANUP_PERIOD);
         Ok(elapsed_s)
@@ -93,11 +94,13 @@ impl Change {
 /// Applies each change under load. `share` is the load as a fraction of saturated throughput, in `(0, 1]`.
 pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options) -> anyhow::Result<Schema> {
     ensure!(share > 0.0 && share <= 1.0, "--share must be greater than 0 and at most 1, got {share}");
+
     let LoadedNode { node, mut stream, .. } = history.fill(history.start(options)?)?;
     let mut connections = history::connections(&node)?;
     let plan = ClosedLoop { window: node.concurrency().window, seconds: 3.0, max_calls: u64::MAX };
     let saturated = history::saturate(&plan, &mut stream, &mut connections)?.per_second();
     let open = OpenLoop { calls_per_s: saturated * share, seconds: f64::INFINITY };
+
     machine::settle()?;
     let mut phases = Vec::new();
     for change in CHANGES {
@@ -108,6 +111,7 @@ pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options
             let (load, disk_ms) = machine::watch_disk(taps)?;
             anyhow::Ok((load?, disk_ms, thread.join().expect("schema change thread panicked")?))
         })?;
+
         phases.push(Phase {
             change: change.text(),
             p50_ms: load.tally.latency_ms(0.5),
@@ -120,6 +124,7 @@ pub(crate) fn run(history: &History, seconds: f64, share: f64, options: &Options
             disk_ms,
         });
     }
+
     let final_share =
         open.calls_per_s / history::saturate(&plan, &mut stream, &mut connections)?.per_second();
     let cards = history.population.len() as u64;

@@ -94,6 +94,7 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
     let procedures = procedures(history, options)?;
     let LoadedNode { node, mut stream, .. } = history.fill(history.start(options)?)?;
     machine::settle()?;
+
     let mut queries = Vec::new();
     for query in QUERIES {
         let mut times =
@@ -101,14 +102,17 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
         times.sort_by(f64::total_cmp);
         queries.push((query, times[times.len() / 2]));
     }
+
     let full = ClosedLoop { window: node.concurrency().window, seconds: seconds / 5.0, max_calls: u64::MAX };
     let mut phases = Vec::new();
     let taps_per_s = history::saturate(&full, &mut stream, &mut history::connections(&node)?)?.per_second();
     machine::settle()?;
+
     let open = OpenLoop { calls_per_s: (taps_per_s / 2.0).round(), seconds };
     for panels in [0, PANELS] {
         phases.push(phase(&node, &mut stream, &open, panels)?);
     }
+
     Ok(Sql { taps: history.taps, procedures, queries, phases })
 }
 
@@ -130,6 +134,7 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &OpenLoop, panels: usize
         };
         refreshes.map(refresh).collect::<Vec<_>>()
     };
+
     std::thread::scope(|scope| {
         let threads: Vec<_> =
             QUERIES.into_iter().cycle().take(panels).map(|query| scope.spawn(move || panel(query))).collect();
@@ -137,6 +142,7 @@ fn phase(node: &Tollgate, stream: &mut TapStream, open: &OpenLoop, panels: usize
         let (result, disk_ms) = machine::watch_disk(taps)?;
         let tally = result?.tally;
         ensure!(tally.counts.failed == 0, "a tap failed: {:?}", tally.first_failure);
+
         let latencies: Vec<_> =
             threads.into_iter().flat_map(|thread| thread.join().expect("panel thread panicked")).collect();
         Ok(Phase {
@@ -158,9 +164,11 @@ fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'sta
     let tollgate_binary = options.tollgate_binary.with_file_name("examples/top_up");
     let path = tollgate_binary.display();
     ensure!(tollgate_binary.exists(), "{path} not found; run `cargo build --release --example top_up`");
+
     let node = history.start(&Options { tollgate_binary, ..options.clone() })?;
     node.sql(DDL)?;
     node.sql(PLPGSQL)?;
+
     let mut stream = TapStream::new(history.seed, history.population);
     let plan = ClosedLoop { window: node.concurrency().window, seconds: 10.0, max_calls: CALLS };
     let mut rates = PROCEDURES.map(|(_, _, label)| (label, [0.0; 2]));
@@ -173,6 +181,7 @@ fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'sta
             *rate = history::saturate(&plan, &mut stream, &mut connections)?.per_second();
         }
     }
+
     Ok(rates.to_vec())
 }
 

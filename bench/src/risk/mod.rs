@@ -63,6 +63,7 @@ impl Kind {
                     &plan.service,
                     &plan.options.directory,
                 )?);
+
                 let engine = engines::tollgate::Tollgate::start()?;
                 engines::run(name, &engine, &plan.engines, &mut results.engines)?;
             }
@@ -70,6 +71,7 @@ impl Kind {
             Kind::Drools => engines::run(name, &Drools::start()?, &plan.engines, &mut results.engines)?,
             Kind::Esper => engines::run(name, &Esper::start()?, &plan.engines, &mut results.engines)?,
         }
+
         Ok(())
     }
 }
@@ -83,5 +85,6 @@ pub(crate) fn run(plan: &Plan) -> Results {
             results.failed.push(kind.name());
         }
     }
+
     results
 }

@@ -90,6 +90,7 @@ impl Population {
     /// Panics if `id` is out of range.
     pub(crate) fn card(self, id: i32) -> Card {
         assert!(id >= 1 && id <= self.cards + VERIFICATION_CARDS, "card ID out of range");
+
         let mut card = Card {
             id,
             enabled: true,
@@ -98,6 +99,7 @@ impl Population {
             expires_ms: None,
             notify: id % 3,
         };
+
         if id > self.cards {
             match id % 16 {
                 0 => card.enabled = false,
@@ -107,6 +109,7 @@ impl Population {
                 _ => {}
             }
         }
+
         card
     }
 }

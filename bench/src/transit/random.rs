@@ -51,6 +51,7 @@ mod tests {
         for _ in 0..10_000 {
             seen[random.below(17) as usize] = true;
         }
+
         assert!(seen.iter().all(|&hit| hit));
     }
 }

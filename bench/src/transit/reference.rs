@@ -56,12 +56,14 @@ impl ReferenceModel {
         if tap.card_id as usize > self.population.len() {
             return (Outcome::Rejected, "Card Invalid".into());
         }
+
         let population = self.population;
         let known = self
             .known
             .entry(tap.card_id)
             .or_insert_with(|| CardState { card: population.card(tap.card_id), entries: Vec::new() });
         let result = decide(&mut known.card, &known.entries, tap);
+
         known.entries.push((tap.time_ms, tap.station_id));
         result
     }
@@ -71,6 +73,7 @@ fn decide(card: &mut Card, entries: &[(i64, i32)], tap: &Tap) -> (Outcome, Strin
     if !card.enabled {
         return (Outcome::Rejected, "Card Disabled".into());
     }
+
     if card.unlimited {
         if card.expires_ms.is_none_or(|expires_ms| expires_ms <= tap.time_ms) {
             return (Outcome::Rejected, "Card Expired".into());
@@ -81,12 +84,14 @@ fn decide(card: &mut Card, entries: &[(i64, i32)], tap: &Tap) -> (Outcome, Strin
             format!("Card has insufficient balance: {}", dollars(card.balance_cents)),
         );
     }
+
     if is_fraud(entries, tap) {
         return (Outcome::Fraud, "Fraudulent transaction".into());
     }
     if card.unlimited {
         return (Outcome::Accepted, "Card Expires: ".into());
     }
+
     card.balance_cents -= FARE_CENTS;
     (Outcome::Accepted, format!("Remaining Balance: {}", dollars(card.balance_cents)))
 }
@@ -95,11 +100,13 @@ fn is_fraud(entries: &[(i64, i32)], tap: &Tap) -> bool {
     if entries.iter().any(|(time_ms, _)| (time_ms - tap.time_ms).abs() < 1000) {
         return true;
     }
+
     let in_hour: Vec<i32> = entries
         .iter()
         .filter(|(time_ms, _)| *time_ms > tap.time_ms - HOUR_MS && *time_ms <= tap.time_ms)
         .map(|(_, station_id)| *station_id)
         .collect();
+
     let mut stations = in_hour.clone();
     stations.sort_unstable();
     stations.dedup();
@@ -125,6 +132,7 @@ mod tests {
             let tap = Tap { card_id: 1, time_ms: FIRST_TAP_MS + offset_ms, station_id: *station_id };
             last = model.evaluate(&tap).0;
         }
+
         assert_eq!(last, expected, "{taps:?}");
     }
 
@@ -133,9 +141,11 @@ mod tests {
         check(&[(0, 1), (999, 1)], Outcome::Fraud);
         check(&[(0, 1), (1000, 1)], Outcome::Accepted);
         check(&[(1000, 1), (1, 1)], Outcome::Fraud);
+
         let five_stations = [(0, 1), (60_000, 2), (120_000, 3), (180_000, 4), (240_000, 5)];
         check(&[&five_stations[..], &[(HOUR_MS - 1, 9)]].concat(), Outcome::Fraud);
         check(&[&five_stations[..], &[(HOUR_MS, 9)]].concat(), Outcome::Accepted);
+
         // An out-of-order tap is evaluated against the hour before its event time.
         check(&[&five_stations[..], &[(-60_000, 9)]].concat(), Outcome::Accepted);
     }
@@ -153,11 +163,13 @@ mod tests {
         let mut stream = VerificationStream::new(1, population);
         let mut model = ReferenceModel::new(population);
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();
+
         for _ in 0..10 * VERIFICATION_CARDS {
             let (outcome, message) = model.evaluate(&stream.next_tap());
             let kind: String = message.chars().take_while(|c| !c.is_ascii_digit()).collect();
             *counts.entry(format!("{outcome:?} {kind}")).or_default() += 1;
         }
+
         assert_eq!(counts.len(), 8, "{counts:?}");
         assert!(counts.values().all(|&count| count > 50), "{counts:?}");
     }

@@ -42,6 +42,7 @@ impl StationTable {
             let end = (weight_so_far * i64::from(STATION_SLOTS) + total / 2) / total;
             slots.resize(end as usize, station.id as u8);
         }
+
         assert_eq!(slots.len(), STATION_SLOTS as usize, "the weights cover the table");
         Self { slots }
     }
@@ -85,12 +86,14 @@ impl TapStream {
         let mut time_ms = self.time_us / 1000;
         let station_id = self.stations.pick(&mut self.random);
         let anomaly = self.random.below(256);
+
         if anomaly == 0 {
             time_ms -= i64::from(self.random.below(600_000));
         } else if anomaly == 1 {
             card_id = self.last.card_id;
             time_ms = self.last.time_ms + i64::from(self.random.below(1_500));
         }
+
         self.last = Tap { card_id, time_ms, station_id };
         Tap { card_id, time_ms, station_id }
     }
@@ -137,18 +140,21 @@ impl VerificationStream {
             time_ms: self.time_us / 1000,
             station_id: self.stations.pick(&mut self.random),
         };
+
         if self.random.one_in(20) {
             tap.time_ms -= i64::from(self.random.below(2 * HOUR_MS as u32));
         } else if self.random.one_in(20) {
             let boundary = BOUNDARY_MS[self.random.below(BOUNDARY_MS.len() as u32) as usize];
             tap.time_ms = self.last_time_ms[index] + boundary;
         }
+
         if self.random.one_in(500) {
             tap.card_id = UNKNOWN_CARD;
         }
         if self.random.one_in(500) {
             tap.station_id = UNKNOWN_STATION;
         }
+
         self.last_time_ms[index] = tap.time_ms;
         tap
     }
@@ -175,6 +181,7 @@ mod tests {
         let mut at_harvard = 0;
         let mut at_shawmut = 0;
         let mut taps = 0;
+
         while stream.time_us < (FIRST_TAP_MS + 10 * HOUR_MS) * 1000 {
             let tap = stream.next_tap();
             assert!((1..=1000).contains(&tap.card_id));
@@ -182,7 +189,9 @@ mod tests {
             at_harvard += u32::from(tap.station_id == 4);
             at_shawmut += u32::from(tap.station_id == 16);
         }
+
         assert_eq!(taps, 20_000);
+
         let ratio = f64::from(at_harvard) / f64::from(at_shawmut);
         assert!(ratio > 8.0 && ratio < 16.0, "expected a ratio near 11.2 (581530 / 51981), got {ratio}");
     }

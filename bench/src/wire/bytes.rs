@@ -81,5 +81,6 @@ pub(crate) fn frame_length(
     if !range.contains(&len) {
         return Err(WireError::new("frame length", len.to_string()));
     }
+
     Ok(Some(len as usize))
 }

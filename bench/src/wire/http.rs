@@ -32,6 +32,7 @@ impl Codec<Vec<u8>> for HttpCodec {
             .find(|(name, _)| name.eq_ignore_ascii_case("content-length"))
             .and_then(|(_, value)| value.trim().parse::<usize>().ok())
             .ok_or_else(|| WireError::new("content-length", format!("header missing from {head:?}")))?;
+
         let body = head_bytes + 4;
         let Some(message) = bytes.get(body..body.saturating_add(length)) else { return Ok(None) };
         let outcome = if status.starts_with('2') { Outcome::Accepted } else { Outcome::Failed };
@@ -52,7 +53,9 @@ mod tests {
             responses.push((reply.outcome, reply.message));
             at += used;
         }
+
         assert_eq!(responses, [(Outcome::Accepted, &b"{}"[..]), (Outcome::Failed, &b"bad"[..])]);
+
         let first = two.iter().position(|&byte| byte == b'{').unwrap();
         for cut in 0..first + 2 {
             assert_eq!(HttpCodec.decode_reply(&two[..cut]), Ok(None), "{cut} bytes");

@@ -47,15 +47,18 @@ pub(crate) fn prepare(sql: &str) -> Vec<u8> {
 pub(crate) fn execute(parameters: &[&[u8]]) -> Vec<u8> {
     // A single format code applies to all values.
     const ALL_BINARY: [u8; 4] = [0, 1, 0, 1];
+
     let mut bind = Vec::new();
     push_text("", &mut bind);
     push_text(STATEMENT, &mut bind);
     bind.extend_from_slice(&ALL_BINARY);
     bind.extend_from_slice(&(parameters.len() as u16).to_be_bytes());
+
     for parameter in parameters {
         bind.extend_from_slice(&(parameter.len() as u32).to_be_bytes());
         bind.extend_from_slice(parameter);
     }
+
     bind.extend_from_slice(&ALL_BINARY);
     [message(b'B', &bind), message(b'E', &[0; 5]), message(b'S', &[])].concat()
 }
@@ -89,6 +92,7 @@ pub(crate) fn until_ready(bytes: &[u8]) -> Parsed<CallResult> {
             _ => {}
         }
     }
+
     Ok(None)
 }
 
@@ -138,6 +142,7 @@ impl Codec for PostgresCodec {
                 _ => {}
             }
         }
+
         Ok(None)
     }
 }
@@ -148,6 +153,7 @@ fn decode_row(body: &[u8]) -> Result<(Outcome, &[u8]), WireError> {
     if reader.i16("column count")? != 2 {
         return Err(WireError::new("column count", "expected two columns"));
     }
+
     let accepted = reader.length_prefixed("card_accepted")? == [0, 1];
     let message = reader.length_prefixed("message")?;
     Ok((Outcome::of(accepted, message), message))
@@ -162,10 +168,12 @@ mod tests {
         let tap = Tap { card_id: 0x0102_0304, time_ms: 0x0506_0708_090a_0b0c, station_id: 0x0d0e_0f10 };
         let mut out = Vec::new();
         PostgresCodec::new().encode(0, &tap, &mut out);
+
         // Each value follows its length prefix.
         assert_eq!(out[CARD_AT - 4..CARD_AT + 4], [0, 0, 0, 4, 1, 2, 3, 4]);
         assert_eq!(out[TIME_AT - 4..TIME_AT + 8], [0, 0, 0, 8, 5, 6, 7, 8, 9, 10, 11, 12]);
         assert_eq!(out[STATION_AT - 4..STATION_AT + 4], [0, 0, 0, 4, 13, 14, 15, 16]);
+
         // The output is exactly Bind, Execute and Sync.
         let mut kinds = Vec::new();
         let mut at = 0;
@@ -173,6 +181,7 @@ mod tests {
             kinds.push(kind);
             at += used;
         }
+
         assert_eq!((kinds.as_slice(), at), (&b"BES"[..], out.len()));
     }
 
@@ -183,9 +192,11 @@ mod tests {
             [message(b'2', &[]), message(b'D', &row), message(b'C', b"SELECT 1\0"), message(b'Z', b"I")];
         let whole = parts.concat();
         let mut codec = PostgresCodec::new();
+
         for cut in 0..whole.len() {
             assert_eq!(codec.decode_reply(&whole[..cut]), Ok(None), "cut at {cut}");
         }
+
         let (used, reply) = codec.decode_reply(&whole).unwrap().unwrap();
         assert_eq!((used, reply.outcome, reply.message), (whole.len(), Outcome::Accepted, &b"ok"[..]));
     }

@@ -55,9 +55,11 @@ impl Codec for RespCodec {
             push_bulk(&packed, out);
             return;
         }
+
         let mut number = [0u8; 20];
         out.extend_from_slice(b"*8\r\n$5\r\nFCALL\r\n$13\r\nValidateEntry\r\n$1\r\n1\r\n");
         push_bulk(&key[..key_len], out);
+
         let len = write_decimal(tap.time_ms as u64, &mut number);
         push_bulk(&number[..len], out);
         let len = write_decimal(tap.station_id as u64, &mut number);
@@ -75,6 +77,7 @@ impl Codec for RespCodec {
         if self.0 == Form::Packed {
             return decode_packed(bytes);
         }
+
         // "*2\r\n:<0|1>\r\n$<length>\r\n<message>\r\n"
         if bytes.len() < 12 {
             return Ok(None);
@@ -83,12 +86,14 @@ impl Codec for RespCodec {
             let excerpt = String::from_utf8_lossy(&bytes[..bytes.len().min(60)]);
             return Err(WireError::new("ValidateEntry result", excerpt));
         }
+
         let accepted = bytes[5] == b'1';
         let Some((start, len)) = bulk_length(bytes, 9)? else { return Ok(None) };
         let end = start + len;
         if bytes.len() < end + 2 {
             return Ok(None);
         }
+
         let message = &bytes[start..end];
         Ok(Some((end + 2, Reply { handle: None, outcome: Outcome::of(accepted, message), message })))
     }
@@ -105,11 +110,13 @@ fn decode_packed(bytes: &[u8]) -> Parsed<(usize, Reply<'_>)> {
             return Err(WireError::new("ValidateEntryPacked result", excerpt));
         }
     }
+
     let Some((start, len)) = bulk_length(bytes, 1)? else { return Ok(None) };
     let Some(text) = bytes.get(start..start + len + 2) else { return Ok(None) };
     let Some((accepted, message)) = text[..len].split_first() else {
         return Err(WireError::new("ValidateEntryPacked result", "empty"));
     };
+
     Ok(Some((
         start + len + 2,
         Reply { handle: None, outcome: Outcome::of(*accepted == b'1', message), message },
@@ -180,6 +187,7 @@ fn write_decimal(mut number: u64, out: &mut [u8]) -> usize {
             break;
         }
     }
+
     let len = digits.len() - at;
     out[..len].copy_from_slice(&digits[at..]);
     len
@@ -200,6 +208,7 @@ mod tests {
         let arguments: [&[u8]; 8] =
             [b"FCALL", b"ValidateEntry", b"1", b"c:123456", b"1767589200123", b"17", b"1", b"0"];
         encode_command(&arguments, &mut expected);
+
         let mut encoded = Vec::new();
         plain().encode(1, &tap, &mut encoded);
         assert_eq!(String::from_utf8_lossy(&encoded), String::from_utf8_lossy(&expected));
@@ -211,6 +220,7 @@ mod tests {
         for cut in 0..response.len() {
             assert_eq!(plain().decode_reply(&response[..cut]), Ok(None), "cut at {cut}");
         }
+
         let (used, reply) = plain().decode_reply(response).unwrap().unwrap();
         assert_eq!((used, reply.outcome), (response.len(), Outcome::Accepted));
         assert_eq!(reply.message, b"Remaining Balance: 12.50");
@@ -223,6 +233,7 @@ mod tests {
         for cut in 0..response.len() {
             assert_eq!(codec.decode_reply(&response[..cut]), Ok(None), "cut at {cut}");
         }
+
         let (used, reply) = codec.decode_reply(response).unwrap().unwrap();
         assert_eq!((used, reply.outcome), (response.len(), Outcome::Fraud));
         assert!(codec.decode_reply(b"$0\r\n\r\n").is_err());

@@ -50,10 +50,12 @@ pub(crate) fn login_reply(bytes: &[u8]) -> Parsed<(usize, String)> {
     let Some((used, body)) = frame(bytes)? else { return Ok(None) };
     let mut reader = Reader::new(body);
     reader.i8("login version")?;
+
     let code = reader.i8("login result")?;
     if code != 0 {
         return Err(WireError::new("login result", format!("rejected with code {code}")));
     }
+
     reader.take(4 + 8 + 8 + 4, "login identity")?;
     let build = reader.length_prefixed("build string")?;
     Ok(Some((used, String::from_utf8_lossy(build).into_owned())))
@@ -66,9 +68,11 @@ pub(crate) fn encode_call(procedure: &str, handle: u64, parameters: &[Parameter<
     push_text(procedure, out);
     out.extend_from_slice(&handle.to_be_bytes());
     out.extend_from_slice(&(parameters.len() as u16).to_be_bytes());
+
     for parameter in parameters {
         push_parameter(parameter, out);
     }
+
     let len = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&len.to_be_bytes());
 }
@@ -158,6 +162,7 @@ impl Codec for VoltCodec {
                 return Ok(Some((used, reply)));
             }
         };
+
         let (accepted, message) = message_row(message)?;
         let outcome = Outcome::of(accepted, message);
         Ok(Some((used, Reply { handle: Some(handle), outcome, message })))
@@ -178,14 +183,17 @@ fn read_reply_header<'a>(reader: &mut Reader<'a>) -> Result<ReplyHeader<'a>, Wir
     if present & HAS_STATUS_STRING != 0 {
         text = reader.length_prefixed("status string")?;
     }
+
     reader.i8("app status")?;
     if present & HAS_APP_STATUS_STRING != 0 {
         reader.length_prefixed("app status string")?;
     }
+
     reader.i32("round trip")?;
     if status != STATUS_SUCCESS {
         return Ok(Err((handle, text)));
     }
+
     Ok(Ok((handle, reader.rest())))
 }
 
@@ -195,8 +203,10 @@ fn message_row(mut reader: Reader<'_>) -> Result<(bool, &[u8]), WireError> {
     if reader.i16("table count")? < 1 {
         return Err(WireError::new("table count", "expected one table"));
     }
+
     reader.i32("table length")?;
     let header = reader.length_prefixed("table header")?;
+
     // The status byte is followed by the column count and the column types.
     if header.get(1..5) != Some(&[0, 2, TYPE_TINYINT as u8, TYPE_STRING as u8]) {
         return Err(WireError::new("table header", "expected a TINYINT and a STRING column"));
@@ -204,6 +214,7 @@ fn message_row(mut reader: Reader<'_>) -> Result<(bool, &[u8]), WireError> {
     if reader.i32("row count")? != 1 {
         return Err(WireError::new("row count", "expected one row"));
     }
+
     reader.i32("row length")?;
     Ok((reader.i8("card_accepted")? == 1, reader.length_prefixed("message")?))
 }
@@ -238,6 +249,7 @@ pub(crate) fn encode_tap_reply(handle: u64, accepted: bool, message: &str) -> Ve
     let mut header = vec![0x80, 0, 2, TYPE_TINYINT as u8, TYPE_STRING as u8];
     push_text("card_accepted", &mut header);
     push_text("message", &mut header);
+
     let mut row = vec![u8::from(accepted)];
     push_text(message, &mut row);
     let table = [&framed(&header)[..], &1u32.to_be_bytes(), &framed(&row)].concat();
@@ -245,6 +257,7 @@ pub(crate) fn encode_tap_reply(handle: u64, accepted: bool, message: &str) -> Ve
     body.extend_from_slice(&handle.to_be_bytes());
     body.extend_from_slice(&[0, STATUS_SUCCESS as u8, 0x80, 0, 0, 0, 0, 0, 1]);
     body.extend_from_slice(&framed(&table));
+
     framed(&body)
 }
 
@@ -265,6 +278,7 @@ mod tests {
         let tap = Tap { card_id: 77, time_ms: 1_767_589_200_123, station_id: 9 };
         let mut patched = Vec::new();
         VoltCodec::new().encode(5, &tap, &mut patched);
+
         let mut general = Vec::new();
         let parameters = [
             Parameter::Integer(77),
@@ -274,6 +288,7 @@ mod tests {
             Parameter::TinyInt(ENTRY),
             Parameter::Integer(0),
         ];
+
         encode_call("ValidateEntry", 5, &parameters, &mut general);
         general[TIME_AT - 1] = 6;
         assert_eq!(patched, general);
@@ -286,6 +301,7 @@ mod tests {
         for cut in 0..bytes.len() {
             assert_eq!(codec.decode_reply(&bytes[..cut]), Ok(None), "cut at {cut}");
         }
+
         let (used, reply) = codec.decode_reply(&bytes).unwrap().unwrap();
         assert_eq!(used, bytes.len());
         assert_eq!(
@@ -299,6 +315,7 @@ mod tests {
         let mut bytes = vec![0, 0, 0, 24, 0];
         bytes.extend_from_slice(&7u64.to_be_bytes());
         bytes.extend_from_slice(&[0x20, 0xff, 0, 0, 0, 2, b'n', b'o', 0x80, 0, 0, 0, 0, 0, 0]);
+
         let (_, reply) = VoltCodec::new().decode_reply(&bytes).unwrap().unwrap();
         assert_eq!(reply, Reply { handle: Some(7), outcome: Outcome::Failed, message: b"no" });
         assert_eq!(call_reply(&bytes).unwrap().unwrap().1, Err("no".to_owned()));
@@ -317,6 +334,7 @@ mod tests {
             }
             rejected += u32::from(VoltCodec::new().decode_reply(&bytes).is_err());
         }
+
         assert!(rejected > 1_000, "too few corrupt replies were detected: {rejected}");
     }
 }

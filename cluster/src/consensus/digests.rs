@@ -30,6 +30,7 @@ impl Consensus {
         let Digest { partition, index, .. } = digest;
         let Digests { last, confirmed_index } = &mut self.digests;
         last.insert((partition, from), digest);
+
         let digest_of = |member: u64| last.get(&(partition, member)).filter(|digest| digest.index == index);
         let voters = &self.replica.members().voters;
         let voter_digests = || voters.iter().filter_map(|&voter| digest_of(voter));
@@ -37,11 +38,13 @@ impl Consensus {
             .find(|&digest| voter_digests().filter(|&other| other == digest).count() > voters.len() / 2);
         let (Some(own), Some(agreed)) = (digest_of(self.replica.member()), agreed) else { return Ok(()) };
         let mut tables = own.tables.iter().chain(&agreed.tables);
+
         if let Some((table, _)) =
             tables.find(|table| own.tables.contains(table) != agreed.tables.contains(table))
         {
             return Err(InvalidReplica::Differs { partition, index, table: table.clone() });
         }
+
         *confirmed_index = index.max(*confirmed_index);
         Ok(())
     }

@@ -154,6 +154,7 @@ impl Frame {
             out.push(kind);
             serde_json::to_writer(out, value).expect("strings and numbers serialize to JSON");
         }
+
         match self {
             Frame::Raft(message) => {
                 out.push(RAFT);

@@ -80,6 +80,7 @@ impl Consensus {
             (state.is_low_on_space, Ineligibility::Space),
             (self.exceeds_limit(Component::Log), Ineligibility::Disk),
         ];
+
         all.into_iter().find_map(|(applies, ineligibility)| applies.then_some(ineligibility))
     }
 
@@ -131,6 +132,7 @@ impl Consensus {
         if !self.replica.is_leader() {
             return Err(MembershipError::NotLeader);
         }
+
         let is_eligible = |member, heartbeat: &Heartbeat| {
             requested.is_none_or(|requested| requested == member) && heartbeat.impediment.is_none()
         };
@@ -151,6 +153,7 @@ impl Consensus {
                 && is_eligible(peer.member, heartbeat(peer.member))
                 && peer.matched >= self.commits.oldest().max(needed_index)
         });
+
         let health = |heartbeat: &Heartbeat| (heartbeat.impediment.is_none(), heartbeat.warnings.is_empty());
         candidates.max_by_key(|peer| (health(heartbeat(peer.member)), peer.matched)).map(|peer| peer.member)
     }
@@ -191,6 +194,7 @@ impl Consensus {
             self.leadership.leaderless_since = None;
             return;
         }
+
         let survivors = self.replica.members().voters.iter().filter(|&&voter| self.is_alive(voter));
         // No voter campaigns on the first tick. The first voter campaigned when the leader's exit was
         // detected, which may have been only an instant earlier.
@@ -207,6 +211,7 @@ impl Consensus {
         let waits_for_quorum = replica.is_leader()
             && !replica.is_sole_voter()
             && replica.delivered_index() < replica.last_index();
+
         count(&mut state.commit_wait_ticks, waits_for_quorum);
         count(&mut state.clock_skew_ticks, is_clock_skewed);
         self.check_commit_timeout();
@@ -214,6 +219,7 @@ impl Consensus {
         if self.replica.is_leader() && !self.replica.members().has_voter(self.replica.member()) {
             self.replica.forget_leader();
         }
+
         let should_hand_over =
             self.ineligibility().is_some_and(|ineligibility| ineligibility != Ineligibility::Disk);
         let any_successor = || should_hand_over.then(|| self.successor(None).ok()).flatten();
@@ -237,6 +243,7 @@ impl Consensus {
                  commits resume"
             );
         }
+
         // The followers report that they are healthy, yet nothing commits, so this node's entries are not
         // reaching them. A handover needs a follower that has caught up, so step down instead.
         if waited_ms > 0
@@ -262,6 +269,7 @@ impl Consensus {
         let remains_skewed = self.leadership.clock_skew_ticks >= CLOCK_SKEW_TICKS
             && voters.len() > 1
             && skewed_offsets.clone().count() == live_count;
+
         remains_skewed || skewed_offsets.clone().any(|us| count_near(us) > voters.len() / 2)
     }
 
@@ -295,6 +303,7 @@ impl Consensus {
         if !has_jumped || self.ticks < self.leadership.next_handover_tick {
             return;
         }
+
         let successor = self
             .replica
             .members()
@@ -354,6 +363,7 @@ impl Consensus {
         {
             return;
         }
+
         self.leadership.epoch_count += 1;
         let leader_epoch = LeaderEpoch(self.leadership.epoch_count);
         self.leadership.leader_epoch = Some(leader_epoch);
@@ -367,6 +377,7 @@ impl Consensus {
         self.leadership.serving_epoch = self.leader_epoch();
         self.send_heartbeat();
         self.record_phase(|change| &mut change.serving_ms);
+
         let state = &mut self.leadership;
         let term = self.replica.term();
         state.changes.extend(state.change.take().map(|(change, _)| LeaderChange { term, ..change }));
@@ -380,12 +391,14 @@ impl Consensus {
             return self
                 .begin_change(format!("{} truncated its log and needed a new term", self.name_of(from)), 0);
         }
+
         let cause = |heartbeat: &Heartbeat| {
             heartbeat
                 .reported_ineligibility()
                 .map(|it| it.to_string())
                 .or_else(|| heartbeat.progress_problem())
         };
+
         let detail = self.peers.get(&from).and_then(|peer| cause(&peer.heartbeat));
         let detail = detail.map_or(String::new(), |detail| format!(": {detail}"));
         self.begin_change(format!("{} handed over{detail}", self.name_of(from)), 0);
@@ -398,6 +411,7 @@ impl Consensus {
             }
             return;
         };
+
         let now = Some((leader, self.replica.term()));
         let is_new = std::mem::replace(&mut self.leadership.last_leader, now) != now;
         if !self.replica.is_leader() {
@@ -415,6 +429,7 @@ impl Consensus {
             Some(Some(peer)) if peer.is_down => format!("the process of {} exited", peer.name),
             Some(Some(peer)) => format!("{} stopped responding", peer.name),
         };
+
         let last_heartbeat_tick =
             last.flatten().and_then(|peer| peer.last_heartbeat_tick).unwrap_or(self.ticks);
         self.begin_change(reason, (self.ticks - last_heartbeat_tick) * TICK_MS);

@@ -68,6 +68,7 @@ impl Consensus {
         if member == self.replica.member() {
             return Err(MembershipError::IsLeader);
         }
+
         check_removal(&self.view().members, member)?;
         self.replica
             .propose_members(&[MemberChange::Remove(member)])
@@ -91,6 +92,7 @@ impl Consensus {
                 && peer.matched >= self.commits.oldest().max(1)
                 && self.can_claim_name(peer.member)
         })?;
+
         let replaced = self.members_with_same_name(learner.member).map(MemberChange::Remove);
         Some(replaced.chain([MemberChange::AddVoter(learner.member)]).collect())
     }
@@ -100,12 +102,14 @@ impl Consensus {
         let (&new, _) = self.peers.iter().find(|&(&member, peer)| {
             peer.heartbeat.committed_index == 0 && !members.contains(member) && self.can_claim_name(member)
         })?;
+
         // A learner of the same name means that the node lost its disk again before catching up.
         if let Some(former) =
             self.members_with_same_name(new).find(|former| members.learners.contains(former))
         {
             return Some(vec![MemberChange::Remove(former)]);
         }
+
         let has_capacity = members.all().len() - self.members_with_same_name(new).count() < MEMBERS_MAX;
         has_capacity.then(|| vec![MemberChange::AddLearner(new)])
     }

@@ -223,12 +223,14 @@ impl Consensus {
             recent_bytes_max: config.recent_bytes_max,
             ..GroupConfig::new(GROUP, config.member, voters)
         };
+
         // The replica replays the whole log again to reconstruct the membership.
         let start = log.start().filter(|start| start.index > FOUNDING_INDEX).cloned();
         let start = start.map(|at| SnapshotMeta { index: at.index, term: at.term, members: at.members });
         let recovered_index = log.committed_index();
         let vote_floor = log.state.vote_floor;
         let replica = Replica::new(&settings, log, start.as_ref(), config.seed)?;
+
         Ok(Consensus {
             snapshots: snapshots::SnapshotRetention::new(&replica),
             replica,
@@ -284,6 +286,7 @@ impl Consensus {
             self.record_leader_heartbeat(from, heartbeat);
             self.assist_recovery(heartbeat);
         }
+
         let Some(peer) = self.peers.get_mut(&from) else { return Ok(()) };
         let has_timed_out = peer.has_timed_out(self.ticks);
         match frame {
@@ -292,8 +295,10 @@ impl Consensus {
                 self.scrub.wanted_index = self.scrub.wanted_index.max(heartbeat.scrub.wanted_index);
                 let is_from_leader = !heartbeat.members.is_empty() && self.replica.leader() == Some(from);
                 peer.record_heartbeat(heartbeat, self.ticks, self.now.wall_us);
+
                 let offset_us = peer.clock_offset_us;
                 self.record_clock_offset(offset_us);
+
                 // Send the heartbeat together with the Raft heartbeat response, so that the leader wakes only
                 // once.
                 if is_from_leader {
@@ -311,6 +316,7 @@ impl Consensus {
             Frame::Raft(message) if message.is_append() && self.is_stalled(Component::Log) => {}
             Frame::Raft(message) => self.step(message)?,
         }
+
         Ok(())
     }
 
@@ -321,6 +327,7 @@ impl Consensus {
         if message.is_handover() {
             self.record_handover(message.from());
         }
+
         match self.replica.step(message) {
             Err(error @ (MessageError::LostEntries { .. } | MessageError::ReplacedEntry { .. })) => {
                 return Err(InvalidReplica::LostEntries(error));
@@ -328,6 +335,7 @@ impl Consensus {
             Err(error) => tracing::warn!("{error}"),
             Ok(()) => {}
         }
+
         Ok(())
     }
 
@@ -344,6 +352,7 @@ impl Consensus {
         self.tick_progress();
         self.tick_leadership();
         self.tick_offers();
+
         if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
             self.change_members();
             self.commits.record(self.replica.committed_index());
@@ -365,9 +374,11 @@ impl Consensus {
             && !self.replica.waits_for_disk()
             && self.peers.values().all(has_recent_heartbeat);
         let ticks = if is_idle { HEARTBEAT_TICKS } else { 1 };
+
         for _ in 0..ticks {
             self.tick();
         }
+
         ticks
     }
 
@@ -424,6 +435,7 @@ impl Consensus {
         loop {
             self.trim_log();
             let has_more = self.replica.poll(&mut self.outbox);
+
             // End the epoch first: the partitions must roll back before they apply a new leader's entries.
             self.end_epoch_if_over(&mut actions.events);
             self.drain_outbox(actions);
@@ -431,6 +443,7 @@ impl Consensus {
                 break;
             }
         }
+
         self.track_leader();
         self.update_staleness();
         self.update_recovery();
@@ -446,6 +459,7 @@ impl Consensus {
         if let Some(snapshot) = snapshot_to_install.take() {
             self.snapshots.record_membership(snapshot.meta.index, snapshot.meta.members);
         }
+
         let last_index = committed.last().map(|entry| entry.position.index);
         for entry in committed.drain(..) {
             if let EntryKind::Members(members) = &entry.kind {
@@ -455,10 +469,12 @@ impl Consensus {
                 actions.events.push(LogEvent::Commit(entry));
             }
         }
+
         if let Some(index) = last_index {
             self.leadership.log_advanced();
             self.replica.applied_to(index);
         }
+
         actions
             .events
             .extend(reads.drain(..).map(|read| read.context).max().map(LogEvent::ReadIndexConfirmed));
@@ -504,6 +520,7 @@ impl ReplicatedLog for Consensus {
         if self.replica.is_sole_voter() || PlantedBug::UnconfirmedRead.is_planted() {
             return Some(ReadIndexTicket::NotNeeded);
         }
+
         self.read_index_count += 1;
         self.replica
             .read_index(self.read_index_count)

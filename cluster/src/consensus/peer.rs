@@ -28,6 +28,7 @@ impl Peer {
         } else {
             self.commits = RecentCommits::at(heartbeat.committed_index)
         }
+
         self.clock_offset_us = heartbeat.wall_us.saturating_sub(wall_us);
         self.heartbeat = heartbeat;
         self.last_heartbeat_tick = Some(tick);

@@ -160,6 +160,7 @@ impl Consensus {
         if is_standalone {
             self.count_log_wait(PROGRESS_CHECK_MS);
         }
+
         let has_ticked = std::mem::replace(&mut self.progress.tick_at_last_check, self.ticks) != self.ticks;
         let peers = [(Component::Peers, has_ticked || is_standalone)];
         self.progress.sources.resize(sources.len() + 1, (Component::Peers, 0));
@@ -168,6 +169,7 @@ impl Consensus {
         {
             *known = (component, if has_progressed { 0 } else { known.1 + PROGRESS_CHECK_MS });
         }
+
         let problem = self.progress_problem();
         match (std::mem::replace(&mut self.progress.logged_problem, problem), problem) {
             (before, Some(now)) if before != problem => tracing::warn!("this node is degraded: {now}"),
@@ -192,6 +194,7 @@ impl Consensus {
                 Component::Scheduler => self.progress.lost_ms[0].min(self.progress.lost_ms[1]),
                 _ => self.progress.delay_ms(component),
             };
+
             let failed_as_leader = self.replica.is_leader() && self.exceeds_limit(component);
             let lifetime = if failed_as_leader { LEADER_PEAK_TICKS } else { PEAK_TICKS };
             let peak = &mut self.progress.peaks[component as usize];
@@ -260,6 +263,7 @@ impl Consensus {
             self.best_follower(|_, heartbeat| {
                 let is_better =
                     heartbeat.peak_ms(component) <= delay_ms / 2 || delay_ms >= self.stall_timeout_max_ms();
+
                 // Even a full or drained node is a better leader than a blocked one.
                 let is_eligible =
                     heartbeat.impediment.is_none_or(|it| it != Ineligibility::Clock && self.is_blocked());
@@ -268,6 +272,7 @@ impl Consensus {
                 is_better && is_eligible && !would_hand_back
             })
         };
+
         Component::ALL.into_iter().filter(|&component| self.exceeds_limit(component)).find_map(successor_for)
     }
 
@@ -281,6 +286,7 @@ impl Consensus {
                     Heartbeat { impediment: None, is_applying: false, is_receiving: false, .. }
                 )
         });
+
         healthy.count() > voters.len() / 2
     }
 
@@ -290,6 +296,7 @@ impl Consensus {
         let Some(leader) = self.leader().filter(|_| !self.is_stalled(Component::Peers)) else {
             return Some(Outage::NoLeader);
         };
+
         let heartbeat =
             self.peers.get(&leader).map_or_else(|| self.heartbeat(), |peer| peer.heartbeat.clone());
         let causes = [
@@ -298,6 +305,7 @@ impl Consensus {
             (heartbeat.impediment == Some(Ineligibility::Space), Outage::WritesRejected),
             (self.is_paused(), Outage::Paused),
         ];
+
         causes.into_iter().find_map(|(applies, outage)| applies.then_some(outage))
     }
 }

@@ -47,6 +47,7 @@ impl Consensus {
             self.frames.push((request.to(), Frame::Raft(request)));
             return true;
         }
+
         let Some(candidate) = self.replica.supported_candidate(message) else { return false };
         candidate < floor
             && self.best_surviving_log(floor.term).is_none_or(|best| candidate < best)
@@ -62,11 +63,13 @@ impl Consensus {
         others.retain(|&member| {
             member != self.replica.member() && members.has_voter(member) && !self.has_lost_disk(member)
         });
+
         // The leader of that term has everything that it committed, unless it has restarted since.
         if let Some(log) = others.iter().filter_map(|&member| report(member)).find(|log| log.led_term >= term)
         {
             return Some(log.last);
         }
+
         // A member that lost its first snapshot does not know the voters.
         let own = (!members.voters.is_empty()).then(|| self.replica.last_position())?;
         others.into_iter().try_fold(own, |best, member| Some(best.max(report(member)?.last)))

@@ -44,9 +44,11 @@ impl Consensus {
                 peer => peer.map(|peer| peer.heartbeat.scrub).unwrap_or_default(),
             };
             let is_in_progress = self.is_alive(member) && scrub.wanted_index >= index;
+
             (scrub.done_index < index)
                 .then(|| UnscrubbedMember { name: self.name_of(member), is_in_progress })
         };
+
         self.replica.members().all().into_iter().filter_map(unscrubbed).collect()
     }
 

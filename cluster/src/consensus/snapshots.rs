@@ -77,6 +77,7 @@ impl Consensus {
         let state = &self.snapshots;
         let start_index = self.replica.start_index();
         let usable = state.offered.as_ref().filter(|meta| meta.index >= start_index && !state.may_be_corrupt);
+
         self.replica.peers().iter().any(|peer| {
             self.is_alive(peer.member)
                 && peer.next_index <= start_index
@@ -93,16 +94,19 @@ impl Consensus {
             self.replica.set_snapshot(&meta, Bytes::new());
             self.snapshots.offered = Some(meta);
         }
+
         let (Some((index, since_bytes)), None) =
             (self.snapshots.pending_compaction, self.snapshots.newest_index)
         else {
             return;
         };
+
         let is_needed =
             self.replica.peers().iter().any(|peer| self.is_alive(peer.member) && peer.matched < index);
         if is_needed && self.replica.appended_bytes() - since_bytes < RETAINED_FOR_FOLLOWER_BYTES_MAX {
             return;
         }
+
         self.snapshots.pending_compaction = None;
         if let Some(meta) = self.meta_at(index) {
             self.replica.compact(&meta);
@@ -126,6 +130,7 @@ impl Consensus {
             self.snapshots.to_fetch = Some(SnapshotOffer { member: message.from(), index });
             self.snapshots.receiving = Some(message);
         }
+
         Ok(())
     }
 

@@ -84,6 +84,7 @@ impl Consensus {
         others.sort_unstable();
         others.dedup();
         others.retain(|&member| member != local_member);
+
         ClusterView {
             term: self.replica.term(),
             durable_index: self.replica.durable_index(),
@@ -104,6 +105,7 @@ impl Consensus {
             }
             Role::Learner | Role::Applicant | Role::Outsider => false,
         };
+
         MemberView {
             member,
             name: self.name_of(member),

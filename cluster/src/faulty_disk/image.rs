@@ -82,6 +82,7 @@ impl Image {
                 (path.clone(), vec![(path, None)])
             }
         };
+
         apply(&mut self.names, &changes);
         let directory = path.parent().unwrap_or(Path::new("")).to_path_buf();
         self.pending.push(Pending { directory, changes });
@@ -103,6 +104,7 @@ impl Image {
         if bytes.is_empty() {
             return;
         }
+
         let file = &mut self.inodes[inode];
         let from = offset as usize;
         let to = from + bytes.len();
@@ -110,6 +112,7 @@ impl Image {
         if old_len < to {
             file.written.resize(to, 0);
         }
+
         file.written[from..to].copy_from_slice(bytes);
         let first = from.min(old_len) / SECTOR_BYTES;
         file.dirty.extend(first..=(to - 1) / SECTOR_BYTES);
@@ -124,6 +127,7 @@ impl Image {
         } else {
             file.dirty.extend(file.written.len() / SECTOR_BYTES..len.div_ceil(SECTOR_BYTES));
         }
+
         file.written.resize(len, 0);
     }
 
@@ -133,6 +137,7 @@ impl Image {
         for sector in std::mem::take(&mut file.dirty) {
             copy_sector(&file.written, &mut file.durable, sector);
         }
+
         file.truncated_to = None;
     }
 
@@ -166,11 +171,13 @@ impl Image {
                 apply(&mut names, &pending.changes);
             }
         }
+
         let mut image = Self::default();
         for (path, inode) in names {
             let content = self.inodes[inode].after_crash(retention, random);
             image.overwrite(&path, &content);
         }
+
         image
     }
 }
@@ -181,11 +188,13 @@ impl Inode {
         let survives = |random: &mut SplitMix64| {
             retention == CrashRetention::Everything || (retention == CrashRetention::Subset && random.coin())
         };
+
         if let Some(truncated_to) = self.truncated_to
             && survives(random)
         {
             surviving.truncate(truncated_to);
         }
+
         for &sector in &self.dirty {
             if survives(random) {
                 let end = ((sector + 1) * SECTOR_BYTES).min(self.written.len());
@@ -195,9 +204,11 @@ impl Inode {
                 copy_sector(&self.written, &mut surviving, sector);
             }
         }
+
         if retention == CrashRetention::Everything {
             surviving.resize(self.written.len(), 0);
         }
+
         surviving
     }
 }
@@ -241,8 +252,10 @@ mod tests {
         image.write(inode, 0, b"x");
         image.sync(inode);
         assert_eq!(content_after(&image, CrashRetention::Durable, 0), None);
+
         image.sync_names(Path::new("d"));
         assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(b"x".to_vec()));
+
         image.change_names(NameChange::Rename { from: "d/a".into(), to: "d/b".into() }).unwrap();
         assert_eq!(
             content_after(&image, CrashRetention::Durable, 0),
@@ -259,6 +272,7 @@ mod tests {
         image.write(inode, 0, &[1; 1024]);
         image.sync(inode);
         image.write(inode, 0, &[2; 1024]);
+
         let mut seen = BTreeSet::new();
         for seed in 0..64 {
             let surviving = content_after(&image, CrashRetention::Subset, seed).unwrap();
@@ -266,6 +280,7 @@ mod tests {
             assert!(surviving[..512].iter().all(|&byte| byte == surviving[0]), "sector writes are atomic");
             seen.insert((surviving[0], surviving[512]));
         }
+
         assert_eq!(seen.into_iter().collect::<Vec<_>>(), [(1, 1), (1, 2), (2, 1), (2, 2)]);
         assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(vec![1; 1024]));
     }
@@ -290,6 +305,7 @@ mod tests {
         image.set_len(inode, 10);
         assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(vec![7; 1000]));
         assert_eq!(content_after(&image, CrashRetention::Everything, 0), Some(vec![7; 10]));
+
         image.sync(inode);
         assert_eq!(content_after(&image, CrashRetention::Durable, 0), Some(vec![7; 10]));
     }

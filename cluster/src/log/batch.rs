@@ -94,6 +94,7 @@ impl GroupAppend {
             .filter(|entry| after < entry.index && entry.index < before)
             .map(plain)
             .collect();
+
         (!entries.is_empty()).then(|| Self { group: self.group, entries, ..Self::default() })
     }
 
@@ -225,6 +226,7 @@ impl Membership {
             members.sort_unstable(); // raft-rs stores them in hash sets
             members
         };
+
         Self {
             voters: sorted(&state.voters),
             voters_outgoing: sorted(&state.voters_outgoing),

@@ -89,6 +89,7 @@ impl CopiedLog {
                 expected: (number, sequence),
             });
         }
+
         let mut offset = SEGMENT_HEADER_BYTES;
         let mut sequence = header.first_sequence;
         while offset < segment.len() as u64 {
@@ -97,10 +98,12 @@ impl CopiedLog {
                 .ok_or_else(|| {
                     CopiedLogError::Corrupt(format!("record {sequence} at offset {offset} is corrupt"))
                 })?;
+
             visit(sequence, format::decode_payload(&record.payload).map_err(CopiedLogError::Corrupt)?);
             offset = record.end();
             sequence += 1;
         }
+
         self.next = Some((header.number + 1, sequence));
         Ok(())
     }

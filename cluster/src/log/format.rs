@@ -93,6 +93,7 @@ impl SegmentHeader {
         bytes[16..24].copy_from_slice(&self.number.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.first_sequence.to_le_bytes());
         bytes[32..36].copy_from_slice(&self.database.0.to_le_bytes());
+
         let crc = Self::crc(&bytes);
         bytes[12..16].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -103,12 +104,14 @@ impl SegmentHeader {
         let Some(bytes) = bytes.get(..SEGMENT_HEADER_BYTES as usize) else {
             return Err("the segment is shorter than its header");
         };
+
         if bytes[0..8] != SEGMENT_MAGIC {
             return Err("the segment does not begin with TOLLGLOG");
         }
         if read_u32(bytes, 12) != Self::crc(bytes) {
             return Err("segment header checksum mismatch");
         }
+
         let number = read_u64(bytes, 16);
         let first_sequence = read_u64(bytes, 24);
         if number > COUNT_MAX {
@@ -117,6 +120,7 @@ impl SegmentHeader {
         if first_sequence == 0 || first_sequence > COUNT_MAX {
             return Err("first sequence number is out of range");
         }
+
         Ok(Self {
             version: read_u32(bytes, 8),
             number,
@@ -166,17 +170,21 @@ pub(super) fn encode_record<'a>(
     let batch = BatchV1 { groups: groups.map(archive_group).collect() };
     buffer.clear();
     buffer.resize(RECORD_HEADER_BYTES, 0);
+
     let filled = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&batch, std::mem::take(buffer))
         .expect("serializing into a Vec cannot fail");
     *buffer = filled;
+
     let payload_bytes = buffer.len() - RECORD_HEADER_BYTES;
     if payload_bytes > PAYLOAD_BYTES_MAX {
         return Err(payload_bytes);
     }
+
     buffer[0..4].copy_from_slice(&RECORD_MAGIC);
     buffer[4..8].copy_from_slice(&(payload_bytes as u32).to_le_bytes());
     buffer[16..24].copy_from_slice(&location.sequence.to_le_bytes());
     buffer[24..32].copy_from_slice(&location.synced.to_le_bytes());
+
     let crc = record_crc(location.segment, location.offset, buffer);
     buffer[8..12].copy_from_slice(&crc.to_le_bytes());
     let padded = buffer.len().next_multiple_of(RECORD_ALIGN as usize);
@@ -193,6 +201,7 @@ pub(super) fn decode_record(segment: u64, segment_bytes: &Bytes, offset: u64) ->
     if end > segment_bytes.len() {
         return None;
     }
+
     decode_record_exact(segment, offset, &segment_bytes.slice(at..end))
 }
 
@@ -203,6 +212,7 @@ pub(super) fn decode_record_exact(segment: u64, offset: u64, record: &Bytes) -> 
     if record_len(header)? != record.len() || read_u32(header, 8) != record_crc(segment, offset, record) {
         return None;
     }
+
     let location =
         RecordLocation { segment, offset, sequence: read_u64(header, 16), synced: read_u64(header, 24) };
     Some(RawRecord { location, payload: record.slice(RECORD_HEADER_BYTES..) })
@@ -223,6 +233,7 @@ pub(super) fn is_remnant_of(sequence: u64, bytes: &[u8]) -> bool {
     if bytes.len() < RECORD_HEADER_BYTES {
         return has_magic;
     }
+
     let found = read_u64(bytes, 16);
     let synced = read_u64(bytes, 24);
     let is_stale = synced < found && found < sequence;
@@ -283,6 +294,7 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
     if let Some(start) = group.start.as_ref() {
         check_range(start.index.to_native())?;
     }
+
     let start = group.start.as_ref().map(|start| LogStart {
         reset: start.reset,
         index: start.index.to_native(),
@@ -295,6 +307,7 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
             auto_leave: start.members.auto_leave,
         },
     });
+
     let mut entries = Vec::with_capacity(group.entries.len());
     for entry in group.entries.iter() {
         let entry_type = match entry.kind {
@@ -302,6 +315,7 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
             KIND_MEMBERSHIP => EntryType::EntryConfChangeV2,
             other => return Err(format!("invalid EntryV1.kind {other} (expected 0 or 1)")),
         };
+
         let data = if entry.data.is_empty() { Bytes::new() } else { payload.slice_ref(&entry.data) };
         entries.push(Entry {
             index: check_range(entry.index.to_native())?,
@@ -311,6 +325,7 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
             ..Entry::default()
         });
     }
+
     let hard_state = group.hard_state.as_ref().map(|state| HardState {
         term: state.term.to_native(),
         vote: state.vote.to_native(),

@@ -69,6 +69,7 @@ impl LogIndex {
         while runs.back().is_some_and(|run| run.first_index >= first_index) {
             runs.pop_back();
         }
+
         runs.push_back(Run { first_index, location });
     }
 
@@ -107,11 +108,13 @@ impl LogIndex {
         let with_location =
             |problem: &str| format!("{problem} (segment {}, offset {})", location.segment, location.offset);
         let mut header = [0u8; RECORD_HEADER_BYTES];
+
         file.read_at(location.offset, &mut header).map_err(|error| with_location(&error.to_string()))?;
         let record_bytes =
             format::record_len(&header).ok_or_else(|| with_location("invalid record header"))?;
         let mut record = vec![0u8; record_bytes];
         file.read_at(location.offset, &mut record).map_err(|error| with_location(&error.to_string()))?;
+
         let record = format::decode_record_exact(location.segment, location.offset, &Bytes::from(record))
             .ok_or_else(|| with_location("record checksum mismatch"))?;
         let mut entries: Vec<Entry> = Vec::new();
@@ -121,6 +124,7 @@ impl LogIndex {
             }
             entries.extend(part.entries);
         }
+
         entries.retain(|entry| indexes.contains(&entry.index));
         Ok(entries)
     }

@@ -127,6 +127,7 @@ fn read(
             .collect(),
         ..LogReport::default()
     };
+
     let mut groups = LogReplay::default();
     let tail = scan::scan(&segments, &mut |segment, record| {
         let parts = format::decode_payload(&record.payload)
@@ -136,8 +137,10 @@ fn read(
         report.entries += parts.iter().map(|part| part.entries.len() as u64).sum::<u64>();
         groups.apply(parts, segment, record.location.offset)?;
         visit(summary);
+
         Ok(())
     })?;
+
     groups.check(&segments)?;
     report.torn = tail.filter(|tail| tail.torn).map(|tail| (segment_name(tail.segment), tail.offset));
     Ok(ValidLog { report, groups: groups.into_recovered() })
@@ -162,6 +165,7 @@ fn summarize(segment: &SegmentFile, record: &RawRecord, parts: &[GroupAppend]) -
                 .collect(),
         })
         .collect();
+
     RecordSummary {
         file: segment_name(segment.header.number),
         offset: record.location.offset,

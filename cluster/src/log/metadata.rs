@@ -62,6 +62,7 @@ impl LogMetadata {
         if let Some(hard_state) = &part.hard_state {
             state.hard_state = Some(hard_state.clone());
         }
+
         let mut moved = false;
         if let Some(start) = &part.start {
             moved = start.reset || state.start.as_ref().is_none_or(|previous| previous.index < start.index);
@@ -75,6 +76,7 @@ impl LogMetadata {
                 self.index.compact(part.group, start.index);
             }
         }
+
         if let (Some(first), Some(last)) = (part.entries.first(), part.entries.last()) {
             self.index.add(part.group, first.index, location);
             let segment =
@@ -82,6 +84,7 @@ impl LogMetadata {
             let highest = segment.last_index.entry(part.group).or_default();
             *highest = (*highest).max(last.index);
         }
+
         moved
     }
 
@@ -101,6 +104,7 @@ impl LogMetadata {
                 .and_then(|state| state.start.as_ref())
                 .is_none_or(|start| last > start.index)
         });
+
         (number < open && !needed).then_some(number)
     }
 

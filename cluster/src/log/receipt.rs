@@ -70,6 +70,7 @@ impl ReceiptFile {
             }
             opened => opened,
         };
+
         let file = file.map_err(LogError::io("open", &path))?;
         Ok(Self { group, path, file, receipt: Receipt::default(), synced_term: None })
     }
@@ -89,6 +90,7 @@ impl ReceiptFile {
         let mut bytes = [0; BYTES];
         let read = |length: u64| self.file.read_at(0, &mut bytes[..length.min(BYTES as u64) as usize]);
         self.file.len().and_then(read).map_err(LogError::io("read", &self.path))?;
+
         let decoded = Receipt::decode(&bytes);
         let stored = decoded.unwrap_or_default();
         let Some(log) = log else {
@@ -97,18 +99,21 @@ impl ReceiptFile {
                 count => Err(LogError::corrupt(&self.path, 0, format!("all {count} records are missing"))),
             };
         };
+
         let term = stored.term.max(log.hard_state.term);
         let lost = if stored.sequence > sequence {
             Some(stored.last)
         } else {
             (is_torn || decoded.is_none()).then_some(Position { term, index: u64::MAX })
         };
+
         // The member may have voted and acknowledged entries in its last term, so it advances to the next.
         let term = term + u64::from(lost.is_some());
         if term > log.hard_state.term {
             log.hard_state.term = term;
             log.hard_state.vote = 0;
         }
+
         let last = Position { term: log.term_of(log.last_index()).unwrap_or(0), index: log.last_index() };
         let vote_floor = stored.vote_floor.max(lost.unwrap_or_default());
         log.vote_floor = (vote_floor > last).then_some(vote_floor);
@@ -124,6 +129,7 @@ impl ReceiptFile {
         if let Some(state) = &part.hard_state {
             self.receipt.term = state.term;
         }
+
         if let Some(entry) = part.entries.last() {
             self.receipt.last = Position { term: entry.term, index: entry.index };
         } else if let Some(start) = part.start.as_ref().filter(|start| start.reset) {
@@ -138,10 +144,12 @@ impl ReceiptFile {
         if receipt.last >= receipt.vote_floor {
             receipt.vote_floor = Position::default();
         }
+
         let mut outcome = self.file.write_at(0, &receipt.encode());
         if self.synced_term.replace(receipt.term) != Some(receipt.term) {
             outcome = outcome.and_then(|()| self.file.sync());
         }
+
         outcome.map_err(|error| LogError::io("write", &self.path)(error))
     }
 }

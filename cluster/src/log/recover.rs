@@ -94,6 +94,7 @@ impl GroupReplay {
         if index == start.index {
             return Some(start.term);
         }
+
         let position = index.checked_sub(start.index + 1)?;
         self.entries.get(usize::try_from(position).ok()?).map(|entry| entry.term)
     }
@@ -104,11 +105,13 @@ impl GroupReplay {
         if let Some(first) = self.entries.front().filter(|first| first.index != start + 1) {
             return Err(format!("entries {} to {} are missing", start + 1, first.index - 1));
         }
+
         let commit = self.hard_state.commit;
         let last_index = self.last_index();
         if commit > last_index {
             return Err(format!("entries up to {commit} are committed, but the log ends at {last_index}"));
         }
+
         Ok(())
     }
 
@@ -120,24 +123,30 @@ impl GroupReplay {
             }
             self.start = Some(start);
         }
+
         let start_index = self.start.as_ref().map_or(0, |start| start.index);
         for entry in part.entries {
             if entry.index <= start_index {
                 return Err(format!("entry {} is not after the log start at {start_index}", entry.index));
             }
+
             while self.entries.back().is_some_and(|last| last.index >= entry.index) {
                 self.entries.pop_back();
             }
+
             if entry.index != self.last_index() + 1 {
                 // The missing entries were in a removed segment. A later record moves the log start past this
                 // gap.
                 self.entries.clear();
             }
+
             self.entries.push_back(entry);
         }
+
         if let Some(hard_state) = part.hard_state {
             self.hard_state = hard_state;
         }
+
         Ok(())
     }
 }
@@ -231,51 +240,62 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
     {
         return Err(LogError::OtherDatabase { path: segment.path.clone() });
     }
+
     let index = Arc::new(LogIndex::default());
     let mut groups = LogReplay::default();
     let mut metadata = LogMetadata::new(index.clone());
     for segment in &segments {
         metadata.add_segment(segment.header.number, true);
     }
+
     let tail = scan::scan(&segments, &mut |segment, record| {
         let position = record.location;
         let parts = format::decode_payload(&record.payload)
             .map_err(|reason| LogError::corrupt(&segment.path, position.offset, reason))?;
         let location = Location { segment: position.segment, offset: position.offset };
         metadata.add_record(location, position.sequence, record.end());
+
         for part in &parts {
             metadata.add_part(part, location);
         }
+
         groups.apply(parts, segment, position.offset)
     })?;
+
     groups.check(&segments)?;
     if let Some(last) = segments.last() {
         metadata.last_sequence = metadata.last_sequence.max(last.header.first_sequence - 1);
     }
+
     let report = RecoveryReport {
         segments: segments.len(),
         records: metadata.last_sequence,
         bytes: segments.iter().map(|segment| segment.bytes.len() as u64).sum(),
         torn: tail.as_ref().filter(|tail| tail.torn).map(|tail| (segment_name(tail.segment), tail.offset)),
     };
+
     let open_receipt = |group| {
         let mut receipt = ReceiptFile::open(&*disk, directory, group)?;
         receipt
             .recover(groups.0.get_mut(&group), metadata.last_sequence, report.torn.is_some())
             .map(|()| receipt)
     };
+
     let receipt = config.replicated_group.map(open_receipt).transpose()?;
     reopen_segments(&*disk, &segments, tail.as_ref(), &index)?;
     drop(segments);
+
     let spares = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
     for name in disk.list(directory).map_err(LogError::io("list", directory))? {
         if let Some(number) = parse_spare_name(&name) {
             spares.adopt(number, config.segment_bytes)?;
         }
     }
+
     while spares.ready_count() < config.spares_at_open {
         spares.begin(config.segment_bytes)?.fill()?;
     }
+
     let writer = LogWriter::new(config, metadata, spares, receipt);
     Ok(OpenedLog { writer, report, groups, index })
 }
@@ -299,7 +319,9 @@ fn reopen_segments(
             file.set_len(tail.offset).map_err(LogError::io("truncate", &segment.path))?;
             file.sync().map_err(LogError::io("sync", &segment.path))?;
         }
+
         index.add_segment(number, file);
     }
+
     Ok(())
 }

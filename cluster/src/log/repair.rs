@@ -61,12 +61,14 @@ impl<'a> Repair<'a> {
         if let Some(last) = later.last() {
             self.rewrite(last, Some(&self.compaction))?;
         }
+
         for number in segment_numbers(self.disk, &self.directory)?.take_while(|&number| number < first.number)
         {
             let path = self.directory.join(segment_name(number));
             let removed = self.disk.remove(&path).and_then(|()| self.disk.sync_dir(&self.directory));
             removed.map_err(LogError::io("remove", &path))?;
         }
+
         self.rewrite(first, later.is_empty().then_some(&self.compaction))
     }
 
@@ -80,6 +82,7 @@ impl<'a> Repair<'a> {
             SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.database };
         let mut content = header.encode().to_vec();
         let mut buffer = Vec::new();
+
         for (count, record) in (1..).zip(&segment.records) {
             let parts = format::decode_payload(&record.payload)
                 .map_err(|reason| LogError::corrupt(&path, record.location.offset, reason))?;
@@ -92,6 +95,7 @@ impl<'a> Repair<'a> {
             .map_err(|bytes| LogError::TooLarge { bytes, limit_bytes: format::PAYLOAD_BYTES_MAX })?;
             content.extend_from_slice(&buffer);
         }
+
         content.extend_from_slice(&segment.tail);
         let replace = || {
             let file = self.disk.create(&draft)?;
@@ -100,6 +104,7 @@ impl<'a> Repair<'a> {
             self.disk.rename(&draft, &path)?;
             self.disk.sync_dir(&self.directory)
         };
+
         replace().map_err(LogError::io("rewrite", &path))
     }
 }
@@ -123,10 +128,12 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
         {
             return Ok(Vec::new());
         }
+
         let beginning = header.map(|header| (header.number, header.first_sequence));
         if number != next_number || beginning != Some((number, next_sequence)) {
             suffix.clear();
         }
+
         let mut records = Vec::new();
         let mut offset = SEGMENT_HEADER_BYTES;
         while let Some(record) = next_valid_record(number, &bytes, offset) {
@@ -134,15 +141,19 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
                 suffix.clear();
                 records.clear();
             }
+
             offset = record.end();
             next_sequence = record.location.sequence.wrapping_add(1);
             records.push(record);
         }
+
         if !records.is_empty() {
             suffix.push(Segment { number, records, tail: bytes.slice(bytes.len().min(offset as usize)..) });
         }
+
         next_number = number.wrapping_add(1);
     }
+
     Ok(suffix)
 }
 
@@ -162,6 +173,7 @@ fn compaction(suffix: &[Segment], group: u32, snapshot: &SnapshotMeta) -> Option
             log.apply(part).ok()?;
         }
     }
+
     let SnapshotMeta { index, term, members } = snapshot.clone();
     let start = match log.start.clone() {
         Some(start) if start.index > index => return None,
@@ -171,6 +183,7 @@ fn compaction(suffix: &[Segment], group: u32, snapshot: &SnapshotMeta) -> Option
         _ if log.entries.iter().any(|entry| entry.index == index && entry.term != term) => return None,
         _ => LogStart { reset: false, index, term, members },
     };
+
     let hard_state = HardState { commit: log.hard_state.commit.max(start.index), ..log.hard_state.clone() };
     let part =
         GroupAppend { group, start: Some(start), hard_state: Some(hard_state), ..GroupAppend::default() };

@@ -40,6 +40,7 @@ pub(super) fn read_segments(disk: &dyn Disk, directory: &Path) -> Result<Vec<Seg
         if let Err(error) = check_version(header.version) {
             return Err(LogError::Version { path, error });
         }
+
         if header.number != number {
             return Err(LogError::corrupt(
                 &path,
@@ -50,11 +51,13 @@ pub(super) fn read_segments(disk: &dyn Disk, directory: &Path) -> Result<Vec<Seg
                 ),
             ));
         }
+
         if let Some(previous) = segments.last() {
             if previous.header.number + 1 != number {
                 let reason = format!("segment {} is missing", previous.header.number + 1);
                 return Err(LogError::corrupt(&path, 0, reason));
             }
+
             if header.first_sequence < previous.header.first_sequence {
                 return Err(LogError::corrupt(
                     &path,
@@ -63,8 +66,10 @@ pub(super) fn read_segments(disk: &dyn Disk, directory: &Path) -> Result<Vec<Seg
                 ));
             }
         }
+
         segments.push(SegmentFile { path, header, bytes });
     }
+
     Ok(segments)
 }
 
@@ -99,6 +104,7 @@ fn scan_segment(
             _ => break,
         }
     }
+
     if let Some(next) = next_first {
         if expected < next {
             let reason =
@@ -107,6 +113,7 @@ fn scan_segment(
         }
         return Ok(Tail { segment: number, offset, torn: false });
     }
+
     let torn = check_tail(segment, offset, expected)?;
     Ok(Tail { segment: number, offset, torn })
 }
@@ -127,6 +134,7 @@ fn check_tail(segment: &SegmentFile, end: u64, missing: u64) -> Result<bool, Log
             return Err(LogError::corrupt(&segment.path, end, reason));
         }
     }
+
     Ok(format::is_remnant_of(missing, bytes.get(end as usize..).unwrap_or_default()))
 }
 

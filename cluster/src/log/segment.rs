@@ -78,6 +78,7 @@ impl SparePool {
             pool.ready.push(number);
             return Ok(());
         }
+
         drop(pool);
         self.disk.remove(&path).map_err(LogError::io("remove", &path))
     }
@@ -92,6 +93,7 @@ impl SparePool {
     /// Durably creates a segment from a spare, or from a new empty file if no spare is ready.
     pub(super) fn start_segment(&self, header: SegmentHeader) -> Result<Arc<dyn DiskFile>, LogError> {
         assert_eq!(header.version, FORMAT_VERSION, "only the newest version is written");
+
         let spare = self.pool().ready.pop();
         let (spare_path, file) = match spare {
             Some(number) => {
@@ -105,6 +107,7 @@ impl SparePool {
                 (path, file)
             }
         };
+
         file.write_at(0, &header.encode()).map_err(LogError::io("write", &spare_path))?;
         file.sync().map_err(LogError::io("sync", &spare_path))?;
         let path = self.directory.join(segment_name(header.number));
@@ -192,6 +195,7 @@ impl NewSpare {
             self.spares.sync_directory()?;
             self.spares.pool().ready.push(self.number);
         }
+
         self.unwritten.start = to;
         Ok((to < end).then_some(self))
     }
@@ -217,11 +221,14 @@ mod tests {
         let disk = Arc::new(FaultyDisk::new(1));
         let directory = Path::new("/log");
         disk.create_dir(directory).unwrap();
+
         let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
         let half = pool.begin(1 << 20).unwrap().fill_step().unwrap();
         assert!(half.is_some() && pool.ready_count() == 0);
+
         drop(half);
         assert_eq!(disk.list(directory).unwrap(), Vec::<String>::new());
+
         pool.begin(1 << 20).unwrap().fill().unwrap();
         assert_eq!((disk.list(directory).unwrap().len(), pool.ready_count()), (1, 1));
     }

@@ -82,6 +82,7 @@ impl LogView {
             read_back: RefCell::new(Vec::new()),
             read_back_budget: Cell::new(READ_BACK_BYTES_MAX),
         };
+
         view.append(entries);
         view
     }
@@ -97,12 +98,14 @@ impl LogView {
             self.start_index + 1,
             self.last_index
         );
+
         self.truncate(first.index);
         for entry in entries {
             assert_eq!(entry.index, self.last_index + 1, "entries are consecutive");
             if self.terms.back().is_none_or(|&(_, term)| term != entry.term) {
                 self.terms.push_back((entry.index, entry.term));
             }
+
             self.last_index = entry.index;
             self.recent_bytes += self.cost(&entry);
             self.recent.push_back(entry);
@@ -114,14 +117,17 @@ impl LogView {
         if from_index > self.last_index {
             return;
         }
+
         self.read_back.borrow_mut().clear();
         while self.recent.back().is_some_and(|entry| entry.index >= from_index) {
             let entry = self.recent.pop_back().expect("checked by the loop condition");
             self.recent_bytes -= self.cost(&entry);
         }
+
         while self.terms.back().is_some_and(|&(first, _)| first >= from_index) {
             self.terms.pop_back();
         }
+
         self.last_index = from_index - 1;
         self.mapped_through = self.mapped_through.min(self.last_index);
     }
@@ -145,15 +151,18 @@ impl LogView {
             self.start_index + 1,
             self.last_index
         );
+
         self.start_term = self.term_of(index).expect("the index was checked");
         self.start_index = index;
         while self.recent.front().is_some_and(|entry| entry.index <= index) {
             let entry = self.recent.pop_front().expect("checked by the loop condition");
             self.recent_bytes -= self.cost(&entry);
         }
+
         while self.terms.get(1).is_some_and(|&(first, _)| first <= index + 1) {
             self.terms.pop_front();
         }
+
         self.read_back.borrow_mut().clear();
     }
 
@@ -211,6 +220,7 @@ impl LogView {
         if index < self.start_index || index > self.last_index {
             return None;
         }
+
         let after = self.terms.partition_point(|&(first, _)| first <= index);
         Some(self.terms[after - 1].1)
     }
@@ -235,12 +245,14 @@ impl LogView {
         if let Some(entry) = find(&cached) {
             return Ok(entry);
         }
+
         *cached = self.index.read(self.group, index).map_err(other_error)?;
         let entry =
             find(&cached).ok_or_else(|| other_error(format!("entry {index} is not in its record")))?;
         if self.term_of(index) != Some(entry.term) {
             return Err(other_error(format!("entry {index} on disk has unexpected term {}", entry.term)));
         }
+
         Ok(entry)
     }
 }
@@ -264,15 +276,18 @@ impl Storage for LogView {
         if low <= self.start_index {
             return Err(Error::Store(StorageError::Compacted));
         }
+
         assert!(
             high <= self.last_index + 1,
             "requested entries up to {high}, but the log ends at {}",
             self.last_index
         );
+
         let bytes_limit = max_size.into().unwrap_or(u64::MAX);
         let first_recent = self.last_index + 1 - self.recent.len() as u64;
         let mut entries = Vec::new();
         let mut bytes = 0u64;
+
         for index in low..high {
             let entry = if index >= first_recent {
                 self.recent[(index - first_recent) as usize].clone()
@@ -289,12 +304,15 @@ impl Storage for LogView {
             } else {
                 break;
             };
+
             bytes += (entry.data.len() + ENTRY_WIRE_OVERHEAD_BYTES) as u64;
             if bytes > bytes_limit && !entries.is_empty() {
                 break;
             }
+
             entries.push(entry);
         }
+
         Ok(entries)
     }
 

@@ -100,6 +100,7 @@ impl OpenSegment {
         if page_end - PAGE_BYTES >= self.offset && page_end <= self.spare_bytes {
             record.resize((page_end - self.offset) as usize, 0);
         }
+
         self.file.write_at(self.offset, record)?;
         record.truncate(record_bytes);
         self.offset = end;
@@ -161,6 +162,7 @@ impl LogWriter {
         if batch.is_empty() {
             return Ok(());
         }
+
         self.poison_on_error(|writer| {
             // A vote lost in a power failure could be cast again, which would allow two leaders in one term.
             let must_sync = writer.config.durability == Durability::Sync
@@ -189,6 +191,7 @@ impl LogWriter {
             writer.write_record(&LogBatch { groups: Vec::new() })?;
             writer.sync_open()
         })?;
+
         Ok(self.sealed_segment)
     }
 
@@ -202,6 +205,7 @@ impl LogWriter {
             LogFile { number, bytes: segment.used_bytes, file }
         };
         let start = |(&group, state): (&u32, &GroupState)| Some((group, state.start.as_ref()?.index));
+
         Ok(LogFiles {
             segments: segments.iter().map(file).collect(),
             starts: groups.iter().filter_map(start).collect(),
@@ -235,6 +239,7 @@ impl LogWriter {
         if self.poisoned {
             return Err(LogError::Poisoned);
         }
+
         let outcome = work(self);
         self.poisoned = outcome.is_err();
         outcome
@@ -245,10 +250,12 @@ impl LogWriter {
             self.rotate()?;
             self.encode_first(batch)?;
         }
+
         let mut entries = batch.groups.iter().flat_map(|part| &part.entries);
         if let Some(entry) = entries.find(|entry| checksum::is_corrupt(entry)) {
             return Err(LogError::CorruptEntry(entry.index));
         }
+
         let sequence = self.metadata.last_sequence + 1;
         let path = self.open_path();
         let open = self.open.as_mut().expect("a segment was opened above");
@@ -256,12 +263,14 @@ impl LogWriter {
         open.append(&mut self.buffer).map_err(LogError::io("write", &path))?;
         self.appended_bytes += self.buffer.len() as u64;
         self.metadata.add_record(location, sequence, open.offset);
+
         for part in &batch.groups {
             self.reclaim_due |= self.metadata.add_part(part, location);
             for receipt in self.receipt.iter_mut() {
                 receipt.track(part);
             }
         }
+
         Ok(())
     }
 
@@ -308,6 +317,7 @@ impl LogWriter {
         if self.synced_sequence == self.metadata.last_sequence {
             return Ok(());
         }
+
         let path = self.open_path();
         let open = self.open.as_mut().expect("records since the last sync are in the open segment");
         open.file.sync().map_err(LogError::io("sync", &path))?;
@@ -315,6 +325,7 @@ impl LogWriter {
         if let Some(receipt) = &mut self.receipt {
             receipt.write(self.synced_sequence)?;
         }
+
         if self.reclaim_due { self.reclaim() } else { Ok(()) }
     }
 
@@ -325,6 +336,7 @@ impl LogWriter {
         let header =
             SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.config.database };
         let file = self.spares.start_segment(header)?;
+
         self.metadata.index.add_segment(number, file.clone());
         self.metadata.add_segment(number, false);
         let path = self.spares.directory().join(segment_name(number));
@@ -346,6 +358,7 @@ impl LogWriter {
             self.metadata.index.remove_segment(number);
             let usual_size = segment.used_bytes <= self.config.segment_bytes;
             let is_pinned = Arc::strong_count(&self.pin) > 1;
+
             if !segment.mapped
                 && !is_pinned
                 && usual_size
@@ -357,6 +370,7 @@ impl LogWriter {
                 self.spares.remove(number)?;
             }
         }
+
         Ok(())
     }
 }
@@ -416,6 +430,7 @@ mod tests {
         let path = Path::new("spare");
         let spare_bytes = 3 * PAGE_BYTES;
         disk.overwrite(path, &vec![9; spare_bytes as usize]);
+
         let mut open = OpenSegment { number: 1, file: disk.open(path).unwrap(), offset: 64, spare_bytes };
         // Appends a record, then counts the file's padding bytes, record bytes and old bytes.
         let mut after = |record_bytes: usize| {

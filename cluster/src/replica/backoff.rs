@@ -31,14 +31,17 @@ impl Replica {
             backoff.elections = 0;
             return;
         }
+
         backoff.elections = backoff.elections.saturating_add(is_new_term.into());
         backoff.ticks += 1;
+
         // Pre-votes do not back off. Repeating one does not abort an election in progress, and frequent
         // attempts quickly detect that a network partition has healed.
         let factor: u64 = match raft.state {
             StateRole::PreCandidate => 1,
             _ => 1 << backoff.elections.saturating_sub(1).min(DOUBLINGS_MAX),
         };
+
         // No request or vote is sent before it is durable, so there is nothing to time out yet.
         if self.vote_unpersisted.is_some() || !backoff.ticks.is_multiple_of(factor) {
             raft.election_elapsed = raft.election_elapsed.saturating_sub(1);

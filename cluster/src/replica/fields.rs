@@ -47,6 +47,7 @@ fn check(mut bytes: &[u8], message: &Nested) -> Result<(), &'static str> {
             _ => return Err("unsupported protobuf wire type"),
         }
     }
+
     Ok(())
 }
 
@@ -60,6 +61,7 @@ fn varint(bytes: &mut &[u8]) -> Result<u64, &'static str> {
             return Ok(number);
         }
     }
+
     Err("varint is longer than 64 bits")
 }
 
@@ -83,6 +85,7 @@ mod tests {
         assert_eq!(check_message(&[0x62, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1]), longer);
         assert_eq!(check_message(&[0x08]), Err("truncated varint"));
         assert_eq!(check_message(&[0xff; 20]), Err("varint is longer than 64 bits"));
+
         let group = Err("unsupported protobuf wire type");
         assert_eq!(check_message(&[0x0b; 100_000]), group);
         assert_eq!(check_message(&[0x3a, 1, 0x0b]), group);

@@ -150,6 +150,7 @@ impl RaftMessage {
         if message.entries.iter().any(checksum::is_corrupt) {
             return reject("an entry does not match its checksum; check the network and both nodes' memory");
         }
+
         match message.msg_type {
             MessageType::MsgAppend => {
                 let consecutive = (message.index + 1..)
@@ -157,6 +158,7 @@ impl RaftMessage {
                     .all(|(index, entry)| entry.index == index);
                 let known_kinds =
                     message.entries.iter().all(|entry| entry.entry_type != EntryType::EntryConfChange);
+
                 match (consecutive, known_kinds) {
                     (true, true) => Ok(()),
                     (false, _) => reject("its entries are not consecutive"),

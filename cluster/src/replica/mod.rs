@@ -220,6 +220,7 @@ impl Replica {
         if !self.is_leader() {
             return Vec::new();
         }
+
         let mut peers: Vec<PeerProgress> = self
             .node
             .raft
@@ -233,6 +234,7 @@ impl Replica {
                 awaits_snapshot: progress.state == ProgressState::Snapshot,
             })
             .collect();
+
         peers.sort_unstable_by_key(|peer| peer.member);
         peers
     }
@@ -263,6 +265,7 @@ impl Replica {
         if self.is_leader() && self.node.raft.has_pending_conf() {
             return Err(ProposeError::MembersChanging);
         }
+
         let mut change = ConfChangeV2::default();
         for step in changes {
             let mut single = ConfChangeSingle::default();
@@ -271,10 +274,12 @@ impl Replica {
                 MemberChange::AddLearner(member) => (ConfChangeType::AddLearnerNode, member),
                 MemberChange::Remove(member) => (ConfChangeType::RemoveNode, member),
             };
+
             single.change_type = kind;
             single.node_id = member;
             change.changes.push(single);
         }
+
         let data = change.write_to_bytes().expect("serializing into a Vec cannot fail").into();
         self.propose_entry(Entry { data, entry_type: EntryType::EntryConfChangeV2, ..Entry::default() })
     }
@@ -285,6 +290,7 @@ impl Replica {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
         }
+
         // A single node needs no entry checksum, because the entry goes straight into a checksummed log
         // record.
         if !self.members.is_single_member() {
@@ -292,12 +298,14 @@ impl Replica {
             entry.index = self.last_index() + 1;
             checksum::add(&mut entry);
         }
+
         let message = Message {
             msg_type: MessageType::MsgPropose,
             from: self.member,
             entries: vec![entry].into(),
             ..Message::default()
         };
+
         match self.node.raft.step(message) {
             Ok(()) => Ok(Position { term: self.term(), index: self.last_index() }),
             Err(raft::Error::ProposalDropped) => Err(ProposeError::Busy),
@@ -315,6 +323,7 @@ impl Replica {
         if message.0.msg_type == MessageType::MsgRequestPreVote {
             self.pre_voters_term = self.pre_voters_term.max(message.0.term - 1);
         }
+
         // raft-rs assumes that committed entries match, so verify it here. Skip deposed leaders, whose logs
         // may legitimately differ.
         if message.0.term >= self.term().max(self.pre_voters_term) {
@@ -327,15 +336,18 @@ impl Replica {
                 return Err(MessageError::ReplacedEntry { index });
             }
         }
+
         if message.0.msg_type == MessageType::MsgTimeoutNow && !self.can_campaign() {
             self.advance_term(message.0.term);
             return Ok(());
         }
+
         match self.node.step(message.0) {
             // Responses from non-members are expected around membership changes.
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => {}
             Err(error) => unreachable!("unexpected error processing a validated message: {error}"),
         }
+
         self.after_step();
         Ok(())
     }
@@ -360,6 +372,7 @@ impl Replica {
         if !self.can_campaign() {
             return;
         }
+
         // The only possible error is `ProposalDropped`, which does not apply to a campaign.
         let _ = self.node.campaign();
         self.after_step();
@@ -402,9 +415,11 @@ impl Replica {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
         }
+
         let raft = &self.node.raft;
         let before = raft.pending_read_count() + raft.ready_read_count();
         self.node.read_index(context.to_le_bytes().to_vec());
+
         let raft = &self.node.raft;
         // raft-rs silently drops the request if the leader has not committed an entry in its term.
         if raft.pending_read_count() + raft.ready_read_count() > before {
@@ -422,9 +437,11 @@ impl Replica {
                 self.durable_delivered_index = self.durable_delivered_index.max(index);
                 self.advance_applied(index);
             }
+
             self.released.messages.extend(unpersisted.messages);
             self.released.committed.extend(unpersisted.committed);
         }
+
         self.vote_unpersisted = self.vote_unpersisted.filter(|&number| number > ready_number);
     }
 
@@ -434,12 +451,14 @@ impl Replica {
         self.advance_applied(index);
         let durable_index = self.applied_index();
         self.node.mut_store().evict(durable_index);
+
         if self.is_leader()
             && self.led_and_applied_term != self.term()
             && self.term_of(index) == Some(self.term())
         {
             self.led_and_applied_term = self.term();
         }
+
         self.campaign_if_alone();
     }
 
@@ -474,9 +493,11 @@ impl Replica {
         if index <= view.start_index() {
             return;
         }
+
         let offered = view.offered_snapshot().expect("compaction needs a durable snapshot");
         assert!(index <= offered.index, "entry {index} is not in the snapshot at {}", offered.index);
         assert_eq!(view.term_of(index), Some(term), "the log holds the snapshot's last entry");
+
         view.compact(index);
         self.new_start = Some(LogStart { reset: false, index, term, members: members.clone() });
     }

@@ -29,6 +29,7 @@ impl Replica {
         } else {
             progress |= self.deliver_before_local_sync(out);
         }
+
         self.report_role(out);
         progress
     }
@@ -42,6 +43,7 @@ impl Replica {
         if committed <= from || from < self.durable_index() {
             return false;
         }
+
         let log = &self.node.raft.raft_log;
         let entries = log.slice(from + 1, committed + 1, None, GetEntriesContext::empty(false));
         let entries = entries.expect("entries that are not durable are in memory").into_iter();
@@ -54,6 +56,7 @@ impl Replica {
         if self.released.messages.is_empty() && self.released.committed.is_empty() {
             return false;
         }
+
         out.messages.extend(self.released.messages.drain(..).map(RaftMessage));
         let committed = std::mem::take(&mut self.released.committed);
         self.deliver(committed, out);
@@ -133,6 +136,7 @@ impl Replica {
         self.members = meta.members.clone();
         self.outstanding.drop_committed(); // the snapshot includes these entries
         self.released.committed.clear();
+
         let index = meta.index;
         self.delivered_index = index;
         out.snapshot_to_install = Some(SnapshotToInstall { meta, manifest: snapshot.data.clone() });
@@ -206,6 +210,7 @@ impl Replica {
         if let Some(term) = leader_term {
             out.role_changes.push(RoleChange::BecameLeader { term });
         }
+
         self.reported_leader_term = leader_term;
     }
 }

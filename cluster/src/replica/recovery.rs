@@ -51,6 +51,7 @@ impl Replica {
             let from = self.member;
             let to = message.from;
             let term = self.term();
+
             RaftMessage(Message {
                 msg_type: MessageType::MsgTimeoutNow,
                 from,

@@ -95,10 +95,12 @@ pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Res
         let missing = |snapshot: &SnapshotMeta| StartError::LogMissing { group, snapshot: snapshot.index };
         return snapshot.map_or(Ok(()), |snapshot| Err(missing(snapshot)));
     };
+
     if applied_index(start, snapshot) < start.index {
         let snapshot = snapshot.map_or(0, |snapshot| snapshot.index);
         return Err(StartError::SnapshotMissing { group, log_start: start.index, snapshot });
     }
+
     let Some(snapshot) = snapshot else { return Ok(()) };
     let index = snapshot.index;
     let snapshot_term = snapshot.term;
@@ -106,6 +108,7 @@ pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Res
     if index > log_end && snapshot.members.is_single_member() {
         return Err(StartError::SnapshotAhead { group, snapshot: index, log_end });
     }
+
     // A snapshot from a new leader may replace a deposed leader's uncommitted entries.
     let may_be_replaced = !snapshot.members.is_single_member() && index > state.hard_state.commit;
     match state.term_of(index).filter(|&log_term| log_term != snapshot_term && !may_be_replaced) {
@@ -163,6 +166,7 @@ impl Replica {
             members,
             appended_bytes: initial.entry_bytes,
         };
+
         replica.after_step();
         replica.campaign_if_alone();
         Ok(replica)
@@ -186,6 +190,7 @@ impl InitialState {
     ) -> Result<Self, StartError> {
         let group = config.group;
         assert_eq!(recovered.group, group, "the recovered state belongs to another group");
+
         check(&recovered, snapshot)?;
         let mut state = recovered.state;
         let mut new_start = None;
@@ -194,12 +199,14 @@ impl InitialState {
                 let reason = "the log has entries for the group, but no start position".to_owned();
                 return Err(StartError::Config { group, reason });
             }
+
             let start = founding_start(config);
             state.hard_state.term = start.term;
             state.hard_state.commit = start.index;
             new_start = Some(start.clone());
             state.start = Some(start);
         }
+
         let mut start = state.start.clone().expect("it was set above");
         let applied = applied_index(&start, snapshot);
         if let Some(snapshot) = snapshot.filter(|meta| state.term_of(meta.index) != Some(meta.term)) {
@@ -212,6 +219,7 @@ impl InitialState {
                 state.hard_state.vote = 0;
             }
         }
+
         // The commit index is written lazily, but every entry in a snapshot is committed.
         state.hard_state.commit = state.hard_state.commit.max(applied);
         let members = snapshot.map_or_else(|| start.members.clone(), |snapshot| snapshot.members.clone());
@@ -225,6 +233,7 @@ impl InitialState {
             recovered.index,
             config.recent_bytes_max,
         );
+
         Ok(Self { view, applied, members, new_start, entry_bytes })
     }
 }
@@ -240,6 +249,7 @@ fn founding_start(config: &GroupConfig) -> LogStart {
         // A joining member has no state, not even the membership, until it receives a snapshot.
         return LogStart { reset: true, ..LogStart::default() };
     }
+
     let mut members = Membership::from_voters(&config.voters);
     members.learners.clone_from(&config.learners);
     LogStart { reset: true, index: FOUNDING_INDEX, term: FOUNDING_TERM, members }

@@ -81,9 +81,11 @@ fn exchange(peers: &mut [Peer]) {
             peer.settle();
             messages.append(&mut peer.out.messages);
         }
+
         if messages.is_empty() {
             return;
         }
+
         for message in messages {
             let from = message.from();
             let to = message.to();
@@ -115,15 +117,20 @@ fn block(text: &'static str) -> Bytes {
 fn sole_voter_leads_immediately_and_commits_only_durable_entries() {
     let mut peer = Peer::new(1, &[1]);
     assert!(peer.replica.is_leader() && !peer.replica.ready_to_lead());
+
     peer.poll();
     assert_eq!(peer.out.role_changes, [RoleChange::BecameLeader { term: 2 }]);
     assert!(peer.applied.is_empty(), "its first entry is not durable yet");
+
     peer.write();
     assert!(peer.replica.ready_to_lead());
+
     let positions = [block("a"), block("b")].map(|data| peer.replica.propose(data).unwrap());
     assert_eq!(positions, [Position { term: 2, index: 3 }, Position { term: 2, index: 4 }]);
+
     peer.poll();
     assert!(peer.blocks().is_empty());
+
     peer.write();
     assert_eq!(peer.blocks(), [b"a", b"b"]);
     assert_eq!(peer.applied.last().map(|entry| entry.position), Some(positions[1]));
@@ -135,27 +142,33 @@ fn votes_and_acknowledgments_are_sent_only_when_durable() {
     for peer in &mut peers {
         peer.settle(); // the founding record
     }
+
     let [candidate, voter] = &mut peers;
     candidate.replica.campaign();
     candidate.settle();
+
     let request = candidate.out.messages.pop().unwrap();
     voter.replica.step(request).unwrap();
     voter.settle();
     candidate.replica.step(voter.out.messages.pop().unwrap()).unwrap(); // pre-votes need no sync
     candidate.poll();
     assert!(candidate.out.messages.is_empty(), "vote requests wait until the candidate's vote is durable");
+
     candidate.write();
     voter.replica.step(candidate.out.messages.pop().unwrap()).unwrap();
     voter.poll();
     assert!(voter.out.messages.is_empty(), "the vote is not durable");
+
     voter.write();
     candidate.replica.step(voter.out.messages.pop().unwrap()).unwrap();
     assert!(candidate.replica.is_leader());
+
     candidate.poll();
     let append = candidate.out.messages.pop().expect("a leader replicates before its local sync");
     voter.replica.step(append).unwrap();
     voter.poll();
     assert!(voter.out.messages.is_empty(), "the entry is not durable");
+
     voter.write();
     assert_eq!(voter.out.messages.len(), 1);
 }
@@ -165,8 +178,10 @@ fn sole_voter_sends_to_learners_only_after_vote_is_durable() {
     let config = GroupConfig { learners: vec![9], ..GroupConfig::new(GROUP, 1, vec![1]) };
     let mut peer = Peer::with_config(&config, FaultyDisk::new(1));
     assert!(peer.replica.is_leader());
+
     peer.poll();
     assert!(peer.out.messages.is_empty(), "a restart could use the same term for other entries");
+
     peer.write();
     assert_eq!(peer.out.messages.len(), 1);
 }
@@ -176,18 +191,22 @@ fn deposed_sole_voter_campaigns_only_after_log_is_durable() {
     let mut peer = Peer::new(1, &[1]);
     peer.settle();
     peer.replica.propose(block("a")).unwrap();
+
     let msg_type = raft::eraftpb::MessageType::MsgTimeoutNow;
     let request = raft::eraftpb::Message { msg_type, from: 9, to: 1, term: 3, ..Default::default() };
     peer.replica.step(RaftMessage(request)).unwrap();
     peer.replica.campaign();
+
     for _ in 0..100 {
         peer.replica.tick();
     }
+
     assert!(!peer.replica.is_leader());
     peer.settle();
     for _ in 0..100 {
         peer.replica.tick();
     }
+
     peer.settle();
     assert_eq!(peer.blocks(), [b"a"]);
 }
@@ -199,16 +218,20 @@ fn committed_entries_survive_leadership_transfer() {
     exchange(&mut peers);
     peers[0].replica.transfer_leader(2);
     assert_eq!(peers[0].replica.propose(block("x")), Err(ProposeError::Busy), "transfer in progress");
+
     exchange(&mut peers);
     assert!(peers[1].replica.ready_to_lead());
     assert_eq!(peers[0].replica.propose(block("x")), Err(ProposeError::NotLeader { leader: Some(2) }));
     assert_eq!(peers[0].out.role_changes.last(), Some(&RoleChange::SteppedDown { term: 2 }));
+
     let next = peers[1].replica.propose(block("b")).unwrap();
     assert!(next.term > position.term);
+
     exchange(&mut peers);
     peers[1].replica.tick();
     peers[1].replica.tick(); // the heartbeat carries the commit index
     exchange(&mut peers);
+
     for peer in &peers {
         assert_eq!(peer.blocks(), [b"a", b"b"]);
     }
@@ -320,11 +343,13 @@ fn restart_requires_snapshot_consistent_with_compacted_log() {
         peer.replica.propose(block(text)).unwrap();
         peer.settle();
     }
+
     let index = peer.replica.applied_index();
     let meta = SnapshotMeta { index, term: 2, ..meta_of(&[1]) };
     peer.replica.set_snapshot(&meta, Bytes::new());
     peer.replica.compact(&SnapshotMeta { index: index - 1, ..meta.clone() });
     assert!(!peer.replica.node.has_ready(), "the new log start must be written even without a Ready");
+
     peer.settle();
     let config = GroupConfig::new(GROUP, 1, vec![1]);
     let start = |snapshot: Option<&SnapshotMeta>| {
@@ -333,15 +358,19 @@ fn restart_requires_snapshot_consistent_with_compacted_log() {
     };
     let missing = |snapshot| StartError::SnapshotMissing { group: GROUP, log_start: index - 1, snapshot };
     assert_eq!(start(None).map(|_| ()), Err(missing(0)));
+
     let older = SnapshotMeta { index: index - 2, term: 2, ..meta_of(&[1]) };
     assert_eq!(start(Some(&older)).map(|_| ()), Err(missing(index - 2)));
+
     let other = SnapshotMeta { term: 1, ..meta.clone() };
     let differ = StartError::TermsDiffer { group: GROUP, index, log_term: 2, snapshot_term: 1 };
     assert_eq!(start(Some(&other)).map(|_| ()), Err(differ));
     assert_eq!(start(Some(&meta)).unwrap().applied_index(), index);
+
     let newer = SnapshotMeta { index: index + 1, ..meta.clone() };
     let ahead = StartError::SnapshotAhead { group: GROUP, snapshot: index + 1, log_end: index };
     assert_eq!(start(Some(&newer)).map(|_| ()), Err(ahead), "a sole member writes its log first");
+
     let newer = SnapshotMeta { index: index + 5, members: Membership::from_voters(&[1, 2]), ..meta };
     assert_eq!(start(Some(&newer)).unwrap().start_index(), index + 5, "crash after snapshot install");
 }
@@ -353,6 +382,7 @@ fn proposals_over_uncommitted_limit_are_rejected() {
         message_bytes_max: 500,
         ..GroupConfig::new(GROUP, 1, vec![1])
     };
+
     let mut peer = Peer::with_config(&config, FaultyDisk::new(1));
     peer.settle();
     let data = Bytes::from(vec![1; 400]);
@@ -360,6 +390,7 @@ fn proposals_over_uncommitted_limit_are_rejected() {
         std::iter::repeat_with(|| peer.replica.propose(data.clone())).take(5).filter(Result::is_ok).count();
     assert_eq!(accepted, 2);
     assert_eq!(peer.replica.propose(data.clone()), Err(ProposeError::Busy));
+
     peer.settle();
     assert_eq!(peer.blocks().len(), 2);
     peer.replica.propose(data).unwrap();
@@ -378,6 +409,7 @@ fn invalid_messages_are_rejected() {
         assert_eq!((peer.replica.term(), peer.replica.last_index()), (term, last));
         error
     };
+
     for kind in [
         MessageType::MsgPropose,
         MessageType::MsgHup,
@@ -393,18 +425,22 @@ fn invalid_messages_are_rejected() {
             "{kind:?}"
         );
     }
+
     let mut no_term = message_of(MessageType::MsgAppend);
     no_term.0.term = 0;
     let mut misaddressed = message_of(MessageType::MsgHeartbeat);
     misaddressed.0.to = 2;
+
     let mut gap = message_of(MessageType::MsgAppend);
     gap.0.entries = vec![Entry { index: 9, ..Entry::default() }].into();
     let mut overflowing = message_of(MessageType::MsgAppend);
     overflowing.0.index = u64::MAX;
     overflowing.0.entries = vec![Entry::default()].into();
+
     for message in [no_term, misaddressed, gap, overflowing] {
         assert!(matches!(rejected(&mut peers[0], message), MessageError::Rejected { .. }));
     }
+
     let mut beyond = message_of(MessageType::MsgHeartbeat);
     beyond.0.commit = 1000;
     let last_index = peers[0].replica.last_index();
@@ -422,6 +458,7 @@ fn replaced_entry_check_ignores_deposed_leaders() {
         |term| RaftMessage(Message { index, log_term: 99, ..message_of(MessageType::MsgAppend, term) });
     assert_eq!(replica.step(other_entry(term - 1)), Ok(()), "the sender was deposed");
     assert_eq!(replica.step(other_entry(term + 1)), Err(MessageError::ReplacedEntry { index }));
+
     replica.step(RaftMessage(message_of(MessageType::MsgRequestPreVote, term + 3))).unwrap();
     assert_eq!(replica.step(other_entry(term + 1)), Ok(()), "a later leader may have committed it");
 }
@@ -470,16 +507,20 @@ fn followers_commit_while_leader_disk_is_stalled() {
     peers[0].poll();
     for message in std::mem::take(&mut peers[0].out.messages) {
         assert!(peers[0].blocks().is_empty(), "one follower is not a quorum");
+
         let follower = &mut peers[message.to() as usize - 1];
         follower.replica.step(message).unwrap();
         follower.settle();
         for response in std::mem::take(&mut follower.out.messages) {
             peers[0].replica.step(response).unwrap();
         }
+
         peers[0].poll();
     }
+
     assert_eq!(peers[0].blocks(), [b"a"]);
     assert!(peers[0].replica.applied_index() < position.index, "the entry is not durable locally yet");
+
     peers[0].write();
     assert_eq!(peers[0].blocks(), [b"a"], "the entry is delivered once");
     assert_eq!(peers[0].replica.applied_index(), position.index);
@@ -492,9 +533,11 @@ fn vote_survives_power_loss_with_async_durability() {
     let config = LogConfig { spares_at_open: 0, segment_bytes: 1 << 16, durability, ..LogConfig::default() };
     let mut peers =
         [Peer::new(1, &[1, 2, 3]), Peer::with_config(&GroupConfig::new(GROUP, 2, vec![1, 2, 3]), disk)];
+
     peers[1].writer = open(Arc::new(peers[1].disk.clone()), Path::new("log"), config).unwrap().writer;
     peers[0].replica.campaign();
     exchange(&mut peers);
+
     let (_, recovered) = open_log(&peers[1].disk.after_crash(CrashRetention::Durable, 1));
     let stored = recovered.state.hard_state;
     assert_eq!((stored.term, stored.vote), (peers[0].replica.term(), 1));
@@ -507,6 +550,7 @@ fn received_snapshot_replaces_deposed_leader_tail_after_crash() {
         peers[0].replica.propose(block(text)).unwrap();
         peers[0].settle();
     }
+
     let deposed = &peers[0].replica;
     let members = deposed.members().clone();
     let received = SnapshotMeta { index: deposed.last_index() - 1, term: deposed.term() + 1, members };
@@ -522,9 +566,11 @@ fn forget_leader_allows_election_without_timeout() {
     peers[0].replica.campaign();
     exchange(&mut peers);
     assert!(!peers[0].replica.is_leader(), "the other member still follows the old leader");
+
     for peer in peers.iter_mut() {
         peer.replica.forget_leader();
     }
+
     peers[0].replica.campaign();
     exchange(&mut peers);
     assert!(peers[0].replica.ready_to_lead());

@@ -48,12 +48,14 @@ impl Stream<'_> {
         let header = self.array::<FILE_HEADER_BYTES>()?;
         let sections_at = (FILE_HEADER_BYTES + format::head_bytes(&header)).next_multiple_of(ALIGN as usize);
         let mut file = header.to_vec();
+
         // The declared length is untrusted, so allocate only as the data arrives.
         let head_bytes = (sections_at - FILE_HEADER_BYTES) as u64;
         self.offset += (&mut *self.source).take(head_bytes).read_to_end(&mut file)? as u64;
         let (head, _) = format::decode_head(&Bytes::from(file))?;
         let mut sections = 0;
         let mut headers_crc = crc32c::crc32c(&header);
+
         loop {
             let start = self.array::<SECTION_HEADER_BYTES>()?;
             if format::is_footer(&start) {
@@ -61,17 +63,20 @@ impl Stream<'_> {
                 footer[..SECTION_HEADER_BYTES].copy_from_slice(&start);
                 self.fill(&mut footer[SECTION_HEADER_BYTES..])?;
                 format::check_footer(&footer, self.offset, sections, headers_crc)?;
+
                 return if self.source.read(&mut [0])? == 0 {
                     Ok(head)
                 } else {
                     Err(SnapshotFormatError::from("unexpected data after the footer").into())
                 };
             }
+
             let at = self.offset - SECTION_HEADER_BYTES as u64;
             let section = format::decode_section_header(&start, at)?;
             if self.crc(section.data_bytes)? != section.data_crc {
                 return Err(section.checksum_error(at).into());
             }
+
             sections += 1;
             headers_crc = crc32c::crc32c_append(headers_crc, &start);
         }
@@ -101,6 +106,7 @@ impl Stream<'_> {
             remaining -= chunk_len as u64;
             self.offset += chunk_len as u64;
         }
+
         let padding = (self.offset.next_multiple_of(ALIGN) - self.offset) as usize;
         self.fill(&mut [0; ALIGN as usize][..padding])?;
         Ok(crc)

@@ -78,20 +78,24 @@ pub(super) fn encode_head(head: &SnapshotHeader) -> Vec<u8> {
         state_us: head.state_us,
         manifest: &head.manifest,
     };
+
     let mut bytes = vec![0u8; FILE_HEADER_BYTES];
     bytes.extend((head.files.len() as u32).to_le_bytes());
     for file in &head.files {
         bytes.extend([file.id, file.number, file.bytes].into_iter().flat_map(u64::to_le_bytes));
         bytes.extend(file.crc.to_le_bytes());
     }
+
     let mut bytes = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&archive, bytes)
         .expect("serializing into a Vec cannot fail");
     let head_bytes = u32::try_from(bytes.len() - FILE_HEADER_BYTES).expect("a manifest is small");
     bytes[0..8].copy_from_slice(&FILE_MAGIC);
     bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
     bytes[12..16].copy_from_slice(&head_bytes.to_le_bytes());
+
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[0..16]), &bytes[FILE_HEADER_BYTES..]);
     bytes[16..20].copy_from_slice(&crc.to_le_bytes());
+
     // The database ID is covered by the footer's checksum.
     bytes[20..24].copy_from_slice(&head.database.0.to_le_bytes());
     let padded = bytes.len().next_multiple_of(ALIGN as usize);
@@ -105,6 +109,7 @@ pub(super) fn encode_section_header(kind: u32, data_bytes: u64, data_crc: u32) -
     header[4..8].copy_from_slice(&kind.to_le_bytes());
     header[8..16].copy_from_slice(&data_bytes.to_le_bytes());
     header[16..20].copy_from_slice(&data_crc.to_le_bytes());
+
     let crc = crc32c::crc32c(&header[0..20]);
     header[20..24].copy_from_slice(&crc.to_le_bytes());
     header
@@ -116,6 +121,7 @@ pub(super) fn encode_footer(sections: u64, file_bytes: u64, headers_crc: u32) ->
     footer[0..8].copy_from_slice(&FOOTER_MAGIC);
     footer[8..16].copy_from_slice(&sections.to_le_bytes());
     footer[16..24].copy_from_slice(&file_bytes.to_le_bytes());
+
     let crc = crc32c::crc32c_append(headers_crc, &footer[0..24]);
     footer[24..28].copy_from_slice(&crc.to_le_bytes());
     footer
@@ -130,6 +136,7 @@ pub(super) fn decode_file(file: &Bytes) -> Result<(SnapshotHeader, Vec<Section>)
     if !is_footer(footer) {
         return Err("the footer is missing".into());
     }
+
     let mut headers_crc = crc32c::crc32c(&file[..FILE_HEADER_BYTES]);
     let mut sections = Vec::new();
     while offset < end {
@@ -138,9 +145,11 @@ pub(super) fn decode_file(file: &Bytes) -> Result<(SnapshotHeader, Vec<Section>)
         sections.push(section);
         offset = next;
     }
+
     if offset != end {
         return Err("the footer does not directly follow the last section".into());
     }
+
     check_footer(footer, file.len() as u64, sections.len() as u64, headers_crc)?;
     Ok((head, sections))
 }
@@ -166,6 +175,7 @@ pub(super) fn check_footer(
     if crc32c::crc32c_append(headers_crc, &footer[0..24]) != read_u32(footer, 24) {
         return Err("footer checksum mismatch".into());
     }
+
     Ok(())
 }
 
@@ -180,11 +190,13 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
     if header[0..8] != FILE_MAGIC {
         return Err("the file does not begin with TOLLSNAP".into());
     }
+
     let end = FILE_HEADER_BYTES + head_bytes(header);
     let head = file.get(FILE_HEADER_BYTES..end).ok_or("the metadata is truncated")?;
     if crc32c::crc32c_append(crc32c::crc32c(&header[0..16]), head) != read_u32(header, 16) {
         return Err("metadata checksum mismatch".into());
     }
+
     check_version(read_u32(header, 8)).map_err(SnapshotFormatError::Version)?;
     let (files, head) = decode_data_files(head).ok_or("the list of data files is truncated")?;
     let archive = rkyv::access::<ArchivedSnapshotHeadV1<'static>, rancor::Error>(head)
@@ -211,6 +223,7 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
         manifest: Bytes::copy_from_slice(&archive.manifest), // copied to avoid pinning the mapping
         files,
     };
+
     Ok((head, end.next_multiple_of(ALIGN as usize)))
 }
 
@@ -224,6 +237,7 @@ fn decode_data_files(head: &[u8]) -> Option<(Vec<DataFile>, &[u8])> {
         bytes: read_u64(entry, 16),
         crc: read_u32(entry, 24),
     };
+
     Some((list.as_chunks().0.iter().map(decode).collect(), rest))
 }
 
@@ -233,6 +247,7 @@ fn decode_section(file: &Bytes, offset: usize, end: usize) -> Result<(Section, u
     if data_at > end {
         return Err(format!("the section at offset {offset} is truncated").into());
     }
+
     let header = decode_section_header(&file[offset..data_at], offset as u64)?;
     let kind = header.kind;
     let data_end = usize::try_from(header.data_bytes)
@@ -240,10 +255,12 @@ fn decode_section(file: &Bytes, offset: usize, end: usize) -> Result<(Section, u
         .and_then(|data_bytes| data_at.checked_add(data_bytes))
         .filter(|&data_end| data_end <= end)
         .ok_or_else(|| format!("the section of kind {kind} at offset {offset} is longer than the file"))?;
+
     let data = file.slice(data_at..data_end);
     if crc32c::crc32c(&data) != header.data_crc {
         return Err(header.checksum_error(offset as u64));
     }
+
     Ok((Section { kind, data }, data_end.next_multiple_of(ALIGN as usize)))
 }
 
@@ -269,6 +286,7 @@ pub(super) fn decode_section_header(
     if header[0..4] != SECTION_MAGIC || crc32c::crc32c(&header[0..20]) != read_u32(header, 20) {
         return Err(format!("invalid section header at offset {offset}").into());
     }
+
     let kind = read_u32(header, 4);
     let data_bytes = read_u64(header, 8);
     Ok(SectionHeader { kind, data_bytes, data_crc: read_u32(header, 16) })

@@ -134,6 +134,7 @@ fn list_indexes(disk: &dyn Disk, directory: &Path, group: u32) -> Result<Vec<u64
         .filter(|&(file_group, _)| file_group == group)
         .map(|(_, index)| index)
         .collect();
+
     indexes.sort_unstable_by(|left, right| right.cmp(left));
     Ok(indexes)
 }

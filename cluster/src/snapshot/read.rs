@@ -40,6 +40,7 @@ pub fn open_latest(
             let reason = "the group or index in the metadata does not match the file name".to_owned();
             Err(SnapshotError::Invalid { path: snapshot.path, reason })
         });
+
         match opened {
             Ok(snapshot) => {
                 latest.snapshot = Some(snapshot);
@@ -49,6 +50,7 @@ pub fn open_latest(
             Err(error) => return Err(error),
         }
     }
+
     Ok(latest)
 }
 
@@ -62,6 +64,7 @@ pub fn read_header(file: &dyn DiskFile) -> io::Result<SnapshotHeader> {
     file.read_at(0, &mut bytes)?;
     bytes.resize((FILE_HEADER_BYTES + format::head_bytes(&bytes)).min(file.len()? as usize), 0);
     file.read_at(0, &mut bytes)?;
+
     format::decode_head(&bytes.into()).map(|(head, _)| head).map_err(|error| match error {
         SnapshotFormatError::Version(error) => io::Error::other(error),
         SnapshotFormatError::Reason(reason) => io::Error::new(io::ErrorKind::InvalidData, reason),

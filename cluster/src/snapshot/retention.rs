@@ -53,18 +53,22 @@ impl RetainedSnapshots {
             Some(position) => self.snapshots[position] = finished,
             None => self.snapshots.push(finished),
         }
+
         self.snapshots.sort_by_key(|meta| std::cmp::Reverse(meta.index));
         self.snapshots.truncate(RETAINED_MAX);
         let names = disk.list(directory).map_err(SnapshotError::io("list", directory))?;
         let mut removed = false;
+
         for name in names.iter().filter(|name| self.is_obsolete(name, replaced.is_some())) {
             let path = directory.join(name);
             disk.remove(&path).map_err(SnapshotError::io("remove", &path))?;
             removed = true;
         }
+
         if removed {
             disk.sync_dir(directory).map_err(SnapshotError::io("sync", directory))?;
         }
+
         let previous = self.snapshots.get(1);
         Ok(previous.filter(|previous| names.contains(&file_name(self.group, previous.index))).cloned())
     }
@@ -75,6 +79,7 @@ impl RetainedSnapshots {
         if let Some((group, _)) = parse_name(name, UNFINISHED_SUFFIX) {
             return group == self.group;
         }
+
         parse_name(name, SUFFIX).is_some_and(|(group, index)| {
             let is_retained = self.snapshots.iter().any(|meta| meta.index == index);
             group == self.group && !is_retained && !keep_finished

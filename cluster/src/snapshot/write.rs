@@ -60,6 +60,7 @@ impl<'a> SnapshotWriter<'a> {
         let file = disk.create(&unfinished_path).map_err(SnapshotError::io("create", &unfinished_path))?;
         let buffer = format::encode_head(head);
         let headers_crc = crc32c::crc32c(&buffer[..FILE_HEADER_BYTES]);
+
         Ok(Self {
             disk,
             directory: directory.to_path_buf(),
@@ -102,6 +103,7 @@ impl<'a> SnapshotWriter<'a> {
             bytes = rest;
             self.flush()?;
         }
+
         self.buffer.extend_from_slice(bytes);
         Ok(())
     }
@@ -121,6 +123,7 @@ impl<'a> SnapshotWriter<'a> {
         self.buffer.extend_from_slice(&footer);
         self.flush()?;
         self.sync()?;
+
         let written = open_file(&*self.disk, &self.unfinished_path)?;
         self.disk
             .rename(&self.unfinished_path, &self.path)
@@ -134,6 +137,7 @@ impl<'a> SnapshotWriter<'a> {
         let Some(section) = self.section.take() else { return Ok(()) };
         let padded = self.written_bytes().next_multiple_of(ALIGN) - self.offset;
         self.buffer.resize(padded as usize, 0);
+
         let header = format::encode_section_header(section.kind, section.data_bytes, section.data_crc);
         self.headers_crc = crc32c::crc32c_append(self.headers_crc, &header);
         self.sections += 1;
@@ -142,6 +146,7 @@ impl<'a> SnapshotWriter<'a> {
             self.buffer[at..at + SECTION_HEADER_BYTES].copy_from_slice(&header);
             return Ok(());
         }
+
         self.file
             .write_at(section.header_at, &header)
             .map_err(SnapshotError::io("write", &self.unfinished_path))
@@ -151,6 +156,7 @@ impl<'a> SnapshotWriter<'a> {
         self.file
             .write_at(self.offset, &self.buffer)
             .map_err(SnapshotError::io("write", &self.unfinished_path))?;
+
         let chunk_bytes = self.buffer.len() as u64;
         self.offset += chunk_bytes;
         self.buffer.clear();
@@ -158,6 +164,7 @@ impl<'a> SnapshotWriter<'a> {
         if self.unsynced_bytes >= SYNC_BYTES {
             self.sync()?;
         }
+
         (self.throttle)(chunk_bytes).map_err(SnapshotError::io("write", &self.unfinished_path))
     }
 

@@ -32,6 +32,7 @@ impl Node {
             Some(Component::Scheduler) if faults.now_ms.is_multiple_of(2 * TICK_MS) => {}
             _ => consensus.tick(),
         }
+
         if faults.now_ms.is_multiple_of(PROGRESS_CHECK_MS) {
             consensus.check_progress(&MONITORED.map(|it| (it, faults.stalled != Some(it))));
             if let Some(leader_epoch) = consensus.leader_epoch() {
@@ -39,6 +40,7 @@ impl Node {
                 consensus.propose(leader_epoch, "a round".into());
             }
         }
+
         if consensus.leader_epoch().is_some() && consensus.outage() == Some(Outage::NotServing) {
             consensus.record_serving();
         }
@@ -76,9 +78,11 @@ fn leader_is_replaced_whichever_component_stalls() {
         nodes.0[0].faults.stalled = Some(component);
         nodes.load(if component == Component::Peers { 2 } else { 6 });
         assert!(nodes.0[1..].iter().any(|node| node.consensus.leader_epoch().is_some()), "{component:?}");
+
         nodes.load(1);
         assert_eq!(nodes.0[0].consensus.leader_epoch(), None, "{component:?}");
         assert!(nodes.0[0].consensus.progress_problem().is_some(), "{component:?}");
+
         let term = nodes.term();
         nodes.0[0].faults.stalled = None;
         nodes.load(5);
@@ -93,6 +97,7 @@ fn leader_that_cannot_send_entries_is_replaced() {
     nodes.0[0].faults.loses_entries = true;
     nodes.load(3);
     assert_eq!(nodes.outages(), [Some(Outage::NotServing); 3]);
+
     nodes.load(45);
     assert!(matches!(nodes.leader(), Some(1 | 2)));
 }
@@ -105,6 +110,7 @@ fn leader_stays_when_all_nodes_have_the_same_problem() {
         for node in nodes.0.iter_mut() {
             node.faults.stalled = Some(component);
         }
+
         nodes.load(90);
         assert_eq!((nodes.term(), nodes.outages()), (term, vec![outage; 3]));
     }
@@ -122,7 +128,9 @@ fn workload_that_slows_any_leader_tries_each_node_once() {
             nodes.0[leader].faults.stalled = None;
             nodes.load(2);
         }
+
         assert_eq!(nodes.term(), term + 2, "{component:?}");
+
         let leader = nodes.leader().unwrap();
         nodes.0[leader].faults.stalled = Some(Component::Network);
         nodes.load(11);
@@ -139,8 +147,10 @@ fn slow_disks_keep_their_leader_and_can_elect_another() {
             node.is_disk_stalled = true;
             node.faults.sync_ms = sync_ms + extra_ms;
         }
+
         nodes.load(90);
         assert_eq!((nodes.term(), nodes.leader()), (term, Some(0)), "{sync_ms} ms");
+
         nodes.0[0].is_isolated = true;
         nodes.load(20 * sync_ms / 1_000);
         assert_eq!(nodes.outages(), [Some(Outage::NoLeader), None, None], "{sync_ms} ms");
@@ -153,6 +163,7 @@ fn followers_report_that_the_leader_rejects_writes() {
     for node in nodes.0[1..].iter_mut() {
         node.consensus.drain();
     }
+
     nodes.exchange();
     nodes.0[0].consensus.set_low_on_space(true);
     nodes.load(1);
@@ -165,10 +176,12 @@ fn election_timeout_is_configurable() {
     for name in ["a", "b", "c"] {
         nodes.add_with_timeout(name, 5_000);
     }
+
     nodes.run(5 * SECOND);
     nodes.0[0].is_isolated = true;
     nodes.run(4 * SECOND);
     assert_eq!(nodes.0[1].consensus.leader(), Some(1));
+
     nodes.run(7 * SECOND);
     assert!(nodes.leader().is_some());
 }

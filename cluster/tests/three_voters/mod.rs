@@ -13,6 +13,7 @@ fn run(seed: u64, chaos_steps: usize) -> World {
     for _ in 0..chaos_steps {
         world.chaos_step();
     }
+
     world.heal();
     world
 }
@@ -23,6 +24,7 @@ fn raft_is_safe_under_crashes_partitions_and_message_loss() {
     let mut crashes = 0;
     let mut installed = 0;
     let mut leaders = 0;
+
     for seed in 0..30 {
         let world = run(seed, 1500);
         committed += world.oracle.committed_count();
@@ -30,6 +32,7 @@ fn raft_is_safe_under_crashes_partitions_and_message_loss() {
         crashes += world.crashes;
         installed += world.installed_snapshots;
     }
+
     // Verify that faults occurred and that the group made progress between them.
     assert!(committed > 2000, "{committed} entries committed");
     assert!(crashes > 200, "{crashes} crashes");

@@ -73,6 +73,7 @@ fn write_snapshot(
             retained.finished(disk, directory, meta.clone())
         },
     );
+
     written.ok()
 }
 
@@ -104,6 +105,7 @@ impl Running {
             running.applied = decode_state(state.clone());
             running.replica.set_snapshot(&meta, state);
         }
+
         Some(running)
     }
 
@@ -115,10 +117,12 @@ impl Running {
             self.applied = decode_state(snapshot.manifest.clone());
             self.applied_index = snapshot.meta.index;
         }
+
         for entry in out.committed {
             if entry.position.index <= self.applied_index {
                 continue;
             }
+
             assert_eq!(entry.position.index, self.applied_index + 1, "entries must be consecutive");
             oracle.check_commit(entry.position, &entry.data);
             self.applied_index = entry.position.index;
@@ -126,6 +130,7 @@ impl Running {
                 self.applied.push(entry.data);
             }
         }
+
         self.replica.applied_to(self.applied_index);
         for change in out.role_changes {
             if let RoleChange::BecameLeader { term } = change
@@ -134,11 +139,13 @@ impl Running {
                 oracle.check_leader(&self.replica, term);
             }
         }
+
         assert!(self.replica.committed_index() >= self.committed_index, "a commit index never decreases");
         self.committed_index = self.replica.committed_index();
         if !out.appends.is_empty() {
             self.unwritten.push_back(LogBatch { groups: out.appends });
         }
+
         out.messages
     }
 
@@ -150,6 +157,7 @@ impl Running {
         if self.writer.append(&batch).is_err() {
             return false;
         }
+
         self.replica.persisted(batch.ready_number());
         true
     }
@@ -161,6 +169,7 @@ impl Running {
         if self.replica.applied_index() != index || index <= self.replica.start_index() {
             return true;
         }
+
         let term = self.replica.term_of(index).unwrap();
         let meta = SnapshotMeta { index, term, members: self.replica.members().clone() };
         let state = encode_state(&self.applied);
@@ -169,6 +178,7 @@ impl Running {
         if let Some(compact_to) = if to_newest { Some(meta) } else { previous } {
             self.replica.compact(&compact_to);
         }
+
         true
     }
 
@@ -180,11 +190,13 @@ impl Running {
         {
             return false;
         }
+
         // Encode and decode the message, as the transport would.
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         let decoded = RaftMessage::decode(&Bytes::from(bytes)).unwrap();
         assert_eq!(decoded, message);
+
         self.replica.step(decoded).unwrap();
         true
     }

@@ -55,9 +55,11 @@ impl World {
             proposals: 0,
             fault_rate,
         };
+
         for member in 0..count {
             world.start(member);
         }
+
         world
     }
 
@@ -82,6 +84,7 @@ impl World {
             [self.random.random_range(0..3)];
         let seed = self.random.random();
         let Member { disk, running } = &mut self.members[member];
+
         *running = None;
         *disk = disk.after_crash(retention, seed);
     }
@@ -92,14 +95,17 @@ impl World {
             let to = self.random.random_range(0..self.members.len());
             self.blocked[from][to] ^= true;
         }
+
         if self.chance(0.005) {
             for blocked in self.blocked.iter_mut().flatten() {
                 *blocked = false;
             }
         }
+
         for member in 0..self.members.len() {
             self.chaos_member(member);
         }
+
         self.deliver(0.1);
         self.check();
     }
@@ -111,6 +117,7 @@ impl World {
             }
             return;
         }
+
         if self.chance(0.004) {
             return self.power_cut(member);
         }
@@ -124,11 +131,13 @@ impl World {
         if self.random.random_bool(0.2) {
             self.propose(member);
         }
+
         self.process(member);
         if self.random.random_bool(0.5) {
             let batches = self.random.random_range(1..4);
             self.write(member, batches);
         }
+
         if self.random.random_bool(0.01) {
             let to_newest = self.random.random_bool(0.5);
             let Member { disk, running } = &mut self.members[member];
@@ -167,6 +176,7 @@ impl World {
             if self.network.is_empty() {
                 return;
             }
+
             let position = self.random.random_range(0..self.network.len());
             if self.chance(fault_rate) {
                 self.drop_message(position);
@@ -178,6 +188,7 @@ impl World {
                 self.deliver_message(message);
             }
         }
+
         while self.network.len() > 200 {
             self.drop_message(0);
         }
@@ -197,11 +208,13 @@ impl World {
         let is_snapshot = message.snapshot().is_some();
         let reachable = !self.blocked[from][to] && self.members[to].running.is_some();
         let mut received = false;
+
         if reachable {
             let Member { disk, running } = &mut self.members[to];
             let running = running.as_mut().unwrap();
             let applied_before = running.applied_index;
             received = running.receive(disk, message.clone());
+
             if !received {
                 self.power_cut(to);
             } else if is_snapshot {
@@ -210,6 +223,7 @@ impl World {
                 self.installed_snapshots += usize::from(running.applied_index > applied_before);
             }
         }
+
         if let (Some(sender), true) = (self.members[from].running.as_mut(), is_snapshot) {
             sender.replica.report_snapshot(message.to(), received);
         } else if let (Some(sender), false) = (self.members[from].running.as_mut(), reachable) {
@@ -226,6 +240,7 @@ impl World {
                 Oracle::check_log_matching(&left.replica, &right.replica);
             }
         }
+
         let mut hasher = DefaultHasher::new();
         for member in &self.members {
             let replica = member.running.as_ref().map(|running| &running.replica);
@@ -235,6 +250,7 @@ impl World {
             replica.map(|replica| (replica.committed_index(), replica.applied_index())).hash(&mut hasher);
             member.disk.operations().hash(&mut hasher);
         }
+
         self.network.len().hash(&mut hasher);
         self.history.push(hasher.finish());
     }
@@ -246,15 +262,18 @@ impl World {
         for blocked in self.blocked.iter_mut().flatten() {
             *blocked = false;
         }
+
         for member in 0..self.members.len() {
             if self.members[member].disk.is_crashed() {
                 self.power_cut(member);
             }
+
             self.members[member].disk.crash_at(u64::MAX);
             if self.members[member].running.is_none() {
                 self.start(member);
             }
         }
+
         let committed_before = self.oracle.last_committed();
         for step in 0..400 {
             for member in 0..self.members.len() {
@@ -264,15 +283,18 @@ impl World {
                 if step == 300 {
                     self.propose(member);
                 }
+
                 self.process(member);
                 self.write(member, usize::MAX);
                 self.process(member);
             }
+
             for message in std::mem::take(&mut self.network) {
                 self.deliver_message(message);
             }
             self.check();
         }
+
         let states: Vec<(u64, &Vec<Bytes>)> = self
             .members
             .iter()

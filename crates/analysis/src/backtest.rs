@@ -108,6 +108,7 @@ impl<'a> Measurements<'a> {
             self.comparison.after.add(&sample, evaluation.outcome, &evaluation.rules);
             return;
         }
+
         self.comparison.add(&sample, evaluation.outcome, &evaluation.action, &evaluation.rules);
         // A file has only the action of a decision.
         let is_from_file = *original == import::evaluation_of(policy, Cow::from(&*original.action));
@@ -147,10 +148,12 @@ impl Backtest<'_> {
         let all = self.candidate.map_or_else(|| self.active.clone(), CompiledCatalog::policies);
         let policies = policies_with_decisions(&all, self.pack)?;
         self.ranking.check(&policies)?;
+
         let shared = SharedHistory::new(snapshot, &policies, &self.period, progress)?;
         let mut tallies: Vec<_> =
             policies.iter().map(|policy| self.tally(policy, &snapshot.scratch)).collect();
         let mut gaps = Gaps::default();
+
         if !is_ordered && self.can_replay_per_partition(snapshot, &policies, &shared) {
             progress.begin("judging", Some(snapshot.decisions() as u64));
             for partition in snapshot.partitions() {
@@ -161,6 +164,7 @@ impl Backtest<'_> {
                     &mut gaps,
                     &mut NestedProgress(progress),
                 )?;
+
                 progress.advance((partition.decisions() - replay.chronology.count) as u64)?;
                 replay.run(&mut tallies, progress, consumer)?;
             }
@@ -169,6 +173,7 @@ impl Backtest<'_> {
             progress.begin("judging", Some(replay.chronology.count as u64));
             replay.run(&mut tallies, progress, consumer)?;
         }
+
         let mut result = self.result(tallies.into_iter().map(|tally| tally.measurements).collect());
         result.warnings.extend(gaps.check(self.pack, self.candidate.is_none())?);
         result.warnings.extend(policies.iter().filter_map(|policy| {
@@ -179,6 +184,7 @@ impl Backtest<'_> {
                 policy.id.name
             ))
         }));
+
         Ok(result)
     }
 
@@ -213,6 +219,7 @@ impl Backtest<'_> {
             }
             shared_rows += if snapshot.catalog().is_replicated(known) { snapshot.count(known) } else { 0 };
         }
+
         let repeated_rows = shared_rows * (snapshot.snapshots.len() - 1);
         policies.iter().all(|policy| policy.trigger.is_local)
             && repeated_rows <= NEGLIGIBLE_ROWS.max(snapshot.decisions() / 4)
@@ -231,15 +238,19 @@ impl Backtest<'_> {
         let chronology =
             Chronology::new(snapshot, shared, &policies, &self.period, self.candidate.is_none(), progress)?;
         let historical = self.historical_policies(snapshot, &chronology)?;
+
         for tally in tallies {
             tally.labels = snapshot.labels(tally.policy, progress)?;
         }
+
         let catalog = self.candidate.map_or(snapshot.catalog(), |candidate| candidate);
         let mut sandbox = Sandbox::new(catalog, &snapshot.scratch);
+
         // Initial list entries also apply to events that predate the list.
         if self.candidate.is_some() {
             lists::create_missing(&mut sandbox.store, &self.initial_lists(&policies, &chronology), 0)?;
         }
+
         let readers: Vec<&Policy> = policies.iter().copied().chain(historical.values().flatten()).collect();
         sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
         let reads_labels = readers.iter().any(|policy| !policy.sources.labeled.is_empty());
@@ -247,6 +258,7 @@ impl Backtest<'_> {
         gaps.imported += chronology.imported;
         gaps.has_events_in_period |= !chronology.rulesets.is_empty();
         gaps.without_label_time += if reads_labels { chronology.without_label_time } else { 0 };
+
         let labels = LabelSchedule::new(snapshot, &chronology, reads_labels, progress)?;
         Ok(Replay { chronology, historical, sandbox, labels, reads_labels })
     }
@@ -263,11 +275,13 @@ impl Backtest<'_> {
             chronology.changes.iter().find(|(_, change)| is_match(change)).map(|(at_us, _)| *at_us)
         };
         let mut lists: Vec<_> = policies.iter().flat_map(|policy| policy.sources.lists.clone()).collect();
+
         for list in &mut lists {
             if let Some(created_us) = listed_us(&list.name, model::LIST_MARKER) {
                 list.initial_entries.retain(|entry| listed_us(&list.name, entry) == Some(created_us));
             }
         }
+
         lists
     }
 
@@ -283,9 +297,11 @@ impl Backtest<'_> {
                      choose a period that starts after it was replaced"
                 ))
             };
+
             let policies = snapshot.policies(self.pack, *ruleset).ok_or_else(error)?;
             Ok((*ruleset, policies.into_iter().filter(Policy::stores_decisions).collect()))
         };
+
         chronology.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
     }
 
@@ -300,9 +316,11 @@ impl Backtest<'_> {
             if (1..after).contains(&before) {
                 warnings.push(format!("{name}: the baseline covers only {before} of {after} events"));
             }
+
             comparison.after.include(policy);
             let expected = self.expected_declines(policy, &comparison);
             guards.extend((!expected.is_empty()).then(|| (policy.id.name.clone(), expected)));
+
             policies.push(PolicyBacktest {
                 comparison: comparison.result(),
                 policy: policy.id.name.clone(),
@@ -312,6 +330,7 @@ impl Backtest<'_> {
                 review_capacity: policy.outputs.reviews_per_day,
             });
         }
+
         BacktestResult { id: None, pack: self.pack.to_string(), policies, guards, warnings }
     }
 
@@ -349,6 +368,7 @@ impl Replay<'_> {
         let mut labels = LabelReplay::new(&self.labels, &policies);
         let mut decisions = chronology.decisions().take_while(|it| Some(it.position) <= *end).peekable();
         let mut left = chronology.count;
+
         while decisions.peek().is_some() {
             let batch = Vec::from_iter(decisions.by_ref().take(RowPrefetch::KEYS));
             self.sandbox.prefetch(&batch, &policies)?;
@@ -360,6 +380,7 @@ impl Replay<'_> {
                     progress.advance(0)?;
                     self.sandbox.apply(change, *at_us, &policies)?;
                 }
+
                 if self.reads_labels && decision.is_in_period() {
                     labels.advance(decision)?;
                     while labels.write_next(&mut self.sandbox.store)? {
@@ -367,12 +388,14 @@ impl Replay<'_> {
                         self.sandbox.commit();
                     }
                 }
+
                 let tally = &mut tallies[decision.policy()];
                 self.sandbox.decide(decision, tally, &self.historical, &labels, consumer).map_err(
                     |error| Abort::user(format!("cannot replay decision {}: {error}", hex(&decision.id()))),
                 )?;
             }
         }
+
         progress.advance(left as u64)
     }
 }
@@ -382,14 +405,17 @@ impl Sandbox {
     /// Prefetches the data for the next decisions.
     fn prefetch(&self, next: &[PastDecision<'_>], policies: &[&Policy]) -> Result<(), Abort> {
         const EXTENT: Extent = Extent { newest_rows: 32, has_strings: false };
+
         let mut rows = RowPrefetch::default();
         for decision in next.iter() {
             prefetch_bytes(&decision.entry);
         }
+
         for decision in next {
             let policy = policies[decision.policy()];
             rows.add(&self.store, policy.event.table, decision.key_tag(policy)?, EXTENT);
         }
+
         rows.run();
         Ok(())
     }
@@ -411,20 +437,24 @@ impl Sandbox {
             let Some(source) = snapshot.catalog().find(&self.store.catalog().table(id).name) else {
                 continue;
             };
+
             let writer = policies.iter().find(|policy| policy.event.table == id);
             let undecided = writer
                 .map(|policy| undecided_rows(snapshot, source, policy, policies, chronology, progress))
                 .transpose()?;
             let count = undecided.as_ref().map(|rows| rows.iter().count());
+
             gaps.undecided_rows += count.unwrap_or(0);
             if !read.contains(&id) || count.unwrap_or_else(|| snapshot.count(source)) == 0 {
                 continue;
             }
+
             let rows = snapshot.rows(source);
             let source = snapshot.catalog().table(source);
             if policies.iter().flat_map(|policy| &policy.sources.labeled).any(|it| it.path.table == id) {
                 gaps.copied_labels.insert(source.name.clone());
             }
+
             let target = self.store.catalog().table(id).visible().to_vec();
             let columns: Vec<_> = target.iter().map(|column| (source.column(&column.name), column)).collect();
             let mut wanted = undecided.as_ref().map(|rows| rows.iter().peekable());
@@ -433,6 +463,7 @@ impl Sandbox {
                 if wanted.as_mut().is_some_and(|rows| rows.next_if(|(key, _)| *key == [index]).is_none()) {
                     continue;
                 }
+
                 let row = row.row();
                 let values = columns.iter().map(|(index, column)| {
                     index.map_or_else(|| default_value(column, 0), |index| column_value(source, row, index))
@@ -441,6 +472,7 @@ impl Sandbox {
                 self.commit();
             }
         }
+
         Ok(())
     }
 
@@ -471,6 +503,7 @@ impl Sandbox {
                     entry.holder(),
                     at,
                 );
+
                 let candidates = all.filter(|other| has_same_origin(other) && ledgers::is_active(other, at));
                 if let Some(id) = candidates.map(|other| id_of(other.id())).max_by_key(|id| id == entry.id())
                 {
@@ -481,6 +514,7 @@ impl Sandbox {
             // the replayed decision has already added it.
             Change::LedgerEntry(row) => _ = self.store.insert(tables.table_id(TollgateLedgers::ID), row),
         }
+
         self.commit();
         Ok(())
     }
@@ -535,5 +569,6 @@ fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
             tables.extend(read.map(|history| path.histories[history].table).chain(path.row));
         }
     }
+
     tables
 }

@@ -74,9 +74,11 @@ impl ChangedDecision {
             score: it.score.filter(|score| *score >= 0),
             rules: it.rules.iter().map(ToString::to_string).collect(),
         };
+
         let is_changed =
             before.map_or(evaluation.outcome != Outcome::Accept, |it| it.action != evaluation.action);
         let text = |position: usize| text_of(&decision.event[position]).map(String::from);
+
         is_changed.then(|| ChangedDecision {
             id: hex(id),
             event_id: policy.event.id.and_then(text),
@@ -148,15 +150,18 @@ impl ChangeLog {
         let mut scanned_bytes = 0;
         let Some(view) = &self.0 else { return Ok((found, None)) };
         let mut cursor = view.range(&position.to_be_bytes(), &[u8::MAX; 17], Direction::Forward);
+
         while let Some((key, value)) = cursor.next()? {
             let change = serde_json::from_slice(value).map_err(|error| DiskError(error.to_string()))?;
             let is_match = filter.matches(&change);
             if is_match && found.len() == limit || scanned_bytes > SCAN_BYTES_MAX {
                 return Ok((found, key.first_chunk().copied().map(u128::from_be_bytes)));
             }
+
             scanned_bytes += value.len();
             found.extend(is_match.then_some(change));
         }
+
         Ok((found, None))
     }
 }
@@ -206,6 +211,7 @@ impl Backtest<'_> {
                 let replaced =
                     replaced.map(|it| StoredDecision { evaluation: it.evaluation, ..event.decision.clone() });
                 let event = Replayed { decision: replaced.as_ref().unwrap_or(event.decision), ..*event };
+
                 measurements.record(&event);
                 if let Some(changes) = &mut changes
                     && let Some(change) = ChangedDecision::of(&event)
@@ -213,8 +219,10 @@ impl Backtest<'_> {
                     let json = serde_json::to_vec(&change).expect("a change has no maps");
                     changes.insert([!ordered(event.decision.at_us), !changes.inserts()], &[&json]);
                 }
+
                 Ok(())
             })?;
+
         Ok((result, changes.map(|changes| ChangeLog(changes.into_view()))))
     }
 
@@ -230,6 +238,7 @@ impl Backtest<'_> {
         let backtest = Backtest { candidate: Some(&catalog), reinstates: false, period, ranking, ..*self };
         let mut decisions = Sorter::new(&snapshot.scratch);
         let mut bytes = Vec::new();
+
         backtest.replay(snapshot, &mut BaselineProgress(progress), false, &mut |event, _| {
             if *event.evaluation != event.decision.evaluation {
                 let evaluation = event.evaluation.clone();
@@ -238,8 +247,10 @@ impl Backtest<'_> {
                 StoredDecision { evaluation, observations, ..event.decision.clone() }.write(&mut bytes);
                 decisions.insert(event_key(event), &[&bytes]);
             }
+
             Ok(())
         })?;
+
         Ok(decisions.finish())
     }
 }

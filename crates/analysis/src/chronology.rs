@@ -170,6 +170,7 @@ impl<'v> Chronology<'v> {
             Chronology { changes: shared.lists.clone(), is_verification, ..Chronology::default() };
         let mut decisions = Sorter::new(&snapshot.scratch);
         progress.begin("reading decisions", Some(snapshot.decisions() as u64));
+
         for (index, partition) in (0..).zip(snapshot.partitions()) {
             partition.visit(snapshot.tables.table_id(TollgateDecisions::ID), true, progress, |row| {
                 let strings = row.tail;
@@ -178,29 +179,36 @@ impl<'v> Chronology<'v> {
                 let Some(number) = policy_position(policies, &decision) else { return Ok(()) };
                 let policy = policies[number];
                 let DecisionExtras { import, labels, .. } = decision.extras()?;
+
                 chronology.imported += usize::from(import.is_some());
                 let lacks_time = !labels.is_empty() && labels.iter().all(|label| label.known_us.is_none());
                 chronology.without_label_time += usize::from(import.is_some() && lacks_time);
+
                 let (decided_us, is_in_period) = match import.filter(|_| is_verification) {
                     Some(import) => (if import.is_adopted { 0 } else { import.imported_us }, false),
                     None => (row.at(), period.contains(&decision.at_us)),
                 };
                 let key = &decision.value_at(&policy.event, policy.home())?;
                 let fingerprint = event_fingerprint(policy, decision.at_us, key);
+
                 chronology.digests.entry(policy.event.table).or_default().add(fingerprint);
                 chronology.rulesets.extend(is_in_period.then_some(decision.ruleset));
+
                 // Live decisions with equal timestamps share no partition, so their order does not matter.
                 let origin = import.map_or([0; 2], |it| [it.imported_us, it.position.into()].map(ordered));
                 let position = [ordered(decided_us), origin[0], origin[1], decisions.inserts()];
                 chronology.end = chronology.end.max(is_in_period.then_some(position));
+
                 let fields = [number as u16, index, is_in_period.into()].map(u16::to_le_bytes);
                 decisions.insert(position, &[fields.as_flattened(), strings]);
                 Ok(())
             })?;
         }
+
         chronology.count = decisions.inserts() as usize;
         chronology.decisions = Some(decisions.finish());
         chronology.add_ledgers(snapshot, shared, &policies[0].id.pack);
+
         let order = |(at_us, change): &(i64, Change<'_>)| (*at_us, !matches!(change, Change::Unlist { .. }));
         chronology.changes.sort_by(paced(progress, order));
         Ok(chronology)
@@ -252,6 +260,7 @@ impl<'v> SharedHistory<'v> {
             .chain(listings(snapshot).map(|listing| listing.decision.map(|_| listing.at_us)));
         let times_us: FxHashSet<i64> = writes.inspect(|_| progress.pace()).flatten().collect();
         let mut shared = SharedHistory::default();
+
         if !times_us.is_empty() {
             snapshot.visit(snapshot.tables.table_id(TollgateDecisions::ID), false, progress, |row| {
                 let row = TollgateDecisionsRef::from(row);
@@ -261,9 +270,11 @@ impl<'v> SharedHistory<'v> {
                         shared.writers.insert((row.at(), id_of(row.id())));
                     }
                 }
+
                 Ok(())
             })?;
         }
+
         for Listing { list, entry, at_us, until, decision, removed_us } in listings(snapshot) {
             progress.step()?;
             if !shared.is_replayed(at_us, decision) {
@@ -271,6 +282,7 @@ impl<'v> SharedHistory<'v> {
             }
             shared.lists.extend(removed_us.map(|at_us| (at_us, Change::Unlist { list, entry })));
         }
+
         Ok(shared)
     }
 
@@ -302,6 +314,7 @@ fn listings<'v>(snapshot: &HistorySnapshot<'v>) -> impl Iterator<Item = Listing<
         decision: lists::decision_of(row.author()),
         removed_us: None,
     });
+
     let archived = snapshot.system_rows(TollgateFormerEntries::ID).map(TollgateFormerEntriesRef::from);
     current.chain(archived.map(|row| Listing {
         list: row.list(),
@@ -329,6 +342,7 @@ mod tests {
     fn digest_depends_on_contents_but_not_order() {
         let known = digest(&[(1, 7), (2, 8), (2, 8)]);
         assert_eq!(known, digest(&[(2, 8), (1, 7), (2, 8)]));
+
         for other in [&[(1, 7), (2, 8)][..], &[(1, 7), (1, 7), (2, 8)], &[(2, 7), (1, 8), (2, 8)], &[(1, 7)]]
         {
             assert_ne!(known, digest(other), "{other:?}");

@@ -139,6 +139,7 @@ impl<'p> KeyColumns<'p> {
                 by_table.entry(id).or_default().insert(&policy.event.names[path.value]);
             }
         }
+
         KeyColumns { all: by_table.values().flatten().copied().collect(), by_table }
     }
 
@@ -169,17 +170,21 @@ pub fn search(
             .of_pack(&pack.name)
             .flat_map(|policy| policy.sources.entities.iter().map(move |path| (&**policy, path)))
     };
+
     let paths: Vec<_> = all().filter(|(_, path)| path.name == entity).collect();
     let Some((_, first)) = paths.first() else {
         let hint = did_you_mean(entity, all().map(|(_, path)| path.name.as_str()));
         return Err(Abort::user(format!("pack {} has no entity {entity}{hint}", pack.name)));
     };
+
     if key.is_empty() {
         return Err(Abort::user(format!("key must not be empty; specify the {entity} to erase")));
     }
+
     progress.begin("searching", None);
     let mut matches =
         ErasureMatches { fingerprint: fingerprint(snapshot.catalog()), ..ErasureMatches::default() };
+
     // Events from before a column was normalized have the spelling that their caller sent.
     let normalized = paths.iter().filter_map(|(_, path)| path.key(key).ok());
     let spellings = normalized.chain([first.literal_key(key).or_else(|_| first.key(key))?]);
@@ -188,6 +193,7 @@ pub fn search(
         let word = Some(key.clone()).filter(|key| is_searchable_in_reasons(key, pack));
         let mut search = Search { snapshot, progress: &mut *progress, key, word, matches };
         search.tables(pack, &columns)?;
+
         let decisions = search.find_decisions(policies, pack, &paths, &columns)?;
         let ids = decisions.iter().map(|(_, id)| *id).collect();
         search.lists(
@@ -203,6 +209,7 @@ pub fn search(
         search.audit_log()?;
         matches = search.matches;
     }
+
     Ok(matches)
 }
 
@@ -224,9 +231,11 @@ impl Search<'_, '_> {
             .0
             .tables;
         let declared = declared.iter().filter_map(|table| catalog.find(&table.name));
+
         for id in declared.chain(key_columns.by_table.keys().copied()).collect::<BTreeSet<_>>() {
             let table = catalog.table(id);
             let columns = key_columns.positions(id, table);
+
             // An alert's reasons may mention an entity even if the stream has no column for it.
             let texts =
                 if table.is_stream() && key.len() >= WORD_BYTES_MIN { table.columns.len() } else { 0 };
@@ -237,6 +246,7 @@ impl Search<'_, '_> {
                         || (0..texts)
                             .any(|at| matches!(value(at), Value::Varchar(text) if has_word(&text, &key)))
                 };
+
                 // A copy can outlive its source row, because each table expires at its own pace.
                 [id].into_iter().chain(catalog.copies_of(id)).try_for_each(|id| self.table(id, is_match))?;
                 if table.is_stream() {
@@ -244,6 +254,7 @@ impl Search<'_, '_> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -260,6 +271,7 @@ impl Search<'_, '_> {
                 self.table(id, |row| groups.iter().any(|at| is_key(&column_value(table, row, *at), &key)))?;
             }
         }
+
         Ok(())
     }
 
@@ -280,6 +292,7 @@ impl Search<'_, '_> {
             let forms = list.matching.entry_of_event(&key).into_iter().chain([key.clone()]);
             entries.extend(forms.map(|entry| (&list.name, entry)));
         }
+
         let is_key = |list: &str, entry: &str| entries.iter().any(|(its, own)| *its == list && own == entry);
         self.table(self.snapshot.tables.table_id(TollgateLists::ID), |row| {
             let row = TollgateListsRef::from(row);
@@ -287,6 +300,7 @@ impl Search<'_, '_> {
                 || lists::decision_of(row.author()).is_some_and(|id| decisions.contains(&id));
             is_key(row.list(), row.entry()) || mentions(row.reason(), word.as_deref()) && is_by_decision()
         })?;
+
         self.table(self.snapshot.tables.table_id(TollgateFormerEntries::ID), |row| {
             let row = TollgateFormerEntriesRef::from(row);
             is_key(row.list(), row.entry())
@@ -308,10 +322,12 @@ impl Search<'_, '_> {
                 |value: &usize| policy.event.column_of(*value).is_some_and(|at| columns.contains(&at));
             (0..policy.event.names.len()).filter(is_key).collect::<Vec<_>>()
         };
+
         let active =
             Vec::from_iter(policies.of_pack(&pack.name).map(|policy| (&**policy, key_values(policy))));
         let former: Vec<_> = paths.iter().map(|(policy, path)| (*policy, vec![path.value])).collect();
         let mut decisions = DecisionLocations::default();
+
         for (partition, view) in (0..).zip(self.snapshot.snapshots) {
             for row in view.stream_rows(self.snapshot.tables.table_id(TollgateDecisions::ID)) {
                 let row = TollgateDecisionsRef::from(row.row());
@@ -319,12 +335,14 @@ impl Search<'_, '_> {
                 let decision = DecisionHeader::read(row.decision())?;
                 let is_own = decision.pack == pack.name;
                 let known = active.iter().find(|(policy, _)| is_own && policy.id.name == decision.policy);
+
                 // The pack or policy may have been renamed.
                 let candidates = match known {
                     Some(known) => std::slice::from_ref(known),
                     None if is_own || policies.of_pack(&decision.pack).next().is_none() => &former,
                     None => continue,
                 };
+
                 for (policy, value) in
                     candidates.iter().flat_map(|(policy, all)| all.iter().map(move |it| (policy, *it)))
                 {
@@ -336,6 +354,7 @@ impl Search<'_, '_> {
                 }
             }
         }
+
         Ok(decisions)
     }
 
@@ -354,11 +373,13 @@ impl Search<'_, '_> {
             .map(|(policy, _)| policy.sources.suppressions.clone());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
         let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
+
         // If a ledger has been removed from its pack, the entity type of its holders is unknown, so an equal
         // key could belong to a merchant instead of an account. Match such entries by key alone only if the
         // key is long and not a number.
         let in_use = policies.ledger_names();
         let is_distinctive = key.len() >= WORD_BYTES_MIN && key.parse::<i64>().is_err();
+
         // Entries of other holders are retained unless they mention the subject.
         self.table(self.snapshot.tables.table_id(TollgateLedgers::ID), |row| {
             let entry = TollgateLedgersRef::from(row);
@@ -372,6 +393,7 @@ impl Search<'_, '_> {
             };
             let is_orphaned =
                 || !in_use.contains(ledger) && (is_by_decision || is_distinctive && !is_from_other_pack());
+
             entry.holder() == key && (ledgers.contains(ledger) || is_orphaned())
                 || is_by_decision && mentions_subject()
         })
@@ -385,15 +407,18 @@ impl Search<'_, '_> {
         let is_match = |body: &str| {
             let data = &serde_json::from_str::<serde_json::Value>(body).unwrap_or_default()["data"];
             let is_subject = data["entity"] == entity && data["entity_key"] == clip(&key);
+
             // Another customer's decision can have the same ID.
             let id = data["decision_id"].as_str().and_then(parse_id).filter(|_| data["entity"] != entity);
             id.is_some_and(|id| ids.contains(&id))
                 || data["pack"] == pack && (is_subject || mentions(data["reasons"].as_str(), word.as_deref()))
         };
+
         for event in EventType::ALL {
             let Some(stream) = catalog.find(event.stream()) else { return Ok(()) };
             self.table(stream, |row| is_match(&event.render(0, row).1))?;
         }
+
         self.table(self.snapshot.tables.table_id(TollgateDeliveries::ID), |row| {
             is_match(TollgateDeliveriesRef::from(row).payload())
         })
@@ -429,6 +454,7 @@ impl Search<'_, '_> {
         if decisions.is_empty() {
             return Ok(());
         }
+
         for table in [
             TollgateLabels::ID,
             TollgateRelabeled::ID,
@@ -441,6 +467,7 @@ impl Search<'_, '_> {
                 row.tail_value(0).is_some_and(|id| decisions.contains(&(partition, id_of(id))))
             })?;
         }
+
         Ok(())
     }
 
@@ -470,6 +497,7 @@ impl Search<'_, '_> {
         let definition = snapshot.catalog().table(table);
         let is_undeletable =
             definition.is_stream() || definition.is_view() && !snapshot.catalog().has_deletable_groups(table);
+
         for (partition, view) in (0..).zip(views) {
             let mut last_index = None;
             for (index, row) in (0..).zip(view.stream_rows(table)) {
@@ -478,11 +506,13 @@ impl Search<'_, '_> {
                 if !is_match(partition, row) {
                     continue;
                 }
+
                 last_index = Some(index);
                 let counts = if is_undeletable { &mut matches.in_streams } else { &mut matches.in_tables };
                 if definition.copy_source().is_none() {
                     *counts.entry(definition.name.clone()).or_default() += 1;
                 }
+
                 if !is_undeletable {
                     let [fixed, tail] = [row.fixed, row.tail].map(Bytes::copy_from_slice);
                     matches.rows.push(MatchedRow {
@@ -493,11 +523,13 @@ impl Search<'_, '_> {
                     });
                 }
             }
+
             if let Some(index) = last_index.filter(|_| definition.is_stream()) {
                 let offset = view.stream_bounds(table).0 + index;
                 matches.stream_ends.push(MatchedStreamRow { partition, stream: table, offset });
             }
         }
+
         Ok(())
     }
 }
@@ -544,11 +576,13 @@ pub(crate) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
             dynamic::delete_row(store, matched.table, row)?;
         }
     }
+
     let tables = SystemTables::new(tx.stores()[0].catalog());
     for matched in call.matches.iter().filter(|it| it.table == tables.table_id(TollgateDecisions::ID)) {
         let decision = TollgateDecisionsRef::from(RowRef { fixed: &matched.fixed, tail: &matched.tail });
         decision_ids::forget(tx, &tables, &id_of(decision.id()))?;
     }
+
     Ok(())
 }
 
@@ -564,8 +598,10 @@ pub(crate) fn erase_from_streams(tx: &mut MultiTx<'_>, call: EraseFromStreams) -
         let positions = positions.chain(exports::slowest_webhook(store, name));
         let first_offset = positions.fold(offset + 1, u64::min);
         let before = store.stream_bounds(stream).0;
+
         store.trim_stream(stream, first_offset);
         rows += first_offset.saturating_sub(before);
     }
+
     Ok(rows)
 }

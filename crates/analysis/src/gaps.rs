@@ -34,11 +34,13 @@ impl Gaps {
                 }
                 _ => format!("none of its events ({stored}) is in the period"),
             };
+
             return Err(Abort::user(format!(
                 "nothing to evaluate for pack {pack}: {problem}; add past events with `tollgate rules import \
                  {pack} FILE`, or read them from a file with --events"
             )));
         }
+
         let mut warnings = Vec::new();
         if undecided_rows > 0 {
             warnings.push(format!(
@@ -46,12 +48,14 @@ impl Gaps {
                  evaluated; use `tollgate rules import` to include them"
             ));
         }
+
         if without_label_time > 0 && !is_verification {
             warnings.push(format!(
                 "imported labels without a time: {without_label_time}; rules see them only after the import; \
                  import them again with --label-time or --label-delay"
             ));
         }
+
         warnings.extend(self.copied_labels.iter().map(|table| {
             format!(
                 "in rows of {table} that this pack did not decide or import, rules saw the current labels, \

@@ -72,6 +72,7 @@ impl ImportedEvent {
             evaluation: evaluation_of(policy, event.action.unwrap_or_default().into()),
             extras: DecisionExtras { computed, ..DecisionExtras::default() },
         };
+
         let mut bytes = Vec::with_capacity(256);
         let label = event.label.map(String::from);
         decision.write(&mut bytes);
@@ -93,6 +94,7 @@ fn computed_values(policy: &Policy, event: &PastEvent<'_>) -> Result<Vec<(i64, V
     if outputs.is_empty() {
         return Ok(Vec::new());
     }
+
     let observe = || policy.logic.program.observe(&event.values, event.at_us, &NoData);
     let observations =
         budget::limit(budget::EVENT_STEPS, observe).map_err(|error| Abort::user(error.to_string()))?;
@@ -104,10 +106,12 @@ fn content_hash(table: &EventTable, values: &[Value]) -> DecisionId {
     let given = table.identifying_values().filter(|at| table.defaults.get(*at) != Some(&values[*at]));
     let mut given = Vec::from_iter(given.map(|at| (&table.names[at], values[at].to_string())));
     given.sort_unstable();
+
     let mut text = String::new();
     for (name, value) in given {
         write!(text, "{name} {} {value}", value.len()).expect("writing to a String cannot fail");
     }
+
     table.decision_id(&text)
 }
 
@@ -188,10 +192,12 @@ pub fn warning(
             ColumnSource::Value(_) | ColumnSource::Default => false,
         }
     };
+
     let missed = policy.event.column_sources.iter().enumerate().filter(is_missed);
     let columns = &catalog.table(policy.event.table).columns;
     let names =
         Vec::from_iter(missed.map(|(column, _)| columns[column].name.to_ascii_lowercase())).join(", ");
+
     (!names.is_empty()).then(|| {
         format!(
             "rules read {names} from earlier events, but an import evaluates no rules, so live decisions \
@@ -225,6 +231,7 @@ fn import(
     {
         return Ok(None);
     }
+
     let partitions = &mut Partitions::all(tx, &policy.sources);
     let mut horizon = Horizon::NONE;
     let results: Vec<_> = call
@@ -241,6 +248,7 @@ fn import(
             })
         })
         .collect();
+
     horizon.store(&policy.event.table_name, partitions)?;
     Ok(Some(results))
 }
@@ -257,6 +265,7 @@ fn import_event(
     let mut decision = StoredDecision::read(&event.decision)?;
     decision.adapt_to(table);
     table.check_past_time(decision.at_us, now_us).map_err(|error| Abort::user(error.to_string()))?;
+
     let id = event.occurrence.map_or(event.id, |nth| table.decision_id(&format!("{} {nth}", hex(&event.id))));
     let home = partitions.index_of(&decision.event[table.home]);
     let label = label_of(policy, event, now_us)?;
@@ -265,28 +274,33 @@ fn import_event(
             Some((column, record)) => labels::log_label(policy, partitions, (home, &known), column, record)?,
             None => None,
         };
+
         return Ok(RowResult {
             status: RowStatus::Duplicate,
             is_labeled: is_labeled == Some(true),
             error: None,
         });
     }
+
     let expires_us = retention::expiry_us(policy, &decision);
     if expires_us <= now_us {
         let error =
             format!("the event is older than the TTL of {}; raise or remove the TTL", table.table_name);
         return Ok(RowResult { status: RowStatus::Expired, is_labeled: false, error: Some(error) });
     }
+
     if let Some(known_us) = event.known_us {
         labels::check_time(known_us, decision.at_us, now_us)?;
     }
     if let Some((_, record)) = &label {
         horizon.include(decision.at_us, record);
     }
+
     let store = partitions.store_mut(home);
     let loaded = loaded_row(table, store, &decision, event.occurrence)?;
     decision.extras.import =
         Some(ImportOrigin { imported_us: now_us, position, is_adopted: loaded.is_some() });
+
     match &loaded {
         None => insert_row(table, store, &id, &decision, event.label.as_deref())?,
         Some(row) => {
@@ -299,10 +313,12 @@ fn import_event(
             }
         }
     }
+
     decision.extras.labels.extend(label.map(|(_, record)| record));
     policy.sources.system_tables.insert_decision(store, &id, &decision, expires_us)?;
     decision_ids::record(policy, partitions, home, &id, &decision)?;
     indexer::record_import(policy, &mut partitions.at(home), decision.decided_us)?;
+
     let status = if loaded.is_some() { RowStatus::Adopted } else { RowStatus::Imported };
     Ok(RowResult { status, is_labeled: event.label.is_some(), error: None })
 }
@@ -320,6 +336,7 @@ fn label_of<'a>(
             "a labeled event needs an ID; if the file has none, map the ID column to #row",
         ));
     }
+
     let record = LabelRecord::new(&policy.event.label_columns[0].0, Some(label), now_us);
     Ok(Some((column, LabelRecord { known_us: event.known_us, is_imported: true, ..record })))
 }
@@ -337,15 +354,18 @@ fn previous(
         let Some(known) = decision_in(table, &policy.sources, partitions.store(partition), id)? else {
             continue;
         };
+
         // A live decision may have stored its arrival time instead of the caller's time.
         let has_own_time =
             known.decision.extras.import.is_some() || known.decision.at_us != known.decision.decided_us;
         let mut compared = table.identifying_values().filter(|at| *at != table.time || has_own_time);
+
         return match compared.find(|at| known.decision.event[*at] != new.event[*at]) {
             Some(position) => Err(conflict(table, position)),
             None => Ok(Some(known)),
         };
     }
+
     Ok(None)
 }
 
@@ -375,6 +395,7 @@ fn loaded_row(
             copies > earlier
         }
     })?;
+
     row.as_ref().and_then(|row| difference(row.as_ref())).map_or(Ok(row), |at| Err(conflict(table, at)))
 }
 
@@ -386,6 +407,7 @@ fn adopt<'a>(policy: &'a Policy, store: &Store, row: RowRef<'_>, decision: &mut 
     if let Some(action) = action.and_then(|at| text_of(&column_value(table, row, at)).map(String::from)) {
         decision.evaluation = evaluation_of(policy, action.into());
     }
+
     for (name, column) in &policy.event.label_columns {
         if let Some(label) = labels::label_in_row(table, row, *column) {
             let record = LabelRecord::new(name, None, LabelRecord::LOADED_US);
@@ -408,6 +430,7 @@ pub(crate) fn insert_row(
         if let Some(label) = label.filter(|_| table.label == Some(position)) {
             return writer.put_value(&label.into());
         }
+
         let is_required = !writer.column.nullable && writer.column.default.is_null();
         let is_text = matches!(writer.column.column_type, Type::Varchar { .. });
         match table.column_sources.get(position) {

@@ -54,16 +54,19 @@ impl LabelSchedule {
         let mut by_position = Sorter::new(scratch);
         let mut at_us = i64::MIN;
         let mut bytes = Vec::new();
+
         for past in chronology.decisions().take_while(|_| reads_labels) {
             progress.advance(0)?;
             let header = DecisionHeader::read(past.bytes())?;
             let key @ [high, low, partition] = id_key(&past.id(), past.partition());
             at_us = if past.is_in_period() { at_us.max(header.at_us) } else { at_us };
+
             let own = match rows.get([high, low, partition, 0, 0]) {
                 Some(_) => rows.with_prefix(&key).skip(1).collect::<Vec<_>>(),
                 None if header.extras()?.labels.is_empty() => continue,
                 None => Vec::new(),
             };
+
             let mut decision = StoredDecision::read(past.bytes())?;
             // Labels go to the label table only until the decision has a log.
             let records = own.iter().map(|(_, row)| {
@@ -71,26 +74,31 @@ impl LabelSchedule {
                 let row = TollgateLabelsRef::from(RowRef { fixed, tail });
                 LabelRecord::new(row.column_name(), row.label(), row.at())
             });
+
             decision.extras.labels.splice(..0, records);
             // A label cannot be written before the event's row.
             let mut after = |position: Position| {
                 let [time, import, index, sequence] = position.max(past.position);
                 by_position.insert([time, import, index, sequence, high, low, partition], &[]);
             };
+
             for record in &decision.extras.labels {
                 match record.visible_us() {
                     Some(due_us) if due_us <= at_us => after(past.position),
                     Some(due_us) => by_event_time.insert([ordered(due_us), high, low, partition], &[]),
                     None => {}
                 }
+
                 if record.known_us.is_none() || is_verification {
                     after([ordered(record.recorded_us), u64::MAX, 0, 0]);
                 }
             }
+
             bytes.clear();
             decision.write(&mut bytes);
             decisions.insert(key, &[&past.policy().to_le_bytes(), &bytes]);
         }
+
         let by_event_time = by_event_time.finish();
         let by_position = by_position.finish();
         Ok(LabelSchedule { decisions: decisions.finish(), by_event_time, by_position, is_verification })
@@ -110,6 +118,7 @@ fn label_rows(snapshot: &HistorySnapshot<'_>, progress: &mut dyn Progress) -> Re
             Ok(())
         })?;
     }
+
     Ok(rows.finish())
 }
 
@@ -158,6 +167,7 @@ impl<'a> LabelReplay<'a> {
                 self.by_position.next_if(|(key, _)| key[..4] < self.position[..])?;
             Some(key)
         });
+
         let Some(key) = due else { return Ok(false) };
         let entry = self.schedule.decisions.get(key).expect("scheduled decisions are stored");
         self.write(store, &entry).map(|()| true)
@@ -190,6 +200,7 @@ impl<'a> LabelReplay<'a> {
         for record in log.iter().filter(|record| record.visible_us() <= Some(self.at_us)) {
             self.horizon.include(decision.at_us, record);
         }
+
         for records in log.chunk_by(|one, other| one.column == other.column) {
             let name = &records[0].column;
             if let Some(column) = store.catalog().table(policy.event.table).column(name) {
@@ -197,6 +208,7 @@ impl<'a> LabelReplay<'a> {
                 labels::write_label(&policy.event, store, &decision, column, label)?;
             }
         }
+
         Ok(())
     }
 }

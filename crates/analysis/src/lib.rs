@@ -165,11 +165,13 @@ impl<'v> HistorySnapshot<'v> {
         mut visit: impl FnMut(RowRef<'_>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
         const BATCH_ROWS: usize = 8;
+
         self.snapshots_for(table).iter().try_for_each(|snapshot| {
             snapshot.reader(table).visit(&mut |rows| {
                 for row in rows.iter().filter(|_| with_strings) {
                     prefetch_bytes(row.tail);
                 }
+
                 rows.chunks(BATCH_ROWS).try_for_each(|rows| {
                     progress.advance(rows.len() as u64)?;
                     rows.iter().try_for_each(|row| visit(*row))
@@ -222,6 +224,7 @@ impl<'v> HistorySnapshot<'v> {
             let [id, home] = [event.id?, policy.home()].map(|value| table.column(&event.names[value]));
             Some((number, table, id?, home?, table.column(&event.label_columns[0].0)?))
         });
+
         let Some((number, table, id, home, label)) = found else { return Ok(Labels::default()) };
         progress.begin("reading labels", None);
         self.visit(number, true, progress, |row| {
@@ -233,6 +236,7 @@ impl<'v> HistorySnapshot<'v> {
             }
             Ok(())
         })?;
+
         Ok(Labels(Some(labels.finish())))
     }
 }
@@ -255,6 +259,7 @@ fn policies_with_decisions<'p>(
         .filter(|policy| policy.id.pack == pack && policy.stores_decisions())
         .map(|policy| &**policy)
         .collect();
+
     if found.is_empty() {
         return Err(Abort::user(format!(
             "pack {pack} has no policy that stores decisions; policies called by custom procedures do not \
@@ -273,6 +278,7 @@ pub fn select_policy<'p>(
     let all = policies_with_decisions(policies, pack)?;
     let is_selected =
         |it: &&Policy| name.map_or(all.len() == 1, |name| it.id.name == name || it.id.full_name == name);
+
     all.iter().copied().find(is_selected).ok_or_else(|| {
         let problem = name.map_or("several policies".to_string(), |name| format!("no policy {name}"));
         let names = all.iter().map(|policy| policy.id.name.as_str()).collect::<Vec<_>>().join(", ");

@@ -94,6 +94,7 @@ fn check_sizes(headers: &[String], options: &ImportDefaults) -> Result<(), Heade
             headers.len()
         )));
     }
+
     match headers.iter().chain(&options.time_format).find(|text| text.len() > NAME_BYTES_MAX) {
         Some(text) => Err(HeaderError(format!(
             "the column name or time format '{text:.40}...' is too long; the limit is {NAME_BYTES_MAX} bytes"
@@ -115,17 +116,20 @@ impl Header<'_> {
         fn folded(name: &str) -> impl Iterator<Item = char> {
             name.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase)
         }
+
         let names = self.names;
         let mut found: Vec<_> = (0..names.len()).filter(|at| names[*at].trim() == name.trim()).collect();
         if found.is_empty() {
             found.extend((0..names.len()).filter(|at| folded(&names[*at]).eq(folded(name))));
         }
+
         if found.len() > 1 {
             return Err(HeaderError(format!(
                 "the header has {} columns named {name}; rename all but one",
                 found.len()
             )));
         }
+
         Ok(found.pop().inspect(|at| self.is_used[*at] = true))
     }
 
@@ -134,6 +138,7 @@ impl Header<'_> {
         if name.is_empty() {
             return Ok(None);
         }
+
         self.find(name)?.map(Some).ok_or_else(|| {
             let hint = did_you_mean(name, self.names.iter().map(String::as_str));
             let names = self.names.join(", ");
@@ -155,6 +160,7 @@ impl Header<'_> {
         if mapped.is_some_and(|header| header == ROW_ID) {
             return Ok(Origin::RowId);
         }
+
         let http = policy.trigger.http.iter().map(|http| &http.inputs);
         let inputs = http.chain(policy.trigger.kafka.iter().map(|kafka| &kafka.inputs));
         let mut inputs = inputs.filter_map(|inputs| inputs.get(field));
@@ -162,11 +168,13 @@ impl Header<'_> {
             let input = inputs.find(|input| input.member() == *name || input.member() == self.names[column]);
             return Ok(Origin::Column(column, input.map_or(Conversion::Value, |input| input.conversion)));
         }
+
         for input in inputs.filter(|_| mapped.is_none()) {
             if let Some(column) = self.find(&input.member())? {
                 return Ok(Origin::Column(column, input.conversion));
             }
         }
+
         Ok(Origin::Absent)
     }
 
@@ -177,6 +185,7 @@ impl Header<'_> {
         let mut errors = Vec::new();
         let mut optional = Vec::new();
         let mut warnings = Vec::new();
+
         for &(name, is_required) in missing {
             match nearest(name, unused.iter().copied()) {
                 _ if !is_required && self.options.columns.contains_key(name) => {}
@@ -188,6 +197,7 @@ impl Header<'_> {
                 None => optional.push(name),
             }
         }
+
         if !unused.is_empty() {
             warnings.push(format!("columns that the policy does not use: {:.1000}", unused.join(", ")));
         }
@@ -197,6 +207,7 @@ impl Header<'_> {
         if !optional.is_empty() {
             warnings.push(format!("no column for {}; using NULL or the default", optional.join(", ")));
         }
+
         Ok(warnings)
     }
 }
@@ -218,12 +229,14 @@ impl ColumnMapping {
         let event = &policy.event;
         let mut options = policy.import.with(overrides);
         check_sizes(headers, &options)?;
+
         let known = event.file_columns();
         if let Some(name) = options.columns.keys().find(|name| !known.contains(&name.as_str())) {
             let hint = did_you_mean(name, known.iter().copied());
             let known = known.join(", ");
             return Err(HeaderError(format!("cannot map {name}: the event's fields are {known}{hint}")));
         }
+
         let label_name = event.label.map(|_| event.label_columns[0].0.as_str());
         if let Some(header) = options.label_column.clone() {
             let name = label_name.ok_or_else(|| {
@@ -233,26 +246,31 @@ impl ColumnMapping {
                 options.columns.insert(name.to_string(), header);
             }
         }
+
         let mut header = Header { names: headers, options: &options, is_used: vec![false; headers.len()] };
         let time = event.names[event.time].as_str();
         let time_field = event.fields().iter().position(|field| field.name == time);
         let mut fields = Vec::new();
         let mut missing = Vec::new();
+
         for (position, field) in event.fields().iter().enumerate() {
             fields.push(header.origin(policy, position)?);
             if matches!(fields[position], Origin::Absent) {
                 missing.push((field.name.as_str(), !field.nullable || time_field == Some(position)));
             }
         }
+
         let time_column = if event.is_time_given { None } else { header.column_for(time)? };
         missing.extend((!event.is_time_given && time_column.is_none()).then_some((time, true)));
         let label = label_name.map_or(Ok(None), |name| header.column_for(name))?.zip(event.label);
         let has_timing = overrides.label_time.is_some() || overrides.label_delay_us.is_some();
         missing.extend(label_name.filter(|_| label.is_none()).map(|name| (name, has_timing)));
+
         let label_time = header.require(label.and(options.label_time.as_deref()).unwrap_or_default())?;
         let action = event.action_column().map_or(Ok(None), |name| header.column_for(name))?;
         let warnings = header.check(&missing)?;
         let readers = policies.of_pack(&policy.id.pack).flat_map(|policy| policy.with_follow_ups());
+
         if label_time.is_none()
             && options.label_delay_us.is_none()
             && label.is_some_and(|(_, column)| is_read(readers, catalog, event.table, column))
@@ -264,6 +282,7 @@ impl ColumnMapping {
                     .to_string(),
             ));
         }
+
         let label = label.map(|(at, column)| (at, catalog.table(event.table).columns[column].column_type));
         let headers = headers.to_vec();
         Ok(Self { warnings, headers, options, fields, time_field, time_column, label, label_time, action })
@@ -299,6 +318,7 @@ impl ColumnMapping {
             let time = |(column, text)| self.time(text).map_err(|reason| invalid(column, reason));
             column.and_then(text_in).filter(|(_, text)| !is_null_marker(text)).map(time).transpose()
         };
+
         buffer.clear();
         for (origin, field) in self.fields.iter().zip(event.fields()) {
             if let Origin::Column(column, Conversion::Value) = *origin
@@ -306,6 +326,7 @@ impl ColumnMapping {
             {
                 continue;
             }
+
             buffer.push(match *origin {
                 Origin::Column(column, conversion) => {
                     self.value(cell(column), conversion, field).map_err(|reason| invalid(column, reason))?
@@ -314,8 +335,10 @@ impl ColumnMapping {
                 Origin::Absent => Value::Null,
             });
         }
+
         // A missing time takes the value of the clock, so the clock is set to a time that no event has.
         const NO_TIME_US: i64 = -1;
+
         let now_us = match self.time_field.map(|field| &buffer[field]) {
             Some(Value::Timestamp(at_us)) => *at_us,
             _ => time_in(self.time_column)?.unwrap_or(NO_TIME_US),
@@ -325,6 +348,7 @@ impl ColumnMapping {
         if at_us == NO_TIME_US {
             return Err(RowError(format!("{}: the event time is missing", event.names[event.time])));
         }
+
         let mut label = None;
         let mut label_known_us = None;
         if let Some((column, label_type)) = self.label
@@ -333,6 +357,7 @@ impl ColumnMapping {
             label = Some(label_text(text, label_type).map_err(|reason| invalid(column, reason))?);
             label_known_us = time_in(self.label_time)?.or(self.options.label_delay_us.map(|it| at_us + it));
         }
+
         if let Some(known_us) = label_known_us.filter(|known_us| *known_us < at_us) {
             return Err(RowError(format!(
                 "the label time {} is before the event time {}",
@@ -340,6 +365,7 @@ impl ColumnMapping {
                 iso(at_us)
             )));
         }
+
         let action = self.action.and_then(text_in).map(|(_, text)| text);
         Ok(PastEvent { values, at_us, label, label_known_us, action })
     }

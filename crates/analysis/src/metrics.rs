@@ -74,9 +74,11 @@ impl Examples {
             let Some(last) = self.0.last_entry().filter(|last| *last.key() > sort_key) else { return };
             last.remove();
         }
+
         let event_id = policy.event.id.and_then(|id| text_of(&decision.event[id]));
         let id = event_id.map_or_else(|| hex(id), String::from);
         let at = iso(decision.at_us);
+
         self.0.insert(
             sort_key,
             ExampleEvent { id, about: sample.entity_key(), at, label: label.map(String::from) },
@@ -170,25 +172,30 @@ impl Scorecard {
         if self.times_us.is_none_or(|(_, last_us)| last_us.div_euclid(MICROS_PER_DAY) != day) {
             self.days.insert(day);
         }
+
         let (first_us, last_us) = self.times_us.unwrap_or((at_us, at_us));
         self.times_us = Some((first_us.min(at_us), last_us.max(at_us)));
         self.all.add(sample);
+
         let currency = sample.policy.event.currency_of(&sample.decision.event).unwrap_or_default();
         match self.outcomes.get_mut(&*currency) {
             Some(totals) => totals[outcome as usize].add(sample),
             None => self.outcomes.entry(currency.into_owned()).or_default()[outcome as usize].add(sample),
         }
+
         self.reviews += u64::from(outcome == Outcome::Review);
         if outcome != Outcome::Accept {
             self.declined.add(sample);
         } else if sample.is_fraud {
             self.missed.add(sample);
         }
+
         let is_adverse = |name: &&Cow<'_, str>| {
             let known = sample.policy.logic.rules.iter().find(|rule| rule.name == **name);
             known.is_none_or(|rule| sample.policy.logic.is_adverse(rule))
         };
         let catchers: Vec<_> = rules.iter().filter(|name| sample.is_fraud && is_adverse(name)).collect();
+
         for name in rules {
             let rule = self.rules.entry(name.to_string()).or_default();
             rule.hits.add(sample);
@@ -233,6 +240,7 @@ impl Scorecard {
                 rule: name.clone(),
                 frauds_alone: rule.unique_catches,
             });
+
         let outcomes = self.outcomes.iter().flat_map(|(currency, totals)| {
             Outcome::ALL.into_iter().zip(totals).map(move |(outcome, totals)| OutcomePerformance {
                 outcome: outcome_name(outcome).to_owned(),
@@ -243,6 +251,7 @@ impl Scorecard {
                 fraud_money: totals.frauds.money(),
             })
         });
+
         let (first_us, last_us) = self.times_us.unzip();
         PolicyPerformance {
             from: first_us.map(iso),
@@ -303,6 +312,7 @@ impl Comparison {
                 decisions: total.events,
                 money: total.money(),
             });
+
             ActionChange {
                 from: from.clone(),
                 to: to.clone(),
@@ -313,6 +323,7 @@ impl Comparison {
                 examples: change.examples.to_vec(),
             }
         });
+
         RulesetComparison {
             before: self.before.result(),
             after: self.after.result(),

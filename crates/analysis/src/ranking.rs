@@ -187,9 +187,11 @@ fn cutoffs(events: Ranked<'_>) -> impl Iterator<Item = (Cutoff, Cutoff)> {
             } else {
                 (&mut total.genuine, &mut total.genuine_money)
             };
+
             *count += 1;
             *money += event.money;
         }
+
         Some((above, total))
     })
 }
@@ -210,18 +212,21 @@ pub(crate) fn measure(score: String, events: ScoredEvents, k: usize, period_days
     let mean = |value: fn(&DailyPrecision) -> f64| {
         ratio(days.iter().map(value).sum(), days.len() as f64).unwrap_or_default()
     };
+
     // The other metrics treat the whole period as one day.
     let events = events.map_keys(|[_, rank, entity, money, last]| [ordered(0), rank, entity, money, last]);
     let events = Ranked { events: &events, day: 0 };
     let mut all = Cutoff::default();
     let mut precision_sum = 0.0;
     let mut ordered_pairs = 0.0;
+
     for (above, cutoff) in cutoffs(events) {
         precision_sum += (cutoff.frauds - above.frauds) as f64 * cutoff.precision();
         ordered_pairs +=
             (cutoff.genuine - above.genuine) as f64 * (cutoff.frauds + above.frauds) as f64 / 2.0;
         all = cutoff;
     }
+
     ScorePerformance {
         score,
         events: all.flagged(),
@@ -250,6 +255,7 @@ fn daily_precision(events: &Sorted<5>, days: BTreeMap<i32, usize>, k: usize) -> 
                 let share = (places - above.flagged()) as f64 / (last.flagged() - above.flagged()) as f64;
                 above.frauds as f64 + share * (last.frauds - above.frauds) as f64
             });
+
         let mut top = FxHashSet::default();
         for event in events.iter().filter(|event| !caught.contains(&event.entity)) {
             if top.len() == k {
@@ -257,15 +263,18 @@ fn daily_precision(events: &Sorted<5>, days: BTreeMap<i32, usize>, k: usize) -> 
             }
             top.insert(event.entity);
         }
+
         let known = caught.len();
         let hits = events.iter().filter(|event| event.is_fraud && top.contains(&event.entity));
         caught.extend(hits.map(|event| event.entity));
+
         DailyPrecision {
             day: format!("{:.10}", iso(i64::from(day) * MICROS_PER_DAY)),
             precision_at_k: ratio(frauds, places as f64).unwrap_or_default(),
             entity_precision_at_k: ratio((caught.len() - known) as f64, top.len() as f64).unwrap_or_default(),
         }
     };
+
     days.into_iter().map(measure_day).collect()
 }
 
@@ -284,6 +293,7 @@ fn threshold_curve(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<Threshold
     let has_few_scores = scored().nth(101).is_none();
     let mut points = Vec::<ThresholdMetrics>::new();
     let mut remaining = scored().peekable();
+
     while let Some(cutoff) = remaining.next() {
         // Geometric steps give the most detail at high scores, where thresholds are set.
         let is_distant = points.last().is_none_or(|last| cutoff.flagged() > last.flagged + last.flagged / 20);
@@ -291,6 +301,7 @@ fn threshold_curve(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<Threshold
             points.push(threshold_metrics(&cutoff, all, days));
         }
     }
+
     points
 }
 
@@ -317,6 +328,7 @@ fn curve(events: Ranked<'_>, all: &Cutoff) -> Vec<CurvePoint> {
         else {
             break;
         };
+
         let precision = round(cutoff.precision());
         let is_distant = |last: &CurvePoint| {
             let progress = recall - last.recall + false_positive_rate - last.false_positive_rate;
@@ -326,6 +338,7 @@ fn curve(events: Ranked<'_>, all: &Cutoff) -> Vec<CurvePoint> {
             points.push(CurvePoint { precision, recall, false_positive_rate });
         }
     }
+
     points
 }
 
@@ -341,6 +354,7 @@ mod tests {
         for &(day, entity, score, is_fraud) in events {
             scored.push(ScoredEvent { score, money: 10.0, entity, day, is_fraud });
         }
+
         measure(String::new(), scored, k, 3.0)
     }
 

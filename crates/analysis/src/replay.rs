@@ -119,6 +119,7 @@ impl Sandbox {
                 self.evaluate(policy, &decided.decision, origin)?;
                 self.compute_outputs(policy, &mut decided.decision)?;
             }
+
             self.write(policy, decided, origin, None)?;
             return Ok(ReplayOutcome::Copied);
         }
@@ -203,6 +204,7 @@ impl Sandbox {
                 let (_, value) = decision.extras.row_values.iter().find(|(known, _)| known == mark)?;
                 Some(value.as_ref().map(|value| (*column, value)))
             });
+
             // Ignore errors. A deleted row cannot be restored if it has required columns that were not
             // recorded.
             let _ = match known.collect::<Option<Vec<_>>>() {
@@ -297,6 +299,7 @@ impl Sandbox {
         });
         let options = FlushOptions { tables: &histories.collect(), bytes_min: 0, cache };
         let flush = or_raise(store.freeze().flush(options, &mut **writer));
+
         store.install(flush);
         store.release_to(store.mark());
         drop(store.take_replaced());

@@ -46,6 +46,7 @@ pub fn run(
         let (all, historical, versions, shadows) = Default::default();
         reports.push((policy, Report { labels, imported: 0, all, scores, historical, versions, shadows }));
     }
+
     snapshot.visit_decisions(progress, |row| {
         let row = TollgateDecisionsRef::from(row);
         let decision = StoredDecision::read(row.decision())?;
@@ -54,8 +55,10 @@ pub fn run(
         if let Some((policy, report)) = entry.filter(|_| period.contains(&decision.at_us)) {
             report.add(snapshot, policy, &id_of(row.id()), decision);
         }
+
         Ok(())
     })?;
+
     let shown = reports.into_iter().map(|(policy, report)| report.finish(snapshot, policy, progress));
     Ok(PackReport { pack: pack.to_string(), policies: shown.collect() })
 }
@@ -83,6 +86,7 @@ impl Report {
             self.imported += 1;
             return;
         }
+
         let compile = || {
             let all = snapshot.policies(&policy.id.pack, decision.ruleset)?;
             all.into_iter().find(|historical| historical.id.name == policy.id.name)
@@ -92,6 +96,7 @@ impl Report {
         } else {
             self.historical.entry(decision.ruleset).or_insert_with(compile).as_ref()
         };
+
         let decoded = original.and_then(|policy| {
             let observations = Observations::decode(&policy.logic.program, &decision.observations).ok()?;
             Some((policy, decision.event_for(&policy.event), observations))
@@ -103,13 +108,16 @@ impl Report {
             at_us,
             observations,
         });
+
         decision.adapt_to(&policy.event);
         let label = self.labels.get(id, &decision.event[policy.home()]);
         let sample = Sample::new(policy, id, &decision, label.as_deref());
         self.scores.add(&sample, &decision.evaluation, observed);
+
         for scorecard in [&mut self.all, self.versions.entry(decision.ruleset).or_default()] {
             scorecard.add(&sample, decision.evaluation.outcome, &decision.evaluation.rules);
         }
+
         if let Some(shadow) = &decision.extras.shadow {
             self.shadows.entry(shadow.ruleset).or_default().add(
                 &sample,
@@ -138,6 +146,7 @@ impl Report {
                 historical.iter().find(|historical| historical.id.name == policy.id.name).unwrap_or(policy);
             names.retain(|name| historical.logic.rules.iter().all(|rule| rule.name != *name));
         }
+
         names
     }
 
@@ -155,14 +164,17 @@ impl Report {
             .rules
             .iter()
             .filter(|rule| policy.logic.may_mute(rule) && policy.logic.is_adverse(rule));
+
         let mut idle: Vec<_> = declining.map(|rule| rule.name.as_str()).collect();
         idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
         let untested = self.untested_rules(snapshot, policy, idle.clone());
         idle.retain(|rule| !untested.contains(rule));
+
         let mut versions = Vec::from_iter(&self.versions);
         let mut shadows = Vec::from_iter(&self.shadows);
         versions.sort_by_key(|(_, version)| version.times_us);
         shadows.sort_by_key(|(_, shadow)| shadow.before.times_us);
+
         let versions = versions.iter().map(|(ruleset, version)| VersionPerformance {
             performance: version.result(),
             ruleset: ruleset.to_string(),
@@ -171,6 +183,7 @@ impl Report {
             comparison: shadow.result(),
             ruleset: ruleset.to_string(),
         });
+
         PolicyReport {
             imported: self.imported,
             policy: policy.id.name.clone(),
@@ -214,19 +227,23 @@ fn review_stats(
         if review.policy() != policy.id.full_name {
             continue;
         }
+
         states[review.state() as usize] += 1;
         let Some((name, closed_us)) = review.reviewer().zip(review.closed_at()) else {
             oldest_us = oldest_us.min(review.at());
             continue;
         };
+
         let reviewer = reviewers.entry(name.into()).or_default();
         let is_fraud = policy.event.is_fraud(review.verdict());
         reviewer.closed += 1;
         reviewer.frauds += u64::from(is_fraud);
+
         let agreements = labels.all(review.id()).map(|label| policy.event.is_fraud(Some(&label)) == is_fraud);
         reviewer.overturned += u64::from(agreements.max() == Some(false));
         reviewer.durations_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
     }
+
     let reviewers =
         reviewers.into_iter().map(|(name, Reviewer { closed, frauds, overturned, mut durations_us })| {
             durations_us.sort_unstable();
@@ -235,6 +252,7 @@ fn review_stats(
                 upper.map(|upper| upper.midpoint(durations_us[(durations_us.len() - 1) / 2]) / 1_000_000);
             ReviewerStats { reviewer: name, closed, frauds, overturned, median_seconds: median }
         });
+
     let [open, claimed, closed] = states;
     let waiting_since = (open + claimed > 0).then(|| iso(oldest_us));
     ReviewQueueStats { open, claimed, closed, waiting_since, reviewers: reviewers.collect() }

@@ -81,16 +81,19 @@ impl Scores {
                 }
             }
         };
+
         if let Some(Observed { policy, event, at_us, observations }) = observed {
             let feature = |index| policy.logic.feature_values(event, at_us, observations).nth(index);
             if self.options.excluding_feature(policy).and_then(feature) == Some(Value::from(true)) {
                 return;
             }
+
             for (name, score) in policy.logic.program.model_scores(event, at_us, observations) {
                 push(name, score);
                 has_model = true;
             }
         }
+
         match evaluation.score {
             Some(score) => push("decision.score", (score >= 0).then_some(score.into())),
             None if has_model => {}

@@ -124,6 +124,7 @@ impl<const N: usize> Sorter<N> {
                 values.extend_from_slice(part);
             }
         }
+
         entries.push((key, offset));
         self.inserts += 1;
         if size_of_val(&entries[..]) + values.len() > self.scratch.buffer_bytes() {
@@ -157,6 +158,7 @@ impl<const N: usize> Sorter<N> {
             self.spill();
             self.buffer = Buffer::default();
         }
+
         self.buffer.sort(&*self.scratch);
         Sorted { view: self.tree.as_mut().map(|tree| or_raise(tree.view())), sorter: self }
     }
@@ -176,6 +178,7 @@ impl<const N: usize> Sorted<N> {
         if let Some(view) = &self.view {
             return or_raise(view.get(encode(key).as_flattened())).map(Cow::Owned);
         }
+
         let buffer = &self.sorter.buffer;
         let index = buffer.entries.binary_search_by(|(known, _)| known.cmp(&key)).ok()?;
         Some(buffer.value(buffer.entries[index].1).into())
@@ -195,6 +198,7 @@ impl<const N: usize> Sorted<N> {
             let entries = &entries[..entries.partition_point(|(key, _)| *key <= last)];
             return Box::new(entries.iter().map(|(key, offset)| (*key, buffer.value(*offset).into())));
         };
+
         let end = [encode(last).as_flattened(), &[0]].concat();
         let mut cursor = view.range(encode(first).as_flattened(), &end, Direction::Forward);
         let next = move || {
@@ -212,10 +216,12 @@ impl<const N: usize> Sorted<N> {
             }
             return self.sorter.finish();
         }
+
         let mut sorter = Sorter::new(&self.sorter.scratch);
         for (key, value) in self.iter() {
             sorter.insert(map(key), &[&value]);
         }
+
         sorter.finish()
     }
 }

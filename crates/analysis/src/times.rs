@@ -21,8 +21,10 @@ pub fn parse_time(text: &str) -> Option<i64> {
         if let Ok(number) = text.parse::<Decimal>() {
             return parse_epoch(number);
         }
+
         let formats = DATE_FORMATS.iter().flat_map(|date| TIME_FORMATS.iter().map(move |time| [*date, time]));
         let mut times = formats.filter_map(|format| parse_with(&format.concat(), text));
+
         // `%Y` also accepts two digits, as in the ambiguous 03/02/26.
         parse_iso8601(text).or_else(|| times.find(|time_us| *time_us > -200 * 365 * MICROS_PER_DAY))
     })
@@ -38,6 +40,7 @@ pub fn parse_with(format: &str, text: &str) -> Option<i64> {
             None => parsed.to_datetime().ok()?.to_string(),
         },
     };
+
     parse_iso8601(&standard)
 }
 
@@ -52,6 +55,7 @@ fn parse_plain(text: &[u8]) -> Option<i64> {
     let year = (number(0, 99)? * 100 + number(2, 99)?) as i32;
     let date = Date { year, month: number(5, 12)?, day: number(8, 28)? };
     let seconds = i64::from(number(11, 23)? * 3600 + number(14, 59)? * 60 + number(17, 59)?);
+
     (date.month > 0 && date.day > 0).then(|| date.to_days() * MICROS_PER_DAY + seconds * MICROS_PER_SECOND)
 }
 
@@ -85,6 +89,7 @@ mod tests {
         ] {
             assert_eq!(parse_time(text), expected, "{text}");
         }
+
         assert_eq!(parse_with("%m/%d/%Y %I:%M %p", "3/2/2026 10:00 AM"), expected);
         assert_eq!(parse_with("%s", "7"), Some(7_000_000));
     }

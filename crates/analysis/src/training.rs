@@ -50,6 +50,7 @@ impl<'p> TrainingSet<'p> {
         if computed.is_empty() {
             return Err(Abort::user(format!("{} has no features; add a [features] section", id.full_name)));
         }
+
         let mut values = Vec::new();
         let mut columns = Vec::<(&str, Type)>::new();
         let keys = sources.entities.iter().map(|entity| entity.value);
@@ -60,16 +61,19 @@ impl<'p> TrainingSet<'p> {
                 columns.push((name, event.type_of(OutputField::Value(value))));
             }
         }
+
         columns.extend(computed);
         if let Some((name, _)) = columns.iter().find(|(name, _)| LABEL_COLUMNS.iter().any(|it| it.0 == *name))
         {
             return Err(Abort::user(format!("a training set has its own column {name}; rename yours")));
         }
+
         // Training libraries do not accept decimals. An ID must remain exact.
         let ids = usize::from(values.first() == event.id.as_ref());
         for it in columns[ids..].iter_mut().filter(|it| it.1 == Type::Decimal) {
             it.1 = Type::Float;
         }
+
         columns.extend(LABEL_COLUMNS);
         Ok(TrainingSet { policy, columns, values })
     }
@@ -97,6 +101,7 @@ impl<'p> TrainingSet<'p> {
         let logic = &self.policy.logic;
         row.clear();
         row.extend(self.values.iter().map(|value| event[*value].clone()));
+
         let features = || row.extend(logic.feature_values(event, at_us, observations));
         budget::limit(budget::EVENT_STEPS, features).map_err(|error| Abort::user(error.to_string()))?;
         for (value, (_, column_type)) in row.iter_mut().zip(&self.columns) {
@@ -105,6 +110,7 @@ impl<'p> TrainingSet<'p> {
                 *value = Value::Float(number.to_f64());
             }
         }
+
         let scores = logic.program.model_scores(event, at_us, observations);
         row.extend(scores.map(|(_, score)| score.map_or(Value::Null, Value::Float)));
         let (label, known_us) = label.unzip();
@@ -154,6 +160,7 @@ impl HistoryExport<'_> {
             }
             Ok(())
         })?;
+
         let label_times = label_times.finish();
         let recorded_us = |id: &[u8]| Some(signed(label_times.with_prefix(&id_key(id, 0)[..2]).last()?.0[2]));
         let mut row = Vec::new();
@@ -165,11 +172,13 @@ impl HistoryExport<'_> {
             if !period.contains(&decision.at_us) {
                 return Ok(());
             }
+
             // Expired rows cannot be replayed, but a decision by the same rules has stored what it saw.
             let stored = (!is_complete && decision.ruleset == policy.id.ruleset)
                 .then(|| Observations::decode(&policy.logic.program, &decision.observations).ok())
                 .flatten();
             incomplete += u64::from(!is_complete && stored.is_none());
+
             let log = label_times::current(decision.extras.labels.iter().filter(|it| it.is_for(column)));
             let known_us = match log.iter().max_by_key(|record| record.known_us) {
                 Some(it) => it.known_us.or(Some(it.recorded_us).filter(|it| *it != LabelRecord::LOADED_US)),
@@ -177,9 +186,11 @@ impl HistoryExport<'_> {
             };
             let observations = stored.as_ref().unwrap_or(observations);
             let label = label.zip(Some(known_us));
+
             set.fill(&mut row, &decision.event, decision.at_us, observations, label)?;
             sink(&row)
         };
+
         // Earlier events are evaluated too, because features can depend on their side effects.
         let pack = &policy.id.pack;
         let period = i64::MIN..period.end;
@@ -191,17 +202,20 @@ impl HistoryExport<'_> {
             ranking: Default::default(),
             period,
         };
+
         let mut warnings = backtest
             .replay(snapshot, progress, true, &mut |event, _| {
                 if event.policy.id.name == policy.id.name { export(event) } else { Ok(()) }
             })?
             .warnings;
+
         if let Some(since) = complete_us.filter(|_| incomplete > 0).map(iso) {
             warnings.push(format!(
                 "the windows of {incomplete} events reach back to rows that may have expired; events since \
                  {since} are not affected"
             ));
         }
+
         if row.is_empty() { Err(set.no_events()) } else { Ok(warnings) }
     }
 

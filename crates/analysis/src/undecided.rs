@@ -37,17 +37,20 @@ pub(crate) fn undecided_rows(
     };
     let has_strings = table.columns[key].column_type.fixed_width().is_none();
     let mut digest = EventDigest::default();
+
     snapshot.visit(id, has_strings, progress, |row| {
         for mark in fingerprint_of(row) {
             digest.add(mark);
         }
         Ok(())
     })?;
+
     let mut events = Sorter::new(&snapshot.scratch);
     let mut undecided = Sorter::new(&snapshot.scratch);
     if chronology.digests.get(&policy.event.table) == Some(&digest) {
         return Ok(undecided.finish());
     }
+
     for decision in chronology.decisions() {
         progress.step()?;
         let policy = policies[decision.policy()];
@@ -56,6 +59,7 @@ pub(crate) fn undecided_rows(
             event_fingerprint(policy, header.at_us, &header.value_at(&policy.event, policy.home())?);
         events.insert([ordered(at_us), hash, DECISION, events.inserts()], &[&decision.id()]);
     }
+
     let id_column = policy.event.id.and_then(column_of);
     for (index, row) in (0_u64..).zip(snapshot.rows(id)) {
         progress.step()?;
@@ -64,6 +68,7 @@ pub(crate) fn undecided_rows(
         let own = own.map(|own| policy.event.decision_id(&own.to_string()));
         events.insert([ordered(at_us), hash, ROW, !index], &[own.as_slice().as_flattened()]);
     }
+
     let events = events.finish();
     let mut events = events.iter().peekable();
     let mut group = Vec::new();
@@ -71,10 +76,12 @@ pub(crate) fn undecided_rows(
         progress.advance(0)?;
         group.clear();
         group.extend(std::iter::from_fn(|| events.next_if(|(key, _)| key[..2] == first[..2])));
+
         let (decisions, rows) = group.split_at(group.partition_point(|(key, _)| key[2] == DECISION));
         if rows.len() <= decisions.len() {
             continue;
         }
+
         // Event IDs identify the decided rows. Without IDs, the newest rows are assumed to be decided.
         let ids = FxHashSet::from_iter(decisions.iter().map(|(_, id)| id));
         let mut left = decisions.len();
@@ -86,5 +93,6 @@ pub(crate) fn undecided_rows(
             }
         }
     }
+
     Ok(undecided.finish())
 }

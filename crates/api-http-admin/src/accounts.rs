@@ -160,6 +160,7 @@ async fn put_user(
         roles.as_ref().map(|roles| format!("roles [{}]", roles.join(", "))),
         disabled.map(|is_disabled| if is_disabled { "disabled" } else { "enabled" }.to_string()),
     ];
+
     let subject = format!("user {name}: {}", changes.into_iter().flatten().collect::<Vec<_>>().join(", "));
     let change = Change::PutUser { name: name.clone(), verifier, roles, disabled };
     context.security.administer(&caller, change, subject).await?;

@@ -53,6 +53,7 @@ async fn snapshot(
         let _permit = permit;
         context.snapshots.take()
     });
+
     match task.await {
         Ok(Ok(report)) => Ok(Json(report)),
         Ok(Err(error @ SnapshotFailure::Failed(_))) => Err(ApiError::internal(error.to_string())),

@@ -113,6 +113,7 @@ impl ApiKeyRequest {
             let reason = format!("the key would expire at {}; choose a time in the future", iso(expires_us));
             return Err(ApiError::parameter(field, reason));
         }
+
         Ok(Some(expires_us))
     }
 }

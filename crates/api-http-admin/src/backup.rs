@@ -99,6 +99,7 @@ async fn send(
              --without-leader if the cluster has lost quorum",
         ));
     }
+
     // Unlike a snapshot, a backup shares the network thread with client calls, so its rate limit is lower.
     let bytes_per_second = context.config.snapshot.bytes_per_second.div_ceil(4);
     let opened = tokio::task::spawn_blocking(move || {
@@ -115,6 +116,7 @@ async fn send(
         lower_priority();
         source.send(bytes_per_second, &mut |chunk| sender.blocking_send(Bytes::from(chunk)).is_ok());
     };
+
     let thread = std::thread::Builder::new().name("backup".to_string()).spawn(work);
     thread.map_err(|error| ApiError::internal(format!("cannot start the backup thread: {error}")))?;
     let head = [(header::CONTENT_TYPE, "application/octet-stream")];

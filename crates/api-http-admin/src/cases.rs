@@ -66,13 +66,16 @@ fn authorize(
             format!("{queue} is not the full name (pack.policy) of a policy with a [review] section{hint}");
         return Err(ApiError::parameter("queue", reason));
     }
+
     if filter.customer.is_some() && personal.iter().any(|fields| fields.customer) {
         require_personal(caller, "look up", "cases by customer")?;
     }
+
     let hides_amounts = personal.iter().any(|it| it.amount) && !caller.privileges().has(Permission::Personal);
     if hides_amounts && sort == Some(CaseSort::Amount) {
         require_personal(caller, "sort", "cases by amount")?;
     }
+
     Ok(sort.unwrap_or(match filter.status {
         CaseStatus::Closed => CaseSort::Recent,
         CaseStatus::Open if hides_amounts => CaseSort::Due,
@@ -95,6 +98,7 @@ fn mask<'a>(context: &HttpContext, caller: &Caller, cases: impl IntoIterator<Ite
             case.mask(personal);
         }
     }
+
     if may_read && by_queue.values().any(|personal| personal.customer || personal.amount) {
         caller.audit_personal_read("cases");
     }
@@ -148,16 +152,19 @@ async fn list(
         (None, Some(true)) => Some(String::new()),
         (assignee, _) => assignee.map(|name| name.0),
     };
+
     let limit = query.limit.unwrap_or(50);
     if !(1..=CASES_MAX).contains(&limit) {
         return Err(ApiError::parameter("limit", format!("must be from 1 to {CASES_MAX}")));
     }
+
     let filter = CaseFilter { queue, status: status.unwrap_or_default(), assignee, customer, decision };
     let sort = authorize(&context, &caller, &filter, query.sort)?;
     let invalid = || ApiError::parameter("cursor", "must be the next_cursor of a page with the same sort");
     let cursor = query.cursor.map(|text| CaseCursor::parse(&text, sort).ok_or_else(invalid)).transpose()?;
     let mut page =
         system::call_on_executor(&context.router, None, CasesList { filter, sort, cursor, limit }).await?;
+
     mask(&context, &caller, &mut page.cases);
     Ok(Json(page))
 }
@@ -263,6 +270,7 @@ async fn assign(
         CaseAssign { id: id.clone(), assignee, previous, author: required_author(&caller, request.author)? };
     let mut case =
         system::call_on_executor(&context.router, None, call).await?.ok_or_else(|| unknown_case(&id))?;
+
     mask(&context, &caller, [&mut case]);
     Ok(Json(case))
 }
@@ -341,6 +349,7 @@ async fn close(
     if request.note.as_ref().is_some_and(|note| note.len() > TEXT_BYTES_MAX) {
         return Err(ApiError::parameter("note", format!("must be at most {TEXT_BYTES_MAX} bytes long")));
     }
+
     // The console submits a verdict when its tab closes, so a disconnect must not cancel the remaining cases.
     let task = tokio::spawn(forwarded::scope(forwarded::current(), async move {
         let mut results = Vec::new();
@@ -351,6 +360,7 @@ async fn close(
             let author = author.clone();
             let call = CaseClose { id: id.clone(), revision: revision.into(), review, verdict, note, author };
             let effect = system::call_on_executor(&context.router, None, call).await.map_err(ApiError::from);
+
             results.push(match effect.and_then(|effect| effect.ok_or_else(|| unknown_case(&id))) {
                 Ok(effect) => {
                     VerdictResult { id, closed: effect.closed, pending: Some(effect.pending), error: None }
@@ -359,13 +369,16 @@ async fn close(
                 Err(error) => VerdictResult { id, closed: 0, pending: None, error: Some(error.message) },
             });
         }
+
         if let Some(Extension(record)) = record {
             let closed = results.iter().filter(|result| result.closed > 0);
             record
                 .describe(|| closed.map(|it| format!("verdict {verdict:.100} on case {}", it.id)).collect());
         }
+
         let failed = results.iter().filter(|result| result.error.is_some()).count();
         Ok(Json(VerdictResults { failed, results }))
     }));
+
     task.await.map_err(|error| ApiError::internal(error.to_string()))?
 }

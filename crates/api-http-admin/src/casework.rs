@@ -112,6 +112,7 @@ async fn run_holding_call<C: SystemCall<Answer = HolderStatement>>(
     if masking::has_personal_holders(node.router.registry().mask_context(), &pack, ledger) {
         require_personal(caller, "look up", &format!("a holder of {pack}.{ledger}"))?;
     }
+
     run_ledger_call(node, caller, &pack, call(holding)).await
 }
 
@@ -131,6 +132,7 @@ fn authorize_key_listing(context: &HttpContext, caller: &Caller, pack: &str) -> 
     if policies.any(|policy| masking::has_personal_keys(policy, registry.catalog())) {
         require_personal(caller, "list", &format!("keys of {pack}"))?;
     }
+
     Ok(())
 }
 
@@ -143,6 +145,7 @@ fn authorize_key_lookup(context: &HttpContext, caller: &Caller, policy: &PolicyN
     {
         require_personal(caller, "look up", &format!("a holder of {}", deployed.id.full_name))?;
     }
+
     Ok(())
 }
 
@@ -227,6 +230,7 @@ async fn add_entry(
     let author = author_of(&caller, entry.author);
     let call =
         |holding| LedgerGive { holding, points, lasts_us: duration_us, reason, author, idempotency_key };
+
     run_holding_call(node, &caller, holding, call).await
 }
 
@@ -377,6 +381,7 @@ async fn suppress(
     authorize_key_lookup(&node, &caller, &policy)?;
     rules.sort_unstable();
     rules.dedup();
+
     run_call(
         node,
         Suppress { policy, holder, rules, lasts_us: duration_us, reason, author: author_of(&caller, author) },
@@ -441,11 +446,13 @@ async fn label(
     if request.labels.iter().any(|entry| entry.3.is_some()) {
         authorize_key_lookup(&context, &caller, &policy)?;
     }
+
     if let Some(LabelEntry(id, ..)) = request.labels.iter().find(|it| it.1.is_none() && it.2.is_some()) {
         let reason =
             format!("removing the label of {id} takes no time; to change it at that time, send a new label");
         return Err(ApiError::parameter("labels", reason));
     }
+
     let mut unknown = Vec::new();
     let mut ambiguous = Vec::new();
     for labels in request.labels.chunks(LABEL_BATCH_SIZE) {
@@ -459,13 +466,16 @@ async fn label(
                 ..EventLabel::new(id, label.as_deref())
             })
             .collect();
+
         let call = Label { policy: policy.clone(), column: request.column.clone(), labels };
         let report = system::call(&context.router, None, call).await?;
         unknown.extend(report.unknown);
         ambiguous.extend(report.ambiguous);
+
         // A call that writes nothing does not wait for the WAL, so yield to let other connections run.
         tokio::task::yield_now().await;
     }
+
     let registry = context.router.registry();
     let policy = registry.policies().find(&policy).ok().filter(|_| request.column.is_none());
     let labels: BTreeSet<&str> = request.labels.iter().filter_map(|entry| entry.1.as_deref()).collect();
@@ -580,6 +590,7 @@ async fn links(
     if !matches!(depth, None | Some(1 | 2)) || entity == via || via.contains(',') {
         return Err(ApiError::malformed("`depth` must be 1 or 2, and `via` must name one other entity"));
     }
+
     let depth = Some(2 * depth.unwrap_or(2));
     let policy = Some(format!("{}.{}", policy.pack, policy.policy));
     let types = Some(via);

@@ -39,6 +39,7 @@ fn cluster(context: &AdminContext) -> Result<Arc<Cluster>, ApiError> {
             "this node is not part of a cluster: cluster.name is not set (see docs/operations/cluster.md)",
         )
     };
+
     context.cluster.clone().ok_or_else(standalone)
 }
 
@@ -69,6 +70,7 @@ async fn transfer(
             .await
             .map_err(|_| AdmissionError::Stopping)??;
     }
+
     show(context).await
 }
 
@@ -84,6 +86,7 @@ async fn remove(
 ) -> ReportResult {
     let member = named_member(&*cluster(&context)?, selector)?;
     let member = member.ok_or_else(|| ApiError::parameter("node", "specify the node to remove"))?;
+
     // A node that has just failed counts as alive for one election timeout. Wait that long, because a removal
     // that loses quorum cannot be undone.
     let timeout_ms = context.replication.read(Consensus::election_timeout_ms);
@@ -108,6 +111,7 @@ fn named_member(cluster: &Cluster, selector: NodeSelector) -> Result<Option<u64>
     let Some(name) = selector.node else { return Ok(None) };
     let nodes = cluster.report().nodes.into_iter().map(|node| node.view);
     let members: Vec<_> = nodes.filter(|node| node.role.is_member()).collect();
+
     // A failed node and its replacement can share a name. Prefer the failed node.
     let found = members.iter().filter(|node| node.name == name).min_by_key(|node| node.is_alive);
     let names: Vec<&str> = members.iter().map(|node| node.name.as_str()).collect();

@@ -58,11 +58,13 @@ fn subject_of(context: &HttpContext, caller: &Caller, query: ThreadQuery) -> Res
     if key.is_empty() || clip(&key) != key {
         return Err(ApiError::parameter("key", "must be 1 to 1024 bytes long"));
     }
+
     let registry = context.router.registry();
     if registry.policies().iter().any(|policy| masking::is_personal_key(policy, registry.catalog(), &entity))
     {
         require_personal(caller, "look up", &format!("comments by {entity}"))?;
     }
+
     let paths = || registry.policies().iter().flat_map(|policy| &policy.sources.entities);
     match paths().filter(|path| path.name == entity).map(|path| path.key(&key)).reduce(Result::or) {
         Some(Ok(key)) => Ok(Subject::entity(&entity, &key.to_string())),
@@ -89,6 +91,7 @@ async fn run<C: SystemCall<Answer = Option<CommentThread>>>(
         Some(entity) => policy.sources.entities.iter().any(|path| path.name == *entity),
         None => thread.pack.as_ref() == Some(&policy.id.pack),
     };
+
     if thread.comments.iter().any(|comment| !comment.public)
         && registry
             .policies()
@@ -103,6 +106,7 @@ async fn run<C: SystemCall<Answer = Option<CommentThread>>>(
             }
         }
     }
+
     Ok(Json(thread))
 }
 
@@ -157,6 +161,7 @@ async fn add(
     if !(1..=TEXT_BYTES_MAX).contains(&text.len()) {
         return Err(ApiError::parameter("text", format!("must be 1 to {TEXT_BYTES_MAX} bytes long")));
     }
+
     let is_masked = !caller.privileges().has(Permission::Personal);
     run(&context, &caller, query, |subject| CommentAdd { subject, author, text, is_masked }).await
 }

@@ -87,6 +87,7 @@ async fn explain(
     if let Some(explained) = histories::explain(&context, &caller, &id).await? {
         return explanation_response(&context, &registry, &caller, explained).await;
     }
+
     let mut found = find(&context, &registry, &id).await?;
     let summary =
         |(id, decision): &_| explanation::summary(id, decision, active_policy(&registry, decision).as_ref());
@@ -98,6 +99,7 @@ async fn explain(
         None => historical_policy(&context, &registry, decision.clone()).await?,
     };
     let mut explained = explanation::explain(&id, &decision, &policy);
+
     explained.same_id = same_id;
     if let Some(current) = active.filter(|current| current.event.table_name == policy.event.table_name)
         && let Some(key) = first_key(&current.event, &current.sources, &decision)
@@ -106,6 +108,7 @@ async fn explain(
         let history = histories::events_up_to(&context, &registry, &current, &key, times).await?;
         explained.history = Some(history);
     }
+
     explanation_response(&context, &registry, &caller, explained).await
 }
 
@@ -155,12 +158,14 @@ async fn find(
         .tables
         .iter()
         .filter(|table| table.partition_column.is_some() && !table.is_internal());
+
     let mut ids: Vec<DecisionId> = tables.map(|table| decision_id(&table.name, text)).collect();
     ids.extend(
         registry.policies().iter().map(|policy| policy.event.decision_id_of_text(text)).chain(parse_id(text)),
     );
     ids.sort_unstable();
     ids.dedup();
+
     let mut calls = SystemCalls::new(&context.router);
     let mut handles = Vec::new();
     for partition in 0..context.router.ring().partitions() {
@@ -168,11 +173,13 @@ async fn find(
             handles.push(calls.add(Some(partition), &DecisionFind { id: *id })?);
         }
     }
+
     let mut results = calls.run().await?;
     let mut found = Vec::new();
     for handle in handles {
         found.extend(results.take(handle)?.map(decode).transpose()?);
     }
+
     found.sort_by_key(|(_, decision)| decision.decided_us);
     Ok(found)
 }
@@ -192,6 +199,7 @@ async fn historical_policy(
         historical_packs::LoadError::Call(error) => error.into(),
         other => ApiError::internal(other.to_string()),
     })?;
+
     policy.map(Arc::new).ok_or_else(|| {
         ApiError::internal("the stored ruleset does not contain the decision's policy".to_string())
     })
@@ -266,6 +274,7 @@ async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Json<Decisio
     let total: u64 = policies.iter().map(|policy| policy.decisions_total).sum();
     let latency = context.latency.last_interval(clock::wall_us() / 1000).histogram;
     let ms = |quantile| latency.value_at_quantile(quantile) as f64 / 1000.0;
+
     Ok(Json(DecisionTotals {
         as_of: iso(clock::wall_us()),
         decisions_total: total,
@@ -285,6 +294,7 @@ fn totals(
     let entities = policy.sources.entities.iter();
     let entities =
         entities.map(|entity| (entity.name.clone(), policy.event.names[entity.value].as_str().into()));
+
     PolicyTotals {
         policy: policy.id.name.clone(),
         pack: policy.id.pack.clone(),
@@ -310,5 +320,6 @@ fn compiled_procedure_totals(context: &HttpContext, registry: &Registry) -> Vec<
             let hits = counted.rules.as_deref().copied().unwrap_or_default();
             outcomes.iter().any(|count| *count > 0).then(|| totals(policy, outcomes, hits.into_iter()))
         });
+
     entries.collect()
 }

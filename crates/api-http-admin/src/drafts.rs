@@ -143,6 +143,7 @@ impl<'a> Drafts<'a> {
         let changes: Changes =
             serde_json::from_str(&draft.changes).map_err(|error| ApiError::internal(error.to_string()))?;
         let mut files = self.base_files(Ruleset(draft.base)).await?;
+
         files.retain(|name, _| !changes.contains_key(name));
         files.extend(changes.into_iter().filter_map(|(name, text)| Some((name, text?))));
         Ok((draft, files))
@@ -174,14 +175,17 @@ impl<'a> Drafts<'a> {
             let reason = format!("the changed files exceed {CHANGES_BYTES_MAX} bytes as JSON");
             return Err(ApiError::parameter("files", reason));
         }
+
         let written = system::call(router, Some(0), DraftWrite { draft: draft.clone() }).await?;
         draft.revision = written.ok_or_else(|| draft_changed(name))?;
+
         // An uploaded model would otherwise expire before the draft. A missing one is a validation error.
         let models: Vec<_> =
             changes.values().flatten().filter_map(|it| model_store::referenced_hash(it)).collect();
         for hash in models.into_iter().take(limits::PACK_MODEL_REFERENCES_MAX) {
             let _ = system::call(router, Some(0), ModelRetain { sha256: hash.to_string() }).await;
         }
+
         Ok(Json(self.describe(draft, Some(files))))
     }
 
@@ -213,6 +217,7 @@ pub(crate) async fn remove_deployed(context: &HttpContext, pack: &str) -> Result
         if draft.ruleset != drafts.active.0 {
             continue;
         }
+
         // The ruleset does not cover test files.
         let mut deployed = files_of(&drafts.pack);
         deployed.extend(pack_tests::stored(&context.rules, pack, drafts.active).await?);
@@ -221,6 +226,7 @@ pub(crate) async fn remove_deployed(context: &HttpContext, pack: &str) -> Result
             drafts.delete(&draft.name, draft.revision).await?;
         }
     }
+
     Ok(())
 }
 
@@ -288,6 +294,7 @@ async fn save(
         let reason = format!("ruleset {base} has never been active; specify the version that you edited");
         return Err(ApiError::parameter("base", reason));
     }
+
     drafts
         .write((&path.name, request.revision), author_of(&caller, request.author), base, request.files)
         .await
@@ -366,5 +373,6 @@ async fn rebase(
         );
         ApiError::new(StatusCode::CONFLICT, "merge_conflict", text)
     })?;
+
     drafts.write((&path.name, Some(revision)), author_of(&caller, author), drafts.active, merged).await
 }

@@ -117,6 +117,7 @@ async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Hea
             kafka_port: context.identity.addresses.kafka.port(),
         }),
     };
+
     (if is_serving { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, Json(health))
 }
 
@@ -139,5 +140,6 @@ pub(crate) async fn show_recovering(
         long_calls: Vec::new(),
         node: None,
     };
+
     (StatusCode::SERVICE_UNAVAILABLE, Json(health))
 }

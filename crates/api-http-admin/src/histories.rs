@@ -99,12 +99,14 @@ async fn show(
         limit: filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX),
         outcomes: outcome_bits(parse_outcomes(filter.outcome.as_deref())?),
     };
+
     let matches =
         |filter: &Option<String>, name: &String| filter.as_ref().is_none_or(|filter| filter == name);
     let registry = context.router.registry();
     let mut histories = Vec::new();
     let mut token_check = Ok(());
     let policies = registry.policies().iter().filter(|policy| policy.trigger.schedule.is_none());
+
     for policy in policies.filter(|policy| {
         [&policy.id.name, &policy.id.full_name].into_iter().any(|name| matches(&filter.policy, name))
     }) {
@@ -115,6 +117,7 @@ async fn show(
             if !caller.may_look_up(policy, registry.catalog(), kind) {
                 continue;
             }
+
             token_check = token_check.and_then(|()| policy.sources.entities[entity].check_token(&key));
             let history = read(&context, policy, entity, &key, page).await?;
             if let Some(history) = history.filter(|history| has_data(history) || history.is_partial) {
@@ -122,10 +125,12 @@ async fn show(
             }
         }
     }
+
     // Reject an untokenized card number, because an empty result could be mistaken for a clean history.
     if histories.is_empty() && key.bytes().filter(u8::is_ascii_digit).count() >= NUMBER_DIGITS_MIN {
         token_check.map_err(|error| ApiError::malformed(error.to_string()))?;
     }
+
     let response = EntityHistories { as_of: iso(clock::wall_us()), key, histories };
     Ok(Json(masked_for(&context, &registry, &caller, response, "the history of").await?))
 }
@@ -160,14 +165,17 @@ async fn read(
     let entity = path.name.clone();
     let key = key.to_string();
     let call = EntityRead { policy: policy.into(), entity, key, before_us, limit, outcomes };
+
     if path.is_home {
         return Ok(Some(
             system::call(&context.router, context.router.ring().partition_of_value(&value), call).await?,
         ));
     }
+
     let Some(mut history) = call_all_partitions(context, &call).await?.into_iter().reduce(merge) else {
         return Ok(None);
     };
+
     // Drop events older than the end of any partition's page, because that range is incomplete.
     history.events.retain(|event| Some(event.at_us) >= history.next_page_us);
     history.events.sort_by_key(|event| Reverse(event.at_us));
@@ -177,6 +185,7 @@ async fn read(
         history.events.retain(|event| event.at_us >= last_us);
         history.next_page_us = Some(last_us);
     }
+
     Ok(Some(history))
 }
 
@@ -184,6 +193,7 @@ fn merge(mut merged: EntityHistory, other: EntityHistory) -> EntityHistory {
     for (sum, part) in merged.balances.iter_mut().zip(&other.balances) {
         sum.points += part.points;
     }
+
     merged.events.extend(other.events);
     EntityHistory {
         row: merged.row.or(other.row),
@@ -229,16 +239,19 @@ pub(crate) async fn explain(
     let Some(EventId { procedure, key, at_us, ordinal }) = EventId::parse(text) else {
         return Ok(None);
     };
+
     let policy = compiled_policies(&registry)
         .find(|policy| policy.trigger.procedure == procedure && may_look_up(caller, &registry, policy));
     let Some((policy, value)) = policy.and_then(|policy| Some((policy, policy.key(0, key)?))) else {
         return Ok(None);
     };
+
     let call = EventFind { policy: (&**policy).into(), key: key.to_string(), at_us, ordinal };
     let event = system::call(&context.router, context.router.ring().partition_of_value(&value), call).await?;
     let Some(mut explained) = event.and_then(|event| explanation::explain_recorded(policy, &event)) else {
         return Ok(None);
     };
+
     // Compiled procedures do not store the decision time.
     let history = events_up_to(context, &registry, policy, key, (at_us, i64::MAX)).await?;
     explained.history = Some(history);

@@ -67,6 +67,7 @@ pub(crate) fn routes() -> Routes<JobState> {
         route!(erase, Change(Admin), Leader, NoRetry),
         route!(run, Change(Rules), Leader, NoRetry),
     ];
+
     routes.extend(training::routes());
     routes.extend(changes::routes());
     routes
@@ -129,11 +130,13 @@ async fn backtest(
     let period = period(request.since, request.until);
     let node = context.clone();
     let runtime = tokio::runtime::Handle::current();
+
     stream_job(&context, &lock, caller, format, move |job| {
         let baseline = request.baseline;
         let ranking = request.ranking;
         let (result, changes) =
             job.backtest(&pack, request.reinstate, period, ranking, baseline, request.store_changes)?;
+
         Ok(BacktestResult {
             id: changes.map(|changes| stored.add(node, &runtime, pack.name, changes)),
             ..result
@@ -179,10 +182,12 @@ async fn report(
 ) -> Result<JobStream<PackReport>, ApiError> {
     let pack = deployed_pack(&context, &pack)?.name;
     let registry = context.router.registry();
+
     // A report identifies events and their entities.
     if registry.policies().of_pack(&pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
         caller.audit_personal_read(format_args!("a report of {pack}"));
     }
+
     stream_job(&context, &lock, caller, format, move |job| {
         job.report(&pack, &period(request.since, request.until), &request.ranking)
     })
@@ -294,6 +299,7 @@ impl<T: ToSchema> ToSchema for JobLine<T> {
             schemas.push((V::name().into(), V::schema()));
             V::schemas(schemas);
         }
+
         add::<JobProgress>(schemas);
         add::<JobFailure>(schemas);
         add::<T>(schemas);
@@ -355,6 +361,7 @@ async fn stream_job<T: Send + 'static>(
     if let Ok(Some(JobEvent::End(Err(error)))) = &first {
         return Err(job_failed(error));
     }
+
     Ok(JobStream { first, events, format })
 }
 
@@ -372,6 +379,7 @@ impl<T: Serialize + Send + 'static> IntoResponse for JobStream<T> {
                 next = timeout(KEEPALIVE_INTERVAL, events.recv()).await;
             }
         });
+
         let media_type = if format.is_single_value { "application/json" } else { "application/x-ndjson" };
         ([(header::CONTENT_TYPE, media_type)], Body::new(Chunks(body))).into_response()
     }
@@ -386,5 +394,6 @@ fn line<T: Serialize>(event: JobEvent<T>, format: JobFormat) -> String {
             error: JobError { code: "job_failed", message: format!("{error:#}") },
         }),
     };
+
     serde_json::to_string(&line).expect("all map keys are strings")
 }

@@ -76,10 +76,12 @@ async fn handle(
     if policy.is_none() && !edits.is_empty() {
         return Err(ApiError::parameter("policy", "specify the policy to edit"));
     }
+
     let registry = context.router.registry();
     let active = deployed_pack(&context, &name)?;
     let files = files.unwrap_or_else(|| files_of(&active));
     check_size(&files)?;
+
     let _models = models::load(&context.router, &candidate(active.name.clone(), files.clone())?).await?;
     analyze(move || edit(&registry, &active.name, files, &policy.unwrap_or_default(), &edits))
         .await?
@@ -95,6 +97,7 @@ pub(crate) fn check_size(files: &Files) -> Result<(), ApiError> {
             format!("the files total {bytes} bytes; the limit is {DDL_BYTES_MAX}"),
         ));
     }
+
     Ok(())
 }
 
@@ -109,6 +112,7 @@ fn edit(
         editing::apply(&mut files, policy, edit).map_err(|reason| ApiError::parameter("edits", reason))?;
         check_size(&files)?;
     }
+
     let compile =
         |files: &Files| candidate(pack.to_string(), files.clone()).map(|pack| check_files(active, &pack));
     let (mut check, mut compiled) = compile(&files)?;
@@ -117,6 +121,7 @@ fn edit(
     if !added_indexes.is_empty() {
         (check, compiled) = compile(&files)?;
     }
+
     let registry = compiled.as_ref().unwrap_or(active);
     let policies =
         outline::policies(pack, &files, &check.findings, (registry.policies(), registry.catalog()));

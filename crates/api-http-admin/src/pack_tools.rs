@@ -61,6 +61,7 @@ impl Source for EventSample {
                 break;
             }
         }
+
         Ok(malformed)
     }
 }
@@ -79,6 +80,7 @@ impl EventSample {
                 return Err(ApiError::parameter(field, reason));
             }
         }
+
         let PackOptions { id, time, amount, currency_column, label, label_time, .. } = &self.options;
         let mut named = [id, time, amount, currency_column, label, label_time].into_iter().flatten();
         match named.find(|name| name.len() > NAME_BYTES_MAX) {
@@ -138,8 +140,10 @@ async fn generate(
             }
             Err(error) => response.problem = Some(error.to_string()),
         }
+
         anyhow::Ok(response)
     });
+
     generated.await?.map(Json).map_err(|error| ApiError::malformed(error.to_string()))
 }
 

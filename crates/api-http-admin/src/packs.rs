@@ -73,6 +73,7 @@ pub(crate) async fn deployed_or_proposed(context: &HttpContext, name: &str) -> R
             return Ok(PackDef { name: name.into(), files: Vec::new() });
         }
     }
+
     deployed
 }
 
@@ -133,6 +134,7 @@ async fn list(State(context): AppState) -> Result<Json<PackList>, ApiError> {
         let ruleset = active_ruleset(&registry, pack);
         let version = versions::read(&context, &pack.name).await?.number(ruleset);
         let policies = registry.policies().of_pack(&pack.name);
+
         packs.push(ActivePack {
             pack: pack.name.clone(),
             ruleset: ruleset.to_string(),
@@ -144,6 +146,7 @@ async fn list(State(context): AppState) -> Result<Json<PackList>, ApiError> {
             files: files_of(pack),
         });
     }
+
     Ok(Json(PackList { packs, four_eyes: context.rules.change_control.requires_four_eyes() }))
 }
 
@@ -256,6 +259,7 @@ async fn pull(
     let pulled = select_version(&context, pack, "ruleset", request.ruleset).await?;
     let (ruleset, files) = analyze(move || (tollgate_rules::ruleset(&pulled), files_of(&pulled))).await?;
     let version = versions::read(&context, &pack.name).await?.number(ruleset);
+
     Ok(Json(PullResult { pack: pack.name.clone(), ruleset: ruleset.to_string(), version, files, base_files }))
 }
 
@@ -282,6 +286,7 @@ fn guards_of(pack: &PackDef) -> Vec<RuleGuard> {
             demoted: guard.is_demoted,
         })
     };
+
     guards::of(pack).into_iter().flat_map(policy_guards).collect()
 }
 
@@ -300,6 +305,7 @@ async fn deploy_request(
     {
         expected_ruleset = Some(ruleset.to_string());
     }
+
     Ok(DeployRequest {
         caller: Some(caller.clone()),
         author: author_of(caller, author),
@@ -343,6 +349,7 @@ async fn deploy_response(
         guards: active_pack(&context.router.registry(), name).map(guards_of).unwrap_or_default(),
         warnings: receipt.warnings,
     };
+
     (if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, Json(body))
 }
 
@@ -415,6 +422,7 @@ async fn deploy(
     if request.files.is_empty() {
         return Err(ApiError::parameter("files", "a pack must contain at least one policy file"));
     }
+
     let before = context.router.registry();
     let name = active_pack(&before, &name).map_or(name, |pack| pack.name.clone());
     let guard = request.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
@@ -423,12 +431,14 @@ async fn deploy(
         terms,
         ..deploy_request((&context, &name), &caller, &headers, request.author, request.note).await?
     };
+
     deployment.skips_tests = request.skip_tests;
     if let Some(bases) = request.bases {
         let bases = parse_bases(&bases)?;
         let author = deployment.author.clone();
         deployment.working_copy = Some(WorkingCopy { bases, force: request.force, author });
     }
+
     let receipt = deployment.deploy(&context.rules, candidate(name.clone(), request.files)?).await?;
     Ok(deploy_response(&context, &name, &before, receipt).await)
 }
@@ -495,6 +505,7 @@ pub(crate) fn check_files(registry: &Registry, pack: &PackDef) -> (PackCheck, Op
         Err(findings) => (None, findings),
     };
     let mut costs = Vec::new();
+
     for policy in after.iter().flat_map(|after| after.policies().of_pack(&pack.name)) {
         costs.extend(costs::rule_costs(policy).into_iter().map(|cost| RuleCost {
             policy: policy.id.name.clone(),
@@ -502,6 +513,7 @@ pub(crate) fn check_files(registry: &Registry, pack: &PackDef) -> (PackCheck, Op
             reads: cost.text,
         }));
     }
+
     (PackCheck { ruleset: tollgate_rules::ruleset(pack).to_string(), findings, costs }, after)
 }
 
@@ -549,6 +561,7 @@ pub(crate) async fn analyze<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
     let permit = RUNNING.lock().await;
     let result = tokio::task::spawn_blocking(move || {
         let _permit = permit;
@@ -594,6 +607,7 @@ async fn shadow(
         .await?
         .shadow(&context.rules, candidate(name.clone(), request.files)?)
         .await?;
+
     Ok(Json(ShadowResult {
         pack: name,
         ruleset: (!stops_shadow).then(|| receipt.ruleset.to_string()),
@@ -639,6 +653,7 @@ async fn roll_back(
 ) -> Result<(StatusCode, Json<DeployResult>), ApiError> {
     let registry = context.router.registry();
     let before = active_pack(&registry, &name)?;
+
     // A client that sends an idempotency key expects retries to be safe. Without a target ruleset or
     // `If-Match`, each retry would roll back one more version.
     if identity(&headers)?.is_some() && request.to.is_none() && !headers.contains_key(header::IF_MATCH) {
@@ -646,6 +661,7 @@ async fn roll_back(
             "rollback does not support Idempotency-Key; specify the target ruleset to make retries safe";
         return Err(ApiError::parameter("to", reason));
     }
+
     let to = match request.to {
         Some(to) => Some(to.resolve(&context, &before.name, "to").await?),
         None => None,
@@ -654,6 +670,7 @@ async fn roll_back(
         .await?
         .roll_back(&context.rules, &before.name, to)
         .await?;
+
     Ok(deploy_response(&context, &before.name, &registry, receipt).await)
 }
 
@@ -678,6 +695,7 @@ async fn history(State(context): AppState, Path(name): Path<String>) -> Result<J
     let pack = deployed_or_proposed(&context, &name).await?;
     let lines = system::call(&context.router, Some(0), DeploymentsRead { pack: pack.name.clone() }).await?;
     let versions = versions::read(&context, &pack.name).await?;
+
     Ok(Json(PackHistory {
         history: lines.iter().map(|line| line.describe(&versions)).collect(),
         guards: guards_of(&pack),

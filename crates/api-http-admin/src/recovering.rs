@@ -21,11 +21,13 @@ pub async fn serve(listener: &TcpListener, tls: Option<Arc<ServerTls>>, progress
     let router = Router::new().route("/api/v1/health", get(health::show_recovering)).fallback(unavailable);
     let service = TowerToHyperService::new(router.with_state(progress));
     let mut connections = JoinSet::new();
+
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             Some(_) = connections.join_next() => continue,
         };
+
         match accepted {
             Ok((stream, _)) if connections.len() < limits::RECOVERING_CONNECTIONS_MAX => {
                 let tls = tls.clone();
@@ -42,6 +44,7 @@ pub async fn serve(listener: &TcpListener, tls: Option<Arc<ServerTls>>, progress
                         .header_read_timeout(Duration::from_millis(limits::HTTP_BODY_MAX_MS))
                         .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
                         .serve_connection(TokioIo::new(stream), service);
+
                     served.await.ok()
                 });
             }
@@ -67,14 +70,17 @@ mod tests {
         let progress = Arc::new(RecoveryProgress::default());
         progress.add_total(1000);
         progress.add_applied(250);
+
         let fetch = async |path: &str| {
             let mut stream = TcpStream::connect(address).await.expect("failed to connect");
             let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
             stream.write_all(request.as_bytes()).await.expect("failed to send the request");
+
             let mut response = String::new();
             stream.read_to_string(&mut response).await.expect("failed to read the response");
             response
         };
+
         let requests = async { (fetch("/api/v1/health").await, fetch("/metrics").await) };
         let (health, other) = tokio::select! {
             () = serve(&listener, None, progress) => unreachable!("serve never returns"),

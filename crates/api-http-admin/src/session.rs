@@ -59,6 +59,7 @@ pub(crate) fn routes() -> Routes {
 fn set_cookie(context: &HttpContext, name: &str, value: &str, seconds: Option<u32>) -> SetCookie {
     let secure = if context.config.is_encrypted() { "; Secure" } else { "" };
     let age = seconds.map(|seconds| format!("; Max-Age={seconds}")).unwrap_or_default();
+
     // The identity provider redirects back from another site, and that request needs the sign-on cookie.
     let same_site = if name == SIGN_ON_COOKIE { "Lax" } else { "Strict" };
     let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite={same_site}{secure}{age}");
@@ -167,8 +168,10 @@ async fn change_password(
             "this node has no users; create one with `tollgate user add`",
         )
     };
+
     let name = caller.name().ok_or_else(no_users)?.to_string();
     let verified = access::log_in(security, &name, PasswordHash::of(&old), caller.origin).await;
+
     // The console would interpret a 401 as an expired session.
     verified.map_err(|error| match error.status {
         StatusCode::UNAUTHORIZED => ApiError::parameter("old", "the current password is incorrect"),
@@ -177,11 +180,13 @@ async fn change_password(
     if old == new {
         return Err(ApiError::parameter("new", "the new password must differ from the current password"));
     }
+
     let verifier =
         security::new_verifier(new).await.map_err(|error| ApiError::parameter("new", error.to_string()))?;
     let subject = format!("user {name}: password set");
     let change = Change::PutUser { name, verifier: Some(verifier), roles: None, disabled: None };
     security.administer(&caller, change, subject).await?;
+
     let cookie = match access::cookie(&headers, SESSION_COOKIE) {
         Some(_) => Some(set_cookie(&context, SESSION_COOKIE, &security.begin_session(&caller).await?, None)),
         None => None,
@@ -197,6 +202,7 @@ fn provider(context: &HttpContext) -> Result<&Arc<Provider>, ApiError> {
             "single sign-on is not configured; add a [security.oidc] section",
         )
     };
+
     context.security.provider.as_ref().ok_or_else(not_configured)
 }
 
@@ -233,6 +239,7 @@ async fn begin_sign_on(
     })?;
     let cookie = format!("{secret}.{}", URL_SAFE_NO_PAD.encode(console_page(next.as_deref())));
     let cookie = set_cookie(&context, SIGN_ON_COOKIE, &cookie, Some(SIGN_ON_MAX_S));
+
     Ok((StatusCode::SEE_OTHER, [(header::LOCATION, location)], cookie).into_response())
 }
 
@@ -256,6 +263,7 @@ async fn finish_sign_on(
              in again";
         return Err(security.reject_login("", anonymous.origin, reason).into());
     };
+
     let oidc_user = provider.finish_login(secret, &state, &code).await;
     let caller = access::sign_on(security, oidc_user, anonymous.origin, "single sign-on")?;
     let next = URL_SAFE_NO_PAD.decode(next).ok().and_then(|bytes| String::from_utf8(bytes).ok());

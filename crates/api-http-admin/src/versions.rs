@@ -40,6 +40,7 @@ impl VersionReference {
                 format!("invalid ruleset '{text:.100}'; expected 16 hexadecimal digits or a version number");
             return Ruleset::parse(text).ok_or_else(|| ApiError::parameter(parameter, reason));
         }
+
         let versions = read(context, pack).await?;
         let number = self.number().unwrap_or_default();
         versions.ruleset(number).ok_or_else(|| {

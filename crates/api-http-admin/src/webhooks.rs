@@ -155,6 +155,7 @@ async fn save(
         let url = parse_url(url).map_err(|reason| ApiError::parameter("url", reason))?;
         subject += &format!(", destination {}", url.authority());
     }
+
     if let Some(events) = &mut call.events {
         *events = EventType::ALL.into_iter().filter(|event| events.contains(event)).collect();
         if events.is_empty() {
@@ -162,6 +163,7 @@ async fn save(
         }
         subject += &format!(", events {}", json!(events));
     }
+
     subject += call.enabled.map_or("", |enabled| if enabled { ", enabled" } else { ", disabled" });
     let missing = unknown(&call.name);
     caller.begin_change(subject).around(async { context.webhooks.save(call).await?.ok_or(missing) }).await
@@ -206,6 +208,7 @@ async fn create(
     if !(1..=64).contains(&name.len()) || !name.bytes().all(is_allowed) {
         return Err(ApiError::parameter("name", "name must have 1 to 64 ASCII letters, digits, '-' or '_'"));
     }
+
     let events = events.or(Some(EventType::ALL.into()));
     let secret = Some(new_secret());
     let call = WebhookSave { name, is_new: true, url: Some(url), events, secret, ..WebhookSave::default() };
@@ -288,6 +291,7 @@ async fn rotate_secret(
         let reason = format!("overlap_hours must be between 0 and {OVERLAP_HOURS_MAX}");
         return Err(ApiError::parameter("overlap_hours", reason));
     }
+
     let overlap_us = i64::from(hours) * 3_600_000_000;
     let call = WebhookSave { name, secret: Some(new_secret()), overlap_us, ..WebhookSave::default() };
     Ok(with_secret(save(&context, &caller, "secret rotated", call).await?))
@@ -321,6 +325,7 @@ async fn test_delivery(
         Ok(status) => (Some(status), None),
         Err(error) => (error.status, Some(error.message)),
     };
+
     Ok(Json(WebhookTestResult { delivered: failure.is_none(), response_status, failure }))
 }
 
@@ -380,6 +385,7 @@ async fn messages(
         last_error: it.error,
         payload: serde_json::from_str(&it.body).unwrap_or_default(),
     });
+
     Ok(Json(UndeliveredPage { messages: messages.collect(), has_more }))
 }
 
@@ -398,6 +404,7 @@ async fn retry(
         let message = format!("webhook {name} is disabled; enable it first");
         return Err(ApiError::new(StatusCode::CONFLICT, "aborted", message));
     }
+
     caller.begin_change(format!("webhook {name}: retry")).around(context.webhooks.retry(&name)).await?;
     Ok(Json(status.into()))
 }

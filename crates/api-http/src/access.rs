@@ -120,6 +120,7 @@ pub(crate) async fn identify(
             );
             return Err(security.reject_login("", origin, &reason).into());
         }
+
         let groups = header_str(headers, &proxy.groups_header).unwrap_or_default().split(',').map(str::trim);
         security.log_in_external(
             header_str(headers, &proxy.user_header).unwrap_or_default(),
@@ -138,6 +139,7 @@ pub(crate) async fn identify(
     } else {
         return Ok(None);
     };
+
     Ok(Some(caller))
 }
 
@@ -154,6 +156,7 @@ async fn authenticate_header(
     if let Some(provider) = security.provider.as_ref().filter(|_| is_bearer) {
         return sign_on(security, provider.bearer(token.trim()).await, origin, "a bearer token");
     }
+
     let decoded = STANDARD.decode(token.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
     let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
     let Some((user, password)) = decoded.split_once(':') else {
@@ -161,6 +164,7 @@ async fn authenticate_header(
              or a token from the provider in [security.oidc]";
         return Err(security.reject_login("", origin, reason).into());
     };
+
     log_in(security, user, PasswordHash::of(password), origin).await
 }
 

@@ -99,15 +99,18 @@ async fn show(
              /api/v1/decisions/totals"
         )));
     };
+
     if masking::shows_personal(registry.mask_context(), reader) {
         caller.require(Permission::Personal, "count events by a personal column")?;
         caller.audit_personal_read(reader.table());
     }
+
     let to_us = params.to.map_or_else(clock::wall_us, |to| to.0);
     let from_us = params.from.map_or(to_us - 300 * SECOND_US, |from| from.0);
     if from_us > to_us {
         return Err(ApiError::parameter("from", "must not be later than `to`"));
     }
+
     let interval_us = i64::from(params.interval_s.map_or(60, NonZeroU32::get)) * SECOND_US;
     Ok(Json(count(&context, policy, from_us..to_us, interval_us).await?))
 }
@@ -124,15 +127,18 @@ async fn count(
     let mut totals = BTreeMap::<_, (u64, i64)>::new();
     let mut from_us = range.end;
     let mut rows = 0;
+
     while from_us > range.start && (from_us == range.end || rows < ROWS_MAX && totals.len() < TOTALS_MAX) {
         let mut calls = SystemCalls::new(&context.router);
         let mut handles = Vec::new();
+
         // Partitions that are ahead wait, which bounds `pending`.
         let target_us = range.start.max((from_us - 1).div_euclid(SECOND_US) * SECOND_US);
         for (partition, &before_us) in cursors.iter().enumerate().filter(|(_, at_us)| **at_us > target_us) {
             let call = ActivityCount { policy: policy.into(), from_us: range.start, before_us };
             handles.push((partition, calls.add(Some(partition as u16), &call)?));
         }
+
         let mut results = calls.run().await?;
         for (partition, handle) in handles {
             let step = results.take(handle)?;
@@ -140,6 +146,7 @@ async fn count(
             rows += step.rows_read as usize;
             pending.extend(step.totals);
         }
+
         let unfinished = cursors.iter().copied().filter(|at_us| *at_us > range.start).max();
         from_us = unfinished.map_or(range.start, |at_us| from_us.min(at_us + (-at_us).rem_euclid(SECOND_US)));
         for second in pending.extract_if(.., |second| unfinished.is_none() || second.at_us >= from_us) {
@@ -148,6 +155,7 @@ async fn count(
             *total = (total.0 + u64::from(second.count), total.1.saturating_add(second.amount));
         }
     }
+
     let totals = totals.into_iter().map(|((interval, source, outcome), (count, amount))| {
         let outcome = outcome_name(Outcome::ALL[usize::from(outcome)]).to_string();
         ActivityTotal { at: iso(interval * interval_us), source, outcome, count, amount }

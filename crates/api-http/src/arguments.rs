@@ -109,6 +109,7 @@ pub fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
             ))
         })
     };
+
     words.split(',').map(outcome).collect()
 }
 

@@ -35,32 +35,39 @@ pub(crate) async fn decide(
     let endpoint = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
     let message = endpoint.format.read(body, &endpoint.inputs, policy.event.fields());
     let message = message.map_err(|error| policies::parse_error(policy, error))?;
+
     // Fields that transactions share are copied into every event, its prepared form and its fallback row.
     budget::reserve_request(
         body.len() + message.events.iter().map(|event| 3 * event.len() + CALL_BYTES).sum::<usize>(),
     )?;
+
     let events = message
         .prepared_events(policy, context.router.token_key(), clock::wall_us())
         .map_err(AdmissionError::from)?;
     let mut rows = Vec::new();
+
     for event in &events {
         let fallback = decide::fallback_response(policy, event, clock::wall_us(), PAST_DEADLINE);
         rows.push((policy.clone(), fallback.map_err(AdmissionError::from)?));
     }
+
     let procedure = context.router.admit_id(procedure)?;
     let mut calls = Vec::new();
     let time_left =
         || deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
+
     for parameters in events {
         let call = SingleCall { procedure, parameters, destination: None, identity: None };
         calls.push(call::submit_prepared(context, call, time_left()).await?);
     }
+
     let mut status = StatusCode::OK;
     for (pending, row) in calls.into_iter().zip(&mut rows) {
         let reply = match deadline {
             Some(deadline) => tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok(),
             None => Some(call::reply(pending).await),
         };
+
         match reply {
             Some(reply) => match policies::decode_reply(context, uri, policy.clone(), &reply?)? {
                 (ReplyShape::Current(policy), values) => *row = (policy, values),
@@ -69,10 +76,12 @@ pub(crate) async fn decide(
             None => status = StatusCode::ACCEPTED,
         }
     }
+
     let rows: Vec<_> = rows.iter().map(|(policy, row)| (&**policy, &row[..])).collect();
     let response_body = message.encode_response(endpoint, &rows, clock::wall_us());
     let has_no_content = response_body.is_empty() && status == StatusCode::OK;
     let status = if has_no_content { StatusCode::NO_CONTENT } else { status };
+
     Ok(PolicyResponse {
         status,
         media_type: (!has_no_content).then(|| endpoint.format.media_type()),

@@ -21,6 +21,7 @@ pub(crate) async fn read(body: Body) -> Result<Vec<u8>, ApiError> {
     if bytes.len() > NETWORK_THREAD_BYTES_MAX {
         budget::offload_handler().await;
     }
+
     budget::reserve_request(decoded_bytes(&bytes))?;
     Ok(bytes)
 }
@@ -35,6 +36,7 @@ pub(crate) async fn read_raw(mut body: Body) -> Result<Vec<u8>, ApiError> {
     if read.is_err() {
         tokio::spawn(tokio::time::timeout(timeout, drain(body)));
     }
+
     read
 }
 
@@ -46,6 +48,7 @@ async fn read_frames(body: &mut Body) -> Result<Vec<u8>, ApiError> {
         let text = format!("request body exceeds the limit of {} bytes", limits::HTTP_BODY_BYTES_MAX);
         Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", text))
     };
+
     // The declared length is untrusted: use it to reject early, but not to allocate.
     check_length(body.size_hint().lower())?;
     let mut bytes = Vec::new();
@@ -54,10 +57,12 @@ async fn read_frames(body: &mut Body) -> Result<Vec<u8>, ApiError> {
         let Ok(data) = frame.into_data() else { continue };
         let length = bytes.len() + data.len();
         check_length(length as u64)?;
+
         // The vector grows by doubling.
         budget::reserve_request(2 * length)?;
         bytes.extend_from_slice(&data);
     }
+
     Ok(bytes)
 }
 
@@ -65,6 +70,7 @@ async fn read_frames(body: &mut Body) -> Result<Vec<u8>, ApiError> {
 /// takes about a hundred times its length, while long strings are only copied.
 pub fn decoded_bytes(body: &[u8]) -> usize {
     const VALUE_BYTES: usize = size_of::<serde_json::Value>();
+
     let mut bytes = 5 * body.len();
     let mut in_string = false;
     let mut is_escaped = false;
@@ -82,6 +88,7 @@ pub fn decoded_bytes(body: &[u8]) -> usize {
             _ => {}
         }
     }
+
     bytes
 }
 

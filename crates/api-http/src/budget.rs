@@ -64,6 +64,7 @@ impl Budget {
         if response.body().size_hint().upper().is_some_and(|bytes| bytes <= CHUNK_BYTES as u64) {
             return response;
         }
+
         let memory = budget.lock().response.take();
         response.map(|inner| Body::new(ChargedBody { inner, unsent: Bytes::new(), memory }))
     }
@@ -73,11 +74,13 @@ impl Budget {
         if self.is_read_only {
             return Ok(self.response.try_resize(total)?);
         }
+
         // The change is already committed, so the error must not invite a retry.
         if total <= SMALL_REQUEST_BYTES_MAX {
             self.response.force_resize(total);
             return Ok(());
         }
+
         self.response.try_resize(total).map_err(|_| {
             let message = format!(
                 "the request was executed, but its response needs {total} bytes, more than the free request \
@@ -169,6 +172,7 @@ impl ResponseBuffer {
             self.rejection = Some(rejection);
             return Err(io::ErrorKind::OutOfMemory.into());
         }
+
         self.bytes.reserve_exact(capacity - self.bytes.len());
         Ok(())
     }
@@ -209,11 +213,13 @@ impl HttpBody for ChargedBody {
                 Some(Ok(frame)) if frame.is_data() => frame.into_data().unwrap_or_default(),
                 other => return Poll::Ready(other),
             };
+
             // The frame may be a slice of a larger buffer that is already charged.
             let bytes = data.len().max(self.memory.bytes());
             self.memory.force_resize(bytes);
             self.unsent = data;
         }
+
         let length = self.unsent.len().min(CHUNK_BYTES);
         Poll::Ready(Some(Ok(Frame::data(self.unsent.split_to(length)))))
     }

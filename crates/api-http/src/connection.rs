@@ -67,6 +67,7 @@ impl Service {
                 None => self.handlers.handle(route, request, identity).await,
             }
         };
+
         origins::guard(&self.origin_policy, route.properties, request, next).await
     }
 }
@@ -108,11 +109,13 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
         if let Some(channel) = &channel {
             request.extensions_mut().insert(channel.clone());
         }
+
         let in_flight = slot.begin_request();
         let is_operator_slot = slot.is_reserved();
         let route = service.handlers.routes.find(request.method(), request.uri().path());
         let is_allowed = !is_operator_slot || route.properties.is_for_operators;
         let budget = Budget::new(&service.memory_pool, slot.clone(), disconnect, request.method().is_safe());
+
         async move {
             let relayed = is_relayed.then(|| relay::client_identity(request.headers())).flatten();
             let mut response = if is_allowed {
@@ -128,10 +131,12 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
             if is_operator_slot {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
+
             drop(in_flight);
             Ok::<_, std::convert::Infallible>(response)
         }
     });
+
     http1::Builder::new()
         // A client that has closed its write half still expects the response.
         .half_close(true)
@@ -188,11 +193,13 @@ impl GuardedStream {
     fn charge(&mut self, bytes: usize) -> io::Result<()> {
         self.request_bytes = (self.request_bytes + bytes).min(limits::HTTP_HEAD_BYTES_MAX);
         let needed = self.buffer_memory.bytes().max(2 * self.request_bytes);
+
         // A request in flight may be about to authenticate, and its body has a budget of its own.
         if self.slot.has_logged_in() || self.slot.has_request_in_flight() {
             self.buffer_memory.force_resize(needed);
             return Ok(());
         }
+
         let charged = self.buffer_memory.try_resize(needed);
         Ok(charged.inspect_err(|error| self.slot.refuse(Reason::Memory, &error.to_string()))?)
     }
@@ -203,6 +210,7 @@ impl GuardedStream {
         if self.last_request_us > 0 && !self.header_started {
             return false;
         }
+
         let timeout_ms =
             if self.last_request_us > 0 { limits::HTTP_HEAD_MAX_MS } else { limits::LOGIN_MAX_MS };
         let deadline = self.header_deadline.get_or_insert_with(|| sleep_ms(timeout_ms));
@@ -214,6 +222,7 @@ impl GuardedStream {
             self.stalled = None;
             return outcome;
         }
+
         let slot = &self.slot;
         let (deadline, _) =
             self.stalled.get_or_insert_with(|| (sleep_ms(limits::REPLY_STALL_MAX_MS), slot.begin_request()));
@@ -236,16 +245,19 @@ impl AsyncRead for GuardedStream {
             let GuardedStream { pool, buffer_memory, .. } = &mut *self;
             pool.authenticate(buffer_memory);
         }
+
         self.charge(buffer.filled().len() - before)?;
         if self.slot.has_request_in_flight() {
             return outcome;
         }
+
         let called_us = self.slot.last_call_us();
         if called_us != self.last_request_us {
             self.last_request_us = called_us;
             self.header_started = false;
             self.header_deadline = None;
         }
+
         match outcome {
             Poll::Ready(_) => self.header_started |= buffer.filled().len() > before,
             Poll::Pending if self.header_timed_out(cx) => {
@@ -257,6 +269,7 @@ impl AsyncRead for GuardedStream {
             }
             Poll::Pending => {}
         }
+
         outcome
     }
 }

@@ -105,6 +105,7 @@ fn serve(asset: Asset, request_headers: &HeaderMap) -> Response {
             .and_then(|value| value.to_str().ok())
             .is_some_and(|value| value.contains(word))
     };
+
     let headers = [
         (header::CONTENT_TYPE, content_type),
         (header::CONTENT_SECURITY_POLICY, POLICY),
@@ -113,6 +114,7 @@ fn serve(asset: Asset, request_headers: &HeaderMap) -> Response {
         (header::VARY, "accept-encoding"),
         (header::ETAG, &etag),
     ];
+
     if header_contains(header::IF_NONE_MATCH, &etag) {
         (StatusCode::NOT_MODIFIED, headers).into_response()
     } else if header_contains(header::ACCEPT_ENCODING, "gzip") {
@@ -151,6 +153,7 @@ mod tests {
             segments.push(relative.trim_start_matches(['.', '/']));
             segments.join("/")
         };
+
         let specifiers = text.split(" from \"").skip(1).filter_map(|rest| rest.split('"').next());
         specifiers.filter(|specifier| specifier.starts_with('.')).map(resolve).collect()
     }
@@ -178,13 +181,16 @@ mod tests {
                 pending.extend(imports(path, text));
             }
         }
+
         // Each module that is not preloaded can cost an extra round trip.
         let page = include_str!("../console/index.html");
         for path in &loaded {
             assert!(page.contains(&format!("\"/console/{path}\"")), "{PAGE} does not preload {path}");
         }
+
         let libraries: Vec<_> = loaded.iter().copied().filter(|path| path.starts_with("vendor/")).collect();
         assert_eq!(libraries, ["vendor/preact.js"]);
+
         let size = gzipped_size(loaded.into_iter());
         assert!(size < 50_000, "{size} bytes");
     }
@@ -200,6 +206,7 @@ mod tests {
     fn development_directory_cannot_be_escaped() {
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
         assert!(Asset::read(&directory, "lib/http.js").is_some());
+
         for path in
             ["../Cargo.toml", "lib/../../Cargo.toml", concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")]
         {

@@ -114,6 +114,7 @@ impl From<Failure> for ApiError {
                 return ApiError { parameter: Some("Idempotency-Key".to_string()), ..error };
             }
         };
+
         ApiError { parameter, sqlstate, ..ApiError::new(status, code, text) }
     }
 }
@@ -191,6 +192,7 @@ impl From<AdmissionError> for ApiError {
                 } else {
                     format!("unknown procedure {name}{hint}")
                 };
+
                 ApiError::new(StatusCode::NOT_FOUND, "unknown_procedure", text)
             }
             AdmissionError::DeclaredOnly(text) => {
@@ -264,10 +266,12 @@ impl IntoResponse for ApiError {
             column,
             sqlstate: self.sqlstate.map(String::from),
         };
+
         let mut response = (self.status, axum::Json(ErrorResponse { error: details })).into_response();
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
+
         response
     }
 }
@@ -285,11 +289,13 @@ mod tests {
                 (error.status.as_u16(), error.code, error.message.as_str(), error.parameter.as_deref());
             assert_eq!(actual, expected);
         };
+
         let aborted = Failure::new(FailureKind::Aborted, "no such card");
         check(aborted, (409, "aborted", "no such card", None));
         let parameter = Some(InvalidParameter { name: "card_id".to_string(), position: 0 });
         let wrong = Failure { parameter, ..Failure::new(FailureKind::Parameter, "must not be NULL") };
         check(wrong, (422, "invalid_parameter", "must not be NULL", Some("card_id")));
+
         let text = "duplicate key in CARDS violates unique constraint PK";
         check(Failure::new(FailureKind::Constraint, text), (409, "constraint_violation", text, None));
         let unavailable = Failure::new(FailureKind::Unavailable, "not applied: x");

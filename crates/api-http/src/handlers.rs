@@ -91,6 +91,7 @@ impl Handlers {
         if requirement == Requirement::Public || security.is_auth_disabled() {
             return Ok(security.anonymous(origin));
         }
+
         match Box::pin(access::identify(&self.context, headers, identity)).await {
             Ok(Some(caller)) => Ok(caller),
             // An expired session cookie must not prevent the browser from logging in again.
@@ -116,6 +117,7 @@ impl Handlers {
         let (head, body) = request.into_parts();
         let policy = policies::policy_for(&self.context, &head)?;
         let body = body::read(body).await?;
+
         query_check::check(route, &head.uri)?;
         caller.refresh();
         Ok(policies::decide(&self.context, &caller, policy, &head, &body, started).await?.into_response())
@@ -134,17 +136,20 @@ impl Handlers {
         if let Requirement::Read(permission) | Requirement::Change(permission) = requirement {
             caller.require(permission, &action)?;
         }
+
         if let Err(error) = query_check::check(route, request.uri()) {
             // A client that is still sending its body would otherwise see a broken connection.
             let _ = body::read_raw(request.into_body()).await;
             return Err(error);
         }
+
         let record =
             matches!(requirement, Requirement::Change(_)).then(|| caller.begin_change(action.to_string()));
         request.extensions_mut().insert(caller.clone());
         if let Some(record) = &record {
             request.extensions_mut().insert(record.clone());
         }
+
         request.extensions_mut().insert(self.routes.clone());
         let is_read =
             request.method().is_safe() && matches!(requirement, Requirement::Login | Requirement::Read(_));
@@ -155,6 +160,7 @@ impl Handlers {
         if is_read {
             caller.check_revoked()?;
         }
+
         Ok(revocation::guard_response(response, &caller))
     }
 }

@@ -122,6 +122,7 @@ impl ImportResult {
             RowStatus::Expired => self.expired += 1,
             RowStatus::Rejected => {}
         }
+
         self.labeled += u64::from(is_labeled);
         self.rejected.extend(error.map(|error| RejectedRow { row, error }));
     }
@@ -152,11 +153,13 @@ impl ImportRequest {
         if cells.len() != self.columns.len() {
             return Err(format!("{} fields, {} expected", cells.len(), self.columns.len()));
         }
+
         let event = mapping.read(policy, key, number, |at| Some(&*cells[at].as_ref()?.0), Vec::new());
         let event = event.map_err(|error| error.to_string())?;
         if warnings.len() < WARNINGS_MAX {
             warnings.extend(import::event_warnings(policy, &event));
         }
+
         ImportedEvent::new(policy, event).map_err(|error| error.to_string())
     }
 }
@@ -187,12 +190,14 @@ async fn handle(
     let policies = registry.policies();
     let catalog = registry.catalog();
     let policy = import::target(policies, &name).map_err(|error| ApiError::not_found(error.to_string()))?;
+
     if count > REQUEST_ROWS_MAX {
         return Err(ApiError::parameter(
             "rows",
             format!("{count} rows; send at most {REQUEST_ROWS_MAX} at a time"),
         ));
     }
+
     let mapping = ColumnMapping::new(policy, policies, catalog, &request.columns, &request.overrides());
     // In a file without a header, the column names are the values of the first event.
     let mapping =
@@ -204,6 +209,7 @@ async fn handle(
         event_columns: mapping.event_columns(),
         ..Default::default()
     };
+
     let mut copies = BTreeMap::new();
     let mut remaining = 0..count;
     while !remaining.is_empty() {
@@ -218,6 +224,7 @@ async fn handle(
                         *occurrence = request.occurrences.get(row).copied().unwrap_or(0).max(*next);
                         *next = occurrence.saturating_add(1);
                     }
+
                     bytes += event.decision.len();
                     rows.push(row);
                     events.push(event);
@@ -228,6 +235,7 @@ async fn handle(
                 Err(error) => result.rejected.push(RejectedRow { row, error: format!("{error:.500}") }),
             }
         }
+
         caller.check_revoked()?;
         let call = ImportEvents { policy: name.clone(), events };
         let Some(results) = system::call_on_executor(&context.router, None, call).await? else {
@@ -236,10 +244,12 @@ async fn handle(
                 "the policy changed during the import; retry the request",
             ));
         };
+
         for (row, outcome) in rows.into_iter().zip(results) {
             result.add(row, outcome);
         }
     }
+
     result.rejected.sort_by_key(|rejected| rejected.row);
     Ok(Json(result))
 }

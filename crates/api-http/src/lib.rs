@@ -64,6 +64,7 @@ pub fn serve(
         relay: context.cluster.clone().map(relay),
         handlers: handlers::Handlers { context: context.clone(), routes: Arc::new(routes.finish()) },
     };
+
     Box::pin(connection::accept(listener, Arc::new(service), context.port.clone()))
 }
 

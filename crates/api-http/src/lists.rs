@@ -106,6 +106,7 @@ async fn entries(
         author: entry.author,
         at: iso(entry.at_us),
     });
+
     let response = ListEntryPage { list: list.clone(), entries: rows.collect() };
     let writes = |policy: &Policy| policy.sources.lists.iter().any(|known| known.name == list);
     masked_entries(&context, &caller, writes, response, "list entry reasons").map(Json)
@@ -161,6 +162,7 @@ async fn change(
     if put.len() + remove.len() > ENTRIES_MAX {
         return Err(ApiError::malformed(format!("too many entries; the limit is {ENTRIES_MAX} per request")));
     }
+
     let registry = context.router.registry();
     // Sending untokenized numbers requires PERSONAL, because a caller could learn the token of any number by
     // reading the list before and after the change.
@@ -170,6 +172,7 @@ async fn change(
         caller
             .require(Permission::Personal, format_args!("send numbers instead of tokens to list {list}"))?;
     }
+
     let stored = lists::entry_normalizer(registry.policies(), &list, context.router.token_key());
     // Also remove the raw value, which may have been added before the list's match mode was set.
     let remove =
@@ -183,6 +186,7 @@ async fn change(
                 )
             })
         });
+
         Ok(ListEntry {
             entry: stored(&put.entry.0).map_err(|reason| ApiError::parameter("entry", reason))?,
             until_us: until_us.transpose()?,
@@ -191,6 +195,7 @@ async fn change(
             at_us: 0,
         })
     };
+
     let count = put.len();
     let put = put.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
     let removed = system::call(&context.router, None, ListChange { list, put, remove }).await?;

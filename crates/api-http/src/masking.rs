@@ -19,11 +19,13 @@ pub async fn masked_for<T: Serialize + DeserializeOwned>(
     if context.security.is_auth_disabled() {
         return Ok(response);
     }
+
     let response = serde_json::to_value(response).map_err(masking_failed)?;
     let mut historical = Vec::new();
     for version in masking::historical_rulesets(registry.mask_context(), &response) {
         historical.extend(context.historical_exposures.get(&context.router, version).await?);
     }
+
     let mask = |response: &mut Value| masking::mask(registry.mask_context(), &historical, response);
     serde_json::from_value(caller.mask_response(mask, response, source)).map_err(masking_failed)
 }
@@ -39,6 +41,7 @@ pub fn masked_entries<T: Serialize + DeserializeOwned>(
     if context.security.is_auth_disabled() {
         return Ok(response);
     }
+
     let registry = context.router.registry();
     let response = serde_json::to_value(response).map_err(masking_failed)?;
     let mask = |response: &mut Value| masking::mask_entries(registry.mask_context(), writes, response);

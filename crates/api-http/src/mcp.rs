@@ -113,6 +113,7 @@ async fn handle(
     let Ok(message) = serde_json::from_slice::<Value>(&body::read(body).await?) else {
         return reject(Value::Null, PARSE_ERROR, "request body is not valid JSON");
     };
+
     let message = Some(message).filter(Value::is_object).and_then(|json| McpRequest::deserialize(json).ok());
     let Some(McpRequest { id, method, params, .. }) = message.filter(|message| message.jsonrpc == "2.0")
     else {
@@ -122,6 +123,7 @@ async fn handle(
             "request body must be a single JSON-RPC 2.0 request or notification",
         );
     };
+
     let Some(id) = id else { return Ok(StatusCode::ACCEPTED.into_response()) };
     let version = headers.get("mcp-protocol-version").filter(|_| method != "initialize");
     if version.is_some_and(|version| VERSIONS.iter().all(|known| version != known)) {
@@ -131,6 +133,7 @@ async fn handle(
             &format!("MCP-Protocol-Version must be one of {}", VERSIONS.join(", ")),
         );
     }
+
     let result = match method.as_str() {
         "initialize" => json!({
             "protocolVersion": VERSIONS.iter().find(|known| params["protocolVersion"] == **known).unwrap_or(&VERSIONS[0]),
@@ -155,6 +158,7 @@ async fn handle(
                     ));
                 }
             };
+
             // Report a failure as a tool error, which clients show to the assistant so that it can fix its
             // query. Clients do not show protocol errors to the assistant.
             let (is_error, text) = outcome.map_or_else(|text| (true, text), |json| (false, json.to_string()));
@@ -162,6 +166,7 @@ async fn handle(
         }
         _ => return ok(&error(id, METHOD_NOT_FOUND, &format!("unknown method {method:.80}"))),
     };
+
     ok(&McpResponse { jsonrpc: "2.0", id, result: Some(result), error: None })
 }
 
@@ -183,6 +188,7 @@ fn tools() -> [Value; 3] {
             "annotations": { "readOnlyHint": true, "openWorldHint": false },
         })
     };
+
     let query = format!(
         "Runs a single SELECT statement and returns its columns and at most {MCP_RESULT_ROWS_MAX} rows. \
          Prefer aggregates and LIMIT."
@@ -192,6 +198,7 @@ fn tools() -> [Value; 3] {
         "description": "Values for the placeholders ? or $1, $2, …",
         "items": { "type": ["string", "number", "boolean", "null"] },
     });
+
     [
         tool("list_tables", "Lists the tables, views and streams that can be queried.", json!({}), &[]),
         tool(
@@ -223,16 +230,19 @@ fn describe_table(catalog: &Catalog, arguments: &Value) -> Result<Value, String>
     struct Arguments {
         table: String,
     }
+
     let Arguments { table: name } = parse_arguments(arguments)?;
     if let Some(view) = catalog.query_views.iter().find(|view| view.name.eq_ignore_ascii_case(&name)) {
         let names = Some(&view.columns).filter(|names| !names.is_empty());
         return Ok(json!({ "name": view.name, "kind": "view", "column_names": names, "query": view.sql }));
     }
+
     let table = tables(catalog).find(|table| table.name.eq_ignore_ascii_case(&name)).ok_or_else(|| {
         let name = format!("{name:.128}");
         let hint = did_you_mean(&name, tables(catalog).map(|table| table.name.as_str()));
         format!("table {name} does not exist{hint}")
     })?;
+
     let column = |column: &ColumnDef| {
         let ColumnDef { name, column_type, nullable, personal, .. } = column;
         json!({ "name": name, "type": column_type.to_string(), "nullable": nullable, "personal": personal })
@@ -240,6 +250,7 @@ fn describe_table(catalog: &Catalog, arguments: &Value) -> Result<Value, String>
     let names = |columns: &[usize]| -> Value {
         columns.iter().filter_map(|position| Some(table.columns.get(*position)?.name.as_str())).collect()
     };
+
     Ok(json!({
         "name": table.name,
         "kind": table.kind_word(),
@@ -254,6 +265,7 @@ async fn query(context: &Arc<HttpContext>, caller: &Caller, arguments: &Value) -
     let mut statements: Statements = parse_arguments(arguments)?;
     statements.read_only = true;
     statements.allow_stale = true;
+
     let results = run(context, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?.0;
     // Dropping a large result set would block the network thread.
     let shorten = move || match <[StatementResult; 1]>::try_from(results) {
@@ -272,6 +284,7 @@ fn truncated_result(mut result: ResultSet) -> Value {
         bytes <= MCP_RESULT_BYTES_MAX
     };
     let shown = result.rows.iter().take(MCP_RESULT_ROWS_MAX).take_while(fits).count();
+
     result.rows.truncate(shown);
     let mut json = json!(JsonResult(&result, TimeFormat::Text));
     json["row_count"] = row_count.into();
@@ -279,5 +292,6 @@ fn truncated_result(mut result: ResultSet) -> Value {
         json["note"] =
             format!("result truncated to the first {shown} rows; use aggregates or a narrower filter").into();
     }
+
     json
 }

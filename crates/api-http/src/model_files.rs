@@ -167,6 +167,7 @@ async fn download(
 ) -> Result<Json<ModelChunk>, ApiError> {
     let call = ModelRead { sha256: parse_hash(sha256)?, chunk: parse_chunk(&chunk)? };
     let unknown = format!("chunk {} of model {} is not stored", call.chunk, call.sha256);
+
     // The chunk, its base64 encoding and the response.
     budget::reserve_request(4 * CHUNK_BYTES)?;
     budget::offload_handler().await;

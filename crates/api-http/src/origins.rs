@@ -48,9 +48,11 @@ pub(crate) async fn guard<F: Future<Output = Response>>(
         Err(error) => route.protocol.error_response(error),
         Ok(()) => next(Request::from_parts(parts, body)).await,
     };
+
     for (name, value) in headers(is_shared) {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
+
     response
 }
 
@@ -90,6 +92,7 @@ impl OriginPolicy {
                 return Err(ApiError { parameter: Some("Host".to_string()), ..error });
             }
         }
+
         Ok(())
     }
 
@@ -128,6 +131,7 @@ fn check_origin(route: Properties, request: &Parts) -> Result<(), ApiError> {
     if is_allowed {
         return Ok(());
     }
+
     let source = origin.map_or("another site".to_string(), |origin| format!("{origin:?}"));
     let text = format!(
         "cross-origin request from {source} is not allowed; use a page served by this node, or a \
@@ -153,15 +157,18 @@ fn check_content_type(protocol: Protocol, request: &Parts) -> Result<(), ApiErro
     if is_read(&request.method) || protocol == Protocol::VoltDb {
         return Ok(());
     }
+
     let is_accepted = |value: &HeaderValue| {
         let kind = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default().trim();
         let kind = kind.to_ascii_lowercase();
+
         // HTML forms cannot send these content types either.
         let is_message = ["application/octet-stream", "application/xml", "text/xml"].contains(&kind.as_str());
         (is_message && protocol == Protocol::Policy)
             || kind == "application/json"
             || (kind.starts_with("application/") && kind.ends_with("+json"))
     };
+
     let length = headers.get(header::CONTENT_LENGTH);
     let is_empty =
         length.is_none_or(|length| length == "0") && !headers.contains_key(header::TRANSFER_ENCODING);
@@ -172,6 +179,7 @@ fn check_content_type(protocol: Protocol, request: &Parts) -> Result<(), ApiErro
     if is_allowed {
         return Ok(());
     }
+
     let text = match protocol {
         Protocol::Policy => {
             "missing or unsupported content type; add the header Content-Type: application/json, \
@@ -179,6 +187,7 @@ fn check_content_type(protocol: Protocol, request: &Parts) -> Result<(), ApiErro
         }
         _ => "request body must be JSON; add the header Content-Type: application/json",
     };
+
     let error = ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", text);
     Err(ApiError { parameter: Some("Content-Type".to_string()), ..error })
 }
@@ -196,6 +205,7 @@ mod tests {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
+
         let (parts, ()) = request.body(()).expect("a request").into_parts();
         let route = match parts.uri.path() {
             "/api/1.0/" | "/api/2.0/" => volt_json::PROPERTIES,
@@ -223,14 +233,17 @@ mod tests {
             "risk-1.example:80",
             "Risk-1.Example.",
         ];
+
         for host in own {
             assert_eq!(status_for(&policy(false), HEALTH, &[("host", host)]), 200, "{host}");
         }
+
         for host in
             ["evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example", "", "a b", "[x]"]
         {
             assert_eq!(status_for(&policy(false), HEALTH, &[("host", host)]), 421, "{host}");
         }
+
         assert_eq!(status_for(&policy(false), HEALTH, &[HOST, ("host", "evil.example")]), 421);
         assert_eq!(status_for(&policy(false), HEALTH, &[]), 200, "browsers always send Host");
     }
@@ -246,12 +259,14 @@ mod tests {
             "null".to_string(),
             String::new(),
         ];
+
         let json = ("content-type", "application/json");
         for request in
             [HEALTH, CALL, "GET /metrics", "GET /api/2.0/", "GET /subjects", "GET /nothing", "OPTIONS /"]
         {
             assert_eq!(status_for(&policy(false), request, &[HOST, json]), 200, "a non-browser client");
             assert_eq!(status_for(&policy(false), request, &[HOST, json, ("origin", &own)]), 200);
+
             for other in &others {
                 assert_eq!(
                     status_for(&policy(false), request, &[HOST, json, ("origin", other)]),
@@ -259,6 +274,7 @@ mod tests {
                     "{other}"
                 );
             }
+
             for (site, status) in
                 [("same-origin", 200), ("none", 200), ("same-site", 403), ("cross-site", 403)]
             {
@@ -268,6 +284,7 @@ mod tests {
                 );
             }
         }
+
         let https = origin("https", "risk-1.example");
         let host = ("host", "risk-1.example");
         assert_eq!(
@@ -292,6 +309,7 @@ mod tests {
         };
         assert_eq!(with(CALL, "Application/JSON; charset=utf-8", "2"), 200);
         assert_eq!(with("PUT /config", "application/vnd.schemaregistry.v1+json", "2"), 200);
+
         for kind in ["text/plain", "application/x-www-form-urlencoded", "multipart/form-data; a=+json", ""] {
             assert_eq!(with(CALL, kind, "2"), 415, "{kind}");
             assert_eq!(
@@ -301,6 +319,7 @@ mod tests {
             );
             assert_eq!(with("POST /api/1.0/", kind, "2"), 200, "VoltDB's clients send forms");
         }
+
         assert_eq!(status_for(&policy(false), CALL, &[HOST, ("content-length", "2")]), 415);
         assert_eq!(status_for(&policy(false), CALL, &[HOST, ("transfer-encoding", "chunked")]), 415);
         assert_eq!(status_for(&policy(false), "DELETE /subjects/x", &[HOST]), 200, "there is no body");
@@ -314,9 +333,11 @@ mod tests {
             (status_for(&policy(false), read, &script), status_for(&policy(true), read, &script)),
             (403, 200)
         );
+
         for other in ["GET /api/1.0/?Procedure=P", "POST /api/1.0/?jsonp=f", "GET /metrics?jsonp=f"] {
             assert_eq!(status_for(&policy(true), other, &script), 403, "{other}");
         }
+
         assert_eq!(status_for(&policy(true), read, &[("host", "evil.example")]), 421);
     }
 }

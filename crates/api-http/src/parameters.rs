@@ -34,11 +34,13 @@ impl<'a> RawParameters<'a> {
         if body.trim_ascii().is_empty() {
             return Ok(RawParameters::Positional(Vec::new()));
         }
+
         if !body.trim_ascii_start().starts_with(b"{") {
             return Err(ApiError::malformed(
                 "request body must be a JSON object with a \"parameters\" field",
             ));
         }
+
         let body: ProcedureCall<'a> = serde_json::from_slice(body).map_err(malformed)?;
         RawParameters::from_json(body.parameters.map_or("[]", RawValue::get))
     }
@@ -63,9 +65,11 @@ impl<'a> RawParameters<'a> {
                 "this procedure does not accept named parameters; pass an array",
             ));
         };
+
         if supplied.len() > usize::from(u8::MAX) {
             return Err(ApiError::malformed("too many parameters for this procedure"));
         }
+
         let values = supplied.iter().enumerate().map(|(n, raw)| {
             json::infer_value(raw.get(), "a parameter")
                 .map_err(|reason| ApiError::parameter(&format!("#{n}"), reason))
@@ -93,6 +97,7 @@ impl<'a> RawParameters<'a> {
         };
         let mut writer = ParamWriter::new(out);
         let mut inputs = procedure.signature.iter().flat_map(|signature| signature.inputs());
+
         for (parameter, raw) in procedure.parameters.iter().zip(values) {
             let input = inputs.next();
             let value = match raw {
@@ -110,8 +115,10 @@ impl<'a> RawParameters<'a> {
             if value == Value::Null && !parameter.nullable {
                 return Err(ApiError::parameter(&parameter.name, "must not be null"));
             }
+
             writer.put_value(&value);
         }
+
         writer.finish();
         Ok(())
     }
@@ -135,6 +142,7 @@ fn in_order<'a>(
         let reason = format!("{} takes {} parameters", procedure.name, expected.len());
         return Err(ApiError::parameter(&format!("#{}", expected.len()), reason));
     }
+
     Ok(supplied.iter().map(|raw| Some(*raw)).collect())
 }
 
@@ -154,15 +162,18 @@ fn by_name<'a>(
             let reason = format!("{} has no such parameter{hint}", procedure.name);
             return Err(ApiError::parameter(name, reason));
         };
+
         if values[index].replace(raw).is_some() {
             return Err(ApiError::parameter(name, "is specified more than once"));
         }
     }
+
     for (parameter, value) in procedure.parameters.iter().zip(&values) {
         if value.is_none() && !is_optional(procedure, parameter) {
             return Err(ApiError::parameter(&parameter.name, "is missing"));
         }
     }
+
     Ok(values)
 }
 
@@ -205,6 +216,7 @@ mod tests {
         ) -> Result<i64, Abort> {
             Ok(0)
         }
+
         let names = ["id", "tiny", "amount", "at", "text", "bytes", "ratio"];
         Procedure::single::<Everything, _, 7>("Everything", names, everything)
     }
@@ -232,12 +244,15 @@ mod tests {
             Value::Varbinary(vec![0xC0, 0xFF]),
             Value::Null,
         ];
+
         let in_order = r#"{"parameters":
             [9007199254740993, -1, 0.1, "1970-01-01T00:00:01.5Z", "\u00e9\n", "c0FF", null]}"#;
         assert_eq!(encode(in_order), Ok(expected.clone()));
+
         let by_name = r#"{"parameters": {"ID": "9007199254740993", "tiny": -1.0, "Amount": "0.1",
             "at": 1500000, "text": "é\n", "bytes": "C0FF"}}"#;
         assert_eq!(encode(by_name), Ok(expected));
+
         let with_boolean = encode(r#"{"parameters": [1, true, 0, 0, "", null, null]}"#).unwrap();
         assert_eq!(with_boolean[1], Value::TinyInt(1));
     }
@@ -319,9 +334,11 @@ mod tests {
             assert_eq!(rejection(json), expected, "{json}");
         };
         let valid = r#"1, 2, "3", 4, "5", null, 7"#;
+
         check(&format!(r#"{{"parameters": [{valid}, 8]}}"#), 422, "#7", "Everything takes 7 parameters");
         check(r#"{"parameters": [1]}"#, 422, "tiny", "is missing: Everything takes 7 parameters");
         check("", 422, "id", "is missing: Everything takes 7 parameters");
+
         let unknown = "Everything has no such parameter; it takes id, tiny, amount, at, text, bytes, ratio";
         check(r#"{"parameters": {"id": 1, "x": 1}}"#, 422, "x", unknown);
         check(
@@ -352,6 +369,7 @@ mod tests {
             "expected BIGINT, found an array",
         );
         check(r#"{"parameters": [true, 1, 0, 0, "", null, null]}"#, 422, "id", "expected BIGINT, found true");
+
         check(
             r#"{"parameters": [1, 1, 0, 0, 5, null, null]}"#,
             422,
@@ -382,6 +400,7 @@ mod tests {
             let params = ParamReader::new(&out).unwrap();
             Ok(params.map(|param| param.unwrap() == RawParam::Omitted).collect::<Vec<_>>())
         };
+
         let missing = |name| Err(ApiError::parameter(name, "is missing"));
         assert_eq!(omitted("T.insert", r#"{"a": 1, "c": 2}"#), Ok(vec![false, true, false, true]));
         assert_eq!(omitted("T.insert", r#"{"b": 1, "c": 2}"#), missing("a"));

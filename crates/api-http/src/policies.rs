@@ -81,6 +81,7 @@ impl IntoResponse for PolicyResponse {
             let text = warning.to_string().escape_default().to_string();
             headers.insert("tollgate-warning", text.try_into().expect("the text is printable ASCII"));
         }
+
         (self.status, headers, Body::from(self.body)).into_response()
     }
 }
@@ -117,6 +118,7 @@ pub(crate) async fn decide(
                 Box::pin(bank_messages::decide(context, uri, (procedure, &policy), body, deadline));
             return response.await.map_err(|error| with_field_name(&policy, error));
         }
+
         let mut warning = None;
         let error = match evaluate(context, &policy, procedure, body, identity, deadline, &mut warning).await
         {
@@ -131,6 +133,7 @@ pub(crate) async fn decide(
                 if is_dry_run {
                     append_details(&row, &mut response.body);
                 }
+
                 return Ok(PolicyResponse { is_replayed: reply.is_replayed, warning, ..response });
             }
             Ok(None) => {
@@ -140,11 +143,13 @@ pub(crate) async fn decide(
             }
             Err(error) => with_field_name(&policy, error),
         };
+
         // If the policy was redeployed concurrently, retry, because the new version may accept the request.
         let current = policy_at(context, uri)?;
         if !error.status.is_client_error() || Arc::ptr_eq(&current.1, &policy) {
             return Err(error);
         }
+
         (procedure, policy) = current;
     }
 }
@@ -154,6 +159,7 @@ pub(crate) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId
     let Some(procedure) = registry.find_path(uri.path()) else {
         return Err(path_not_found(uri));
     };
+
     let policy = registry.get(procedure).policy.clone().expect("only policies register paths");
     if is_dry_run(uri)? {
         Ok((registry.find(&policy.trigger.dry_run_procedure()).ok_or_else(|| path_not_found(uri))?, policy))
@@ -216,6 +222,7 @@ async fn evaluate(
         deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
     let pending = call::submit_prepared(context, call, max_wait).await?;
     let Some(deadline) = deadline else { return Ok(Some(call::reply(pending).await?)) };
+
     Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
 }
 
@@ -235,14 +242,17 @@ fn encode_event(
         &mut parameters,
     )
     .map_err(|error| parse_error(policy, error))?;
+
     for warning in warning.iter() {
         context.router.log_misspelling(policy, warning);
     }
+
     if policy.event.needs_preparation() {
         parameters =
             prepare::parameters(&policy.event, &policy.trigger, context.router.token_key(), &parameters)
                 .map_err(AdmissionError::from)?;
     }
+
     Ok(parameters)
 }
 
@@ -299,6 +309,7 @@ pub(crate) fn decode_reply(
     } else {
         usize::MAX
     };
+
     let names = || table.columns().take(fields).map(|(name, _)| name);
     let matches = |policy: &Arc<Policy>| policy.outputs.has_response_columns(names());
     let policy =
@@ -306,6 +317,7 @@ pub(crate) fn decode_reply(
     let shape = policy
         .map_or_else(|| ReplyShape::Historical(names().map(String::from).collect()), ReplyShape::Current);
     let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(malformed)?;
+
     Ok((shape, row))
 }
 

@@ -61,6 +61,7 @@ async fn call(
     let identity = identity(&headers)?;
     let body = body::read(body).await?;
     let mut parameters = Vec::with_capacity(body.len() + 16);
+
     {
         let registry = context.router.registry();
         let registered = registry.get(procedure);
@@ -70,6 +71,7 @@ async fn call(
             &mut parameters,
         )?;
     }
+
     budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
     let destination = destination.partition;
     let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
@@ -83,6 +85,7 @@ async fn call(
     if is_replayed {
         response.headers_mut().insert(IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));
     }
+
     Ok(response)
 }
 
@@ -95,6 +98,7 @@ pub fn identity(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
         let error = ApiError::malformed(text);
         return Err(ApiError { parameter: Some("Idempotency-Key".to_string()), ..error });
     }
+
     Ok(Some(key))
 }
 

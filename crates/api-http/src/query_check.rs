@@ -29,11 +29,13 @@ pub(crate) fn check(route: &MatchedRoute<'_>, uri: &Uri) -> Result<(), ApiError>
             None if name == "_" && protocol == Protocol::VoltDb => continue,
             None => "unknown",
         };
+
         let remedy = if valid.is_empty() {
             "this endpoint takes no query parameters".to_string()
         } else {
             format!("specify each of these at most once: {}", valid.join(", "))
         };
+
         let name = format!("{name:.64}");
         let error = ApiError::malformed(format!("{problem} query parameter '{name}'; {remedy}"));
         return Err(ApiError { parameter: Some(name), ..error });

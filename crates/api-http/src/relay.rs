@@ -146,12 +146,14 @@ impl Relay {
         if copy.is_some() || locality == Locality::AnyNode {
             return Ok(handlers.handle(route, request, identity).await);
         }
+
         let (parts, body) = request.into_parts();
         let mut response =
             self.dispatch(route, &parts, body::read_raw(body).await?.into(), identity, handlers).await?;
         if self.cluster.is_drained() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
+
         Ok(response)
     }
 
@@ -167,6 +169,7 @@ impl Relay {
         if let Some(channel) = parts.extensions.get::<Arc<Channel>>() {
             return self.handle_forwarded(route, channel, request(), identity, handlers).await;
         }
+
         loop {
             match self.cluster.route().await.map_err(unroutable)? {
                 Route::Leader(leader) => {
@@ -181,6 +184,7 @@ impl Relay {
                     if response.status().is_success() {
                         budget::set_authenticated();
                     }
+
                     return Ok(response);
                 }
                 Route::Here(admission) => {
@@ -209,11 +213,13 @@ impl Relay {
         if needs_leader_check && self.cluster.confirm_leadership().await.is_err() {
             return Ok(None);
         }
+
         let response = handlers.handle(route, request, identity).await;
         // Clients do not retry a 404, so make sure that no newer leader could have created the resource.
         if response.status() == StatusCode::NOT_FOUND && !needs_leader_check {
             self.cluster.confirm_leadership().await.map_err(unroutable)?;
         }
+
         Ok(Some(response))
     }
 
@@ -234,6 +240,7 @@ impl Relay {
         let Some(outcome) = forwarded::scope(Some(attempt.clone()), work).await.transpose() else {
             return closed();
         };
+
         let response = outcome.into_response();
         // These interfaces report errors with status 200.
         let hides_errors = matches!(route.properties.protocol, Protocol::VoltDb | Protocol::Mcp);
@@ -244,9 +251,11 @@ impl Relay {
         {
             return closed();
         }
+
         if hides_errors && attempt.has_unclaimed_steps() {
             return Err(response_lost().into());
         }
+
         Ok(response)
     }
 
@@ -260,6 +269,7 @@ impl Relay {
     ) -> Result<Response, ApiError> {
         let path = parts.uri.path();
         let mut ticket = Ticket::new(&self.cluster, is_bounded(route, path, &self.context.router.registry()));
+
         // A resubmission needs a new connection, because receipts are sent when it opens.
         let mut idle = self.take_idle(leader);
         let mut since = clock::now();
@@ -270,16 +280,19 @@ impl Relay {
                     if ticket.has_committed() { response_lost().into() } else { unroutable(no_route) }
                 })?,
             };
+
             let mut request = Request::from_parts(parts.clone(), Body::from(body.clone()));
             prepare(&mut request, identity);
             request.headers_mut().insert(REQUEST_ID, ticket.request().into());
             ticket.running_since = Some(clock::now());
+
             let response =
                 match sender.try_send_request(request).await.map_err(|mut error| error.take_message()) {
                     Ok(response) => self.receive(response).await,
                     Err(Some(_unsent)) => continue,
                     Err(None) => None,
                 };
+
             match response {
                 Some(response) if response.headers().contains_key(CHANNEL_CLOSED) => {
                     ticket.running_since = None;
@@ -297,6 +310,7 @@ impl Relay {
                 }
                 None => {}
             }
+
             ticket.end_attempt(self.cluster.resolve(&upstream).await)?;
             since = clock::now();
         }
@@ -308,6 +322,7 @@ impl Relay {
         let (mut head, body) = response.into_parts();
         head.headers.remove(header::CONNECTION);
         head.headers.remove(header::TRANSFER_ENCODING);
+
         let length = body.size_hint().exact().filter(|&length| length <= limits::FORWARDED_BYTES_MAX as u64);
         let body = match length.and_then(|length| self.context.memory_pool.try_reserve(length as usize).ok())
         {
@@ -324,6 +339,7 @@ impl Relay {
             let newest = idle.iter().rposition(|connection| connection.thread == thread)?;
             idle.remove(newest)
         };
+
         std::iter::from_fn(pop).find_map(|IdleConnection { upstream, since, sender, .. }| {
             let is_current = upstream.leader == leader && !self.cluster.is_superseded(&upstream);
             (is_current && since.elapsed() < IDLE_MAX && sender.is_ready()).then_some((upstream, sender))
@@ -341,6 +357,7 @@ impl Relay {
         let (sender, connection) = handshake.map_err(|error| NoRoute::Unreachable(error.to_string()))?;
         let cluster = self.cluster.clone();
         let leader = upstream.leader;
+
         tokio::spawn(async move {
             tokio::select! {
                 _ = connection => {}
@@ -358,6 +375,7 @@ impl Relay {
             if idle.len() == IDLE_CONNECTIONS_MAX {
                 idle.pop_front();
             }
+
             idle.push_back(IdleConnection { thread, upstream, since: clock::now(), sender });
         }
     }
@@ -373,6 +391,7 @@ fn prepare(request: &mut Request, identity: &ClientIdentity) {
     {
         headers.remove(name);
     }
+
     headers.insert(header::HOST, HeaderValue::from_static("localhost"));
     let identity = STANDARD.encode(serde_json::json!(identity).to_string());
     headers.insert(CLIENT_IDENTITY, HeaderValue::try_from(identity).expect("base64 is a valid header value"));

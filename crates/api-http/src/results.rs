@@ -55,6 +55,7 @@ pub(crate) fn described_types(response: &Response<'_>) -> Option<Vec<Vec<Type>>>
     for (name, table, column) in response::typed_columns(text) {
         *types.get_mut(table)?.get_mut(column)? = if name == "UUID" { Type::Uuid } else { Type::Boolean };
     }
+
     Some(types)
 }
 
@@ -115,6 +116,7 @@ impl<'a> ResultTable<'a> {
             };
             ResultColumn { name, type_name }
         });
+
         ResultTable { columns: columns.collect(), rows: RowArrays(table, types) }
     }
 }
@@ -134,10 +136,12 @@ impl Serialize for RowArrays<'_> {
                 list.end()
             }
         }
+
         let mut list = serializer.serialize_seq(None)?;
         for row in self.0.rows() {
             list.serialize_element(&Cells(row.map_err(S::Error::custom)?, self.1))?;
         }
+
         list.end()
     }
 }
@@ -157,6 +161,7 @@ impl Serialize for RowObjects<'_> {
                 mask: None,
             })?;
         }
+
         list.end()
     }
 }
@@ -183,6 +188,7 @@ impl Serialize for Named<'_> {
                 None => map.serialize_entry(name, &cell)?,
             }
         }
+
         map.end()
     }
 }
@@ -214,6 +220,7 @@ mod tests {
             ("AT", Type::Timestamp),
             ("RATIO", Type::Float),
         ]);
+
         let mut bytes = Vec::new();
         let mut table = TableWriter::new(&mut bytes, &header);
         table.row(|row| {
@@ -224,6 +231,7 @@ mod tests {
             row.put_null().put_null().put_null().put_null().put_null().put_null();
         });
         table.finish();
+
         bytes
     }
 
@@ -239,6 +247,7 @@ mod tests {
             serde_json::to_string(&ProcedureResult::new(&response, &[])).unwrap(),
             expected.replace("\n            ", "")
         );
+
         let response = Response { app_status: 3, ..Response::success(1, Tables::default()) };
         assert_eq!(
             serde_json::to_string(&ProcedureResult::new(&response, &[])).unwrap(),
@@ -260,6 +269,7 @@ mod tests {
         let mut bytes = table();
         let at = bytes.len() - 20;
         bytes[at] ^= 0x55;
+
         let tables = Tables { count: 1, bytes: &bytes };
         for cut in 0..bytes.len() {
             let mut cut_table = bytes[..cut.max(4)].to_vec();
@@ -268,6 +278,7 @@ mod tests {
             let tables = Tables { count: 1, bytes: &cut_table };
             assert!(serde_json::to_string(&TypedTables(tables, &[])).is_err(), "cut at {cut}");
         }
+
         let _ = serde_json::to_string(&TypedTables(tables, &[]));
     }
 }

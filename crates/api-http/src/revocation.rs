@@ -41,6 +41,7 @@ pub(crate) fn guard_response(response: Response, caller: &Caller) -> Response {
     if response.body().size_hint().upper().is_some_and(|bytes| bytes <= CHUNK_BYTES as u64) {
         return response;
     }
+
     budget::charge_response(response.body().size_hint().lower() as usize);
     let is_ndjson =
         response.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == "application/x-ndjson");
@@ -77,15 +78,18 @@ impl HttpBody for Revocable {
             if !self.is_ndjson {
                 return Poll::Ready(Some(Err(axum::Error::new(denial))));
             }
+
             let error = json!({ "error": { "code": "forbidden", "message": denial.to_string() } });
             return Poll::Ready(Some(Ok(Frame::data(format!("\n{error}\n").into()))));
         }
+
         if self.pending.is_empty() {
             match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
                 Some(Ok(frame)) if frame.is_data() => self.pending = frame.into_data().unwrap_or_default(),
                 other => return Poll::Ready(other),
             }
         }
+
         let length = self.pending.len().min(CHUNK_BYTES);
         Poll::Ready(Some(Ok(Frame::data(self.pending.split_to(length)))))
     }

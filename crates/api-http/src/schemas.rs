@@ -91,6 +91,7 @@ async fn handle(State(context): State<Arc<HttpContext>>, method: Method, uri: Ur
         let text = format!("the schema registry is at {url}");
         return error(StatusCode::NOT_FOUND, 404, &text);
     }
+
     let body = match body::read(body).await {
         Ok(body) => body,
         Err(rejection) => return error_response(&rejection),
@@ -99,6 +100,7 @@ async fn handle(State(context): State<Arc<HttpContext>>, method: Method, uri: Ur
     let query = uri.query().unwrap_or_default().to_string();
     let request = Request { method: method.to_string(), path, query, body };
     let is_read_only = method.is_safe() || uri.path().starts_with("/compatibility/");
+
     budget::set_read_only(is_read_only);
     let result = tokio::select! {
         result = context.schemas.handle(request) => result,
@@ -106,6 +108,7 @@ async fn handle(State(context): State<Arc<HttpContext>>, method: Method, uri: Ur
             return error(StatusCode::REQUEST_TIMEOUT, 408, "the client closed the connection");
         }
     };
+
     match result {
         Ok(response) => {
             if let Err(rejection) = budget::reserve_response(response.body.len()) {

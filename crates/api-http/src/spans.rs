@@ -26,13 +26,16 @@ pub(crate) fn begin(
         Protocol::VoltDb => None,
         _ => Some(registry.find(route.procedure_name(path)?)?),
     };
+
     let method = ["POST", "GET"].into_iter().find(|method| request.method() == *method)?;
     for header in request.headers().get_all("tracestate") {
         span.add_trace_state(header.as_bytes());
     }
+
     span.name = format!("{method} {path}");
     let text = |text: &str| Attribute::Text(text.to_string());
     span.attributes = vec![("http.request.method", text(method)), ("http.route", text(path))];
+
     let name = procedure.map(|procedure| text(&registry.get(procedure).procedure.name));
     span.attributes.extend(name.map(|name| ("db.stored_procedure.name", name)));
     Some(span)

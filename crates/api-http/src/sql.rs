@@ -99,6 +99,7 @@ impl ResponseFormat {
             let matches = |name: &&str| stem.map_or(*name == range, |stem| name.starts_with(stem));
             Some((ResponseFormat::ALL[MEDIA_TYPES.iter().position(matches)?], quality))
         });
+
         let best = offers.filter(|offer| offer.1 > 0.0).min_by(|a, b| b.1.total_cmp(&a.1));
         best.map(|(format, _)| format).ok_or_else(|| {
             let text = format!("Accept must include one of {}", MEDIA_TYPES.join(", "));
@@ -147,8 +148,10 @@ async fn handle(
              read_only, or remove the Idempotency-Key header";
         return Err(ApiError::parameter("Idempotency-Key", reason));
     }
+
     let format = format.map_or_else(|| ResponseFormat::from_accept(&headers), Ok)?;
     let (statement_results, notices) = run(&context, &caller, statements, max_age).await?;
+
     // Only a CALL can have no results, and it may have written.
     let mut age_ms = 0;
     let mut row_count = 0;
@@ -163,14 +166,17 @@ async fn handle(
             StatementResult::Change { .. } | StatementResult::SchemaChange { .. } => has_written = true,
         }
     }
+
     budget::set_read_only(!has_written);
     let buffer = ResponseBuffer::new();
     let (sender, bytes) = tokio::sync::oneshot::channel();
+
     // Send the response before freeing the rows. Sending fails only if the client has disconnected.
     let work = move || drop(sender.send(response_body(buffer, &statement_results, &notices, format, age_ms)));
     tokio::task::spawn_blocking(
         move || if row_count < MANY_ROWS { work() } else { drop(run_at_low_priority(work)) },
     );
+
     let bytes = bytes.await.map_err(|_| ApiError::internal("cannot encode the response"))??;
     let headers = [("content-type", format.content_type().to_string()), (AGE_HEADER, age_ms.to_string())];
     Ok((headers, bytes).into_response())
@@ -327,6 +333,7 @@ fn response_body(
             }
         })
     });
+
     rejection.map_or(body, Err)
 }
 
@@ -348,6 +355,7 @@ fn encode(
         Some(StatementResult::Change { rows, .. }) => &count(*rows),
         Some(StatementResult::SchemaChange { .. }) | None => &count(0),
     };
+
     let columnar = |format, out| write_result_set(format, last, out).map(drop).map_err(io::Error::other);
     match format {
         ResponseFormat::Json => {
@@ -363,6 +371,7 @@ fn encode(
                     warnings: warnings.clone(),
                 }),
             });
+
             let results = results.collect();
             let notices = (!notices.is_empty()).then_some(notices);
             Ok(serde_json::to_writer(out, &SqlResponse { status: "ok", age_ms, results, notices })?)
@@ -389,10 +398,12 @@ impl From<StatementError> for ApiError {
             Reason::Slot(SlotError::Panic(_)) => ApiError::internal(text),
             Reason::Unavailable(_) => ApiError::unavailable("unavailable", text),
         };
+
         // Clients retry after a 503, which would repeat the committed writes.
         if failure.has_written && error.status == StatusCode::SERVICE_UNAVAILABLE {
             error = ApiError::new(StatusCode::CONFLICT, "partly_done", error.message);
         }
+
         error.message += &progress;
         error
     }

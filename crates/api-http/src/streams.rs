@@ -85,6 +85,7 @@ async fn read(
     if !caller.privileges().may_read(catalog, &name) {
         return Err(caller.deny_reading(&name).into());
     }
+
     let id = catalog.find(&name).filter(|&id| catalog.table(id).is_readable_stream());
     let id = id.ok_or_else(|| {
         let hint = did_you_mean(&name, catalog.streams().map(|def| def.name.as_str()));
@@ -105,10 +106,12 @@ async fn read(
             return Err(ApiError::parameter("partition", "is required, because offsets are per partition"));
         }
     };
+
     let limit = from.limit.unwrap_or(LIMIT_DEFAULT);
     if limit == 0 || limit > STREAM_READ_ROWS_MAX {
         return Err(ApiError::parameter("limit", format!("must be between 1 and {STREAM_READ_ROWS_MAX}")));
     }
+
     let offset = i64::try_from(from.offset.unwrap_or(0));
     let offset = offset.map_err(|_| ApiError::parameter("offset", "is out of range"))?;
     let call = StreamRead { stream: &stream.name, offset, limit: limit as i32 };
@@ -118,6 +121,7 @@ async fn read(
     };
     let name = stream.name.clone();
     let types: Vec<Type> = stream.visible().iter().map(|column| column.column_type).collect();
+
     // Reload the catalog, because more columns may have been marked as personal during the read.
     let registry = context.router.registry();
     let mask = caller.mask(registry.catalog(), id);
@@ -148,10 +152,12 @@ async fn read_replica(
         let mut results = Results::new(&mut tables);
         let bounds = rows.stream_bounds(stream);
         let page = rows.stream_read(stream, offset, limit);
+
         streams::write_page(rows.catalog().table(stream), bounds, page, &mut results);
         response::write_success(&mut frame, 0, Tables { count: results.tables(), bytes: &tables });
         Ok(Reply::from_frame(frame))
     };
+
     tokio::task::spawn_blocking(read).await.map_err(|error| ApiError::internal(error.to_string()))?
 }
 
@@ -204,6 +210,7 @@ fn page(
         StreamPage::read(response.tables).map_err(malformed)?;
     let last = rows.rows().last().transpose().map_err(malformed)?;
     let last = last.and_then(|mut row| row.next()?.ok()?.as_integer());
+
     // A read past the end returns no rows and does not advance the offset.
     let next_offset = last.map_or(offset.max(first_offset), |last| last + 1);
     let page =
@@ -238,12 +245,14 @@ impl Serialize for Rows<'_> {
             let (Some(offset), Some(timestamp_us)) = (offset, timestamp_us) else {
                 return Err(S::Error::custom("stream row is missing its offset or timestamp"));
             };
+
             list.serialize_element(&StreamRow {
                 offset,
                 timestamp_us,
                 values: Named { names: &names, cells, mask: self.1, types: self.2 },
             })?;
         }
+
         list.end()
     }
 }
@@ -303,6 +312,7 @@ async fn list(
     let built_in = notifications::streams_in_use(registry.policies());
     let built_in = built_in.into_iter().filter_map(|name| Some(catalog.table(catalog.find(name)?)));
     let mut streams: Vec<_> = catalog.streams().chain(built_in).filter(is_shown).map(stream_info).collect();
+
     for partition in 0..context.config.partitions {
         let reply = call_builtin(&context, StreamBounds::NAME, partition, StreamBounds::parameters()).await?;
         let all = StreamBounds::read(reply.success()?.tables).map_err(malformed)?;
@@ -312,6 +322,7 @@ async fn list(
             stream.partitions.push(StreamOffsets { partition, first_offset, next_offset });
         }
     }
+
     json_response(StatusCode::OK, to_json(&StreamList { streams })?)
 }
 
@@ -322,6 +333,7 @@ fn stream_info(def: &TableDef) -> StreamInfo {
         TableKind::Stream { key, topic } => (key.iter().map(name_of).collect(), topic.clone()),
         _ => (Vec::new(), None),
     };
+
     let columns = def.visible().iter();
     let columns = columns
         .map(|c| StreamColumn { name: c.name.clone(), column_type: c.column_type.to_string() })

@@ -44,12 +44,14 @@ async fn tokenize(State(context): State<Arc<HttpContext>>, body: Body) -> Result
         ApiError::malformed(r#"request body must be {"numbers": ["…"]}, with each number in quotes"#)
     })?;
     let key = context.router.token_key().ok_or_else(|| ApiError::not_found(NO_KEY))?;
+
     if numbers.len() > TOKEN_NUMBERS_MAX {
         return Err(ApiError::parameter(
             "numbers",
             format!("too many numbers; the limit is {TOKEN_NUMBERS_MAX} per request"),
         ));
     }
+
     let tokens = numbers.iter().enumerate().map(|(position, number)| {
         key.token(number).ok_or_else(|| ApiError::parameter(&format!("numbers[{position}]"), INVALID_NUMBER))
     });

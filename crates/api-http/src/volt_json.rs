@@ -178,6 +178,7 @@ async fn handle(api: &Arc<VoltJson>, caller: Caller, form: Form, request: Reques
         budget::set_authenticated();
         Ok((caller, check(api, may_write, fields)?))
     };
+
     let (caller, fields) = match admitted.await {
         Ok(admitted) => admitted,
         Err((status, text)) => {
@@ -185,6 +186,7 @@ async fn handle(api: &Arc<VoltJson>, caller: Caller, form: Form, request: Reques
             return respond(status, None, json(form, &failure)?);
         }
     };
+
     let callback = fields.callback.as_deref();
     match run(api, &caller, &fields).await {
         Ok(reply) => {
@@ -216,6 +218,7 @@ fn check(api: &VoltJson, may_write: bool, fields: Fields) -> Result<Fields, (Sta
              jsonp = true in the [http] configuration section";
         return Err((StatusCode::FORBIDDEN, text.to_string()));
     }
+
     if !may_write && !is_read_only(api, &fields) {
         let text = format!("cannot call {} with GET because it can modify data; use POST", fields.procedure);
         return Err((StatusCode::METHOD_NOT_ALLOWED, text));
@@ -228,6 +231,7 @@ fn is_read_only(api: &VoltJson, fields: &Fields) -> bool {
     if let Some(id) = registry.find(&fields.procedure) {
         return registry.get(id).procedure.read_only;
     }
+
     // Let invalid parameters through, so that the client gets the more specific parse error.
     let values = RawParameters::from_json(&fields.parameters).and_then(|raw| raw.untyped());
     values.map_or(true, |values| api.system.is_read_only(&fields.procedure, values.first()))
@@ -247,15 +251,18 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
             None => error.message,
         },
     };
+
     let is_system = fields.procedure.starts_with('@') && router.registry().find(&fields.procedure).is_none();
     if is_system {
         return system(api, caller, fields).await.map_err(to_system_error);
     }
+
     let (procedure, declared, policy) = admit(router, caller, &fields.procedure)?;
     let mut parameters = Vec::new();
     RawParameters::from_json(&fields.parameters)
         .and_then(|raw| raw.write(&declared, policy.as_deref(), &mut parameters))
         .map_err(to_system_error)?;
+
     let call = SingleCall { procedure, parameters, destination: None, identity: None };
     match call::run(context, call).await {
         Ok(reply) => Ok(reply),
@@ -278,6 +285,7 @@ async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result
             parameters.put_value(value);
         }
     });
+
     let local = api.address;
     // Strip the frame's length prefix.
     let body = Bytes::from(frame).slice(4..);
@@ -296,6 +304,7 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
         Err(error) => return bad(&error.to_string()),
     };
     let callback = call.jsonp.filter(|name| !name.is_empty());
+
     if !callback
         .iter()
         .flat_map(|name| name.bytes())
@@ -303,6 +312,7 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
     {
         return bad("Invalid jsonp callback function name");
     }
+
     let invalid_hash =
         || (StatusCode::UNAUTHORIZED, "Hashedpassword must be 40 or 64 hexadecimal digits".to_string());
     let password = match call.hashedpassword {
@@ -315,9 +325,11 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
     if call.priority.is_some_and(|text| !matches!(text.parse::<i32>(), Ok(1..=8))) {
         return bad("Priority must be a number from 1 to 8");
     }
+
     let Some(procedure) = call.procedure.filter(|name| !name.is_empty()) else {
         return bad("Procedure parameter is missing");
     };
+
     let parameters = call.parameters.filter(|text| !text.is_empty()).unwrap_or_else(|| "[]".to_string());
     Ok(Fields { procedure, parameters, callback, user: call.user, password })
 }
@@ -429,6 +441,7 @@ mod tests {
             row.put_i64(1);
         });
         table.finish();
+
         bytes
     }
 
@@ -444,6 +457,7 @@ mod tests {
         let tables = r#"[{"status":-128,"schema":[{"name":"C","type":6}],"data":[[1]]}]}"#;
         assert_eq!(text(Form::Arrays, &response), format!("{head}{tables}"));
         assert_eq!(text(Form::Objects, &response), format!(r#"{head}{{"0":[{{"C":1}}]}}}}"#));
+
         let failure = VoltResponse::failure(1, Status::UnexpectedFailure, "no");
         let head = r#"{"status":-3,"appstatus":-128,"statusstring":"no","appstatusstring":null,"results":"#;
         assert_eq!(text(Form::Arrays, &failure), format!("{head}[]}}"));
@@ -457,10 +471,12 @@ mod tests {
         assert_eq!((&*read.procedure, &*read.parameters), ("A.insert", r#"[1,"a b"]"#));
         assert_eq!(read.callback.as_deref(), Some("f_$1"));
         assert_eq!(fields(b"Procedure=P", b"").unwrap().parameters, "[]");
+
         let status = |query: &[u8]| fields(query, b"").err().map(|(status, _)| status.as_u16());
         let long = format!("Procedure=P&Hashedpassword={}", "0".repeat(40));
         assert_eq!(status(long.as_bytes()), None);
         assert_eq!(status(b"Procedure=P&Hashedpassword=12"), Some(401));
+
         for wrong in [
             "Parameters=[]",
             "Procedure=P&jsonp=a(b)",

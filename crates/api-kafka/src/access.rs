@@ -23,6 +23,7 @@ pub(crate) fn may_write(broker: &KafkaBroker, caller: &Caller, name: &str) -> bo
     if caller.privileges().has(Permission::Admin) {
         return true;
     }
+
     let registry = broker.context.router.registry();
     let procedure = broker.topics.named(name).and_then(|topic| match &topic.content {
         Content::Procedure(topic) => Some(registry.get(topic.procedure)),
@@ -35,6 +36,7 @@ pub(crate) fn check_write(broker: &KafkaBroker, caller: &Caller, name: &str) -> 
     if may_write(broker, caller, name) {
         return Ok(());
     }
+
     let required = format_args!(
         "a role with write:{name:.80}, permission to call the topic's procedure, or STREAMWRITE for a \
          plain topic"
@@ -70,6 +72,7 @@ fn may_read(broker: &KafkaBroker, caller: &Caller, name: &str) -> bool {
     if stream.is_some_and(|stream| stream == audit::STREAM) {
         return privileges.has(Permission::Audit);
     }
+
     privileges.has_read_grant(name) || privileges.may_read(catalog, stream.map_or(name, String::as_str))
 }
 
@@ -101,6 +104,7 @@ pub(crate) fn mask(
     if broker.context.security.is_auth_disabled() {
         return Ok(None);
     }
+
     let name = &topic.name;
     check_read(broker, caller, name)?;
     match &topic.content {
@@ -120,6 +124,7 @@ pub(crate) fn mask(
         }
         _ => {}
     }
+
     Ok(None)
 }
 
@@ -138,6 +143,7 @@ pub(crate) async fn while_consumer<T>(
             response = &mut rebalance => return Ok(response),
         }
     }
+
     Err(ErrorCode::GroupAuthorizationFailed)
 }
 
@@ -151,9 +157,11 @@ pub(crate) fn check(
     request: &Request,
 ) -> Result<Option<String>, AccessError> {
     use ErrorCode::{ClusterAuthorizationFailed, GroupAuthorizationFailed, TopicAuthorizationFailed};
+
     if broker.context.security.is_auth_disabled() {
         return Ok(None);
     }
+
     let api = request.api().name();
     let require = |permission, code| {
         caller.require(permission, format_args!("send {api}")).map_err(|denial| AccessError(code, denial))
@@ -163,6 +171,7 @@ pub(crate) fn check(
         let denial = names.filter_map(|name| check(broker, caller, name).err()).next();
         denial.map_or(Ok(None), |denial| Err(AccessError(TopicAuthorizationFailed, denial)))
     };
+
     let change = |permission, code, names: &mut dyn Iterator<Item = &String>| {
         let names: Vec<String> = names.take(10).map(|name| format!("{name:.80}")).collect();
         require(permission, code).map(|()| Some(format!("{api} {}", names.join(", "))))
@@ -176,6 +185,7 @@ pub(crate) fn check(
             require(fallback, GroupAuthorizationFailed).map(|()| None)
         }
     };
+
     match request {
         Request::ListOffsets(request) => {
             each(&mut request.topics.iter().map(|topic| &topic.name), check_describe)
@@ -262,12 +272,14 @@ pub(crate) async fn record_outcome(record: ChangeRecord, api: &str, response: &R
         Response::OffsetDelete(body) => return record.finish(!body.error.is_error()).await,
         _ => Vec::new(),
     };
+
     let changed: BTreeSet<_> =
         results.iter().filter(|(_, error)| !error.is_error()).map(|(name, _)| *name).collect();
     let succeeded = !changed.is_empty();
     if succeeded {
         record.describe(|| vec![format!("{api} {}", Vec::from_iter(changed).join(", "))]);
     }
+
     record.finish(succeeded).await;
 }
 
@@ -332,6 +344,7 @@ impl AccessError {
                         })
                     }),
                 });
+
                 with!(list_offsets::ListOffsetsResponse { topics }).into()
             }
             Request::OffsetForLeaderEpoch(request) => {
@@ -345,6 +358,7 @@ impl AccessError {
                             })
                         }),
                     });
+
                 with!(offset_for_leader_epoch::OffsetForLeaderEpochResponse { topics }).into()
             }
             Request::OffsetCommit(request) => {
@@ -355,6 +369,7 @@ impl AccessError {
                         error,
                     }),
                 });
+
                 with!(offset_commit::OffsetCommitResponse { topics }).into()
             }
             Request::DeleteRecords(request) => {
@@ -366,6 +381,7 @@ impl AccessError {
                         error,
                     }),
                 });
+
                 with!(delete_records::DeleteRecordsResponse { topics }).into()
             }
             request => self.topic_errors(request, version),
@@ -384,6 +400,7 @@ impl AccessError {
                         error_message: text()
                     })
                 });
+
                 with!(create_topics::CreateTopicsResponse { topics }).into()
             }
             Request::DeleteTopics(request) => {
@@ -420,6 +437,7 @@ impl AccessError {
                         resource_type: item.resource_type,
                         resource_name: item.resource_name,
                     });
+
                 with!(incremental_alter_configs::IncrementalAlterConfigsResponse { responses }).into()
             }
             request => unreachable!("{} is never denied as a whole", request.api().name()),

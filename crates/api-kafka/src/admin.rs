@@ -50,6 +50,7 @@ impl KafkaBroker {
         if existing.is_some() || !allow_create || !self.context.config.kafka.auto_create_topics {
             return existing;
         }
+
         let spec = CreatableTopic { name: name.to_string(), num_partitions: -1, ..Default::default() };
         let record = caller.begin_change(format!("CreateTopics {name:.255} (automatic)"));
         match record.around(create_topic(self, &spec, false)).await {
@@ -76,6 +77,7 @@ async fn create_topic(
         }
         partitions = spec.assignments.len() as i32;
     }
+
     if partitions == -1 {
         partitions = config.topic_partitions;
     }
@@ -87,11 +89,13 @@ async fn create_topic(
         let text = "replication factor must be 1 or -1; replication is not configurable per topic";
         return Err((ErrorCode::InvalidReplicationFactor, text.to_string()));
     }
+
     let mut settings = Settings::default();
     for config in &spec.configs {
         let set = settings.set(&config.name, config.value.as_deref());
         set.map_err(|text| (ErrorCode::InvalidConfig, text))?;
     }
+
     let _changing = broker.admin_lock.lock().await;
     let mut id = new_id();
     if broker.topics.named(&spec.name).is_some() {
@@ -105,14 +109,17 @@ async fn create_topic(
         let text = format!("Topic '{}' is being deleted.", spec.name);
         return Err((ErrorCode::TopicAlreadyExists, text));
     }
+
     while broker.topics.collides("", &id) {
         id = new_id();
     }
+
     let content = Content::Log { client_created: true };
     let topic = Topic::new(&spec.name, id, partitions, content, settings.clone());
     if validate_only {
         return Ok(Arc::new(topic));
     }
+
     let call = TopicCreate { name: spec.name.clone(), id, partitions, configs: settings.to_json() };
     system::call(&broker.context.router, Some(0), call).await.map_err(|error| call_error(&error))?;
     Ok(broker.topics.put(topic))
@@ -134,6 +141,7 @@ pub(crate) async fn create(broker: &Arc<KafkaBroker>, request: CreateTopicsReque
     for topic in request.topics.iter() {
         *counts.entry(&topic.name).or_default() += 1;
     }
+
     for spec in &request.topics {
         let is_duplicate = counts[spec.name.as_str()] > 1;
         let created = if is_duplicate {
@@ -144,6 +152,7 @@ pub(crate) async fn create(broker: &Arc<KafkaBroker>, request: CreateTopicsReque
         } else {
             create_topic(broker, spec, request.validate_only).await
         };
+
         let name = spec.name.clone();
         topics.push(match created {
             Ok(topic) => CreatableTopicResult {
@@ -160,6 +169,7 @@ pub(crate) async fn create(broker: &Arc<KafkaBroker>, request: CreateTopicsReque
             }
         });
     }
+
     CreateTopicsResponse { throttle_time_ms: 0, topics }
 }
 
@@ -175,6 +185,7 @@ fn topic_configs(topic: &Topic) -> Vec<CreatableTopicConfigs> {
             is_sensitive: false,
         }
     });
+
     configs.collect()
 }
 
@@ -206,6 +217,7 @@ pub(crate) async fn delete(
                 broker.topics.with_id(&id).ok_or((ErrorCode::UnknownTopicId, text))
             }
         };
+
         let (name, topic_id, result) = match found {
             Ok(topic) => (Some(topic.name.clone()), topic.id, remove(broker, &topic).await),
             Err(error) => (name, id, Err(error)),
@@ -216,6 +228,7 @@ pub(crate) async fn delete(
         };
         responses.push(DeletableTopicResult { name, topic_id, error, error_message });
     }
+
     DeleteTopicsResponse { throttle_time_ms: 0, responses }
 }
 
@@ -227,6 +240,7 @@ async fn remove(broker: &Arc<KafkaBroker>, topic: &Arc<Topic>) -> Result<(), Adm
         // name always produces the "unknown topic" error.
         return find_topic(broker, "").map(drop);
     }
+
     removal::remove(broker, topic).await.map_err(|error| call_error(&error))
 }
 
@@ -243,6 +257,7 @@ pub(crate) async fn create_partitions(
         };
         results.push(CreatePartitionsTopicResult { name: requested.name, error, error_message });
     }
+
     CreatePartitionsResponse { throttle_time_ms: 0, results }
 }
 
@@ -261,9 +276,11 @@ async fn add_partitions(
         );
         return Err((ErrorCode::InvalidPartitions, text));
     }
+
     if validate_only {
         return Ok(());
     }
+
     let settings = topic.settings.read().clone();
     alter_topic(broker, &topic, count, settings).await
 }
@@ -283,6 +300,7 @@ pub(crate) async fn alter_topic(
         *topic.settings.write() = settings;
         return Ok(());
     }
+
     let content = Content::Log { client_created: true };
     broker.topics.put(Topic::new(&topic.name, topic.id, partitions, content, settings));
     Ok(())
@@ -304,8 +322,10 @@ pub(crate) async fn delete_records(
             let partition_index = part.partition_index;
             partitions.push(DeleteRecordsPartitionResult { partition_index, low_watermark, error });
         }
+
         topics.push(DeleteRecordsTopicResult { name: requested.name, partitions });
     }
+
     DeleteRecordsResponse { throttle_time_ms: 0, topics }
 }
 
@@ -316,6 +336,7 @@ async fn trim(broker: &Arc<KafkaBroker>, name: &str, part: i32, offset: i64) -> 
     if !matches!(topic.content, Content::Log { .. }) {
         return Err(ErrorCode::PolicyViolation);
     }
+
     let temporary = |_| ErrorCode::NotLeaderOrFollower;
     let (first, next) = offsets::bounds(broker, &topic, part).await.map_err(temporary)?;
     let offset = if offset == -1 { next } else { offset };
@@ -325,5 +346,6 @@ async fn trim(broker: &Arc<KafkaBroker>, name: &str, part: i32, offset: i64) -> 
     if offset <= first {
         return Ok(first);
     }
+
     crate::retention::trim(broker, &topic, part, offset, i64::MIN + 1, i64::MAX).await.map_err(temporary)
 }

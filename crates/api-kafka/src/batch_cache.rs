@@ -70,6 +70,7 @@ impl BatchCache {
             Some(previous) => state.bytes -= previous.weight(),
             None => state.order.push_back((key, base_offset)),
         }
+
         while state.bytes > BYTES_MAX {
             let (key, base_offset) = state.order.pop_front().expect("a non-empty cache has a queued key");
             let batches = state.partitions.get_mut(&key).expect("queued keys are cached");
@@ -95,7 +96,9 @@ mod tests {
             assert_eq!(cache.get((1, 2), n * 10 + 10), None);
             assert_eq!(cache.get((1, 3), n * 10), None);
         }
+
         assert_eq!(cache.get((1, 2), 0), None);
+
         let weight = (1 << 20) + OVERHEAD_BYTES;
         assert_eq!(cache.state.lock().bytes, BYTES_MAX / weight * weight);
         assert_eq!(cache.state.lock().order.len(), BYTES_MAX / weight);

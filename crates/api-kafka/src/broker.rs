@@ -60,11 +60,13 @@ impl KafkaBroker {
         let registry = context.router.registry();
         let topics = Topics::new(context.high_watermarks.clone());
         topics.declare(&registry, &context.data_config.get().topics, config.partitions)?;
+
         let catalog = registry.catalog();
         let exports = context.data_config.exports();
         let exported = exports.iter().filter(|export| !export.is_lake()).flat_map(|export| &export.streams);
         let exported =
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
+
         topics.add_export_errors(exported, context.config.partitions);
         let groups = Coordinator::new(&context.config.kafka);
         let broker = KafkaBroker {
@@ -81,11 +83,13 @@ impl KafkaBroker {
             removals: Removals::default(),
             is_closed: tokio::sync::watch::Sender::default(),
         };
+
         broker.load_topics().await.context("cannot load Kafka topics")?;
         broker.groups.load(&broker.context.router).await.context("cannot load consumer groups")?;
         let broker = Arc::new(broker);
         let dependent: Weak<dyn SchemaDependent> =
             Arc::downgrade(&(broker.clone() as Arc<dyn SchemaDependent>));
+
         broker.context.schema_changes.add_dependent(dependent);
         Ok(broker)
     }
@@ -123,6 +127,7 @@ impl KafkaBroker {
             let content = Content::Log { client_created: true };
             self.topics.put(Topic::new(&name, id, partitions, content, Settings::from_json(&configs)));
         }
+
         Ok(())
     }
 
@@ -144,12 +149,14 @@ impl KafkaBroker {
         if let Some(id) = self.producer_ids.lock().next() {
             return Ok(id);
         }
+
         let call = IdsAllocate { name: "producer id".to_string(), count: PRODUCER_ID_BLOCK_SIZE };
         let first = system::call(&self.context.router, Some(0), call).await?;
         let mut ids = self.producer_ids.lock();
         if ids.is_empty() {
             *ids = first..first + PRODUCER_ID_BLOCK_SIZE;
         }
+
         Ok(ids.next().expect("the ID range was just refilled"))
     }
 

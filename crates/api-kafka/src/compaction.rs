@@ -74,6 +74,7 @@ pub(crate) async fn compact(
     let mut key_bytes = 0;
     let mut offset = 0;
     let mut end = 0;
+
     loop {
         let (batches, next) = read(broker, topic, part, offset).await?;
         end = next.max(end);
@@ -95,8 +96,10 @@ pub(crate) async fn compact(
             };
             offload::when(stored.is_expensive(), scan).await;
         }
+
         offset = page_end;
     }
+
     let mut offset = 0;
     let mut removed = 0;
     loop {
@@ -108,9 +111,11 @@ pub(crate) async fn compact(
                 let Some(key_offset) = record.key.as_ref().and_then(|key| latest.get(key)) else {
                     return true;
                 };
+
                 let is_last = *key_offset == stored.offset(record);
                 time_ms >= before_ms || is_last && (record.value.is_some() || time_ms >= deleted_before_ms)
             };
+
             // Batches that cannot be decoded are left unchanged.
             let rewrite = async { retain(&stored.batch, limits::KAFKA_PLAIN_BYTES_MAX, is_needed) };
             let retained = match offload::when(stored.is_expensive(), rewrite).await {
@@ -118,14 +123,17 @@ pub(crate) async fn compact(
                 Ok(Retained::Nothing) => Bytes::new(),
                 Ok(Retained::All) | Err(_) => continue,
             };
+
             let count =
                 Batches::new(retained.clone()).next().and_then(Result::ok).map_or(0, |b| b.head.record_count);
             let topic = topic.number();
             let next_offset = stored.next_offset();
             let call = LogReplace { topic, part, next_offset, batch: retained };
+
             system::call(&broker.context.router, Some(broker.data_partition(part)), call).await?;
             removed += (stored.batch.head.record_count - count) as u64;
         }
+
         offset = page_end;
     }
 }

@@ -60,6 +60,7 @@ fn describe_one(broker: &KafkaBroker, requested: &DescribeConfigsResource) -> De
         resource_name: requested.resource_name.clone(),
         ..DescribeConfigsResult::default()
     };
+
     match requested.resource_type {
         resource::TOPIC => match broker.topics.named(&requested.resource_name) {
             Some(topic) => {
@@ -103,6 +104,7 @@ fn describe_one(broker: &KafkaBroker, requested: &DescribeConfigsResource) -> De
                 Some("unsupported resource; only topics and this broker can be described".to_string());
         }
     }
+
     result
 }
 
@@ -149,11 +151,13 @@ async fn alter_one(
         let text = "only topic settings can be altered; change broker settings in the configuration file";
         return Err((ErrorCode::InvalidRequest, text.to_string()));
     }
+
     let unknown = || {
         let known = broker.topics.all();
         let hint = did_you_mean(name, known.iter().map(|topic| topic.name.as_str()));
         (ErrorCode::UnknownTopicOrPartition, format!("topic '{name}' does not exist{hint}"))
     };
+
     let topic = broker.topics.named(name).ok_or_else(unknown)?;
     let mut settings = if from_default { Settings::default() } else { topic.settings.read().clone() };
     for change in changes {
@@ -168,12 +172,15 @@ async fn alter_one(
                 return Err((ErrorCode::InvalidRequest, format!("unknown configuration operation {other}")));
             }
         };
+
         let set = settings.set(&change.name, value.as_deref());
         set.map_err(|text| (ErrorCode::InvalidConfig, text))?;
     }
+
     if validate_only {
         return Ok(());
     }
+
     admin::alter_topic(broker, &topic, topic.partitions, settings).await
 }
 
@@ -195,12 +202,14 @@ pub(crate) async fn alter(
             value: config.value,
             operation: operation::SET,
         };
+
         let changes = requested.configs.into_iter().map(change).collect();
         let target = (requested.resource_type, requested.resource_name.as_str());
         let result = alter_one(broker, target, true, changes, request.validate_only).await;
         let (error, error_message) = error_fields(result);
         let resource_type = requested.resource_type;
         let resource_name = requested.resource_name;
+
         responses.push(alter_configs::AlterConfigsResourceResponse {
             error,
             error_message,
@@ -208,6 +217,7 @@ pub(crate) async fn alter(
             resource_name,
         });
     }
+
     alter_configs::AlterConfigsResponse { throttle_time_ms: 0, responses }
 }
 
@@ -222,12 +232,14 @@ pub(crate) async fn alter_incrementally(
             value: config.value,
             operation: config.config_operation,
         };
+
         let changes = requested.configs.into_iter().map(change).collect();
         let target = (requested.resource_type, requested.resource_name.as_str());
         let result = alter_one(broker, target, false, changes, request.validate_only).await;
         let (error, error_message) = error_fields(result);
         let resource_type = requested.resource_type;
         let resource_name = requested.resource_name;
+
         responses.push(incremental_alter_configs::AlterConfigsResourceResponse {
             error,
             error_message,
@@ -235,6 +247,7 @@ pub(crate) async fn alter_incrementally(
             resource_name,
         });
     }
+
     incremental_alter_configs::IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses }
 }
 
@@ -266,10 +279,12 @@ async fn sizes(
             *sizes.entry((log.topic, log.part)).or_insert(0) += log.bytes;
         }
     }
+
     let mut requested = BTreeMap::<&str, BTreeSet<i32>>::new();
     for topic in request.topics.iter().flatten() {
         requested.entry(&topic.topic).or_default().extend(&topic.partitions);
     }
+
     let is_requested = |name: &str, part: i32| {
         request.topics.is_none() || requested.get(name).is_some_and(|parts| parts.contains(&part))
     };
@@ -281,7 +296,9 @@ async fn sizes(
             partition_size: size_of(partition_index),
             ..DescribeLogDirsPartition::default()
         };
+
         DescribeLogDirsTopic { name: topic.name.clone(), partitions: parts.map(partition).collect() }
     });
+
     Ok(topics.filter(|topic| !topic.partitions.is_empty()).collect())
 }

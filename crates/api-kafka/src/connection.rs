@@ -82,6 +82,7 @@ pub(crate) async fn run(client: Client, broker: Arc<KafkaBroker>) -> io::Result<
         Some((host, port)) => Address { host: host.to_string(), port },
         None => Address { host: local.ip().to_string(), port: local.port() },
     };
+
     let (login, caller) = Login::new(&broker.context.security, &identity);
     // The slot stays occupied until the last response is sent.
     let slot = Arc::new(slot);
@@ -94,6 +95,7 @@ pub(crate) async fn run(client: Client, broker: Arc<KafkaBroker>) -> io::Result<
         disconnect,
         is_producer: false,
     };
+
     let (responses, outgoing) = channel(limits::KAFKA_REQUESTS_MAX);
     // Dropping the `JoinSet` aborts the writer, so it cannot outlive this task.
     let mut writer = tokio::task::JoinSet::new();
@@ -103,29 +105,35 @@ pub(crate) async fn run(client: Client, broker: Arc<KafkaBroker>) -> io::Result<
         broker.context.memory_pool.clone(),
         slot.clone(),
     )));
+
     let serve = async {
         let outcome = read_requests(&mut read, &mut session, &responses).await;
         if session.is_producer {
             pause_before_close(&responses);
         }
+
         drop(responses);
         // Producers need their pending responses, or they would resend committed records. Other clients can
         // safely retry on the new leader immediately.
         if broker.is_closed() && !session.is_producer {
             return outcome;
         }
+
         // A client that has closed only its write half still gets its pending responses.
         let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
         let _ = tokio::time::timeout(stall_max, writer.join_next()).await;
         if broker.is_closed() {
             let _ = discard_rest(&mut read).await;
         }
+
         outcome
     };
+
     let drain_deadline = async {
         broker.closed().await;
         tokio::time::sleep(DRAIN_TIMEOUT).await;
     };
+
     tokio::select! {
         outcome = serve => outcome,
         () = drain_deadline => Ok(()),
@@ -138,6 +146,7 @@ fn pause_before_close(responses: &Sender<PendingResponse>) {
         tokio::time::sleep(Duration::from_millis(50)).await;
         Out::default()
     };
+
     // If the queue is full, the writer is not about to close the connection anyway.
     let _ = responses.try_send((Disposition::Later(Box::pin(pause)), None));
 }
@@ -154,6 +163,7 @@ async fn read_requests(
     let pool = &broker.context.memory_pool;
     let login_deadline = clock::now() + Duration::from_millis(limits::LOGIN_MAX_MS);
     let mut closed = pin!(broker.closed());
+
     // Start with a tiny buffer, so that silent clients use little memory.
     let mut buffer = BytesMut::with_capacity(size_of::<i32>());
     let first_deadline = (!session.login.is_done()).then_some(login_deadline);
@@ -164,6 +174,7 @@ async fn read_requests(
     if first_bytes == 0 {
         return Ok(());
     }
+
     loop {
         let login_deadline = (!session.login.is_done()).then_some(login_deadline);
         let next = tokio::select! {
@@ -171,6 +182,7 @@ async fn read_requests(
             () = &mut closed => None,
             next = read_frame(read, &mut buffer, pool, &window, session.frame_bytes_max(), login_deadline) => next?,
         };
+
         let Some((frame, mut admission)) = next else { return Ok(()) };
         let disposition = begin(session, frame, &mut admission.memory).await?;
         let is_last = matches!(disposition, Disposition::Last(_));
@@ -193,6 +205,7 @@ async fn read_frame(
         Some(_) => (pool.unauthenticated_reservation(), LOGIN_READ_BYTES),
         None => (pool.reservation(), limits::READ_BYTES),
     };
+
     // Wait for data before reserving memory, so that a length prefix alone cannot exhaust the pool.
     let (frame, length) = loop {
         let length = length(buffer).unwrap_or(0) as usize;
@@ -207,6 +220,7 @@ async fn read_frame(
             return Ok(None);
         }
     };
+
     let window = window.clone().acquire_many_owned(length as u32).await.map_err(io::Error::other)?;
     memory.resize(length).await?;
     let frame = match frame {
@@ -215,6 +229,7 @@ async fn read_frame(
             .await?
             .freeze(),
     };
+
     Ok(Some((frame, Admission { memory, _window: window })))
 }
 
@@ -233,6 +248,7 @@ async fn begin(session: &mut Session, frame: Bytes, memory: &mut Reservation) ->
     if session.login.takes_raw_tokens() {
         return Ok(session.login_token(&frame).await);
     }
+
     let invalid_data =
         |error: &dyn std::fmt::Display| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
     match offload::when(frame.len() > limits::KAFKA_INLINE_PLAIN_BYTES_MAX, async { read_header(frame) })
@@ -264,9 +280,11 @@ fn take_frame(buffer: &mut BytesMut, bytes_max: usize) -> io::Result<Option<Byte
             format!("invalid frame length {declared}; expected 0 to {bytes_max}{}", protocol_hint(buffer));
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     };
+
     if buffer.len() < 4 + length {
         return Ok(None);
     }
+
     buffer.advance(4);
     Ok(Some(buffer.split_to(length).freeze()))
 }
@@ -275,10 +293,12 @@ fn take_frame(buffer: &mut BytesMut, bytes_max: usize) -> io::Result<Option<Byte
 fn protocol_hint(buffer: &[u8]) -> &'static str {
     /// The start of a handshake record in any TLS version.
     const TLS: &[u8] = &[0x16, 3];
+
     let begins_with = |word: &[u8]| buffer.starts_with(word);
     if begins_with(TLS) {
         return " (the client is using TLS, which requires a [tls] section on the server)";
     }
+
     let is_http = [&b"GET "[..], b"POST", b"HEAD", b"PUT ", b"OPTI"].into_iter().any(begins_with);
     if is_http { " (the client is using HTTP; connect to listen.http instead)" } else { "" }
 }
@@ -298,6 +318,7 @@ async fn write_responses(
             Err(_) if out.is_empty() => outgoing.recv().await,
             Err(_) => None,
         };
+
         let mut is_last = false;
         let (next, admission) = next.unzip();
         match next {
@@ -316,6 +337,7 @@ async fn write_responses(
             None if out.is_empty() => return drop(write.shutdown().await),
             None => {}
         }
+
         drop(admission);
         if let Err(error) = unsent.try_resize(out.len()) {
             slot.refuse(Reason::Memory, &error.to_string());
@@ -324,6 +346,7 @@ async fn write_responses(
         if out.len() < WRITE_BYTES && !is_last && !outgoing.is_empty() {
             continue;
         }
+
         let is_sent = flush(&mut write, std::mem::take(&mut out), stall_max).await;
         unsent.force_resize(0);
         if is_last {
@@ -331,6 +354,7 @@ async fn write_responses(
             // connection, which can discard data that was already sent.
             tokio::time::sleep(FAILURE_DELAY).await;
         }
+
         if !is_sent || is_last {
             let _ = write.shutdown().await;
             return;
@@ -343,6 +367,7 @@ async fn flush(write: &mut (impl AsyncWrite + Unpin), out: Out, timeout: Duratio
     if out.is_empty() {
         return true;
     }
+
     let written = async {
         write.write_all_buf(&mut out.into_parts()).await?;
         write.flush().await

@@ -14,9 +14,11 @@ impl KafkaBroker {
         let (mut committed, mut omitted) = self.committed().await?;
         let mut capacity = limits::KAFKA_LAGS_MAX;
         truncate_to_capacity(&mut committed, &mut capacity, &mut omitted);
+
         let members = self.groups.members().into_iter();
         let mut groups: Vec<_> = members.map(|(group, members)| GroupStats { group, members }).collect();
         truncate_to_capacity(&mut groups, &mut capacity, &mut omitted);
+
         // Read the end offsets after the committed offsets, so that no group appears to be past the end.
         let partitions = self.topic_partitions(&committed);
         omitted += partitions.len().saturating_sub(limits::KAFKA_LAGS_MAX) as u64;
@@ -26,6 +28,7 @@ impl KafkaBroker {
             partition: *part,
             offset: self.high_watermark(topic, *part),
         };
+
         let mut ends: Vec<End> = partitions.iter().map(end_of).collect();
         ends.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         for commit in &mut committed {
@@ -34,6 +37,7 @@ impl KafkaBroker {
             // Clients can commit arbitrary offsets.
             commit.lag = end.map(|end| (ends[end].offset - commit.offset.max(0)).max(0));
         }
+
         truncate_to_capacity(&mut ends, &mut capacity, &mut omitted);
         Ok(ConsumerLag { groups, committed, ends, left_out: omitted })
     }
@@ -50,6 +54,7 @@ impl KafkaBroker {
         let mut results = calls.run().await?;
         let mut committed = Vec::new();
         let mut unread = 0;
+
         for handle in handles {
             let page = results.take(handle)?;
             unread += page.count.saturating_sub(page.offsets.len() as u64);
@@ -61,6 +66,7 @@ impl KafkaBroker {
             };
             committed.extend(commits.filter(exists));
         }
+
         committed.sort_by(|a, b| (&a.group, &a.topic, a.partition).cmp(&(&b.group, &b.topic, b.partition)));
         Ok((committed, unread))
     }
@@ -73,6 +79,7 @@ impl KafkaBroker {
         let all = all.flat_map(|topic| (0..topic.partitions).map(move |part| (topic.clone(), part)));
         let (mut first, rest): (Vec<_>, Vec<_>) =
             all.partition(|(topic, part)| consumed.contains(&(topic.name.as_str(), *part)));
+
         first.extend(rest);
         first
     }

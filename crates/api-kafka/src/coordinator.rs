@@ -102,16 +102,19 @@ impl Coordinator {
                     self.record_commit(&group);
                     continue;
                 };
+
                 if let Err(error) = self.with_groups(|groups| groups.restore(&group, &state, now_ms())) {
                     // Its members detect this on their next heartbeat and rejoin.
                     tracing::error!(group, %error, "cannot restore consumer group");
                     continue;
                 }
+
                 // If an empty group has no `empty_since_us` yet, start its retention period now.
                 let has_members = self.with_groups(|groups| groups.has_members(&group));
                 if !has_members && empty_since_us.is_none() {
                     let call = GroupSave { group: group.clone(), state: Some(state), has_members };
                     let stored = system::call(router, None, call).await;
+
                     // A failure only delays the group's expiration.
                     stored.unwrap_or_else(
                         |error| tracing::debug!(group, %error, "cannot mark consumer group as empty"),
@@ -119,6 +122,7 @@ impl Coordinator {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -131,6 +135,7 @@ impl Coordinator {
         if groups.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms < before_ms) {
             self.earlier_deadline.notify_one();
         }
+
         for effect in groups.drain() {
             match effect {
                 Effect::Joined { waiter, result } => self.respond(waiter, GroupResponse::Joined(result)),
@@ -145,6 +150,7 @@ impl Coordinator {
                 }
             }
         }
+
         result
     }
 
@@ -175,6 +181,7 @@ impl Coordinator {
                 let _ = tokio::time::timeout(wait, self.earlier_deadline.notified()).await;
             }
         };
+
         let persisting = async {
             while let Some(Change { group, number, state, has_members }) = pending_changes.recv().await {
                 let name = group.clone();
@@ -183,6 +190,7 @@ impl Coordinator {
                 if let Err(error) = &stored {
                     tracing::warn!(group, %error, "cannot persist consumer group change");
                 }
+
                 self.with_groups(|groups| groups.persisted(&group, number, stored.is_ok(), now_ms()));
             }
         };

@@ -60,11 +60,13 @@ pub(crate) async fn begin(
         security.reject_login(caller.name().unwrap_or_default(), caller.origin, "request has no credentials");
         return Err(invalid_data(format!("received {} before authentication", head.api.name())));
     }
+
     if head.api == ApiKey::Produce && !head.api.served().contains(head.version) {
         // Old versions are advertised only because some clients check for them. Those clients never send
         // them.
         return Err(invalid_data(format!("Produce version {} is not supported", head.version)));
     }
+
     let (request, is_large) = decode(head.api, &body, memory).await?;
     Ok(match request {
         Request::SaslHandshake(request) => {
@@ -81,6 +83,7 @@ pub(crate) async fn begin(
             let produced =
                 offload::when(is_large, Box::pin(produce::start(&session.broker, &session.caller, request)))
                     .await;
+
             Disposition::Later(Box::pin(offload::when(is_large, async move {
                 match produced.response().await {
                     Some(response) => encode_or_empty(&head, response.into()),
@@ -107,14 +110,17 @@ pub(crate) async fn begin(
                         response
                     }
                 };
+
                 encode_or_empty(&head, response)
             });
+
             let respond = offload::when(is_large || scans_state(api), respond);
             let broker = session.broker.clone();
             Disposition::Later(Box::pin(async move {
                 if changes_group(api) {
                     return broker.groups.on_own_thread(respond).await.unwrap_or_default();
                 }
+
                 tokio::select! {
                     biased;
                     response = respond => response,
@@ -134,6 +140,7 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
         ApiKey::DescribeConfigs | ApiKey::CreateTopics => (NETWORK_THREAD_BYTES_MAX, 4096),
         _ => (NETWORK_THREAD_BYTES_MAX, 512),
     };
+
     let is_long = body.left() > inline_bytes;
     let frame_bytes = memory.bytes();
     loop {
@@ -142,6 +149,7 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
         let request = request.map_err(|error| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{}: {error}", api.name()))
         })?;
+
         // Strings are copied into the request, and often into the response.
         let needed = frame_bytes + 2 * reader.string_bytes() + element_bytes * reader.elements();
         if memory.try_resize(needed).is_ok() {
@@ -149,6 +157,7 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
                 || reader.string_bytes() > NETWORK_THREAD_BYTES_MAX;
             return Ok((request, is_large));
         }
+
         // The reservation does not cover the decoded request, so drop the request while waiting for memory
         // and decode it again afterward.
         drop(request);
@@ -262,6 +271,7 @@ async fn init_producer_id(broker: &KafkaBroker, request: InitProducerIdRequest) 
     if request.transactional_id.is_some() {
         return failed(ErrorCode::TransactionalIdAuthorizationFailed);
     }
+
     match broker.producer_id().await {
         Ok(producer_id) => InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() },
         Err(_) => failed(ErrorCode::CoordinatorNotAvailable),

@@ -71,6 +71,7 @@ pub(crate) async fn handle(
     if parts > PARTS_MAX {
         return FetchResponse { error: ErrorCode::InvalidRequest, ..FetchResponse::default() };
     }
+
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let deadline = clock::now() + wait;
     let mut caller = caller.clone();
@@ -78,18 +79,22 @@ pub(crate) async fn handle(
         caller.refresh();
         let mut fetches = resolve_partitions(broker, &caller, &request, uses_topic_ids);
         let topics: Vec<Arc<Topic>> = distinct_topics(&fetches);
+
         // Subscribe before reading, so that no append is missed.
         let mut notifications: Vec<_> = topics.iter().map(|topic| Box::pin(appended(topic))).collect();
         notifications.iter_mut().for_each(|appended| _ = appended.as_mut().enable());
+
         // Another thread may have deleted a topic just before the subscription.
         if topics.iter().any(|topic| broker.topics.with_id(&topic.id).is_none()) {
             notifications.clear();
         }
+
         let mut memory = broker.context.memory_pool.reservation();
         read(broker, &mut fetches, request.max_bytes, &mut memory).await;
         if caller.is_revoked() {
             continue;
         }
+
         let (bytes, is_final) = summarize(&fetches);
         memory.force_resize(bytes);
         let remaining = deadline.saturating_duration_since(clock::now());
@@ -100,6 +105,7 @@ pub(crate) async fn handle(
         {
             return response(request, fetches);
         }
+
         tokio::select! {
             biased;
             () = caller.revoked() => {}
@@ -138,6 +144,7 @@ fn resolve_partitions(
         } else {
             broker.topics.named(&requested.topic)
         };
+
         let access = topic.as_ref().map(|topic| access::mask(broker, caller, topic)).transpose();
         let is_denied = access.is_err();
         let mask = access.ok().flatten().flatten().map(Arc::new);
@@ -152,6 +159,7 @@ fn resolve_partitions(
                 Some(_) if part.current_leader_epoch > LEADER_EPOCH => Some(ErrorCode::UnknownLeaderEpoch),
                 Some(_) => None,
             };
+
             let data = error.map(|error| failed(part.partition, error));
             fetches.push(PartitionFetch {
                 topic: topic.clone(),
@@ -161,6 +169,7 @@ fn resolve_partitions(
             });
         }
     }
+
     fetches
 }
 
@@ -213,17 +222,20 @@ async fn read(
 ) {
     let bytes = (bytes_max.max(0) as usize).min(limits::KAFKA_FETCH_BYTES_MAX);
     let mut budget = Budget { bytes, encode_bytes_left: ENCODED_BYTES_MAX };
+
     // Rotate the starting partition, so that the last ones in the request do not starve.
     let count = fetches.len();
     let start_index = broker.batch_cache.next_start_index(fetches.len());
     let mut order: Vec<usize> = (0..count).map(|index| (index + start_index) % count).collect();
     order.retain(|&index| !at_end(broker, &mut fetches[index]));
+
     let mut is_first = true;
     // When memory is short, the response has one batch, or none.
     if !order.is_empty() && memory.try_resize(bytes + BATCH_BYTES_MAX).is_err() {
         is_first = memory.resize(BATCH_BYTES_MAX).await.is_ok();
         budget.bytes = if is_first { bytes.min(BATCH_BYTES) } else { 0 };
     }
+
     let mut order = order.into_iter().peekable();
     while order.peek().is_some() && (is_first || budget.bytes > 0) {
         let mut calls = SystemCalls::new(&broker.context.router);
@@ -238,8 +250,10 @@ async fn read(
                 planned_bytes += byte_limit;
             }
         }
+
         finish(broker, fetches, calls, sources, &mut budget).await;
     }
+
     for index in order {
         let fetch = &mut fetches[index];
         let part = fetch.request.partition;
@@ -258,6 +272,7 @@ fn at_end(broker: &KafkaBroker, fetch: &mut PartitionFetch) -> bool {
         let end = broker.high_watermark(topic, part);
         fetch.data = (end == offset).then(|| partition_data(part, end, Vec::new()));
     }
+
     fetch.data.is_some()
 }
 
@@ -279,17 +294,20 @@ async fn start(
                 fetch.data = Some(failed(part, ErrorCode::NotLeaderOrFollower));
                 return None;
             }
+
             let batches = if fetch.mask.is_some() {
                 Vec::new()
             } else {
                 cached_batches(broker, stream, part, offset, byte_limit)
             };
+
             if !batches.is_empty() {
                 let data = partition_data(part, broker.high_watermark(&topic, part), batches);
                 budget.bytes = budget.bytes.saturating_sub(bytes_of(&data));
                 fetch.data = Some(data);
                 return None;
             }
+
             let byte_limit = byte_limit.min(ENCODED_BYTES_MAX);
             (start_slice(broker, stream, &fetch.request, byte_limit).map(RecordSource::Rows), byte_limit)
         }
@@ -300,6 +318,7 @@ async fn start(
             (added.map(RecordSource::Log), byte_limit.max(BATCH_BYTES_MAX))
         }
     };
+
     match source {
         Ok(source) => Some((source, byte_limit)),
         Err(error) => {
@@ -336,6 +355,7 @@ async fn finish(
                 Err(error) => Err(error.clone().into()),
             },
         };
+
         let data = read.unwrap_or_else(|error| failed(fetch.request.partition, error_code(&error)));
         budget.bytes = budget.bytes.saturating_sub(bytes_of(&data));
         fetch.data = Some(data);
@@ -374,9 +394,11 @@ fn cached_batches(
         if bytes > bytes_max && !batches.is_empty() {
             break;
         }
+
         offset = cached.next_offset;
         batches.push(cached.batch);
     }
+
     batches
 }
 
@@ -388,6 +410,7 @@ fn start_slice(
 ) -> Result<stream_read::Pending, AdmissionError> {
     let stream = stream.table;
     let partition = broker.data_partition(request.partition);
+
     // A negative offset is reported as out of range after the read.
     let from = request.fetch_offset.max(0) as u64;
     stream_read::start(
@@ -409,6 +432,7 @@ fn log_data(request: &FetchPartition, page: LogPage) -> PartitionData {
     if let Some(error) = out_of_range(request, (first, next)) {
         return error;
     }
+
     let batches = page.batches.into_iter().map(|TopicBatch { base_offset, mut batch }| {
         set_log_position(&mut batch, base_offset, LEADER_EPOCH);
         batch.freeze()
@@ -427,6 +451,7 @@ async fn encode_rows(
     let (first, next) = slice.bounds();
     let first = first as i64;
     let next = next as i64;
+
     // An out-of-range error makes the consumer reset its offset, so a deposed leader must not send one.
     if request.fetch_offset > next && broker.prove_leadership(stream.table, request.partition).await.is_err()
     {
@@ -435,19 +460,23 @@ async fn encode_rows(
     if let Some(error) = out_of_range(request, (first, next)) {
         return error;
     }
+
     let encoder = stream.encoder().expect("schemas are registered before rows are read");
     let mut batches = Vec::new();
     let mut writer = BatchWriter::new();
     let mut key = Vec::new();
     let mut base_offset = request.fetch_offset;
     let mut rows = slice.rows();
+
     while *encode_bytes_left > 0
         && let Some((offset, time_us, row)) = rows.next()
     {
         assert_eq!(offset as i64, base_offset + i64::from(writer.count()), "offsets must be consecutive");
+
         let masked = mask.as_ref().map(|mask| mask.row(row));
         let row = masked.as_ref().map_or(row, |masked| masked.as_ref());
         key.clear();
+
         let has_key = encoder.key(row, &mut key);
         let timestamp_ms = time_us.div_euclid(1000);
         writer.push_with(timestamp_ms, has_key.then_some(&key), |out| encoder.value(row, out));
@@ -456,17 +485,20 @@ async fn encode_rows(
             let bytes = writer.bytes();
             writer.reserve((bytes * rows.len()).min(BATCH_BYTES.min(*encode_bytes_left) + bytes));
         }
+
         if writer.bytes() >= BATCH_BYTES.min(*encode_bytes_left) || rows.len() == 0 {
             let yields_before = yield_count(*encode_bytes_left);
             *encode_bytes_left = encode_bytes_left.saturating_sub(writer.bytes());
             let full = std::mem::take(&mut writer);
             let next_offset = base_offset + i64::from(full.count());
             let mut batch = full.finish(Compression::None, None).expect("an uncompressed batch cannot fail");
+
             set_log_position(&mut batch, base_offset, LEADER_EPOCH);
             let cached = CachedBatch { next_offset, batch: batch.into() };
             if mask.is_none() {
                 broker.batch_cache.put((stream.serial, request.partition), base_offset, cached.clone());
             }
+
             base_offset = next_offset;
             batches.push(cached.batch);
             if yield_count(*encode_bytes_left) > yields_before {
@@ -474,6 +506,7 @@ async fn encode_rows(
             }
         }
     }
+
     PartitionData { log_start_offset: first, ..partition_data(request.partition, next, batches) }
 }
 
@@ -493,5 +526,6 @@ fn response(request: FetchRequest, fetches: Vec<PartitionFetch>) -> FetchRespons
             .map(|fetch| fetch.data.expect("`read` sets a result for every partition"))
             .collect(),
     });
+
     FetchResponse { responses: responses.collect(), ..FetchResponse::default() }
 }

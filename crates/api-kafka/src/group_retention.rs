@@ -31,6 +31,7 @@ impl GroupRetention {
             retention_us: retention.as_micros() as i64,
             unused_retention_us: JOIN_GRACE.as_micros() as i64,
         };
+
         let results = system::call_each(&broker.context.router, call).await?;
         let mut outcome = Ok(());
         for (result, after) in results.into_iter().zip(&mut self.after) {
@@ -43,6 +44,7 @@ impl GroupRetention {
                 *after = expired.last.unwrap_or_default();
             }));
         }
+
         outcome
     }
 }

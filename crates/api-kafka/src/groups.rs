@@ -53,10 +53,12 @@ pub(crate) async fn join(
         protocol_name: None,
         ..JoinGroupResponse::default()
     };
+
     // Members outlive their connections, so nothing else bounds their total size.
     if member_id.is_empty() && broker.context.memory_pool.is_exhausted() {
         return failed(ErrorCode::CoordinatorNotAvailable, member_id);
     }
+
     let join = JoinGroup {
         group: request.group_id,
         member_id: request.member_id,
@@ -73,6 +75,7 @@ pub(crate) async fn join(
         requires_known_member_id: version >= 4,
         supports_skip_assignment: version >= 9,
     };
+
     let suffix = u128::from(clock::entropy()) << 64 | u128::from(clock::entropy());
     let now_ms = now_ms();
     let response = broker.groups.wait(|groups, waiter| groups.join(join, suffix, waiter, now_ms)).await;
@@ -83,11 +86,13 @@ pub(crate) async fn join(
         }
         _ => return failed(ErrorCode::CoordinatorNotAvailable, member_id),
     };
+
     let members = joined.members.into_iter().map(|member| JoinGroupResponseMember {
         member_id: member.member_id,
         group_instance_id: member.instance_id,
         metadata: member.metadata,
     });
+
     JoinGroupResponse {
         generation_id: joined.generation,
         protocol_type: Some(joined.protocol_type),
@@ -114,6 +119,7 @@ pub(crate) async fn sync(broker: &KafkaBroker, request: SyncGroupRequest) -> Syn
             .map(|a| (a.member_id, retain(broker, &a.assignment)))
             .collect(),
     };
+
     let now_ms = now_ms();
     match broker.groups.wait(|groups, waiter| groups.sync(sync, waiter, now_ms)).await {
         Some(GroupResponse::Synced(Ok(synced))) => SyncGroupResponse {
@@ -136,6 +142,7 @@ pub(crate) async fn heartbeat(broker: &KafkaBroker, request: HeartbeatRequest) -
         member_id: request.member_id,
         instance_id: request.group_instance_id,
     };
+
     let now_ms = now_ms();
     let error = match broker.groups.wait(|groups, waiter| groups.heartbeat(&identity, waiter, now_ms)).await {
         Some(GroupResponse::Acknowledged(Ok(()))) => ErrorCode::None,
@@ -156,6 +163,7 @@ pub(crate) async fn leave(
     if leaving.len() > MEMBERS_MAX {
         return LeaveGroupResponse { error: ErrorCode::InvalidRequest, ..LeaveGroupResponse::default() };
     }
+
     let leaving = leaving
         .map(|member| LeavingMember { member_id: member.member_id, instance_id: member.group_instance_id })
         .collect();
@@ -167,6 +175,7 @@ pub(crate) async fn leave(
             return LeaveGroupResponse { error, ..LeaveGroupResponse::default() };
         }
     };
+
     let members = left.into_iter().map(|left| MemberResponse {
         error: left.result.err().map_or(ErrorCode::None, code),
         member_id: left.member_id,
@@ -177,6 +186,7 @@ pub(crate) async fn leave(
 
 pub(crate) fn list(broker: &KafkaBroker, request: &ListGroupsRequest) -> ListGroupsResponse {
     const CLASSIC: &str = "classic";
+
     let listed = broker.groups.with_groups(|groups| groups.list());
     let mut groups: Vec<ListedGroup> = listed
         .into_iter()
@@ -187,6 +197,7 @@ pub(crate) fn list(broker: &KafkaBroker, request: &ListGroupsRequest) -> ListGro
             group_type: CLASSIC.to_string(),
         })
         .collect();
+
     let sorted = groups.len();
     for group in broker.groups.with_offsets.lock().keys() {
         if groups[..sorted].binary_search_by(|known| known.group_id.cmp(group)).is_err() {
@@ -198,11 +209,13 @@ pub(crate) fn list(broker: &KafkaBroker, request: &ListGroupsRequest) -> ListGro
             });
         }
     }
+
     let [states, types] = [&request.states_filter, &request.types_filter]
         .map(|filter| BTreeSet::from_iter(filter.iter().map(|value| value.to_ascii_lowercase())));
     let matches = |filter: &BTreeSet<String>, value: &str| {
         filter.is_empty() || filter.contains(&value.to_ascii_lowercase())
     };
+
     groups.retain(|group| matches(&states, &group.group_state) && matches(&types, &group.group_type));
     ListGroupsResponse { throttle_time_ms: 0, error: ErrorCode::None, groups }
 }
@@ -217,6 +230,7 @@ pub(crate) fn describe(broker: &KafkaBroker, mut request: DescribeGroupsRequest)
             let group_state = if has_offsets { "Empty" } else { "Dead" }.to_string();
             return DescribedGroup { group_id, group_state, authorized_operations, ..Default::default() };
         };
+
         let members = group.members.into_iter().map(|member| DescribedGroupMember {
             member_id: member.member_id,
             group_instance_id: member.instance_id,
@@ -225,6 +239,7 @@ pub(crate) fn describe(broker: &KafkaBroker, mut request: DescribeGroupsRequest)
             member_metadata: member.metadata,
             member_assignment: member.assignment,
         });
+
         DescribedGroup {
             error: ErrorCode::None,
             group_id,
@@ -235,6 +250,7 @@ pub(crate) fn describe(broker: &KafkaBroker, mut request: DescribeGroupsRequest)
             authorized_operations,
         }
     };
+
     DescribeGroupsResponse { throttle_time_ms: 0, groups: request.groups.into_iter().map(describe).collect() }
 }
 
@@ -247,6 +263,7 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: DeleteGroupsRequest) -
         };
         results.push(DeletableGroupResult { group_id, error });
     }
+
     DeleteGroupsResponse { throttle_time_ms: 0, results }
 }
 
@@ -258,6 +275,7 @@ async fn delete_one(broker: &KafkaBroker, group: &str) -> Result<(), ErrorCode> 
         Err(GroupError::GroupIdNotFound) if has_offsets => {}
         Err(error) => return Err(code(error)),
     }
+
     let deleted = system::call(&broker.context.router, None, GroupDelete { group: group.to_string() }).await;
     deleted.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     broker.groups.record_group_deleted(group, last_commit);
@@ -281,6 +299,7 @@ pub(crate) async fn commit(
         offsets.into_iter().map(|offset| calls.add(None, &commit(offset))).collect();
     let handles = handles?;
     let mut results = calls.run().await?;
+
     handles.into_iter().try_for_each(|handle| results.take(handle))?;
     broker.groups.record_commit(group);
     Ok(())

@@ -87,6 +87,7 @@ impl<'a> IngestBatches<'a> {
             let is_needed = head.producer >= 0 || partition == head.home;
             (Target::Partition(partition), is_needed.then(|| IngestWriter::new(&head)))
         };
+
         let writers: Vec<_> = match kind {
             Kind::Multi => vec![(Target::All, Some(IngestWriter::new(&head)))],
             _ => (0..partitions).map(partition_writer).collect(),
@@ -103,6 +104,7 @@ impl<'a> IngestBatches<'a> {
         };
         let writer = writer.get_or_insert_with(|| IngestWriter::new(&self.head));
         let before = writer.bytes.len();
+
         writer.push(record);
         self.unreserved_bytes += writer.bytes.len() - before;
     }
@@ -119,6 +121,7 @@ impl<'a> IngestBatches<'a> {
 /// error lists the keyless records, so that the producer can resend the others.
 pub(crate) fn check_records(mut all: Records, compacts: bool) -> Result<(), ProduceError> {
     const TEXT: &str = "a compacted topic cannot accept a record without a key";
+
     let mut records = Vec::new();
     while let Some(record) = all.next_ref() {
         let record = record?;
@@ -126,9 +129,11 @@ pub(crate) fn check_records(mut all: Records, compacts: bool) -> Result<(), Prod
             records.push((record.offset_delta, TEXT.to_string()));
         }
     }
+
     if records.is_empty() {
         return Ok(());
     }
+
     Err(ProduceError { records, ..ProduceError::new(ErrorCode::InvalidRecord, TEXT) })
 }
 
@@ -150,10 +155,12 @@ impl Inbound<'_> {
         if !unknown_schemas.is_empty() {
             return Ok(AddOutcome::UnknownSchemas(unknown_schemas));
         }
+
         batches.reserve(budget).await?;
         calls.reserve(
             batches.writers.iter().flat_map(|(_, batch)| batch).map(|batch| batch.bytes.len()).sum(),
         );
+
         let mut handles = Vec::new();
         let mut offset_call_index = 0;
         for (target, batch) in batches.writers {
@@ -163,6 +170,7 @@ impl Inbound<'_> {
             }
             handles.push(calls.add_ingest_batch(self.procedure.procedure, target, &batch)?);
         }
+
         Ok(AddOutcome::Calls { handles, offset_call_index })
     }
 
@@ -202,6 +210,7 @@ impl Inbound<'_> {
         let mut headers = Vec::new();
         let first = records_before % limits::KAFKA_RECORDS_PER_YIELD + 1;
         let mut records = self.records.clone();
+
         for number in first.. {
             if number % limits::KAFKA_RECORDS_PER_YIELD == 0
                 || batches.unreserved_bytes > NETWORK_THREAD_BYTES_MAX
@@ -209,15 +218,18 @@ impl Inbound<'_> {
                 batches.reserve(budget).await?;
                 tokio::task::yield_now().await;
             }
+
             let Some(record) = records.next_ref().transpose()? else { break };
             set.clear();
             headers.clear();
+
             // A source field or a plaintext card number could appear anywhere in the record.
             // The key, value and headers are then not retained for a dead letter.
             for (key, value) in record.headers.iter().filter(|_| !is_secret) {
                 ingest_batch::put(&mut headers, Some(key));
                 ingest_batch::put(&mut headers, *value);
             }
+
             let (key, value) = if is_secret { (None, None) } else { (record.key, record.value) };
             let offset_delta = record.offset_delta;
             let timestamp_ms = self.batch.head.time_ms(record.timestamp_delta_ms);
@@ -231,6 +243,7 @@ impl Inbound<'_> {
                             let key = None;
                             let value = Some(&json[..]);
                             let headers = &[];
+
                             batches.push(&IngestRecord {
                                 partition,
                                 offset_delta,
@@ -241,11 +254,13 @@ impl Inbound<'_> {
                                 headers,
                             });
                         }
+
                         continue;
                     }
                     Err(error) => Err(error),
                 },
             };
+
             let read = match read {
                 Ok(()) => reader.partition_of(&set),
                 Err(DecodeError::UnknownSchema { id }) if !self.schemas_fetched => {
@@ -254,6 +269,7 @@ impl Inbound<'_> {
                 }
                 Err(error) => Err(reader.reason(&error)),
             };
+
             let (partition, call) = match &read {
                 Ok(partition) => (*partition, IngestCall::Parameters(&set)),
                 Err(reason) => {
@@ -263,12 +279,15 @@ impl Inbound<'_> {
                     (batches.head.home, IngestCall::Unreadable(reason))
                 }
             };
+
             let headers = &headers;
             batches.push(&IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers });
         }
+
         if !unknown_schemas.is_empty() || rejected.is_empty() {
             return Ok(unknown_schemas);
         }
+
         let text = format!("batch rejected because a record cannot be decoded: {}", rejected[0].1);
         Err(ProduceError { records: rejected, ..ProduceError::new(ErrorCode::InvalidRecord, text) })
     }
@@ -302,12 +321,14 @@ impl<'a> RecordReader<'a> {
     ) -> Result<RecordReader<'a>, ProduceError> {
         let registered = registry.get(topic.procedure);
         let procedure = &*registered.procedure;
+
         // A procedure that a deployment has just replaced has no policy, so fall back to the topic's policy.
         // The batch is rejected later in that case.
         let policy = registered.policy.as_deref().or(topic.policy.as_deref());
         if policy.is_some_and(Policy::has_tokens) && router.token_key().is_none() {
             return Err(ProduceError::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
         }
+
         let translating_policy = policy.filter(|policy| {
             policy.event.has_unstored_fields()
                 || policy.trigger.kafka.iter().any(|endpoint| !matches!(endpoint.format, Format::Json))
@@ -317,6 +338,7 @@ impl<'a> RecordReader<'a> {
             // After a replacement, this declares the new procedure, which may have more parameters.
             Some(declaration.partition.as_ref()?.parameter).filter(|it| *it < procedure.parameters.len())
         });
+
         Ok(RecordReader {
             router,
             procedure,
@@ -342,6 +364,7 @@ impl<'a> RecordReader<'a> {
         else {
             return self.decoder.decode(key, value, out);
         };
+
         let value =
             value.ok_or_else(|| DecodeError::Malformed { reason: "the record has no value".to_string() })?;
         let start = out.len();
@@ -356,6 +379,7 @@ impl<'a> RecordReader<'a> {
             json_event::read(json, inputs, parameters, policy.event.unknown_fields, out)
                 .map(|warning| warning.iter().for_each(|it| self.router.log_misspelling(policy, it)))
         };
+
         result.inspect_err(|_| out.truncate(start)).map_err(decode_error)
     }
 
@@ -366,6 +390,7 @@ impl<'a> RecordReader<'a> {
         if let Some(result) = checked.get(record_type) {
             return result.clone();
         }
+
         let result = self.decoder.declared_fields(record_type).iter().try_for_each(|fields| {
             let names = fields.names.iter().map(String::as_str);
             unknown_fields::check(policy.event.unknown_fields, inputs, &fields.parent, names)
@@ -412,6 +437,7 @@ impl<'a> RecordReader<'a> {
                 vec![set]
             }
         };
+
         let malformed = |reason| DecodeError::Malformed { reason };
         let event = |set: Vec<u8>| Ok((self.partition_of(&set).map_err(malformed)?, set));
         sets.into_iter().map(event).collect()
@@ -425,6 +451,7 @@ impl<'a> RecordReader<'a> {
         if procedure.kind == Kind::Anywhere {
             return Ok(self.home);
         }
+
         let target = router.target_of(procedure, set, None);
         let partition = target.and_then(|target| match (target, self.key_parameter) {
             (Target::Partition(partition), _) => Ok(partition),

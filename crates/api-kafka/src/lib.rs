@@ -81,11 +81,13 @@ impl KafkaPort {
                     schemas::register_all(&broker)
                 )
             };
+
             tokio::select! {
                 _ = background_tasks => {}
                 () = broker.closed() => {}
             }
         }));
+
         Ok(())
     }
 
@@ -115,6 +117,7 @@ impl KafkaPort {
         {
             return cluster.proxy(client.stream, leader, upstream).await;
         }
+
         match self.broker() {
             Some(broker) => connection::run(client, broker).await,
             None => Ok(()),

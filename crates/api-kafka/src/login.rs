@@ -83,6 +83,7 @@ impl Session {
         let context = &self.broker.context;
         let mut offered = context.config.kafka.mechanisms(context.config.is_encrypted());
         offered.retain(|_| !context.security.is_auth_disabled());
+
         let mechanisms = offered.iter().map(|mechanism| mechanism.name().to_string()).collect();
         let chosen = Mechanism::from_name(&request.mechanism).filter(|chosen| offered.contains(chosen));
         let error = match chosen {
@@ -97,6 +98,7 @@ impl Session {
                 ErrorCode::None
             }
         };
+
         SaslHandshakeResponse { error, mechanisms }
     }
 
@@ -110,6 +112,7 @@ impl Session {
         if let Some(end) = self.broker.recent_failures.delayed_until(self.slot.peer.ip()) {
             tokio::time::sleep_until(end.into()).await;
         }
+
         let Login::InProgress { exchange, .. } = &mut self.login else {
             let text = "SaslAuthenticate must be preceded by SaslHandshake".to_string();
             return SaslAuthenticateResponse {
@@ -118,6 +121,7 @@ impl Session {
                 ..SaslAuthenticateResponse::default()
             };
         };
+
         let security = &self.broker.context.security;
         let origin = self.caller.origin;
         let (step, outcome) = security.sasl_step(exchange, &request.auth_bytes.0, origin);
@@ -138,12 +142,14 @@ impl Session {
                     security.reject_login("", origin, "malformed or replayed SASL message");
                     LoginError::Credentials
                 });
+
                 // Do not log an unknown user name, because it is often a password typed into the wrong field.
                 let detail = if matches!(reason, SaslError::Credentials { .. }) {
                     error.to_string()
                 } else {
                     reason.to_string()
                 };
+
                 self.slot.refuse(Reason::Login, &detail);
                 SaslAuthenticateResponse {
                     error: ErrorCode::SaslAuthenticationFailed,
@@ -161,6 +167,7 @@ impl Session {
             self.authenticate(&SaslAuthenticateRequest { auth_bytes: Secret(token.clone()) }).await;
         let mut frame = (response.auth_bytes.len() as i32).to_be_bytes().to_vec();
         frame.extend_from_slice(&response.auth_bytes);
+
         if response.error.is_error() {
             Disposition::Last(Out::default())
         } else {

@@ -48,6 +48,7 @@ pub(crate) async fn handle(
     {
         topic.name.take_if(|name| name.is_empty());
     }
+
     let lists_all = match &request.topics {
         None => true,
         Some(topics) => topics.is_empty() && version == 0,
@@ -56,11 +57,13 @@ pub(crate) async fn handle(
     let brokers = brokers(broker, address);
     let nodes: Vec<i32> = brokers.iter().map(|node| node.node_id).collect();
     let mut topics = Vec::new();
+
     if lists_all {
         let mut all = broker.topics.all();
         all.retain(|topic| access::may_describe(broker, caller, &topic.name));
         topics.extend(all.iter().map(|topic| describe(topic, &nodes, with_operations)));
     }
+
     let mut requested = request.topics.unwrap_or_default();
     deduplicate(&mut requested, |topic| topic.name.clone().ok_or(topic.topic_id));
     for entry in requested {
@@ -96,6 +99,7 @@ pub(crate) async fn handle(
             },
         });
     }
+
     MetadataResponse {
         brokers,
         cluster_id: Some(broker.cluster_id()),
@@ -139,6 +143,7 @@ fn describe(topic: &Topic, nodes: &[i32], with_operations: bool) -> MetadataResp
         isr_nodes: nodes.to_vec(),
         offline_replicas: Vec::new(),
     };
+
     MetadataResponseTopic {
         error: ErrorCode::None,
         name: Some(topic.name.clone()),
@@ -160,6 +165,7 @@ pub(crate) fn describe_cluster(
         port,
         ..DescribeClusterBroker::default()
     };
+
     DescribeClusterResponse {
         cluster_id: broker.cluster_id(),
         controller_id: broker.node_id(),
@@ -181,6 +187,7 @@ pub(crate) fn find_coordinator(
     address: &Address,
 ) -> FindCoordinatorResponse {
     const GROUP: i8 = 0;
+
     let key_type = request.key_type;
     let coordinator = |key| match key_type {
         GROUP => Coordinator {
@@ -200,6 +207,7 @@ pub(crate) fn find_coordinator(
             error_message: Some("Kafka transactions are not supported".to_string()),
         },
     };
+
     let coordinators = request.into_keys(version).into_iter().map(coordinator).collect();
     FindCoordinatorResponse::new(version, coordinators)
 }

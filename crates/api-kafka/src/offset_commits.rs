@@ -38,11 +38,13 @@ pub(crate) async fn commit(broker: &KafkaBroker, request: OffsetCommitRequest) -
         member_id: request.member_id,
         instance_id: request.group_instance_id,
     };
+
     // Block topic deletion, so that a new topic with the same name cannot inherit these offsets.
     let _deletion_guard = broker.deletion_lock.read().await;
     let rejection = broker.groups.check_commit(&identity).err().map(code);
     let mut committed = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
+
     for topic in request.topics {
         let known = broker.topics.named(&topic.name);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -61,21 +63,26 @@ pub(crate) async fn commit(broker: &KafkaBroker, request: OffsetCommitRequest) -
                             leader_epoch: part.committed_leader_epoch,
                             metadata,
                         });
+
                         ErrorCode::None
                     }
                 }
                 _ => ErrorCode::UnknownTopicOrPartition,
             };
+
             let partition_index = part.partition_index;
             partitions.push(OffsetCommitResponsePartition { partition_index, error });
         }
+
         topics.push(OffsetCommitResponseTopic { name: topic.name, partitions });
     }
+
     if !committed.is_empty() && groups::commit(broker, &request.group_id, committed).await.is_err() {
         let all = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         all.filter(|part| part.error == ErrorCode::None)
             .for_each(|part| part.error = ErrorCode::CoordinatorNotAvailable);
     }
+
     OffsetCommitResponse { throttle_time_ms: 0, topics }
 }
 
@@ -90,6 +97,7 @@ pub(crate) async fn fetch(
     for group in requested {
         groups.push(fetch_group(broker, group.group_id, group.topics).await);
     }
+
     OffsetFetchResponse::new(version, groups)
 }
 
@@ -103,12 +111,14 @@ async fn fetch_group(
         let error = ErrorCode::CoordinatorNotAvailable;
         return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error };
     };
+
     let mut requested = topics.unwrap_or_else(|| committed_partitions(&broker.topics, &committed));
     let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
     for topic in &mut requested {
         let seen = seen.entry(topic.name.clone()).or_default();
         topic.partition_indexes.retain(|index| seen.insert(*index));
     }
+
     let by_partition: BTreeMap<_, _> =
         committed.iter().map(|committed| ((committed.topic.as_str(), committed.part), committed)).collect();
     let part_of = |name: &str, partition_index: i32| {
@@ -121,6 +131,7 @@ async fn fetch_group(
             error: ErrorCode::None,
         }
     };
+
     let topics = requested.into_iter().map(|topic| OffsetFetchResponseTopic {
         partitions: topic.partition_indexes.iter().map(|&index| part_of(&topic.name, index)).collect(),
         name: topic.name,
@@ -142,6 +153,7 @@ fn committed_partitions(topics: &Topics, committed: &[CommittedOffset]) -> Vec<O
             }
         }
     }
+
     all
 }
 
@@ -152,6 +164,7 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -
     let mut calls = SystemCalls::new(&broker.context.router);
     let mut handles = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
+
     for topic in request.topics {
         // Yield between topics, because each check parses the subscriptions of all members.
         tokio::task::yield_now().await;
@@ -161,6 +174,7 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -
             Ok(()) if broker.topics.named(&topic.name).is_none() => ErrorCode::UnknownTopicOrPartition,
             Ok(()) => ErrorCode::None,
         };
+
         let indexes = topic.partitions.iter().map(|part| part.partition_index);
         for index in indexes.clone().filter(|_| !error.is_error()) {
             let group = group.clone();
@@ -170,16 +184,19 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -
                 Err(_) => return failed(ErrorCode::CoordinatorNotAvailable),
             }
         }
+
         let partition = |partition_index| OffsetDeleteResponsePartition { partition_index, error };
         topics.push(OffsetDeleteResponseTopic {
             partitions: indexes.map(partition).collect(),
             name: topic.name,
         });
     }
+
     let deleted = match calls.run().await {
         Ok(mut results) => handles.into_iter().try_for_each(|handle| results.take(handle)),
         Err(error) => Err(error.into()),
     };
+
     match (deleted, groups::offsets(broker, group).await) {
         (Ok(()), Ok(remaining)) if remaining.is_empty() => {
             broker.groups.record_offsets_deleted(group, last_commit)
@@ -187,5 +204,6 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -
         (Ok(()), Ok(_)) => {}
         _ => return failed(ErrorCode::CoordinatorNotAvailable),
     }
+
     OffsetDeleteResponse { topics, ..OffsetDeleteResponse::default() }
 }

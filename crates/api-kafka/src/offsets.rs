@@ -49,8 +49,10 @@ pub(crate) async fn list(broker: &Arc<KafkaBroker>, request: ListOffsetsRequest)
         for part in requested.partitions {
             partitions.push(list_one(broker, topic.as_deref(), &part).await);
         }
+
         topics.push(ListOffsetsTopicResponse { name: requested.name, partitions });
     }
+
     ListOffsetsResponse { throttle_time_ms: 0, topics }
 }
 
@@ -64,6 +66,7 @@ async fn list_one(
     let Some(topic) = topic.filter(|topic| topic.has_partition(partition_index)) else {
         return failed(ErrorCode::UnknownTopicOrPartition);
     };
+
     match find(broker, topic, partition_index, requested.timestamp).await {
         Ok((offset, timestamp)) => ListOffsetsPartitionResponse {
             partition_index,
@@ -102,6 +105,7 @@ pub(crate) async fn bounds(broker: &KafkaBroker, topic: &Topic, part: i32) -> Re
         let (first, next) = stream_read::read(&broker.context.executors, empty_range).await?.bounds();
         return Ok((first as i64, next as i64));
     }
+
     let bounds = system::call(&broker.context.router, Some(partition), topic.log_bounds(part)).await?.bounds;
     Ok((bounds.first_offset, bounds.next_offset))
 }
@@ -119,6 +123,7 @@ async fn by_time(
             system::call(&broker.context.router, home, StreamTime { stream: stream.table, time_us }).await?;
         return Ok(found.map_or((-1, -1), |row| (row.offset as i64, row.time_us.div_euclid(1000))));
     }
+
     let page =
         system::call(&broker.context.router, home, LogFind { topic: topic.number(), part, time_us }).await?;
     let Some(found) = page.batches.into_iter().next() else { return Ok((-1, -1)) };
@@ -134,6 +139,7 @@ async fn latest(broker: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, 
     if first == next {
         return Ok((-1, -1));
     }
+
     if matches!(topic.content, Content::Stream(_)) {
         // Stream timestamps are monotonic, so use binary search.
         let mut low_ms = 0_i64;
@@ -145,8 +151,10 @@ async fn latest(broker: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, 
                 _ => low_ms = middle_ms,
             }
         }
+
         return Ok((next - 1, low_ms));
     }
+
     let mut offset = first;
     let mut best = (-1, -1);
     while offset < next {
@@ -157,11 +165,13 @@ async fn latest(broker: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, 
             let Some(Ok(batch)) = Batches::new(batch.freeze()).next() else { continue };
             offset = offset.max(base_offset + i64::from(batch.head.last_offset_delta) + 1);
             let max_ms = batch.head.max_timestamp_ms;
+
             // Yield before decompressing, because a page can hold a thousand batches that each expand to
             // megabytes.
             if max_ms > best.1 && batch.head.compression() != Ok(Compression::None) {
                 tokio::task::yield_now().await;
             }
+
             if max_ms > best.1
                 && let Some(found) =
                     find_in_batch(base_offset, batch.bytes, first, |time_ms| time_ms >= max_ms)
@@ -169,10 +179,12 @@ async fn latest(broker: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, 
                 best = found;
             }
         }
+
         if offset == before {
             break;
         }
     }
+
     Ok(best)
 }
 
@@ -207,10 +219,12 @@ pub(crate) async fn leader_epochs(
                 partitions.push(failed(ErrorCode::UnknownTopicOrPartition));
                 continue;
             };
+
             if part.current_leader_epoch > LEADER_EPOCH {
                 partitions.push(failed(ErrorCode::UnknownLeaderEpoch));
                 continue;
             }
+
             partitions.push(match bounds(broker, topic, part.partition).await {
                 Ok((_, next)) => EpochEndOffset {
                     error: ErrorCode::None,
@@ -221,7 +235,9 @@ pub(crate) async fn leader_epochs(
                 Err(_) => failed(ErrorCode::NotLeaderOrFollower),
             });
         }
+
         topics.push(OffsetForLeaderTopicResult { topic: requested.topic, partitions });
     }
+
     OffsetForLeaderEpochResponse { throttle_time_ms: 0, topics }
 }

@@ -100,6 +100,7 @@ impl From<RecordsError> for ProduceError {
             RecordsErrorKind::Compression => ErrorCode::UnsupportedCompressionType,
             RecordsErrorKind::TooLarge => ErrorCode::MessageTooLarge,
         };
+
         ProduceError::new(code, error.to_string())
     }
 }
@@ -114,6 +115,7 @@ impl From<&CallError> for ProduceError {
             _ if error.is_temporary() => ErrorCode::RequestTimedOut,
             _ => ErrorCode::UnknownServerError,
         };
+
         ProduceError::new(code, error.to_string())
     }
 }
@@ -134,12 +136,14 @@ pub(crate) async fn start(
     let received_us = clock::stopwatch_us();
     let mut budget = ProduceBudget::new(broker.context.memory_pool.reservation());
     let mut topics = Vec::with_capacity(request.topic_data.len());
+
     for data in request.topic_data {
         let access = access::check_write(broker, caller, &data.name);
         let topic = broker.get_or_create_topic(caller, &data.name, access.is_ok()).await;
         if let (Ok(()), Some(topic)) = (&access, &topic) {
             access::audit_write(broker, caller, topic);
         }
+
         let mut parts = Vec::with_capacity(data.partition_data.len());
         for part in data.partition_data {
             let index = part.index;
@@ -160,9 +164,11 @@ pub(crate) async fn start(
                     }
                 }
             };
+
             let outcome = outcome.unwrap_or_else(|mut rejection| {
                 let detail_bytes =
                     rejection.records.iter().map(|(_, reason)| size_of::<(i32, String)>() + reason.len());
+
                 // Omit the per-record errors if there is no memory for them. The batch is still rejected.
                 if budget.memory.try_grow(2 * detail_bytes.sum::<usize>()).is_err() {
                     rejection.records = Vec::new();
@@ -171,11 +177,14 @@ pub(crate) async fn start(
             });
             parts.push(PartitionProduce { index, outcome, spans });
         }
+
         topics.push((data.name, parts));
     }
+
     let thread = calls.thread_for_records();
     let results = calls.submit(thread).await;
     let latency = broker.context.latency.clone();
+
     PendingProduce {
         topics,
         results,
@@ -198,6 +207,7 @@ async fn add_partition_calls(
     if !topic.has_partition(data.index) {
         return Err(ProduceError::new(ErrorCode::UnknownTopicOrPartition, "partition does not exist"));
     }
+
     let batch = single_batch(data.records)?;
     let mut append_time_ms = None;
     let mut procedure_calls = 0;
@@ -216,6 +226,7 @@ async fn add_partition_calls(
                 (settings.compacts(), settings.uses_append_time())
             };
             let records = budget.decompress(&batch).await?;
+
             offload::when(is_large(&records), async { inbound::check_records(records, compacts) }).await?;
             append_time_ms = uses_append_time.then(|| clock::wall_us() / 1000);
             let batch = append_time_ms.map_or(batch.clone(), |time_ms| batch.appended_at(time_ms));
@@ -235,6 +246,7 @@ async fn add_partition_calls(
                 decoder: procedure.decoder(),
                 schemas_fetched: false,
             };
+
             let decode = async {
                 *spans = Spans::begin(broker, &topic.name, procedure, &batch, records.clone());
                 add_procedure_calls(inbound, calls, budget).await
@@ -242,6 +254,7 @@ async fn add_partition_calls(
             offload::when(is_large(records), decode).await?
         }
     };
+
     Ok(Outcome::InFlight { calls, offset_call_index, append_time_ms, procedure_calls })
 }
 
@@ -276,16 +289,19 @@ fn single_batch(records: Option<Bytes>) -> Result<Batch, ProduceError> {
         let text = format!("batch of {} bytes exceeds the limit of {BATCH_BYTES_MAX} bytes", records.len());
         return Err(ProduceError::new(ErrorCode::MessageTooLarge, text));
     }
+
     let mut batches = Batches::new(records);
     let batch = batches
         .next()
         .ok_or_else(|| ProduceError::new(ErrorCode::InvalidRecord, "record batch is missing"))??;
+
     if batches.next().is_some() {
         return Err(ProduceError::new(
             ErrorCode::InvalidRecord,
             "only one record batch per partition is allowed",
         ));
     }
+
     batch.check_dense()?;
     let head = batch.head;
     head.compression()?;
@@ -296,12 +312,14 @@ fn single_batch(records: Option<Bytes>) -> Result<Batch, ProduceError> {
         let text = "producers must not set the timestamp type to LogAppendTime";
         return Err(ProduceError::new(ErrorCode::InvalidTimestamp, text));
     }
+
     if head.producer_id >= 0 && (head.base_sequence < 0 || head.producer_epoch < 0) {
         return Err(ProduceError::new(
             ErrorCode::InvalidRecord,
             "a batch with a producer ID must have a sequence number and an epoch",
         ));
     }
+
     Ok(batch)
 }
 
@@ -314,6 +332,7 @@ fn check_timestamp(topic: &Topic, timestamp_ms: i64) -> Result<(), ProduceError>
     else {
         return Ok(());
     };
+
     let text = format!(
         "timestamp {timestamp_ms} is more than {max_ms} ms ahead of the server's clock: send milliseconds \
          since 1970, or raise message.timestamp.after.max.ms"
@@ -339,6 +358,7 @@ fn append(
         sequence: head.base_sequence,
         batch: batch.bytes.clone(),
     };
+
     calls.add(Some(broker.data_partition(part)), &call)
 }
 
@@ -352,6 +372,7 @@ impl PendingProduce {
             }
             Err(error) => (Err(error), 0),
         };
+
         let mut procedure_calls = 0;
         let responses = self.topics.into_iter().map(|(name, parts)| TopicProduceResponse {
             name,
@@ -360,6 +381,7 @@ impl PendingProduce {
                 .map(|part| part.response(&mut results, &mut procedure_calls))
                 .collect(),
         });
+
         let response = ProduceResponse { responses: responses.collect(), throttle_time_ms };
         if procedure_calls > 0 {
             self.latency.record(
@@ -367,6 +389,7 @@ impl PendingProduce {
                 clock::stopwatch_us(),
             );
         }
+
         self.expects_response.then_some(response)
     }
 }
@@ -407,6 +430,7 @@ impl PartitionProduce {
                     Ok(mut appended) => appended.swap_remove(offset_call_index),
                     Err(rejection) => return error_response(self.index, rejection),
                 };
+
                 // A duplicate batch keeps its original append time.
                 let is_new = assigned.admission == Admission::New;
                 *total_calls = total_calls.saturating_add(if is_new { procedure_calls } else { 0 });
@@ -447,6 +471,7 @@ fn error_response(index: i32, rejection: ProduceError) -> PartitionProduceRespon
         batch_index: position,
         batch_index_error_message: Some(reason),
     });
+
     PartitionProduceResponse {
         index,
         error: rejection.error,

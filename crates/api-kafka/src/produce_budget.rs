@@ -33,6 +33,7 @@ impl ProduceBudget {
         if self.failure.is_none() {
             self.failure = self.memory.resize(total).await.err();
         }
+
         self.failure.map_or(Ok(()), |failure| Err(failure.into()))
     }
 
@@ -42,15 +43,18 @@ impl ProduceBudget {
         if before >= limits::KAFKA_REQUEST_PLAIN_BYTES_MAX {
             return Err(too_large("decompressed", limits::KAFKA_REQUEST_PLAIN_BYTES_MAX));
         }
+
         self.reserve(0).await?;
         let mut limit = limits::KAFKA_INLINE_PLAIN_BYTES_MAX;
         let reserved = self.memory.bytes();
         let mut records = batch.records(limit);
+
         if matches!(records, Err(RecordsError::TooLarge { .. })) {
             limit = limits::KAFKA_PLAIN_BYTES_MAX;
             self.reserve(limit).await?;
             records = offload::run(async { batch.records(limit) }).await;
         }
+
         // Count the full limit for a corrupt batch, because decompression may have failed only at the last
         // byte.
         self.decompressed_bytes += records.as_ref().map_or(limit, Records::plain_bytes);
@@ -62,9 +66,11 @@ impl ProduceBudget {
             self.reserve(retained - reserved).await?;
             records = batch.records(limit);
         }
+
         if before / NETWORK_THREAD_BYTES_MAX != self.decompressed_bytes / NETWORK_THREAD_BYTES_MAX {
             tokio::task::yield_now().await;
         }
+
         Ok(records?)
     }
 }

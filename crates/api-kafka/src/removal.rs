@@ -70,6 +70,7 @@ pub(crate) async fn remove(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(
         // The background task retries, and then releases the name.
         tracing::warn!(topic = topic.name, %error, "cannot delete committed offsets of deleted topic; will retry");
     }
+
     Ok(())
 }
 
@@ -90,10 +91,12 @@ async fn finish(broker: &Arc<KafkaBroker>, removal: &Removal) -> Result<(), Call
     if !removal.offsets_deleted.load(Ordering::Relaxed) {
         delete_offsets(broker, removal).await?;
     }
+
     let topic = number_of(&removal.id);
     for partition in 0..broker.context.config.partitions {
         while system::call(&broker.context.router, Some(partition), LogDrop { topic }).await? {}
     }
+
     system::call(&broker.context.router, Some(0), TopicRemove { name: removal.row(), tombstone: None })
         .await?;
     broker.context.high_watermarks.logs.remove(topic);
@@ -111,10 +114,12 @@ async fn delete_offsets(broker: &KafkaBroker, removal: &Removal) -> Result<(), C
             for group in deleted.deleted.iter() {
                 broker.groups.record_offsets_deleted(group, last_commit);
             }
+
             let Some(last) = deleted.last else { break };
             after = last;
         }
     }
+
     removal.offsets_deleted.store(true, Ordering::Relaxed);
     Ok(())
 }

@@ -26,17 +26,20 @@ pub(crate) async fn run(broker: &Arc<KafkaBroker>) {
     for pass in 0_u64.. {
         interval.tick().await;
         removal::resume(broker).await;
+
         // Groups expire by transaction time, so skip this while there is any clock warning.
         if broker.context.clock.status().warning().is_none()
             && let Err(error) = groups.expire(broker).await
         {
             tracing::debug!(%error, "cannot expire committed offsets; will retry");
         }
+
         if pass.is_multiple_of(COMPACT_EVERY)
             && let Err(error) = delete_dropped(broker).await
         {
             tracing::debug!(%error, "cannot delete records of dropped topics; will retry");
         }
+
         for topic in broker.topics.all() {
             let mut result = enforce_retention(broker, &topic).await;
             if pass.is_multiple_of(COMPACT_EVERY) && result.is_ok() {
@@ -60,6 +63,7 @@ async fn delete_dropped(broker: &KafkaBroker) -> Result<(), CallError> {
             sizes = system::call(router, partition, LogSizes {}).await;
         }
     }
+
     Ok(())
 }
 
@@ -74,6 +78,7 @@ async fn compact(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallErr
     if !clock::is_trusted() {
         return Ok(());
     }
+
     let now_ms = clock::wall_us() / 1000;
     // Without a compaction lag, even records with future timestamps are eligible.
     let before_ms = if lag_ms == 0 { i64::MAX } else { now_ms - lag_ms };
@@ -86,6 +91,7 @@ async fn compact(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(), CallErr
             }
         }
     }
+
     Ok(())
 }
 
@@ -93,6 +99,7 @@ async fn enforce_retention(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(
     if !matches!(topic.content, Content::Log { .. }) {
         return Ok(());
     }
+
     let (retention_ms, retention_bytes) = {
         let settings = topic.settings.read();
         (settings.retention_ms().filter(|_| clock::is_trusted()), settings.retention_bytes())
@@ -100,6 +107,7 @@ async fn enforce_retention(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(
     if retention_ms.is_none() && retention_bytes.is_none() {
         return Ok(());
     }
+
     let before_us =
         retention_ms.map_or(i64::MIN + 1, |ms| clock::wall_us().saturating_sub(ms.saturating_mul(1000)));
     for part in 0..topic.partitions {
@@ -107,6 +115,7 @@ async fn enforce_retention(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(
             trim(broker, topic, part, 0, before_us, retention_bytes.unwrap_or(i64::MAX)).await?;
         }
     }
+
     Ok(())
 }
 

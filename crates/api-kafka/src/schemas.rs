@@ -43,10 +43,12 @@ pub(crate) async fn ensure_registered(broker: &Arc<KafkaBroker>, topic: &Topic) 
     if stream.encoder().is_some() {
         return true;
     }
+
     let mut not_before = stream.register_not_before.lock().await;
     if stream.encoder().is_some() || clock::now() < *not_before {
         return stream.encoder().is_some();
     }
+
     match broker.context.schemas.register_encoder(&topic.name, stream.draft()).await {
         Ok(encoder) => stream.set_encoder(encoder),
         Err(error) => {
@@ -57,6 +59,7 @@ pub(crate) async fn ensure_registered(broker: &Arc<KafkaBroker>, topic: &Topic) 
             *not_before = clock::now() + REGISTER_RETRY_DELAY;
         }
     }
+
     stream.encoder().is_some()
 }
 
@@ -76,6 +79,7 @@ pub(crate) fn policy_decoder(policy: Option<&Arc<Policy>>) -> Option<Result<Deco
             Conversion::Value | Conversion::Given | Conversion::Bin => 1,
         },
     });
+
     Some(Decoder::for_members(members.collect(), schema_type))
 }
 
@@ -91,6 +95,7 @@ pub(crate) async fn fetch_missing(
         let text = format!("batch uses {} unknown schemas; the limit is {NEW_SCHEMAS_MAX}", ids.len());
         return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
     }
+
     let deadline = clock::now() + FETCH_TIMEOUT;
     let mut bytes = 0;
     for &id in ids {
@@ -123,5 +128,6 @@ pub(crate) async fn fetch_missing(
             procedure.add_schema(id, schema);
         }
     }
+
     Ok(())
 }

@@ -128,6 +128,7 @@ impl Settings {
             self.overrides.remove(name);
             return Ok(());
         };
+
         let invalid =
             |expected: &str| Err(format!("Invalid value {value} for configuration {name}: {expected}"));
         match setting.kind {
@@ -150,9 +151,11 @@ impl Settings {
             }
             SettingKind::Text | SettingKind::List => {}
         }
+
         if !setting.read_only {
             self.overrides.insert(name.to_string(), value.to_string());
         }
+
         Ok(())
     }
 
@@ -165,6 +168,7 @@ impl Settings {
         if appends {
             parts.push(part);
         }
+
         parts.join(",")
     }
 
@@ -230,6 +234,7 @@ mod tests {
         assert!(settings.deletes() && !settings.compacts());
         assert_eq!(settings.retention_ms(), Some(604_800_000));
         assert_eq!(settings.retention_bytes(), None);
+
         settings.set("cleanup.policy", Some("compact")).unwrap();
         settings.set("retention.bytes", Some("5")).unwrap();
         assert!(
@@ -237,12 +242,15 @@ mod tests {
             "retention limits do not apply to compact-only topics"
         );
         assert_eq!(Settings::from_json(&settings.to_json()), settings);
+
         settings.set("cleanup.policy", Some("compact, delete")).unwrap();
         assert_eq!(settings.retention_bytes(), Some(5));
+
         settings.set("segment.bytes", Some("100")).unwrap();
         settings.set("flush.messages", Some("1")).unwrap();
         settings.set("unclean.leader.election.enable", Some("false")).unwrap();
         assert_eq!(settings.overrides.len(), 2, "ignored settings must not be stored");
+
         let check = |settings: &mut Settings, name: &str, value: &str| {
             assert!(settings.set(name, Some(value)).unwrap_err().contains(name));
         };
@@ -252,8 +260,10 @@ mod tests {
         check(&mut settings, "max.message.bytes", "5000000");
         check(&mut settings, "message.timestamp.type", "now");
         assert!(!settings.uses_append_time());
+
         settings.set("message.timestamp.type", Some("LogAppendTime")).unwrap();
         assert!(settings.uses_append_time());
+
         settings.set("cleanup.policy", None).unwrap();
         assert!(settings.deletes() && !settings.compacts());
     }

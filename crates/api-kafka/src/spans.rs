@@ -29,6 +29,7 @@ impl Spans {
         let registry = broker.context.router.registry();
         let mut spans = Vec::new();
         let text = |text: &str| Attribute::Text(text.to_string());
+
         while spans.len() < limits::SPANS_PER_BATCH_MAX
             && let Some(Ok(record)) = records.next_ref()
         {
@@ -45,6 +46,7 @@ impl Spans {
             ];
             spans.push(span);
         }
+
         Spans(Some((tracer.clone(), spans)))
     }
 

@@ -174,8 +174,10 @@ impl StreamTopic {
         if !draft.has_schemas() {
             let _ = encoder.set(draft.clone());
         }
+
         let register_not_before = tokio::sync::Mutex::new(clock::now());
         static NEXT_SERIAL: AtomicI64 = AtomicI64::new(0);
+
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
         StreamTopic { table, serial, ends, encoder, draft, register_not_before }
     }
@@ -234,6 +236,7 @@ impl Topics {
                 self.remove(&topic);
             }
         }
+
         for DeclaredTopic { topic, declaration } in declared {
             let name = topic.name.clone();
             if before.get(&name) != Some(&declaration) {
@@ -244,6 +247,7 @@ impl Topics {
             }
             self.known.write().declared.insert(name, declaration);
         }
+
         Ok(())
     }
 
@@ -261,6 +265,7 @@ impl Topics {
                 .get(&def.name)
                 .is_some_and(|declaration| declaration.iter().any(|(known, _)| known == def))
         };
+
         for DeclaredTopic { topic, .. } in
             self.declared(registry, configured, partitions, &is_already_declared)?
         {
@@ -271,6 +276,7 @@ impl Topics {
             {
                 return Err(TopicError { topic: topic.name, reason: reason.clone() });
             }
+
             let has_procedure = self
                 .named(&topic.name)
                 .is_some_and(|current| matches!(current.content, Content::Procedure(_)));
@@ -280,6 +286,7 @@ impl Topics {
                 return Err(TopicError { topic: topic.name, reason });
             }
         }
+
         Ok(())
     }
 
@@ -296,6 +303,7 @@ impl Topics {
         let from_schema = registry.catalog().topics.iter().map(|def| (def.clone(), None));
         let from_config = configured.iter().map(|config| (def_of(config), Some(config)));
         let built_in = self.built_in(registry, configured).into_iter().map(|def| (def, None));
+
         for (def, config) in from_schema.chain(from_config).chain(built_in) {
             let failed = |reason: String| TopicError { topic: def.name.clone(), reason };
             check_name(&def.name).map_err(|(_, text)| failed(text))?;
@@ -306,17 +314,20 @@ impl Topics {
             if client_created || all.iter().any(|declared| is_taken(&declared.topic)) {
                 return Err(failed("a topic with this name already exists".to_string()));
             }
+
             let missing = missing_procedure(registry, &def, may_lack_procedure(&def));
             let (content, mut count) = match missing.filter(|_| config.is_none()) {
                 Some(reason) => (Content::MissingProcedure(reason), partitions.into()),
                 None => self.content_of(registry, &def, partitions).map_err(failed)?,
             };
+
             count = config.and_then(|config| config.partitions).unwrap_or(count);
             let takes_dead_letters = matches!(def.source, TopicSource::Procedure(_));
             let mut settings = Settings::from_declaration(&def);
             for (name, value) in config.into_iter().flat_map(|config| &config.settings) {
                 settings.set(name, Some(value)).map_err(failed)?;
             }
+
             let target = match &content {
                 Content::Stream(stream) => {
                     format!("{} {:?}", stream.table, registry.catalog().table(stream.table))
@@ -331,6 +342,7 @@ impl Topics {
                 Content::MissingProcedure(reason) | Content::MissingFormat(reason) => reason.clone(),
                 Content::Log { .. } => String::new(),
             };
+
             let declaration = Some((def.clone(), format!("{config:?} {target}")));
             let topic = Topic::new(&def.name, id, count, content, settings);
             all.push(DeclaredTopic { topic, declaration });
@@ -342,6 +354,7 @@ impl Topics {
                 all.push(DeclaredTopic { topic, declaration: None });
             }
         }
+
         Ok(all)
     }
 
@@ -352,6 +365,7 @@ impl Topics {
         let created = known.by_name.values().filter(|topic| !topic.is_declared()).map(|topic| &topic.name);
         let declared = catalog.topics.iter().map(|it| &it.name).chain(configured.iter().map(|it| &it.name));
         let mut streams = tollgate_rules::runtime::notifications::streams_in_use(registry.policies());
+
         created.chain(declared).for_each(|name| streams.retain(|stream| !name.eq_ignore_ascii_case(stream)));
         let topics =
             streams.into_iter().filter(|stream| catalog.find(stream).is_some()).map(|stream| TopicDef {
@@ -361,6 +375,7 @@ impl Topics {
                 allow: Vec::new(),
                 properties: vec![("consumer.format".to_string(), "json".to_string())],
             });
+
         topics.collect()
     }
 
@@ -431,6 +446,7 @@ fn def_of(config: &TopicConfig) -> TopicDef {
         (None, Some(stream)) => TopicSource::Stream(stream.clone()),
         (None, None) => TopicSource::Opaque { partitioned: true },
     };
+
     TopicDef {
         name: config.name.clone(),
         source,
@@ -472,6 +488,7 @@ impl Topics {
                 if registered.kind == Kind::Multi && (registered.internal || name.starts_with('@')) {
                     return Err(format!("{name} is a system procedure, so a topic cannot execute it"));
                 }
+
                 let decoder = match schemas::policy_decoder(policy)
                     .unwrap_or_else(|| Decoder::for_procedure(registered, &options))
                 {
@@ -480,6 +497,7 @@ impl Topics {
                     }
                     decoder => decoder.map_err(to_message)?,
                 };
+
                 let dead_letters = number_of(&declared_id(&dead_letters_of(&def.name)));
                 let endpoint = policy.and_then(|policy| policy.trigger.kafka.as_ref());
                 let topic_endpoint =
@@ -490,6 +508,7 @@ impl Topics {
                 let decoder = RwLock::new(Arc::new(decoder));
                 let topic =
                     ProcedureTopic { procedure, policy: policy.cloned(), decoder, on_error, dead_letters };
+
                 Ok((Content::Procedure(topic), all))
             }
         }
@@ -509,6 +528,7 @@ impl Topics {
         let TableKind::Stream { key, .. } = &def.kind else {
             return Err(format!("{stream} is not a stream"));
         };
+
         let encoder = Encoder::new(def, key, options).map_err(|error| error.to_string())?;
         Ok(StreamTopic::new(table, self.ends.get_or_create(table), encoder))
     }
@@ -531,6 +551,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), (ErrorCode, String)> {
     if is_legal && name != "." && name != ".." {
         return Ok(());
     }
+
     let text = "a topic name must have 1 to 249 characters and contain only ASCII letters, digits, '.', '_' and \
          '-'";
     Err((ErrorCode::InvalidTopic, text.to_string()))
@@ -556,6 +577,7 @@ mod tests {
                 "TRIPS"
             ]
         );
+
         let fraud = topics.named("FRAUD").expect("it is declared");
         assert!(topics.with_id(&fraud.id).is_some() && fraud.is_declared() && fraud.partitions == 4);
         assert!(topics.named("fraud").is_none(), "lookups are case-sensitive");
@@ -587,14 +609,17 @@ mod tests {
         let topics = declared(before).expect("valid topics");
         let client_created =
             Topic::new("made", [7; 16], 1, Content::Log { client_created: true }, Settings::default());
+
         topics.put(client_created);
         let unchanged = topics.named("s").expect("it is declared");
         let after =
             registry("CREATE STREAM s (a INTEGER); CREATE TOPIC USING STREAM s; CREATE OPAQUE TOPIC u;");
         topics.declare(&after, &[], 2).expect("valid topics");
+
         let names: Vec<_> = topics.all().iter().map(|topic| topic.name.clone()).collect();
         assert_eq!(names, ["made", "s", "u"]);
         assert!(Arc::ptr_eq(&unchanged, &topics.named("s").expect("it is still declared")));
+
         let taken = registry("CREATE OPAQUE TOPIC made;");
         assert!(topics.check(&taken, &[], 2).is_err());
     }
@@ -607,6 +632,7 @@ mod tests {
         assert!(matches!(topics.named("old").unwrap().content, Content::MissingProcedure(_)));
         assert!(topics.named("old.errors").is_some());
         assert!(topics.check(&over(&format!("{old} CREATE OPAQUE TOPIC new;")), &[], 2).is_ok());
+
         let typo = over(&format!("{old} CREATE TOPIC new EXECUTE PROCEDURE Nobody;"));
         assert_eq!(topics.check(&typo, &[], 2).unwrap_err().topic, "new");
         assert!(topics.check(&over("CREATE TOPIC old EXECUTE PROCEDURE Nobody;"), &[], 2).is_err());
@@ -626,9 +652,11 @@ mod tests {
         let configured =
             [TopicConfig { name: "own".into(), procedure: Some("p".into()), ..Default::default() }];
         let topics = declared_by(&registry, &configured, 2).expect("the server starts");
+
         for name in ["wide", "own"] {
             assert!(matches!(topics.named(name).unwrap().content, Content::Procedure(_)));
         }
+
         assert!(declared("").unwrap().check(&registry, &[], 2).is_ok(), "the pack must be deployable");
     }
 
@@ -641,13 +669,16 @@ mod tests {
             properties: [("topic.format".to_string(), "json".to_string())].into(),
             ..Default::default()
         };
+
         let of = |configured: &[TopicConfig]| declared_by(&tollgate_metro::registry(), configured, 2);
         let topics = of(&[plain.clone(), json]).expect("valid topics");
         assert_eq!(topics.named("plain").map(|topic| topic.partitions), Some(7));
         assert!(topics.named("recharges.json.errors").is_some_and(|topic| topic.is_declared()));
+
         let rejection = |config: TopicConfig| of(&[config]).err().map(|error| error.to_string());
         let fraud = TopicConfig { name: "Fraud".to_string(), ..plain.clone() };
         assert_eq!(rejection(fraud).as_deref(), Some("topic Fraud: a topic with this name already exists"));
+
         let settings = [("colour".to_string(), "red".to_string())].into();
         let unknown_setting = TopicConfig { settings, ..plain };
         assert_eq!(
@@ -662,11 +693,13 @@ mod tests {
         let table = "CREATE TABLE t (a INTEGER NOT NULL, PRIMARY KEY (a)); PARTITION TABLE t ON COLUMN a;";
         let topic = format!("{table} CREATE TOPIC x EXECUTE PROCEDURE t.insert");
         assert!(declared(&format!("{topic} PROPERTIES (on_error=skip);")).is_ok());
+
         check(
             &format!("{topic} PROPERTIES (on_error=panic);"),
             "topic x: invalid on_error value 'panic'; expected dlq, skip or reject",
         );
         assert!(declared(&format!("{topic} PROPERTIES (topic.format=avro);")).is_ok());
+
         check("CREATE TOPIC y EXECUTE PROCEDURE Nobody;", "topic y: procedure Nobody does not exist");
         check(
             &format!(
@@ -674,6 +707,7 @@ mod tests {
             ),
             "topic z: procedure d is DIRECTED, so a topic cannot execute it",
         );
+
         let opaque = declared("CREATE OPAQUE TOPIC a; CREATE OPAQUE PARTITIONED TOPIC b;").unwrap();
         assert_eq!(opaque.all().iter().map(|topic| topic.partitions).collect::<Vec<_>>(), [1, 2]);
     }

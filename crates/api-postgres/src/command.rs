@@ -103,6 +103,7 @@ pub fn read_all(text: &str) -> Result<Vec<(Range<usize>, Command)>> {
             format!("too many statements in one message (limit {limit}); split them across several messages");
         return Err(Error::new(code::LIMIT_EXCEEDED, message));
     }
+
     let read = |at: Range<usize>| match read(&text[at.clone()]) {
         Ok(command) => Ok((at, command)),
         Err(error) => Err(error.offset_by(text[..at.start].chars().count())),
@@ -163,6 +164,7 @@ fn read(text: &str) -> Result<Command> {
             return Ok(Command::Change { sql: sql_at(text, 0..text.len()), tag });
         }
     };
+
     tokens.expect_end()?;
     Ok(command)
 }
@@ -214,6 +216,7 @@ fn control(verb: &str, tokens: &mut Tokens<'_>) -> Result<Control> {
     if verb != "SAVEPOINT" {
         tokens.accept_any(&["work", "transaction", "savepoint"]);
     }
+
     Ok(match verb {
         "BEGIN" | "START" => Control::Begin { is_read_only: modes(tokens)? == Some(true) },
         "COMMIT" | "END" => Control::Commit,
@@ -257,6 +260,7 @@ fn setting_name(tokens: &mut Tokens<'_>) -> Result<String> {
     if let Some((_, name)) = phrases.iter().find(|(words, _)| tokens.accept(words)) {
         return Ok(name.to_string());
     }
+
     let first = name(tokens)?;
     Ok(if tokens.accept(".") { format!("{first}.{}", name(tokens)?) } else { first })
 }
@@ -267,29 +271,35 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
         let set = |is_on: bool| Command::Set { name, value: Some(is_on.to_string()), is_local: false };
         return Ok(modes(tokens)?.map_or(Command::NoOp("SET"), set));
     }
+
     if tokens.accept("transaction") {
         return Ok(
             modes(tokens)?.map_or(Command::NoOp("SET"), |it| Command::Transaction(Control::SetReadOnly(it)))
         );
     }
+
     let is_local = tokens.accept("local");
     if !tokens.is_next("session authorization") {
         tokens.accept("session");
     }
+
     let name = setting_name(tokens)?;
     tokens.accept_any(&["=", "to"]);
     if tokens.accept_any(&["default", "local"]) {
         return Ok(Command::Set { name, value: None, is_local });
     }
+
     if name == "timezone" && tokens.accept("interval") {
         let offset = take_value(tokens, "an offset such as '+02:00'")?;
         let is_hours = !offset.contains([':', '.']) && !tokens.is_next("hour to") && tokens.accept("hour");
         if offset.matches(':').count() == 1 {
             tokens.accept("hour to minute");
         }
+
         let value = format!("INTERVAL '{offset}{}'", if is_hours { " hours" } else { "" });
         return Ok(Command::Set { name, value: Some(value), is_local });
     }
+
     let mut value = String::new();
     for token in &mut tokens.rest {
         token.check::<Error>()?;
@@ -298,6 +308,7 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
         value += &if keeps_quotes { token.text.to_string() } else { token.value() };
         value += if token.is(",") { " " } else { "" };
     }
+
     Ok(Command::Set { name, value: Some(value), is_local })
 }
 
@@ -324,12 +335,14 @@ fn fetch(tokens: &mut Tokens<'_>, is_move: bool) -> Result<Command> {
     if tokens.accept_any(&["prior", "first", "last", "absolute", "relative", "backward", "-", "forward -"]) {
         return Err(unsupported(FORWARD_ONLY));
     }
+
     tokens.accept_any(&["next", "forward"]);
     let count = tokens.peek().text.parse().ok();
     let rows = if tokens.accept("all") { None } else { Some(count.unwrap_or(1)) };
     if count.is_some() {
         tokens.take();
     }
+
     tokens.accept_any(&["from", "in"]);
     Ok(Command::Fetch { name: name(tokens)?, rows, is_move })
 }
@@ -343,6 +356,7 @@ fn copy(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
         if tokens.accept(".") {
             name(tokens)?;
         }
+
         let table = &text[start..tokens.rest.offset()];
         let mut list = tokens.clone();
         let columns = if tokens.accept("(") { &text[enclosed(tokens)?] } else { "*" };
@@ -351,8 +365,10 @@ fn copy(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
             let options = CopyOptions::parse(tokens, true)?;
             return Ok(Command::CopyFrom { table: table.to_string(), columns, options });
         }
+
         Sql { text: format!("SELECT {columns} FROM {table}"), offset: 0 }
     };
+
     if !tokens.accept("to stdout") {
         return Err(unsupported(
             "COPY supports only FROM STDIN and TO STDOUT; use psql's \\copy to read or write a file",

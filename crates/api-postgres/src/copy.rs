@@ -64,6 +64,7 @@ impl CopyOptions {
         if self.format != CopyFormat::Binary {
             return self.write_line(out, cells, zone);
         }
+
         out.extend((row.len() as u16).to_be_bytes());
         cells.for_each(|(datum, sql_type)| value::write(out, datum, sql_type, Format::Binary, zone));
     }
@@ -78,6 +79,7 @@ impl CopyOptions {
         let delimiter = self.delimiter();
         let null = self.null();
         let mut text = Vec::new();
+
         for (position, (datum, sql_type)) in cells.enumerate() {
             out.extend((position > 0).then_some(delimiter));
             text.clear();
@@ -90,6 +92,7 @@ impl CopyOptions {
                 write_escaped(out, &text, delimiter);
             }
         }
+
         out.push(b'\n');
     }
 
@@ -97,15 +100,18 @@ impl CopyOptions {
         let quote = self.quote();
         let escape = self.escape();
         let is_special = |byte: &u8| [delimiter, quote, b'\n', b'\r'].contains(byte);
+
         // `\.` must be quoted, because COPY FROM treats it as the end-of-data marker.
         if !self.quotes_all && text != null && text != b"\\." && !text.iter().any(is_special) {
             return out.extend(text);
         }
+
         out.push(quote);
         for &byte in text {
             out.extend((byte == quote || byte == escape).then_some(escape));
             out.push(byte);
         }
+
         out.push(quote);
     }
 }

@@ -43,10 +43,12 @@ pub async fn serve(listener: TcpListener, context: Arc<PostgresContext>) {
     let mut too_many_connections = Replies::default();
     too_many_connections
         .error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
+
     let reject_messages =
         RejectMessages { too_many_connections: too_many_connections.0.into(), ..RejectMessages::default() };
     let port = context.port.clone();
     let sessions = Arc::new(Sessions::default());
+
     // The sender is dropped with this task, which signals all sessions to stop.
     let (_sender, service) = watch::channel(());
     let serve = move |client| connection(client, context.clone(), sessions.clone(), service.clone());
@@ -67,6 +69,7 @@ async fn connection(
     if let Some(channel) = client.channel.clone() {
         return Session::mirror(context, sessions, client, channel).await;
     }
+
     let (client, startup_packet, packet) = with_login_timeout(login::open(client, context.has_tls)).await?;
     if let Some(cluster) = &context.cluster {
         // Statements run on the leader, so cancel requests are forwarded there.
@@ -74,6 +77,7 @@ async fn connection(
             StartupPacket::Startup(_) => cluster.route().await.map(|_| None),
             _ => cluster.connect_to_leader(Service::Postgres, &client.identity).await,
         };
+
         match route {
             Ok(None) => {}
             Ok(Some((leader, mut upstream))) => {
@@ -89,6 +93,7 @@ async fn connection(
             }
         }
     }
+
     let startup = match startup_packet {
         StartupPacket::Startup(startup) => startup,
         StartupPacket::Cancel(key) => {
@@ -99,6 +104,7 @@ async fn connection(
             unreachable!("`login::open` handles encryption requests")
         }
     };
+
     let mut link = Link::new(client.stream);
     let memory = context.memory_pool.unauthenticated_reservation();
     match with_login_timeout(login::log_in(&mut link, &context.security, &startup, &client.identity, memory))

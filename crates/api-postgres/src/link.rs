@@ -71,10 +71,12 @@ impl Link {
         if self.copy_bytes_left > 0 {
             return self.receive_copy_data().await;
         }
+
         let mut kind = [0];
         if self.stream.read(&mut kind).await? == 0 {
             return Ok(None);
         }
+
         let length = self.stream.read_u32().await?.to_be_bytes();
         let bytes =
             match message::body_bytes(length, if kind == *b"d" { i32::MAX as usize } else { bytes_max }) {
@@ -85,6 +87,7 @@ impl Link {
                 Ok(bytes) => bytes,
                 Err(error) => return Err(self.reject(error).await),
             };
+
         // Read the start of the body first, so that a client cannot reserve memory just by sending a length.
         let mut body = Vec::new();
         let first = bytes.min(GUARANTEED_REQUEST_BYTES);
@@ -98,6 +101,7 @@ impl Link {
         if first < bytes {
             body = read_large_frame(&mut self.stream, &body, bytes).await?.into();
         }
+
         Ok(Some((kind[0], body)))
     }
 
@@ -107,6 +111,7 @@ impl Link {
             self.stream.flush().await
         };
         let written = timeout(Duration::from_millis(limits::REPLY_STALL_MAX_MS), write).await;
+
         self.replies.0.clear();
         self.replies.0.shrink_to(2 * REPLY_BYTES);
         written.map_err(|_| {
@@ -123,6 +128,7 @@ impl Link {
                 return Err(io::Error::other(denial));
             }
         }
+
         Ok(())
     }
 

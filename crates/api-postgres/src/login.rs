@@ -38,6 +38,7 @@ pub(crate) async fn open(mut client: Client, has_tls: bool) -> io::Result<(Clien
             }
             Err(error) => Err(error),
         };
+
         match (parsed, client.stream) {
             (Err(error), stream) => return Err(Link::new(stream).reject(error).await),
             (Ok(StartupPacket::TlsRequest), Stream::Plain(mut socket)) if needs_tls => {
@@ -75,6 +76,7 @@ pub(crate) async fn log_in(
     if startup.minor_version > 0 || !options.is_empty() {
         link.replies.negotiate_protocol_version(&options);
     }
+
     let origin = Origin::new("postgres", identity.address.ip());
     let user = startup.parameter("user").unwrap_or_default();
     let outcome = if security.is_auth_disabled() {
@@ -84,10 +86,12 @@ pub(crate) async fn log_in(
     } else {
         scram(link, security, user, origin, memory).await?
     };
+
     match outcome {
         Ok(_) => link.replies.authentication(Authentication::Done, &[]),
         Err(_) => LoginError::delay().await,
     }
+
     Ok(outcome.map_err(|error| Error::new(code::INVALID_PASSWORD, error.to_string())))
 }
 
@@ -103,6 +107,7 @@ async fn scram(
         user,
         *clock::secret().first_chunk().expect("a secret is at least as long as a nonce"),
     );
+
     link.replies.authentication(Authentication::Mechanisms, format!("{MECHANISM}\0\0").as_bytes());
     let mut is_first = true;
     loop {
@@ -115,6 +120,7 @@ async fn scram(
             (b'p', false, _) => &body,
             _ => return Ok(Err(malformed())),
         };
+
         let (step, outcome) = security.sasl_step(&mut exchange, message, origin);
         match step {
             Step::Continue(bytes) => {
@@ -124,6 +130,7 @@ async fn scram(
             Step::Done { bytes, .. } => link.replies.authentication(Authentication::ServerProof, &bytes),
             Step::Refused { .. } => {}
         }
+
         return Ok(outcome.unwrap_or_else(|| Err(malformed())));
     }
 }
@@ -133,6 +140,7 @@ pub(crate) fn apply_startup_settings(startup: &Startup, settings: &mut Settings)
     let parameters = startup.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let parameters = parameters
         .filter(|(name, _)| !["user", "database", "options"].contains(name) && !name.starts_with("_pq_."));
+
     // A backslash escapes a space. The message cannot contain a zero byte, so one can stand in for it.
     let options = startup.parameter("options").unwrap_or_default().replace("\\ ", "\0");
     for option in options.split_whitespace().filter(|word| *word != "-c") {
@@ -143,9 +151,11 @@ pub(crate) fn apply_startup_settings(startup: &Startup, settings: &mut Settings)
         };
         settings.set(&name.replace(['-', '\0'], "_"), Some(&value.replace('\0', " ")), false)?;
     }
+
     for (name, value) in parameters {
         settings.set(&name.replace('-', "_"), Some(value), false)?;
     }
+
     settings.begin_session();
     Ok(())
 }

@@ -167,6 +167,7 @@ impl<'a> Reader<'a> {
         if name.len() > limit {
             return Err(violation(format!("{field}: name must be at most {limit} bytes")));
         }
+
         Ok(name)
     }
 
@@ -182,6 +183,7 @@ impl<'a> Reader<'a> {
                 "{field}: invalid format code {other}; expected 0 (text) or 1 (binary)"
             ))),
         };
+
         self.list(field, format).map(Formats)
     }
 
@@ -233,6 +235,7 @@ impl StartupPacket {
                 return Err(Error::new(code::NOT_SUPPORTED, message));
             }
         };
+
         reader.end(packet)
     }
 }
@@ -283,6 +286,7 @@ impl<'a> Message<'a> {
                 return Err(Error::fatal(code::PROTOCOL_VIOLATION, message));
             }
         };
+
         reader.end(message)
     }
 }

@@ -152,6 +152,7 @@ impl Replies {
         let fields = [(b'S', severity), (b'V', severity), (b'C', &error.code), (b'M', &error.message)];
         let fields =
             fields.into_iter().chain(error.fields.iter().map(|(field, text)| (*field, text.as_str())));
+
         self.message(kind, |out| {
             for (field, value) in fields.chain(position.as_deref().map(|at| (b'P', at))) {
                 out.push(field);

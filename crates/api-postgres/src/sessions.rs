@@ -52,6 +52,7 @@ impl Sessions {
             i32::from_be_bytes(*clock::secret().first_chunk().expect("a secret has at least four bytes"));
         let cancellation = Arc::new(Notify::new());
         let mut entries = self.entries.lock();
+
         // IDs are random so that sessions from different nodes are unlikely to collide on the leader.
         let mut ids = std::iter::repeat_with(|| (clock::entropy() % i32::MAX as u64) as i32 + 1);
         let process = ids.find(|id| !entries.contains_key(id)).expect("the iterator is infinite");
@@ -83,6 +84,7 @@ impl Registration {
         if key == self.key || entries.get(&key.process).is_some_and(|entry| entry.secret != key.secret) {
             return;
         }
+
         let Some(own) = entries.remove(&self.key.process) else { return };
         let entry =
             entries.entry(key.process).or_insert(Entry { secret: key.secret, registrations: 0, ..own });

@@ -274,6 +274,7 @@ impl Settings {
             }
             (Some(value), Rule::Any) => value,
         };
+
         let value = value.to_string();
         self.local.remove(name);
         if is_local { &mut self.local } else { &mut self.session }.insert(name, value);

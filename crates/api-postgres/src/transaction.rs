@@ -72,6 +72,7 @@ impl Transaction {
         } else {
             return Ok(());
         };
+
         Err(Error::new(code::READ_ONLY_TRANSACTION, message))
     }
 
@@ -79,6 +80,7 @@ impl Transaction {
         if !matches!(control, Control::Commit | Control::Rollback | Control::RollbackTo(_)) {
             self.check_usable()?;
         }
+
         let no_block = (
             code::NO_TRANSACTION,
             "there is no transaction in progress; earlier requests were committed separately",
@@ -105,6 +107,7 @@ impl Transaction {
                     Some(_) => {}
                     None => warning = Some(no_block),
                 }
+
                 settings.end_transaction();
                 if is_rollback { "ROLLBACK" } else { "COMMIT" }
             }
@@ -132,6 +135,7 @@ impl Transaction {
                 "ROLLBACK"
             }
         };
+
         Ok(Outcome { tag, warning })
     }
 

@@ -104,6 +104,7 @@ pub(crate) fn of_column(declared: impl Into<DeclaredType>) -> (u32, i64) {
         (None, Type::Decimal) => (38 << 16 | 12) + 4,
         (None, _) => -1,
     };
+
     (oid_of(declared.into()), modifier)
 }
 
@@ -116,6 +117,7 @@ pub(crate) fn format(oid: u32, modifier: i64) -> Option<String> {
         ("time" | "timestamp" | "timestamptz", _) if modifier >= 0 => format!("({modifier})"),
         _ => String::new(),
     };
+
     let (name, zone) =
         known.long_name.split_at(known.long_name.find(" with").unwrap_or(known.long_name.len()));
     Some(format!("{name}{size}{zone}{}", if is_array { "[]" } else { "" }))

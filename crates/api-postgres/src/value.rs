@@ -76,6 +76,7 @@ fn write_binary(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
                 [!elements.is_empty(), elements.iter().any(Datum::is_null)].map(u32::from);
             let header = [dimensions, has_nulls, types::oid_of(element_type), elements.len() as u32, 1];
             out.extend(header[..3 + 2 * dimensions as usize].iter().flat_map(|number| number.to_be_bytes()));
+
             elements
                 .iter()
                 .for_each(|element| write(out, element, element_type, Format::Binary, &postgres::UTC));
@@ -92,6 +93,7 @@ fn write_numeric(out: &mut Vec<u8>, number: &Numeric) {
     let to_digit = |group: &[u8]| group.iter().fold(0, |sum, byte| sum * 10 + i16::from(byte - b'0'));
     let mut digits: Vec<i16> = padded.as_bytes().chunks(4).map(to_digit).skip_while(|it| *it == 0).collect();
     let weight = if digits.is_empty() { 0 } else { digits.len() as i16 - 1 - after as i16 / 4 };
+
     while digits.pop_if(|digit| *digit == 0).is_some() {}
     let sign = if number.signum() < 0 { NEGATIVE } else { 0 };
     let header = [digits.len() as i16, weight, sign, number.scale() as i16];
@@ -165,6 +167,7 @@ fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
         },
         (other, _) => return read_text(bytes, other, &postgres::UTC),
     };
+
     reader.end(datum)
 }
 
@@ -182,10 +185,12 @@ fn read_numeric(reader: &mut Reader<'_>) -> Result<Numeric> {
         NEGATIVE => "-0",
         _ => return Err(out_of_range("numeric, which does not support NaN and infinity")),
     });
+
     for _ in 0..count {
         let digit @ 0..10_000 = field()? else { return Err(invalid()) };
         text += &format!("{digit:04}");
     }
+
     let number = format!("{text}e{}", 4 * (i32::from(weight) + 1 - i32::from(count))).parse::<Numeric>();
     let number =
         number.and_then(|number| number.round(scale.into(), tollgate_sql::numeric::Rounding::ToZero));
@@ -206,10 +211,12 @@ fn read_array(bytes: &[u8], element: &PgType) -> Result<Datum> {
     if count > 0 && lower_bound != 1 {
         return Err(Error::new(code::NOT_SUPPORTED, "the lower bound of an array must be 1"));
     }
+
     let mut array = postgres::array::Builder::default();
     for _ in 0..count {
         array.push(reader.value("array")?.map_or(Ok(Datum::Null), |bytes| read_binary(bytes, element))?)?;
     }
+
     reader.end(array.finish())
 }
 

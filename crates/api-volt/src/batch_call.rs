@@ -55,21 +55,25 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
         volt::write_failure(&mut frame, call.handle, &error);
         sink.connection.send(frame, &[Arrival::one(received_us)]);
     };
+
     let router = &sink.context.router;
     let id = match volt::admit(router, caller, call.name) {
         Ok((id, ..)) => id,
         Err(error) => return sink.reject(vec![(call.handle, error)]),
     };
+
     // The rows are copied into parameter sets, and then into the executors' batches.
     let mut memory = sink.context.memory_pool.reservation();
     if let Err(error) = memory.resize(3 * body.len()).await {
         return reject(error.into());
     }
+
     let rows = match parameter_sets(call.params) {
         Ok(rows) => rows,
         Err(text) => return reject(SystemError::graceful(text)),
     };
     let count = rows.len();
+
     memory.force_resize(memory.bytes() + count * (size_of::<Call>() + size_of::<RowResult>()));
     sink.metrics.call_stats.record_read(received_us, vec![(id, count as u32)]);
     let collector = Arc::new(ReplyCollector {
@@ -82,6 +86,7 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
     if count == 0 {
         return collector.finish(Vec::new());
     }
+
     let channel = sink.connection.channel.as_ref();
     let request =
         channel.map(|it| forwarded::Request::new(it, call.handle as u64, Some(volt::write_failures)));
@@ -90,6 +95,7 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
     let bytes = Bytes::from(bytes);
     let shortage = router.shortage();
     let batch = Batch { sink: collector.clone(), received_us, bytes, calls, shortage };
+
     if !handles.is_empty()
         && let Err(rejection) = forwarded::scope(request, router.submit(batch, RunOn::Owner)).await
     {
@@ -105,12 +111,14 @@ fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let (Some(RawParam::Table(table)), 1) = (only, reader.total()) else {
         return Err("a batch call takes exactly one parameter: a table with one row per call".to_string());
     };
+
     let table = TableReader::new(table).map_err(|error| malformed(&error))?;
     if table.row_count() > limits::BATCH_CALLS_MAX {
         let rows = table.row_count();
         let max = limits::BATCH_CALLS_MAX;
         return Err(format!("batch call has {rows} rows, but the limit is {max}"));
     }
+
     let set = |row: Result<_, _>| -> Result<Vec<u8>, String> {
         let row: RowReader<'_> = row.map_err(|error| malformed(&error))?;
         let mut bytes = Vec::new();
@@ -118,9 +126,11 @@ fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
         for value in row.to_values().map_err(|error| malformed(&error))? {
             writer.put_value(&value);
         }
+
         writer.finish();
         Ok(bytes)
     };
+
     table.rows().map(set).collect()
 }
 
@@ -148,6 +158,7 @@ fn route_rows(
                 } else if let Adapted::Replaced(other) = adapted {
                     set = other;
                 }
+
                 let call = Call {
                     handle,
                     procedure: id,
@@ -156,12 +167,14 @@ fn route_rows(
                     parameters: 0..0,
                     idempotency_key: None,
                 };
+
                 let start = bytes.len() as u32;
                 bytes.extend_from_slice(&set);
                 calls.push(Call { parameters: start..bytes.len() as u32, ..call });
             }
         }
     }
+
     (bytes, calls)
 }
 
@@ -197,6 +210,7 @@ impl ReplyCollector {
         for (row, error) in failed {
             results.put(row, Err(error));
         }
+
         while let Ok(Frame::Whole { body, rest }) = frame::split(frames) {
             frames = rest;
             let response = Response::read(body).expect("executors produce well-formed frames");
@@ -209,6 +223,7 @@ impl ReplyCollector {
             };
             results.put(response.handle, result);
         }
+
         if results.pending == 0 {
             let rows = std::mem::take(&mut results.rows);
             drop(results);
@@ -222,6 +237,7 @@ impl ReplyCollector {
             ("STATUS_STRING", VARCHAR_DEFAULT),
             ("RESULTS", Type::Varbinary { max: VALUE_BYTES_MAX }),
         ]);
+
         let mut bytes = Vec::new();
         let mut table = TableWriter::new(&mut bytes, &header);
         for result in &results {
@@ -232,9 +248,11 @@ impl ReplyCollector {
                 };
             });
         }
+
         table.finish();
         let mut frame = Vec::new();
         response::write_success(&mut frame, self.handle, Tables { count: 1, bytes: &bytes });
+
         let now_us = clock::stopwatch_us();
         let calls = results.len() as u32;
         self.sink

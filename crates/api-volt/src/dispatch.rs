@@ -74,6 +74,7 @@ impl Dispatcher {
         let mut parsed = ParsedCalls::default();
         let mut last = None;
         let mut rest = &bytes[..];
+
         while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
             rest = after;
             parsed.calls += 1;
@@ -93,15 +94,19 @@ impl Dispatcher {
                 },
             }
         }
+
         for (at, count) in &parsed.count_patches {
             bytes[*at..*at + 2].copy_from_slice(&count.to_be_bytes());
         }
+
         bytes.extend_from_slice(&parsed.appended);
         let mut bytes = bytes.freeze();
+
         // The executors' queues bound the total size of ordinary reads, but not of large frames.
         if bytes.len() > 2 * limits::READ_BYTES {
             bytes = self.context.memory_pool.force_reserve(bytes.len()).attach(bytes);
         }
+
         self.sink.add_pending(parsed.calls);
         if !parsed.calls_by_procedure.is_empty() {
             self.call_sink.metrics.call_stats.record_read(received_us, parsed.calls_by_procedure);
@@ -112,19 +117,23 @@ impl Dispatcher {
         if !parsed.rejections.is_empty() {
             self.call_sink.reject(parsed.rejections);
         }
+
         if !self.calls.is_empty() {
             let sink = self.call_sink.clone();
             let calls = std::mem::take(&mut self.calls);
+
             // The next read is likely to hold a similar number of calls.
             self.calls.reserve(calls.len().min(1024));
             let shortage = self.context.router.shortage();
             self.submit(Batch { sink, received_us, bytes: bytes.clone(), calls, shortage }, run_on).await;
         }
+
         for call in parsed.batches {
             self.caller.refresh();
             let body = &bytes[call.start as usize..call.end as usize];
             batch_call::submit(&self.call_sink, &self.caller, body, received_us).await;
         }
+
         for (position, call) in parsed.system.into_iter().enumerate() {
             // Yield and apply backpressure between calls, because one socket read can hold a thousand calls
             // that each return the whole catalog.
@@ -135,10 +144,12 @@ impl Dispatcher {
                     break;
                 }
             }
+
             self.caller.refresh();
             let frame = bytes.slice(call.start as usize..call.end as usize);
             self.system.respond(&self.caller, frame, received_us);
         }
+
         Ok(())
     }
 
@@ -163,10 +174,12 @@ impl Dispatcher {
                 Err(error) => return parsed.rejections.push((call.handle, error)),
             },
         };
+
         let id = *id;
         if procedure.name.starts_with("@Load") {
             self.caller.audit_bulk_load(call.params);
         }
+
         let mut parameters = range_in(bytes, call.params);
         let target =
             parameters::adapt(router, procedure, policy.as_deref(), call).map(|(target, adapted)| {
@@ -182,8 +195,10 @@ impl Dispatcher {
                         parsed.appended.extend_from_slice(&set);
                     }
                 }
+
                 target
             });
+
         match target {
             Err(rejection) => {
                 self.call_sink.metrics.call_stats.record_rejection(id);
@@ -210,6 +225,7 @@ impl Dispatcher {
                 .sink
                 .fail(batch.calls.iter().map(|call| (call.handle, (&AdmissionError::Stopping).into())));
         }
+
         // Submission fails only after the executor has stopped, and connections are closed before then.
         let _ = self.context.router.submit(batch, run_on).await;
     }

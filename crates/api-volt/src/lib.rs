@@ -54,6 +54,7 @@ pub async fn serve(listener: TcpListener, context: Arc<VoltContext>, state: Arc<
             failure.write(&mut message);
             message.into()
         });
+
     let port = context.port.clone();
     port.accept(listener, RejectMessages { too_many_connections, no_tls }, move |client| {
         connection(client, context.clone(), state.clone())
@@ -163,6 +164,7 @@ fn log_in(
     if let Some(simulator) = security.simulator(identity, origin) {
         return Some(simulator);
     }
+
     let log_in_as = |name: &str| security.log_in_trusted(name, identity.user_id, origin).ok();
     match &identity.user {
         _ if security.is_auth_disabled() => Some(security.anonymous(origin)),
@@ -194,6 +196,7 @@ async fn read_login(
             Ok(Frame::Partial { missing }) if buffer.len() + missing <= limits::VOLT_LOGIN_BYTES_MAX => {}
             _ => return Ok(Err(LoginFailure::Malformed)),
         }
+
         if stream.read_buf(buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

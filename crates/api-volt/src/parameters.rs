@@ -41,6 +41,7 @@ pub(crate) fn adapt(
     if let Some(set) = router.prepare(policy, call.params)? {
         return Ok((router.target_of(procedure, &set, call.destination)?, Adapted::Replaced(set)));
     }
+
     match (procedure.kind, call.destination) {
         (Kind::Single { parameter: 0 }, Some(number)) if call.all_partitions => {
             let partition = u16::try_from(number).ok().filter(|&p| p < router.ring().partitions());
@@ -62,6 +63,7 @@ fn without_key(declared: usize, params: &[u8]) -> Result<Adapted, AdmissionError
     if reader.total() != declared + 1 {
         return Ok(Adapted::AsSent);
     }
+
     reader.next_param().map_err(ParameterError::from)?;
     // The new count overwrites the two bytes before the remaining parameters. These always exist, because the
     // old count alone occupies two bytes.
@@ -81,6 +83,7 @@ fn with_key_of(
     if partition_of(ring, key.column_type, &raw) == Ok(partition) {
         return Ok(Adapted::AsSent);
     }
+
     let of_kind = |kind| ring.keys(kind)[usize::from(partition)];
     let mut first = Vec::new();
     let mut writer = ParamWriter::new(&mut first);
@@ -95,6 +98,7 @@ fn with_key_of(
         }
         _ => writer.put_i32(of_kind(KeyKind::Integer)),
     };
+
     writer.finish();
     first[..2].copy_from_slice(&params[..2]);
     first.extend_from_slice(reader.rest());
@@ -113,6 +117,7 @@ mod tests {
         for value in values {
             writer.put_value(value);
         }
+
         writer.finish();
         bytes
     }
@@ -135,6 +140,7 @@ mod tests {
                 2 => Value::Null,
                 _ => Value::Integer(rng.random_range(-500..500)),
             };
+
             let rest = [Value::Varchar("rest".into()), Value::BigInt(rng.random_range(0..9))];
             let values = [&[sent][..], &rest[..rng.random_range(0..3)]].concat();
             let params = set(&values);
@@ -144,13 +150,16 @@ mod tests {
                 Adapted::Replaced(params) => params,
                 Adapted::SkipKey { .. } => panic!("the key must not be removed"),
             };
+
             let mut reader = ParamReader::new(&adapted).expect("valid parameter set");
             let first = reader.next_param().expect("valid parameter").expect("the key is present");
             assert_eq!(partition_of(&ring, key.column_type, &first), Ok(partition), "{values:?} as {key:?}");
+
             for value in &values[1..] {
                 let raw = reader.next_param().expect("valid parameter").expect("no parameter was dropped");
                 assert_eq!(raw.to_value().as_ref(), Some(value));
             }
+
             reader.finish().expect("no parameter was added");
         }
     }
@@ -161,6 +170,7 @@ mod tests {
         let Ok(Adapted::SkipKey { bytes, count }) = without_key(1, &params) else {
             panic!("expected the key to be removed")
         };
+
         let mut own = params[bytes as usize..].to_vec();
         own[..2].copy_from_slice(&count.to_be_bytes());
         let mut reader = ParamReader::new(&own).expect("valid parameter set");

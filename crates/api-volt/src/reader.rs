@@ -40,14 +40,17 @@ pub(crate) async fn read_calls(
     if leftover.is_empty() && socket.read_buf(&mut leftover).await? == 0 {
         return Ok(());
     }
+
     let mut buffer = BytesMut::with_capacity(limits::READ_BYTES);
     buffer.extend_from_slice(&leftover);
     drop(leftover);
+
     let identity = caller.client_identity(slot.peer);
     let mut dispatcher = Dispatcher::new(state.clone(), sink.clone(), metrics.clone(), caller);
     let mut relay = Relay::new(sink.context.clone(), sink.clone(), identity);
     let mut run_on = RunOn::NetThread;
     let mut full_reads = 0;
+
     loop {
         let complete = complete_frames(&buffer)?;
         // Wait for actual data before reserving memory, so that a length prefix alone cannot drain the pool.
@@ -59,10 +62,12 @@ pub(crate) async fn read_calls(
         } else {
             ((complete.bytes > 0).then(|| buffer.split_to(complete.bytes)), None)
         };
+
         if let Some(bytes) = bytes {
             metrics.bytes_read.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             let received_us = clock::stopwatch_us();
             slot.record_call_at(received_us);
+
             let length = bytes.len();
             let dispatch = pin!(async {
                 match &mut relay {
@@ -72,11 +77,13 @@ pub(crate) async fn read_calls(
             });
             offload::if_large(length, dispatch).await?;
         }
+
         drop(memory);
         sink.wait_for_capacity().await;
         if sink.is_closed() {
             return Ok(());
         }
+
         buffer.reserve(limits::READ_BYTES / 4);
         if socket.read_buf(&mut buffer).await.inspect_err(|_| sink.cancellation.cancel())? == 0 {
             // Dropping the relay propagates the disconnect to the leader.
@@ -86,8 +93,10 @@ pub(crate) async fn read_calls(
                 sink.cancellation.cancel();
                 sink.drained().await;
             }
+
             return Ok(());
         }
+
         full_reads = if buffer.len() == buffer.capacity() { full_reads + 1 } else { 0 };
         run_on = if full_reads > limits::FULL_READS_MAX { RunOn::Owner } else { RunOn::NetThread };
     }
@@ -107,6 +116,7 @@ async fn read_large_call(
     let Err(error) = memory.resize(length).await else {
         return Ok(Some((read_large_frame(socket, start, length).await?, memory)));
     };
+
     let handle = Invocation::read(&start[4..]).map_err(|_| error)?.handle;
     tokio::io::copy(&mut socket.take(missing as u64), &mut tokio::io::sink()).await?;
     sink.add_pending(1);

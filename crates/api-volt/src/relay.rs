@@ -85,10 +85,12 @@ impl Relay {
             let Some((queue, task)) = self.forwarder.take() else {
                 return dispatcher.dispatch(bytes, run_on, received_us).await;
             };
+
             // This node has become the leader. Calls that it forwarded earlier run first.
             drop((admission, queue));
             let _ = timeout(DRAIN_MAX, task).await;
         };
+
         let (local, calls) = split(&bytes);
         self.sink.add_pending(calls.len() as u32);
         let outcome = match no_route {
@@ -100,6 +102,7 @@ impl Relay {
             let error = || SystemError { status: Status::ServerUnavailable, text: text.clone() };
             self.sink.fail(calls.iter().map(|(call, _)| (call.handle, error())));
         }
+
         dispatcher.dispatch(local, run_on, received_us).await
     }
 
@@ -123,6 +126,7 @@ impl Relay {
                     frames.len() + (call.name.as_ptr() as usize - frame.as_ptr() as usize) + call.name.len();
                 frames.extend_from_slice(frame);
                 frames[at..at + 8].copy_from_slice(&ticket.request().to_be_bytes());
+
                 calls.push(ForwardedCall {
                     ticket,
                     handle: call.handle,
@@ -146,6 +150,7 @@ impl Relay {
                 client: self.client.subscribe(),
                 in_flight: Default::default(),
             };
+
             let (queue, calls) = mpsc::channel(1);
             (queue, tokio::spawn(forwarder.run(calls)))
         });
@@ -165,5 +170,6 @@ fn split(mut bytes: &[u8]) -> (BytesMut, Vec<RemoteCall<'_>>) {
         }
         bytes = rest;
     }
+
     (local, calls)
 }

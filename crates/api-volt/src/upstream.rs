@@ -72,6 +72,7 @@ impl Forwarder {
                 let Some((calls, _)) = queue.recv().await else { return };
                 self.retain(calls);
             }
+
             match self.connect().await {
                 Ok((stream, upstream)) => {
                     self.exchange(stream, &upstream, &mut queue).await;
@@ -108,6 +109,7 @@ impl Forwarder {
         for call in self.in_flight.lock().values() {
             receipts.extend_from_slice(call.ticket.receipts());
         }
+
         loop {
             let (mut stream, upstream) =
                 self.cluster.open_upstream(Service::Volt, Some(&self.identity), &receipts, since).await?;
@@ -118,6 +120,7 @@ impl Forwarder {
             if is_logged_in {
                 return Ok((stream, upstream));
             }
+
             self.cluster.back_off(upstream.leader).await;
         }
     }
@@ -141,8 +144,10 @@ impl Forwarder {
                     }
                 }
             }
+
             io::Result::Ok(())
         };
+
         tokio::select! {
             _ = sending => {}
             _ = self.receive_replies(read, &is_draining, &progress) => {}
@@ -159,12 +164,14 @@ impl Forwarder {
                 sleep(TERM_CHECK_INTERVAL).await;
             }
         };
+
         tokio::select! {
             () = until_set(is_draining) => {}
             () = self.cluster.wait_until_replaced(upstream.leader) => {}
             () = superseded => {}
         }
         is_draining.send_replace(true);
+
         let can_resubmit = async {
             while !self.cluster.is_superseded(upstream) || self.is_any_running(|ticket| !ticket.is_bounded) {
                 sleep(Duration::from_millis(TICK_MS)).await;
@@ -185,10 +192,12 @@ impl Forwarder {
             call.ticket.running_since = Some(now);
             retained.push(call.frame.clone());
         }
+
         let mut socket = BufWriter::new(socket);
         for frame in retained {
             socket.write_all(&frame).await?;
         }
+
         let mut draining = std::pin::pin!(until_set(is_draining));
         loop {
             socket.flush().await?;
@@ -197,6 +206,7 @@ impl Forwarder {
                 () = &mut draining => None,
                 next = queue.recv() => next,
             };
+
             let Some((calls, frames)) = next else { return Ok(()) };
             self.retain(calls);
             socket.write_all(&frames).await?;
@@ -216,6 +226,7 @@ impl Forwarder {
             if socket.read_buf(&mut buffer).await? == 0 {
                 break;
             }
+
             let mut frames = self.sink.buffer();
             let mut calls = 0;
             while let Ok(Frame::Whole { body, rest }) = frame::split(&buffer) {
@@ -231,12 +242,15 @@ impl Forwarder {
                     }
                     None => {}
                 }
+
                 buffer.advance(bytes);
             }
+
             self.sink.enqueue(frames, calls);
             progress.notify_one();
             frame::split(&buffer).map_err(io::Error::other)?;
         }
+
         Ok(())
     }
 
@@ -246,6 +260,7 @@ impl Forwarder {
         let Some(mut call) = in_flight.remove(&request) else { return false };
         let has_failed =
             || !Response::from_frame(reply).is_ok_and(|response| response.status == Status::Success);
+
         // After the forwarding channel closes, a failure is not final, so keep the call for `recover`. Batch
         // calls are always kept, because a successful batch response may contain failed rows.
         if is_channel_closed && (call.is_batch || has_failed()) {
@@ -253,11 +268,13 @@ impl Forwarder {
             in_flight.insert(request, call);
             return false;
         }
+
         if call.ticket.has_committed() && has_failed() {
             volt::write_failure(out, call.handle, &response_lost().into())
         } else {
             write_reply(out, reply, call.handle)
         }
+
         true
     }
 
@@ -266,6 +283,7 @@ impl Forwarder {
         if self.in_flight.lock().is_empty() || self.sink.is_closed() {
             return;
         }
+
         let ending = self.cluster.resolve(upstream).await;
         let mut in_flight = self.in_flight.lock();
         let mut frames = Vec::new();
@@ -297,6 +315,7 @@ async fn log_in(stream: &mut Stream) -> io::Result<()> {
     LoginRequest::write(&mut login, "", "");
     stream.write_all(&login).await?;
     stream.flush().await?;
+
     let mut reply = vec![0; (stream.read_u32().await? as usize).min(limits::VOLT_LOGIN_BYTES_MAX)];
     stream.read_exact(&mut reply).await?;
     LoginReply::read(&reply).map(drop).map_err(io::Error::other)

@@ -103,6 +103,7 @@ impl ConnectionSink {
             cancellation: Cancellation::default(),
             channel,
         };
+
         (Arc::new(sink), outgoing)
     }
 
@@ -181,6 +182,7 @@ impl ConnectionSink {
             volt::write_failure(&mut frames, handle, &error);
             calls += 1;
         }
+
         self.enqueue(frames, calls);
     }
 
@@ -233,30 +235,36 @@ pub(crate) async fn write_replies(
             message.calls += next.calls;
             message.last |= next.last;
         }
+
         let mut written = Ok(());
         if open_channel.take_if(|(cluster, channel)| !cluster.is_open(channel)).is_some() {
             let mut notice = Vec::new();
             response::write_success(&mut notice, HANDLE_CHANNEL_CLOSED, Tables { count: 0, bytes: &[] });
             written = write_all(&mut socket, &notice).await;
         }
+
         if written.is_ok() {
             written = write_all(&mut socket, &message.frames).await;
         }
+
         sink.waiting_calls.fetch_sub(message.calls, Ordering::AcqRel);
         sink.account(0, message.frames.len());
         sink.metrics.bytes_written.fetch_add(message.frames.len() as u64, Ordering::Relaxed);
         sink.metrics.replies_written.fetch_add(u64::from(message.calls), Ordering::Relaxed);
+
         if let Err(error) = written {
             tracing::debug!(%error, "failed to write replies");
             sink.closed.store(true, Ordering::Release);
             sink.cancellation.cancel();
         }
+
         sink.recycle(message.frames);
         sink.progress.notify_waiters();
         if sink.is_closed() || message.last {
             break;
         }
     }
+
     let _ = socket.shutdown().await;
 }
 
@@ -270,5 +278,6 @@ async fn write_all(socket: &mut WriteHalf, mut bytes: &[u8]) -> io::Result<()> {
             written => bytes = &bytes[written..],
         }
     }
+
     tokio::time::timeout(stall_max, socket.flush()).await?
 }

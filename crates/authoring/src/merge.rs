@@ -35,11 +35,13 @@ pub fn merge(
             [Some(base), Some(draft), Some(active)] => merge_text([base, draft, active], prefer).map(Some),
             versions => choose(versions, prefer).map(|text| text.cloned()),
         };
+
         match text {
             Some(text) => merged.extend(text.map(|text| (name.clone(), text))),
             None => conflicts.push(name.clone()),
         }
     }
+
     if conflicts.is_empty() { Ok(merged) } else { Err(conflicts) }
 }
 
@@ -57,11 +59,13 @@ fn merge_text(texts: [&String; 3], prefer: Option<Side>) -> Option<String> {
     if let Some(text) = choose(texts, None) {
         return Some(text.clone());
     }
+
     let lines = texts.map(|text| Vec::from_iter(text.split_inclusive('\n')));
     let [in_draft, in_active] = [1, 2].map(|side| align(&lines[0], &lines[side]));
     let unchanged = (0..lines[0].len()).filter_map(|line| Some([line, in_draft[line]?, in_active[line]?]));
     let mut merged = String::new();
     let mut from = [0; 3];
+
     for to in unchanged.chain([lines.each_ref().map(Vec::len)]) {
         let parts @ [base, draft, active] = [0, 1, 2].map(|side| &lines[side][from[side]..to[side]]);
         // Two rules that were added at the same position do not conflict.
@@ -70,9 +74,11 @@ fn merge_text(texts: [&String; 3], prefer: Option<Side>) -> Option<String> {
         } else {
             merged.extend(choose(parts, prefer)?.iter().copied());
         }
+
         merged.extend(lines[0].get(to[0]).copied());
         from = to.map(|line| line + 1);
     }
+
     Some(merged)
 }
 
@@ -85,6 +91,7 @@ fn align(old: &[&str], new: &[&str]) -> Vec<Option<usize>> {
     let rows = old.len() - suffix;
     let columns = new.len() - suffix;
     let mut middle = vec![None; rows];
+
     if rows.saturating_mul(columns) <= ALIGNMENT_CELLS_MAX {
         let cell = |row: usize, column: usize| row * (columns + 1) + column;
         let mut lengths = vec![0_u16; cell(rows, columns) + 1];
@@ -97,6 +104,7 @@ fn align(old: &[&str], new: &[&str]) -> Vec<Option<usize>> {
                 };
             }
         }
+
         let mut row = 0;
         let mut column = 0;
         while row < rows && column < columns {
@@ -111,6 +119,7 @@ fn align(old: &[&str], new: &[&str]) -> Vec<Option<usize>> {
             }
         }
     }
+
     (0..prefix).map(Some).chain(middle).chain((prefix + columns..prefix + new.len()).map(Some)).collect()
 }
 

@@ -78,8 +78,10 @@ impl<'a> Archive<'a> {
             if let Some((_, error)) = read_failure.take().filter(|(name, _)| names.contains(name)) {
                 return Err(error);
             }
+
             self.backups.retain(|backup| names.remove(&backup.name()));
             self.corrupt.clear();
+
             // Read the newest manifest first, because continuous backup may be about to replace it.
             let names: Vec<String> = names.into_iter().rev().collect();
             read_failure =
@@ -89,6 +91,7 @@ impl<'a> Archive<'a> {
                 break;
             }
         }
+
         read_failure.map_or(Ok(()), |(_, error)| Err(error))
     }
 
@@ -111,6 +114,7 @@ impl<'a> Archive<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -128,22 +132,26 @@ impl<'a> Archive<'a> {
         progress.begin("checking", newest.iter().map(StoredFile::bytes).sum());
         let mut files = BTreeMap::new();
         let mut corrupt = BTreeMap::new();
+
         for file in newest {
             let intact = self.intact_prefix(file, &mut corrupt, progress)?;
             files.insert(file.name.clone(), intact);
         }
+
         let referenced = self.referenced_pieces();
         let has_corrupt_piece = |file: &StoredFile| {
             corrupt
                 .keys()
                 .any(|name| parse_piece_name(name).is_some_and(|(file_name, _, _)| file_name == file.name))
         };
+
         let pieces = self.target.list("pieces")?;
         // The listing is sorted by name, which orders each file's pieces by offset.
         for name in pieces.iter().map(|(name, _)| name).filter(|name| !referenced.contains(*name)) {
             let Some((file, offset, crc)) = parse_piece_name(name) else { continue };
             let empty = || StoredFile { name: file.to_string(), mark: 0, pieces: Vec::new() };
             let stored = files.entry(file.to_string()).or_insert_with(empty);
+
             // A corrupt piece must be copied again in full, so a piece left by an interrupted backup must not
             // take its place.
             let is_next = stored.bytes() == offset && !has_corrupt_piece(stored);
@@ -153,11 +161,13 @@ impl<'a> Archive<'a> {
                 stored.mark = 0;
             }
         }
+
         let mut files: Vec<StoredFile> = files.into_values().filter(|file| !file.pieces.is_empty()).collect();
         let newest = by_name(newest);
         for file in files.iter_mut().filter(|file| newest.get(file.name.as_str()) != Some(&&**file)) {
             file.mark = self.fingerprint(file)?;
         }
+
         Ok(ExistingFiles { files, corrupt })
     }
 
@@ -182,13 +192,16 @@ impl<'a> Archive<'a> {
                 Err(PieceError::Corrupt(corruption)) => Some(corruption),
                 Err(unavailable) => return Err(unavailable.into()),
             };
+
             is_intact &= corruption.is_none();
             if is_intact {
                 intact.pieces.push(piece);
             }
+
             corrupt.extend(corruption.map(|corruption| (name, corruption)));
             progress.add(piece.bytes);
         }
+
         Ok(intact)
     }
 
@@ -205,10 +218,12 @@ impl<'a> Archive<'a> {
                 }
                 end += piece.bytes;
             }
+
             let mut reader = Pieces { fetch: Fetch::new(self.target, wanted), content: Bytes::new() };
             io::copy(&mut reader.by_ref().take(at - before), &mut io::sink())?;
             reader.read_exact(buffer)
         };
+
         protocol::fingerprint(file.bytes(), &mut read_at).with_context(|| file.name.clone())
     }
 
@@ -224,6 +239,7 @@ impl<'a> Archive<'a> {
         while let Some(content) = pieces.next_piece()? {
             crc = crc32c::crc32c_append(crc, &content);
         }
+
         Ok((file.bytes(), crc) == (expected.bytes, expected.crc))
     }
 
@@ -239,6 +255,7 @@ impl<'a> Archive<'a> {
                 return (content.into(), Some(error));
             }
         }
+
         (content.into(), None)
     }
 
@@ -269,6 +286,7 @@ impl<'a> Archive<'a> {
             // Keep the last backup before the cutoff, which covers the start of the retention period.
             _ => before_cutoff.saturating_sub(1),
         };
+
         // A manifest that cannot be deleted must continue to protect its pieces.
         let mut deleted = 0;
         let outcome = self.backups[..older_items]
@@ -302,6 +320,7 @@ impl<'a> Archive<'a> {
                 deleted => deleted?,
             }
         }
+
         outcome
     }
 
@@ -316,12 +335,14 @@ impl<'a> Archive<'a> {
             let corrupt = self.corrupt.values().map(|corruption| format!(": {corruption}"));
             format!("no complete backup found in {}{}", self.target.describe(), corrupt.collect::<String>())
         })?;
+
         if until_us.is_none_or(|until_us| until_us > newest.taken_us)
             && let Some((_, corruption)) = self.corrupt.range(newest.name()..).next_back()
         {
             let latest = super::PointInTime(newest.taken_us);
             bail!("{corruption}; to restore the previous backup, use --until {latest}");
         }
+
         let index = match until_us {
             None => self.backups.len() - 1,
             Some(until_us) => self.backups.partition_point(|backup| backup.taken_us < until_us),
@@ -335,14 +356,17 @@ impl<'a> Archive<'a> {
             snapshots: backup.snapshots().collect(),
             data_files: backup.data_files(),
         };
+
         let Some(before) = index.checked_sub(1).filter(|_| until_us.is_some()) else { return Ok(chosen) };
         let before = &self.backups[before];
         if !is_continued(before, backup) {
             return Ok(chosen);
         }
+
         let first = chosen.segments.first().and_then(|file| file.segment());
         let older_items = before.segments().take_while(|file| file.segment() < first);
         chosen.segments = older_items.chain(chosen.segments).collect();
+
         let removed = before.snapshots().filter(|old| backup.snapshots().all(|file| file.name != old.name));
         chosen.snapshots.extend(removed);
         chosen.data_files = before.data_files().into_iter().chain(chosen.data_files).collect();
@@ -436,6 +460,7 @@ impl Read for Pieces<'_> {
                 None => return Ok(0),
             }
         }
+
         let bytes = buffer.len().min(self.content.len());
         buffer[..bytes].copy_from_slice(&self.content.split_to(bytes));
         Ok(bytes)

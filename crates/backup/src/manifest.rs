@@ -269,6 +269,7 @@ pub(crate) mod tests {
             file(snapshot, &[(16, 1), (4, 2)]).named_pieces().map(|(name, _)| name).collect();
         assert_eq!(parse_piece_name(&names[0]), Some((snapshot, 0, 1)));
         assert_eq!(parse_piece_name(&names[1]), Some((snapshot, 16, 2)));
+
         for other in
             ["pieces/x-0000000000000000-00000000", "backups/a", "pieces/", &names[0][..names[0].len() - 1]]
         {

@@ -44,6 +44,7 @@ pub fn recover_and_count(data_dir: &Path, partitions: u16) -> Result<Contents> {
                 SchemaChange::used_compiled_schemas(partition.store()),
             )?;
         }
+
         for memory in partition.store().memory() {
             let def = partition.store().catalog().table(memory.table);
             let is_counted = def.partition_column.is_some() || def.is_stream() || partition.id == 0;
@@ -52,6 +53,7 @@ pub fn recover_and_count(data_dir: &Path, partitions: u16) -> Result<Contents> {
             }
         }
     }
+
     Ok(Contents { rows: rows.values().sum(), tables: rows.values().filter(|&&rows| rows > 0).count() })
 }
 

@@ -106,10 +106,12 @@ pub fn read_frame(response: &mut dyn Read, bytes_max: usize) -> io::Result<Vec<u
             String::from_utf8_lossy(&reason)
         )));
     }
+
     if length as usize > bytes_max {
         let text = format!("frame too large: {length} bytes, expected at most {bytes_max}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
+
     let mut content = vec![0; length as usize];
     fill(response, &mut content)?;
     Ok(content)
@@ -136,6 +138,7 @@ mod tests {
         assert_eq!(read_frame(&mut response, 5).unwrap(), b"");
         assert!(read_frame(&mut response, 5).unwrap_err().to_string().contains("the disk is gone"));
         assert!(read_frame(&mut &sent[..], 4).unwrap_err().to_string().contains("at most 4"));
+
         for ended in [0, 3, 7] {
             let error = read_frame(&mut &sent[..ended], 5).unwrap_err().to_string();
             assert!(
@@ -155,6 +158,7 @@ mod tests {
             };
             fingerprint(file.len() as u64, &mut read_at).unwrap()
         };
+
         let changed = |at: usize| {
             let mut other = file.clone();
             other[at] ^= 1;

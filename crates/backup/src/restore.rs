@@ -91,9 +91,11 @@ impl<'a> Restorable<'a> {
             warnings = options.run(&offline::recover(&staging, self.partitions())?, data_dir, progress)?;
             fs::remove_dir_all(&staging).with_context(|| format!("cannot remove {}", staging.display()))?;
             create(&data_dir.join(RESTORED))?;
+
             // Exports and backups of the old partitions cannot be continued, so this is a new database.
             directory::write_new_identity(data_dir, options.partitions)
         })?;
+
         Ok((contents, warnings))
     }
 
@@ -106,15 +108,18 @@ impl<'a> Restorable<'a> {
         ensure_empty(data_dir)?;
         let is_new = !data_dir.exists();
         make_directory(data_dir)?;
+
         let written = fill().and_then(|()| {
             let contents = offline::recover_and_count(data_dir, partitions);
             contents.context("cannot open the restored data, so it was removed")
         });
+
         if written.is_err() {
             for name in ["log", "snapshots", STAGING] {
                 // Ignore cleanup errors in favor of the original one. The next attempt reports any leftovers.
                 let _ = fs::remove_dir_all(data_dir.join(name));
             }
+
             let _ = fs::remove_file(data_dir.join("identity.toml"));
             let _ = fs::remove_file(data_dir.join(RESTORED));
             let _ = fs::remove_file(data_dir.join(NO_COMPILED_SCHEMAS));
@@ -122,6 +127,7 @@ impl<'a> Restorable<'a> {
                 let _ = fs::remove_dir(data_dir);
             }
         }
+
         written
     }
 
@@ -129,6 +135,7 @@ impl<'a> Restorable<'a> {
         let files: Vec<&StoredFile> = self.used_files().collect();
         let log_bytes: u64 = self.source.segments.iter().map(|file| file.bytes()).sum();
         progress.begin("writing", files.iter().map(|file| file.bytes()).sum::<u64>() + log_bytes);
+
         let snapshots = data_dir.join("snapshots");
         make_directory(&snapshots)?;
         for file in files {
@@ -138,12 +145,15 @@ impl<'a> Restorable<'a> {
                 io::copy(&mut self.archive.read(file), &mut new)?;
                 new.sync_all()
             };
+
             copy().with_context(|| format!("cannot write {}", path.display()))?;
             progress.add(file.bytes());
         }
+
         self.write_log(&data_dir.join("log"), progress)?;
         let backup = self.source.backup;
         create(&data_dir.join(RESTORED)).and_then(|_| File::open(data_dir)?.sync_all())?;
+
         // Write the identity file last, so that a server cannot start on a partial restore.
         let path = data_dir.join("identity.toml");
         let write = || -> io::Result<()> {
@@ -153,6 +163,7 @@ impl<'a> Restorable<'a> {
             File::open(&snapshots)?.sync_all()?;
             File::open(data_dir)?.sync_all()
         };
+
         write().with_context(|| format!("cannot write {}", path.display()))
     }
 
@@ -162,9 +173,11 @@ impl<'a> Restorable<'a> {
             .zip(&self.plan.bases)
             .filter_map(|(group, base)| Some(snapshot::file_name(group, base.snapshot.as_ref()?.index)));
         let mut used: BTreeSet<String> = used.collect();
+
         for (group, base) in (0..).zip(&self.plan.bases) {
             used.extend(base.data_files.iter().map(|file| data_file_name(group, file.id)));
         }
+
         self.source
             .snapshots
             .iter()
@@ -179,6 +192,7 @@ impl<'a> Restorable<'a> {
         let mut log = CopiedLog::default();
         let mut outcome = Ok(());
         let mut reached = 0;
+
         for file in &self.source.segments {
             let mut visit = |sequence, parts: Vec<GroupAppend>| {
                 reached = sequence;
@@ -189,14 +203,18 @@ impl<'a> Restorable<'a> {
                 }
                 outcome = writer.append(&LogBatch { groups: self.plan.entries(&parts) });
             };
+
             let read = read_segment(self.archive, file, &mut log, &mut visit);
             progress.add(file.bytes());
+
             // Corruption after the last required record does not matter.
             if reached >= self.plan.last_sequence {
                 break;
             }
+
             read?;
         }
+
         outcome?;
         writer.sync()?;
         offline::restrict_to_owner(directory)
@@ -217,6 +235,7 @@ fn plan(
     let mut corrupt = Vec::new();
     let mut unavailable = None;
     let mut verified = BTreeSet::new();
+
     for file in &source.snapshots {
         match check_snapshot(archive, source, file, &mut verified, progress) {
             Ok(Ok(head)) => snapshots.push(head),
@@ -228,16 +247,19 @@ fn plan(
         }
         progress.add(file.bytes());
     }
+
     let created_us = source.backup.cluster_start_ms.saturating_mul(1000);
     let mut timeline = Timeline::new(source.backup.partitions, snapshots, created_us, until_us);
     let mut log = CopiedLog::default();
     for file in &source.segments {
         let mut visit = |sequence, parts: Vec<GroupAppend>| timeline.record(sequence, &parts);
         let read = read_segment(archive, file, &mut log, &mut visit);
+
         // The rest of the log is not needed, so any corruption in it is ignored.
         if timeline.is_resolved() {
             break;
         }
+
         read.map_err(|error| match error {
             PieceError::Corrupt(_) => anyhow::Error::new(error)
                 .context(corrupt_log_hint(timeline.seen_us(), source.backup.taken_us)),
@@ -245,6 +267,7 @@ fn plan(
         })?;
         progress.add(file.bytes());
     }
+
     match (timeline.finish(), unavailable) {
         // Planning may have failed only because a snapshot could not be fetched.
         (Err(_), Some(error)) => Err(error.into()),
@@ -276,6 +299,7 @@ fn check_snapshot(
         }
         verified.insert(name);
     }
+
     Ok(checked)
 }
 
@@ -325,10 +349,12 @@ fn explain(
                 Err(error) => return error,
             }
         };
+
         let range =
             |earliest_us| format!("from {} to {}", PointInTime(earliest_us), PointInTime(last.taken_us));
         ranges.extend(earliest_us.map(range));
     }
+
     anyhow::anyhow!("no backup covers the requested time; available ranges: {}", ranges.join(", and "))
 }
 
@@ -358,6 +384,7 @@ fn ensure_empty(data_dir: &Path) -> Result<()> {
                 !entries.any(is_other),
                 "{shown} is not empty; specify a new directory or remove its contents"
             );
+
             Ok(())
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -62,6 +62,7 @@ pub fn run(
 ) -> Result<BackupSummary> {
     let mut archive = Archive::open(target)?;
     archive.ensure_valid_manifests()?;
+
     // If manual and continuous backups shared a target, each would delete pieces that the other has uploaded
     // but not yet listed in a manifest.
     ensure!(
@@ -69,6 +70,7 @@ pub fn run(
         "{} is used for a node's continuous backup ([backup]); use a different directory or prefix",
         target.describe()
     );
+
     let reusable = archive.reusable_files(progress)?;
     let files = reusable.files.iter().rev().take(REQUEST_FILES_MAX).map(StoredFile::state).collect();
     let mut response = send_request(&Request { files })?;
@@ -76,13 +78,16 @@ pub fn run(
         .context("no backup was created; run the command again")?;
     let offer: Offer = serde_json::from_slice(&offer).context("cannot parse the node's response")?;
     let newest = archive.backups().last();
+
     validate_offer(&offer, newest, target)?;
     let keep_s = keep_s.or(newest.map(|newest| newest.keep_s)).unwrap_or(0);
     let mut backup = Manifest::new(&offer, keep_s);
+
     // Timestamps must increase even if the clock has gone backward.
     backup.taken_us = newest.map_or(offer.taken_us, |newest| offer.taken_us.max(newest.taken_us + 1));
     let new_bytes = offer.files.iter().map(|offered| offered.file.bytes - offered.from).sum();
     progress.begin("copying", new_bytes);
+
     let known = by_name(archive.newest_files());
     let mut copy = FileCopier {
         target,
@@ -92,15 +97,18 @@ pub fn run(
         buffered: Vec::new(),
         progress,
     };
+
     for offered in &offer.files {
         let stored = copy.file(offered);
         backup.files.push(stored.with_context(|| {
             format!("the backup was interrupted at {}; run the command again to resume", offered.file.name)
         })?);
     }
+
     let end = read_frame(copy.response, 0);
     end.context("the node's response is incomplete; run the command again to resume")?;
     verify(&archive, &backup, &offer, progress)?;
+
     let taken_us = backup.taken_us;
     let bytes = backup.files.iter().map(StoredFile::bytes).sum();
     let pruning_error = archive.add(backup)?.map(|error| format!("{error:#}"));
@@ -122,6 +130,7 @@ fn describe_repairs(archive: &Archive<'_>, corrupt: &BTreeMap<String, String>) -
         }
         () => "it is no longer needed",
     };
+
     corrupt.iter().map(|(name, corruption)| format!("{corruption}; {}", outcome(name))).collect()
 }
 
@@ -134,12 +143,14 @@ fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target)
         "the node uses backup protocol version {version}, but this binary supports {known}; use the same \
          tollgate version as the node"
     );
+
     for OfferedFile { file, from } in &offer.files {
         ensure!(
             is_valid_file_name(&file.name) && *from <= file.bytes && i64::try_from(file.bytes).is_ok(),
             "invalid file in the node's response: {file:?} from offset {from}"
         );
     }
+
     newest.map_or(Ok(()), |newest| newest.ensure_same_database(offer, target))
 }
 
@@ -165,6 +176,7 @@ impl FileCopier<'_> {
             Some(reusable) => reusable.pieces.clone(),
             None => bail!("the node skipped the first {from} bytes, which are not in the backup"),
         };
+
         let mut stored = StoredFile { name: file.name.clone(), mark: file.mark, pieces };
         let known = self.known.get(file.name.as_str()).copied();
         let mut offset = from;
@@ -173,6 +185,7 @@ impl FileCopier<'_> {
             // references it.
             let known = known.and_then(|known| known.piece_at(offset)).map(|piece| piece.bytes);
             let (content, outcome) = self.piece(known.unwrap_or(PIECE_BYTES), file.bytes - offset);
+
             // Store partial data even if the connection was lost, so that the next run can resume after it.
             if !content.is_empty() {
                 let piece = Piece { bytes: content.len() as u64, crc: crc32c::crc32c(&content) };
@@ -180,8 +193,10 @@ impl FileCopier<'_> {
                 offset += piece.bytes;
                 stored.pieces.push(piece);
             }
+
             outcome?;
         }
+
         Ok(stored)
     }
 
@@ -203,6 +218,7 @@ impl FileCopier<'_> {
                 Err(error) => return (content, Err(error.into())),
             }
         }
+
         self.buffered = content.split_off(piece_bytes);
         (content, Ok(()))
     }
@@ -221,11 +237,13 @@ fn verify(
     let is_new = |file: &&StoredFile| {
         copied.contains(file.name.as_str()) || known.get(file.name.as_str()) != Some(file)
     };
+
     progress.begin("checking", backup.files.iter().filter(is_new).map(StoredFile::bytes).sum());
     let mut log = CopiedLog::default();
     let data_files = backup.data_files();
     let mut expected = BTreeMap::new();
     let has_new_data = data_files.values().any(is_new);
+
     for file in backup.segments().chain(backup.snapshots()).chain(data_files.values().copied()) {
         let is_snapshot = snapshot::parse_file_name(&file.name).is_some();
         // The snapshots have the checksums of the data files.
@@ -233,6 +251,7 @@ fn verify(
             log = CopiedLog::default();
             continue;
         }
+
         let outcome = match file.segment() {
             Some(_) => match archive.read_segment(file) {
                 (segment, None) => Ok(log.read(&segment, &mut |_, _| ()).map_err(|error| error.to_string())),
@@ -248,6 +267,7 @@ fn verify(
                 .map_or(Ok(false), |expected| archive.check_data_file(file, expected))
                 .map(|is_valid| is_valid.then_some(()).ok_or_else(|| "checksum mismatch".to_string())),
         };
+
         if let Err(reason) = outcome.with_context(|| format!("cannot read back {}", file.name))? {
             archive.discard_unreferenced(file)?;
             bail!(
@@ -256,10 +276,13 @@ fn verify(
                 file.name
             );
         }
+
         progress.add(if is_new(&file) { file.bytes() } else { 0 });
     }
+
     if let Some(name) = expected.keys().find(|name| !data_files.contains_key(name.as_str())) {
         bail!("the node did not send the data file {name}; no backup was created");
     }
+
     Ok(())
 }

@@ -76,6 +76,7 @@ impl Source {
             let directory = data_dir.join("snapshots");
             let pin = RealDisk.create_dir(&directory).and_then(|()| disk_tier::pin_files(&directory));
             let pin = Some(pin.with_context(|| format!("cannot lock {}", directory.display()))?);
+
             // Open the snapshots first, so that none is ahead of the log (invariant 24).
             let snapshots = open_snapshots(&RealDisk, &directory)?;
             let log = borrow_log(replication)?;
@@ -84,6 +85,7 @@ impl Source {
             if !covers(start, partitions, &positions) {
                 continue;
             }
+
             let mut offered = Vec::new();
             let mut files = BTreeMap::new();
             for segment in &log.segments {
@@ -91,6 +93,7 @@ impl Source {
                 offered.push(offer(name.clone(), &segment.file, segment.bytes, &existing)?);
                 files.insert(name, segment.file.clone());
             }
+
             let offer = Offer {
                 version: tollgate_cluster::FORMAT_VERSION,
                 taken_us,
@@ -99,6 +102,7 @@ impl Source {
                 identity,
                 files: offered,
             };
+
             let mut source = Source { offer, files, checksums: BTreeMap::new(), directory, pin, _log: log };
             source.add_data_files(&snapshots, &existing)?;
             for SnapshotFile { group, index, file } in snapshots {
@@ -106,8 +110,10 @@ impl Source {
                 source.offer.files.push(self::offer(name.clone(), &file, file.len()?, &existing)?);
                 source.files.insert(name, file);
             }
+
             return Ok(source);
         }
+
         bail!("snapshots are too frequent to take a consistent backup; increase snapshot.log_bytes")
     }
 
@@ -125,12 +131,14 @@ impl Source {
                         .files
                 }
             };
+
             for file in files {
                 let name = data_file_name(*group, file.id);
                 self.checksums.insert(name.clone(), file.crc);
                 sizes.insert(name, file.bytes);
             }
         }
+
         let mut missing = 0;
         for (name, bytes) in sizes {
             // The name of a data file identifies its content.
@@ -138,6 +146,7 @@ impl Source {
                 self.offer.files.push(OfferedFile { file: file.clone(), from: bytes });
                 continue;
             }
+
             let failed = || format!("cannot read the data file {name}");
             let file = RealDisk.open(&self.directory.join(&name)).with_context(failed)?;
             self.offer.files.push(offer(name.clone(), &file, bytes, existing).with_context(failed)?);
@@ -146,6 +155,7 @@ impl Source {
                 self.files.insert(name, file);
             }
         }
+
         self.pin.take_if(|_| missing <= OPEN_DATA_FILES_MAX);
         Ok(())
     }
@@ -165,6 +175,7 @@ impl Source {
         if !send(protocol::frame(&offer)) {
             return;
         }
+
         let mut limiter = RateLimiter::new(bytes_per_second);
         for offered in &self.offer.files {
             let mut from = offered.from;
@@ -176,13 +187,16 @@ impl Source {
                     send(protocol::failure(&format!("cannot read {}: {error}", offered.file.name)));
                     return;
                 }
+
                 if !send(protocol::frame(&chunk)) {
                     return;
                 }
+
                 from += bytes;
                 limiter.spend(bytes);
             }
         }
+
         if send(protocol::frame(&[])) {
             let ms = limiter.started.elapsed().as_millis() as u64;
             tracing::info!(bytes = limiter.spent, ms, "backup sent");
@@ -197,6 +211,7 @@ fn open_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<SnapshotFile>
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(found),
         Err(error) => return Err(error).with_context(|| format!("{}", directory.display())),
     };
+
     for name in names {
         let Some((group, index)) = snapshot::parse_file_name(&name) else { continue };
         match disk.open(&directory.join(&name)) {
@@ -207,6 +222,7 @@ fn open_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<SnapshotFile>
             Err(error) => return Err(error).with_context(|| format!("cannot open {name}")),
         }
     }
+
     Ok(found)
 }
 
@@ -236,6 +252,7 @@ fn offer(
     {
         from = existing.bytes;
     }
+
     Ok(OfferedFile { file: FileState { mark: mark(bytes)?, name, bytes }, from })
 }
 
@@ -258,6 +275,7 @@ impl RateLimiter {
         if self.bytes_per_second == 0 {
             return;
         }
+
         let due = Duration::from_secs_f64(self.spent as f64 / self.bytes_per_second as f64);
         if let Some(ahead) = due.checked_sub(self.started.elapsed()) {
             std::thread::park_timeout(ahead);

@@ -50,6 +50,7 @@ pub(crate) fn in_parallel<I: Sync, O: Send>(
             outcomes.extend(others.into_iter().map(|other| other.join().expect("a request does not panic")));
         });
     }
+
     outcomes
 }
 
@@ -124,6 +125,7 @@ impl Directory {
         let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
         file.write_all(content)?;
         file.sync_all()?;
+
         let path = self.path.join(name);
         fs::rename(&unfinished, &path)?;
         File::open(path.parent().expect("file names include a subdirectory"))?.sync_all()
@@ -143,6 +145,7 @@ pub(crate) fn ensure_not_nested(path: &Path) -> Result<()> {
              disk",
             ancestor.display()
         );
+
         let has_backups = SUBDIRECTORIES.iter().all(|subdirectory| ancestor.join(subdirectory).is_dir());
         ensure!(
             !has_backups,
@@ -150,6 +153,7 @@ pub(crate) fn ensure_not_nested(path: &Path) -> Result<()> {
             ancestor.display()
         );
     }
+
     Ok(())
 }
 
@@ -166,6 +170,7 @@ fn real_path(path: &Path) -> std::io::Result<PathBuf> {
             Err(error) => return Err(error),
         }
     }
+
     Ok(absolute)
 }
 
@@ -204,9 +209,11 @@ impl Target for Directory {
                     Err(error) => return Err(error),
                 }
             }
+
             found.sort_unstable();
             Ok(found)
         };
+
         read().with_context(|| format!("cannot list {}", path.display()))
     }
 

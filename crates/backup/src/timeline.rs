@@ -128,6 +128,7 @@ impl Timeline {
             snapshots.sort_by_key(|header| header.meta.index);
             PartitionTimeline { snapshots, ..PartitionTimeline::default() }
         };
+
         Timeline {
             until_us: until_us.unwrap_or(i64::MAX),
             last_change_us: None,
@@ -147,11 +148,13 @@ impl Timeline {
         if self.is_resolved() {
             return;
         }
+
         for part in parts {
             for (index, data) in part.blocks() {
                 if let Err(failure) = self.track_timestamps(sequence, data) {
                     self.failure.get_or_insert(failure);
                 }
+
                 match self.seen_us > Some(self.until_us) {
                     _ if self.ended => {}
                     true => self.end_index = self.end_index.min(index),
@@ -159,6 +162,7 @@ impl Timeline {
                 }
             }
         }
+
         let is_late = self.seen_us > Some(self.until_us);
         // The highest index to restore from this record, or `None` if the record is excluded.
         let last_index = (!self.ended).then_some(self.end_index - 1);
@@ -169,6 +173,7 @@ impl Timeline {
         if !self.ended {
             self.last_change_us = self.seen_us;
         }
+
         for part in parts {
             // The log is reset after installing snapshots from another node.
             let is_reset = self.first_sequence == 0 || part.start().is_some_and(|start| start.reset);
@@ -181,6 +186,7 @@ impl Timeline {
                     };
                 }
             }
+
             for timeline in &mut self.partitions {
                 timeline.part(part, last_index, self.seen_us);
             }
@@ -215,20 +221,24 @@ impl Timeline {
         if let Some(failure) = self.failure {
             return Err(failure);
         }
+
         let mut earliest_us = i64::MIN;
         for (group, timeline) in (0..).zip(&mut self.partitions) {
             let from_us = timeline.finish(self.created_us).ok_or(TimelineError::NoSnapshot(group))?;
             earliest_us = earliest_us.max(from_us);
         }
+
         if self.until_us < earliest_us {
             return Err(TimelineError::TooEarly { earliest_us });
         }
+
         let until_us = self.until_us;
         let bases: Vec<_> = self.partitions.iter().map(|timeline| timeline.base(until_us)).collect();
         let newest = |(timeline, base): (&PartitionTimeline, &Base)| {
             let index = base.snapshot.as_ref()?.index;
             timeline.snapshots.iter().find(|header| header.meta.index == index).map(|header| header.state_us)
         };
+
         // If no change follows the snapshots, they determine the restored time.
         let snapshots_us = self.partitions.iter().zip(&bases).filter_map(newest).max();
         let last_change_us = self.last_change_us.max(snapshots_us).unwrap_or(earliest_us);
@@ -249,10 +259,12 @@ impl PartitionTimeline {
             self.origin.get_or_insert_with(|| start.clone());
             self.start_index = self.start_index.max(start.index);
         }
+
         // Restoring a Raft vote that was cast after the target time is safe, because terms only increase.
         if part.has_vote() {
             self.vote = part.reset_keeping_vote(LogStart::default());
         }
+
         let Some((first, last)) = part.span() else { return };
         if self.first_index.is_none() {
             self.first_index = Some(first);
@@ -261,6 +273,7 @@ impl PartitionTimeline {
         if let Some(last_wanted) = last_wanted {
             self.last_index = last.min(last_wanted);
         }
+
         let Some(oldest) = self.oldest().filter(|_| self.from_us.is_none()) else { return };
         if oldest.meta.index < first {
             self.from_us = Some(oldest.state_us);
@@ -309,6 +322,7 @@ impl PartitionTimeline {
             (None, Some(origin)) => (origin.index, origin.term),
             (None, None) => unreachable!("a partition without a snapshot has a complete log"),
         };
+
         // The restored node is always standalone, even if the backup came from a cluster.
         let start = LogStart { reset: true, index, term, members: Membership::from_voters(&[FOUNDER]) };
         Base { snapshot, data_files, start_record: self.vote.reset_keeping_vote(start) }

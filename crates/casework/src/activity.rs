@@ -71,12 +71,14 @@ pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<Activit
     let indexes = &store.catalog().table(event.table).indexes;
     let index = indexes.iter().position(|known| known.name.eq_ignore_ascii_case(name));
     let index = Some(index.ok_or_else(|| Abort::user(format!("counting events requires the index {name}")))?);
+
     // Only the columns that the reader declares are checked for personal data.
     let is_shown = |money: &usize| reader.columns_shown().contains(&(reader.table(), &event.names[*money]));
     let money = event.money.filter(is_shown).map(ColumnSource::Value);
     let stores = [store];
     let mut from_us = call.from_us;
     let mut rows = Vec::new();
+
     for (source, key) in sources.iter().enumerate() {
         let limit = rows.len() + STEP_ROWS.div_ceil(sources.len());
         let mut last_us = call.before_us;
@@ -89,6 +91,7 @@ pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<Activit
             if at_us < from_us {
                 return false;
             }
+
             let amount = money.and_then(|money| events.column(row, money)?.as_integer());
             rows.push((at_us, source, reader.outcome(row), amount.unwrap_or(0)));
             last_us = at_us;
@@ -98,6 +101,7 @@ pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<Activit
             return Err(Abort::user("too many events have the same timestamp; count them with SQL"));
         }
     }
+
     let mut totals = BTreeMap::<_, (u32, i64)>::new();
     for &(at_us, source, outcome, amount) in &rows {
         if at_us >= from_us && outcome != Outcome::None {
@@ -105,6 +109,7 @@ pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<Activit
             *total = (total.0 + 1, total.1.saturating_add(amount));
         }
     }
+
     let totals = totals.into_iter().map(|((second, source, outcome), (count, amount))| {
         let source = reader.source_name(store, &sources[source]);
         SecondTotal { at_us: second * SECOND_US, source, outcome, count, amount }

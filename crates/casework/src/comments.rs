@@ -150,6 +150,7 @@ impl Thread {
         let mut rows = self.rows(tx);
         let at = tx.now_us();
         let is_comment = kind == CommentKind::Comment;
+
         // IDs derive from the time, so that a retried deletion cannot hit a later comment.
         let serial = rows.last().map_or(at, |last| at.max(last.serial() + 1));
         rows.retain(|row| row.kind() == kind as i8);
@@ -157,15 +158,18 @@ impl Thread {
         if is_comment && previous.is_some_and(|row| row.body() == body && at - row.at() < RETRY_US) {
             return Ok(());
         }
+
         if rows.len() >= ENTRIES_MAX {
             if is_comment {
                 return Err(Abort::user(format!(
                     "a thread is limited to {ENTRIES_MAX} comments; delete one first"
                 )));
             }
+
             let oldest = rows[0].serial();
             tx.tollgate_comments().delete(&self.subject, oldest)?;
         }
+
         tx.tollgate_comments().insert(TollgateComments {
             subject: &self.subject,
             serial,
@@ -177,6 +181,7 @@ impl Thread {
             body,
             expires: if self.pack.is_some() { NEVER_US } else { at + ENTITY_RETENTION_US },
         })?;
+
         Ok(())
     }
 }
@@ -189,6 +194,7 @@ fn with_thread(
     change: impl FnOnce(&Thread, &mut Tx<'_>) -> Result<(), Abort>,
 ) -> Result<Option<CommentThread>, Abort> {
     use CommentKind::{Assigned, Released, Verdict};
+
     let (thread, partition) = match &subject.entity {
         Some(entity) => {
             let tables = SystemTables::new(tx.held_stores()[0].catalog());
@@ -199,6 +205,7 @@ fn with_thread(
             None => return Ok(None),
         },
     };
+
     let tx = &mut tx.partition(partition);
     change(&thread, tx)?;
     let comments: Vec<_> = thread
@@ -215,6 +222,7 @@ fn with_thread(
             })
         })
         .collect();
+
     Ok(Some(CommentThread { comments, pack: thread.pack }))
 }
 
@@ -247,12 +255,14 @@ pub(crate) fn delete(
         if row.kind() != CommentKind::Comment as i8 {
             return Err(Abort::user("the activity of a case cannot be deleted"));
         }
+
         if call.author.as_ref().is_some_and(|author| author != row.author()) {
             return Err(Abort::user(format!(
                 "only {} or an administrator can delete this comment",
                 row.author()
             )));
         }
+
         tx.tollgate_comments().delete(&thread.subject, call.id)?;
         Ok(())
     })

@@ -71,6 +71,7 @@ pub fn summary(
         let keys = entities.map(|entity| (entity.name.clone(), json_of(&values[entity.value])));
         keys.collect::<Map<String, Json>>()
     });
+
     let event = policy.and_then(|policy| policy.event.id).map(|id| &values[id]);
     let DecisionExtras { muted, shadow, .. } = &decision.extras;
     DecisionSummary {
@@ -144,6 +145,7 @@ fn explain_in_full(
     let outline = outline(id, decision, policy);
     let event = decision.event_for(&policy.event);
     let values = policy.event.names.iter().zip(&event).enumerate();
+
     // Omit columns that were added after the decision.
     let values = values.filter(|(position, _)| decision.has_column(&policy.event, *position));
     let values = values
@@ -154,6 +156,7 @@ fn explain_in_full(
     if decision.extras.import.is_some() {
         return DecisionExplanation { values, ..outline };
     }
+
     let observations = match Observations::decode(&policy.logic.program, &decision.observations) {
         Ok(observations) => observations,
         Err(error) => return DecisionExplanation { values, unexplained: Some(error.to_string()), ..outline },
@@ -172,6 +175,7 @@ fn explain_in_full(
         contributions: model.contributions.map(|all| largest_contributions(&model.inputs, &all.values)),
         inputs: model.inputs,
     });
+
     DecisionExplanation {
         values,
         grounds: effective_reasons.as_ref().map(|reasons| strings(reasons.iter())),
@@ -186,11 +190,13 @@ fn explain_in_full(
 
 fn largest_contributions(inputs: &[(String, String)], values: &[f64]) -> Vec<Contribution> {
     const SHOWN_MAX: usize = 10;
+
     let all = inputs.iter().cloned().zip(values).map(|((input, value), exact)| Contribution {
         input,
         value,
         contribution: (exact * 1e6).round() / 1e6,
     });
+
     let mut largest = Vec::from_iter(all.filter(|it| it.contribution != 0.0));
     largest.sort_by(|a, b| b.contribution.abs().total_cmp(&a.contribution.abs()));
     largest.truncate(SHOWN_MAX);
@@ -222,22 +228,26 @@ fn remarks(
                 format!("{name} also matched, but only the first matching row applies: {}.", first.name)
             });
         }
+
         if policy.logic.program.overflows(rule.condition, event, at_us, observations) {
             return Some(format!("{name} is treated as a match because its arithmetic overflowed."));
         }
         if policy.logic.overflows_scan_limit(rule.condition, observed) {
             return Some(format!("{name} is treated as a match because it exceeded the scan limit."));
         }
+
         let (action, deciding) =
             rule.action.as_ref().filter(|action| **action != evaluation.action).zip(deciding)?;
         let why = if deciding.precedence == rule.precedence { "comes first" } else { "takes precedence" };
         Some(format!("{name} has action {action}, but {} {why}.", deciding.name))
     };
+
     let positions =
         (0..).zip(&policy.logic.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
     let written = side_effects::describe(policy, &Vec::from_iter(positions), evaluation.outcome, event);
     let rule_remarks =
         definition_remarks(policy, observed, hits).chain(policy.logic.rules.iter().filter_map(remark));
+
     rule_remarks
         .chain(score_remarks(policy, evaluation, hits, deciding))
         .chain(missing_keys(policy, event).filter(|_| evaluation.coverage < 100))
@@ -274,6 +284,7 @@ fn score_remarks(
                 format!("The matched rules alone score {score}, which is level {level} with action {action}.")
             })
         });
+
     let groups = policy.logic.scoring.iter().flat_map(|scoring| scoring.groups.iter().enumerate());
     let group_remarks = groups.filter_map(|(group, (name, cap))| {
         let points: i64 = hits.iter().filter(|rule| rule.group == Some(group)).map(|rule| rule.points).sum();
@@ -289,6 +300,7 @@ fn score_remarks(
             None => (points != i64::from(score)).then(|| format!("Score {score} ({points} raw points).")),
         }
     });
+
     group_remarks.chain(points_remark).chain(override_remark).chain(partial_score_remark).collect()
 }
 
@@ -321,6 +333,7 @@ fn definition_remarks(
         .map(|part| part.text.trim_matches(['!', '(', ')', ' ']).to_string())
         .collect();
     let named = policy.logic.lets.iter().filter(move |(name, _)| names.contains(name));
+
     named.map(|(name, text)| format!("{name} is defined as {}.", text.trim()))
 }
 
@@ -340,6 +353,7 @@ fn explain_rule(
         holds: truth(holds),
         seen: inputs,
     });
+
     let text = |id| program.text(id, observed.event, observed.at_us, observed.observations).to_string();
     RuleExplanation {
         name: rule.name.clone(),
@@ -386,10 +400,12 @@ pub fn effective_reasons_for(policy: &Policy, decision: &StoredDecision<'_>) -> 
     {
         return None;
     }
+
     let event = decision.event_for(&policy.event);
     let observations = Observations::decode(&policy.logic.program, &decision.observations).ok()?;
     let (hits, resolution) = hits_of(policy, evaluation);
     let observed = ObservedEvent { event: &event, at_us: decision.at_us, observations: &observations };
+
     budget::limit(LIST_ENTRY_STEPS, || effective_reasons(policy, &observed, evaluation, &hits, resolution))
         .ok()?
         .map(|reasons| strings(reasons.iter()))
@@ -409,6 +425,7 @@ fn effective_reasons(
     if observed.observations.exceed_scan_limit() {
         return None;
     }
+
     let (supporting, others): (Vec<&Rule>, _) =
         hits.iter().partition(|rule| resolution.explains_outcome(rule));
     let lacks_reason = supporting.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
@@ -417,21 +434,25 @@ fn effective_reasons(
     if formula.is_none() && others.is_empty() && (!lacks_reason || evaluation.reasons.is_empty()) {
         return None;
     }
+
     let mut effective_reasons = Texts::default();
     let mut write = policy.logic.program.text_writer(observed.event, observed.at_us, observed.observations);
     effective_reasons.fill(supporting.into_iter(), |rule, out| match rule.reason {
         Some(reason) => write(reason, out),
         None => out.push_str(&rule.name),
     });
+
     // If there is no score, the last reason lists the missing values.
     if let Some(missing) = evaluation.reasons.iter().last().filter(|_| evaluation.score == Some(NO_SCORE)) {
         effective_reasons.push(missing);
     }
+
     if let Some(formula) = formula {
         effective_reasons.push(&format!("the score comes from {}", formula.text));
     } else if effective_reasons.is_empty() {
         effective_reasons.push("no matched rule requires this action");
     }
+
     Some(effective_reasons)
 }
 
@@ -444,6 +465,7 @@ fn sentence(decision: &StoredDecision<'_>, effective_reasons: Option<Texts>) -> 
         let action = if sentence.is_empty() { sentence } else { format!(" with action {sentence}") };
         return format!("Imported{action}. No rules were evaluated.");
     }
+
     match evaluation.score {
         None => {}
         Some(NO_SCORE) => {
@@ -452,6 +474,7 @@ fn sentence(decision: &StoredDecision<'_>, effective_reasons: Option<Texts>) -> 
         }
         Some(score) => sentence.push_str(&format!(", score {score}")),
     }
+
     if let Some(effective_reasons) = effective_reasons {
         sentence.push_str(&format!(": {}.", effective_reasons.joined()));
     } else if evaluation.reasons.is_empty() && evaluation.rules.is_empty() {
@@ -461,10 +484,12 @@ fn sentence(decision: &StoredDecision<'_>, effective_reasons: Option<Texts>) -> 
     } else {
         sentence.push_str(&format!(": {}.", evaluation.reasons.joined()));
     }
+
     if !decision.extras.muted.is_empty() {
         let muted = decision.extras.muted.join(", ");
         sentence.push_str(&format!(" Ignored (suppressed or demoted): {muted}."));
     }
+
     sentence
 }
 
@@ -482,6 +507,7 @@ fn event(policy: &Policy, catalog: &Catalog, row: &EncodedRow) -> Option<History
         .id
         .and_then(|id| value_of(ColumnSource::Value(id)))
         .map(|id| hex(&policy.event.decision_id(&id.to_string())));
+
     Some(HistoryEvent {
         at: value_of(ColumnSource::Value(policy.event.time)).and_then(text_of),
         id: id.or_else(|| text_of(output(OutputField::Id)?)),
@@ -519,6 +545,7 @@ pub fn history(
         Some(named(table, &values_of(table, row)?))
     });
     let balances = history.balances.iter().map(|balance| (balance.ledger.clone(), balance.points.into()));
+
     EntityHistoryPage {
         kind: path.name.clone(),
         pack: policy.id.pack.clone(),
@@ -547,6 +574,7 @@ pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Optio
         shown.what = Some(record.summary.clone());
         shown.values = record.values.clone();
     }
+
     if let Some(decision) = &decision_of(past) {
         let evaluation = &decision.evaluation;
         return Some(HistoryEvent {
@@ -564,10 +592,12 @@ pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Optio
             ..shown
         });
     }
+
     if let Some(action) = shown.action.as_deref().filter(|_| past.record.is_none()) {
         let outcome = policy.logic.outcome(action);
         shown.outcome = Some((outcome != Outcome::None).then(|| outcome_name(outcome).to_string()));
     }
+
     Some(shown)
 }
 
@@ -589,6 +619,7 @@ pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Decisi
         None => explain(&id, &decision, policy),
         Some(_) => DecisionExplanation { rules: Vec::new(), ..outline(&id, &decision, policy) },
     };
+
     Some(DecisionExplanation {
         decision: DecisionFields { id: past.id.clone()?, ..explained.decision },
         values: record.values.clone(),

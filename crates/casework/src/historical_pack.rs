@@ -52,6 +52,7 @@ impl HistoricalPack {
             find(compile(current, pack).ok()?.policies)
                 .filter(|policy| explanation::can_explain(policy, decision))
         };
+
         Some(if explanation::can_explain(&original, decision) {
             original
         } else {

@@ -182,6 +182,7 @@ fn procedure<C: SystemCall>(
         };
         let reader = known.1.get(&policy.trigger.procedure).copied().filter(reads_event_table);
         let store = tx.store();
+
         code(
             &Events {
                 policy,
@@ -195,6 +196,7 @@ fn procedure<C: SystemCall>(
             call,
         )
     };
+
     Procedure::system(run).read_only()
 }
 
@@ -222,21 +224,26 @@ impl Events<'_> {
             next_page_us: None,
             is_partial: false,
         };
+
         let entity = self.policy.sources.entities.iter().position(|entity| entity.name == call.entity);
         let Some((entity, key)) = entity.and_then(|at| Some((at, self.policy.key(at, &call.key)?))) else {
             return Ok(history);
         };
+
         let path = &self.policy.sources.entities[entity];
         let mut event = vec![Value::Null; self.policy.event.names.len()];
         event[path.value] = key.clone();
+
         let inputs = StoreInputs::new(&self.policy.sources, self.current, &event);
         history.row = inputs.row(entity).map(EncodedRow::from);
         history.description =
             self.reader.filter(|_| entity == 0).and_then(|reader| reader.description(self.store, &key));
+
         for (ordinal, ledger) in path.ledgers.iter().enumerate() {
             let points = inputs.balance(entity, ordinal).unwrap_or(0);
             history.balances.push(Balance { ledger: ledger.name.clone(), points });
         }
+
         let (rows, next_page_us) = self.page(entity, &key, call);
         history.events = rows.into_iter().map(|row| self.event(row)).collect::<Result<_, _>>()?;
         Ok(EntityHistory { next_page_us, is_partial: self.is_partial(entity), ..history })
@@ -256,6 +263,7 @@ impl Events<'_> {
         let mut scanned = 0;
         let mut last_us = call.before_us;
         let mut next_page_us = None;
+
         self.visit(entity, key, call.before_us.saturating_sub(1), |row| {
             let at_us = self.time_of(row);
             let is_full = rows.len() >= limit && at_us != last_us || rows.len() >= DECISIONS_MAX;
@@ -266,10 +274,12 @@ impl Events<'_> {
             if takes_all || call.outcomes & outcome_bits([self.action(row).1]) != 0 {
                 rows.push(row);
             }
+
             scanned = scanned + 1;
             last_us = at_us;
             true
         });
+
         (rows, next_page_us)
     }
 
@@ -293,6 +303,7 @@ impl Events<'_> {
             has_time
         });
         rows.reverse();
+
         rows
     }
 
@@ -318,6 +329,7 @@ impl Events<'_> {
         let id =
             own.or_else(|| parse_id(&self.column(row, ColumnSource::Output(OutputField::Id))?.to_string()));
         let Some(id) = id else { return self.find_decision_by_time(row) };
+
         // A bulk-loaded row may share its ID with another customer's event.
         let home = self.policy.home();
         let key = self.column(row, ColumnSource::Value(self.policy.home()));
@@ -325,6 +337,7 @@ impl Events<'_> {
             !decision.has_column(&self.policy.event, home)
                 || decision.event_for(&self.policy.event).get(home) == key.as_ref()
         };
+
         Ok(self
             .policy
             .sources
@@ -350,6 +363,7 @@ impl Events<'_> {
                 self.column(row, ColumnSource::Value(position)).unwrap_or(Value::Null) == value
             };
             let action = self.column(row, ColumnSource::Output(OutputField::Action));
+
             if (&*decision.pack, &*decision.policy) == (&policy.id.pack, &policy.id.name)
                 && decision.event_for(&policy.event).into_iter().zip(0..).all(has)
                 && action.is_none_or(|action| action == Value::from(&*decision.evaluation.action))
@@ -357,6 +371,7 @@ impl Events<'_> {
                 return Ok(Some((id_of(stored_decision.id()), decision.into_owned())));
             }
         }
+
         Ok(None)
     }
 
@@ -376,6 +391,7 @@ impl Events<'_> {
             decision.write(&mut bytes);
             Bytes::from(bytes)
         });
+
         let at_us = self.time_of(row);
         let row = row.into();
         PastEvent { at_us, row, decision, id: None, record: None, has_different_outcome: false }
@@ -391,6 +407,7 @@ impl Events<'_> {
         if outcome == Outcome::None {
             return PastEvent { record: Some(record), ..self.plain(row, None) };
         }
+
         let value = |position| self.column(row, ColumnSource::Value(position)).unwrap_or(Value::Null);
         let event: Vec<Value> = (0..policy.event.names.len()).map(value).collect();
         let key = &event[policy.home()];
@@ -400,11 +417,13 @@ impl Events<'_> {
         let mut observations = Vec::new();
         let mut has_different_outcome = false;
         let needs_reasons = outcome != Outcome::Accept && self.can_reevaluate();
+
         if record.failed_check.is_none() && (explains || needs_reasons) {
             let current = StoreInputs::new(&policy.sources, self.current, &event);
             let inputs = InputsBefore { current, events: self, row, at_us };
             let mut buffers = Buffers::default();
             let is_declined = |outcome| matches!(outcome, Outcome::Reject | Outcome::Block);
+
             match evaluation::evaluate(&policy.logic, &event, at_us, &inputs, |_| false, &mut buffers) {
                 Ok((reevaluated, _)) => {
                     buffers.observations.encode(&mut observations);
@@ -421,6 +440,7 @@ impl Events<'_> {
                 Err(error) => evaluation.reasons.push(&error.to_string()),
             }
         }
+
         let decision = StoredDecision {
             policy: (&policy.id.name).into(),
             pack: (&policy.id.pack).into(),
@@ -433,6 +453,7 @@ impl Events<'_> {
             evaluation,
             extras: DecisionExtras::default(),
         };
+
         PastEvent {
             id: Some(id),
             record: Some(record),
@@ -508,12 +529,14 @@ impl RuleInputs for InputsBefore<'_> {
         let policy = self.events.policy;
         let is_event_table = policy.sources.entities[entity].histories[history].table == policy.event.table;
         let mut is_before = !is_event_table;
+
         self.current.visit_history(entity, history, until_us.min(self.at_us), |row| {
             self.events.evaluated_rows.update(|rows| rows + 1);
             if is_before || self.events.time_of(row) < self.at_us {
                 is_before = true;
                 return visit(row);
             }
+
             is_before = is_same(row, self.row);
             true
         });

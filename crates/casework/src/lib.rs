@@ -39,6 +39,7 @@ fn policy_procedures(policies: &Policies, event_readers: &EventReaders) -> Vec<P
         with_footprint(policies, reviews::update, reviews::footprint),
         Procedure::system_multi(entities::lists::change),
     ];
+
     procedures.extend(cases::procedures(policies));
     procedures.extend(search::procedures(policies));
     procedures.extend(histories::procedures(policies, event_readers.clone()));

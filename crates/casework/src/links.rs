@@ -112,6 +112,7 @@ impl<'a> LinkSearch<'a> {
             unindexed,
             warnings,
         };
+
         search.add_node(start, None);
         search
     }
@@ -122,6 +123,7 @@ impl<'a> LinkSearch<'a> {
         let depth = parent.map_or(0, |parent| self.nodes[parent].depth + 1);
         let totals = EntityTotals::empty();
         let neighbors = BTreeMap::new();
+
         self.nodes.push(EntityNode {
             entity_type,
             key,
@@ -140,12 +142,14 @@ impl<'a> LinkSearch<'a> {
         let distinct = distinct_events(self.sources);
         let mut pairs = BTreeSet::new();
         let mut scans = Vec::new();
+
         for source in self.sources {
             let others = self.sources.iter().filter(|other| {
                 other.policy.id.full_name == source.policy.id.full_name
                     && other.entity != source.entity
                     && pairs.insert((source.name(), source.events(), other.name(), other.events()))
             });
+
             let others = Vec::from_iter(others.map(|other| other.name().to_string()));
             let adds_totals = distinct.iter().any(|first| std::ptr::eq(*first, source));
             let nodes: Vec<_> = self
@@ -157,6 +161,7 @@ impl<'a> LinkSearch<'a> {
                     node.entity_type == source.name() && source.key(&node.key).is_some()
                 })
                 .collect();
+
             for nodes in nodes
                 .chunks((SCAN_ROWS_MAX / rows_max) as usize)
                 .filter(|_| adds_totals || !others.is_empty())
@@ -166,6 +171,7 @@ impl<'a> LinkSearch<'a> {
                 scans.push(LinkScan { source, call, nodes: nodes.to_vec(), adds_totals });
             }
         }
+
         scans
     }
 
@@ -178,6 +184,7 @@ impl<'a> LinkSearch<'a> {
             if scan.adds_totals {
                 self.nodes[index].totals.merge(totals);
             }
+
             for (entity_type, counts) in neighbors.into_iter().filter(|(_, counts)| !counts.is_empty()) {
                 let known = self.level.entry(index).or_default().entry(entity_type).or_default();
                 for (key, events) in counts {
@@ -200,6 +207,7 @@ impl<'a> LinkSearch<'a> {
             self.nodes[index].neighbors =
                 neighbors.iter().map(|(name, keys)| (name.clone(), keys.len())).collect();
             self.nodes[index].hub = self.is_hub(&self.nodes[index]);
+
             let node = &self.nodes[index];
             if node.depth < self.depth_max && (index == 0 || !node.hub || self.follows_hubs) {
                 groups.extend(neighbors.iter().map(|(entity_type, keys)| (index, entity_type, keys)));
@@ -213,11 +221,13 @@ impl<'a> LinkSearch<'a> {
                 }
             }
         }
+
         // Small groups are the strongest evidence, so they get the available nodes first.
         groups.sort_by_key(|(_, entity_type, keys)| (!self.is_customer(entity_type), keys.len()));
         for (index, entity_type, keys) in groups {
             self.expand(index, entity_type, keys);
         }
+
         for (index, neighbors) in level {
             for (other, node) in self.nodes.iter().enumerate() {
                 if let Some(events) = neighbors.get(&node.entity_type).and_then(|keys| keys.get(&node.key)) {
@@ -226,6 +236,7 @@ impl<'a> LinkSearch<'a> {
                 }
             }
         }
+
         !self.level.is_empty()
     }
 
@@ -252,12 +263,14 @@ impl<'a> LinkSearch<'a> {
             0 => START_NEIGHBORS_MAX,
             _ => NEIGHBORS_MAX,
         };
+
         let limit = limit.min(NODES_MAX - self.nodes.len());
         if new.len() > limit {
             self.warnings.insert(format!(
                 "Some entities of type {entity_type} are omitted, because there are too many."
             ));
         }
+
         for (_, id) in new.into_iter().take(limit) {
             self.add_node(id, Some(index));
         }

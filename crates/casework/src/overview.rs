@@ -78,6 +78,7 @@ impl CaseworkOverview {
                 money: event.money.map(|money| event.names[money].clone()),
                 fraud: event.fraud.clone(),
             }));
+
             for ledger in policy.sources.entities.iter().flat_map(|entity| &entity.ledgers) {
                 let declaration = LedgerDeclaration {
                     pack: id.pack.clone(),
@@ -88,9 +89,11 @@ impl CaseworkOverview {
                     decays: ledger.decays,
                     most: ledger.max_points,
                 };
+
                 // Several policies of a pack may use one ledger.
                 ledgers.insert(&ledger.full_name, declaration);
             }
+
             lists.extend(policy.sources.lists.iter().map(|list| ListDeclaration {
                 list: list.name.clone(),
                 of: list.column.clone(),
@@ -99,6 +102,7 @@ impl CaseworkOverview {
                 policy: id.name.clone(),
             }));
         }
+
         let policies = context.policies.iter().map(|policy| PolicyMetadata::of(context, policy)).collect();
         CaseworkOverview { policies, queues, ledgers: ledgers.into_values().collect(), lists }
     }

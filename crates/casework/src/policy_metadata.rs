@@ -88,6 +88,7 @@ impl PolicyMetadata {
             }
             None => policy.logic.actions.iter().map(|(name, outcome)| action(name, *outcome)).collect(),
         };
+
         let procedure_currency = reader.and_then(|reader| reader.currency());
         let money = event.money.map(|money| MoneyMetadata {
             column: event.names[money].clone(),
@@ -99,10 +100,12 @@ impl PolicyMetadata {
             currency_column: event.currency_column().map(|value| event.names[value].clone()),
             minor_units: event.has_minor_units || procedure_currency.is_some(),
         });
+
         let entities = policy.sources.entities.iter().map(|entity| EntityMetadata {
             name: entity.name.clone(),
             column: event.names[entity.value].clone(),
         });
+
         PolicyMetadata {
             policy: policy.id.name.clone(),
             pack: policy.id.pack.clone(),

@@ -69,6 +69,7 @@ impl<'a, 's> Queue<'a, 's> {
                 policy.id.full_name
             )));
         }
+
         Ok(Queue { policy, partitions: Partitions::all(tx, &policy.sources) })
     }
 
@@ -89,6 +90,7 @@ impl<'a, 's> Queue<'a, 's> {
                 .filter(|row| reviewer.is_none() || row.reviewer() == reviewer);
             found.extend(rows.take(count).map(|row| (row.at(), (id_of(row.id()), partition))));
         }
+
         found.sort_unstable();
         // The cursor is a timestamp, so include the reviews from all partitions that tie with the last one.
         let last_us = found.get(count - 1).map_or(i64::MAX, |(at_us, _)| *at_us);
@@ -106,6 +108,7 @@ impl<'a, 's> Queue<'a, 's> {
         let homes = candidate_ids(self.policy, text)
             .map(|id| decision_ids::locate(self.policy, &self.partitions, &id));
         let homes = homes.fold(PartitionSet::EMPTY, PartitionSet::union);
+
         // The generated ID of an event that has none of its own cannot be located.
         let homes = self.partitions.require(if homes.is_empty() { self.partitions.every() } else { homes });
         for id in candidate_ids(self.policy, text) {
@@ -114,6 +117,7 @@ impl<'a, 's> Queue<'a, 's> {
                 let read = tx.read();
                 let row =
                     read.tollgate_reviews().get(&id).filter(|row| row.policy() == self.policy.id.full_name);
+
                 found.extend(row.map(|row| {
                     let is_in = |state: ReviewState| row.state() == state as i8;
                     let is_own = row.reviewer() == Some(&call.reviewer);
@@ -122,11 +126,13 @@ impl<'a, 's> Queue<'a, 's> {
                         ReviewState::Claimed => false,
                         ReviewState::Closed => is_own,
                     };
+
                     let is_held = is_own && is_in(ReviewState::Claimed);
                     ((!is_held, !is_preferred, row.state(), row.at()), (id, partition))
                 }));
             }
         }
+
         let best = found.into_iter().min().map(|(_, location)| location);
         best.ok_or_else(|| Abort::user(format!("{} has no review with ID {text}", self.policy.id.full_name)))
     }
@@ -162,6 +168,7 @@ impl<'a, 's> Queue<'a, 's> {
             }
             _ => {}
         }
+
         let case = Case::of_review(tx, &id);
         let case = &mut case.ok_or_else(|| Abort::user("review has expired"))?;
         let assignee = (call.state == ReviewState::Claimed).then_some(&*call.reviewer);
@@ -185,6 +192,7 @@ pub(crate) fn render(policy: &Arc<Policy>, tx: &Tx<'_>, id: &DecisionId) -> Resu
     let decision = policy.sources.system_tables.decision(tx.store(), id)?;
     let Some(row) = read.tollgate_reviews().get(id) else { return Ok(None) };
     let values = decision.as_ref().map(|decision| decision.event_for(&policy.event));
+
     Ok(Some(Review {
         id: hex(id),
         case_id: read.tollgate_case_reviews().get(id).map(|link| hex(&id_of(link.case_id()))),
@@ -226,6 +234,7 @@ impl<'a> Verdict<'a> {
                 "verdict {label} would not count as fraud; did you mean {suggestion}?"
             )));
         }
+
         Ok(Verdict { label, reviewer, note })
     }
 }
@@ -246,6 +255,7 @@ pub(crate) fn close_review(
         review.set_verdict(Some(verdict.label));
         review.set_note(verdict.note.map(clip));
     })?;
+
     // An existing label, such as a chargeback, takes precedence over the verdict.
     if let Ok(column) = labels::label_column(policy, None)
         && labels::label_of(&policy.event, &policy.sources, partitions.store(partition), &id, column)?
@@ -253,6 +263,7 @@ pub(crate) fn close_review(
     {
         labels::label_in(policy, partitions, partition, &id, column, Some(verdict.label))?;
     }
+
     notifications::publish_verdict(policy, partitions, partition, &id, Some(case_id))
 }
 
@@ -285,6 +296,7 @@ pub(crate) fn update(
     if call.verdict.is_some() != (call.state == ReviewState::Closed) {
         return Err(Abort::user("a verdict is required to close a review and is not allowed otherwise"));
     }
+
     let verdict = |label| Verdict::new(queue.policy, label, &call.reviewer, call.note.as_deref());
     let verdict = call.verdict.as_deref().map(verdict).transpose()?;
     let location = match &call.id {
@@ -295,6 +307,7 @@ pub(crate) fn update(
             own.or_else(|| queue.oldest(ReviewState::Open, 0, None, 1).pop())
         }
     };
+
     location.into_iter().try_for_each(|location| queue.change(location, &call, verdict.as_ref()))?;
     queue.render(location.as_slice())
 }

@@ -46,6 +46,7 @@ impl Range {
             };
             range = range.intersect(Range { after_us, until_us: at_us });
         }
+
         Ok(range)
     }
 
@@ -119,6 +120,7 @@ impl<'a> AggregateState<'a> {
         if !scope.source.is_known(usize::from(aggregate.entity)) {
             return Err(NoValue::Event);
         }
+
         // Treat an overflow as a missing value, for consistency with `HistoryScan`.
         let range = Range::of(&aggregate.windows, scope)
             .map_err(|reason| if reason == NoValue::Overflow { NoValue::Event } else { reason })?;
@@ -126,6 +128,7 @@ impl<'a> AggregateState<'a> {
             Step::Recent(rows) => i64::from(*rows),
             Step::Filter(_) | Step::Session(_) => scope.at_us.min(range.until_us),
         });
+
         Ok(AggregateState {
             aggregate,
             scope: scope.inner(),
@@ -151,6 +154,7 @@ impl<'a> AggregateState<'a> {
         let entity = usize::from(aggregate.entity);
         let history = usize::from(aggregate.history);
         let mut scan = LimitedScan::new(aggregate, state, scope.code.scan_limit());
+
         scope.source.visit_history(entity, history, until_us, &mut |row| scan.add(row));
         scan.finish()
     }
@@ -179,6 +183,7 @@ impl<'a> AggregateState<'a> {
         if time_us <= self.range.after_us {
             return false;
         }
+
         self.rows += 1;
         self.scope.set_row(row);
         let scanned_before = SCANNED_ROWS.get();
@@ -188,12 +193,14 @@ impl<'a> AggregateState<'a> {
             Ok(StepOutcome::Stop) => false,
             Err(no_value) => self.record_failure(no_value),
         };
+
         self.nested_rows += SCANNED_ROWS.get() - scanned_before;
         if self.nested_rows > 0 && self.nested_rows > NESTED_FACTOR * self.scope.code.scan_limit() {
             // Finish this timestamp, so that the order of its rows does not matter.
             self.range.after_us = time_us - 1;
             return self.record_failure(NoValue::ScanLimit) && more;
         }
+
         more && !self.reached_limit()
     }
 
@@ -226,6 +233,7 @@ impl<'a> AggregateState<'a> {
                 }
             }
         }
+
         Ok(StepOutcome::Include)
     }
 
@@ -245,6 +253,7 @@ impl<'a> AggregateState<'a> {
             Some(Err(NoValue::Row)) => return true,
             Some(Err(no_value)) => return self.record_failure(no_value),
         };
+
         if self.aggregate.is_distinct
             && let Some(element) = &element
         {
@@ -253,6 +262,7 @@ impl<'a> AggregateState<'a> {
                 return true;
             }
         }
+
         self.count += 1;
         match self.aggregate.reducer {
             Reducer::Size => true,
@@ -292,6 +302,7 @@ impl<'a> AggregateState<'a> {
         if self.result.as_ref().is_none_or(|result| element.compare(result) == wanted) {
             self.result = Some(element);
         }
+
         true
     }
 
@@ -383,6 +394,7 @@ impl Sum {
             }
             _ => 0,
         };
+
         let sum = self.exact.checked_add(number);
         self.exact = sum.unwrap_or(self.exact);
         sum.is_some()
@@ -407,6 +419,7 @@ impl Sum {
             Scalar::Float(total) => return Some(Scalar::Float(total / count as f64)),
             _ => return None,
         };
+
         total.checked_div(Decimal::from_integer(count)).map(Scalar::Decimal)
     }
 }

@@ -39,6 +39,7 @@ impl Unit {
             Unit::Month => Date { day: 1, ..date_of(at_us) }.to_days(),
             Unit::Year => Date { day: 1, month: 1, ..date_of(at_us) }.to_days(),
         };
+
         first_day.saturating_mul(MICROS_PER_DAY)
     }
 }
@@ -82,6 +83,7 @@ impl Zone {
             let change_us = was_changed.then(|| self.last_transition_us(at_us)).flatten();
             return change_us.map_or(full_hour_us, |change_us| change_us.max(full_hour_us));
         }
+
         // The offset may have changed since the start of the unit, and a transition may skip midnight.
         let Date { year, month, day } = date_of(start_us);
         let midnight =
@@ -141,6 +143,7 @@ mod tests {
             let found = Zone::find(zone).unwrap().start_us(unit, parse_timestamp(at).unwrap());
             assert_eq!(found, parse_timestamp(start).unwrap(), "{zone} {at}");
         }
+
         for name in ["", "Europe/Berlni", "+2", "+99:00", "-é:00"] {
             assert!(Zone::find(name).is_none(), "{name}");
         }

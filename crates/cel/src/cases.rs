@@ -53,6 +53,7 @@ pub(crate) fn cases(code: &Code, condition: NodeId, is_negated: bool) -> Option<
             if left.len() * right.len() > CASES_MAX {
                 return None;
             }
+
             let both = left
                 .iter()
                 .flat_map(|left| right.iter().map(move |right| [left.as_slice(), right.as_slice()].concat()));
@@ -79,6 +80,7 @@ fn constant(code: &Code, operator: Operator, value: NodeId, constant: NodeId) ->
     if code.kind(value) != code.kind(constant) {
         return None;
     }
+
     let key = match code.constant(constant)? {
         Scalar::Bool(boolean) => Key::Number(i128::from(boolean)),
         Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => {
@@ -91,6 +93,7 @@ fn constant(code: &Code, operator: Operator, value: NodeId, constant: NodeId) ->
         }
         Scalar::Text(_) | Scalar::Binary(_) => return None,
     };
+
     Some(Constant { value, operator, key })
 }
 

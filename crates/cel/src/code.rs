@@ -306,6 +306,7 @@ impl Code {
         for (id, query) in order.iter().enumerate() {
             new_ids[*query] = id as QueryId;
         }
+
         self.queries = order.iter().map(|query| self.queries[*query]).collect();
         for node in &mut self.nodes {
             if let Node::Observed(query) = node {
@@ -410,6 +411,7 @@ impl CodeBuilder {
         if let Some(known) = self.known.get(&key) {
             return Ok(*known);
         }
+
         let id = NodeId(self.code.nodes.len() as u32);
         self.code.nodes.push(key.0.clone());
         let info = self.info(id, kind, origin);
@@ -417,6 +419,7 @@ impl CodeBuilder {
             self.code.nodes.pop();
             return Err(TooLarge);
         }
+
         self.code.infos.push(info);
         self.known.insert(key, id);
         Ok(id)
@@ -438,6 +441,7 @@ impl CodeBuilder {
                 levels
             }
         };
+
         info
     }
 
@@ -450,6 +454,7 @@ impl CodeBuilder {
                 levels = levels.max(self.code.info(*time).levels);
             }
         }
+
         levels
     }
 
@@ -468,6 +473,7 @@ impl CodeBuilder {
                 id
             }
         };
+
         self.query_node(Node::Aggregate(id), kind, origin)
     }
 
@@ -478,6 +484,7 @@ impl CodeBuilder {
         if self.code.info(id).levels > 0 {
             return Ok(id);
         }
+
         let query = match self.query_ids.get(&id) {
             Some(existing) => *existing,
             None => {
@@ -487,6 +494,7 @@ impl CodeBuilder {
                 query
             }
         };
+
         self.node(Node::Observed(query), kind, origin)
     }
 }
@@ -504,5 +512,6 @@ pub(crate) fn reachable(
             follow(id, &mut pending);
         }
     }
+
     found
 }

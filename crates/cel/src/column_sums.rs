@@ -126,6 +126,7 @@ impl<'r, 'a> PrefixSums<'r, 'a> {
         if let Computation::Size = computation {
             return *output = Observed::Integer(i64::from(mask.count_ones()));
         }
+
         let sum = computation.summand().and_then(|offset| self.sum(offset, computation, mask));
         match (computation, sum) {
             (Computation::IntegerSum { is_average, .. }, Some(sum)) => {
@@ -144,6 +145,7 @@ impl<'r, 'a> PrefixSums<'r, 'a> {
         if self.summand.replace(offset) != Some(offset) {
             self.fill_prefix_sums(offset, *computation);
         }
+
         let end = (u64::BITS - mask.leading_zeros()) as usize;
         let start = end.min(mask.trailing_zeros() as usize);
         self.totals[end].checked_sub(self.totals[start]).filter(|_| !self.overflows)
@@ -172,6 +174,7 @@ impl<'r, 'a> PrefixSums<'r, 'a> {
             passed = passed >> 1;
             overflows = overflows | overflow;
         }
+
         self.overflows = overflows;
     }
 }
@@ -218,6 +221,7 @@ impl Accumulator {
                 }
             }
         }
+
         true
     }
 

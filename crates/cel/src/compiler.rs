@@ -137,6 +137,7 @@ impl Compiler<'_> {
                 }
             }
         }
+
         Ok(self.add(Expression::Template(checked)))
     }
 
@@ -169,11 +170,13 @@ impl Compiler<'_> {
                 let node = self.checker.boolean(syntax)?;
                 let mut inputs = self.checker.take_recorded(from);
                 inputs.retain(|Subexpression { node: input, .. }| *input != node);
+
                 let origin = Origin { text: self.checker.texts.len() as u32 - 1, span: syntax.span };
                 parts.push(ConditionPart { origin, node, inputs });
                 return Ok(node);
             }
         };
+
         let nodes = joined.iter().map(|part| self.parts(part, parts)).collect::<Result<Vec<_>, _>>()?;
         self.checker.join(&nodes, join, syntax.span)
     }

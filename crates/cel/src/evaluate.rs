@@ -179,6 +179,7 @@ impl<'a> Scope<'a> {
         if left == Ok(decisive) {
             return left;
         }
+
         match (left, self.boolean(right)) {
             (_, Ok(right)) if right == decisive => Ok(decisive),
             (Err(left), Err(right)) => Err(left.max(right)),
@@ -212,6 +213,7 @@ impl<'a> Scope<'a> {
             }
             _ => self.operands(Scope::scalar, left, right).map(|(a, b)| a.compare(&b)),
         };
+
         Ok(operator.holds(ordering?))
     }
 
@@ -258,6 +260,7 @@ impl<'a> Scope<'a> {
                     Operator::Divide => left.checked_div(right),
                     _ => left.checked_rem(right),
                 };
+
                 result.ok_or_else(|| self.arithmetic_failure(id, *operator, right == 0))
             }
             Node::Negative(operand) => self.integer(*operand)?.checked_neg().ok_or(NoValue::Overflow),
@@ -292,6 +295,7 @@ impl<'a> Scope<'a> {
                     Operator::Divide => left.checked_div(right),
                     _ => left.0.checked_rem(right.0).map(Decimal),
                 };
+
                 result.ok_or_else(|| self.arithmetic_failure(id, *operator, right.0 == 0))
             }
             Node::Negative(operand) => self.decimal(*operand).map(|number| -number),
@@ -330,6 +334,7 @@ impl<'a> Scope<'a> {
                 if !result.is_finite() {
                     return Err(self.arithmetic_failure(id, *operator, right == 0.0));
                 }
+
                 result
             }
             Node::Negative(operand) => -self.float(*operand)?,
@@ -342,6 +347,7 @@ impl<'a> Scope<'a> {
                 _ => return Err(self.no_value(id)),
             },
         };
+
         if result.is_finite() { Ok(result) } else { Err(self.no_value(id)) }
     }
 
@@ -440,6 +446,7 @@ impl<'a> Scope<'a> {
             Value::Null => Err(NoValue::Event),
             value => Ok(self.source.is_listed(usize::from(list), value)),
         };
+
         match self.code.node(value) {
             Node::Variable(position) => is_listed(self.variable(*position)),
             _ => is_listed(&self.scalar(value)?.into_value()),
@@ -463,6 +470,7 @@ impl<'a> Scope<'a> {
                 if !self.source.is_known(entity) {
                     return Err(NoValue::Event);
                 }
+
                 match (self.source.row(entity), default) {
                     (Some(row), _) => column(row, *location, self.code.kind(id)).ok_or(NoValue::Event),
                     (None, Some(default)) => self.scalar(*default),

@@ -79,6 +79,7 @@ impl Limits {
             Operator::Greater => (operand.saturating_add(1), (operand < i64::MAX).then_some(i64::MAX)),
             _ => (operand, Some(i64::MAX)),
         };
+
         let least = least.max(first);
         let greatest = greatest.filter(|greatest| least <= *greatest);
         Limits {
@@ -99,6 +100,7 @@ impl Filter {
         if code.info(condition).levels == 0 {
             return Some(Filter::RowIndependent { node: condition, is_negated });
         }
+
         match code.node(condition) {
             Node::Not(inner) => Filter::build(code, *inner, !is_negated),
             Node::And(left, right) | Node::Or(left, right) => {
@@ -135,6 +137,7 @@ impl Filter {
         if code.info(operand).levels > 0 || code.kind(column) != code.kind(operand) {
             return None;
         }
+
         match (location, code.kind(column)) {
             (ColumnLocation::Tail { ordinal }, _) => {
                 let is_equal = match operator {
@@ -271,6 +274,7 @@ fn between_width<const WIDTH: usize>(rows: &[RowRef<'_>], offset: usize, limits:
     if !is_outside {
         return found;
     }
+
     let null = i64::MIN >> (64 - 8 * WIDTH);
     bits(rows, |row| row.integer(offset, WIDTH) != null) & !found
 }

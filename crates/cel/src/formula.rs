@@ -27,6 +27,7 @@ impl Formula {
         let code = program.code();
         let mut variables = Vec::new();
         let mut reads_clock = false;
+
         for node in code.ids() {
             match code.node(node) {
                 Node::Variable(index) => variables.push(usize::from(*index)),
@@ -34,6 +35,7 @@ impl Formula {
                 _ => {}
             }
         }
+
         Ok(Formula { kind: code.kind(program.roots(id)[0]), program, id, variables, reads_clock })
     }
 

@@ -77,6 +77,7 @@ impl<'t> Lexer<'t> {
                 None => return Err(self.unexpected_character(start)),
             },
         };
+
         Ok((token, Span::new(start, self.next)))
     }
 
@@ -89,6 +90,7 @@ impl<'t> Lexer<'t> {
             }
             _ => "",
         };
+
         ExpressionError::new(start, format!("unexpected character `{}`{hint}", found.escape_debug()))
     }
 
@@ -99,11 +101,13 @@ impl<'t> Lexer<'t> {
             self.next += 2;
             self.take_while(|byte| byte.is_ascii_hexdigit());
             let digits = &self.text[start + 2..self.next];
+
             return match u64::from_str_radix(digits, 16) {
                 Ok(number) => self.reject_suffix(start, Token::Integer(number)),
                 Err(_) => error(format!("invalid hexadecimal number 0x{digits}: expected 1 to 16 digits")),
             };
         }
+
         self.take_while(|byte| byte.is_ascii_digit());
         let mut is_integer = true;
         if let [b'.', b'0'..=b'9', ..] = self.rest() {
@@ -111,15 +115,18 @@ impl<'t> Lexer<'t> {
             self.next += 1;
             self.take_while(|byte| byte.is_ascii_digit());
         }
+
         if let [b'e' | b'E', b'0'..=b'9', ..] | [b'e' | b'E', b'+' | b'-', b'0'..=b'9', ..] = self.rest() {
             is_integer = false;
             self.next += 2;
             self.take_while(|byte| byte.is_ascii_digit());
         }
+
         let written = &self.text[start..self.next];
         if !is_integer {
             return self.reject_suffix(start, Token::Number(written));
         }
+
         match written.parse() {
             Ok(number) => self.reject_suffix(start, Token::Integer(number)),
             Err(_) => error(format!("{written} is too large for an integer")),
@@ -133,6 +140,7 @@ impl<'t> Lexer<'t> {
         if self.next == end {
             return Ok(token);
         }
+
         let message = match &self.text[end..self.next] {
             "u" | "U" => "unsigned integers are not supported; remove the u suffix".to_owned(),
             "ms" | "s" | "m" | "h" | "d" | "w" => {
@@ -141,6 +149,7 @@ impl<'t> Lexer<'t> {
             }
             letters => format!("invalid suffix `{letters}` on a number"),
         };
+
         Err(ExpressionError::new(end, message))
     }
 
@@ -155,6 +164,7 @@ impl<'t> Lexer<'t> {
         let closing = [quote; 3];
         let is_triple_quoted = self.rest().starts_with(&closing);
         let closing = &closing[..if is_triple_quoted { 3 } else { 1 }];
+
         self.next += closing.len();
         let mut bytes = Vec::new();
         loop {
@@ -163,6 +173,7 @@ impl<'t> Lexer<'t> {
                 self.next += closing.len();
                 break;
             }
+
             match rest {
                 [] => return Err(ExpressionError::new(start, "string has no closing quote")),
                 [b'\n' | b'\r', ..] if !is_triple_quoted => {
@@ -178,9 +189,11 @@ impl<'t> Lexer<'t> {
                 }
             }
         }
+
         if binary {
             return Ok(Token::Binary(bytes));
         }
+
         let text = String::from_utf8(bytes);
         text.map(Token::Text).map_err(|_| ExpressionError::new(start, "string is not valid UTF-8"))
     }
@@ -191,6 +204,7 @@ impl<'t> Lexer<'t> {
         let error = |message: &str| Err(ExpressionError::new(start, message));
         let Some(letter) = self.rest().get(1) else { return error("string has no closing quote") };
         self.next += 2;
+
         let (digits, radix) = match letter {
             b'a' => return self.escaped(7, bytes),
             b'b' => return self.escaped(8, bytes),
@@ -213,16 +227,19 @@ impl<'t> Lexer<'t> {
                 );
             }
         };
+
         let end = self.next + digits;
         let number = self.text.get(self.next..end).filter(|text| text.bytes().all(|b| b.is_ascii_hexdigit()));
         let Some(number) = number.and_then(|text| u32::from_str_radix(text, radix).ok()) else {
             return error(&format!("escape sequence requires {digits} digits"));
         };
+
         self.next = end;
         if binary {
             bytes.push(number as u8);
             return Ok(());
         }
+
         let Some(character) = char::from_u32(number) else { return error("invalid Unicode code point") };
         bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         Ok(())
@@ -252,6 +269,7 @@ mod tests {
     #[test]
     fn lexes_every_token_kind() {
         use Token::{Binary, Integer, Name, Number, Symbol, Text};
+
         let text = r#"a_1.b>=0x1F 12 .5 1.5e-3 2e3 'it''s' "\u00e9\x41\101\n" r'\d' b'\xff' // the rest"#;
         let expected = [
             Name("a_1"),
@@ -280,6 +298,7 @@ mod tests {
             assert_eq!(error.at, at, "{text}: {error}");
             assert!(error.message.contains(part), "{text}: {error}");
         };
+
         check("a == “x”", 5, "straight quotes");
         check("a > 'x", 4, "no closing quote");
         check("5 > 10h", 6, "duration(\"10h\")");

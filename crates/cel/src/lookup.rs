@@ -25,12 +25,14 @@ impl LookupTable {
         let Some(index) = header.iter().position(|name| name == column) else {
             return Err(format!("the file has no column {column}{}", did_you_mean(column, header.iter())));
         };
+
         let mut cells = BTreeMap::new();
         for record in reader.records() {
             let record = record.map_err(|error| error.to_string())?;
             if record.iter().all(str::is_empty) {
                 continue;
             }
+
             let error = |problem: &str| {
                 let line = text[..csv_file::row_start(text, record.position())].lines().count() + 1;
                 format!("line {line}: key {:?} {problem}", &record[0])
@@ -44,10 +46,12 @@ impl LookupTable {
                 return Err(error("appears twice; remove one of the rows"));
             }
         }
+
         cells.retain(|_, cell| !cell.is_empty());
         if cells.is_empty() {
             return Err(format!("column {column} has no values; add at least one"));
         }
+
         let fits = |kind: &Kind| cells.values().all(|cell| parse(cell, *kind).is_some());
         let kind = [Kind::Bool, Kind::Decimal, Kind::Float].into_iter().find(fits).unwrap_or(Kind::Text);
         let values = cells.into_iter().filter_map(|(key, cell)| Some((key, parse(&cell, kind)?))).collect();

@@ -43,6 +43,7 @@ impl Wide {
                 (*word, carry) = factor.carrying_mul_add(other, *word, carry);
             }
         }
+
         product
     }
 
@@ -99,14 +100,17 @@ impl Moments {
             };
             return sum.result(kind, reducer == Reducer::Average, count);
         }
+
         if count < 2 {
             return Err(NoValue::Row);
         }
+
         let unit = match kind {
             Kind::Float => FLOAT_ONE,
             Kind::Decimal => DECIMAL_ONE as f64,
             _ => 1.0,
         };
+
         let spread = Wide::new(count.into()).times(self.squares).plus(self.sum.times(self.sum).negated());
         deviation_of(spread.to_f64() / (count as f64 * (count - 1) as f64) / (unit * unit), kind)
     }

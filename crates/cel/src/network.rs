@@ -23,6 +23,7 @@ impl Network {
             mapped if mapped != address && bits >= 96 => Network { address: mapped, bits: bits - 96 },
             _ => Network { address, bits },
         };
+
         (bits <= bits_max).then_some(network)
     }
 
@@ -67,6 +68,7 @@ mod tests {
         check("2001:db8::/32", "2001:db8:1::1", true);
         check("::/0", "2001:db8:1::1", true);
         check("::/0", "1.2.3.4", false);
+
         for text in ["", "10.0.0/8", "10.0.0.0/33", "10.0.0.0/-1", "::/129", "example.com"] {
             assert_eq!(Network::parse(text), None, "{text}");
         }

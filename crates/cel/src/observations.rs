@@ -78,6 +78,7 @@ impl Observations {
             let error = ObservationsError { query, queries };
             values.push(read(code.kind(*node), &mut bytes).ok_or(error)?);
         }
+
         let is_consumed = bytes.is_empty();
         is_consumed.then_some(Observations { values }).ok_or(ObservationsError { query: queries, queries })
     }
@@ -90,6 +91,7 @@ fn write_integer(number: i64, bytes: &mut Vec<u8>) {
     if rest < 0x80 {
         return bytes.extend_from_slice(&[PRESENT, rest as u8]);
     }
+
     if rest < 1 << 28 {
         // Sums vary in encoded length, so encode up to four bytes without a mispredicted branch.
         let length = (rest.ilog2() / 7 + 1) as usize;
@@ -99,11 +101,13 @@ fn write_integer(number: i64, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&(digits << 8 | u64::from(PRESENT)).to_le_bytes());
         return bytes.truncate(end);
     }
+
     bytes.push(PRESENT);
     while rest >= 0x80 {
         bytes.push(rest as u8 | 0x80);
         rest >>= 7;
     }
+
     bytes.push(rest as u8);
 }
 
@@ -126,11 +130,13 @@ fn read_integer(bytes: &mut &[u8]) -> Option<i64> {
         if part << shift >> shift != part {
             return None;
         }
+
         number |= part << shift;
         if byte < 0x80 {
             return Some((number >> 1) as i64 ^ -((number & 1) as i64));
         }
     }
+
     None
 }
 
@@ -142,12 +148,14 @@ fn read(kind: Kind, bytes: &mut &[u8]) -> Option<Observed> {
         SCAN_LIMIT => return Some(Observed::ScanLimit),
         _ => {}
     }
+
     if kind == Kind::Bool {
         return (first <= PRESENT + 1).then_some(Observed::Bool(first > PRESENT));
     }
     if first != PRESENT {
         return None;
     }
+
     Some(match kind {
         Kind::Integer | Kind::Time | Kind::Duration | Kind::Bool => Observed::Integer(read_integer(bytes)?),
         Kind::Float => Scalar::float(f64::from_le_bytes(take(bytes, 8)?.try_into().ok()?))?.into(),
@@ -180,6 +188,7 @@ mod tests {
             write_integer(number, &mut bytes);
             let bits = 65 - (number ^ number >> 63).leading_zeros() as usize;
             assert_eq!((&bytes[..2], bytes.len()), (&[9, PRESENT][..], 2 + bits.div_ceil(7)), "{number}");
+
             let rest = &mut &bytes[2..];
             assert_eq!((read_integer(rest), rest.len()), (Some(number), 0));
         }

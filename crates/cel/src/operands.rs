@@ -71,9 +71,11 @@ impl Program {
                     matches!(aggregate.reducer, Reducer::Sum | Reducer::Average | Reducer::Deviation)
                 })
                 .and_then(|aggregate| aggregate.element);
+
             pending
                 .push((aggregate, parts.into_iter().filter(is_product).chain(summand).collect::<Vec<_>>()));
         }
+
         let mut amounts = FxHashSet::default();
         let mut followed = FxHashSet::default();
         while let Some((aggregate, roots)) = pending.pop() {
@@ -89,6 +91,7 @@ impl Program {
                 }
             }
         }
+
         amounts
     }
 
@@ -98,6 +101,7 @@ impl Program {
         let advice = "values cannot be mapped after distinct(); map them first, as in .map(…).distinct()";
         let mut found: Vec<_> =
             code.maps_after_distinct.iter().map(|at| (self.source_text(*at), advice.into())).collect();
+
         // A `[let]` reference can nest scans more deeply than the checker sees. Operands precede their parent
         // nodes, so one pass computes all depths.
         let mut depths: Vec<usize> = Vec::new();
@@ -112,10 +116,13 @@ impl Program {
                     let reason = format!("history scans can be nested at most {LEVELS_MAX} levels deep");
                     found.push((self.source_text(code.info(id).origin), reason));
                 }
+
                 depth = depth.max(below + 1);
             }
+
             depths.push(depth);
         }
+
         found
     }
 
@@ -149,6 +156,7 @@ impl Program {
                 _ => None,
             })
         };
+
         let with_seconds = BTreeSet::from_iter(calls(Function::SecondsOf).map(|(_, duration)| duration.0));
         let lone =
             calls(Function::MillisecondsOf).filter(move |(_, duration)| !with_seconds.contains(&duration.0));
@@ -173,6 +181,7 @@ impl Program {
                 }
             }
         }
+
         found
     }
 
@@ -186,10 +195,12 @@ impl Program {
                 if matches!(function, Function::Hash | Function::Bucket | Function::JoinKey) {
                     continue;
                 }
+
                 let operands = arguments.iter().filter_map(|it| Operand::of(code.node(*it), aggregate));
                 found.extend(operands.map(|operand| (operand, self.source_text(code.info(id).origin))));
             }
         }
+
         found
     }
 }
@@ -212,6 +223,7 @@ fn parts_by_aggregate(code: &Code) -> impl Iterator<Item = (Option<&Aggregate>, 
     let per_row = code.aggregates.iter().map(|aggregate| {
         let mut roots = Vec::new();
         aggregate.visit_row_parts(|part| roots.push(part));
+
         // A nested aggregate gets a separate entry.
         let parts = reachable(roots, |id, pending| {
             if !matches!(code.node(id), Node::Aggregate(_)) {
@@ -220,6 +232,7 @@ fn parts_by_aggregate(code: &Code) -> impl Iterator<Item = (Option<&Aggregate>, 
         });
         (Some(aggregate), parts)
     });
+
     per_row.chain([(None, code.ids().collect())])
 }
 
@@ -237,6 +250,7 @@ fn constant_equality(code: &Code, id: NodeId) -> Option<(NodeId, &Node)> {
     else {
         return None;
     };
+
     let is_equality = matches!(operator, Operator::Equal | Operator::NotEqual);
     let mut sides = [(*left, *right), (*right, *left)].into_iter();
     let (other, constant) = sides.find(|(_, constant)| is_equality && code.constant(*constant).is_some())?;
@@ -245,6 +259,7 @@ fn constant_equality(code: &Code, id: NodeId) -> Option<(NodeId, &Node)> {
 
 fn impossible_result_reason(function: Function, result: &Node) -> Option<&'static str> {
     use Function as F;
+
     let (is_possible, reason) = match (function, result) {
         (F::Month | F::MonthIn, Node::Integer(month)) => {
             ((0..12).contains(month), "months range from 0 (January) to 11 (December)")
@@ -261,6 +276,7 @@ fn impossible_result_reason(function: Function, result: &Node) -> Option<&'stati
         }
         _ => return None,
     };
+
     (!is_possible).then_some(reason)
 }
 
@@ -271,9 +287,11 @@ fn no_value_reason(code: &Code, id: NodeId) -> Option<String> {
     {
         return Some("division by zero".to_string());
     }
+
     let mut is_constant = matches!(node, Node::Arithmetic(..) | Node::Negative(_) | Node::Call(..));
     code.visit_parts(id, |part| is_constant &= code.constant(part).is_some());
     let no_value = is_constant.then(|| Scope::new(code, &[], 0, &[], &NoInputs).scalar(id).err())??;
+
     Some(match (node, no_value) {
         (_, NoValue::Overflow) => "numeric overflow".to_string(),
         (Node::Call(Function::DurationOfText, text), _) => {

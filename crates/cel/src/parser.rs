@@ -44,6 +44,7 @@ pub(crate) fn parse_template(text: &str) -> Result<Vec<Piece<'_>>, ExpressionErr
     let mut pieces = Vec::new();
     let mut plain = String::new();
     let mut rest = text;
+
     while let Some(offset) = rest.find(['{', '}']) {
         let at = text.len() - rest.len() + offset;
         plain.push_str(&rest[..offset]);
@@ -53,24 +54,29 @@ pub(crate) fn parse_template(text: &str) -> Result<Vec<Piece<'_>>, ExpressionErr
             rest = &rest[offset + 2..];
             continue;
         }
+
         if brace == "}" {
             return Err(ExpressionError::new(at, "unmatched closing brace; use }} for a literal brace"));
         }
         if !plain.is_empty() {
             pieces.push(Piece::Text(std::mem::take(&mut plain)));
         }
+
         let end = end_of_braces(text, at)?;
         let mut parser = Parser::new(&text[..end], at + 1)?;
         pieces.push(Piece::Expression(parser.expression()?));
         if parser.token != Token::End {
             return Err(parser.unexpected("a closing brace"));
         }
+
         rest = &text[end + 1..];
     }
+
     plain.push_str(rest);
     if !plain.is_empty() {
         pieces.push(Piece::Text(plain));
     }
+
     Ok(pieces)
 }
 
@@ -90,9 +96,11 @@ fn end_of_braces(text: &str, at: usize) -> Result<usize, ExpressionError> {
             let message = "unclosed brace; use {{ for a literal brace";
             return Err(ExpressionError::new(at, message));
         };
+
         if text.as_bytes()[rest + offset] == b'}' {
             return Ok(rest + offset);
         }
+
         // Include the `r` prefix so that the lexer does not treat backslashes as escapes.
         let quote = rest + offset;
         let start = if text[..quote].ends_with(['r', 'R']) { quote - 1 } else { quote };
@@ -134,6 +142,7 @@ impl<'t> Parser<'t> {
             Token::Name("or" | "OR") => "; use || instead",
             _ => "",
         };
+
         let message = match self.token {
             Token::End => format!("unexpected end of input: expected {expected}"),
             _ => format!("expected {expected}, found `{}`{hint}", self.span.of(self.tokens.text)),
@@ -155,6 +164,7 @@ impl<'t> Parser<'t> {
             );
             return Err(ExpressionError::new(self.span.start as usize, message));
         }
+
         let condition = self.logical_or()?;
         let syntax = if self.take("?")? {
             let if_true = self.logical_or()?;
@@ -165,6 +175,7 @@ impl<'t> Parser<'t> {
         } else {
             condition
         };
+
         self.depth -= 1;
         Ok(syntax)
     }
@@ -174,10 +185,12 @@ impl<'t> Parser<'t> {
         if self.token != Token::Symbol("||") {
             return Ok(first);
         }
+
         let mut parts = vec![first];
         while self.take("||")? {
             parts.push(self.logical_and()?);
         }
+
         Syntax::new(self.span_from(parts[0].span.start), SyntaxKind::Or(parts))
     }
 
@@ -186,10 +199,12 @@ impl<'t> Parser<'t> {
         if self.token != Token::Symbol("&&") {
             return Ok(first);
         }
+
         let mut parts = vec![first];
         while self.take("&&")? {
             parts.push(self.operation(1)?);
         }
+
         Syntax::new(self.span_from(parts[0].span.start), SyntaxKind::And(parts))
     }
 
@@ -202,6 +217,7 @@ impl<'t> Parser<'t> {
             let span = left.span.to(right.span);
             left = Syntax::new(span, SyntaxKind::Operation(operator, Box::new([left, right])))?;
         }
+
         Ok(left)
     }
 
@@ -229,6 +245,7 @@ impl<'t> Parser<'t> {
         if symbol != Token::Symbol("!") && symbol != Token::Symbol("-") {
             return self.member();
         }
+
         self.advance()?;
         // The smallest integer has no positive counterpart.
         if symbol == Token::Symbol("-")
@@ -238,10 +255,12 @@ impl<'t> Parser<'t> {
             self.advance()?;
             return Syntax::new(self.span_from(start), SyntaxKind::Integer(i64::MIN));
         }
+
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(ExpressionError::new(start as usize, "too many consecutive unary operators"));
         }
+
         let operand = Box::new(self.unary()?);
         self.depth -= 1;
         let kind = if symbol == Token::Symbol("!") {
@@ -249,6 +268,7 @@ impl<'t> Parser<'t> {
         } else {
             SyntaxKind::Negative(operand)
         };
+
         Syntax::new(self.span_from(start), kind)
     }
 
@@ -299,6 +319,7 @@ impl<'t> Parser<'t> {
             }
             items.push(self.expression()?);
         }
+
         Ok(items)
     }
 
@@ -308,6 +329,7 @@ impl<'t> Parser<'t> {
         {
             return Err(self.unexpected("a value"));
         }
+
         let (token, span) = self.advance()?;
         let kind = match token {
             Token::Symbol("(") => {
@@ -338,6 +360,7 @@ impl<'t> Parser<'t> {
             Token::Binary(bytes) => SyntaxKind::Binary(bytes),
             Token::End => return Err(self.unexpected("a value")),
         };
+
         Syntax::new(self.span_from(span.start), kind)
     }
 }

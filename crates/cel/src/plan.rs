@@ -46,6 +46,7 @@ impl Step {
                 queries.push((query, *index as usize));
             }
         }
+
         let (additive, others): (Vec<_>, Vec<_>) = queries
             .iter()
             .partition(|(_, index)| signatures.of_aggregate(&code.aggregates[*index]).is_some());
@@ -65,9 +66,11 @@ impl Step {
         {
             return totals.build_if_long(timeline, scope, rows);
         }
+
         if let Some(totals) = &self.totals {
             totals.observe(scope, inputs, self.first, results);
         }
+
         match &self.others {
             Some(others) => others.observe(scope, inputs, self.first, results),
             None if self.totals.is_none() => results[0] = scope.observation(scope.code.queries[self.first]),
@@ -82,6 +85,7 @@ impl Plan {
         let groups = groups(&code);
         let order: Vec<usize> = groups.iter().flatten().copied().collect();
         code.reorder_queries(&order);
+
         let code = Arc::new(code);
         let mut first = 0;
         let steps = groups.iter().map(|group| {
@@ -89,6 +93,7 @@ impl Plan {
             first += group.len();
             step
         });
+
         let steps = steps.collect();
         (code, Plan { steps })
     }
@@ -107,6 +112,7 @@ impl Plan {
             let scope = Scope::new(code, event, at_us, computed, &inputs);
             let pending = &mut pending[..step.count];
             step.observe(&scope, inputs, pending);
+
             for &(query, other) in &step.dependencies {
                 if matches!(computed[other], Observed::ScanLimit) {
                     pending[query - step.first] = Observed::ScanLimit;
@@ -133,6 +139,7 @@ fn groups(code: &Code) -> Vec<Vec<usize>> {
             }
             _ => None,
         };
+
         let group = groups
             .iter_mut()
             .find(|(other, source, _)| history.is_some() && (*other, *source) == (level, history));
@@ -141,6 +148,7 @@ fn groups(code: &Code) -> Vec<Vec<usize>> {
             None => groups.push((level, history, vec![query])),
         }
     }
+
     groups.sort_by_key(|(level, ..)| *level);
     groups.into_iter().map(|(_, _, queries)| queries).collect()
 }

@@ -42,12 +42,14 @@ impl Precondition {
                 if (all.entity, all.history) != (entity, history) {
                     return None;
                 }
+
                 all.range = all.range.widened(range);
                 all.after_us.resize(all.after_us.len().max(rows), None);
                 let after_us = all.after_us[rows - 1].get_or_insert(range.after_us);
                 *after_us = range.after_us.min(*after_us);
             }
         }
+
         found
     }
 
@@ -59,6 +61,7 @@ impl Precondition {
         let mut is_met = false;
         let entity = usize::from(self.entity);
         let history = usize::from(self.history);
+
         inputs.visit_history_without_strings(entity, history, range.until_us, |row| {
             let Some(limit) = limits.next() else { return false };
             let time_us = row.integer(self.time_offset, 8);
@@ -75,6 +78,7 @@ fn rows_needed<'a>(code: &'a Code, comparison: &Comparison) -> Option<(&'a Aggre
     let Constant { value, operator, key: Key::Number(key) } = comparison.constant.as_ref()? else {
         return None;
     };
+
     let Node::Observed(query) = code.node(*value) else { return None };
     let Node::Aggregate(index) = code.node(code.queries[usize::from(*query)]) else { return None };
     let aggregate = &code.aggregates[*index as usize];
@@ -83,11 +87,13 @@ fn rows_needed<'a>(code: &'a Code, comparison: &Comparison) -> Option<(&'a Aggre
         (Reducer::Size, Operator::Greater) => key + 1,
         _ => return None,
     };
+
     let range = Range::relative(&aggregate.windows)?;
     // A rule whose arithmetic overflows is treated as a match, and a single row is enough to cause an
     // overflow.
     let mut roots = Vec::new();
     aggregate.visit_row_parts(|part| roots.push(part));
+
     let rows_max = if may_overflow(code, roots) { 1 } else { ROWS_MAX };
     (rows > 0).then_some((aggregate, range, rows.min(rows_max) as usize))
 }

@@ -147,6 +147,7 @@ impl Program {
         let mut program = Program { code, texts, expressions, plan, index, precondition, base_cost: 0 };
         let roots = (0..program.expressions.len() as u32).flat_map(|id| program.roots(ExpressionId(id)));
         let nodes = roots.chain(program.code.queries.iter().copied());
+
         program.base_cost = nodes.map(|node| program.code.weight(node)).sum();
         program
     }
@@ -265,6 +266,7 @@ impl Program {
         {
             return Ok(Value::BigInt(*number));
         }
+
         let scope = self.scope(event, at_us, observations);
         budget::charge(self.code.weight(*node));
         scope.scalar(*node).map(Scalar::into_value).map_err(|_| self.missing(&scope, *node))
@@ -282,6 +284,7 @@ impl Program {
         if values.is_empty() {
             return Cow::Borrowed(literal);
         }
+
         let mut text = String::with_capacity(64);
         self.text_writer(event, at_us, observations)(id, &mut text);
         Cow::Owned(text)
@@ -300,6 +303,7 @@ impl Program {
         // Many rules show the same number, such as the amount, so cache the last formatted integer.
         let mut shown_node = None;
         let mut shown = ArrayString::<20>::new();
+
         #[inline(always)]
         move |id, out| {
             let Template { literal, values } = self.template(id);
@@ -313,6 +317,7 @@ impl Program {
                     out.push_str(&shown);
                     continue;
                 }
+
                 budget::charge(self.code.weight(node));
                 let outcome = match self.code.kind(node) {
                     Kind::Integer => scope.integer(node).map(|number| {
@@ -327,6 +332,7 @@ impl Program {
                     out.push_str(UNKNOWN);
                 }
             }
+
             out.push_str(&literal[written..]);
         }
     }
@@ -359,6 +365,7 @@ impl Program {
         let Expression::Condition { parts, .. } = self.expression(id) else {
             panic!("{id:?} is not a condition")
         };
+
         let scope = self.scope(event, at_us, observations);
         let explained = parts.iter().map(|part| {
             let mut inputs = Vec::new();
@@ -369,8 +376,10 @@ impl Program {
             {
                 inputs.extend(Some(piece).filter(|piece| !inputs.contains(piece)));
             }
+
             Part { text: self.source_text(part.origin), holds: self.truth(&scope, part.node), inputs }
         });
+
         explained.collect()
     }
 
@@ -436,6 +445,7 @@ impl Program {
                 Node::Observed(query) => self.code.queries[usize::from(*query)],
                 _ => node,
             };
+
             budget::charge(self.code.weight(whole));
             self.code.visit_parts(whole, |part| {
                 let is_evaluable =
@@ -444,6 +454,7 @@ impl Program {
                     below = Some(part);
                 }
             });
+
             match below {
                 Some(part) => node = part,
                 None => return Missing { expression: self.source_text(self.code.info(node).origin) },

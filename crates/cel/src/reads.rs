@@ -90,6 +90,7 @@ impl Program {
                         reads.push(Read::Summary { entity, history, reach_us: reach_us(aggregate) });
                         return code.visit_parts(node, |part| pending.push(part));
                     }
+
                     reads.push(Read::History {
                         entity,
                         history,
@@ -105,10 +106,12 @@ impl Program {
                 }
                 _ => {}
             }
+
             code.visit_parts(node, |part| pending.push(part));
         });
         reads.sort_unstable();
         reads.dedup();
+
         reads
     }
 
@@ -123,6 +126,7 @@ impl Program {
             Node::Variable(field) => Some(usize::from(*field)),
             _ => None,
         };
+
         match *code.node(node) {
             Node::Observed(query) => self.sufficient_lists_of(code.queries[usize::from(query)]),
             Node::Listed { list, value } => Vec::from_iter(field(value).map(|field| (list.into(), field))),
@@ -146,6 +150,7 @@ impl Program {
             Node::Observed(query) => pending.push(code.queries[usize::from(*query)]),
             _ => code.visit_parts(node, |part| pending.push(part)),
         });
+
         !nodes.into_iter().any(|node| {
             use Node::{Balance, EntityColumn, Known, Listed};
             matches!(
@@ -168,11 +173,13 @@ impl Program {
                 entity,
                 ColumnLocation::new(table.layout.slots[*column], table.columns[*column].column_type),
             );
+
             code.queries.iter().any(|query| match code.node(*query) {
                 Node::EntityColumn { entity, location, .. } => (usize::from(*entity), *location) == wanted,
                 _ => false,
             })
         };
+
         (0..table.visible().len()).filter(is_read).collect()
     }
 
@@ -190,6 +197,7 @@ impl Program {
         for aggregate in code.aggregates.iter().filter(|it| (it.entity.into(), it.history.into()) == source) {
             aggregate.visit_row_parts(|part| roots.push(part));
         }
+
         // Include nested scans, which can refer to the enclosing row.
         let parts = reachable(roots, |id, pending| code.visit_parts(id, |part| pending.push(part)));
         parts
@@ -200,6 +208,7 @@ impl Program {
     /// Returns how expressions read a history. `source` holds the indexes of the entity and its history.
     pub fn history_use(&self, source: (usize, usize)) -> HistoryUse {
         use Reducer::{Average, Deviation, Exists, Greatest, Least, Percentile, Size, Sum};
+
         let code = self.code();
         let mut all = HistoryUse { reach_us: Some(0), depends_on_order: false };
         for aggregate in code.aggregates.iter().filter(|it| (it.entity.into(), it.history.into()) == source) {
@@ -211,6 +220,7 @@ impl Program {
                 _ => true,
             };
         }
+
         all
     }
 
@@ -243,12 +253,14 @@ impl Program {
             histories.map(|aggregate| (usize::from(aggregate.entity), Some(usize::from(aggregate.history))));
         let mut pending: Vec<NodeId> = code.queries.clone();
         let mut rows = Vec::new();
+
         while let Some(node) = pending.pop() {
             if let Node::EntityColumn { entity, .. } | Node::Balance { entity, .. } = code.node(node) {
                 rows.push((usize::from(*entity), None));
             }
             code.visit_parts(node, |part| pending.push(part));
         }
+
         histories.chain(rows)
     }
 }

@@ -86,12 +86,14 @@ impl Regions<'_> {
             let whole = || vec![vec![Comparison { condition: node, is_negated: false, constant: None }]];
             let mut regions = Vec::new();
             let mut contradiction = None;
+
             for case in cases(program.code(), node, false).unwrap_or_else(whole) {
                 match Region::new(&case) {
                     Ok(region) => regions.push(region),
                     Err(value) => contradiction = contradiction.or(Some(value)),
                 }
             }
+
             regions.sort_unstable();
             for (number, region) in regions.iter().enumerate() {
                 for (value, allowed) in &region.values {
@@ -100,12 +102,15 @@ impl Regions<'_> {
                     }
                 }
             }
+
             let known = first.get(&regions).copied();
             if known.is_none() && !regions.is_empty() {
                 first.insert(regions.clone(), index);
             }
+
             all.push(Condition { regions, contradiction, duplicate_of: known });
         }
+
         Regions { program, conditions: all, lower_bounds }
     }
 
@@ -115,6 +120,7 @@ impl Regions<'_> {
         if !condition.regions.is_empty() {
             return None;
         }
+
         Some(match condition.contradiction {
             Some(value) => format!("the constraints on `{}` contradict each other", self.source_text(value)),
             None => "its condition is always false".to_owned(),
@@ -146,6 +152,7 @@ impl Regions<'_> {
                 (*end < i128::MAX).then_some((index, region, *value, *end))
             })
         });
+
         let candidates = ends.filter_map(|(index, region, value, end)| {
             let next = self.adjacent_condition(index, region, value, end)?;
             Some((index, next, region, value, end))
@@ -154,6 +161,7 @@ impl Regions<'_> {
             let example = self.example(&self.find_uncovered(region, value, end)?);
             Some(Gap { index, next, example })
         });
+
         found.collect()
     }
 
@@ -165,11 +173,13 @@ impl Regions<'_> {
             let starting_here = self.lower_bounds.get(&(value, begin))?;
             let mut moved = region.clone();
             moved.values.insert(value, Allowed::Numbers(vec![(begin, begin + 1)]));
+
             let mut others = starting_here.iter().filter(|(other, _)| *other != index);
             let region = |(other, number): &(usize, usize)| &self.conditions[*other].regions[*number];
             if begin == end && others.clone().any(|other| moved.is_within(region(other))) {
                 return None;
             }
+
             others.find(|other| moved.overlaps(region(other))).map(|(other, _)| *other)
         })
     }
@@ -183,6 +193,7 @@ impl Regions<'_> {
             .keys()
             .filter(|(node, key)| *node == value && *key > begin)
             .map(|(_, key)| *key);
+
         let end = known.min().unwrap_or(i128::MAX);
         beyond.values.insert(value, Allowed::Numbers(vec![(begin, end)]));
         let mut pieces = vec![beyond];
@@ -192,6 +203,7 @@ impl Regions<'_> {
                 return None;
             }
         }
+
         pieces.into_iter().next()
     }
 
@@ -222,6 +234,7 @@ impl Region {
                 return Err(node);
             }
         }
+
         Ok(region)
     }
 
@@ -258,6 +271,7 @@ impl Region {
         if !self.overlaps(other) {
             return vec![self.clone()];
         }
+
         let mut pieces = Vec::new();
         let mut rest = self.clone();
         for (value, allowed) in &other.values {
@@ -267,6 +281,7 @@ impl Region {
             }
             rest.restrict(*value, allowed);
         }
+
         for (condition, is_negated) in &other.others {
             let mut outside = rest.clone();
             if outside.require(*condition, !is_negated) {
@@ -274,6 +289,7 @@ impl Region {
             }
             rest.require(*condition, *is_negated);
         }
+
         pieces
     }
 }
@@ -282,6 +298,7 @@ impl Allowed {
     fn new(constant: &Constant) -> Allowed {
         const FIRST: i128 = i128::MIN;
         const LAST: i128 = i128::MAX;
+
         let key = match &constant.key {
             Key::Number(key) => *key,
             Key::Text(text) => {
@@ -289,6 +306,7 @@ impl Allowed {
                 return Allowed::Texts { listed: BTreeSet::from([text.clone()]), are_excluded };
             }
         };
+
         Allowed::Numbers(match constant.operator {
             Operator::Less => vec![(FIRST, key)],
             Operator::LessOrEqual => vec![(FIRST, key + 1)],
@@ -321,12 +339,14 @@ impl Allowed {
                 return Allowed::Texts { listed: listed.clone(), are_excluded: !are_excluded };
             }
         };
+
         let mut complement = Vec::with_capacity(ranges.len() + 1);
         let mut next = i128::MIN;
         for (begin, end) in ranges {
             complement.push((next, *begin));
             next = *end;
         }
+
         complement.push((next, i128::MAX));
         complement.retain(|(begin, end)| begin < end);
         Allowed::Numbers(complement)
@@ -371,18 +391,22 @@ impl Allowed {
                 return listed.first().filter(|_| !are_excluded).map(|text| format!("{text:?}"));
             }
         };
+
         let key = match (begin, end) {
             (i128::MIN, i128::MAX) => return None,
             (i128::MIN, end) => end - 1,
             (begin, _) => begin,
         };
+
         /// 0.01 as an unscaled DECIMAL, which has 12 fractional digits.
         const HUNDREDTH: i128 = 10_000_000_000;
+
         let hundredth = match kind {
             Kind::Decimal => -(-key).div_euclid(HUNDREDTH) * HUNDREDTH,
             Kind::Float => i128::from(float_key((cases::float_from_key(key as i64) * 100.0).ceil() / 100.0)),
             _ => key,
         };
+
         let key = if (begin..end).contains(&hundredth) { hundredth } else { key };
         let value = match kind {
             Kind::Bool => Scalar::Bool(key != 0),
@@ -392,6 +416,7 @@ impl Allowed {
             Kind::Duration => Scalar::Duration(key as i64),
             Kind::Integer | Kind::Text | Kind::Binary => Scalar::Integer(key as i64),
         };
+
         Some(value.to_string())
     }
 }

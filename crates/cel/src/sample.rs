@@ -41,10 +41,12 @@ impl Sample {
         if count < 2.0 {
             return Err(NoValue::Row);
         }
+
         // Sorting makes the rounding independent of the order of rows with equal timestamps.
         budget::charge(count as u64 * VALUE_STEPS);
         self.exact.sort_unstable();
         self.floats.sort_unstable_by(f64::total_cmp);
+
         // Subtracting the minimum preserves the precision of large values, and equal values yield exactly 0.
         let unit = if kind == Kind::Duration { 1.0 } else { DECIMAL_ONE as f64 };
         let exact = self.exact.iter().map(|value| value.abs_diff(self.exact[0]) as f64 / unit);
@@ -61,9 +63,11 @@ impl Sample {
             _ => fixed_point(&Scalar::Decimal(Decimal(number))),
         });
         let mut moments = Moments::default();
+
         for number in exact.chain(self.floats.iter().map(|number| fixed_point(&Scalar::Float(*number)))) {
             moments.add(number?, 1);
         }
+
         Some(moments)
     }
 
@@ -89,10 +93,12 @@ impl Sample {
             let value = low + (high - low) * (part as f64 / f64::from(RANK_MAX));
             return Scalar::float(value).ok_or(NoValue::Overflow);
         }
+
         let (low, high, part) = neighbors(&mut self.exact, rank, i128::cmp)?;
         let gap = high.abs_diff(low);
         let whole = u128::from(RANK_MAX);
         let value = low.saturating_add_unsigned(gap / whole * part + gap % whole * part / whole);
+
         Ok(match kind {
             Kind::Duration => Scalar::Duration(value as i64),
             _ => Scalar::Decimal(Decimal(value)),

@@ -75,9 +75,11 @@ impl HistoryScan {
             row_aggregates: Vec::new(),
             reads_strings: false,
         };
+
         for &(query, index) in queries.iter() {
             scan.add(code, query, index);
         }
+
         Some(scan)
     }
 
@@ -100,6 +102,7 @@ impl HistoryScan {
             self.row_aggregates.push((query, index));
             return;
         };
+
         let window = self.windows.iter().position(|windows| *windows == aggregate.windows);
         let window = window.unwrap_or_else(|| {
             self.windows.push(aggregate.windows.clone());
@@ -108,6 +111,7 @@ impl HistoryScan {
             self.all = self.all.zip(span).map(|(all, span)| all.widened(span));
             self.windows.len() - 1
         });
+
         let output = Output { query, aggregate: index, window, computation };
         self.output_count += 1;
         match self.groups.iter_mut().find(|group| group.filters == filters) {
@@ -146,6 +150,7 @@ impl HistoryScan {
                 results[query - first] = Observed::Missing;
                 continue;
             };
+
             ranges.all = ranges.all.widened(state.range());
             row_aggregates.push((*query, state, true));
         }
@@ -159,6 +164,7 @@ impl HistoryScan {
             let sums = accumulators.get_or_insert_with(|| vec![Accumulator::default(); self.output_count]);
             let needs_more = self.accumulate(scope, rows, &ranges, &mut selected, sums)
                 | add_rows(&mut row_aggregates, &rows.rows);
+
             // Rows with equal timestamps count toward the scan limit together.
             let needs_more = needs_more || rows_max < usize::MAX && rows.times_us.last() == Some(&next_us);
             rows.clear();
@@ -233,8 +239,10 @@ impl HistoryScan {
             if is_taken {
                 rows.push(row, time_us);
             }
+
             is_taken
         };
+
         if self.reads_strings {
             inputs.visit_history(self.entity, self.history, until_us, take)
         } else {
@@ -256,6 +264,7 @@ impl HistoryScan {
         let rows = &rows.rows;
         let mut needs_more = false;
         let mut sums = sums.iter_mut();
+
         for group in &self.groups {
             budget::charge(BATCH_STEPS * (group.filters.len() + group.outputs.len()) as u64);
             let passed = group.passed(scope, rows);
@@ -264,6 +273,7 @@ impl HistoryScan {
                 needs_more |= is_open && ranges.range(output.window).after_us < oldest_us;
             }
         }
+
         needs_more
     }
 }
@@ -282,6 +292,7 @@ impl Group {
         if self.filters.iter().all(|filter| filter.has_operands(scope)) {
             return;
         }
+
         for output in &self.outputs {
             let aggregate = &scope.code.aggregates[output.aggregate];
             results[output.query - first] = AggregateState::evaluate(scope, aggregate).into();
@@ -355,6 +366,7 @@ impl<'w> Ranges<'w> {
             Some(all) if !scan.windows.is_empty() => ranges.all = all.at(at_us),
             _ => ranges.compute(scope),
         }
+
         ranges
     }
 
@@ -389,6 +401,7 @@ impl<'w> Ranges<'w> {
                 *selected &= !first_bits(later.count());
             }
         }
+
         oldest_us
     }
 }
@@ -448,6 +461,7 @@ pub(crate) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Fil
     if let (Some((location, kind)), true) = (column, may_be_missing && !selects_row) {
         filters.push(Filter::Present(location, kind));
     }
+
     let computation = match (aggregate.reducer, column) {
         (Reducer::Exists, _) => Computation::Exists,
         (Reducer::Size, Some((ColumnLocation::Fixed { offset, width }, Kind::Integer | Kind::Time)))
@@ -470,5 +484,6 @@ pub(crate) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Fil
         (Reducer::Oldest | Reducer::OfOldestRow, _) => Computation::Oldest(aggregate.element?),
         _ => return None,
     };
+
     Some((filters, computation))
 }

@@ -48,6 +48,7 @@ impl<'a> LimitedScan<'a> {
                 counts_ties = false;
             }
         }
+
         LimitedScan { aggregate, state, rows: 0, limit, counts_ties, settled_us: None }
     }
 
@@ -57,10 +58,12 @@ impl<'a> LimitedScan<'a> {
         if time_us <= self.state.range().after_us || self.settled_us.is_some_and(|it| time_us < it) {
             return false;
         }
+
         self.rows += 1;
         if self.settled_us.is_none() && !self.state.add(row) {
             self.settled_us = Some(time_us);
         }
+
         self.rows <= self.limit && (self.settled_us.is_none() || self.counts_ties)
     }
 

@@ -33,6 +33,7 @@ impl ModelCall {
                 Ok(Scalar::Text(text)) => Input::Text(text),
                 _ => Input::Missing,
             };
+
             self.scorer.encode(position, input)
         })
     }
@@ -67,6 +68,7 @@ impl Program {
             inputs: call.inputs.iter().map(input).collect(),
             contributions: call.contributions(&scope, *score),
         });
+
         scores.collect()
     }
 

@@ -220,6 +220,7 @@ impl Function {
     /// Such results are stored with the decision, so that its explanation does not change.
     pub(crate) fn may_change(self) -> bool {
         use Function as F;
+
         matches!(
             self,
             F::YearIn

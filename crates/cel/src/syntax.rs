@@ -170,12 +170,14 @@ impl<'t> Syntax<'t> {
             SyntaxKind::Conditional(parts) => deepest(&parts[..]),
             _ => 0,
         };
+
         if below >= DEPTH_MAX {
             let message = format!(
                 "expression is nested more than {DEPTH_MAX} levels deep; split it into [let] definitions"
             );
             return Err(ExpressionError::new(span.start as usize, message));
         }
+
         Ok(Syntax { span, depth: below + 1, kind })
     }
 }

@@ -46,6 +46,7 @@ impl Timetable {
         if !reader.headers().is_ok_and(|header| header.iter().map(str::to_lowercase).eq(HEADER)) {
             return Err(format!("header must be exactly {}", HEADER.join(",")));
         }
+
         let mut timetable = Timetable {
             by_name: FxHashMap::default(),
             by_number: FxHashMap::default(),
@@ -56,6 +57,7 @@ impl Timetable {
                 .try_into()
                 .expect("a SHA-256 hash has 32 bytes"),
         };
+
         let mut edges = FxHashMap::default();
         for (count, record) in reader.records().enumerate() {
             let record = record.map_err(|error| error.to_string())?;
@@ -65,22 +67,27 @@ impl Timetable {
             if record.iter().all(str::is_empty) {
                 continue;
             }
+
             let line = || text[..csv_file::row_start(text, record.position())].lines().count() + 1;
             let (ends, time_us) =
                 timetable.hop(&record).map_err(|error| format!("line {}: {error}", line()))?;
+
             // Several routes may connect the same two stations. Use the fastest.
             let known_us = edges.entry(ends).or_insert(time_us);
             *known_us = time_us.min(*known_us);
         }
+
         if edges.is_empty() {
             return Err("timetable has no hops".to_string());
         }
+
         for (&[from, to], &time_us) in &edges {
             timetable.hops[from].push((to, time_us));
             if !edges.contains_key(&[to, from]) {
                 timetable.hops[to].push((from, time_us));
             }
         }
+
         timetable.times.resize(timetable.hops.len(), OnceLock::new());
         Ok(timetable)
     }
@@ -91,10 +98,12 @@ impl Timetable {
         else {
             return Err("expected two stations and a travel time, as in A,B,2m30s".to_string());
         };
+
         let time_us = duration::parse_signed_us(time).map_err(|error| error.to_string())?;
         if !(0..=HOP_US_MAX).contains(&time_us) {
             return Err("travel time must be between 0s and 30d".to_string());
         }
+
         Ok(([self.add(from)?, self.add(to)?], time_us))
     }
 
@@ -102,6 +111,7 @@ impl Timetable {
         if let Some(Station(known)) = self.named(name) {
             return Ok(known);
         }
+
         let station = Station(self.hops.len());
         if name.is_empty() {
             return Err("station name is empty".to_string());
@@ -109,11 +119,13 @@ impl Timetable {
         if station.0 == STATIONS_MAX {
             return Err(format!("timetable has more than {STATIONS_MAX} stations"));
         }
+
         if let Ok(number) = name.parse()
             && self.by_number.insert(number, station).is_some()
         {
             return Err(format!("station {number} has two different spellings"));
         }
+
         self.by_name.insert(name.into(), station);
         self.hops.push(Vec::new());
         Ok(station.0)
@@ -151,6 +163,7 @@ impl Timetable {
             if so_far_us > times_us[station] {
                 continue;
             }
+
             for &(next, hop_us) in &self.hops[station] {
                 if so_far_us + hop_us < times_us[next] {
                     times_us[next] = so_far_us + hop_us;
@@ -158,6 +171,7 @@ impl Timetable {
                 }
             }
         }
+
         times_us.into()
     }
 }
@@ -178,6 +192,7 @@ mod tests {
     #[test]
     fn travel_times_match_floyd_warshall() {
         const COUNT: usize = 9;
+
         for seed in 0..200 {
             let random = &mut StdRng::seed_from_u64(seed);
             let mut text = "from,to,time\n".to_string();
@@ -188,16 +203,19 @@ mod tests {
                 text += &format!("{from},{to},{seconds}s\n");
                 edges[from][to] = Some(edges[from][to].map_or(seconds, |known: i64| known.min(seconds)));
             }
+
             let pairs = || (0..COUNT).flat_map(|from| (0..COUNT).map(move |to| (from, to)));
             let mut best = edges;
             pairs().for_each(|(from, to)| best[from][to] = edges[from][to].or(edges[to][from]));
             for (station, times) in best.iter_mut().enumerate() {
                 times[station] = times.iter().flatten().next().map(|_| 0);
             }
+
             for (via, (from, to)) in (0..COUNT).flat_map(|via| pairs().map(move |pair| (via, pair))) {
                 let detour = best[from][via].zip(best[via][to]).map(|(there, on)| there + on);
                 best[from][to] = detour.into_iter().chain(best[from][to]).min();
             }
+
             let timetable = Timetable::read(&text).expect("valid timetable");
             for (from, to) in pairs() {
                 let ends = timetable.named(&from.to_string()).zip(timetable.numbered(to as i64));
@@ -227,6 +245,7 @@ mod tests {
             let error = Timetable::read(&format!("from,to,time\n{lines}")).expect_err(expected);
             assert!(error.contains(expected), "{error}");
         }
+
         let error = Timetable::read("a,b,1m").expect_err("missing header");
         assert!(error.starts_with("header must be exactly from,to,time"), "{error}");
     }

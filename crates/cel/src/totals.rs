@@ -71,10 +71,12 @@ impl WindowTotals {
         let mut windows = BTreeMap::new();
         let mut signatures = Signatures::new(code);
         let mut outputs = Vec::new();
+
         for &(query, index) in queries {
             let aggregate = &code.aggregates[index];
             let (window, selection) = signatures.of_aggregate(aggregate).expect("the aggregate is additive");
             windows.insert(window, aggregate.windows.clone());
+
             let are_sums = [
                 matches!(aggregate.reducer, Reducer::Sum | Reducer::Average),
                 aggregate.reducer == Reducer::Sum,
@@ -82,6 +84,7 @@ impl WindowTotals {
             terms.extend(are_sums.map(|is_sum| ((selection, is_sum), Term::new(code, index, is_sum))));
             outputs.push((query, aggregate, window, are_sums.map(|is_sum| (selection, is_sum))));
         }
+
         let first = outputs.first()?.1;
         let (term_keys, terms): (Vec<_>, Vec<_>) = terms.into_iter().unzip();
         let (window_keys, windows): (Vec<_>, Vec<_>) = windows.into_iter().unzip();
@@ -91,9 +94,11 @@ impl WindowTotals {
             let kind = aggregate.element.map_or(Kind::Integer, |element| code.kind(element));
             Output { query, reducer: aggregate.reducer, kind, window, sum, count }
         });
+
         let offsets_us = windows.iter().map(|windows| Range::fixed_offsets(windows).until_us.min(0));
         let ends_us = Vec::from_iter(BTreeSet::from_iter(offsets_us.clone().chain([0])));
         let ends = offsets_us.map(|end_us| ends_us.partition_point(|other| *other < end_us)).collect();
+
         Some(WindowTotals {
             time_offset: first.time_offset as usize,
             measure: Measure {
@@ -130,9 +135,11 @@ impl WindowTotals {
         if self.read(timeline, scope, first, results) {
             return;
         }
+
         let scan = || self.scan.observe(scope, inputs, usize::MAX, first, results);
         let (rows, steps) = budget::measure(budget::remaining(), scan);
         self.build_if_long(timeline, scope, rows.ok().flatten().unwrap_or(usize::MAX));
+
         // The event must not fail merely because the totals were not cached yet.
         match rows {
             Ok(_) if steps < SUMMAND_STEPS => budget::charge(steps),
@@ -204,6 +211,7 @@ impl WindowTotals {
         if (0..self.windows.len()).any(|window| total(window, width - 1) != 0) {
             return false;
         }
+
         for &Output { query, reducer, kind, window, sum, count } in &self.outputs {
             let sum = total(window, sum);
             let count = total(window, count) as i64;
@@ -214,6 +222,7 @@ impl WindowTotals {
                 _ => write_result(output, sum, kind, reducer == Reducer::Average, count),
             }
         }
+
         true
     }
 }
@@ -282,6 +291,7 @@ impl Terms {
         scope.set_row(row);
         let aggregate = &self.code.aggregates[aggregate];
         budget::charge(self.code.row_weight(aggregate));
+
         for step in &aggregate.steps {
             if let Step::Filter(condition) = step
                 && !scope.boolean(*condition)?
@@ -289,6 +299,7 @@ impl Terms {
                 return Ok(0);
             }
         }
+
         match aggregate.element {
             None => Ok(1),
             Some(element) if !is_sum => scope.scalar(element).map(|_| 1),
@@ -322,12 +333,14 @@ impl<'a> Signatures<'a> {
             }
             _ => false,
         };
+
         if !is_additive
             || aggregate.is_distinct
             || aggregate.steps.iter().any(|step| !matches!(step, Step::Filter(_)))
         {
             return None;
         }
+
         let windows = aggregate.windows.iter().map(|window| match window {
             Window::Past | Window::Within(_) | Window::OlderThan(_) => Some(signature(window)),
             Window::This(unit, zone) => {
@@ -335,6 +348,7 @@ impl<'a> Signatures<'a> {
             }
             Window::Around(_) | Window::Since(_) => None,
         });
+
         let windows: Vec<u128> = windows.collect::<Option<_>>()?;
         let mut parts = Vec::new();
         aggregate.visit_row_parts(|part| parts.push(self.of_node(part)));
@@ -346,6 +360,7 @@ impl<'a> Signatures<'a> {
         if let Some(known) = self.known.get(&id) {
             return *known;
         }
+
         let code = self.code;
         let node = self.code.node(id);
         let content: &dyn Debug = match node {
@@ -361,6 +376,7 @@ impl<'a> Signatures<'a> {
             Node::Resource(resource) => &code.resources[usize::from(*resource)],
             _ => return None,
         };
+
         let mut parts = Vec::new();
         code.visit_parts(id, |part| parts.push(self.of_node(part)));
         let whole = (std::mem::discriminant(node), code.kind(id), content, &parts);

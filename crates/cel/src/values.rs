@@ -41,6 +41,7 @@ impl Program {
         let node = self.value_node(id);
         budget::charge(self.code().weight(node));
         let scope = self.scope(event, at_us, observations);
+
         // Most features are numbers, which are faster without the detour through `Scalar`.
         match self.code().kind(node) {
             Kind::Integer => scope.integer(node).map_or(Value::Null, Value::BigInt),

@@ -38,6 +38,7 @@ impl Columns {
         let fits = |separator: &u8| {
             self.indexes(csv_reader::first_record(beginning, *separator).as_byte_record()).is_ok()
         };
+
         match self {
             Columns::Headings(_) => [first].into_iter().chain(SEPARATORS).find(fits).unwrap_or(first),
             Columns::First | Columns::IdAndLabel => first,
@@ -50,6 +51,7 @@ impl Columns {
             let known = || first_line.iter().take(20).map(String::from_utf8_lossy).collect::<Vec<_>>();
             found.with_context(|| format!("the header has no column {heading}; it begins with {:?}", known()))
         };
+
         match self {
             Columns::First => Ok(vec![0]),
             Columns::IdAndLabel => {
@@ -75,6 +77,7 @@ pub fn send_in_batches(
     let bar = progress_bar();
     let mut sent = 0;
     bar.set_length(file.metadata()?.len());
+
     let outcome = read(BufReader::new(bar.wrap_read(file)), columns, |lines| {
         send(lines).inspect(|()| sent += lines.len())
     });
@@ -88,6 +91,7 @@ pub fn send_in_batches(
     if has_footer {
         bar.suspend(|| eprintln!("warning: skipped the last line, which has fewer columns than the header"));
     }
+
     Ok(())
 }
 
@@ -108,6 +112,7 @@ fn read(
     let mut has_footer = false;
     let rest = std::iter::from_fn(|| next_line(&mut reader).transpose());
     let mut records = std::iter::once(Ok(first)).chain(rest).skip(usize::from(has_headings)).peekable();
+
     while let Some(record) = records.next() {
         let Record { line: number, fields: record, .. } = record?;
         let line_context = || format!("line {number}");
@@ -118,18 +123,22 @@ fn read(
             has_footer = true;
             break;
         }
+
         let line = cells(&record, &indexes, width).with_context(line_context)?;
         if matches!(columns, Columns::IdAndLabel) {
             check_label(&line[1]).with_context(line_context)?;
         }
+
         batch.push(line);
         if batch.len() == BATCH_LINES {
             send(&std::mem::take(&mut batch))?;
         }
     }
+
     if !batch.is_empty() {
         send(&batch)?;
     }
+
     Ok(has_footer)
 }
 
@@ -154,21 +163,26 @@ fn next_line(reader: &mut Records<impl BufRead>) -> Result<Option<Record<ByteRec
         is_one_line,
         "line {line}: quoted field is not closed on the same line; close or remove the quote"
     );
+
     if let Some((field, reason)) = &record.malformed {
         bail!("line {line}: column {}: {reason}", field + 1);
     }
+
     Ok(Some(record))
 }
 
 fn cells(record: &ByteRecord, indexes: &[usize], width: usize) -> Result<Line> {
     ensure!(record.len() == width, "found {} columns, but the first line has {width}", record.len());
+
     let cell = |index: &usize| {
         let text = str::from_utf8(&record[*index]).ok();
         let column = index + 1;
+
         // ASCII text saved as UTF-16 passes UTF-8 validation, so check for its NUL bytes.
         let text = text
             .filter(|text| !text.contains('\0'))
             .with_context(|| format!("column {column} is not UTF-8: save the file in that encoding"))?;
+
         // Concatenated files can have a byte order mark in the middle.
         let value = text.trim_start_matches('\u{feff}').trim();
         ensure!(
@@ -177,6 +191,7 @@ fn cells(record: &ByteRecord, indexes: &[usize], width: usize) -> Result<Line> {
         );
         Ok(value.to_string())
     };
+
     indexes.iter().map(cell).collect()
 }
 
@@ -201,6 +216,7 @@ mod tests {
             all.extend(lines.iter().map(|line| line.join("=")));
             Ok(())
         });
+
         outcome.map_or_else(
             |error| format!("{error:#}"),
             |has_footer| all.join(" ") + if has_footer { "…" } else { "" },
@@ -220,6 +236,7 @@ mod tests {
         assert_eq!(sent("\u{feff}\"Ref\",Kind\nj1,x".as_bytes(), named), "j1=x");
         assert_eq!(sent(b"", &Columns::IdAndLabel), "");
         assert_eq!(sent(&b"j,1\n".repeat(801), &Columns::First).matches('j').count(), 801);
+
         for (file, columns, error) in [
             (&b"j1,6000.00,EUR\n"[..], &Columns::IdAndLabel, "expected exactly two columns"),
             (b"j1;60,00\n", &Columns::IdAndLabel, "line 1: 60,00 looks like an amount"),

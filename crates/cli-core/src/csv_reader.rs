@@ -160,6 +160,7 @@ impl<R: BufRead> Records<R> {
                 Some(_) => break,
             }
         }
+
         Ok(())
     }
 }
@@ -192,11 +193,14 @@ mod tests {
             while let Some(record) = records.next_record().map_err(|error| error.to_string())? {
                 read.push(record);
             }
+
             Ok(read)
         };
+
         let all = [1, 2, 3].map(read);
         assert_eq!(format!("{:?}", all[0]), format!("{:?}", all[1]));
         assert_eq!(format!("{:?}", all[0]), format!("{:?}", all[2]));
+
         let [_, _, last] = all;
         last
     }
@@ -205,6 +209,7 @@ mod tests {
     fn check(text: &str, expected: &[(u64, &[&str])]) {
         let records = read(text.as_bytes()).unwrap();
         assert!(records.iter().all(|record| record.malformed.is_none()), "{records:?}");
+
         let found: Vec<(u64, Vec<&str>)> =
             records.iter().map(|record| (record.line, record.fields.iter().collect())).collect();
         let expected: Vec<(u64, Vec<&str>)> =
@@ -229,6 +234,7 @@ mod tests {
         let check = |text: &str, expected: &str| assert_eq!(read(text.as_bytes()).unwrap_err(), expected);
         check("a,b\n1,\"x\n2,y\n", "line 2: quoted field is never closed");
         check("1,\"x\n2,\"y\"\n", "line 1: quoted field ends in the middle of another line");
+
         let long = format!("1,\"{}\n", "x\n".repeat(VALUE_BYTES_MAX as usize));
         let error = Records::new(long.as_bytes(), b',').next_record().unwrap_err().to_string();
         assert!(error.starts_with("line 1: ") && error.contains("1 MiB"), "{error}");
@@ -241,10 +247,12 @@ mod tests {
             records.iter().map(|record| record.malformed.as_ref().map(|(field, _)| *field)).collect();
         assert_eq!(malformed, [Some(1), Some(1), None]);
         assert_eq!(records.iter().map(|record| record.line).collect::<Vec<_>>(), [1, 2, 3]);
+
         let long = format!("{}\nx", "a".repeat(VALUE_BYTES_MAX as usize + 1));
         let mut records = Records::new(long.as_bytes(), b',');
         assert!(records.next_record().unwrap().unwrap().malformed.is_some());
         assert_eq!(&records.next_record().unwrap().unwrap().fields[0], "x");
+
         let wide = ",".repeat(2 * FIELDS_MAX);
         let record = Records::new(wide.as_bytes(), b',').next_record().unwrap().unwrap();
         assert!(record.malformed.is_some() && record.fields.len() <= FIELDS_MAX + 1);

@@ -79,6 +79,7 @@ impl EventFile {
         let data = DataFile::open(path)?;
         let rejects = options.rejects.clone().unwrap_or_else(|| rejects::default_path(path));
         ensure!(!is_same_file(&rejects, path), "--rejects must not be the input file");
+
         let name = path.display().to_string();
         let progress = data.progress();
         Ok(EventFile { data, rows: 0, rejects: Rejects::new(rejects), name, progress })
@@ -96,9 +97,11 @@ impl EventFile {
             if self.rows.is_multiple_of(PROGRESS_ROWS) {
                 self.progress.show(self.rows - self.rejects.count, self.rejects.count);
             }
+
             let Some(reason) = self.data.malformed() else { return Ok(true) };
             self.rejects.add(self.data.line(), &reason, self.data.record());
         }
+
         self.progress.end();
         Ok(false)
     }
@@ -115,6 +118,7 @@ impl EventFile {
                 eprintln!("  {}", sanitized(reason));
             }
         }
+
         Ok(self.rejects.count)
     }
 }

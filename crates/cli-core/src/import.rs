@@ -86,6 +86,7 @@ impl<'a> Upload<'a> {
             map: options.columns,
             ..Default::default()
         };
+
         let mut upload = Upload {
             client,
             path,
@@ -95,6 +96,7 @@ impl<'a> Upload<'a> {
             counts: ImportCounts::default(),
             warnings: BTreeSet::new(),
         };
+
         upload.event_columns = upload.send(Batch::default())?.event_columns;
         Ok(upload)
     }
@@ -173,6 +175,7 @@ impl<'a> Upload<'a> {
                 Ok(response) => bail!("{}", response.error_message()),
                 Err(error) => error.to_string(),
             };
+
             let deadline = deadline.get_or_insert_with(|| {
                 eprintln!("warning: {error}; retrying for {} seconds", RETRY_PERIOD.as_secs());
                 clock::now() + RETRY_PERIOD

@@ -37,6 +37,7 @@ impl NodeUrl {
             (None, Some(list)) if !list.is_empty() => (URL_VARIABLE, list.to_string_lossy().into_owned()),
             (None, _) => return Ok(Vec::new()),
         };
+
         let parse =
             |url: &str| ServerAddress::from_url(url.trim()).map_err(|reason| anyhow!("{source} {reason}"));
         list.split(',').map(parse).collect()
@@ -53,6 +54,7 @@ impl NodeUrl {
         if nodes.len() <= 1 {
             return Ok(nodes.into_iter().next().unwrap_or_else(|| loopback(HTTP_PORT)));
         }
+
         let credentials = Credentials::from_env()?;
         let mut unready = None;
         for node in nodes {
@@ -66,6 +68,7 @@ impl NodeUrl {
                 Err(error) => print_warning(&format!("skipping a node: {error}")),
             }
         }
+
         unready.context("none of the listed nodes is available")
     }
 }
@@ -189,6 +192,7 @@ impl VoltPort {
         if let Some(address) = self.direct() {
             return Ok(Connection::open(address)?);
         }
+
         let http = self.url.select()?;
         let explicit = self.explicit(&http);
         let is_named = !self.url.named()?.is_empty();
@@ -198,6 +202,7 @@ impl VoltPort {
             // No URL was given, and the default HTTP port may belong to another program.
             _ => return Ok(Connection::open(&explicit.unwrap_or_else(|| loopback(VOLT_PORT)))?),
         };
+
         let volt = explicit.unwrap_or_else(|| http.with_port(node.volt_port));
         let connection = Connection::open(&volt).map_err(|error| match error {
             tollgate_client::ClientError::ConnectionRefused { .. } => anyhow!(
@@ -206,12 +211,15 @@ impl VoltPort {
             ),
             other => other.into(),
         })?;
+
         let reached = connection.node();
         ensure!(reached.instance == Some(node.instance), DifferentNodes { http, volt });
+
         // This is normal behind a load balancer, and every member forwards calls to the leader.
         if reached.host_id != node.host_id {
             print_warning(&format!("{http} and {volt} reached different members of the same cluster"));
         }
+
         Ok(connection)
     }
 
@@ -226,6 +234,7 @@ impl VoltPort {
             self.volt_address.is_none(),
             "with --volt-address, pass the Kafka address too: --kafka HOST:PORT"
         );
+
         let http = self.url.address()?;
         Ok(http.with_port(discover(http)?.kafka_port))
     }

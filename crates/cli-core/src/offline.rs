@@ -72,6 +72,7 @@ impl FileReplay<'_> {
         result
             .warnings
             .extend((rejected > 0).then(|| format!("rejected rows, which are omitted: {rejected}")));
+
         Ok((result, rejected))
     }
 
@@ -91,8 +92,10 @@ impl FileReplay<'_> {
                 run.export(&set, progress, rejected, &mut |row| writer.push(&mut group, row).map_err(abort))?;
                 writer.write(&mut group)?;
             }
+
             Ok(run.warnings())
         })?;
+
         writer.finish(set.metadata(&warnings))?;
         Ok(rejected)
     }
@@ -104,12 +107,14 @@ impl FileReplay<'_> {
         let key = TokenKey::new(random_secret().as_bytes())?;
         let mut log = EventLog::new();
         let mut buffer = Vec::new();
+
         for (number, &(policy, path)) in (0..).zip(&self.files) {
             let policy = pack.policy(policy)?;
             let mut file = EventFile::open(path, self.options)?;
             if files.iter().any(|other| other.rejects.path() == file.rejects.path()) {
                 file.number_rejects(number + 1);
             }
+
             let file = files.push_mut(file);
             let mapping =
                 ColumnMapping::new(policy, policies, catalog, &file.data.headers, &self.options.overrides())
@@ -118,6 +123,7 @@ impl FileReplay<'_> {
                 .warnings
                 .iter()
                 .for_each(|it| eprintln!("warning: {}: {}", path.display(), sanitized(it)));
+
             while file.advance()? {
                 let line = file.data.line();
                 match mapping.read(policy, Some(&key), file.rows, |column| file.data.cell(column), buffer) {
@@ -132,6 +138,7 @@ impl FileReplay<'_> {
                 }
             }
         }
+
         Ok(log)
     }
 
@@ -150,9 +157,11 @@ impl FileReplay<'_> {
             let run = OfflineRun::new(log, policies, catalog, &self.period, &in_parallel, &mut rejected)?;
             work(&run, &mut rejected)
         });
+
         for (Location { file, line }, reason) in rejected {
             files[file as usize].rejects.add(line.into(), &reason, &csv::StringRecord::new());
         }
+
         let rejected = files.iter_mut().map(EventFile::finish).sum::<Result<u64>>()?;
         Ok((result?, rejected))
     }
@@ -179,6 +188,7 @@ fn export_parts(
         let mut group = RowGroup::new(fields);
         run.export_part(set, part.clone(), &mut |row| group.push(row).map_err(abort)).map(|()| group)
     };
+
     thread::scope(|scope| {
         let results: Vec<_> = (0..threads)
             .map(|first| {
@@ -188,12 +198,14 @@ fn export_parts(
                 receiver
             })
             .collect();
+
         let mut progress = ProgressDisplay::new();
         progress.begin("evaluating", Some(parts.iter().map(|part| part.len() as u64).sum()));
         for (part, result) in parts.iter().zip(results.iter().cycle()) {
             writer.write(&mut result.recv()??)?;
             progress.advance(part.len() as u64)?;
         }
+
         Ok(())
     })
 }
@@ -228,6 +240,7 @@ impl Progress for ProgressDisplay {
                 eprintln!("{done} of {all} events evaluated");
             }
         }
+
         Ok(())
     }
 }

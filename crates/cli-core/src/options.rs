@@ -42,11 +42,13 @@ mod tests {
         for invalid in ["0", "-1", "nan", "inf", "1e10", "x", ""] {
             assert!(positive(invalid).is_err(), "{invalid}");
         }
+
         for (text, expected) in
             [("90", 90.0), ("0.5", 0.5), ("5m", 300.0), ("250ms", 0.25), ("1h30m", 5400.0)]
         {
             assert_eq!(seconds(text).unwrap(), expected);
         }
+
         for invalid in ["0s", "-1", "soon", "", "1e10", "99999d"] {
             assert!(seconds(invalid).is_err(), "{invalid}");
         }

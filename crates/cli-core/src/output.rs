@@ -58,6 +58,7 @@ pub fn escape_json(text: &str) -> String {
             line.push(c);
         }
     }
+
     line
 }
 
@@ -95,6 +96,7 @@ pub fn log_fields() -> impl for<'w> FormatFields<'w> {
             name => write!(out, "{name}={}", sanitized(&value)),
         }
     };
+
     format::debug_fn(field).delimited(" ")
 }
 
@@ -107,10 +109,12 @@ fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
     if !text.contains(&is_escaped) {
         return Cow::Borrowed(text);
     }
+
     let mut out = String::with_capacity(text.len() + 16);
     for c in text.chars() {
         if is_escaped(c) { out.extend(c.escape_default()) } else { out.push(c) }
     }
+
     Cow::Owned(out)
 }
 
@@ -160,6 +164,7 @@ impl Grid {
         let width = |column: usize| lines().map(|line| line[column].width()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..self.headings.len()).map(width).collect();
         let mut out = String::new();
+
         for line in lines() {
             let mut text = String::new();
             for ((cell, width), right) in line.iter().zip(&widths).zip(&self.right) {
@@ -169,9 +174,11 @@ impl Grid {
                 text.push_str(parts[1]);
                 text.push_str("  ");
             }
+
             out.push_str(text.trim_end());
             out.push('\n');
         }
+
         out
     }
 }
@@ -183,11 +190,13 @@ pub fn table_text(table: &ResultTable) -> String {
             || !matches!(*type_code, code::STRING | code::TIMESTAMP | code::VARBINARY);
         format!("{}{name}", if right { ">" } else { "" })
     };
+
     let headings: Vec<String> = table.columns.iter().enumerate().map(heading).collect();
     let mut grid = Grid::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
     for row in &table.rows {
         grid.row(row.iter().zip(&table.columns).map(|(value, (_, code))| cell_text(value, *code)).collect());
     }
+
     format!("{}({})\n", grid.render(), counted(table.rows.len(), "row"))
 }
 
@@ -229,6 +238,7 @@ pub fn table_json(table: &ResultTable) -> Json {
             .map(|((name, type_code), value)| (name.clone(), value_json(value, *type_code)));
         Json::Object(cells.collect::<Map<_, _>>())
     });
+
     json!({ "columns": columns.collect::<Vec<_>>(), "rows": rows.collect::<Vec<_>>() })
 }
 
@@ -248,6 +258,7 @@ pub fn grouped(number: u64) -> String {
         }
         out.push(digit);
     }
+
     out
 }
 
@@ -270,12 +281,14 @@ pub fn duration_text(seconds: u64) -> String {
 /// Formats a byte count with a binary unit such as MiB.
 pub fn bytes_text(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["bytes", "KiB", "MiB", "GiB", "TiB"];
+
     let mut number = bytes as f64;
     let mut unit = 0;
     while number >= 1024.0 && unit + 1 < UNITS.len() {
         number /= 1024.0;
         unit += 1;
     }
+
     if unit == 0 { format!("{bytes} bytes") } else { format!("{number:.1} {}", UNITS[unit]) }
 }
 
@@ -293,6 +306,7 @@ mod tests {
             column("RATE", code::DECIMAL),
             column("TIME", code::TIMESTAMP),
         ];
+
         let rows = vec![
             vec![
                 Value::Varchar("Davis\nSquare".to_string()),
@@ -302,6 +316,7 @@ mod tests {
             ],
             vec![Value::Null, Value::Null, Value::Null, Value::Null],
         ];
+
         ResultTable { columns, rows, ..ResultTable::default() }
     }
 
@@ -341,8 +356,10 @@ mod tests {
     #[test]
     fn control_characters_are_escaped() {
         assert_eq!(sanitized(HOSTILE), "a\\u{1b}[2J\\u{9b}2J\\r\\u{202e}b");
+
         let plain = "Zoë \"the gate\" \\ 改札 👩\u{200d}🚀";
         assert_eq!(sanitized(plain), plain);
+
         let columns = vec![(HOSTILE.to_string(), code::STRING)];
         let table = ResultTable {
             columns,
@@ -350,6 +367,7 @@ mod tests {
             ..ResultTable::default()
         };
         assert!(!table_text(&table).contains(|c| c != '\n' && is_hidden(c)));
+
         let line = escape_json(&table_json(&table).to_string());
         assert!(!line.contains(is_hidden) && line.contains("\\u009b2J"), "{line}");
         assert_eq!(serde_json::from_str::<Json>(&line).unwrap(), table_json(&table));
@@ -367,6 +385,7 @@ mod tests {
                 Ok(())
             }
         }
+
         let lines = Lines::default();
         let writer = lines.clone();
         let logging = tracing_subscriber::fmt().without_time().with_ansi(false).fmt_fields(log_fields());
@@ -374,6 +393,7 @@ mod tests {
         tracing::subscriber::with_default(logging, || {
             tracing::info!(topic = %HOSTILE, count = 2, "from {}", "x\n2026 ERROR y");
         });
+
         let written = String::from_utf8(lines.0.lock().clone()).unwrap();
         let expected = format!("from x\\n2026 ERROR y topic={} count=2\n", sanitized(HOSTILE));
         assert!(written.ends_with(&expected), "{written}");
@@ -384,9 +404,11 @@ mod tests {
         for (number, text) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
             assert_eq!(grouped(number), text);
         }
+
         for (seconds, text) in [(59, "59 s"), (61, "1 min 1 s"), (7_265, "2 h 1 min"), (90_000, "1 d 1 h")] {
             assert_eq!(duration_text(seconds), text);
         }
+
         for (bytes, text) in [(0, "0 bytes"), (1023, "1023 bytes"), (1536, "1.5 KiB"), (3 << 40, "3.0 TiB")] {
             assert_eq!(bytes_text(bytes), text);
         }

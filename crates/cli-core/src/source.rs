@@ -29,6 +29,7 @@ pub fn schema_file(path: &Path) -> Result<ddl::Source> {
         let path = resolve_include(Some(Path::new(script)), name);
         Some((path.display().to_string(), std::fs::read_to_string(&path).ok()?))
     };
+
     ddl::Source::with_files(&name, &text, &mut find)
         .map_err(|(file, error)| anyhow::anyhow!("schema {file}: {error}"))
 }
@@ -70,6 +71,7 @@ impl ReadAhead {
             loop {
                 let mut chunk = Vec::with_capacity(BUFFER_BYTES);
                 let read = inner.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut chunk);
+
                 // The bytes before an error are delivered too.
                 match (sender.send(Ok(chunk)), read) {
                     (Ok(()), Ok(1..)) => {}
@@ -78,6 +80,7 @@ impl ReadAhead {
                 }
             }
         })?;
+
         Ok(ReadAhead { chunks, current: io::Cursor::default() })
     }
 }
@@ -104,6 +107,7 @@ impl Source {
             let total = file.metadata().ok().map(|metadata| metadata.len());
             (Box::new(counting(Box::new(file) as Box<dyn Read + Send>)), total)
         };
+
         let compressed = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"));
         let input: Box<dyn Read> =
             if compressed { Box::new(ReadAhead::new(MultiGzDecoder::new(input))?) } else { input };
@@ -134,10 +138,12 @@ mod tests {
         let text = "skipped\nkept\n";
         let plain = temporary.path().join("a.csv");
         std::fs::write(&plain, text).unwrap();
+
         let compressed = temporary.path().join("a.csv.gz");
         let mut encoder = GzEncoder::new(File::create(&compressed).unwrap(), Compression::fast());
         encoder.write_all(text.as_bytes()).unwrap();
         encoder.finish().unwrap();
+
         for path in [plain, compressed] {
             let source = Source::open(&path).unwrap();
             let total = source.total_bytes;

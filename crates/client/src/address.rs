@@ -48,15 +48,18 @@ impl ServerAddress {
         if text.contains('@') {
             return Err(NodeUrlError::Credentials);
         }
+
         let Some((scheme, rest)) = text.split_once("://") else {
             let address =
                 text.trim_end_matches('/').parse::<ServerAddress>().map_err(|_| NodeUrlError::Address)?;
             return Ok(address.with_default_port(HTTP_PORT));
         };
+
         let url = format!("{}://{rest}", scheme.to_lowercase()).parse::<Url>()?;
         if !url.query.is_empty() {
             return Err(NodeUrlError::Query);
         }
+
         Ok(ServerAddress {
             tls: Some(url.is_https),
             path_prefix: url.path.trim_end_matches('/').to_string(),
@@ -120,6 +123,7 @@ impl FromStr for ServerAddress {
         if host.is_empty() || host.contains(char::is_whitespace) || host.contains('/') {
             return Err(invalid());
         }
+
         Ok(ServerAddress::new(host, port))
     }
 }
@@ -151,6 +155,7 @@ mod tests {
             assert_eq!((address.host(), address.port), (host, port), "{text}");
             assert_eq!(address.to_string(), text);
         };
+
         check("localhost", "localhost", None);
         check("127.0.0.1:21212", "127.0.0.1", Some(21212));
         check("[::1]:8080", "::1", Some(8080));
@@ -171,6 +176,7 @@ mod tests {
             let address = ServerAddress::from_url(text).unwrap();
             assert_eq!((address.tls, address.to_url(false).unwrap().to_string().as_str()), (tls, expected));
         }
+
         for invalid in
             ["", "tcp://gate:1", "http://", "http://gate:70000", "http://gate?secret", "a:secret@gate"]
         {

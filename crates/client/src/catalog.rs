@@ -48,6 +48,7 @@ impl DeclaredField {
         if self.has_postgres_input {
             return Ok(text.into());
         }
+
         let value = convert(&Value::Varchar(text.to_string()), self.declared_type);
         value.map_err(|error| match error {
             // The other errors already include the value.
@@ -60,10 +61,12 @@ impl DeclaredField {
 /// Truncates a value for display in an error message.
 fn abbreviate(text: &str) -> String {
     const SHOWN_CHARS_MAX: usize = 40;
+
     let mut shown: String = text.chars().take(SHOWN_CHARS_MAX).collect();
     if shown.len() < text.len() {
         shown.push('…');
     }
+
     shown
 }
 
@@ -97,6 +100,7 @@ pub fn procedure(connection: &mut Connection, name: &str) -> Result<DeclaredProc
     let Some(canonical_name) = canonical_name else {
         bail!("unknown procedure {name}{}", name_hint(&known, "PROCEDURE_NAME", name));
     };
+
     let columns = catalog(connection, "PROCEDURECOLUMNS")?;
     let (_, parameters) = fields_of(&columns, "PROCEDURE_NAME", canonical_name)?;
     let own = columns.rows.iter().filter(|row| columns.text(row, "PROCEDURE_NAME") == Some(canonical_name));
@@ -125,6 +129,7 @@ fn fields_of(
         if !name.eq_ignore_ascii_case(owner) {
             continue;
         }
+
         canonical_name.get_or_insert_with(|| name.to_string());
         let position =
             columns.integer(row, "ORDINAL_POSITION").context("catalog row has no ORDINAL_POSITION")?;
@@ -134,6 +139,7 @@ fn fields_of(
         let default_now = default == Some("CURRENT_TIMESTAMP");
         let default = default.and_then(|text| parse_default(text, declared_type));
         let has_postgres_input = columns.text(row, "REMARKS") == Some("POSTGRESQL_INPUT");
+
         // This is the SQL standard's code for TIME.
         let is_time_of_day = columns.integer(row, "SQL_DATETIME_SUB") == Some(2);
         found.push((
@@ -141,6 +147,7 @@ fn fields_of(
             DeclaredField { name, declared_type, default, default_now, has_postgres_input, is_time_of_day },
         ));
     }
+
     found.sort_by_key(|(position, _)| *position);
     Ok((canonical_name, found.into_iter().map(|(_, declared)| declared).collect()))
 }
@@ -159,6 +166,7 @@ fn type_of(columns: &ResultTable, row: &[Value]) -> Result<Type> {
     let octets = columns.integer(row, "CHAR_OCTET_LENGTH");
     let name = columns.text(row, "TYPE_NAME").context("catalog row has no TYPE_NAME")?;
     let jdbc_code = columns.integer(row, "DATA_TYPE");
+
     Ok(match (name, max) {
         // These are `java.sql.Types.BOOLEAN` and `OTHER`.
         ("TINYINT", _) if jdbc_code == Some(16) => Type::Boolean,
@@ -211,6 +219,7 @@ mod tests {
                 Value::Integer(position),
             ]
         };
+
         let names = [
             "TABLE_NAME",
             "COLUMN_NAME",
@@ -219,6 +228,7 @@ mod tests {
             "CHAR_OCTET_LENGTH",
             "ORDINAL_POSITION",
         ];
+
         ResultTable {
             columns: names.map(|name| (name.to_string(), code::STRING)).to_vec(),
             rows: vec![
@@ -234,10 +244,12 @@ mod tests {
     fn columns_are_ordered_and_typed() {
         let (canonical_name, found) = fields_of(&columns(), "TABLE_NAME", "stations").unwrap();
         assert_eq!(canonical_name.as_deref(), Some("STATIONS"));
+
         let types: Vec<_> = found.iter().map(|c| (c.name.as_str(), c.declared_type)).collect();
         let name_type = Type::Varchar { max: 25, in_bytes: true };
         assert_eq!(types, [("STATION_ID", Type::SmallInt), ("NAME", name_type)]);
         assert!(found.iter().all(|column| column.default.is_none()));
+
         let (_, trains) = fields_of(&columns(), "TABLE_NAME", "TRAINS").unwrap();
         assert_eq!(trains[0].declared_type, Type::Varchar { max: 25, in_bytes: false });
         assert_eq!(fields_of(&columns(), "TABLE_NAME", "MOON").unwrap(), (None, vec![]));
@@ -270,11 +282,13 @@ mod tests {
                 is_time_of_day: false,
             }
         };
+
         let text = column("NAME", Type::Varchar { max: 9, in_bytes: true });
         assert_eq!(
             text.parse("Massachusetts").unwrap_err().to_string(),
             "NAME: a value of 13 bytes is too long for VARCHAR(9 BYTES): 'Massachusetts'"
         );
+
         let column = column("FARE", Type::SmallInt);
         assert_eq!(column.parse("250").unwrap(), Value::SmallInt(250));
         assert!(column.parse("40000").unwrap_err().to_string().starts_with("FARE: "));

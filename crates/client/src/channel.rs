@@ -32,6 +32,7 @@ impl Channel {
             connection.complete_io(&mut socket)?;
             io::Result::Ok(Arc::new(Mutex::new(connection)))
         };
+
         let tls = tls.map(handshake).transpose()?;
         Ok(Channel { socket: BufReader::new(socket), tls })
     }
@@ -54,6 +55,7 @@ impl Read for Channel {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 outcome => return outcome,
             }
+
             let mut received = self.socket.fill_buf()?;
             let mut tls = tls.lock();
             let consumed = tls.read_tls(&mut received)?;
@@ -69,9 +71,11 @@ impl Write for Channel {
         let mut tls = tls.lock();
         let mut records = Vec::new();
         let consumed = tls.writer().write(&bytes[..bytes.len().min(RECORD_BYTES)])?;
+
         while tls.wants_write() {
             tls.write_tls(&mut records)?;
         }
+
         drop(tls);
         self.socket().write_all(&records).map(|()| consumed)
     }

@@ -95,6 +95,7 @@ impl Connection {
         self.request.clear();
         write_call(&mut self.request, &mut self.parameters, procedure, handle, fill)?;
         self.stream.write_all(&self.request).map_err(|error| self.lost(error))?;
+
         loop {
             let frame = self.frames.next_frame(&mut self.stream);
             let server = &self.server;
@@ -102,6 +103,7 @@ impl Connection {
                 .map_err(|error| ClientError::Lost { server: server.clone(), error })?
                 .map_err(|reason| malformed(server, reason))?;
             let response = Response::read(body).map_err(|error| malformed(server, error.into()))?;
+
             match response.handle {
                 received if received == handle => {
                     return CallResponse::decode(&response).map_err(|reason| malformed(server, reason));
@@ -134,10 +136,12 @@ pub(crate) fn write_call(
     let mut writer = ParamWriter::new(parameters);
     fill(&mut writer);
     writer.finish();
+
     let bytes = parameters.len() + procedure.len() + CALL_HEAD_BYTES_MAX;
     if bytes > FRAME_BYTES_MAX {
         return Err(ClientError::TooLong { procedure: procedure.to_string(), bytes });
     }
+
     Invocation::new(procedure, handle, parameters).write(out);
     Ok(())
 }
@@ -164,6 +168,7 @@ mod tests {
             response::write_failure(out, call.handle, Status::UserAbort, &text);
             true
         });
+
         let mut connection = Connection::open(&server).unwrap();
         for count in 0..3 {
             let result = connection.call("P", &vec![Value::TinyInt(1); count]).unwrap();

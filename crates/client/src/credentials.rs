@@ -38,6 +38,7 @@ impl Credentials {
                 return Err(ClientError::Credentials(text.to_string()));
             }
         };
+
         let (user, password) = match secret("TOLLGATE_API_KEY")?.trim() {
             "" => (env::var("TOLLGATE_USER").unwrap_or_default(), secret("TOLLGATE_PASSWORD")?),
             key => (user_of_key(key)?, key.to_string()),
@@ -61,6 +62,7 @@ impl Credentials {
         if !self.uses_tls(server) {
             return Ok(None);
         }
+
         let config = match (&self.ca_file, &self.certificate) {
             (Some(ca_file), Some((certificate, key))) => {
                 tls::mutual_client_config(ca_file, certificate, key).map_err(invalid)?
@@ -68,6 +70,7 @@ impl Credentials {
             (Some(ca_file), None) => tls::client_config(ca_file).map_err(invalid)?,
             (None, _) => Arc::new(http_client::default_tls(&server.to_url(true)?).map_err(invalid)?),
         };
+
         Ok(Some(config))
     }
 }

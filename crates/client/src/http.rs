@@ -59,6 +59,7 @@ fn check_access(server: &ServerAddress, response: HttpResponse) -> Result<HttpRe
     if is_denied && let Some(ErrorDetails { message: reason, .. }) = response.error() {
         return Err(ClientError::Refused { server: server.with_default_port(HTTP_PORT), reason });
     }
+
     Ok(response)
 }
 
@@ -81,6 +82,7 @@ pub fn post_with_timeout(
     if matches!(status.as_u16(), 200 | 202) {
         return Ok(StreamedBody { response, server: client.server });
     }
+
     let reason =
         client.buffer(response)?.error().map_or_else(|| format!("HTTP {status}"), |error| error.message);
     Err(ClientError::Refused { server: client.server, reason })
@@ -135,16 +137,19 @@ impl HttpClient {
 
     fn send(&self, method: &str, path: &str, json: &[u8]) -> Result<Response, ClientError> {
         assert!(path.starts_with('/'), "not an absolute path: {path:?}");
+
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let url = self.base.join(path, query).to_reqwest();
         let url = url.map_err(|error| ClientError::InvalidRequest(format!("{}{path} {error}", self.base)))?;
         let method = method.parse().map_err(|_| ClientError::InvalidRequest(format!("method {method:?}")))?;
         let mut request = self.client.request(method, url).header(CONTENT_TYPE, "application/json");
+
         if self.credentials.is_api_key() {
             request = request.bearer_auth(&self.credentials.password);
         } else if !self.credentials.user.is_empty() {
             request = request.basic_auth(&self.credentials.user, Some(&self.credentials.password));
         }
+
         request.body(json.to_vec()).send().map_err(|error| self.classify(error))
     }
 
@@ -156,6 +161,7 @@ impl HttpClient {
             let reason = format!("the response exceeds {} MiB", RESPONSE_BYTES_MAX >> 20);
             return Err(ClientError::WrongProtocol { server: self.server.clone(), protocol: "HTTP", reason });
         }
+
         Ok(HttpResponse { status, body })
     }
 
@@ -167,6 +173,7 @@ impl HttpClient {
         let is_dns = failure.is_dns();
         let is_proxy = failure.proxy_url().is_some();
         let error = io::Error::new(kind.unwrap_or(ErrorKind::Other), RequestError::from(failure));
+
         match kind {
             _ if is_malformed => {
                 ClientError::WrongProtocol { server, protocol: "HTTP", reason: error.to_string() }
@@ -226,6 +233,7 @@ mod tests {
                     stream.read_exact(&mut byte).unwrap();
                     request.push(byte[0]);
                 }
+
                 assert!(request.starts_with(b"POST /path HTTP/1.1\r\n"));
                 stream.write_all(response.as_bytes()).unwrap();
             }
@@ -243,6 +251,7 @@ mod tests {
             "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n",
             "",
         ]);
+
         let client = HttpClient::new(&server, &Credentials::default()).unwrap();
         let send = || client.request("POST", "/path", b"{}");
         assert_eq!(send().unwrap(), HttpResponse { status: 200, body: b"[]".to_vec() });

@@ -60,8 +60,10 @@ mod tests {
         for ms in 1..=1000 {
             latency.record(Duration::from_millis(ms));
         }
+
         let summary = latency.summary();
         assert_eq!(summary.count, 1000);
+
         for (got, expected) in [
             (summary.p50_ms, 500.0),
             (summary.p99_ms, 990.0),
@@ -70,6 +72,7 @@ mod tests {
         ] {
             assert!((got / expected - 1.0).abs() < 0.002, "expected {expected}, got {got}");
         }
+
         latency.clear();
         assert_eq!(latency.summary(), LatencySummary::default());
     }

@@ -50,6 +50,7 @@ mod tests {
                 due.push(at);
             }
         }
+
         assert_eq!(due.len(), 5_001, "5,000 calls in the first second, plus the first call of the next");
         assert!(due.iter().enumerate().all(|(n, &at)| at == 1_000 + n as u64 * 200));
         assert_eq!(pacer.next_us(), 1_001_200);

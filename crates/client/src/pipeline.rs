@@ -89,6 +89,7 @@ impl<T: Send + 'static> Pipeline<T> {
         let thread = std::thread::Builder::new().name("replies".to_string());
         let for_reader = shared.clone();
         let reader = thread.spawn(move || read_replies(reading, &for_reader, on_reply)).map_err(lost)?;
+
         Ok(Pipeline { stream, server, shared, reader: Some(reader), out: Vec::new(), parameters: Vec::new() })
     }
 
@@ -106,6 +107,7 @@ impl<T: Send + 'static> Pipeline<T> {
         if written.is_err() {
             self.shared.state.lock().calls.take(handle);
         }
+
         written?;
         if self.out.len() >= SEND_BYTES { self.flush() } else { Ok(()) }
     }
@@ -115,6 +117,7 @@ impl<T: Send + 'static> Pipeline<T> {
             Ok(handle) => return Ok(handle),
             Err(call) => call,
         };
+
         // Buffered calls must be sent before waiting, because only their replies can free slots.
         self.flush()?;
         let mut call = call;
@@ -123,6 +126,7 @@ impl<T: Send + 'static> Pipeline<T> {
             if let Some(ended) = &state.ended {
                 return Err(self.close_error(ended));
             }
+
             match state.calls.put(call) {
                 Ok(handle) => return Ok(handle),
                 Err(rejected) => call = rejected,
@@ -144,6 +148,7 @@ impl<T: Send + 'static> Pipeline<T> {
         if self.out.is_empty() {
             return Ok(());
         }
+
         let sent = self.stream.write_all(&self.out);
         self.out.clear();
         sent.map_err(|error| {
@@ -167,6 +172,7 @@ impl<T: Send + 'static> Pipeline<T> {
                 break;
             }
         }
+
         let outcome = match &state.ended {
             Some(ended) if state.lost_calls => Err(self.close_error(ended)),
             None if state.calls.len() > 0 => {
@@ -174,6 +180,7 @@ impl<T: Send + 'static> Pipeline<T> {
             }
             _ => Ok(()),
         };
+
         drop(state);
         self.close();
         flushed.and(outcome)
@@ -223,18 +230,21 @@ fn read_replies<T>(mut stream: Channel, shared: &Shared<T>, mut on_reply: impl F
             if matches!(response.handle, HANDLE_PUSH_PROCEDURES | HANDLE_PUSH_TOPOLOGY) {
                 return Ok(());
             }
+
             let call = shared.state.lock().calls.take(response.handle);
             let call = call.ok_or(Malformed::UnknownHandle(response.handle))?;
             let latency = received.saturating_duration_since(call.scheduled_at);
             on_reply(call.tag, Reply { response: Some(response), latency });
             Ok(())
         });
+
         match read {
             Ok(Ok(())) => shared.slot_freed.notify_one(),
             Ok(Err(malformed)) => break CloseReason::Malformed(malformed),
             Err(error) => break CloseReason::Io(error),
         };
     };
+
     let lost = {
         let mut state = shared.state.lock();
         let lost = state.calls.take_all();
@@ -242,11 +252,13 @@ fn read_replies<T>(mut stream: Channel, shared: &Shared<T>, mut on_reply: impl F
         state.lost_calls = !lost.is_empty();
         lost
     };
+
     let now = clock::now();
     for call in lost {
         let latency = now.saturating_duration_since(call.scheduled_at);
         on_reply(call.tag, Reply { response: None, latency });
     }
+
     shared.slot_freed.notify_all();
 }
 
@@ -274,8 +286,10 @@ mod tests {
                     .write(out);
                 }
             }
+
             true
         });
+
         let (sender, replies) = mpsc::channel();
         let mut pipeline = Pipeline::open(&server, 8, move |tag: u32, reply| {
             let response = reply.response.expect("a response");
@@ -283,10 +297,12 @@ mod tests {
             sender.send(tag).unwrap();
         })
         .unwrap();
+
         for tag in 0..1000 {
             pipeline.call("P", tag, clock::now(), |_| ()).unwrap();
             assert!(pipeline.shared.state.lock().calls.len() <= 8);
         }
+
         pipeline.finish(WAIT).unwrap();
         let mut tags: Vec<u32> = replies.iter().collect();
         tags.sort_unstable();
@@ -301,6 +317,7 @@ mod tests {
             answered += 1;
             answered < 10
         });
+
         let (sender, replies) = mpsc::channel();
         let mut pipeline = Pipeline::open(&server, 100, move |(), reply: Reply<'_>| {
             sender.send(reply.response.is_some()).unwrap();
@@ -315,9 +332,11 @@ mod tests {
             }
         };
         assert!(matches!(error, ClientError::Lost { .. }), "{error}");
+
         drop(pipeline);
         let outcomes: Vec<bool> = replies.iter().collect();
         let done = outcomes.iter().filter(|done| **done).count();
+
         // The call that failed to send may also have been reported.
         assert!(outcomes.len() == made || outcomes.len() == made + 1, "{} of {made}", outcomes.len());
         assert!(done <= 10);
@@ -331,6 +350,7 @@ mod tests {
             sender.send((tag, reply.response.is_none())).unwrap();
         })
         .unwrap();
+
         pipeline.call("P", 7, clock::now(), |_| ()).unwrap();
         let error = pipeline.finish(Duration::from_millis(20)).unwrap_err();
         assert!(matches!(error, ClientError::Lost { .. }));
@@ -344,6 +364,7 @@ mod tests {
             true
         });
         let mut pipeline = Pipeline::open(&server, 1, |(), _: Reply<'_>| ()).unwrap();
+
         pipeline.call("P", (), clock::now(), |_| ()).unwrap();
         let error = pipeline.finish(WAIT).unwrap_err();
         assert!(error.to_string().contains("invalid frame length -1"), "{error}");

@@ -47,10 +47,12 @@ impl CallResponse {
                 *type_code = code::BOOLEAN;
             }
         }
+
         let notices = response::notices(text).filter_map(|line| {
             let Diagnostic { severity, message, .. } = serde_json::from_str(line).ok()?;
             Some(format!("{severity}: {message}"))
         });
+
         Ok(CallResponse {
             status: response.status,
             status_text: response.status_text.unwrap_or_default().to_string(),
@@ -123,9 +125,11 @@ mod tests {
         header.one_row(&mut bytes, |row| {
             row.put_i64(7).put_str("Davis");
         });
+
         let response = Response::success(1, Tables { count: 1, bytes: &bytes });
         let decoded = CallResponse::decode(&response).unwrap();
         assert!(decoded.is_success());
+
         let table = decoded.into_first_table();
         assert_eq!(table.integer(&table.rows[0], "id"), Some(7));
         assert_eq!(table.text(&table.rows[0], "Name"), Some("Davis"));

@@ -44,6 +44,7 @@ impl<T> Slots<T> {
         if handle >> 32 != i64::from(slot.generation) {
             return None;
         }
+
         let call = slot.call.take()?;
         self.free.push(index);
         Some(call)
@@ -58,6 +59,7 @@ impl<T> Slots<T> {
                 self.free.push(index as u32);
             }
         }
+
         calls
     }
 }
@@ -74,6 +76,7 @@ mod tests {
         let mut slots = Slots::new(16);
         let mut model = FxHashMap::default();
         let mut completed = Vec::new();
+
         for n in 0..20_000 {
             if rng.random_bool(0.5) {
                 match slots.put(n) {
@@ -84,11 +87,13 @@ mod tests {
                 assert_eq!(slots.take(handle), model.remove(&handle));
                 completed.push(handle);
             }
+
             if let Some(&handle) = completed.get(rng.random_range(0..completed.len().max(1))) {
                 assert_eq!(slots.take(handle), None, "a handle is valid only once");
             }
             assert_eq!(slots.len(), model.len());
         }
+
         let mut left = slots.take_all();
         left.sort_unstable();
         let mut expected: Vec<i32> = model.into_values().collect();
@@ -104,6 +109,7 @@ mod tests {
         for wrong in [handle + 1, handle ^ (1 << 32), -1, i64::MAX, i64::MIN, 0] {
             assert_eq!(slots.take(wrong), None);
         }
+
         assert_eq!(slots.take(handle), Some('a'));
     }
 }

@@ -35,12 +35,14 @@ fn dial(server: &ServerAddress) -> Result<TcpStream, ClientError> {
         .to_socket_addrs()
         .map_err(|error| ClientError::UnknownHost { server: server.clone(), error })?;
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
+
     for address in addresses {
         match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
         }
     }
+
     let server = server.with_default_port(VOLT_PORT);
     Err(match last.kind() {
         io::ErrorKind::ConnectionRefused => ClientError::ConnectionRefused { server },
@@ -88,6 +90,7 @@ fn exchange_login(
     let mut request = Vec::new();
     LoginRequest::write(&mut request, &credentials.user, &credentials.password);
     stream.write_all(&request)?;
+
     let mut frames = FrameBuffer::new(LOGIN_REPLY_BYTES_MAX);
     let wrong_protocol = |reason: String| LoginError::Client(wrong_protocol(server, reason));
     let body = match frames.next_frame(stream)? {
@@ -96,6 +99,7 @@ fn exchange_login(
     };
     let LoginReply { build, host_id, .. } = LoginReply::read(body)
         .map_err(|failure| LoginError::Client(ClientError::Login { server: server.clone(), failure }))?;
+
     stream.socket().set_read_timeout(None)?;
     Ok(NodeId { instance: build.rsplit_once('+').and_then(|(_, id)| id.parse().ok()), host_id })
 }
@@ -230,12 +234,14 @@ mod tests {
             bytes.extend_from_slice(body);
             frame::end(&mut bytes, start);
         }
+
         let mut buffer = FrameBuffer::new(1000);
         let mut stream = Trickle(&bytes, SmallRng::seed_from_u64(2));
         let (some, rest) = bodies.split_at(100);
         for body in some {
             assert_eq!(buffer.next_frame(&mut stream).unwrap().unwrap(), body);
         }
+
         let mut taken = Vec::new();
         while taken.len() < rest.len() {
             let frames = buffer.read_frames(&mut stream, |body| {
@@ -244,7 +250,9 @@ mod tests {
             });
             frames.unwrap().unwrap();
         }
+
         assert_eq!(taken, rest);
+
         let ended = buffer.next_frame(&mut stream).unwrap_err();
         assert_eq!(ended.kind(), io::ErrorKind::UnexpectedEof);
     }

@@ -28,6 +28,7 @@ pub fn serve_many(
         let mut frames = FrameBuffer::new(FRAME_BYTES_MAX);
         let login = frames.next_frame(&mut stream).expect("the client sends a login").expect("a valid frame");
         LoginRequest::read(login).expect("a valid login");
+
         let mut out = Vec::new();
         let reply = LoginReply {
             host_id: 0,
@@ -36,6 +37,7 @@ pub fn serve_many(
             leader_address: [127, 0, 0, 1],
             build: "test",
         };
+
         reply.write(&mut out);
         stream.write_all(&out).expect("the client is connected");
         while let Ok(frame) = frames.next_frame(&mut stream) {
@@ -66,5 +68,6 @@ pub fn listen_many(connections: usize, handler: impl Fn(TcpStream) + Send + Sync
             std::thread::spawn(move || handler(stream));
         }
     });
+
     address.into()
 }

@@ -150,11 +150,13 @@ impl FromStr for StorageLocation {
                 return Err(LocationError::Scheme);
             }
         };
+
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if name.trim_matches('.').is_empty() || !name.bytes().all(is_allowed) {
             return Err(LocationError::BucketName);
         }
+
         let parts = prefix.split('/').filter(|part| !part.is_empty());
         if parts.clone().any(|part| matches!(part, "." | "..") || part.bytes().any(|b| b.is_ascii_control()))
         {
@@ -163,6 +165,7 @@ impl FromStr for StorageLocation {
         if provider == StorageProvider::Azure && prefix.contains('?') {
             return Err(LocationError::Query);
         }
+
         let prefix = parts.flat_map(|part| [part, "/"]).collect();
         Ok(StorageLocation::Bucket(BucketLocation { provider, name: name.to_string(), prefix }))
     }
@@ -200,9 +203,11 @@ mod tests {
             assert_eq!(bucket.to_string(), shown);
             assert_eq!(text.parse(), Ok(StorageLocation::Bucket(bucket)));
         }
+
         for directory in ["copies/gate", "s3", "backup-12:00", "./s3:/b"] {
             assert_eq!(directory.parse(), Ok(StorageLocation::Directory(directory.into())));
         }
+
         let buckets = ["s3://", "s3://key:secret@b/gate", "s3://b/../c", "az://b/c?sig=secret"];
         for invalid in buckets.into_iter().chain(["ftp://b", "s3:/b", "gs:b", "gcs:/b"]) {
             let error = invalid.parse::<StorageLocation>().unwrap_err().to_string();

@@ -79,10 +79,12 @@ impl Config {
             (300..=60_000).contains(election_timeout_ms),
             "cluster.election_timeout_ms is {election_timeout_ms}; set it between \"300ms\" and \"60s\""
         );
+
         if !self.cluster.is_enabled() {
             ensure!(seeds.is_empty(), "cluster.seeds requires cluster.name; give each node a unique name");
             return Ok(());
         }
+
         let is_valid_name =
             |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
         ensure!(
@@ -99,6 +101,7 @@ impl Config {
             "a cluster requires durability = \"sync\"; otherwise a crash of one node could lose committed \
              transactions"
         );
+
         let ports = [*listen, self.listen.volt, self.listen.http, self.listen.kafka];
         ensure!(
             !host.is_empty() || !ports.iter().any(|port| port.ip().is_unspecified()),
@@ -110,11 +113,14 @@ impl Config {
             "[listen] cannot use loopback addresses unless cluster.listen does, because clients must be \
              able to reach every node"
         );
+
         for seed in seeds {
             let has_port = seed.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
             ensure!(has_port, "cluster.seeds: {seed:?} must be host:port, such as \"risk-1.example:3021\"");
         }
+
         ensure!(*compare_every_ms >= 1_000, "cluster.compare_every_ms must be at least \"1s\"");
+
         let is_consistent =
             [&tls.key, &tls.ca].iter().all(|file| file.as_os_str().is_empty() != tls.is_enabled());
         ensure!(is_consistent, "[cluster.tls] requires certificate, key and ca to be set together");

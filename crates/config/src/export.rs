@@ -172,6 +172,7 @@ impl ExportConfig {
             "export.name must consist of 1 to {NAME_BYTES_MAX} letters, digits, '_' and '-', not {name:?}"
         );
         anyhow::ensure!(self.backlog_rows_max > 0, "export {name}: backlog_rows_max must be at least 1");
+
         if self.is_lake() { self.check_lake() } else { self.check_kafka() }
     }
 
@@ -185,21 +186,25 @@ impl ExportConfig {
             ("a format other than \"parquet\"", self.format() != ExportFormat::Parquet),
             ("a mode other than \"exactly_once\"", self.mode() != ExportMode::ExactlyOnce),
         ];
+
         if let Some((key, _)) = kafka_only.iter().find(|(_, is_given)| *is_given) {
             anyhow::bail!(
                 "export {name}: {key} applies only to Kafka exports, but `to` selects a Parquet export"
             );
         }
+
         anyhow::ensure!(
             !(self.streams.is_empty() && self.tables.is_empty()),
             "export {name}: streams and tables cannot both be empty"
         );
+
         for (key, ms) in [("every_ms", self.every_ms), ("tables_every_ms", self.tables_every_ms)] {
             anyhow::ensure!(
                 (10..=YEAR_MS).contains(&ms),
                 "export {name}: {key} must be between \"10ms\" and \"365d\""
             );
         }
+
         anyhow::ensure!(
             (1 << 10..=1 << 30).contains(&self.file_bytes),
             "export {name}: file_bytes must be between \"1KiB\" and \"1GiB\""
@@ -208,6 +213,7 @@ impl ExportConfig {
             let endpoint = self.s3.endpoint.parse::<Url>();
             endpoint.map_err(|error| anyhow::anyhow!("export {name}: s3.endpoint {error}"))?;
         }
+
         Ok(())
     }
 
@@ -219,6 +225,7 @@ impl ExportConfig {
             "export {name}: brokers is empty; list the Kafka brokers, or set `to` to a directory or \
              a bucket URL such as s3://BUCKET/PREFIX"
         );
+
         let parquet_only = [
             ("tables", !self.tables.is_empty()),
             ("format = \"parquet\"", self.format() == ExportFormat::Parquet),
@@ -227,17 +234,20 @@ impl ExportConfig {
             ("tables_every_ms", self.tables_every_ms != defaults.tables_every_ms),
             ("s3", self.s3 != defaults.s3),
         ];
+
         if let Some((key, _)) = parquet_only.iter().find(|(_, is_given)| *is_given) {
             anyhow::bail!(
                 "export {name}: {key} applies only to Parquet exports, which set `to` instead of `brokers`"
             );
         }
+
         anyhow::ensure!(!self.streams.is_empty(), "export {name}: streams must list at least one stream");
         for property in self.properties.keys() {
             if let Some((_, reason)) = RESERVED_PROPERTIES.iter().find(|(reserved, _)| reserved == property) {
                 anyhow::bail!("export {name}: cannot override property {property}: {reason}");
             }
         }
+
         Ok(())
     }
 
@@ -255,20 +265,25 @@ impl ExportConfig {
                 let hint = did_you_mean(stream, catalog.streams().map(|def| def.name.as_str()));
                 anyhow::bail!("export {name}: streams: unknown stream {stream}{hint}")
             };
+
             anyhow::ensure!(
                 found.iter().all(|other| other.id != id),
                 "export {name}: streams: {stream} is listed twice"
             );
+
             let def = catalog.table(id);
             found.push(ExportedStream { id, def, topic: self.topic_of(def) });
         }
+
         if self.is_lake() {
             return Ok(found);
         }
+
         for key in self.topics.keys() {
             let is_exported = found.iter().any(|stream| stream.def.name.eq_ignore_ascii_case(key));
             anyhow::ensure!(is_exported, "export {name}: topics: {key} is not listed in streams");
         }
+
         for (index, stream) in found.iter().enumerate() {
             let topic = &stream.topic;
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
@@ -281,11 +296,13 @@ impl ExportConfig {
                  letters, digits, '.', '_' and '-'",
                 stream.def.name
             );
+
             anyhow::ensure!(
                 found[..index].iter().all(|other| other.topic != *topic),
                 "export {name}: topics: two streams would be written to {topic}"
             );
         }
+
         Ok(found)
     }
 
@@ -307,9 +324,11 @@ impl ExportConfig {
                      here){hint}"
                 )
             };
+
             anyhow::ensure!(!found.contains(&id), "export {name}: tables: {table} is listed twice");
             found.push(id);
         }
+
         Ok(found)
     }
 
@@ -318,10 +337,12 @@ impl ExportConfig {
         if let Some(location) = &self.to {
             return format!("{}/{}", location.to_string().trim_end_matches('/'), def.name.to_lowercase());
         }
+
         let named = self.topics.iter().find(|(stream, _)| stream.eq_ignore_ascii_case(&def.name));
         if let Some((_, topic)) = named {
             return topic.clone();
         }
+
         let declared = match &def.kind {
             TableKind::Stream { topic, .. } => topic.as_deref(),
             _ => None,
@@ -339,6 +360,7 @@ pub(crate) fn check(exports: &[ExportConfig]) -> anyhow::Result<()> {
             "export.name: duplicate export {}",
             export.name
         );
+
         for other in exports[..index].iter().filter(|other| other.is_lake() && other.to == export.to) {
             let names = |export: &ExportConfig| -> Vec<String> {
                 export.streams.iter().chain(&export.tables).map(|name| name.to_uppercase()).collect()
@@ -352,6 +374,7 @@ pub(crate) fn check(exports: &[ExportConfig]) -> anyhow::Result<()> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -392,10 +415,12 @@ mod tests {
         assert!(error(&format!("{EXPORT}brokrs = \"\"")).contains("brokrs"));
         assert!(error(&format!("{EXPORT}backlog_rows_max = 0")).contains("backlog_rows_max"));
         assert!(error(&format!("{EXPORT}{EXPORT}")).contains("duplicate export e"));
+
         for (reserved, _) in RESERVED_PROPERTIES {
             let text = format!("{EXPORT}[export.properties]\n\"{reserved}\" = \"1\"");
             assert!(error(&text).contains(&format!("cannot override property {reserved}: ")), "{reserved}");
         }
+
         assert!(Config::parse(&format!("{EXPORT}[export.properties]\n\"linger.ms\" = \"50\"")).is_ok());
     }
 
@@ -403,15 +428,19 @@ mod tests {
     fn kafka_and_parquet_keys_are_mutually_exclusive() {
         let lake = "[[export]]\nname = \"l\"\nto = \"s3://b/p\"\ntables = [\"u\"]\n";
         assert!(Config::parse(&format!("{lake}format = \"parquet\"\nevery_ms = \"5m\"")).is_ok());
+
         for key in ["brokers = \"b\"", "format = \"csv\"", "mode = \"at_least_once\"", "topic_prefix = \"x\""]
         {
             assert!(error(&format!("{lake}{key}")).contains("applies only to Kafka"), "{key}");
         }
+
         for key in ["tables = [\"u\"]", "format = \"parquet\"", "every_ms = 50", "s3.region = \"x\""] {
             assert!(error(&format!("{EXPORT}{key}")).contains("applies only to Parquet"), "{key}");
         }
+
         assert!(error(&format!("{lake}tables_every_ms = 0")).contains("export l: tables_every_ms"));
         assert!(error(&format!("{lake}{}", lake.replace("\"l\"", "\"m\""))).contains("l already writes U"));
+
         let catalog = ddl::parse("CREATE STREAM u (a INTEGER);").unwrap();
         let error = Config::parse(lake).unwrap().export[0].tables(&catalog).unwrap_err().to_string();
         assert!(error.contains("unknown table u"), "{error}");
@@ -425,6 +454,7 @@ mod tests {
             let text = format!("{}{more}", EXPORT.replace("\"s\"", streams));
             let config = Config::parse(&text).unwrap();
             let found = config.export[0].streams(&catalog);
+
             found
                 .map(|found| found.into_iter().map(|stream| stream.topic).collect::<Vec<_>>())
                 .map_err(|error| error.to_string())

@@ -105,6 +105,7 @@ impl KafkaConfig {
                 self.sasl.contains(mechanism)
             }
         };
+
         Mechanism::ALL.into_iter().filter(is_offered).collect()
     }
 
@@ -137,6 +138,7 @@ impl TopicConfig {
             !is_plain || self.properties.is_empty(),
             "kafka.topics: {name:?} cannot have properties without a procedure or stream"
         );
+
         let is_in_range = self.partitions.is_none_or(|count| (1..=1000).contains(&count));
         anyhow::ensure!(is_in_range, "kafka.topics: partitions of {name:?} must be from 1 to 1000");
         Ok(())
@@ -159,9 +161,11 @@ pub(crate) fn check(kafka: &KafkaConfig, is_encrypted: bool) -> anyhow::Result<(
         kafka.advertised
     );
     kafka.topics.iter().try_for_each(TopicConfig::check)?;
+
     for (index, name) in kafka.sasl.iter().enumerate() {
         anyhow::ensure!(!kafka.sasl[..index].contains(name), "kafka.sasl: {} is listed twice", name.name());
     }
+
     anyhow::ensure!(
         is_encrypted || kafka.plain_without_tls || !kafka.sasl.contains(&Mechanism::Plain),
         "kafka.sasl: PLAIN sends passwords unencrypted; set [tls] or kafka.plain_without_tls = true"

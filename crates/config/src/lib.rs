@@ -357,6 +357,7 @@ impl Config {
         anyhow::ensure!(threads <= 256, "network_threads must be from 0 to 256, not {threads}");
         anyhow::ensure!(!self.data_dir.as_os_str().is_empty(), "data_dir is empty; specify a directory");
         anyhow::ensure!(self.limits.connections > 0, "limits.connections must be at least 1");
+
         for name in &self.listen.names {
             let is_name = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
             anyhow::ensure!(
@@ -365,6 +366,7 @@ impl Config {
                  \"risk-1.example\""
             );
         }
+
         let LogConfig { segment_bytes, ready_segments, commit_delay } = log;
         anyhow::ensure!(
             *commit_delay <= Duration::from_millis(100),
@@ -383,6 +385,7 @@ impl Config {
         self.schema_registry.check()?;
         self.backup.check()?;
         self.traces.check()?;
+
         export_config::check(&self.export)
     }
 

@@ -73,6 +73,7 @@ impl LogFormat {
             let (root, _errors) = DeTable::parse_recoverable(&text);
             root.get_ref().get("log_format")?.get_ref().as_str()?.parse().ok()
         };
+
         env::var("TOLLGATE_LOG_FORMAT")
             .ok()
             .and_then(|name| name.parse().ok())

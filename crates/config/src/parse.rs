@@ -14,11 +14,13 @@ pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Resu
         format!("{prefix}line {}: {}", line_of(text, &error), describe_syntax_error(text, &error))
     })?;
     let mut warnings = environment.warnings.clone();
+
     if let Some(DeValue::Table(memory)) = root.get_mut().get_mut("memory").map(Spanned::get_mut)
         && memory.remove("ahead_bytes").is_some()
     {
         warnings.push("`memory.ahead_bytes` is ignored; use `memory.ready_bytes` to prefault memory".into());
     }
+
     let mut root = Spanned::new(root.span(), DeValue::Table(root.into_inner()));
     // Each variable gets one position beyond the end of the text.
     let first_position = text.len() + 1;
@@ -27,6 +29,7 @@ pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Resu
         let applied = variable.apply(&mut root, &(position..position + 1));
         overrides.push(applied.map_err(|reason| format!("{}: {reason}", variable.name))?);
     }
+
     let config: Config =
         serde_path_to_error::deserialize(ValueDeserializer::from(root)).map_err(|error| {
             let path = error.path().to_string();
@@ -37,6 +40,7 @@ pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Resu
                 None => format!("{prefix}line {}: {message}", line_of(text, error)),
             }
         })?;
+
     Ok(Config { warnings, overrides, ..config })
 }
 
@@ -69,6 +73,7 @@ fn describe_error(path: &str, message: &str) -> String {
         };
         return format!("unknown field `{unknown}`{hint}");
     }
+
     let number =
         ["u16", "u32", "u64", "usize", "i32"].into_iter().find_map(|name| message.strip_suffix(name));
     let message = number.map_or_else(|| message.to_string(), |start| format!("{start}an integer"));
@@ -97,11 +102,13 @@ fn expected_section(key: &str) -> Option<String> {
         if table.contains_key(key) {
             return Some(name.to_string());
         }
+
         let inner = table.iter().filter_map(|(inner, value)| Some((inner, value.as_table()?)));
         inner.into_iter().find_map(|(inner, table)| {
             section(table, &if name.is_empty() { inner.clone() } else { format!("{name}.{inner}") }, key)
         })
     }
+
     let section = section(&sample(), "", key)?;
     Some(if section.is_empty() { "above the first [section]".to_string() } else { format!("in [{section}]") })
 }
@@ -165,6 +172,7 @@ mod tests {
             "line 2: listen.volt: invalid address \"21212\"; expected an IP address and port, such as \
              \"127.0.0.1:21212\" or \"localhost:21212\"",
         );
+
         check(
             "durability = 'sink'",
             "line 1: durability: unknown variant `sink`, expected `sync` or `async`",

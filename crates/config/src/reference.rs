@@ -42,6 +42,7 @@ fn link_documents(comment: &str) -> String {
         }
         None => word.to_string(),
     };
+
     comment.split(' ').map(link).collect::<Vec<_>>().join(" ")
 }
 
@@ -49,12 +50,15 @@ fn table_row(prefix: &str, key: &str, value: &str, comment: &str, is_example: bo
     let value = format!("`{value}`");
     let explicit_default = comment.split_once("Default: ");
     assert!(!is_example || explicit_default.is_some(), "`{key}` needs a `Default:` line in sample.toml");
+
     let (description, default) = explicit_default.unwrap_or((comment, value.as_str()));
     assert!(!description.is_empty(), "`{key}` needs a description in sample.toml");
+
     let mut description = description.trim_end().to_string();
     if is_example && !default.contains(&value) && value != "`\"...\"`" {
         description.push_str(&format!(" Example: {value}."));
     }
+
     let variable = spelling(&format!("{prefix}{key}"));
     format!("| `{key}` | `{VARIABLE_PREFIX}{variable}` | {default} | {} |\n", description.replace('|', "\\|"))
 }
@@ -68,13 +72,16 @@ fn render() -> (String, BTreeSet<String>) {
     let mut keys = BTreeSet::new();
     let mut prefix = String::new();
     let mut comment_lines: Vec<&str> = Vec::new();
+
     for line in body.lines() {
         let Some(item) = setting(line) else {
             comment_lines.extend(line.strip_prefix("# "));
             continue;
         };
+
         let comment = link_documents(&comment_lines.join(" "));
         comment_lines.clear();
+
         // An array of tables can have several examples. Only the first use of a header or key is documented.
         if let Some((key, value)) = item.split_once(" = ") {
             if keys.insert(format!("{prefix}{key}")) {
@@ -90,6 +97,7 @@ fn render() -> (String, BTreeSet<String>) {
             }
         }
     }
+
     (page, keys)
 }
 
@@ -108,6 +116,7 @@ fn configuration_reference_is_current() {
     let accepted = accepted_keys(&documented);
     let mismatched: Vec<_> = accepted.symmetric_difference(&documented).collect();
     assert!(mismatched.is_empty(), "keys missing from either sample.toml or `Config`: {mismatched:?}");
+
     expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md")]
         .assert_eq(&page);
 }
@@ -120,6 +129,7 @@ fn sample_examples_are_valid_when_uncommented() {
     let text = text.replacen("user = \"\"", "user = \"gate\"", 1);
     let config = Config::parse(&text).unwrap();
     assert_eq!((config.kafka.topics.len(), config.users.len(), config.export.len()), (3, 2, 2));
+
     let export = &config.export[0];
     assert_eq!((export.streams.len(), export.topics.len(), export.properties.len()), (2, 1, 2));
     assert_eq!(config.users[0].roles, ["admin"]);

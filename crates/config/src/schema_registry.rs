@@ -36,6 +36,7 @@ impl SchemaRegistryConfig {
             );
             return Ok(None);
         }
+
         let url: Url = self.url.parse().map_err(|error| anyhow::anyhow!("schema_registry.url {error}"))?;
         anyhow::ensure!(url.query.is_empty(), "schema_registry.url must not have a query string");
         anyhow::ensure!(
@@ -46,6 +47,7 @@ impl SchemaRegistryConfig {
             self.user.is_empty() == self.password.is_none(),
             "schema_registry.user and schema_registry.password must be set together"
         );
+
         Ok(Some(url))
     }
 
@@ -67,9 +69,11 @@ mod tests {
     fn parses_registry_url() {
         let location = |text: &str| config(text).location().expect("valid settings");
         assert_eq!(location(""), None);
+
         for url in ["http://reg:8081/", "http://reg/apis/ccompat/v7", "https://reg"] {
             assert_eq!(location(&format!("url = '{url}'")), url.parse().ok());
         }
+
         assert!(location("url = 'https://reg'\nca = 'c.pem'\nuser = 'u'\npassword = 'p'").is_some());
     }
 

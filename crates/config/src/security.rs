@@ -115,6 +115,7 @@ impl Default for SecurityConfig {
     /// Returns defaults that follow PCI DSS 4, requirements 8.2.8 and 8.3.4.
     fn default() -> SecurityConfig {
         const MINUTE_MS: u32 = 60_000;
+
         SecurityConfig {
             behind_tls_proxy: false,
             login_attempts: 10,
@@ -164,6 +165,7 @@ impl TlsConfig {
             verifies_clients || !is_set(&self.client_ca),
             "tls.client_ca is set, but tls.client_certificates is \"none\""
         );
+
         Ok(())
     }
 }
@@ -178,12 +180,14 @@ impl OidcConfig {
             ensure!(self.client_id.is_empty(), "security.oidc.issuer is missing, but client_id is set");
             return Ok(());
         }
+
         let issuer: Url = self.issuer.parse().map_err(|error| anyhow!("security.oidc.issuer {error}"))?;
         ensure!(
             issuer.is_secure(),
             "security.oidc.issuer must begin with https:// so that its signing keys cannot be forged"
         );
         ensure!(!self.client_id.is_empty(), "security.oidc.client_id is missing");
+
         self.public_url
             .parse::<Url>()
             .map(drop)
@@ -224,16 +228,19 @@ impl Config {
                  [\"application\"] for an application or roles = [\"admin\"] for an administrator"
             );
         }
+
         let SecurityConfig { login_attempts, session_ms, session_idle_ms, proxy, oidc, .. } = &self.security;
         ensure!(*login_attempts > 0, "security.login_attempts must be at least 1");
         ensure!(
             *session_ms.min(session_idle_ms) >= 1000,
             "security.session_ms and security.session_idle_ms must be at least \"1s\""
         );
+
         for (key, header) in [("user_header", &proxy.user_header), ("groups_header", &proxy.groups_header)] {
             let is_header = header.is_empty() || header.parse::<HeaderName>().is_ok();
             ensure!(is_header, "security.proxy.{key}: invalid header name {header:?}");
         }
+
         ensure!(
             proxy.user_header.is_empty() || !proxy.addresses.is_empty(),
             "security.proxy.user_header requires security.proxy.addresses, because any client could forge \

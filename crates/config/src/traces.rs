@@ -45,11 +45,13 @@ impl TracesConfig {
     pub(crate) fn check(&self) -> Result<()> {
         let sample = self.sample;
         ensure!((0.0..=1.0).contains(&sample), "traces.sample must be between 0 and 1, not {sample}");
+
         for (name, value) in &self.headers {
             let is_header =
                 name.parse::<HeaderName>().is_ok() && value.reveal().parse::<HeaderValue>().is_ok();
             ensure!(is_header, "traces.headers: header {name:?} has an invalid name or value");
         }
+
         self.url().map(drop)
     }
 }
@@ -65,6 +67,7 @@ mod tests {
         assert_eq!(url(""), None);
         assert_eq!(url("endpoint = 'http://otel:4318'").unwrap(), "http://otel:4318/v1/traces");
         assert_eq!(url("endpoint = 'http://otel/own'").unwrap(), "http://otel/own");
+
         for (text, key) in [
             ("endpoint = 'otel:4318'", "traces.endpoint"),
             ("sample = 10", "traces.sample"),

@@ -200,6 +200,7 @@ mod tests {
         ] {
             assert_eq!(Unit::Byte.read(text), Some(bytes), "{text}");
         }
+
         for invalid in
             ["", "GB", "-1GB", "8 elephants", "8GBs", "1e3", "0.5B", "1.2.3MB", "99999999TB", "8_000"]
         {

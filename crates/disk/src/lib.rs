@@ -77,5 +77,6 @@ pub fn write_zeros(file: &dyn DiskFile, from: u64, to: u64) -> io::Result<()> {
         file.write_at(offset, &zeros[..chunk_bytes as usize])?;
         offset += chunk_bytes;
     }
+
     Ok(())
 }

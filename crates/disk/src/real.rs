@@ -54,6 +54,7 @@ impl Disk for RealDisk {
         if file.metadata()?.len() == 0 {
             return Ok(Bytes::new()); // an empty file cannot be mapped
         }
+
         // SAFETY: the mapping is sound as long as the bytes in use are neither modified nor truncated.
         // `RealDisk::lock` keeps other processes out of the data directory. Within this process, the contract
         // of `Disk::read` forbids writes to the mapped range:
@@ -84,6 +85,7 @@ impl Disk for RealDisk {
                 names.push(name);
             }
         }
+
         names.sort_unstable();
         Ok(names)
     }
@@ -92,6 +94,7 @@ impl Disk for RealDisk {
         if directory.is_dir() {
             return Ok(());
         }
+
         if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             self.create_dir(parent)?;
             match fs::create_dir(directory) {
@@ -142,6 +145,7 @@ mod tests {
         let path = directory.path().join("data");
         let lock = RealDisk::lock(&path).unwrap();
         assert_eq!(RealDisk::lock(&path).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+
         drop(lock);
         RealDisk::lock(&path).unwrap();
     }
@@ -151,14 +155,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let nested = directory.path().join("a/b");
         RealDisk.create_dir(&nested).unwrap();
+
         let file = RealDisk.create(&nested.join("x.tmp")).unwrap();
         file.write_at(3, b"hello").unwrap();
         file.sync().unwrap();
         RealDisk.rename(&nested.join("x.tmp"), &nested.join("x")).unwrap();
         RealDisk.sync_dir(&nested).unwrap();
         assert_eq!(RealDisk.list(&nested).unwrap(), ["x"]);
+
         let mapped = RealDisk.read(&nested.join("x")).unwrap();
         assert_eq!(&mapped[..], b"\0\0\0hello");
+
         RealDisk.remove(&nested.join("x")).unwrap();
         assert_eq!(&mapped[3..], b"hello", "a mapping stays valid after its file is removed");
     }

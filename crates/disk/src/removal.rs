@@ -36,9 +36,11 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     let file = is_large.then(|| OpenOptions::new().write(true).open(path).ok()).flatten();
     let file = file.filter(|file| free_bytes(file).is_some());
     fs::remove_file(path)?;
+
     for file in file {
         drop(QUEUE.send(file));
     }
+
     Ok(())
 }
 
@@ -48,6 +50,7 @@ fn run(queue: &Receiver<File>) {
         files.extend(queue.try_iter().chain([first]));
         park_timeout(PASS_PAUSE);
         let waiting_bytes: u64 = files.iter().flat_map(File::metadata).map(|metadata| metadata.len()).sum();
+
         files.retain(|file| {
             // Skip the pauses when the disk is nearly full: free space matters more than log latency.
             let can_throttle = free_bytes(file).is_some_and(|free_bytes| free_bytes / 4 > waiting_bytes);
@@ -65,11 +68,13 @@ fn shrink(file: &File, mut pause: impl FnMut()) -> io::Result<()> {
     if metadata.nlink() > 0 {
         return Ok(());
     }
+
     require_exclusive_access(file)?;
     for step in (0..metadata.len().div_ceil(STEP_BYTES)).rev() {
         file.set_len(step * STEP_BYTES)?;
         pause();
     }
+
     Ok(())
 }
 
@@ -82,6 +87,7 @@ fn require_exclusive_access(file: &File) -> io::Result<()> {
     /// Defined in `asm-generic/fcntl.h`. Breaking a lease sends a signal, and the default one (`SIGIO`) would
     /// terminate the process.
     const F_SETSIG: libc::c_int = 10;
+
     let commands =
         [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK), (libc::F_SETLEASE, libc::F_UNLCK)];
     for (command, argument) in commands {
@@ -90,6 +96,7 @@ fn require_exclusive_access(file: &File) -> io::Result<()> {
             return Err(io::Error::last_os_error());
         }
     }
+
     Ok(())
 }
 
@@ -117,25 +124,30 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("segment");
         fs::write(&path, vec![7; 2 * STEP_BYTES as usize + 1]).unwrap();
+
         let file = OpenOptions::new().write(true).open(&path).unwrap();
         if free_bytes(&file).is_none() {
             // The test harness would capture and hide the output of `eprintln!`.
             let notice = b"skipped: the incremental file removal test does not support this file system\n";
             return io::Write::write_all(&mut io::stderr(), notice).unwrap();
         }
+
         let lengths = || {
             let mut lengths = Vec::new();
             let outcome = shrink(&file, || lengths.push(file.metadata().unwrap().len()));
             outcome.map(|()| lengths).map_err(|error| error.kind())
         };
         assert_eq!(lengths(), Ok(vec![]), "the file is still linked");
+
         let reader = File::open(&path).unwrap();
         let mapping = RealDisk.read(&path).unwrap();
         fs::remove_file(&path).unwrap();
         assert_eq!(lengths(), Err(io::ErrorKind::WouldBlock));
+
         drop(reader);
         assert_eq!(lengths(), Err(io::ErrorKind::WouldBlock), "the file is still mapped");
         assert_eq!(mapping.last(), Some(&7));
+
         drop(mapping);
         assert_eq!(lengths(), Ok(vec![2 * STEP_BYTES, STEP_BYTES, 0]));
     }

@@ -55,6 +55,7 @@ pub fn decode(bytes: &Bytes) -> Result<Block, BlockError> {
     if bytes.len() < HEADER_BYTES {
         return Err(BlockError::Short(bytes.len()));
     }
+
     check_version(bytes[0].into())?;
     let read_u32 = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
     Ok(Block {
@@ -75,6 +76,7 @@ mod tests {
         begin(&mut bytes);
         bytes.extend_from_slice(b"effects");
         finish(&mut bytes, 7, -5, 3);
+
         let bytes = Bytes::from(bytes);
         let block = decode(&bytes).expect("valid block");
         let effects = Bytes::from_static(b"effects");
@@ -86,6 +88,7 @@ mod tests {
         for length in 0..HEADER_BYTES {
             assert_eq!(decode(&Bytes::from(vec![VERSION; length])), Err(BlockError::Short(length)));
         }
+
         assert_eq!(
             decode(&Bytes::from(vec![9; HEADER_BYTES])),
             Err(BlockError::Version(UnsupportedVersion(9)))

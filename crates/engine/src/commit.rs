@@ -165,6 +165,7 @@ impl Pipeline {
         if !self.written.is_empty() {
             self.propose(log, epoch)?;
         }
+
         let has_reads = !self.open_reads.replies.is_empty();
         let mut ticket = None;
         if (has_reads || self.open_captures.iter().any(|(_, it)| it.freshness == Freshness::Latest))
@@ -172,6 +173,7 @@ impl Pipeline {
         {
             ticket = Some(number);
         }
+
         if has_reads {
             let next = Reads { replies: self.batcher.spare(), index: 0 };
             let reads = std::mem::replace(&mut self.open_reads, next);
@@ -180,21 +182,25 @@ impl Pipeline {
                 None => self.release_reads(reads),
             }
         }
+
         for (id, capture) in self.open_captures.drain(..) {
             let position = later(self.proposed[usize::from(id)], self.committed);
             let ticket = ticket.filter(|_| capture.freshness == Freshness::Latest);
             self.captures.push(PendingCapture { capture, position, ticket });
         }
+
         self.publish_captures();
         Some(())
     }
 
     fn propose(&mut self, log: &mut dyn ReplicatedLog, epoch: LeaderEpoch) -> Option<()> {
         const HEADERS_BYTES: usize = 32;
+
         let written = take(&mut self.written);
         let receipts = take(&mut self.receipts);
         let bytes = take(&mut self.open_bytes) + HEADERS_BYTES * written.len();
         let mut writer = RoundWriter::new(self.blocks.len() as u16, bytes, &receipts);
+
         for id in written.iter() {
             let mut open = take(&mut self.blocks[usize::from(id)]);
             writer.add(id, open.needs_digest, |out| {
@@ -208,13 +214,16 @@ impl Pipeline {
                 self.blocks[usize::from(id)].effects = open.effects;
             }
         }
+
         self.open.position = log.propose(epoch, writer.finish())?;
         for id in written.iter() {
             self.proposed[usize::from(id)] = self.open.position;
         }
+
         if PlantedBug::ReplyBeforeCommit.is_planted() {
             self.batcher.add(take(&mut self.open.replies));
         }
+
         let next = Round { replies: self.batcher.spare(), ..Round::default() };
         self.pending.push_back(std::mem::replace(&mut self.open, next));
         Some(())
@@ -232,6 +241,7 @@ impl Pipeline {
         while let Some((_, reads)) = self.reads.pop_front_if(|(awaited, _)| *awaited <= number) {
             self.release_reads(reads);
         }
+
         for capture in &mut self.captures {
             capture.ticket.take_if(|awaited| *awaited <= number);
         }
@@ -250,6 +260,7 @@ impl Pipeline {
             let text = "not applied: the leader changed before the call was committed; please try again";
             self.batcher.add(round.replies.not_applied(text));
         }
+
         self.committed = later(self.committed, position);
         let round = self.pending.pop_front_if(|round| round.position == position)?;
         if leads && let Some(watermarks) = &self.watermarks {
@@ -257,6 +268,7 @@ impl Pipeline {
                 watermarks.publish(*id, advance);
             }
         }
+
         self.publish_captures();
         self.batcher.add(round.replies);
         leads.then_some(round.ends)
@@ -278,6 +290,7 @@ impl Pipeline {
         self.proposed.fill(Position::default());
         self.open_captures.clear();
         self.captures.clear();
+
         let open = [take(&mut self.open_reads).replies, take(&mut self.open).replies];
         for replies in self.reads.drain(..).map(|(_, reads)| reads.replies).chain(open) {
             self.batcher.add(replies.not_applied(DEPOSED));

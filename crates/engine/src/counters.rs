@@ -130,6 +130,7 @@ impl Counters {
                     Outcome::Reject => self.rejected += 1,
                     Outcome::Block => self.blocked += 1,
                 }
+
                 let mut hits = decision.hits;
                 while hits != 0 {
                     counters.rules.get_or_insert_default()[hits.trailing_zeros() as usize] += 1;
@@ -159,6 +160,7 @@ impl Counters {
             current.timed.result_bytes.sum -= previous.timed.result_bytes.sum;
             current.timed.parameter_bytes.sum -= previous.timed.parameter_bytes.sum;
         }
+
         since
     }
 
@@ -168,6 +170,7 @@ impl Counters {
         for (total, added) in self.procedures.iter_mut().zip(&other.procedures) {
             total.add(added);
         }
+
         self.accepted += other.accepted;
         self.to_review += other.to_review;
         self.rejected += other.rejected;
@@ -184,9 +187,11 @@ impl ProcedureCounters {
         self.aborts += added.aborts;
         self.repeats += added.repeats;
         self.failures += added.failures;
+
         for (total, added) in self.outcomes.iter_mut().zip(added.outcomes) {
             *total += added;
         }
+
         self.timed.add(&added.timed);
         if let Some(added) = &added.rules {
             let total = self.rules.get_or_insert_default();
@@ -234,6 +239,7 @@ impl JobCounters {
             self.collected[index] += procedures[index].invocations;
             total.procedures[index].add(&std::mem::take(&mut procedures[index]));
         }
+
         total.add(&std::mem::replace(&mut self.new, Counters { procedures, ..Counters::default() }));
     }
 }
@@ -253,6 +259,7 @@ mod tests {
                 let sample = Sample { execution_ns: 100 + call, result_bytes: 10, parameter_bytes: 5 };
                 job.new.sample(1, sample);
             }
+
             job.count(1, CallOutcome::Aborted);
             if call % 10 == 9 {
                 job.drain_into(&mut counters);
@@ -282,10 +289,12 @@ mod tests {
         for hits in [0b1, 0b101, 1 << 31] {
             counters.count(0, hit(hits));
         }
+
         counters.count(1, hit(0));
         let mut sum = Counters::new(2);
         sum.add(&counters);
         sum.add(&counters);
+
         let hits = sum.procedures[0].rules.as_deref().expect("some rules matched");
         assert_eq!((hits[0], hits[1], hits[2], hits[31], hits.iter().sum::<u64>()), (4, 0, 2, 2, 8));
         assert_eq!(sum.procedures[1].rules, None);

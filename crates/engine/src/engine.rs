@@ -99,12 +99,14 @@ impl Engine {
             partition.store_mut().set_partition(ring.clone(), id);
             partition.store_mut().enforce_constraints(tollgate_procedures::sql::constraints::compile);
         }
+
         let counters = Counters::new(registry.get().procedures().len());
         let slot = |partition: Partition| Slot {
             snapshot_index: partition.applied_index(),
             partition: Some(Box::new(partition)),
             ..Slot::default()
         };
+
         Engine {
             queue: Queue::new(ring.partitions()),
             pipeline: Pipeline::new(&partitions),
@@ -151,6 +153,7 @@ impl Engine {
             LogEvent::EpochEnd => self.step_down(),
             LogEvent::ReadIndexConfirmed(number) => self.pipeline.confirm(*number),
         }
+
         Ok(())
     }
 
@@ -167,6 +170,7 @@ impl Engine {
                 self.notify(part.partition, PartitionEvent::Apply(entry.position, part));
             }
         }
+
         Ok(())
     }
 

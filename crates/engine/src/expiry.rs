@@ -137,6 +137,7 @@ impl Expiry {
             let ttl = def.ttl.clone().filter(|_| matches!(def.kind, TableKind::Table(_)))?;
             let index = index_on(def, ttl.column);
             let expired = ExpiryCounts { table, ..ExpiryCounts::default() };
+
             Some(TtlTable {
                 table,
                 ttl,
@@ -149,6 +150,7 @@ impl Expiry {
                 expired,
             })
         });
+
         let streams = all().filter(|(def, _)| def.is_stream()).map(|(_, id)| id);
         Expiry { tables: tables.collect(), streams: streams.collect() }
     }
@@ -194,6 +196,7 @@ impl Expiry {
                 }
             }
         }
+
         store.release_pins();
         store.discard_copy_changes();
         self.trim_streams(store, retention);
@@ -201,6 +204,7 @@ impl Expiry {
         if !builtin::has_tables(store) {
             return;
         }
+
         idempotency::expire(
             store,
             now_us.saturating_sub(retention.sessions_us),
@@ -222,6 +226,7 @@ impl Expiry {
     /// Enforces the age limit of the built-in streams.
     fn expire_notifications(&self, store: &mut Store, now_us: i64, retention: &Retention) {
         const ROWS_PER_TICK_MAX: usize = 1_000;
+
         let cutoff_us = now_us.saturating_sub(notifications::RETENTION_US);
         for &stream in &self.streams {
             if store.catalog().table(stream).is_notification_stream() {
@@ -251,10 +256,12 @@ impl TtlTable {
         if now_us < self.due_us && (self.pages_left > 0 || self.disk.is_behind()) {
             return self.expire_batch(store, registry, now_us, false);
         }
+
         for _ in 0..RUNS_PER_TICK_MAX {
             if now_us < self.due_us {
                 return;
             }
+
             // Do not catch up on runs that are more than a second overdue.
             let late_us = now_us.saturating_sub(self.due_us);
             self.due_us = if late_us > 1_000_000 { now_us } else { self.due_us } + interval_us;
@@ -268,6 +275,7 @@ impl TtlTable {
     fn expire_batch(&mut self, store: &mut Store, registry: &Registry, now_us: i64, is_first: bool) {
         let def = store.catalog().table(self.table).clone();
         let batch = self.ttl.batch_size as usize - self.expired.last_rows as usize;
+
         // A row has expired if `column * unit < now - period`.
         let cutoff_us = now_us.saturating_sub(self.ttl.period_us);
         let cutoff =
@@ -278,6 +286,7 @@ impl TtlTable {
         if !has_disk_rows {
             self.disk = DiskExpiry::default();
         }
+
         // An index scan would read the expired disk rows again until a flush has removed them.
         let expired = match self.index.filter(|_| !has_disk_rows) {
             Some(index) => {
@@ -297,18 +306,21 @@ impl TtlTable {
                     Some(retention) => retention.has_expired(row, cutoff_us),
                     None => ttl_value(&column_value(&def, row, column)).is_some_and(|value| value < cutoff),
                 }));
+
                 expired
             }
         };
         if let Err(error) = cases::before_delete(store, table, expired.iter().map(RowBuf::as_ref), now_us) {
             tracing::error!(%error, "cannot remove expired reviews from their cases");
         }
+
         let deleted =
             expired.iter().filter(|row| delete(store, self.table, &def, row.as_ref())).count() as u64;
         self.is_failing &= deleted == 0;
         self.expired.rows += deleted;
         self.expired.last_rows += deleted;
         self.expired.last_us = now_us;
+
         // With the default settings, a table that receives more than 1,000 rows per second would grow
         // forever. Run again at the next tick if the batch was full.
         let is_behind = self.expired.last_rows == u64::from(self.ttl.batch_size);
@@ -334,6 +346,7 @@ impl TtlTable {
                 }
                 expired.len() < batch
             });
+
             self.cursor = next.unwrap_or_default();
             self.pages_left =
                 if next.is_none() || expired.len() == batch { 0 } else { self.pages_left - pages };
@@ -341,6 +354,7 @@ impl TtlTable {
                 break;
             }
         }
+
         expired
     }
 }
@@ -378,9 +392,11 @@ fn bounds(column_type: Type, cutoff: i64) -> Option<(Vec<u8>, Vec<u8>)> {
     if cutoff <= null {
         return None;
     }
+
     let mut from = Vec::new();
     let mut to = Vec::new();
     key::push_integer(null, column_type, &mut from);
+
     // Clamping the cutoff only prevents the type's maximum value from expiring, which is acceptable.
     key::push_integer(cutoff.min(max), column_type, &mut to);
     Some((from, to))
@@ -396,6 +412,7 @@ fn delete(store: &mut Store, table: TableId, def: &TableDef, row: RowRef<'_>) ->
     if let Err(error) = &outcome {
         tracing::debug!(table = %def.name, %error, "cannot delete expired row");
     }
+
     outcome == Ok(true)
 }
 
@@ -461,6 +478,7 @@ mod tests {
                 }
                 Some(at_us) => Value::Timestamp(at_us),
             };
+
             let table = self.id(table);
             dynamic::insert(&mut self.store, table, &[Value::Integer(id), at], self.now_us).unwrap();
         }
@@ -474,6 +492,7 @@ mod tests {
             let values =
                 self.store.scan(table).map(|row| ttl_value(&column_value(def, row.row(), ttl.column)));
             let (expired, live): (Vec<_>, Vec<_>) = values.partition(|v| v.is_some_and(expired));
+
             (expired.len(), live.len())
         }
 
@@ -489,9 +508,11 @@ mod tests {
         let rows = notifications::ROWS_MAX;
         let stream = store.catalog().find(name).unwrap();
         let row = vec![Value::from(""); 12];
+
         for at in 0..rows as i64 + 5 {
             dynamic::insert(&mut store, stream, &row, now_us + at).unwrap();
         }
+
         let later_us = now_us + notifications::RETENTION_US + 30;
         for (position, at_us, first) in
             [(0, now_us, 5), (9, now_us, 9), (9, later_us, 30), (rows, later_us, rows - 45)]
@@ -513,18 +534,22 @@ mod tests {
                 world.add(table, id, age_us);
             }
         }
+
         let before = TABLES.map(|table| world.expired(table));
         for (table, (expired, _)) in TABLES.iter().zip(before) {
             assert!(expired > 500, "{table} has {expired} expired rows");
         }
+
         world.run();
         for (table, (expired, live)) in TABLES.iter().zip(before) {
             assert_eq!(world.expired(table), (expired - 40, live), "{table}: one batch");
         }
+
         world.run();
         for (table, (expired, live)) in TABLES.iter().zip(before) {
             assert_eq!(world.expired(table), (expired - 40, live), "{table}: twice a second at most");
         }
+
         // Advance the clock by one run interval at a time.
         let mut runs = 0;
         while TABLES.iter().any(|table| world.expired(table).0 > 0) {
@@ -533,6 +558,7 @@ mod tests {
             runs += 1;
             assert!(runs < 300, "expiry does not finish");
         }
+
         let live = TABLES.map(|table| world.expired(table).1);
         assert!(live.iter().all(|live| *live > 150), "NULL never expires: {live:?}");
     }
@@ -543,6 +569,7 @@ mod tests {
         for id in 0..2500 {
             world.add("UNPACED", id, Some(20 * SECOND_US));
         }
+
         let left = [(); 4].map(|()| {
             world.add("UNPACED", -1, Some(20 * SECOND_US));
             world.now_us += SECOND_US / 20;
@@ -558,6 +585,7 @@ mod tests {
         let table = world.id("UNPACED");
         let is_within =
             |store: &Store, pages| store.sweep(table, SweepCursor::default(), pages, &mut |_| true).is_none();
+
         // Put one expired row on the last page of the first run, and one on the next page.
         for pages in [SWEEP_PAGES_MAX - 1, SWEEP_PAGES_MAX] {
             while is_within(&world.store, pages) {
@@ -567,6 +595,7 @@ mod tests {
             }
             world.add("UNPACED", -1, Some(20 * SECOND_US));
         }
+
         let left = (0..21).map(|_| {
             world.run();
             world.now_us += SECOND_US / 20;
@@ -581,8 +610,10 @@ mod tests {
         for (n, table) in TABLES.iter().enumerate() {
             world.add(table, n as i32, Some(10 * SECOND_US));
         }
+
         world.run();
         assert_eq!(TABLES.map(|table| world.expired(table)), [(0, 1); 5]);
+
         world.now_us += SECOND_US;
         world.run();
         assert_eq!(TABLES.map(|table| world.expired(table)), [(0, 0); 5]);
@@ -594,11 +625,14 @@ mod tests {
         for id in 0..1000 {
             world.add("INDEXED", id, Some(100 * SECOND_US));
         }
+
         world.run();
         assert_eq!(world.expired("INDEXED").0, 960);
+
         world.now_us += SECOND_US;
         world.run();
         assert_eq!(world.expired("INDEXED").0, 880, "two runs per second");
+
         world.now_us += 3600 * SECOND_US;
         world.run();
         let indexed = world.id("INDEXED");
@@ -630,12 +664,14 @@ mod tests {
             stream: "NOTICES".to_string(),
             backlog_rows_max,
         };
+
         let other = ExportRetention { stream: "OTHER".to_string(), ..export_retention("far", u64::MAX) };
         let retention = Retention {
             exports: vec![export_retention("near", 80), export_retention("far", 200), other],
             ..RETENTION
         };
         let mut positions = [0, 0];
+
         for n in 0..1_000u64 {
             dynamic::insert(&mut world.store, stream, &[Value::Integer(n as i32)], world.now_us).unwrap();
             for (position, export) in positions.iter_mut().zip(["near", "far"]) {
@@ -645,14 +681,17 @@ mod tests {
                     exports::commit_position(&mut tx, export, "NOTICES", *position as i64).unwrap();
                 }
             }
+
             world.expiry.run(&mut world.store, &world.registry, world.now_us, &retention);
             let (first, next) = world.store.stream_bounds(stream);
             assert_eq!(next, n + 1);
             assert!(first <= next.saturating_sub(50), "the base retention still applies");
+
             let unexported = [(positions[0], 80), (positions[1], 200)];
             for (position, limit) in unexported {
                 assert!(first <= position.max(next.saturating_sub(limit)), "unexported rows are retained");
             }
+
             let least = unexported.map(|(position, limit)| position.max(next.saturating_sub(limit)));
             let bound = least[0].min(least[1]).min(next.saturating_sub(50));
             assert!(first == bound || next - first <= 200, "too many rows retained: {first} {bound}");
@@ -671,6 +710,7 @@ mod tests {
                 world.add(table, step, Some(age_us));
                 world.add("HISTORY", rng.random_range(0..5), Some(age_us));
             }
+
             let mark = world.store.mark();
             let digest = world.store.state_digest();
             world.now_us += rng.random_range(0..SECOND_US);
@@ -679,11 +719,13 @@ mod tests {
                 world.store.rollback_to(mark);
                 assert_eq!(world.store.state_digest(), digest);
             }
+
             let effects = world.store.take_effects();
             world.store.release_to(world.store.mark());
             replica.apply(&effects).unwrap();
             assert_eq!(replica.state_digest(), world.store.state_digest(), "step {step}");
         }
+
         assert!(world.store.count(world.id("HISTORY")) < 400, "some rows expired");
     }
 }

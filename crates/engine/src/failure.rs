@@ -92,6 +92,7 @@ impl Failure {
                     Cause::Constraint => FailureKind::Constraint,
                     Cause::Statement | Cause::Fatal => FailureKind::Statement,
                 };
+
                 Failure {
                     kind,
                     parameter: None,
@@ -124,6 +125,7 @@ impl Failure {
                 return self.text.clone();
             }
         };
+
         format!("VOLTDB ERROR: {kind}\n  {self}")
     }
 }
@@ -152,14 +154,17 @@ mod tests {
                 format!("VOLTDB ERROR: {expected}")
             );
         };
+
         check(Abort::user("no such card"), "USER ABORT\n  no such card");
         let invalid = ParameterError::value("card_id", 0, "must not be NULL".to_string());
         check(invalid.into(), "PARAMETER ERROR\n  parameter card_id (position 0): must not be NULL");
+
         let count = ParameterError::count("TopUp", 2, 1);
         check(count.into(), "PARAMETER ERROR\n  procedure TopUp takes 2 parameters, got 1");
         check(Abort::Row("too long".to_string()), "CONSTRAINT VIOLATION\n  too long");
         check(Abort::Interrupted("late".to_string()), "TRANSACTION INTERRUPTED\n  late");
         check(Abort::Internal("a panic".to_string()), "UNEXPECTED FAILURE\n  internal error: a panic");
+
         let busy = Failure::new(FailureKind::Unavailable, "please try again");
         assert_eq!(busy.voltdb_text(), "please try again");
     }

@@ -52,6 +52,7 @@ impl HighWatermarks {
         if let Some(existing) = self.streams.read().get(&stream) {
             return existing.clone();
         }
+
         let new = || {
             let ends = (0..self.partitions).map(|_| AtomicU64::new(0)).collect();
             Arc::new(StreamWatermarks { ends, changed: Notify::new() })
@@ -64,6 +65,7 @@ impl HighWatermarks {
         for (stream, end) in advance.streams.iter() {
             stream.publish(partition, *end);
         }
+
         for &LogEnd { topic, part, next_offset } in &advance.logs {
             self.logs.get_or_create(topic).publish(part, next_offset);
         }
@@ -200,6 +202,7 @@ impl PartitionHighWatermarks {
                 streams.push((stream.ends.clone(), end));
             }
         }
+
         WatermarkAdvance { streams, logs }
     }
 
@@ -234,11 +237,14 @@ mod tests {
         let stream = shared.get_or_create(0);
         let mut waiting = Box::pin(stream.advanced());
         waiting.as_mut().enable();
+
         let advance = local.take_advance(|stream| if stream == 0 { 3 } else { 0 }, Vec::new());
         assert_eq!(shared.end(0, 1), 0, "nothing is committed yet");
+
         local.publish(&advance);
         waiting.await;
         assert_eq!([shared.end(0, 0), shared.end(0, 1), shared.end(1, 1)], [0, 3, 0]);
+
         let again = local.take_advance(|stream| if stream == 0 { 3 } else { 0 }, Vec::new());
         assert!(again.streams.is_empty(), "nothing changed");
         assert_eq!(local.take_advance(|_| 2, Vec::new()).streams.len(), 2, "a decrease is also reported");
@@ -250,9 +256,11 @@ mod tests {
         let log = shared.logs.get_or_create(7);
         let mut waiting = Box::pin(log.advanced());
         waiting.as_mut().enable();
+
         let written = LogEnd { topic: 7, part: 3, next_offset: 5 };
         let advance = local.take_advance(|_| 0, vec![written, LogEnd { topic: 8, ..written }]);
         assert_eq!(log.end(3), 0, "nothing is committed yet");
+
         local.publish(&advance);
         waiting.await;
         assert_eq!([log.end(3), log.end(0), shared.logs.get_or_create(8).end(3)], [5, 0, 5]);

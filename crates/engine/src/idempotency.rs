@@ -73,11 +73,13 @@ pub fn find(store: &Store, procedure: &str, key: &[u8], parameters: &[u8]) -> Ke
     let Some(id) = store.find(SESSIONS, &encoded(&identity(procedure, key))) else {
         return KeyState::Unused;
     };
+
     let def = store.catalog().table(SESSIONS);
     let row = store.row(SESSIONS, id);
     if column_value(def, row, PARAMETERS) != Value::BigInt(digest(parameters)) {
         return KeyState::Conflict;
     }
+
     let Value::Varbinary(reply) = column_value(def, row, REPLY) else { unreachable!("REPLY is NOT NULL") };
     KeyState::Reply(StoredReply(reply))
 }
@@ -106,6 +108,7 @@ pub fn store_reply(
     if store.count(SESSIONS) >= rows_max.max(1) {
         delete_before(store, None, 1)?;
     }
+
     let row = [
         Value::Varbinary(identity(call.procedure, call.key)),
         Value::Timestamp(call.timestamp_us),
@@ -129,12 +132,14 @@ fn delete_before(store: &mut Store, before_us: Option<i64>, rows_max: usize) -> 
             Bound::Excluded(bound.as_slice())
         }
     };
+
     let oldest = store.index_range(SESSIONS, BY_TIME, Bound::Unbounded, to).take(rows_max);
     let identities: Vec<Vec<u8>> = oldest.map(|row| encoded(identity_of(row))).collect();
     for identity in &identities {
         let id = store.find(SESSIONS, identity).expect("indexed rows exist");
         store.delete(SESSIONS, id)?;
     }
+
     Ok(identities.len())
 }
 
@@ -185,6 +190,7 @@ mod tests {
             let mut model = Model::default();
             let mut now_us = 1_000_000;
             let mut repeated = 0;
+
             for _ in 0..2000 {
                 now_us += rng.random_range(1..1000);
                 if rng.random_ratio(1, 10) {
@@ -192,19 +198,23 @@ mod tests {
                     let rows_max = rng.random_range(0..20);
                     let deleted = expire(&mut store, before_us, rows_max);
                     let mut expected = 0;
+
                     while expected < rows_max
                         && let Some(oldest) = model.oldest().filter(|oldest| model.0[oldest].0 < before_us)
                     {
                         model.0.remove(&oldest);
                         expected += 1;
                     }
+
                     assert_eq!(deleted, expected);
                 }
+
                 let procedure = ["Pay", "Refund", ""][rng.random_range(0..3)];
                 let key: Vec<u8> = vec![rng.random_range(0..3); rng.random_range(0..8)];
                 let parameters = vec![rng.random_range(0..2); 3];
                 let identity = (procedure.to_string(), key.clone());
                 let state = find(&store, procedure, &key, &parameters);
+
                 match model.0.get(&identity) {
                     None => assert_eq!(state, KeyState::Unused),
                     Some((_, given, _)) if *given != parameters => assert_eq!(state, KeyState::Conflict),
@@ -216,9 +226,11 @@ mod tests {
                         repeated += 1;
                     }
                 }
+
                 if model.0.contains_key(&identity) {
                     continue;
                 }
+
                 let variant = rng.random_range(0..2);
                 let call =
                     CommittedCall { procedure, key: &key, parameters: &parameters, timestamp_us: now_us };
@@ -232,9 +244,11 @@ mod tests {
                     let oldest = model.oldest().unwrap();
                     model.0.remove(&oldest);
                 }
+
                 model.0.insert(identity, (now_us, parameters, variant));
                 assert_eq!(store.count(SESSIONS), model.0.len() as u64);
             }
+
             assert!(repeated > 100, "only {repeated} retries");
         }
     }

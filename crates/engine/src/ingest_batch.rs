@@ -90,6 +90,7 @@ impl IngestWriter {
         bytes.extend_from_slice(&header.dead_letters.unwrap_or(-1).to_le_bytes());
         bytes.extend_from_slice(&(header.topic_name.len() as u16).to_le_bytes());
         bytes.extend_from_slice(header.topic_name.as_bytes());
+
         IngestWriter { bytes, records: 0 }
     }
 
@@ -99,6 +100,7 @@ impl IngestWriter {
         out.extend_from_slice(&record.partition.to_le_bytes());
         out.extend_from_slice(&record.offset_delta.to_le_bytes());
         out.extend_from_slice(&record.timestamp_ms.to_le_bytes());
+
         match record.call {
             IngestCall::Parameters(set) => {
                 out.push(0);
@@ -109,6 +111,7 @@ impl IngestWriter {
                 put(out, Some(reason.as_bytes()));
             }
         }
+
         put(out, record.key);
         put(out, record.value);
         put(out, Some(record.headers));
@@ -141,6 +144,7 @@ impl<'a> IngestReader<'a> {
             dead_letters: Some(i64::from_le_bytes(reader.read_array())).filter(|&topic| topic >= 0),
             topic_name: "",
         };
+
         let length = u16::from_le_bytes(reader.read_array());
         header.topic_name = text(reader.bytes(usize::from(length)));
         (header, reader)
@@ -187,6 +191,7 @@ impl<'a> Iterator for IngestReader<'a> {
         if self.rest.is_empty() {
             return None;
         }
+
         let partition = PartitionId::from_le_bytes(self.read_array());
         let offset_delta = i32::from_le_bytes(self.read_array());
         let timestamp_ms = i64::from_le_bytes(self.read_array());
@@ -197,6 +202,7 @@ impl<'a> Iterator for IngestReader<'a> {
         let key = self.read_nullable();
         let value = self.read_nullable();
         let headers = self.read_nullable().expect("the header list is never null");
+
         Some(IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers })
     }
 }
@@ -218,11 +224,13 @@ mod tests {
             dead_letters: None,
             topic_name: "RECHARGE",
         };
+
         let mut headers = Vec::new();
         put(&mut headers, Some(b"h"));
         put(&mut headers, None);
         put(&mut headers, Some(b"h"));
         put(&mut headers, Some(b"1"));
+
         let records = [
             IngestRecord {
                 partition: 0,
@@ -243,14 +251,18 @@ mod tests {
                 headers: &[],
             },
         ];
+
         let mut writer = IngestWriter::new(&header);
         for record in records.iter() {
             writer.push(record);
         }
+
         assert_eq!(writer.records, 2);
+
         let (read, reader) = IngestReader::new(&writer.bytes);
         assert_eq!(read, header);
         assert_eq!(reader.collect::<Vec<_>>(), records);
+
         let read: Vec<_> = IngestReader::headers(&headers).collect();
         assert_eq!(read, [("h", None), ("h", Some(&b"1"[..]))]);
     }

@@ -185,6 +185,7 @@ impl Job {
         let mut assignments = take(&mut self.assignments);
         let holds_all = assignments.iter().any(|it| it.locks.len() == self.partitions.len());
         let started = self.stopwatch.filter(|_| holds_all).map(|stopwatch| (stopwatch, stopwatch()));
+
         if let [Assignment { work: Work { visitor: Some(visitor), .. }, .. }] = &mut assignments[..] {
             for id in self.held.iter() {
                 if let Err(error) = DiskError::catch(|| visitor(self.partition(id))) {
@@ -196,9 +197,11 @@ impl Job {
         } else {
             self.run_calls(&assignments, now_us);
         }
+
         if let Some((stopwatch, started_ns)) = started {
             self.counters.new.all_partitions_ns += stopwatch().saturating_sub(started_ns);
         }
+
         self.assignments = assignments;
         Ok(())
     }
@@ -207,6 +210,7 @@ impl Job {
         let initial = self.registry.get_owned();
         let mut changed = None::<Arc<Registry>>;
         self.counters.grow(initial.procedures().len());
+
         let calls = assignments.iter().flat_map(|assignment| assignment.work.remaining());
         let mut prefetcher = Prefetcher::new(
             calls.map(|(batch, call)| UpcomingCall::from_call(initial.get(call.procedure), batch, call)),
@@ -215,6 +219,7 @@ impl Job {
         let mut scope = take(&mut self.scope);
         let mut current_batch = std::ptr::null();
         let mut forwarded = None;
+
         for Assignment { locks, work, .. } in assignments {
             scope.assign(*locks);
             let mut done = 0;
@@ -225,10 +230,12 @@ impl Job {
                     current_batch = std::ptr::from_ref(batch);
                     forwarded = batch.sink.forwarded();
                 }
+
                 let registry = changed.as_ref().unwrap_or(&initial);
                 let request =
                     Request { registered: registry.get(call.procedure), batch, call, scope: &scope, now_us };
                 self.check_deferral(&request, work)?;
+
                 let outcome = match forwarded {
                     _ if !self.leads(work) => Ok(reject(batch, call, NOT_LEADER)),
                     None => self.run_sampled(&request),
@@ -240,6 +247,7 @@ impl Job {
                 if let CallOutcome::Aborted | CallOutcome::Failed = outcome {
                     batch.sink.on_rollback(call.procedure, outcome == CallOutcome::Aborted);
                 }
+
                 // Later calls must use procedures that are bound to the new catalog.
                 if call.target == Target::All
                     && self.is_all(&scope)
@@ -247,11 +255,13 @@ impl Job {
                 {
                     self.counters.grow(changed.insert(self.registry.get_owned()).procedures().len());
                 }
+
                 done += 1;
                 Ok(())
             });
             self.progress.push((done, outcome.err()));
         }
+
         self.scope = scope;
         self.running.clear_caller();
     }
@@ -272,6 +282,7 @@ impl Job {
         if !self.leads(work) || self.running.is_isolated() {
             return Ok(());
         }
+
         if work.is_keyed && !work.was_parked {
             let mut held = request.scope.ids.iter().flat_map(|id| &self.partitions[usize::from(*id)]);
             if let Some(policy) = &request.registered.policy
@@ -285,6 +296,7 @@ impl Job {
                 }
             }
         }
+
         let is_short = self.short_procedures.as_ref().is_none_or(|it| it.is_short(request.call.procedure));
         if is_short { Ok(()) } else { Err(Restart::Long) }
     }
@@ -296,11 +308,13 @@ impl Job {
             let text = "nothing was done: too many changes are waiting to be logged; please try again";
             return Ok(reject(batch, call, text));
         }
+
         // The topic is about to switch to the new procedure. Running the records now would turn them into
         // dead letters.
         if call.payload_kind == PayloadKind::Ingest && registered.is_retired() {
             return Ok(reject(batch, call, "the topic's procedure is being replaced; please try again"));
         }
+
         let stopwatch = self.stopwatch.filter(|_| self.counters.wants_sample(call.procedure));
         let before = stopwatch.map(|stopwatch| (stopwatch, stopwatch(), self.replies.bytes.len()));
         let outcome = self.run_transaction(request)?;
@@ -312,6 +326,7 @@ impl Job {
             };
             self.counters.new.sample(call.procedure, sample);
         }
+
         Ok(outcome)
     }
 }

@@ -45,6 +45,7 @@ pub(crate) fn single_call_batch(batch: &Batch, call: &Call) -> Batch {
         parameters.end..bytes.len() as u32
     });
     let calls = vec![Call { parameters, idempotency_key: key, ..call.clone() }];
+
     Batch {
         sink: batch.sink.clone(),
         received_us: batch.received_us,

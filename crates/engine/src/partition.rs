@@ -153,6 +153,7 @@ impl Partition {
         let PartitionState { store, position, timestamp_us } = state;
         let committed = store.mark();
         let expiry = Expiry::new(store.catalog());
+
         Partition {
             id,
             is_serving: false,
@@ -220,6 +221,7 @@ impl Partition {
         if has_changed {
             registry.switch_catalog(&self.store);
         }
+
         has_changed
     }
 
@@ -229,8 +231,10 @@ impl Partition {
         if !self.is_serving() {
             return;
         }
+
         self.sync_catalog();
         let savepoint = self.store.mark();
+
         // Measure age by the wall clock. If the clock was set back, transaction time is still ahead of it and
         // would expire rows too early.
         if by_age {
@@ -238,6 +242,7 @@ impl Partition {
         } else {
             self.expiry.trim_streams(&mut self.store, retention)
         }
+
         if self.store.mark() != savepoint {
             self.next_timestamp_us(now_us);
             self.record_transaction();
@@ -270,6 +275,7 @@ impl Partition {
         if Arc::ptr_eq(&self.catalog, self.store.catalog()) {
             return;
         }
+
         self.catalog = self.store.catalog().clone();
         self.expiry.sync_catalog(&self.catalog);
         if let Some(watermarks) = &mut self.watermarks {

@@ -38,6 +38,7 @@ impl<'a> UpcomingCall<'a> {
         for line in 0..2 {
             prefetch_line(parameters.as_ptr().wrapping_add(BYTES_AHEAD + 64 * line));
         }
+
         match (call.target, call.payload_kind) {
             (Target::Partition(id), PayloadKind::Parameters) => {
                 UpcomingCall::in_partition(registered, id, parameters)
@@ -70,6 +71,7 @@ impl<'a> UpcomingCall<'a> {
         {
             return Some(KeyTag::of_integer(key));
         }
+
         match reader.nth(parameter)?.ok()? {
             RawParam::Varchar(text) => {
                 scratch.clear();
@@ -128,9 +130,11 @@ fn prefetch_rows<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
         let procedure = &call.registered.procedure;
         let newest_rows = if call.registered.policy.is_some() { POLICY_ROWS } else { PROCEDURE_ROWS };
         let extent = Extent { newest_rows, has_strings: procedure.reads_strings };
+
         for table in call.registered.reads_tables.iter() {
             rows.add(store, *table, key, extent);
         }
     }
+
     rows.run();
 }

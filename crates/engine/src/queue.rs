@@ -116,6 +116,7 @@ impl<T: Default> Queue<T> {
             self.entries.len() - 1
         });
         let entry = &mut self.entries[id];
+
         entry.locks = locks;
         entry.blockers = 1;
         entry.is_keyed = false;
@@ -138,6 +139,7 @@ impl<T: Default> Queue<T> {
             self.entries[id].blockers += usize::from(!lane.is_empty());
             lane.push_back(Turn { id, is_multi_partition: partitions.len() > 1, followers: Vec::new() });
         }
+
         self.unblock(id);
         id
     }
@@ -151,12 +153,14 @@ impl<T: Default> Queue<T> {
                 self.entries[id].blockers += 1;
             }
         }
+
         for key in &footprint.keys {
             if let Some(previous) = self.last_with_key.insert(*key, id).filter(|previous| *previous != id) {
                 self.entries[previous].successors.push(id);
                 self.entries[id].blockers += 1;
             }
         }
+
         self.entries[id].order.keys = footprint.keys;
         self.entries[id].is_keyed = true;
         self.unblock(id);
@@ -176,6 +180,7 @@ impl<T: Default> Queue<T> {
         entry.blockers -= 1;
         self.last_ticket += 1;
         entry.ticket = self.last_ticket;
+
         match (entry.blockers, entry.is_keyed) {
             (0, true) => self.keyed.push_back(Candidate { id, locks: entry.locks, home: entry.home }),
             (0, false) => self.ready.push_back(id),
@@ -215,10 +220,12 @@ impl<T: Default> Queue<T> {
         if !self.long.is_empty() {
             self.bypass_long_waits();
         }
+
         let mut taken = self.locked;
         let mut taken_for_long = PartitionSet::EMPTY;
         let mut ready = self.ready.iter().copied().peekable();
         let mut index = 0;
+
         loop {
             let keyed = self.keyed.get(index).filter(|_| index < SEARCH_WINDOW);
             let is_busy = |it: &Candidate| it.locks.intersects(taken) && !it.locks.intersects(self.stalled);
@@ -226,12 +233,14 @@ impl<T: Default> Queue<T> {
                 index += 1;
                 continue;
             }
+
             let keyed = keyed.map(|it| it.id);
             let keyed_ticket = keyed.map_or(u64::MAX, |id| self.entries[id].ticket);
             let id = ready.next_if(|id| self.entries[*id].ticket < keyed_ticket).or(keyed)?;
             let entry = &self.entries[id];
             let is_keyed = keyed == Some(id);
             let is_stalled = entry.locks.intersects(self.stalled);
+
             if is_stalled && is_keyed {
                 self.set_aside.extend(self.keyed.remove(index));
             } else if is_stalled || entry.is_long && entry.locks.intersects(taken_for_long) {
@@ -262,6 +271,7 @@ impl<T: Default> Queue<T> {
             let index = self.ready.iter().position(|ready| *ready == id).expect("the entry is ready");
             return started.extend(self.ready.remove(index));
         }
+
         let home = entry.home;
         let mut index = 0;
         for _ in 0..self.keyed.len().min(SEARCH_WINDOW) {
@@ -271,6 +281,7 @@ impl<T: Default> Queue<T> {
                 index += 1
             }
         }
+
         if home.is_some() && self.keyed.len() >= GROUPING_BACKLOG_MIN && locks.len() < self.group_locks_max {
             self.start_group(home, locks, started);
         }
@@ -290,6 +301,7 @@ impl<T: Default> Queue<T> {
         let reserved = older.fold(oldest.locks, |reserved, entry| reserved.union(entry.locks));
         let taken = self.locked.union(reserved).difference(held);
         let mut index = 0;
+
         for _ in 0..self.keyed.len().min(GROUPING_WINDOW) {
             let next = &self.keyed[index];
             if next.home == home
@@ -303,6 +315,7 @@ impl<T: Default> Queue<T> {
                 index += 1;
             }
         }
+
         self.locked = self.locked.union(held);
     }
 
@@ -312,6 +325,7 @@ impl<T: Default> Queue<T> {
                 self.keyed.push_front(it);
             }
         }
+
         let Queue { locked, long, locked_at_tick, stalled, locked_at_check, .. } = self;
         for set in [locked, long, locked_at_tick, stalled, locked_at_check] {
             *set = set.difference(partitions);
@@ -335,14 +349,17 @@ impl<T: Default> Queue<T> {
         for lane in partitions.iter() {
             self.end_turn(lane.into());
         }
+
         for key in keys {
             if self.last_with_key.get(&key) == Some(&id) {
                 self.last_with_key.remove(&key);
             }
         }
+
         while let Some(successor) = self.entries[id].successors.pop() {
             self.unblock(successor);
         }
+
         self.entries[id].is_long = false;
         self.free.push(id);
     }
@@ -393,6 +410,7 @@ mod tests {
             let mut unfinished: Vec<(EntryId, Footprint)> = Vec::new();
             let mut jobs = Vec::<(PartitionSet, Vec<EntryId>)>::new();
             let mut parked = Vec::new();
+
             for step in 0..6000 {
                 match rng.random_range(0..7) {
                     0 if step < 2000 => {
@@ -427,14 +445,17 @@ mod tests {
                         let ids = start(&mut queue);
                         let held = ids.iter().flat_map(|id| queue.entries[*id].locks.iter()).collect();
                         assert!(jobs.iter().all(|(other, _)| !other.intersects(held)), "seed {seed}");
+
                         for id in &ids {
                             let at = unfinished.iter().position(|(other, _)| other == id).unwrap();
                             assert!(!unfinished[..at].iter().any(|it| conflict(&it.1, &unfinished[at].1)));
                         }
+
                         jobs.extend((!ids.is_empty()).then_some((held, ids)));
                     }
                 }
             }
+
             assert!(queue.is_empty() && queue.last_with_key.is_empty(), "seed {seed} left entries behind");
         }
     }
@@ -444,6 +465,7 @@ mod tests {
         let mut queue = Queue { group_locks_max: 3, ..Queue::new(PARTITIONS) };
         let busy = queue.push_unordered(PartitionSet::one(2));
         assert_eq!(start(&mut queue), [busy]);
+
         let ids = [1, 2, 3, 4].map(|key| queue.push_keyed(footprint([key * PARTITIONS, key]), Some(0)));
         (1..50).for_each(|key| _ = queue.push_keyed(footprint([key * PARTITIONS + 3]), Some(3)));
         assert_eq!(start(&mut queue), [ids[0], ids[2]]);
@@ -455,6 +477,7 @@ mod tests {
         let mut queue = Queue::new(PARTITIONS);
         let parked = queue.push_keyed(footprint([1]), None);
         assert_eq!(start(&mut queue), [parked]);
+
         queue.unlock(PartitionSet::one(1));
         let [_, other_key] = [1, 1 + PARTITIONS].map(|key| queue.push_keyed(footprint([key]), None));
         assert_eq!(start(&mut queue), [other_key]);
@@ -466,11 +489,14 @@ mod tests {
         let long = queue.push_unordered(PartitionSet::one(0));
         queue.entry(long).is_long = true;
         assert_eq!(start(&mut queue), [long]);
+
         (0..500)
             .for_each(|key| _ = queue.push_keyed(footprint([key * PARTITIONS, key * PARTITIONS + 3]), None));
         queue.push_exclusive(PartitionSet::all(PARTITIONS));
+
         let other = queue.push_keyed(footprint([1, 2]), None);
         assert_eq!(start(&mut queue), [other]);
+
         let exclusive = queue.push_exclusive(PartitionSet::one(3));
         assert_eq!(start(&mut queue), [exclusive]);
     }
@@ -480,9 +506,11 @@ mod tests {
         let mut queue = Queue::new(PARTITIONS);
         let first = queue.push_unordered(PartitionSet::one(0));
         assert_eq!(start(&mut queue), [first]);
+
         let keyed = queue.push_keyed(footprint([0, 1]), None);
         queue.push_exclusive(PartitionSet::one(1));
         assert!(start(&mut queue).is_empty());
+
         queue.unlock(PartitionSet::one(0));
         assert_eq!(start(&mut queue), [keyed]);
     }

@@ -72,6 +72,7 @@ impl Replies {
         if self.is_empty() {
             return std::mem::swap(self, other);
         }
+
         let offset = self.bytes.len();
         self.bytes.append(&mut other.bytes);
         other.bytes.shrink_to(SPARE_BYTES_MAX);
@@ -100,6 +101,7 @@ impl Replies {
                 failed.push(Failed { sink: sink.clone(), received_us, call: (handle, failure.clone()) });
             });
         }
+
         let replace_failure =
             |original: Failed| Failed { call: (original.call.0, failure.clone()), ..original };
         failed.extend(self.failed.into_iter().map(replace_failure));
@@ -160,11 +162,13 @@ impl ReplyBatcher {
             group.frames.extend_from_slice(&replies.bytes[range]);
             group.count(part.arrival);
         }
+
         for Failed { sink, received_us, call } in replies.failed.drain(..) {
             let group = self.group(&sink);
             group.failed.push(call);
             group.count(Arrival::one(received_us));
         }
+
         if self.spare_replies.len() < SPARES_MAX && replies.bytes.capacity() <= SPARE_BYTES_MAX {
             replies.bytes.clear();
             replies.parts.clear();
@@ -180,6 +184,7 @@ impl ReplyBatcher {
             self.groups.push(ConnectionReplies { sink, frames, failed: Vec::new(), arrivals });
             self.groups.len() - 1
         });
+
         &mut self.groups[index]
     }
 
@@ -228,6 +233,7 @@ mod tests {
                 responses.push((response.handle, true));
                 rest = after;
             }
+
             self.0.lock().push((responses, arrivals.to_vec()));
         }
     }
@@ -244,29 +250,35 @@ mod tests {
             for _ in 0..rng.random_range(1..4) {
                 let mut replies = reply_batcher.spare();
                 assert!(replies.is_empty() && replies.bytes.is_empty());
+
                 let fails = rng.random_ratio(1, 4);
                 for _ in 0..rng.random_range(0..20) {
                     let to = rng.random_range(0..sinks.len());
                     let handle = rng.random();
                     let at = rng.random_range(0..3);
                     response::write_success(&mut replies.bytes, handle, Tables { count: 0, bytes: &[] });
+
                     let sink: Arc<dyn ReplySink> = sinks[to].clone();
                     replies.close_frame(&sink, at);
                     expected[to].push((handle, !fails, at));
                 }
+
                 let replies = if fails { replies.not_applied("no") } else { replies };
                 reply_batcher.add(replies);
             }
+
             reply_batcher.send();
             for (sink, expected) in sinks.iter().zip(expected) {
                 let sent = std::mem::take(&mut *sink.0.lock());
                 assert_eq!(sent.len(), usize::from(!expected.is_empty()), "round {round}");
+
                 let Some((mut responses, arrivals)) = sent.into_iter().next() else { continue };
                 let mut expected_responses: Vec<_> =
                     expected.iter().map(|(handle, done, _)| (*handle, *done)).collect();
                 responses.sort_unstable();
                 expected_responses.sort_unstable();
                 assert_eq!(responses, expected_responses);
+
                 for at in 0..3 {
                     let counted: u32 = arrivals.iter().filter(|a| a.received_us == at).map(|a| a.calls).sum();
                     assert_eq!(counted as usize, expected.iter().filter(|(_, _, t)| *t == at).count());

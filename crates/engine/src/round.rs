@@ -68,6 +68,7 @@ impl RoundWriter {
         let bytes = &mut self.0;
         bytes.extend_from_slice(&partition.to_le_bytes());
         bytes.extend_from_slice(&[u8::from(needs_digest), 0, 0, 0, 0]);
+
         let start = bytes.len();
         write(bytes);
         let length = u32::try_from(bytes.len() - start).expect("a block fits in a WAL record");
@@ -113,6 +114,7 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
         if !(first..partitions).contains(&partition) || flag > 1 || length > rest.len() {
             return Err(RoundError::Malformed);
         }
+
         parts.push(Part { partition, needs_digest: flag == 1, block: bytes.slice_ref(&rest[..length]) });
         rest.advance(length);
     }
@@ -132,11 +134,13 @@ mod tests {
             needs_digest,
             block: block.into(),
         };
+
         let parts = vec![part(1, false, "ab"), part(3, true, "c")];
         let mut writer = RoundWriter::new(4, 0, &[]);
         for part in &parts {
             writer.add(part.partition, part.needs_digest, |out| out.extend_from_slice(&part.block));
         }
+
         assert_eq!(writer.finish(), ENCODED);
         assert_eq!(decode(&ENCODED.into(), 4), Ok(parts));
     }
@@ -146,6 +150,7 @@ mod tests {
         let header = |receipts: &[u8]| RoundWriter::new(4, 0, receipts).finish();
         assert_eq!(header(b""), ENCODED[..7]);
         assert_eq!(header(b"xyz"), b"\x0a\x04\0\x03\0\0\0xyz"[..]);
+
         let round = Bytes::from([&header(b"xyz")[..], &ENCODED[7..]].concat());
         assert_eq!(receipts(&round), b"xyz");
         assert_eq!(decode(&round, 4), decode(&ENCODED.into(), 4));

@@ -110,10 +110,12 @@ mod tests {
     fn tracker_reports_running_call() {
         let running = CallTracker::default();
         assert_eq!(running.call(), None);
+
         for (partition, procedure) in [(Some(0), 0), (Some(3), 7), (None, u16::MAX)] {
             let number = running.begin(partition, procedure);
             assert_eq!(running.call(), Some(RunningCall { number, partition, procedure }));
         }
+
         running.finish();
         assert_eq!(running.call(), None);
     }

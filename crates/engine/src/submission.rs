@@ -49,6 +49,7 @@ impl Submission {
                 }
             }
         });
+
         Submission {
             footprints: footprints.collect(),
             batch: Arc::new(batch),

@@ -56,9 +56,11 @@ impl AtLeastOnce {
             for partition_export in &self.partition_exports {
                 partition_export.stats.record_error(&error.to_string());
             }
+
             let wait = Duration::from_millis(self.backoff.failed());
             stop.wait_until(clock::now() + wait);
         }
+
         for partition_export in &mut self.partition_exports {
             if let Some(position) = partition_export.progress.unsaved_position() {
                 let now_ms = now_ms();
@@ -82,18 +84,22 @@ impl AtLeastOnce {
                     first
                 }
             };
+
             partition_export.progress.resume(position);
             partition_export.progress.mark_saved(position, now_ms);
             partition_export.publish_position();
         }
+
         let config = target::gapless_config(&self.export, (2 * WINDOW_ROWS) * self.partition_exports.len());
         let producer = target::producer(&config)?;
         self.topics.prepare(&self.export, &self.caller, &producer, &mut self.partition_exports, None)?;
+
         let outcome = self.send_loop(&producer, stop);
         if outcome.is_ok() {
             // Rows that are not delivered in time are sent again on the next start.
             let _ = producer.flush(FLUSH_TIMEOUT);
         }
+
         // Dropping the producer can generate more delivery reports, so keep its context.
         let context = producer.client().context().clone();
         drop(producer);
@@ -101,6 +107,7 @@ impl AtLeastOnce {
         for partition_export in &mut self.partition_exports {
             partition_export.restart();
         }
+
         outcome
     }
 
@@ -119,6 +126,7 @@ impl AtLeastOnce {
                     error: KafkaError::Global(code),
                 });
             }
+
             if let Some(error) = producer.context().take_error() {
                 let has_in_flight =
                     |partition_export: &&PartitionExport| partition_export.progress.in_flight_rows() > 0;
@@ -127,21 +135,25 @@ impl AtLeastOnce {
                     .filter(has_in_flight)
                     .for_each(|partition_export| partition_export.stats.record_error(&error));
             }
+
             let now_ms = now_ms();
             for partition_export in &mut self.partition_exports {
                 partition_export.save_position_if_due(&self.caller, now_ms)?;
             }
+
             let has_read = self.read(producer)?;
             let is_busy = self
                 .partition_exports
                 .iter()
                 .any(|partition_export| partition_export.progress.in_flight_rows() > 0);
+
             wait = match (has_read, is_busy) {
                 (true, _) => Duration::ZERO,
                 (false, true) => BUSY_POLL,
                 (false, false) => IDLE_POLL,
             };
         }
+
         Ok(())
     }
 
@@ -162,6 +174,7 @@ impl AtLeastOnce {
                 }
             }
         }
+
         for (partition_export, delivered) in self.partition_exports.iter().zip(delivered) {
             if delivered > 0 {
                 self.backoff.succeeded();
@@ -169,6 +182,7 @@ impl AtLeastOnce {
                 partition_export.publish_position();
             }
         }
+
         failed
     }
 
@@ -192,18 +206,21 @@ impl AtLeastOnce {
             Some(isolated) => vec![isolated],
             None => (0..self.partition_exports.len()).collect(),
         };
+
         let mut reads: Vec<(usize, PendingRows)> = Vec::new();
         for index in wanted {
             if self.partition_exports[index].wants_rows(&self.caller) {
                 reads.push((index, self.partition_exports[index].start_reading(&self.caller)?));
             }
         }
+
         let mut has_read = false;
         for (index, pending) in reads {
             let slice = pending.wait(&self.caller)?;
             let outcome = self.partition_exports[index].send(&self.caller, producer, index, &slice)?;
             has_read |= outcome == SendOutcome::All;
         }
+
         Ok(has_read)
     }
 }

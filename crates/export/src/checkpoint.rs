@@ -33,6 +33,7 @@ pub(crate) fn encode(next_offset: u64) -> String {
 fn consumer(config: &ClientConfig, isolation: &str) -> Result<BaseConsumer<DeliveryContext>, ExportError> {
     let mut config = config.clone();
     config.set("isolation.level", isolation);
+
     // librdkafka requires a group ID, although this consumer never commits offsets.
     config.set("group.id", "tollgate-export").set("enable.auto.commit", "false");
     config.set("enable.partition.eof", "true").set("auto.offset.reset", "earliest");
@@ -65,11 +66,13 @@ pub(crate) fn read(
             return Ok(None);
         }
     }
+
     let mut assignment = TopicPartitionList::new();
     let added = assignment.add_partition_offset(PROGRESS_TOPIC, 0, Offset::Beginning);
     added
         .and_then(|()| consumer.assign(&assignment))
         .map_err(ExportError::kafka("reading the checkpoint topic"))?;
+
     let mut found = None;
     while !stop.is_stopped() {
         match consumer.poll(POLL) {
@@ -86,6 +89,7 @@ pub(crate) fn read(
             Some(Ok(_)) => {}
         }
     }
+
     Ok(None)
 }
 

@@ -39,6 +39,7 @@ pub(crate) fn append(caller: &Caller, letter: &DeadLetter<'_>) -> Result<(), Cal
         sequence: -1,
         batch: batch.into(),
     };
+
     caller.call(partition, &call).map(drop)
 }
 
@@ -54,6 +55,7 @@ fn batch_of(letter: &DeadLetter<'_>) -> Vec<u8> {
         ("tollgate.partition", Some(partition.as_bytes())),
         ("tollgate.offset", Some(offset.as_bytes())),
     ];
+
     let mut writer = BatchWriter::new();
     writer.push(&NewRecord {
         timestamp_ms: letter.time_us.div_euclid(1000),
@@ -61,6 +63,7 @@ fn batch_of(letter: &DeadLetter<'_>) -> Vec<u8> {
         value: Some(letter.value).filter(|_| fits),
         headers: &headers,
     });
+
     writer.finish(Compression::None, None).expect("an uncompressed batch always encodes").to_vec()
 }
 
@@ -83,6 +86,7 @@ mod tests {
                 key: None,
                 value: &vec![b'x'; bytes],
             };
+
             let batch = batch_of(&letter);
             assert!(batch.len() < BATCH_BYTES_MAX, "{bytes}");
             assert_eq!(batch.len() > bytes, bytes <= PAYLOAD_BYTES_MAX);

@@ -61,6 +61,7 @@ impl ExactlyOnce {
         let stats = &partition_export.stats;
         let cluster = caller.node.cluster_start_ms;
         let id = format!("tollgate-{cluster:016x}-{}-{}-{}", export.name, stats.stream_name, stats.partition);
+
         ExactlyOnce {
             export,
             caller,
@@ -76,14 +77,17 @@ impl ExactlyOnce {
         while !stop.is_stopped() {
             let Err(cause) = self.session(stop) else { break };
             self.partition_export.restart();
+
             // In a cluster, being fenced is not fatal: a stalled former leader that has not yet noticed
             // losing its leadership may fence this node's producer.
             let is_transient = self.caller.node.is_in_cluster && matches!(cause, ExportError::Fenced(_));
             if cause.is_fatal() && !is_transient {
                 return self.partition_export.stats.mark_stopped(&cause.to_string());
             }
+
             self.back_off(&cause, stop);
         }
+
         if let Some(position) = self.partition_export.progress.unsaved_position() {
             // The local position is only a hint. The checkpoint in the target is authoritative.
             let _ = self.partition_export.save_position(&self.caller, position, now_ms());
@@ -108,14 +112,17 @@ impl ExactlyOnce {
             partition_exports,
             Some(PROGRESS_TOPIC),
         )?;
+
         // This call succeeds only on the leader, which keeps a deposed leader from fencing its successor.
         self.partition_export.load_position(&self.caller)?;
         if !self.fence(&producer, stop)? {
             return Ok(());
         }
+
         let Some(progress) = checkpoint::read(&target::config(&self.export), &self.id, stop)? else {
             return Ok(());
         };
+
         let (first, end) = self.partition_export.bounds(&self.caller)?;
         let position = self.partition_export.position;
         let reset = self.export.reset;
@@ -123,12 +130,14 @@ impl ExactlyOnce {
         self.partition_export.progress = super::progress::Progress::new(begin);
         self.partition_export.publish_position();
         self.partition_export.stats.mark_running();
+
         let mut has_checkpoint = progress == Some(begin);
         while !stop.is_stopped() {
             let may_commit = !has_checkpoint || self.wait_for_rows(&producer, stop)?;
             if !may_commit {
                 continue;
             }
+
             match self.transaction(&producer, stop) {
                 Ok(true) => has_checkpoint = true,
                 Ok(false) => break,
@@ -139,6 +148,7 @@ impl ExactlyOnce {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -162,6 +172,7 @@ impl ExactlyOnce {
                 },
             }
         }
+
         Ok(false)
     }
 
@@ -174,6 +185,7 @@ impl ExactlyOnce {
             }
             producer.poll(IDLE_POLL);
         }
+
         Ok(false)
     }
 
@@ -184,6 +196,7 @@ impl ExactlyOnce {
         producer
             .begin_transaction()
             .map_err(|error| self.handle_error(producer, began, "beginning a transaction", error))?;
+
         if let Err(cause) = self.fill(producer, began, stop) {
             return Err(match cause {
                 ExportError::Kafka { operation, error } => {
@@ -192,16 +205,19 @@ impl ExactlyOnce {
                 other => self.abort(producer, began, other),
             });
         }
+
         self.send_checkpoint(producer)
             .map_err(|error| self.handle_error(producer, began, "writing the checkpoint", error))?;
         if !self.commit(producer, began, stop)? {
             return Ok(false);
         }
+
         let rows = self.partition_export.progress.in_flight_rows() as u64;
         self.partition_export.progress.all_delivered();
         self.partition_export.stats.record_delivered(rows);
         self.partition_export.publish_position();
         self.backoff.succeeded();
+
         let now_ms = now_ms();
         let saved = match self.partition_export.position {
             Some(_) => self.partition_export.save_position_if_due(&self.caller, now_ms),
@@ -211,6 +227,7 @@ impl ExactlyOnce {
                 now_ms,
             ),
         };
+
         saved.map_err(|error| TransactionFailure::Lost(error.into()))?;
         Ok(true)
     }
@@ -225,6 +242,7 @@ impl ExactlyOnce {
                 self.partition_export.send(&self.caller, producer, 0, &slice)?;
                 has_read = self.partition_export.progress.next() > before;
             }
+
             producer.poll(if has_read { Duration::ZERO } else { BUSY_POLL });
             self.check_deliveries(producer)?;
             let rows = self.partition_export.progress.in_flight_rows();
@@ -244,6 +262,7 @@ impl ExactlyOnce {
             if report.tag != CHECKPOINT_TAG {
                 self.partition_export.progress.failed(untag(report.tag).1, retry::classify_row_error(code));
             }
+
             if failed.is_ok() {
                 failed = Err(ExportError::Kafka {
                     operation: "sending rows",
@@ -251,6 +270,7 @@ impl ExactlyOnce {
                 });
             }
         }
+
         failed
     }
 
@@ -281,13 +301,16 @@ impl ExactlyOnce {
                     other => self.abort(producer, began, other),
                 });
             }
+
             let Err(error) = outcome else { return Ok(true) };
             if self.classify(&error, began) != RetryAction::Retry {
                 return Err(self.handle_error(producer, began, "committing", error));
             }
+
             let text = producer.context().take_error().unwrap_or_else(|| format!("committing: {error}"));
             self.partition_export.stats.record_error(&text);
         }
+
         Ok(false)
     }
 
@@ -326,11 +349,13 @@ impl ExactlyOnce {
         while producer.in_flight_count() > 0 && clock::now() < deadline {
             producer.poll(BUSY_POLL);
         }
+
         let aborted = producer.abort_transaction(REQUEST_TIMEOUT);
         // Discard the delivery reports of the aborted rows.
         drop(producer.context().take_reports());
         let Err(error) = aborted else { return TransactionFailure::Aborted(cause) };
         let error = producer.client().fatal_error().map_or(error, |(code, _)| KafkaError::Global(code));
+
         match self.classify(&error, began) {
             RetryAction::Fenced => TransactionFailure::Lost(ExportError::Fenced(error)),
             _ => TransactionFailure::Lost(cause),

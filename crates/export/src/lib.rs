@@ -76,11 +76,13 @@ pub fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
             lake::check(export, catalog)?;
             continue;
         }
+
         target::check(export)?;
         for stream in export.streams(catalog)? {
             encoder(export, stream.def)?;
         }
     }
+
     Ok(())
 }
 
@@ -107,6 +109,7 @@ impl SchemaDependent for ExportedStreams {
     fn check(&self, registry: &Registry) -> anyhow::Result<()> {
         let checked = check(&self.0.exports(), registry.catalog());
         checked.context("this change would break a configured export")?;
+
         // Also check the tables that only other nodes can export. This node's configuration may lack the
         // target of an export, but another node runs that export when it becomes the leader.
         match self.0.exported_tables().iter().find(|name| registry.catalog().find(name).is_none()) {
@@ -136,10 +139,12 @@ impl Exports {
                 exports.start_lake(export, node)?;
                 continue;
             }
+
             let mut partition_exports = Vec::new();
             for stats in &node.stats.for_export(&export.name) {
                 partition_exports.push(partition_export(node, export, stats)?);
             }
+
             match export.mode() {
                 ExportMode::AtLeastOnce => {
                     let stats = partition_exports
@@ -159,6 +164,7 @@ impl Exports {
                 }
             }
         }
+
         Ok(exports)
     }
 
@@ -175,6 +181,7 @@ impl Exports {
             let run = TableExport { export: export.clone(), caller: Caller::new(node.clone())?, tables };
             self.spawn(run.tables.clone(), move |stop| run.run(stop))?;
         }
+
         Ok(())
     }
 
@@ -192,6 +199,7 @@ impl Exports {
                     .for_each(|stats| stats.mark_stopped("the export thread panicked; see the server log"));
             }
         };
+
         let thread = std::thread::Builder::new().name("export".to_string());
         let thread = thread.spawn(guarded).context("cannot start an export thread")?;
         self.threads.push(thread);

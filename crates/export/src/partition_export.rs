@@ -76,6 +76,7 @@ impl PartitionExport {
             stream: stats.stream_name.clone(),
             partition: stats.partition.to_string(),
         };
+
         let is_registered = !encoder.has_schemas();
         PartitionExport {
             stats,
@@ -99,6 +100,7 @@ impl PartitionExport {
         let is_mine = |saved: &&ExportPosition| {
             saved.export == self.stats.export && saved.stream == self.stats.stream_name
         };
+
         self.position = saved.iter().find(is_mine).map(|saved| saved.next_offset as u64);
         self.is_at_end = false;
         Ok(())
@@ -109,6 +111,7 @@ impl PartitionExport {
         if self.is_registered {
             return Ok(());
         }
+
         let registered = caller.node.schemas.register_encoder(&self.stats.topic, &self.encoder);
         let registered = caller.block_on(registered);
         self.encoder = registered.map_err(|error| ExportError::Schemas(error.to_string()))?;
@@ -153,6 +156,7 @@ impl PartitionExport {
             }
             self.progress.mark_saved(position, now_ms);
         }
+
         if let Some(position) = self.progress.position_due(now_ms) {
             self.pending_save = Some((position, self.start_save(caller, position)?));
         }
@@ -206,14 +210,17 @@ impl PartitionExport {
             Some(lost) => self.stats.record_lost(lost, first),
             None => return Ok(SendOutcome::Partial),
         }
+
         for (_, time_us, row) in slice.rows() {
             if !self.progress.has_capacity() {
                 return Ok(SendOutcome::Partial);
             }
+
             let value = std::mem::take(&mut self.value);
             let key = std::mem::take(&mut self.key);
             let mut message = Message { time_us, value, key, has_key: false };
             message.write(&self.encoder, row);
+
             let outcome = self.send_one(caller, producer, index, &message);
             self.value = message.value;
             self.key = message.key;
@@ -221,6 +228,7 @@ impl PartitionExport {
                 return Ok(SendOutcome::Partial);
             }
         }
+
         self.is_at_end = self.progress.next() >= end;
         Ok(SendOutcome::All)
     }
@@ -237,11 +245,13 @@ impl PartitionExport {
             self.dead_letter(caller, message, "the target rejected the row")?;
             return Ok(SendOutcome::All);
         }
+
         let record = BaseRecord::with_opaque_to(&self.stats.topic, tag(index, offset))
             .partition(self.target_partition)
             .payload(message.value.as_slice())
             .timestamp(message.time_us.div_euclid(1000))
             .headers(self.headers.with_offset(offset));
+
         let record = if message.has_key { record.key(message.key.as_slice()) } else { record };
         match producer.send(record) {
             Ok(()) => {
@@ -271,6 +281,7 @@ impl PartitionExport {
             key: message.has_key.then_some(&message.key[..]),
             value: &message.value,
         };
+
         dead_letters::append(caller, &letter)?;
         tracing::warn!(
             export,
@@ -282,6 +293,7 @@ impl PartitionExport {
         self.stats.dead_letters.fetch_add(1, Relaxed);
         self.progress.dead_lettered();
         self.publish_position();
+
         Ok(())
     }
 

@@ -165,6 +165,7 @@ impl Progress {
         if !self.window.is_empty() {
             return None;
         }
+
         let lost = first - self.acknowledged;
         self.acknowledged = first;
         Some(lost)
@@ -211,6 +212,7 @@ impl Progress {
             self.window.pop_front();
             self.acknowledged += 1;
         }
+
         if self.poison.is_some_and(|poison| poison < self.acknowledged) {
             self.poison = None;
         }
@@ -274,6 +276,7 @@ mod tests {
                 if next == ROWS || !self.progress.has_capacity() {
                     return;
                 }
+
                 if self.progress.is_poison() {
                     self.dead_lettered.insert(next);
                     self.progress.dead_lettered();
@@ -289,6 +292,7 @@ mod tests {
             if self.in_transit.is_empty() || self.progress.has_failed {
                 return;
             }
+
             let count = self.rng.random_range(1..=self.in_transit.len().min(8));
             let batch: Vec<u64> = self.in_transit.drain(..count).collect();
             if batch.iter().any(|offset| self.poison.contains(offset)) {
@@ -309,6 +313,7 @@ mod tests {
             for &offset in batch {
                 self.progress.failed(offset, failure);
             }
+
             for offset in std::mem::take(&mut self.in_transit) {
                 self.progress.failed(offset, Failure::Transient);
             }
@@ -319,6 +324,7 @@ mod tests {
                 if self.reports.is_empty() {
                     return;
                 }
+
                 let at = self.rng.random_range(0..self.reports.len());
                 let offset = self.reports.swap_remove(at);
                 assert!(self.progress.delivered(offset), "the row was in flight");
@@ -360,10 +366,12 @@ mod tests {
                     deduplicated.insert(offset);
                 }
             }
+
             let all: BTreeSet<u64> = (0..ROWS).collect();
             let wanted: BTreeSet<u64> = all.difference(&self.poison).copied().collect();
             assert_eq!(deduplicated, wanted, "a deduplicating consumer must see each row in order");
             assert_eq!(self.dead_lettered, self.poison, "exactly the poison rows must be dead-lettered");
+
             let repeats = self.arrived.len() - wanted.len();
             assert!(
                 repeats as u64 <= self.duplicates_allowed,
@@ -388,14 +396,17 @@ mod tests {
                     _ if step < 3_000 => world.crash(),
                     _ => {}
                 }
+
                 world.recover();
                 if world.progress.acknowledged() == ROWS {
                     break;
                 }
             }
+
             world.check();
             repeats += world.arrived.len() + world.poison.len() - ROWS as usize;
         }
+
         assert!(repeats > 300, "the simulation produced only {repeats} duplicates");
     }
 
@@ -405,9 +416,11 @@ mod tests {
         while progress.has_capacity() {
             progress.sent(1);
         }
+
         assert_eq!(progress.next(), 7 + WINDOW_ROWS as u64);
         assert!(progress.delivered(9) && !progress.delivered(6) && !progress.delivered(1 << 40));
         assert_eq!(progress.acknowledged(), 7, "rows 7 and 8 are not acknowledged");
+
         let mut progress = Progress::new(0);
         progress.sent(WINDOW_BYTES);
         assert!(!progress.has_capacity());
@@ -422,9 +435,11 @@ mod tests {
             (None, None),
             "there is nothing to save"
         );
+
         progress.sent(1);
         progress.delivered(0);
         assert_eq!(progress.position_due(1_000), Some(1));
+
         progress.mark_saved(1, 1_000);
         progress.sent(1);
         progress.delivered(1);
@@ -433,10 +448,12 @@ mod tests {
             (None, Some(2))
         );
         assert_eq!(progress.position_due(1_000 + SAVE_INTERVAL_MS), Some(2));
+
         for offset in 2..SAVE_INTERVAL_ROWS + 1 {
             progress.sent(1);
             progress.delivered(offset);
         }
+
         assert_eq!(
             progress.position_due(1_000),
             Some(SAVE_INTERVAL_ROWS + 1),
@@ -448,8 +465,10 @@ mod tests {
     fn trimmed_rows_are_counted_once() {
         let mut progress = Progress::new(5);
         assert_eq!((progress.skip_trimmed(3), progress.skip_trimmed(5)), (Some(0), Some(0)));
+
         progress.sent(1);
         assert_eq!(progress.skip_trimmed(9), None, "a row is still in flight");
+
         progress.delivered(5);
         assert_eq!((progress.skip_trimmed(9), progress.skip_trimmed(9)), (Some(3), Some(0)));
         assert_eq!(progress.next(), 9);

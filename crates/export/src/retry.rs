@@ -43,6 +43,7 @@ pub(crate) fn classify_transaction_error(error: &KafkaError, is_expired: bool) -
     if code.is_some_and(|code| fenced.contains(&code)) {
         return if is_expired { RetryAction::Recreate } else { RetryAction::Fenced };
     }
+
     match error {
         KafkaError::Transaction(error) if error.is_fatal() => RetryAction::Recreate,
         KafkaError::Transaction(error) if error.txn_requires_abort() => RetryAction::Abort,
@@ -118,9 +119,11 @@ mod tests {
         let mut backoff = Backoff::default();
         let waits: Vec<u64> = (0..9).map(|_| backoff.failed()).collect();
         assert_eq!(waits, [100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000]);
+
         for _ in 0..100 {
             assert!(backoff.failed() == DELAY_MAX_MS);
         }
+
         backoff.succeeded();
         assert_eq!(backoff.failed(), INITIAL_DELAY_MS);
     }
@@ -133,9 +136,11 @@ mod tests {
         assert_eq!(resume(Some(12), None, 20, false), Ok(12), "the local position was never saved");
         assert_eq!(resume(None, None, 20, false), Ok(3), "a new export starts at the first row");
         assert_eq!(resume(None, Some(0), 20, false), Ok(0), "nothing has been exported yet");
+
         let missing = resume(None, Some(7), 20, false).unwrap_err();
         assert!(missing.to_string().contains("reset = true"), "{missing}");
         assert_eq!(resume(None, Some(7), 20, true), Ok(7));
+
         let ahead = ResumeError::CheckpointAhead { progress: 12, end: 11, position: 7 };
         assert_eq!(resume(Some(12), Some(7), 11, false), Err(ahead));
         assert_eq!(resume(Some(12), Some(7), 11, true), Ok(7));

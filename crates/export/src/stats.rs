@@ -79,6 +79,7 @@ impl ExportStats {
                 }
             }
         }
+
         // When a node becomes the leader again, exports that are still configured keep their counters.
         let mut all = self.0.lock();
         let reuse_existing =
@@ -113,6 +114,7 @@ impl PartitionExportStats {
             let health = self.health.lock();
             (health.state, health.last_error.clone(), health.files.clone())
         };
+
         // The lag is unknown until the position has been loaded.
         let lag_rows = if state == ExportState::Starting { 0 } else { next_offset - acknowledged };
         PartitionExportStatus {
@@ -174,6 +176,7 @@ impl PartitionExportStats {
         } else {
             tracing::debug!(export, stream = stream_name, partition, "export is still failing: {error}");
         }
+
         health.last_error = Some(error.to_string());
         if health.state != ExportState::Stopped {
             health.state = ExportState::Waiting;
@@ -185,6 +188,7 @@ impl PartitionExportStats {
         self.errors.fetch_add(1, Relaxed);
         let PartitionExportStats { export, stream_name, partition, .. } = self;
         tracing::error!(export, stream = stream_name, partition, "export stopped: {error}");
+
         let mut health = self.health.lock();
         health.state = ExportState::Stopped;
         health.last_error = Some(error.to_string());

@@ -81,6 +81,7 @@ pub(crate) fn config(export: &ExportConfig) -> ClientConfig {
     for (property, value) in &export.properties {
         config.set(property, value);
     }
+
     config.set("bootstrap.servers", &export.brokers);
     config
 }
@@ -93,6 +94,7 @@ pub(crate) fn producer_config(export: &ExportConfig, rows: usize) -> ClientConfi
     if !export.properties.contains_key("queue.buffering.max.messages") {
         config.set("queue.buffering.max.messages", rows.to_string());
     }
+
     config
 }
 
@@ -128,6 +130,7 @@ pub(crate) fn check_features(export: &ExportConfig) -> anyhow::Result<()> {
             "sasl.mechanism" | "sasl.mechanisms" => value.starts_with("SCRAM") || value == "OAUTHBEARER",
             other => other.split('.').any(|part| part == "ssl" || part == "oauthbearer"),
         };
+
         anyhow::ensure!(
             !needs_openssl || has_openssl(),
             "export {}: properties: {property}: the Kafka client in this build does not support TLS, SCRAM \
@@ -135,6 +138,7 @@ pub(crate) fn check_features(export: &ExportConfig) -> anyhow::Result<()> {
             export.name
         );
     }
+
     Ok(())
 }
 
@@ -186,6 +190,7 @@ pub(crate) fn create_topics(
             }
         })
         .collect();
+
     let options =
         AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT)).operation_timeout(Some(REQUEST_TIMEOUT));
     let results = match caller.block_on(admin.create_topics(&topics, &options)) {
@@ -196,6 +201,7 @@ pub(crate) fn create_topics(
         Ok(_) | Err((_, Code::TopicAlreadyExists)) => None,
         Err((topic, code)) => Some(format!("cannot create topic {topic}: {code}")),
     });
+
     Ok(reasons.reduce(|all, one| format!("{all}; {one}")))
 }
 
@@ -206,6 +212,7 @@ pub(crate) fn partition_count<C: ClientContext>(client: &Client<C>, topic: &str)
         client.fetch_metadata(Some(topic), REQUEST_TIMEOUT).map_err(ExportError::kafka(operation))?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
     let count = found.filter(|found| found.error().is_none()).map_or(0, |found| found.partitions().len());
+
     match i32::try_from(count) {
         Ok(count) if count > 0 => Ok(count),
         _ => Err(ExportError::NoTopic(topic.to_string())),
@@ -228,6 +235,7 @@ mod tests {
         assert_eq!(check_one("\"linger.ms\" = \"50\""), Ok(()));
         assert_eq!(check_one("\"compression.type\" = \"zstd\""), Ok(()));
         assert_eq!(check_one("'security.protocol' = 'sasl_plaintext'\n'sasl.mechanism' = 'PLAIN'"), Ok(()));
+
         for property in [
             "'security.protocol' = 'sasl_ssl'",
             "'sasl.mechanism' = 'SCRAM-SHA-512'",
@@ -238,8 +246,10 @@ mod tests {
                 Err(error) => assert!(!has_openssl() && error.contains("--features kafka-tls"), "{error}"),
             }
         }
+
         let error = check_one("\"linger.msec\" = \"50\"").unwrap_err();
         assert!(error.starts_with("export e: properties: linger.msec: "), "{error}");
+
         let error = check_one("\"linger.ms\" = \"long\"").unwrap_err();
         assert!(error.contains("linger.ms"), "{error}");
     }

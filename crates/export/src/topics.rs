@@ -39,12 +39,14 @@ impl Topics {
                 });
             }
         }
+
         wanted.extend(checkpoint_topic.map(|name| TopicSpec { name, partitions: 1, is_compacted: true }));
         let reason = if std::mem::take(&mut self.all_exist) {
             None
         } else {
             target::create_topics(caller, &target::config(export), &wanted)?
         };
+
         let mut counts: Vec<(String, i32)> = Vec::new();
         for name in wanted.iter().map(|wanted| wanted.name) {
             let count = target::partition_count(producer.client(), name);
@@ -56,6 +58,7 @@ impl Topics {
             })?;
             counts.push((name.to_string(), count));
         }
+
         for partition_export in partition_exports {
             let found = counts.iter().find(|(name, _)| *name == partition_export.stats.topic);
             let (_, count) = found.expect("every topic was looked up");
@@ -63,6 +66,7 @@ impl Topics {
             partition_export.register_schemas(caller)?;
             partition_export.stats.mark_running();
         }
+
         self.all_exist = true;
         Ok(())
     }

@@ -67,6 +67,7 @@ impl Column {
                 unreachable!("variable-width columns are never in the fixed part of a row")
             }
         };
+
         Column {
             name: column.name.clone(),
             column_type: column.column_type,
@@ -144,6 +145,7 @@ impl<'a> Cells<'a> {
             self.rest = self.row.tail;
             self.next = 0;
         }
+
         loop {
             let (length, rest) = self.rest.split_first_chunk().expect("a row's tail is well formed");
             let length = u32::from_le_bytes(*length);

@@ -80,6 +80,7 @@ impl Decoder {
             let count = parameters.len();
             return Err(FormatError::TooMany { table, count, max: PARAMETERS_MAX });
         }
+
         let field = |(position, parameter): (usize, &Parameter)| Field {
             name: parameter.name.clone(),
             position,
@@ -90,6 +91,7 @@ impl Decoder {
                 sql_type: None,
             },
         };
+
         let mut value_fields: Vec<Field> = parameters.iter().enumerate().map(field).collect();
         let in_key = options.include_key && !value_fields.is_empty();
         let key_field = in_key.then(|| value_fields.remove(0));
@@ -100,6 +102,7 @@ impl Decoder {
             Format::Avro => Reader::framed(SchemaType::Avro, selection())?,
             Format::Protobuf => Reader::framed(SchemaType::Protobuf, selection())?,
         };
+
         Ok(Decoder { key_field, value_fields, members: Vec::new(), reader })
     }
 
@@ -110,6 +113,7 @@ impl Decoder {
         for (field, input) in decoder.key_field.iter_mut().chain(&mut decoder.value_fields).zip(inputs) {
             field.target.sql_type = Some(input.sql_type);
         }
+
         Ok(decoder)
     }
 
@@ -155,6 +159,7 @@ impl Decoder {
             let item = items.get(*slot).map_err(|_| error("is specified more than once".to_owned()))?;
             item.map(|item| item.to_json(member.column_type, member.unit_us)).transpose().map_err(error)
         };
+
         self.members.iter().zip(&reader.selection.slots).map(json).collect()
     }
 
@@ -208,11 +213,13 @@ impl Decoder {
             let key = key.ok_or_else(|| DecodeError::NoKey { name: name.clone(), position })?;
             field.target.text(key, writer).map_err(|reason| field.error(format!("in the key: {reason}")))?;
         }
+
         let value = match value {
             Some(value) => value,
             None if self.value_fields.is_empty() => return Ok(()),
             None => return Err(DecodeError::NoValue { expected: self.value_fields.len() }),
         };
+
         match &self.reader {
             Reader::Csv(reader) => reader.record(value, &self.value_fields, writer),
             Reader::Json(reader) => reader.value(value, &self.value_fields, self.key_field.as_ref(), writer),
@@ -228,6 +235,7 @@ impl Decoder {
                     };
                     result.map_err(|reason| field.error(reason))?;
                 }
+
                 Ok(())
             }
         }

@@ -61,6 +61,7 @@ impl Encoder {
                 options,
             )?),
         };
+
         let value_writer = Writer::new(options.value_format, &table.name, &value_columns, options)?;
         Ok(Encoder { value_columns, key_columns, value_writer, key_writer })
     }

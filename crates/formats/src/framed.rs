@@ -76,6 +76,7 @@ impl FramedReader {
                 expected.name()
             )),
         });
+
         WriterSchema { reader, bytes: source.bytes() }
     }
 
@@ -116,6 +117,7 @@ impl FramedReader {
             Ok(Reader::Protobuf(reader)) => reader.read(data),
             Err(reason) => Err(format!("invalid writer schema {id}: {reason}")),
         };
+
         contain_panic(read).map_err(malformed)
     }
 }
@@ -123,9 +125,11 @@ impl FramedReader {
 /// Prefixes `reason` with the path of a field. `names` starts with the innermost name.
 pub(crate) fn field_error(names: &[String], reason: &str) -> String {
     const NAMES_MAX: usize = 8;
+
     if names.is_empty() {
         return reason.to_owned();
     }
+
     let path = names.iter().rev().take(NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(".");
     format!("field {path:.200}: {reason:.300}")
 }

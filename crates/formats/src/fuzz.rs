@@ -21,12 +21,14 @@ pub fn parameters() -> Vec<Parameter> {
         ("octets", Type::Varbinary { max: VALUE_BYTES_MAX }),
         ("moment", Type::Timestamp),
     ];
+
     let parameter = |prefix: &str, nullable, (name, column_type): (&str, Type)| Parameter {
         name: format!("{prefix}{name}"),
         column_type,
         nullable,
         omittable: false,
     };
+
     let both = |typed| [parameter("", false, typed), parameter("maybe_", true, typed)];
     types.into_iter().flat_map(both).collect()
 }
@@ -44,12 +46,14 @@ fn decode(options: &Options, message: &[u8]) -> Result<(), DecodeError> {
             out == b"before",
             "the output must be unchanged if and only if decoding fails"
         );
+
         out.truncate(b"before".len());
         let earlier = outcome.get_or_insert_with(|| result.clone());
         if result.is_ok() {
             *earlier = Ok(());
         }
     }
+
     outcome.expect("the loop ran at least once")
 }
 
@@ -65,6 +69,7 @@ pub fn csv(message: &[u8]) -> Result<(), DecodeError> {
         trim_whitespace: false,
         quote_all: false,
     };
+
     let unusual = decode(&Options { csv, include_key: true, ..Options::default() }, message);
     usual.or(unusual)
 }
@@ -118,6 +123,7 @@ fn decode_framed(input_format: Format, source: &SchemaSource, message: &[u8]) ->
     let options = Options { input_format, ..Options::default() };
     let mut decoder = Decoder::new(&parameters(), &options).expect("the build supports the format");
     decoder.add_schema(0, decoder.prepare_schema(source));
+
     let mut out = Vec::new();
     let result = decoder.decode(None, Some(message), &mut out);
     assert_eq!(result.is_err(), out.is_empty(), "the output must be empty if and only if decoding fails");
@@ -138,6 +144,7 @@ pub fn avro_example() -> Vec<u8> {
     let mut message = vec![0; 5];
     message.extend([2, 0, 1, 4]);
     message.extend(1.5f32.to_le_bytes());
+
     // The next fields are a one-byte decimal, "ab", three fixed bytes, a timestamp, "A" and 1.
     message.extend([2, 7, 0, 4, b'a', b'b', 1, 2, 3, 6, 0, 2]);
     // The map has one entry.

@@ -56,6 +56,7 @@ impl Item {
         if let Some(number) = narrow_decimal(bytes, scale) {
             return Ok(Item::Decimal(number));
         }
+
         if bytes.len() > DECIMAL_BYTES_MAX || scale.unsigned_abs() > DECIMAL_SCALE_MAX {
             return Err(format!(
                 "a decimal has {} bytes and scale {scale}; the limits are {DECIMAL_BYTES_MAX} and \
@@ -63,6 +64,7 @@ impl Item {
                 bytes.len()
             ));
         }
+
         Ok(Item::WideDecimal(Box::new(BigDecimal::new(BigInt::from_signed_bytes_be(bytes), scale))))
     }
 
@@ -118,6 +120,7 @@ impl Item {
             put_hex(bytes, &mut digits);
             format!("\"{}\"", String::from_utf8_lossy(&digits))
         };
+
         Ok(match (self, target) {
             (Item::Null, _) => "null".to_owned(),
             (Item::Boolean(value), _) if target.is_integer() => u8::from(*value).to_string(),

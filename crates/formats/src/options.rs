@@ -113,12 +113,15 @@ impl Options {
             if seen.contains(&folded) {
                 return Err(FormatError::Duplicate { name: name.clone() });
             }
+
             let property = Property { name, value: value.trim(), untrimmed: value };
             if !formats.apply(&folded, &property)? && !options.apply(&folded, &property)? {
                 return Err(unrecognized(&folded, name));
             }
+
             seen.push(folded);
         }
+
         let consumer_format = formats.consumer.or(formats.topic).unwrap_or_default();
         options.value_format = formats.consumer_value.unwrap_or(consumer_format);
         options.key_format = formats.consumer_key.unwrap_or(consumer_format);
@@ -154,6 +157,7 @@ impl Options {
             "topic.store.encoded" => return Err(property.unsupported("rows are always stored unencoded")),
             _ => return Ok(READ_ELSEWHERE.contains(&folded)),
         }
+
         Ok(true)
     }
 }
@@ -185,6 +189,7 @@ impl Formats {
             "producer.format.value" => &mut self.producer_value,
             _ => return Ok(false),
         };
+
         *slot = Some(property.format()?);
         Ok(true)
     }
@@ -241,6 +246,7 @@ impl Property<'_> {
         if self.value.split('.').all(is_name) {
             return Ok(self.value.to_owned());
         }
+
         Err(self.invalid("dot-separated names made of letters, digits and underscores"))
     }
 
@@ -249,6 +255,7 @@ impl Property<'_> {
         if self.value == "\\t" {
             return Ok(b'\t');
         }
+
         match self.untrimmed.as_bytes() {
             [byte] if byte.is_ascii() && !matches!(byte, b'\n' | b'\r' | 0) => Ok(*byte),
             _ => Err(self.invalid("one ASCII character other than a line break")),
@@ -277,6 +284,7 @@ impl CsvOptions {
         };
         let display = |byte: u8| char::from(byte).to_string();
         let occurs_in_numbers = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.:".contains(&byte);
+
         if occurs_in_numbers(self.separator) {
             return invalid(
                 "separator",
@@ -284,6 +292,7 @@ impl CsvOptions {
                 "a character other than a letter, a digit or +-.:",
             );
         }
+
         if self.quote == self.separator || occurs_in_numbers(self.quote) || b" \t".contains(&self.quote) {
             return invalid(
                 "quote",
@@ -291,6 +300,7 @@ impl CsvOptions {
                 "a character other than the separator, whitespace, a letter, a digit or +-.:",
             );
         }
+
         if let Some(escape) = self.escape
             && (escape == self.separator || occurs_in_numbers(escape) || b" \t".contains(&escape))
         {
@@ -300,6 +310,7 @@ impl CsvOptions {
                 "a character other than the separator, whitespace, a letter, a digit or +-.:",
             );
         }
+
         let Some(null) = &self.null else { return Ok(()) };
         let is_special = |byte: u8| byte == self.separator || byte == self.quote || b"\r\n".contains(&byte);
         if null.bytes().any(is_special) || null.trim_matches([' ', '\t']) != null {
@@ -309,6 +320,7 @@ impl CsvOptions {
                 "a string without separators, quotes, line breaks or surrounding whitespace",
             );
         }
+
         Ok(())
     }
 
@@ -365,6 +377,7 @@ mod tests {
             ("consumer.value", "*"),
             ("on_error", "dlq"),
         ]);
+
         let options = options.unwrap();
         let expected = CsvOptions {
             separator: b'\t',

@@ -120,6 +120,7 @@ impl ParameterTarget {
             }
             Err(format!("{number} is out of range for {}", self.parameter_type))
         };
+
         match self.parameter_type {
             Type::Integer => {
                 fits(i64::from(i32::MIN), i64::from(i32::MAX))?;
@@ -139,6 +140,7 @@ impl ParameterTarget {
             }
             _ => return self.converted(&Value::BigInt(number), writer),
         }
+
         Ok(())
     }
 
@@ -149,6 +151,7 @@ impl ParameterTarget {
         if micros == i64::MIN {
             return Err(format!("{micros} is out of range for TIMESTAMP"));
         }
+
         writer.put_timestamp(micros);
         Ok(())
     }
@@ -211,6 +214,7 @@ fn trimmed(text: &str) -> &str {
 #[inline]
 fn quick_integer(bytes: &[u8]) -> Option<i64> {
     const DIGITS_MAX: usize = 18;
+
     let (negative, digits) = match bytes {
         [b'-', digits @ ..] => (true, digits),
         digits => (false, digits),
@@ -218,6 +222,7 @@ fn quick_integer(bytes: &[u8]) -> Option<i64> {
     if digits.is_empty() || digits.len() > DIGITS_MAX {
         return None;
     }
+
     let mut number = 0;
     for byte in digits {
         let digit = byte.wrapping_sub(b'0');
@@ -226,5 +231,6 @@ fn quick_integer(bytes: &[u8]) -> Option<i64> {
         }
         number = number * 10 + i64::from(digit);
     }
+
     Some(if negative { -number } else { number })
 }

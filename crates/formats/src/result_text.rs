@@ -36,6 +36,7 @@ pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
             if position > 0 {
                 out.push(b',');
             }
+
             match datum {
                 Datum::Text(text) => put_csv_text(text, &mut out),
                 Datum::Array(_) | Datum::Jsonb(_) => {
@@ -43,11 +44,14 @@ pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
                 }
                 _ => put_datum(datum, column.sql_type, &mut out),
             }
+
             sink.write_all(&out)?;
             out.clear();
         }
+
         sink.write_all(b"\r\n")?;
     }
+
     Ok(())
 }
 
@@ -85,6 +89,7 @@ impl Serialize for JsonResult<'_> {
                     .map(move |(datum, column)| JsonDatum(datum, column.sql_type, time_format)),
             )
         });
+
         let mut map = serializer.serialize_map(Some(2))?;
         map.serialize_entry("columns", &Sequence(headers))?;
         map.serialize_entry("rows", &Sequence(rows))?;

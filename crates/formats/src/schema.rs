@@ -72,6 +72,7 @@ impl SchemaSource {
             }
             SchemaType::Protobuf => return self.file_descriptor(),
         };
+
         Ok(json.to_string().into_bytes())
     }
 
@@ -104,12 +105,14 @@ impl Schema {
                 let reference =
                     |(name, text): &(String, String)| parse_json(text).map(|json| (name.clone(), json));
                 let references = source.references.iter().map(reference).collect::<Result<_, _>>()?;
+
                 Ok(Parsed::Json(json::compatibility::Document {
                     root: parse_json(&source.text)?,
                     references,
                 }))
             }
         });
+
         let parsed = parsed.map_err(|reason| InvalidSchema(format!("{reason:.500}")))?;
         let weight = if let Parsed::Avro(schema) = &parsed { schema.weight } else { 0 };
         Ok(Schema { parsed, steps: weight.max(source.bytes() / BYTES_PER_STEP) })
@@ -161,6 +164,7 @@ impl Comparisons {
                     .collect(),
             )
         };
+
         let found = match (&reader.parsed, &writer.parsed) {
             _ if self.steps > TOTAL_STEPS_MAX => None,
             (Parsed::Avro(reader), Parsed::Avro(writer)) => {
@@ -174,6 +178,7 @@ impl Comparisons {
             ),
             _ => changes(vec!["The schemas have different schema types".to_owned()]),
         };
+
         found.unwrap_or_else(|| {
             let description = "The schemas are too complex to compare; simplify them or delete old versions";
             vec![Incompatibility::new("TOO_COMPLEX", description.to_owned())]

@@ -64,6 +64,7 @@ impl Selection {
             });
             selection.slots.push(*selection.nodes[node].slot.get_or_insert(index));
         }
+
         selection
     }
 
@@ -111,6 +112,7 @@ impl Selection {
     ) -> Vec<DeclaredFields> {
         /// Recursive unions can reach exponentially many types.
         const TYPES_MAX: usize = 64;
+
         let mut pending: Vec<_> = root.into_iter().map(|it| (it, Position::ROOT, Vec::new())).collect();
         let mut found = Vec::new();
         while let Some((record, position, parent)) = pending.pop().filter(|_| found.len() < TYPES_MAX) {
@@ -124,6 +126,7 @@ impl Selection {
             }
             found.push(DeclaredFields { parent, names });
         }
+
         found
     }
 }

@@ -20,6 +20,7 @@ const fn pairs() -> [[u8; 2]; 100] {
         pairs[number] = [b'0' + (number / 10) as u8, b'0' + (number % 10) as u8];
         number += 1;
     }
+
     pairs
 }
 
@@ -39,10 +40,12 @@ fn put_unsigned(mut rest: u64, out: &mut Vec<u8>) {
         digits[at..at + 2].copy_from_slice(&PAIRS[(rest % 100) as usize]);
         rest /= 100;
     }
+
     if rest > 0 || at == digits.len() {
         at -= 1;
         digits[at] = b'0' + rest as u8;
     }
+
     out.extend_from_slice(&digits[at..]);
 }
 
@@ -54,6 +57,7 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
         let _ = write!(out, "{}", timestamp::Display(micros));
         return;
     }
+
     let time_of_day = micros.rem_euclid(MICROS_PER_DAY);
     // 32-bit division is faster than 64-bit division.
     let seconds = (time_of_day / MICROS_PER_SECOND) as u32;
@@ -61,6 +65,7 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
     let year = date.year as u32;
     let mut stamp = *b"0000-00-00 00:00:00.000000";
     let mut put = |at: usize, pair: u32| stamp[at..at + 2].copy_from_slice(&PAIRS[pair as usize]);
+
     put(0, year / 100);
     put(2, year % 100);
     put(5, date.month);
@@ -78,12 +83,14 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
 /// Appends a decimal with all 12 fractional digits.
 pub(crate) fn put_decimal(number: Decimal, out: &mut Vec<u8>) {
     const ONE: u64 = DECIMAL_ONE as u64;
+
     match u64::try_from(number.0.unsigned_abs()) {
         // 64-bit division is much faster than 128-bit division.
         Ok(magnitude) => {
             if number.0 < 0 {
                 out.push(b'-');
             }
+
             put_unsigned(magnitude / ONE, out);
             // Prefix the fraction with a 1 to preserve its leading zeros, then overwrite the 1 with the
             // point.
@@ -148,6 +155,7 @@ mod tests {
         for text in ["2024-02-29 12:00:00", "2024-02-29T12:00:00Z", "2024-02-29 12:00:00.0"] {
             assert_eq!(timestamp::parse_any_year(text), noon, "{text}");
         }
+
         for invalid in
             ["", "-", "Z", "-2024", "12024-02-30", "99999999-01-01", "20240-1-1", "294248-01-01", "é"]
         {

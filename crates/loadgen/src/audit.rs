@@ -103,12 +103,14 @@ impl CallLog {
             self.outcomes[tap] = TapOutcome::NotApplied;
             return;
         };
+
         self.outcomes[tap] = TapOutcome::Decision(
             i8::from(outcome == Outcome::Accepted) - i8::from(outcome == Outcome::Fraud),
         );
         self.seen.acknowledged += 1;
         self.seen.late += u64::from(reply.latency > LATE);
         self.latency.record(reply.latency);
+
         let silence =
             self.last_acknowledged.replace(clock::now()).map_or(Duration::ZERO, |last| last.elapsed());
         self.seen.longest_silence_ms = self.seen.longest_silence_ms.max(silence.as_millis() as u64);
@@ -132,6 +134,7 @@ impl Audit {
             let gate = Gate { node: node.clone(), per_second, cards, log: log.clone(), stop: stop.clone() };
             std::thread::spawn(move || gate.run())
         };
+
         Audit { gates: nodes.iter().map(start).collect(), log, stop }
     }
 
@@ -150,6 +153,7 @@ impl Audit {
         for gate in self.gates.drain(..) {
             gate.join().expect("a gate does not panic");
         }
+
         let log = self.log.lock();
         let mut connection = Connection::open(node)?;
         let mut results = AuditResults { seen: log.seen, ..AuditResults::default() };
@@ -160,6 +164,7 @@ impl Audit {
                 [Value::Varchar(sql.to_string()), Value::Timestamp(from_us), Value::Timestamp(to_us)];
             let response = connection.call("@AdHoc", &parameters)?;
             ensure!(response.is_success(), "cannot read the taps: {}", response.status_text);
+
             let mut rows = vec![Vec::new(); TAPS_PER_QUERY];
             for row in response.into_first_table().rows {
                 let [Value::Timestamp(at_us), Value::TinyInt(accept)] = row[..] else {
@@ -167,10 +172,12 @@ impl Audit {
                 };
                 rows[((at_us - from_us) / 1000 / STEP_MS) as usize].push(accept);
             }
+
             for (&tap_outcome, rows) in outcomes.iter().zip(&rows) {
                 results.add(tap_outcome, rows);
             }
         }
+
         Ok(results)
     }
 }
@@ -206,18 +213,21 @@ impl Gate {
             Pipeline::open(&self.node, WINDOW, move |tap, reply| log.lock().record(tap, &reply))?;
         let began = clock::now();
         let mut pacer = Pacer::new(self.per_second, 0);
+
         while !self.stop.wait_until(clock::now() + Duration::from_millis(1)) {
             let now_us = began.elapsed().as_micros() as u64;
             while let Some(due_us) = pacer.take(now_us).filter(|_| !self.stop.is_stopped()) {
                 let tap = self.log.lock().begin();
                 let card = 1 + (tap % self.cards as usize) as i32;
                 let station = STATIONS[tap % STATIONS.len()].id;
+
                 pipeline.call("ValidateEntry", tap, began + Duration::from_micros(due_us), |params| {
                     params.put_i32(card).put_i64(time_ms(tap)).put_i32(station.into()).put_i8(1).put_i32(0);
                 })?;
             }
             pipeline.flush()?;
         }
+
         Ok(pipeline.finish(Duration::from_secs(10))?)
     }
 }
@@ -234,6 +244,7 @@ mod tests {
             results.add(tap_outcome, rows);
             results.is_consistent()
         };
+
         let rows: [&[i8]; 4] = [&[], &[1], &[0], &[1, 1]];
         assert_eq!(
             rows.map(|rows| is_consistent(TapOutcome::Decision(1), rows)),

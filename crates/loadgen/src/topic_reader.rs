@@ -61,12 +61,14 @@ impl TopicReader {
         let failed = || format!("{topic} cannot be read");
         let mut config = kafka::client_config(kafka, &kafka.parse()?)?;
         config.set("client.id", "tollgate-demo").set("group.id", group);
+
         // Commit offsets so that the next run resumes where this one stopped.
         config.set("auto.offset.reset", "earliest").set("session.timeout.ms", "10000");
         config.set("enable.auto.commit", "true").set("auto.commit.interval.ms", "1000");
         let consumer = Consumer::from_config_and_context(&config, QuietContext).with_context(failed)?;
         let start_offsets = end_offsets(&consumer, topic).with_context(failed)?;
         consumer.subscribe(&[topic]).with_context(failed)?;
+
         let read = Arc::default();
         let stop = Arc::new(StopSignal::default());
         let expected = Arc::default();
@@ -78,6 +80,7 @@ impl TopicReader {
         let worker_expected = Arc::clone(&expected);
         let thread = std::thread::Builder::new().name("topic-reader".to_string());
         let thread = thread.spawn(move || worker.run(&worker_expected)).with_context(failed)?;
+
         Ok(TopicReader { read, stop, expected, thread })
     }
 
@@ -92,6 +95,7 @@ impl TopicReader {
         if let Err(panic) = self.thread.join() {
             std::panic::resume_unwind(panic);
         }
+
         self.read.lock().clone()
     }
 }
@@ -104,6 +108,7 @@ fn end_offsets(consumer: &Consumer, topic: &str) -> Result<Vec<i64>> {
     for partition in 0..partitions.count() {
         end_offsets.push(consumer.fetch_watermarks(topic, i32::try_from(partition)?, REQUEST_TIMEOUT)?.1);
     }
+
     ensure!(!end_offsets.is_empty(), "the topic does not exist");
     Ok(end_offsets)
 }
@@ -132,6 +137,7 @@ impl Worker {
                     break;
                 }
             }
+
             match self.consumer.poll(POLL) {
                 Some(Ok(message)) => self.count(message.partition(), message.offset(), message.payload()),
                 // librdkafka retries automatically.
@@ -139,6 +145,7 @@ impl Worker {
                 None => {}
             }
         }
+
         if let Err(error) = self.commit_offsets() {
             tracing::debug!("cannot commit consumer offsets: {error}");
         }
@@ -149,6 +156,7 @@ impl Worker {
         if start.is_some_and(|start| offset < *start) {
             return;
         }
+
         value.into_iter().for_each(&self.on_value);
         let mut read = self.read.lock();
         read.records += 1;

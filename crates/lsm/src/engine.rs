@@ -87,6 +87,7 @@ impl LsmEngine {
                 verify(&*self.files.disk, &source, file)?;
                 let mut version = ChecksummedWriter::new(fs::File::create(path.join("v0"))?);
                 version.write_all(&fs::read(source)?)?;
+
                 // The number of the current version, its checksum, and the type of the checksum.
                 let checksum = version.checksum().into_u128().to_le_bytes();
                 fs::write(path.join("current"), [&[0; 8][..], &checksum, &[0]].concat())?;
@@ -96,6 +97,7 @@ impl LsmEngine {
                     .map_err(|error| describe("open", &source, &error))?;
             }
         }
+
         Ok(())
     }
 
@@ -104,6 +106,7 @@ impl LsmEngine {
         let next = SequenceNumberCounter::new(0);
         let visible = SequenceNumberCounter::new(0);
         let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY));
+
         // Indexes and filters are partitioned and unpinned, so only their top levels stay in memory.
         let config = Config::new(path, next.clone(), visible.clone())
             .use_cache(self.cache.clone())
@@ -119,12 +122,14 @@ impl LsmEngine {
                 check: self.check.clone(),
                 bytes: 0,
             })));
+
         let engine = config.open().map_err(|error| {
             // The engine does not report which file is corrupt.
             let check =
                 |&file: &DataFile| verify(&*self.files.disk, &self.files.path(partition, file.id), file);
             list.iter().try_for_each(check).err().unwrap_or_else(|| io_error(error))
         })?;
+
         next.set(engine.get_highest_persisted_seqno().unwrap_or(0) + 1);
         visible.set(next.get());
         let files = self.files.clone();
@@ -169,6 +174,7 @@ impl Drop for WorkingTree {
         for (number, _) in self.table_files() {
             self.descriptors.remove_for_table(&(self.engine.id(), number).into());
         }
+
         // If removal fails, the next startup removes the directory.
         let _ = fs::remove_dir_all(&self.path);
     }

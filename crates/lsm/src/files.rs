@@ -72,6 +72,7 @@ impl DataFiles {
         if leases.get(&id).is_some_and(|lease| lease.strong_count() > 0) {
             return Ok(false);
         }
+
         leases.remove(&id);
         match self.disk.remove(&self.path(partition, id)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -86,6 +87,7 @@ impl DataFiles {
         let path = self.path(partition, entry.id);
         let written =
             self.disk.create(&path).and_then(|file| file.write_at(0, content).and_then(|()| file.sync()));
+
         written.map_err(|error| describe("write", &path, &error))?;
         verify(&*self.disk, &path, entry)?;
         self.disk.sync_dir(&self.directory).map(|()| entry)
@@ -101,6 +103,7 @@ pub fn verify(disk: &dyn Disk, path: &Path, expected: DataFile) -> io::Result<()
             Err(io::Error::other("the file is corrupt: checksum mismatch"))
         }
     };
+
     open_complete(disk, path, expected).and_then(compare).map_err(|error| describe("read", path, &error))
 }
 

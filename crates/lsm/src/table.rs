@@ -59,9 +59,11 @@ impl TableFile {
                         &io::Error::other("checksum mismatch"),
                     ));
                 }
+
                 *self.crc.get_or_init(|| crc)
             }
         };
+
         Ok(DataFile { id: self.id, number: self.table.id(), bytes: self.bytes, crc })
     }
 
@@ -70,10 +72,12 @@ impl TableFile {
         if !self.table.metadata.key_range.contains_key(key) {
             return false;
         }
+
         let mut filters = self.filters.iter();
         filters.seek(key, SeqNo::MAX);
         let cached =
             filters.next().and_then(|filter| self.table.cache.get_block(self.cache_key, filter.offset));
+
         cached.is_none_or(|block| {
             FilterBlock::new(block).maybe_contains_hash(Bloom::get_hash(key)).unwrap_or(true)
         })

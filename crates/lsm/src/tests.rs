@@ -40,12 +40,14 @@ fn read(
     while let Some((key, value)) = cursor.next()? {
         entries.push([key.to_vec(), value.to_vec()]);
     }
+
     Ok(entries)
 }
 
 fn check(tree: &dyn DiskView, model: &Model, from: u32, to: u32) {
     let mut expected: Vec<_> = model.range(key(from)..key(to)).map(|(k, v)| [k.clone(), v.clone()]).collect();
     assert_eq!(read(tree, from, to, Direction::Forward).unwrap(), expected);
+
     expected.reverse();
     assert_eq!(read(tree, from, to, Direction::Backward).unwrap(), expected);
     assert_eq!(tree.get(&key(from)).unwrap().as_ref(), model.get(&key(from)));
@@ -59,35 +61,43 @@ fn views_and_checkpoints_match_their_model_during_compaction() {
     let (files, engine, mut tree) = open(directory.path(), || Ok(()));
     let mut model = Model::new();
     let mut versions = Vec::new();
+
     for round in 0..40 {
         let [put, deleted] = [(); 2].map(|()| rng.random_range(0..10_000));
         let mut batch = puts((put..put + 2_000).step_by(1 + round % 3), rng);
         batch.extend((deleted..deleted + 400).map(|number| (key(number), (number % 9 == 0).then(Vec::new))));
+
         let list = std::thread::scope(|scope| {
             scope.spawn(|| while tree.compact().unwrap() {});
             write(&*tree, &batch);
             tree.checkpoint().unwrap()
         });
+
         for (key, value) in batch {
             model.remove(&key);
             model.extend(value.map(|value| (key, value)));
         }
+
         if round == 20 {
             tree = engine.open(0, &list).unwrap();
         } else if round % 9 == 7 {
             versions.push((tree.view().unwrap(), list, model.clone()));
         }
     }
+
     assert!(files.counters.compacted_bytes.load(Relaxed) > 0);
     assert!(!tree.purge().unwrap(), "earlier views delay a purge");
+
     for (view, list, model) in versions {
         check(&*engine.open(0, &list).unwrap().view().unwrap(), &model, 0, u32::MAX);
         for from in (0..12_000).step_by(50) {
             check(&*view, &model, from, from + 50);
         }
     }
+
     let view = tree.view().unwrap();
     assert!(tree.purge().unwrap());
+
     check(&*view, &model, 0, u32::MAX);
     assert_eq!(engine.working_files(), tree.paths()[..1], "the latest view retains no replaced table");
 }
@@ -98,10 +108,12 @@ fn reads_are_exact_at_every_block_and_filter_boundary() {
     let (_, _, tree) = open(directory.path(), || Ok(()));
     let model: Model = (0..6_000).map(|number| (key(2 * number), key(number).repeat(100))).collect();
     write(&*tree, &model.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect());
+
     let view = tree.view().unwrap();
     for from in 0..12_002 {
         check(&*view, &model, from, from + 3);
     }
+
     assert!((0..6_000).filter(|number| view.may_contain(&key(2 * number + 1))).count() < 100);
 }
 
@@ -137,6 +149,7 @@ fn writer_compacts_if_nobody_else_does() {
     for _ in 0..35 {
         write(&*tree, &puts(0..2, rng));
     }
+
     assert_eq!(tree.size().files, 4);
 }
 
@@ -146,12 +159,14 @@ fn corrupt_data_file_never_yields_wrong_entries() {
     let rng = &mut SmallRng::seed_from_u64(1);
     let (files, engine, tree) = open(directory.path(), || Ok(()));
     write(&*tree, &puts(0..10, rng));
+
     let list = tree.checkpoint().unwrap();
     let answers = || {
         let view = engine.open(0, &list).ok()?.view().unwrap();
         Some((view.get(&key(3)).ok()?, read(&*view, 0, 99, Direction::Backward).ok()?))
     };
     let expected = answers().unwrap();
+
     for &entry in &list {
         let path = files.path(0, entry.id);
         let file = files.disk.open(&path).unwrap();
@@ -162,5 +177,6 @@ fn corrupt_data_file_never_yields_wrong_entries() {
             file.write_at(offset, &[byte]).unwrap();
         }
     }
+
     assert_eq!(answers(), Some(expected));
 }

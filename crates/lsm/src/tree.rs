@@ -68,6 +68,7 @@ impl LsmTree {
         let (earlier, has_new_content, registered, has_failed, released) = Default::default();
         let state = Mutex::new(State { latest, earlier, has_new_content, registered, has_failed, released });
         let opened = LsmTree { state, writing: RwLock::default(), tree };
+
         opened.publish(&mut opened.state.lock(), list, &AtomicU64::new(0))?;
         Ok(opened)
     }
@@ -87,26 +88,31 @@ impl LsmTree {
                 break (seqno, current);
             }
         };
+
         let listed: BTreeMap<_, _> = list.iter().map(|&file| (file.number, file)).collect();
         let mut old: BTreeMap<_, _> = before.tables().map(|file| (file.table.id(), file.clone())).collect();
         state.registered.extend(current.iter_tables().map(Table::id));
+
         let mut wrap = |table: &Table| match old.remove(&table.id()) {
             Some(file) => Ok(file),
             None => TableFile::new(tree, table, listed.get(&table.id()).copied())
                 .inspect(|file| _ = written.fetch_add(file.bytes, Relaxed))
                 .map(Arc::new),
         };
+
         let runs = current.iter_levels().flat_map(|level| level.iter());
         let runs = runs.map(|run| run.iter().map(&mut wrap).collect()).collect::<io::Result<_>>()?;
         let encoded = fs::read(tree.path.join(format!("v{}", current.id())))?;
         let version = Arc::new(Version { seqno, runs, encoded });
         tree.files.counters.replaced_bytes.fetch_add(old.values().map(|file| file.bytes).sum(), Relaxed);
+
         if std::mem::take(&mut state.has_new_content) {
             state.earlier.push(Arc::downgrade(&state.latest));
             state.latest = Arc::new(View { version: RwLock::new(version), tree: tree.clone() });
         } else {
             *state.latest.version.write() = version;
         }
+
         Ok(())
     }
 
@@ -116,6 +122,7 @@ impl LsmTree {
         let outcome = operation();
         drop(guard);
         self.state.lock().has_failed |= outcome.is_err();
+
         // The next call repeats the cleanup and reports its errors.
         let _ = self.release();
         outcome
@@ -132,6 +139,7 @@ impl LsmTree {
             if self.tree.visible.get() == before {
                 return Ok(false);
             }
+
             self.publish(&mut self.state.lock(), &[], &self.tree.files.counters.compacted_bytes)?;
             // Verify the new tables now, so that the next checkpoint does not have to.
             self.version().tables().try_for_each(|file| file.data_file(&*self.tree.files.disk).map(drop))?;
@@ -164,11 +172,13 @@ impl Tree for LsmTree {
     fn write(&self, fill: Fill<'_>) -> Result<(), DiskError> {
         let engine = &self.tree.engine;
         let failed = |error| self.write_error(io_error(error));
+
         // The background thread reports compaction errors.
         while engine.l0_run_count() >= LEVEL_0_RUNS_BUSY && self.compact_level().unwrap_or(false) {}
         if engine.l0_run_count() >= LEVEL_0_RUNS_MAX {
             return Err(self.write_error("too many tables are waiting for compaction"));
         }
+
         self.modify(|| {
             // An ingestion without entries would leave an empty file behind.
             let mut started = None;
@@ -177,16 +187,19 @@ impl Tree for LsmTree {
                     Some(ingestion) => ingestion,
                     none => none.insert(engine.ingestion().map_err(failed)?),
                 };
+
                 match value {
                     Some(value) => ingestion.write(key, value).map_err(failed),
                     None => ingestion.write_tombstone(key).map_err(failed),
                 }
             })?;
+
             let Some(ingestion) = started else { return Ok(()) };
             // The lock keeps a compaction from advancing the latest view past this batch.
             let mut state = self.state.lock();
             ingestion.finish().map_err(failed)?;
             state.has_new_content = true;
+
             let published = self.publish(&mut state, &[], &self.tree.files.counters.flushed_bytes);
             published.map_err(|error| self.write_error(error))
         })
@@ -204,8 +217,10 @@ impl Tree for LsmTree {
                 _ => file.data_file(&*files.disk),
             }
         };
+
         let mut list = version.tables().map(link).collect::<io::Result<Vec<_>>>()?;
         list.sort_by_key(|file| file.number);
+
         // This also syncs the directory, and with it the links.
         list.push(files.write(*partition, VERSION_FILE, &version.encoded)?);
         Ok(list)
@@ -232,13 +247,16 @@ impl Tree for LsmTree {
         if watermark == state.released && !state.has_failed {
             return Ok(());
         }
+
         engine.get_version_history_lock().maintenance(&self.tree.path, watermark).map_err(io_error)?;
         state.released = watermark;
         let Some(_idle) = self.writing.try_write() else { return Ok(()) };
         state.registered.extend(engine.current_version().iter_tables().map(Table::id));
+
         for (_, path) in self.tree.table_files().filter(|(number, _)| !state.registered.contains(number)) {
             fs::remove_file(path)?;
         }
+
         let tables = self.tree.path.join(TABLES);
         state.registered.retain(|number| fs::exists(tables.join(number.to_string())).unwrap_or(true));
         state.has_failed = false;
@@ -251,6 +269,7 @@ impl Tree for LsmTree {
         let bytes = sum(|file| file.bytes);
         let entries = sum(|file| file.table.metadata.item_count);
         let live = entries.saturating_sub(2 * sum(|file| file.table.tombstone_count()));
+
         TreeSize {
             files: sum(|_| 1),
             bytes,

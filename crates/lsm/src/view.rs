@@ -58,6 +58,7 @@ impl DiskView for View {
         if !self.may_contain(key) {
             return Ok(None);
         }
+
         let version = self.version.read();
         let value = self.tree.engine.get(key, version.seqno).map_err(|error| self.read_error(error))?;
         Ok(value.map(|value| value.to_vec()))
@@ -68,6 +69,7 @@ impl DiskView for View {
         let version = self.version.read();
         let entries = self.tree.engine.range(from..to, version.seqno, None);
         let entries = entries.map(|entry| entry.into_inner().map_err(|error| self.read_error(error)));
+
         match direction {
             Direction::Forward => Box::new(Cursor { entries, current: Ok(None) }),
             Direction::Backward => Box::new(Cursor { entries: entries.rev(), current: Ok(None) }),

@@ -56,6 +56,7 @@ impl<'de, T: Deserialize<'de>, const LIMIT: usize> Visitor<'de> for List<T, LIMI
             }
             self.0.push(element);
         }
+
         self.0.shrink_to_fit();
         Ok(self)
     }

@@ -40,10 +40,12 @@ impl Scorer {
     /// Panics if the number of inputs is wrong.
     pub fn contributions(&self, inputs: &[f64]) -> Option<Contributions> {
         assert_eq!(inputs.len(), self.model.inputs.len());
+
         let named = |method, values: Vec<f64>| {
             values.iter().all(|value| value.is_finite()).then_some(Contributions { method, values })
         };
         let trees = self.trees(inputs);
+
         (trees.as_ref().and_then(|trees| named("tree_shap", trees.shap()?)))
             .or_else(|| named("sampled_shapley", self.sampled_shapley(inputs)?))
             .or_else(|| named("tree_path", trees?.path_changes()?))
@@ -57,6 +59,7 @@ impl Scorer {
         if rows < SAMPLED_ROWS_MIN {
             return None;
         }
+
         let mut order = Vec::from_iter(0..count);
         let mut random = 1_u64;
         let changes = self.background.iter().take(rows).filter_map(|row| {
@@ -64,6 +67,7 @@ impl Scorer {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 order.swap(position, (random >> 33) as usize % (position + 1));
             }
+
             let mut row = row.clone();
             let mut changes = vec![0.0; count];
             let mut before = self.predict(row.iter().copied())?;
@@ -73,8 +77,10 @@ impl Scorer {
                 changes[input] = after - before;
                 before = after;
             }
+
             Some(changes)
         });
+
         let changes: Vec<Vec<f64>> = changes.collect();
         let mean = |input: usize| changes.iter().map(|row| row[input]).sum::<f64>() / changes.len() as f64;
         (!changes.is_empty()).then(|| (0..count).map(mean).collect())
@@ -89,6 +95,7 @@ impl Scorer {
             Operand::Slot(slot) => Some(sources[*slot]),
             Operand::Constant(_) => None,
         };
+
         for (position, (step, _)) in model.steps.iter().enumerate() {
             let operands = step.operands().iter().filter_map(|operand| source(&sources, operand));
             let result = match (step, operands.reduce(|a, b| if a == b { a } else { Source::Mixed })?) {
@@ -99,6 +106,7 @@ impl Scorer {
             };
             sources.extend(std::iter::repeat_n(result, step.width()));
         }
+
         let Source::Forest(position) = source(&sources, &model.outputs[self.class])? else { return None };
         let (Step::Forest(row, forest), _) = &model.steps[position] else { return None };
         let (output, sign) = match (forest.outputs(), model.outputs.len()) {
@@ -106,12 +114,14 @@ impl Scorer {
             (sums, classes) if sums == classes => (self.class, 1.0),
             _ => return None,
         };
+
         let origin = |operand| match source(&sources, operand)? {
             Source::Input(input) => Some(input),
             _ => None,
         };
         let origins = row.iter().map(origin).collect::<Option<_>>()?;
         let mut buffer = Buffer::from_slice(inputs);
+
         model.run(&mut buffer);
         let row = row.iter().map(|operand| operand.get(&buffer)).collect();
         Some(Trees { forest, row, origins, inputs: inputs.len(), output, sign })
@@ -178,6 +188,7 @@ impl Trees<'_> {
                 leaf => self.leaf(leaf),
             };
         }
+
         for mut position in self.forest.roots.iter().copied() {
             while let Node::Branch(branch) = &nodes[position] {
                 let child = branch.children[self.forest.side(branch, &self.row)] as usize;
@@ -185,6 +196,7 @@ impl Trees<'_> {
                 position = child;
             }
         }
+
         Some(values)
     }
 
@@ -200,6 +212,7 @@ impl Trees<'_> {
         let node = &self.forest.nodes[position];
         let length = traversal.path.len();
         traversal.budget = traversal.budget.checked_sub(length + 4).filter(|_| depth < DEPTH_MAX)?;
+
         let Node::Branch(branch) = node else { return traversal.distribute(self.leaf(node)) };
         let input = self.origins[branch.input as usize];
         let taken = self.forest.side(branch, &self.row);
@@ -207,12 +220,14 @@ impl Trees<'_> {
         if index == length {
             traversal.path.push(Condition { input, share: 1.0, holds: true });
         }
+
         let above = traversal.path[index];
         for (side, share) in self.shares(branch).into_iter().enumerate() {
             traversal.path[index] =
                 Condition { input, share: above.share * share, holds: above.holds && side == taken };
             self.visit(branch.children[side] as usize, depth + 1, traversal)?;
         }
+
         traversal.path[index] = above;
         traversal.path.truncate(length);
         Some(())
@@ -226,6 +241,7 @@ impl Traversal {
         if leaf == 0.0 || self.path.iter().any(|it| !it.holds && it.share == 0.0) {
             return Some(());
         }
+
         self.budget = self.budget.checked_sub(length * length)?;
         // Coefficient k of the product of all (share + holds * t) is the probability of reaching the leaf,
         // summed over the subsets of k known inputs.
@@ -237,11 +253,13 @@ impl Traversal {
                 product[k] *= condition.share;
             }
         }
+
         // The Shapley weight of such a subset is k! (length - k - 1)! / length!.
         let mut weights = [1.0 / length as f64; DEPTH_MAX];
         for k in 1..length {
             weights[k] = weights[k - 1] * k as f64 / (length - k) as f64;
         }
+
         for &Condition { input, share, holds } in &self.path {
             // Divide the product by this input's factor.
             let mut quotient = 0.0;
@@ -250,8 +268,10 @@ impl Traversal {
                 quotient = if holds { product[k + 1] - share * quotient } else { product[k] / share };
                 sum += quotient * weights[k];
             }
+
             self.values[input] += leaf * sum * (f64::from(holds) - share);
         }
+
         Some(())
     }
 }

@@ -100,6 +100,7 @@ impl Forest {
             "found {} base values for {outputs} outputs",
             bases.len()
         );
+
         let bases = bases.iter().cycle().take(outputs).map(|base| Ok(Weight::new(0, *base)?.value.into()));
         Ok(Forest { bases: bases.collect::<Result<_, String>>()?, ..Forest::default() })
     }
@@ -129,15 +130,18 @@ impl Forest {
                     "tree references input {input}, but the model has only {inputs} inputs"
                 );
                 require!(!threshold.is_nan(), "split threshold is NaN");
+
                 require!(
                     test != Test::InSet || (threshold as usize) < self.sets.len(),
                     "split has no categories"
                 );
             }
+
             require!(node.weights().iter().all(|it| it.output < self.outputs()), "leaf has an unknown class");
             let below = node.children().iter().map(|child| costs[*child as usize]).max();
             costs[position] = below.unwrap_or(0) + node.weights().len().max(1);
         }
+
         Ok(self
             .roots
             .iter()
@@ -153,6 +157,7 @@ impl Forest {
         for child in self.nodes.iter().flat_map(Node::children) {
             *parents.get_mut(*child as usize).ok_or("branch references a nonexistent node")? += 1;
         }
+
         let mut ready: Vec<usize> = (0..parents.len()).filter(|node| parents[*node] == 0).collect();
         let mut order = Vec::with_capacity(parents.len());
         while let Some(node) = ready.pop() {
@@ -164,6 +169,7 @@ impl Forest {
                 }
             }
         }
+
         require!(order.len() == parents.len(), "tree contains a cycle");
         order.reverse();
         Ok(order)
@@ -178,10 +184,12 @@ impl Forest {
             while let Node::Branch(branch) = node {
                 node = &self.nodes[branch.children[self.side(branch, inputs)] as usize];
             }
+
             for weight in node.weights() {
                 totals[weight.output] += i128::from(weight.value);
             }
         }
+
         sums.into_iter().map(|sum| sum as f64 / ONE)
     }
 
@@ -195,6 +203,7 @@ impl Forest {
             Test::AtMost => input <= branch.threshold,
             _ => self.passes_other_test(branch, input),
         };
+
         usize::from(!passes)
     }
 

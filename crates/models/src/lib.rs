@@ -76,6 +76,7 @@ pub fn read(file: &str, bytes: &[u8]) -> Result<Model, ModelError> {
         Some("onnx") => onnx::read(bytes),
         _ => Err("unknown model format; use .json or .ubj (XGBoost), .txt (LightGBM) or .onnx".into()),
     };
+
     // An error may quote an arbitrarily long name from the file.
     model.map_err(|error| ModelError::Invalid(format!("{error:.300}")))
 }

@@ -47,22 +47,26 @@ pub(crate) fn read(text: &str) -> Result<Model, String> {
     let inputs = header.number::<u32>("max_feature_idx")? as usize + 1;
     let (mut model, mut row) = Model::new(inputs, Precision::Double)?;
     let names: Vec<&str> = header.words("feature_names").take(inputs).collect();
+
     // LightGBM generates names for the columns of an array.
     if names.first() != Some(&"Column_0") {
         model.name_inputs(&names);
     }
+
     let mut forest = Forest::new(header.number("num_tree_per_iteration")?, &[0.0])?;
     for (position, tree) in sections.enumerate() {
         let class = position % forest.outputs();
         append_tree(&Section::new(tree)?, class, &mut forest)
             .map_err(|error| format!("tree {position}: {error}"))?;
     }
+
     encode_categories(&header, footer, &mut model, &mut row)?;
     let sigmoid = header.words("objective").find_map(|word| word.strip_prefix("sigmoid:"));
     let mut scale: f64 = number("sigmoid", sigmoid.unwrap_or("1"))?;
     if header.get("average_output").is_some() {
         scale /= (forest.roots.len() / forest.outputs()) as f64;
     }
+
     let sums = model.push(Step::Forest(row, forest.into()))?;
     let sums = model.map_with(&sums, Operand::Constant(scale), f64::mul)?;
     model.finish(sums, link(&header)?)
@@ -89,6 +93,7 @@ fn append_tree(tree: &Section<'_>, class: usize, forest: &mut Forest) -> Result<
     let root = forest.begin_tree(branches + leaves)?;
     let first_set = forest.sets.len();
     let sets: usize = tree.number("num_cat")?;
+
     require!(sets <= branches, "num_cat exceeds the number of splits");
     if sets > 0 {
         let boundaries: Vec<usize> = tree.list("cat_boundaries", sets + 1)?;
@@ -98,15 +103,18 @@ fn append_tree(tree: &Section<'_>, class: usize, forest: &mut Forest) -> Result<
             forest.sets.push((0..).zip(words.iter().copied()).filter(|(_, word)| *word != 0).collect());
         }
     }
+
     let child = |child: i32| match usize::try_from(child) {
         Ok(branch) if branch < branches => Ok((root + branch) as u32),
         Err(_) if (!child as usize) < leaves => Ok((root + branches + !child as usize) as u32),
         _ => Err(format!("node {child} does not exist")),
     };
+
     let inputs = tree.list("split_feature", branches)?;
     let thresholds = tree.list::<f64>("threshold", branches)?;
     let left = tree.list("left_child", branches)?;
     let right = tree.list("right_child", branches)?;
+
     for (node, flags) in tree.list::<u8>("decision_type", branches)?.into_iter().enumerate() {
         let threshold = thresholds[node];
         let is_categorical = flags & 1 != 0;
@@ -118,13 +126,16 @@ fn append_tree(tree: &Section<'_>, class: usize, forest: &mut Forest) -> Result<
             1 => (Test::NonzeroAtMost, threshold, is_left),
             _ => (Test::AtMost, threshold, is_left),
         };
+
         let input = inputs[node];
         let children = [child(left[node])?, child(right[node])?];
         forest.nodes.push(Node::Branch(Branch { input, test, threshold, children, missing_passes }));
     }
+
     for value in tree.list("leaf_value", leaves)? {
         forest.nodes.push(Node::Leaf(Weight::new(class, value)?));
     }
+
     forest.covers.extend(tree.list::<f32>("internal_count", branches).unwrap_or_default());
     forest.covers.extend(if leaves == 1 {
         vec![1.0]
@@ -146,6 +157,7 @@ fn encode_categories(
     let columns: Option<List<&RawValue, INPUTS_MAX>> =
         serde_json::from_str(line("pandas_categorical:").unwrap_or("null")).map_err(invalid)?;
     let Some(columns) = columns.filter(|columns| !columns.is_empty()) else { return Ok(()) };
+
     // The file does not record which input each list belongs to. A numeric input has a range in brackets,
     // and a constant input of either type has `none`.
     let declared = line("[categorical_feature: ").unwrap_or_default().split([',', ']']).take(INPUTS_MAX);
@@ -153,6 +165,7 @@ fn encode_categories(
     let inputs = header.words("feature_infos").take(row.len()).enumerate();
     let inputs = inputs.filter(|(input, info)| declared.contains(input) || !info.starts_with(['[', 'n']));
     let inputs: Vec<usize> = inputs.map(|(input, _)| input).collect();
+
     require!(
         inputs.len() == columns.len(),
         "model has {} categorical features but {} pandas categoricals; give exactly the categorical features \
@@ -160,6 +173,7 @@ fn encode_categories(
         inputs.len(),
         columns.len()
     );
+
     for (input, column) in inputs.into_iter().zip(columns.iter()) {
         let values: List<&RawValue, CATEGORIES_MAX> = serde_json::from_str(column.get()).map_err(invalid)?;
         let is_text = values.iter().any(|value| value.get().starts_with('"'));
@@ -170,9 +184,11 @@ fn encode_categories(
             json @ ("true" | "false") => Ok(f64::from(json == "true")),
             json => number("pandas_categorical", json),
         });
+
         let categories = categories.collect::<Result<Vec<_>, _>>()?;
         model.inputs[input] = if is_text { InputKind::Text } else { InputKind::Double };
         row[input] = model.category_code(row[input], &categories)?;
     }
+
     Ok(())
 }

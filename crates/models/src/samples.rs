@@ -54,17 +54,20 @@ impl Samples {
         let header = reader.headers().map_err(invalid)?.clone();
         let mut header: Vec<&str> = header.iter().map(str::trim).collect();
         require!(header.pop() == Some("score"), "the last column must be `score`, the library's prediction");
+
         let positions: std::collections::BTreeMap<&str, usize> = header.iter().copied().zip(0..).collect();
         let named: Vec<usize> =
             model.input_names.iter().filter_map(|name| positions.get(&**name).copied()).collect();
         let expected = model.inputs.len();
         let found = header.len();
         let columns = if named.len() == expected { named } else { (0..found).collect() };
+
         require!(
             columns.len() == expected,
             "found {found} columns before `score`, but the model has {expected} inputs; write one column for \
              each input, with index=False"
         );
+
         let mut rows = Vec::new();
         for cells in reader.into_records() {
             require!(rows.len() < ROWS_MAX, "found more than {ROWS_MAX} rows; about 100 are enough");
@@ -73,6 +76,7 @@ impl Samples {
             let score = number(&cells[found], line, "score")?;
             rows.push(Row { line, cells, score: (!score.is_nan()).then(|| score.clamp(-1e12, 1e12)) });
         }
+
         require!(!rows.is_empty(), "found no rows; write about 100");
         Ok(Samples { names: columns.iter().map(|column| header[*column].into()).collect(), columns, rows })
     }
@@ -91,6 +95,7 @@ impl Samples {
             };
             Ok(scorer.encode(position, input))
         };
+
         self.columns.iter().enumerate().map(encode).collect()
     }
 
@@ -112,10 +117,12 @@ impl Samples {
                 background.push(inputs);
             }
         }
+
         let Some((row, found, _)) = wrong.first() else {
             scorer.background = background;
             return Ok(scorer);
         };
+
         let remedy = self.matching_option(&scorer).unwrap_or_else(|| {
             if wrong.iter().all(|it| it.2) {
                 "all of them have missing values, which a converter may handle differently; train with an \
@@ -127,6 +134,7 @@ impl Samples {
                     .into()
             }
         });
+
         let [found, expected] =
             [*found, row.score].map(|it| it.map_or("nothing".into(), |it| format!("{it:.6}")));
         Err(ModelError::ScoreMismatch(format!(
@@ -147,6 +155,7 @@ impl Samples {
             (0..scorer.model.outputs.len().min(4)).map(|it| (it, missing, format!("set `class = {it}`")));
         let mut options =
             [(class, None, "remove `missing`".into())].into_iter().chain(markers).chain(classes);
+
         options.find_map(|(class, missing, remedy)| {
             let other = Scorer { class, missing, ..scorer.clone() };
             let matches = |row: &Row| self.encode(row, &other).is_ok_and(|it| row.matches(&other, &it));

@@ -39,6 +39,7 @@ impl Scorer {
             class.is_some() || count <= 2,
             "model has {count} classes; set `class` to a column of predict_proba, from 0 to {last}"
         );
+
         let class = class.unwrap_or(last);
         require!(class == 0 || count > 1, "`class` is {class}, but the model has one output; remove `class`");
         require!(class < count, "`class` is {class}; use a column of predict_proba, from 0 to {last}");
@@ -61,6 +62,7 @@ impl Scorer {
             (InputKind::Double, Input::Number(number)) => (number, Precision::Double),
             _ => return f64::NAN,
         };
+
         if self.missing.is_some_and(|missing| precision.round(missing) == number) { f64::NAN } else { number }
     }
 
@@ -78,6 +80,7 @@ impl Scorer {
         buffer.extend(inputs);
         buffer.resize(self.model.inputs.len(), f64::NAN);
         self.model.run(&mut buffer);
+
         let score = self.model.outputs[self.class].get(&buffer);
         let is_missing = score.is_nan() || self.model.required.iter().any(|it| it.get(&buffer).is_nan());
         (!is_missing).then(|| score.clamp(-1e12, 1e12))

@@ -191,6 +191,7 @@ impl Model {
             length: inputs,
             table_entries: 0,
         };
+
         Ok((model, (0..inputs).map(Operand::Slot).collect()))
     }
 
@@ -221,6 +222,7 @@ impl Model {
                     "found {count} weights for {width} inputs"
                 );
                 require!(weights.iter().all(|weight| weight.is_finite()), "weight is infinite or NaN");
+
                 count
             }
             _ => 1,
@@ -229,11 +231,13 @@ impl Model {
             self.operations <= OPERATIONS_MAX,
             "model needs more than {OPERATIONS_MAX} operations per score; train a smaller model"
         );
+
         if step.operands().iter().all(|operand| operand.constant().is_some()) {
             let mut results = Buffer::new();
             step.compute(self.precision, &mut results);
             return Ok(results.into_iter().map(Operand::Constant).collect());
         }
+
         let start = self.length;
         self.length += step.width();
         self.steps.push((step, self.precision));
@@ -333,6 +337,7 @@ impl Model {
         if let (Link::Logistic, &[second]) = (link, &self.outputs[..]) {
             self.outputs = vec![self.binary(Operand::Constant(1.0), second, f64::sub)?, second];
         }
+
         Ok(self)
     }
 }

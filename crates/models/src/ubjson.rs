@@ -72,6 +72,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
                 let marker = if self.skip(b'$') { Some(self.take::<1>()?[0]) } else { None };
                 let remaining = if self.skip(b'#') { Some(self.length()?) } else { None };
                 self.depth += 1;
+
                 let members = Members { reader: self, marker, remaining };
                 let value =
                     if open == b'[' { visitor.visit_seq(members) } else { visitor.visit_map(members) };

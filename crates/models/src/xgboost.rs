@@ -118,6 +118,7 @@ pub(crate) fn read_json(text: &str) -> Result<Model, String> {
             text = text.replace(invalid, valid).into();
         }
     }
+
     translate(serde_json::from_str(&text).map_err(|error| {
         if text.contains("\"features_info\"") {
             CATBOOST.into()
@@ -161,6 +162,7 @@ fn objective(name: &str, base_score: &str) -> Result<(Link, Vec<f64>), String> {
         | "rank:map" => (Link::Identity, f64::from),
         _ => return Err(format!("objective {name:.40} is not supported; see docs/guides/models.md")),
     };
+
     let margins = base_score.trim_matches(['[', ']']).split(',').map(|text| {
         let margin = to_margin(number::<f32>("base_score", text)?.into());
         require!(margin.is_finite(), "base_score is {text:.40}, which is invalid for {name}");
@@ -174,11 +176,13 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
     let booster = learner.gradient_booster;
     let targets = parameters.num_target.as_deref().unwrap_or("1");
     require!(targets == "1", "num_target is {targets:.40}; train a model for each target");
+
     let (link, bases) = objective(&learner.objective.name, &parameters.base_score)?;
     let classes = number::<usize>("num_class", parameters.num_class.as_deref().unwrap_or("0"))?.max(1);
     let (mut model, mut row) =
         Model::new(number("num_feature", &parameters.num_feature)?, Precision::Single)?;
     model.name_inputs(&learner.feature_names);
+
     let mut forest = Forest::new(classes, &bases)?;
     let mut ensemble = booster.gbtree.map_or(booster.model, |dart| dart.model);
     match booster.name.as_str() {
@@ -189,12 +193,14 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
         }
         other => return Err(format!("booster {other:.40} is not supported; train with gbtree")),
     }
+
     let count = ensemble.trees.len();
     require!(classes == 1 || ensemble.tree_info.len() == count, "tree_info and trees differ in length");
     require!(
         booster.name != "dart" || booster.weight_drop.len() == count,
         "weight_drop and trees differ in length"
     );
+
     // Early stopping leaves the rounds after the best one in the file. Skip them, as `predict_proba` does.
     if let Some(best) = &learner.attributes.best_iteration {
         let end = ensemble.iteration_indptr.get(number::<usize>("best_iteration", best)?.saturating_add(1));
@@ -203,16 +209,19 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
         )?;
         ensemble.trees.0.truncate(*end as usize);
     }
+
     for (position, tree) in ensemble.trees.0.into_iter().enumerate() {
         let class = ensemble.tree_info.get(position).map_or(0, |class| usize::from(*class));
         let scale = booster.weight_drop.get(position).map_or(1.0, |scale| f64::from(*scale));
         tree.append_to(&mut forest, class, scale).map_err(|error| format!("tree {position}: {error}"))?;
     }
+
     let mut used = BTreeSet::new();
     used.extend(forest.nodes.iter().filter_map(|node| match node {
         Node::Branch(branch) => Some(branch.input as usize),
         _ => None,
     }));
+
     for (input, categories) in ensemble.cats.enc.iter().enumerate().take(row.len()) {
         match (categories.values.is_empty(), used.contains(&input)) {
             (true, _) => {}
@@ -220,6 +229,7 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
             (false, false) => model.inputs[input] = InputKind::Unused,
         }
     }
+
     let sums = model.push(Step::Forest(row, forest.into()))?;
     model.finish(sums, link)
 }
@@ -234,6 +244,7 @@ fn linear(
     let mut row = model.map_with(row, Operand::Constant(0.0), or_default)?;
     row.push(Operand::Constant(1.0));
     require!(weights.len() == row.len() * classes, "weights and inputs differ in number");
+
     let by_class = (0..classes).flat_map(|class| weights[class..].iter().step_by(classes));
     let sums = model.push(Step::Dense(row, by_class.copied().map(f64::from).collect()))?;
     sums.into_iter()
@@ -249,8 +260,10 @@ impl Categories {
             model.inputs[input] = InputKind::Double;
             return model.category_code(Operand::Slot(input), &self.values);
         };
+
         model.inputs[input] = InputKind::Text;
         let bytes: Vec<u8> = self.values.iter().map(|byte| *byte as i16 as u8).collect();
+
         // XGBoost counts characters instead of bytes, which shifts the offsets and truncates the list.
         require!(
             bytes.is_ascii(),
@@ -258,6 +271,7 @@ impl Categories {
              train with ASCII or integer categories",
             input + 1
         );
+
         let strings = offsets.windows(2).map(|ends| {
             model.intern(bytes.get(ends[0] as usize..ends[1] as usize).ok_or("invalid category offsets")?)
         });
@@ -279,6 +293,7 @@ impl Tree {
             matches!(self.tree_param.size_leaf_vector.as_deref(), None | Some("0" | "1")),
             "vector leaves are not supported; train with multi_strategy=\"one_output_per_tree\""
         );
+
         let count = self.left_children.len();
         let lengths = [
             self.right_children.len(),
@@ -286,25 +301,30 @@ impl Tree {
             self.split_indices.len(),
             self.split_conditions.len(),
         ];
+
         require!(count > 0 && lengths == [count; 4], "node arrays are empty or differ in length");
         let root = forest.begin_tree(count)?;
         let first_set = forest.sets.len();
         let mut codes = &self.categories[..];
         let sets = self.categories_sizes.len();
+
         require!(sets <= count && sets == self.categories_nodes.len(), "category arrays differ in length");
         for size in self.categories_sizes.iter() {
             forest.sets.push(category_set(codes.split_off(..*size as usize).ok_or("too few categories")?));
         }
+
         let child = |child: i32| match usize::try_from(child) {
             Ok(child) if child < count => Ok((root + child) as u32),
             _ => Err(format!("node {child} does not exist")),
         };
+
         for (node, value) in self.split_conditions.iter().enumerate() {
             let value = value.map_or(f64::NAN, f64::from);
             if self.left_children[node] == -1 {
                 forest.nodes.push(Node::Leaf(Weight::new(class, value * scale)?));
                 continue;
             }
+
             let left = child(self.left_children[node])?;
             let right = child(self.right_children[node])?;
             let input = self.split_indices[node].try_into().unwrap_or(u32::MAX);
@@ -319,6 +339,7 @@ impl Tree {
             };
             forest.nodes.push(Node::Branch(Branch { input, test, threshold, children, missing_passes }));
         }
+
         forest.covers.extend(self.sum_hessian.iter().take(count));
         Ok(())
     }

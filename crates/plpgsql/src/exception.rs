@@ -77,6 +77,7 @@ impl From<SqlError> for Box<Exception> {
             ErrorKind::Busy | ErrorKind::Cancellation | ErrorKind::Conflict => Cause::Fatal,
             _ => Cause::Statement,
         };
+
         Exception::new(cause, error.sqlstate(), &error.message)
     }
 }

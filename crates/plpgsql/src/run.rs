@@ -68,14 +68,17 @@ impl Program {
         let caught = Vec::new();
         let mut machine = Machine { program: self, variables, host, steps: 0, cells, caught };
         machine.set_row_count(0)?;
+
         for (target, default) in self.defaults.iter().filter(|(target, _)| omitted >> target.slot & 1 == 1) {
             let datum = machine.value(default)?;
             machine.assign(target, datum)?;
         }
+
         machine.statements(&self.body)?;
         if self.signature.output.is_empty() {
             return Ok(());
         }
+
         let output = self.signature.parameters.iter().zip(0..).filter(|(it, _)| it.mode != ParameterMode::In);
         machine.cells.clear();
         machine.cells.extend(output.map(|(_, slot)| machine.variables.get(slot).clone()));
@@ -125,6 +128,7 @@ impl<H: Host> Machine<'_, '_, H> {
                 }
             }
         }
+
         Ok(Flow::Next)
     }
 
@@ -153,6 +157,7 @@ impl<H: Host> Machine<'_, '_, H> {
                         return self.statements(body);
                     }
                 }
+
                 let Some(body) = otherwise else { return fail("20000", "case not found") };
                 return self.statements(body);
             }
@@ -176,6 +181,7 @@ impl<H: Host> Machine<'_, '_, H> {
                 ));
             }
         }
+
         Ok(Flow::Next)
     }
 
@@ -190,12 +196,14 @@ impl<H: Host> Machine<'_, '_, H> {
         let catches = |condition: &Option<String>| conditions::catches(condition.as_deref(), sqlstate);
         let handler = block.handlers.iter().find(|handler| handler.conditions.iter().any(catches));
         let Some(handler) = handler else { return Err(exception) };
+
         self.host.roll_back(savepoint);
         self.spend(COSTLY_STEPS)?;
         let fields = [Some(sqlstate), Some(message), detail.as_ref(), hint.as_ref(), context.as_ref()];
         for (slot, text) in (block.error..).zip(fields) {
             self.variables.set(slot, Datum::text(text.map_or("", String::as_str)))?;
         }
+
         self.caught.push(*exception);
         let flow = self.statements(&handler.body);
         self.caught.pop();
@@ -216,6 +224,7 @@ impl<H: Host> Machine<'_, '_, H> {
                 if step <= 0 {
                     return fail("22023", "the BY value of a FOR loop must be greater than zero");
                 }
+
                 let sign = if *is_reverse { -1 } else { 1 };
                 self.for_each(
                     body,
@@ -229,6 +238,7 @@ impl<H: Host> Machine<'_, '_, H> {
                 if self.execute(sql, u64::MAX)? == 0 {
                     self.assign_first_row(row)?;
                 }
+
                 let mut cells = std::mem::take(&mut self.cells);
                 let bytes = cells.iter().map(Datum::bytes).sum();
                 let rows = cells.chunks_mut(row.targets.len());
@@ -254,9 +264,11 @@ impl<H: Host> Machine<'_, '_, H> {
         let mut items = items.peekable();
         let found = Datum::Boolean(items.peek().is_some());
         self.variables.budget().hold(bytes)?;
+
         let flow = self
             .repeat(body, |machine| items.next().map_or(Ok(false), |it| assign(machine, it).map(|()| true)));
         self.variables.budget().release(bytes);
+
         let flow = flow?;
         self.variables.set(self.program.found, found)?;
         Ok(flow)
@@ -276,6 +288,7 @@ impl<H: Host> Machine<'_, '_, H> {
                 outer => return Ok(outer),
             }
         }
+
         Ok(Flow::Next)
     }
 
@@ -285,11 +298,13 @@ impl<H: Host> Machine<'_, '_, H> {
             _ => u64::MAX,
         };
         let count = self.execute(sql, rows_max)?;
+
         if let tollgate_sql::Statement::Write(write) = &sql.prepared.statement
             && write.verb() == Verb::Truncate
         {
             return Ok(self.variables.set(self.program.row_count, Datum::Integer(0))?);
         }
+
         self.set_row_count(count)?;
         match (destination, count) {
             (Destination::Discard, _) => Ok(()),
@@ -347,6 +362,7 @@ impl<H: Host> Machine<'_, '_, H> {
             }
             Source::Query(_) => self.cells.pop().unwrap_or_default(),
         };
+
         self.cast(&value.casts, &mut datum).map(|()| datum)
     }
 
@@ -397,16 +413,19 @@ impl<H: Host> Machine<'_, '_, H> {
         let Datum::Integer(index) = self.value(index)? else {
             return fail("22004", "the array subscript in an assignment cannot be null");
         };
+
         let mut element = self.value(value)?;
         self.convert(array, &mut element)?;
         let mut elements = self.variables.get(array.slot).elements().to_vec();
         if index < 1 || elements.is_empty() && index > 1 {
             return fail("0A000", format!("an array cannot start at subscript {index}; start at 1"));
         }
+
         let length = elements.len().max(index as usize);
         check_array(length * size_of::<Datum>())?;
         elements.resize(length, Datum::Null);
         elements[index as usize - 1] = element;
+
         let datum = Datum::Array(elements.into());
         check_array(datum.bytes())?;
         Ok(self.variables.set(array.slot, datum)?)
@@ -430,6 +449,7 @@ impl<H: Host> Machine<'_, '_, H> {
             }
             formatted.truncate(formatted.floor_char_boundary(TEXT_BYTES_MAX));
         }
+
         let mut option = |position: usize| match raise.options[position].as_ref().map(|it| self.text(it)) {
             Some(Ok(None)) => fail("22004", "an option of RAISE cannot be null"),
             text => text.unwrap_or(Ok(None)),
@@ -447,16 +467,19 @@ impl<H: Host> Machine<'_, '_, H> {
         let Some(sqlstate) = conditions::sqlstate(condition) else {
             return fail("42704", format!("unknown condition {condition}; use a five-character SQLSTATE"));
         };
+
         let message =
             message.as_deref().unwrap_or(if raise.format.is_empty() { condition } else { &formatted });
         let context = Some(self.context(statement));
         let error =
             Diagnostic { detail, hint, context, ..Diagnostic::new(raise.severity, sqlstate, message) };
+
         match raise.severity {
             "ERROR" => return Err(Box::new(Exception { error, cause: Cause::Raised, notices: Vec::new() })),
             "DEBUG" | "LOG" => {}
             _ => self.host.notice(error),
         }
+
         Ok(())
     }
 }

@@ -113,6 +113,7 @@ fn write(tx: &mut Tx<'_>, DraftWrite { draft }: DraftWrite) -> Result<Option<i64
     if current.is_none() {
         make_space(tx)?;
     }
+
     let updated_at = tx.now_us().max(draft.revision + 1);
     tx.tollgate_drafts().upsert(TollgateDrafts {
         pack: &draft.pack,
@@ -123,6 +124,7 @@ fn write(tx: &mut Tx<'_>, DraftWrite { draft }: DraftWrite) -> Result<Option<i64
         ruleset: draft.ruleset,
         changes: &draft.changes,
     })?;
+
     Ok(Some(updated_at))
 }
 
@@ -132,10 +134,12 @@ fn make_space(tx: &mut Tx<'_>) -> Result<(), Abort> {
     if drafts.len() < DRAFTS_MAX {
         return Ok(());
     }
+
     let packs = &tx.store().catalog().packs;
     let Some(orphan) = drafts.iter().find(|draft| packs.iter().all(|pack| pack.name != draft.pack)) else {
         return Err(Abort::user(format!("the limit of {DRAFTS_MAX} drafts is reached; discard one first")));
     };
+
     tx.tollgate_drafts().delete(&orphan.pack, &orphan.name)?;
     Ok(())
 }

@@ -146,6 +146,7 @@ pub fn run_interruptibly(
         registry.catalog(),
         CompiledCatalog::from(registry.catalog().clone()),
     );
+
     for (file, text) in pack.files.iter().filter(|(name, _)| name.ends_with(TEST_SUFFIX)) {
         let file_error = |reason: String| CasesError { file: file.clone(), reason };
         let CaseFile { cases } =
@@ -157,10 +158,12 @@ pub fn run_interruptibly(
                 file_error(format!("{policy_file} does not define a policy that accepts events"))
             })?;
             let failure = run_case(registry.bind(data.clone()), &policy, &case, step).err();
+
             step().map_err(file_error)?;
             outcomes.push(CaseOutcome { file: file.clone(), name: case.name, failure });
         }
     }
+
     Ok(outcomes)
 }
 
@@ -177,6 +180,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
     let first = case.events.first().ok_or("the test case has no events")?;
     database.now_us =
         timestamp::parse_iso8601(&first.at).map_or(database.now_us, |first_us| first_us - 1_000_000);
+
     for (list, entries) in &case.lists {
         let key = TokenKey::for_test_cases();
         let policies = database.registry().policies();
@@ -185,12 +189,14 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
         let entries: Vec<String> = entries.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
         database.add_to_list(list, &entries).map_err(|error| error.to_string())?;
     }
+
     for (table, rows) in &case.rows {
         for row in rows {
             step()?;
             insert(&mut database, table, row)?;
         }
     }
+
     let mut latest_us = i64::MIN;
     let mut ids = BTreeSet::new();
     for (number, event) in case.events.iter().enumerate() {
@@ -201,6 +207,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
                 event.at
             )
         })?;
+
         let every_us = event.every.as_deref().map_or(Ok(0), duration::parse_signed_us);
         let every_us = every_us.map_err(|reason| format!("event {}: every: {reason}", number + 1))?;
         for time in 0..event.times.get() {
@@ -210,12 +217,14 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
             let location = format!("event {}{location}", number + 1);
             let at_us = i64::from(time).checked_mul(every_us).and_then(|offset| offset.checked_add(at_us));
             let at_us = at_us.ok_or_else(|| format!("{location}: the time is out of range"))?;
+
             if at_us < latest_us && !policy.event.is_time_given {
                 return Err(format!(
                     "{location}: events must be in time order because this policy does not accept an event \
                      time"
                 ));
             }
+
             latest_us = latest_us.max(at_us);
             fire_timers(&mut database, policy, at_us, step)
                 .map_err(|error| format!("{location}: {error}"))?;
@@ -223,6 +232,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
                 prepare(&mut database, policy, event, at_us, step)
                     .map_err(|error| format!("{location}: {error}"))?;
             }
+
             database.now_us = at_us;
             let response = submit_event(&mut database, policy, event, &mut ids)
                 .map_err(|error| format!("{location}: {error}"))?;
@@ -231,12 +241,14 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
                     let hint = did_you_mean(member, response.keys().map(String::as_str));
                     return Err(format!("{location}: the response has no field {member}{hint}"));
                 };
+
                 if !matches_expected(actual, expected) {
                     return Err(format!("{location}: {member} is {actual}, expected {expected}"));
                 }
             }
         }
     }
+
     Ok(())
 }
 
@@ -258,6 +270,7 @@ fn prepare(
             return Err(Abort::user(format!("cannot label event {id}: the ID is unknown or ambiguous")));
         }
     }
+
     for name in &event.run {
         let policy = PolicyName { pack: policy.id.pack.clone(), policy: name.clone() };
         let keys = entity_keys(
@@ -265,6 +278,7 @@ fn prepare(
             &database.read_snapshots(),
             &mut || (),
         )?;
+
         step().map_err(Abort::user)?;
         for keys in keys.chunks(SCHEDULE_BATCH) {
             step().map_err(Abort::user)?;
@@ -273,6 +287,7 @@ fn prepare(
             database.call_system(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
         }
     }
+
     if let Some(expected) = event.alerts {
         let rows = |stream| database.table(&database.catalog().table(stream).name).rows.len();
         let pack_policies = database.registry().policies().of_pack(&policy.id.pack);
@@ -283,6 +298,7 @@ fn prepare(
             return Err(Abort::user(format!("expected {expected} alerts, found {alerts}")));
         }
     }
+
     Ok(())
 }
 
@@ -291,11 +307,13 @@ fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64, step: Step<
     if !policy.has_follow_ups() {
         return Ok(());
     }
+
     loop {
         let fired = database.call_system(&TimersFire::default())?;
         if let Some(failure) = fired.failures.first() {
             return Err(Abort::user(failure));
         }
+
         let Some(due_us) = fired.next_us.filter(|due_us| *due_us <= at_us) else { return Ok(()) };
         database.now_us = due_us;
         step().map_err(Abort::user)?;
@@ -308,11 +326,13 @@ fn insert(database: &mut Database, table: &str, row: &BTreeMap<String, Json>) ->
     let id = catalog.find(table).ok_or_else(|| format!("unknown table {table}"))?;
     let procedure = format!("{table}.insert");
     database.registry().find(&procedure).ok_or_else(|| format!("cannot insert rows into {table}"))?;
+
     let columns = catalog.table(id).visible();
     let is_column = |name: &String| columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     if let Some(unknown) = row.keys().find(|name| !is_column(name)) {
         return Err(format!("{table} has no column {unknown}"));
     }
+
     let mut values = Vec::with_capacity(columns.len());
     for column in columns {
         let given = row.iter().find(|(name, _)| column.name.eq_ignore_ascii_case(name));
@@ -322,6 +342,7 @@ fn insert(database: &mut Database, table: &str, row: &BTreeMap<String, Json>) ->
             None => default_value(column, database.now_us),
         });
     }
+
     database.call(&procedure, values).map(drop).map_err(|error| error.to_string())
 }
 
@@ -353,12 +374,14 @@ fn submit_event(
     let body = body.to_string();
     let event = &policy.event;
     let mut parameters = Vec::new();
+
     // A misspelled field fails the case, which could otherwise pass without exercising the rules.
     if let Err(error) | Ok(Some(error)) =
         json_event::read(body.as_bytes(), inputs, event.fields(), event.unknown_fields, &mut parameters)
     {
         return Err(error.to_string());
     }
+
     let parameters =
         prepare::parameters(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), &parameters)
             .map_err(|error| error.to_string())?;
@@ -366,6 +389,7 @@ fn submit_event(
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
     let mut parameters =
         Vec::from_iter(parameters.map(|value| value.expect("the parameters were just encoded")));
+
     // The database clock is strictly increasing, so it cannot supply the time of a simultaneous or late
     // event. Such an event gets an explicit time parameter. A retry does not, because it keeps the time of
     // the original call.
@@ -377,10 +401,12 @@ fn submit_event(
     {
         *time = Value::Timestamp(explicit_time_us);
     }
+
     if !features.is_empty() {
         let dry_run = database.peek(&policy.trigger.dry_run_procedure(), parameters.clone());
         check_features(&dry_run.map_err(|error| error.to_string())?.tables[0].rows[0], features)?;
     }
+
     let Answer { tables } =
         database.call_prepared(&policy.trigger.procedure, parameters).map_err(|error| error.to_string())?;
     let mut json = Vec::new();
@@ -398,6 +424,7 @@ fn check_features(row: &[Value], expected: &serde_json::Map<String, Json>) -> Re
             let hint = did_you_mean(name, all.keys().map(String::as_str));
             return Err(format!("the policy has no feature or model {name}{hint}"));
         };
+
         let matches = match actual.as_f64().zip(expected.as_f64()) {
             Some((found, wanted)) if expected.is_f64() => {
                 (found - wanted).abs() <= FEATURE_TOLERANCE * wanted.abs().max(1.0)
@@ -409,5 +436,6 @@ fn check_features(row: &[Value], expected: &serde_json::Map<String, Json>) -> Re
             return Err(format!("feature {name} is {actual}, expected {expected}"));
         }
     }
+
     Ok(())
 }

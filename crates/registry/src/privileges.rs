@@ -35,6 +35,7 @@ pub enum Permission {
 impl Permission {
     pub const ALL: [Permission; 16] = {
         use Permission::*;
+
         [
             Admin,
             AllProc,
@@ -58,6 +59,7 @@ impl Permission {
     /// Returns the bit mask of this permission and all permissions that it implies.
     fn bits(self) -> u16 {
         use Permission::*;
+
         let included: &[Permission] = match self {
             Admin => return u16::MAX,
             Sql => &[SqlRead, DefaultProc],
@@ -69,6 +71,7 @@ impl Permission {
             Rules => &[Decisions, Personal],
             _ => &[],
         };
+
         included.iter().fold(1 << self as u16, |bits, other| bits | other.bits())
     }
 }
@@ -172,6 +175,7 @@ impl Privileges {
                 Grant::Write(name) => privileges.writable.push(name),
             }
         }
+
         privileges
     }
 
@@ -196,6 +200,7 @@ impl Privileges {
         };
         let topic_clauses = catalog.topics.iter().map(|topic| &topic.allow);
         let mut clauses = topic_clauses.chain(catalog.procedures.iter().map(|procedure| &procedure.allow));
+
         self.has(Permission::Admin)
             || other.permissions & !self.permissions == 0
                 && has_all(&self.procedures, &other.procedures)
@@ -211,10 +216,12 @@ impl Privileges {
         if slot.load(Ordering::Relaxed) == procedure.serial {
             return true;
         }
+
         let is_granted = self.is_granted(catalog, procedure);
         if is_granted {
             slot.store(procedure.serial, Ordering::Relaxed);
         }
+
         is_granted
     }
 

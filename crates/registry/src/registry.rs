@@ -230,6 +230,7 @@ impl Registry {
         let catalog = Arc::new(builtin::catalog());
         let mut registry = Registry::empty(catalog);
         registry.begin_schema(0);
+
         let system_procedures = loaders::procedures()
             .into_iter()
             .chain(builtin::procedures())
@@ -237,10 +238,12 @@ impl Registry {
             .chain(crate::stored_tests::procedures())
             .chain(crate::stored_models::procedures())
             .chain(tollgate_rules::system_procedures());
+
         let system_procedures = system_procedures.map(Procedure::bounded);
         for procedure in system_procedures.chain(tasks::procedures(&registry.tasks)) {
             registry.add(procedure, Origin::Schema(0)).expect("system procedure names are unique");
         }
+
         registry
     }
 
@@ -312,30 +315,36 @@ impl Registry {
         let warnings = source
             .extend(&mut catalog)
             .map_err(|(file, error)| RegistryError::Ddl { schema: file.to_string(), error })?;
+
         self.warnings.extend(warnings.iter().map(|(file, warning)| format!("schema {file}, {warning}")));
         if let Some(reason) =
             tollgate_procedures::sql::constraints::broken_by_change(&self.declared, &catalog)
         {
             return Err(RegistryError::Constraint { schema: name.to_string(), reason: reason.message });
         }
+
         let mut tables = catalog.tables[usize::from(first)..].iter();
         if let Some(table) = tables.find(|table| table.is_internal()) {
             return Err(RegistryError::Reserved { schema: name.to_string(), table: table.name.clone() });
         }
+
         self.declared = Arc::new(catalog);
         self.catalog = self.declared.clone();
         self.begin_schema(first);
         if !source.row_statements().is_empty() {
             self.schemas.last_mut().expect("a schema was just added").source = Some(Arc::new(source));
         }
+
         for procedure in procedures {
             self.add(procedure, Origin::Schema(self.schemas.len() - 1))?;
         }
+
         for table in first..self.catalog.tables.len() as TableId {
             for procedure in defaults::for_table(&self.catalog, table) {
                 self.add(procedure.bounded(), Origin::Table)?;
             }
         }
+
         for pack in &self.catalog.clone().packs[packs..] {
             let compiled_pack = tollgate_rules::procedures(&self.catalog, pack)
                 .map_err(|found| PackError::Invalid { pack: pack.name.clone(), found })?;
@@ -343,6 +352,7 @@ impl Registry {
                 self.check_new(procedure)?;
                 self.push(procedure.clone(), Origin::Pack, policy.clone());
             }
+
             for (name, policy) in compiled_pack.custom_procedure_policies() {
                 if let Some(id) = self.find(&name) {
                     self.procedures[usize::from(id)].evaluated_policy = Some(policy.clone());
@@ -350,10 +360,12 @@ impl Registry {
                 self.evaluated_policies.insert(name, policy);
             }
         }
+
         // This schema may add tables that the SQL procedures of an earlier schema need.
         for procedure in self.plan_sql(|registry, name| registry.find(name).is_some()) {
             self.push(procedure, Origin::Sql, None);
         }
+
         Ok(self)
     }
 
@@ -371,6 +383,7 @@ impl Registry {
         if registry.schemas.last_mut().and_then(|schema| schema.source.take()).is_some() {
             registry.warnings.push(format!("pack {}: {}", pack.name, pack_schema::NO_ROWS));
         }
+
         registry.schema(&pack.name, &pack_schema::ddl_of_rules(pack), [])
     }
 
@@ -385,6 +398,7 @@ impl Registry {
             }
             sources.extend(source.as_deref().filter(|_| is_new));
         }
+
         sources
     }
 
@@ -399,6 +413,7 @@ impl Registry {
         if self.folded.contains_key(&procedure.name.to_ascii_lowercase()) {
             return Err(RegistryError::DuplicateProcedure(procedure.name.clone()));
         }
+
         if let Some(table) = procedure.reads_tables.iter().find(|table| self.catalog.find(table).is_none()) {
             let procedure = procedure.name.clone();
             let table = table.clone();
@@ -415,18 +430,21 @@ impl Registry {
             self.folded.insert(procedure.name.to_ascii_lowercase(), id);
             self.exact.insert(procedure.name.clone(), id);
         }
+
         let tables = match origin {
             Origin::Schema(schema) => self.tables_of(schema),
             // Decisions are stored in system tables.
             Origin::Pack | Origin::Sql => self.tables_of(0),
             Origin::Table | Origin::Retired => Vec::new(),
         };
+
         let reads_tables = procedure.reads_tables.iter().filter_map(|table| self.catalog.find(table));
         let reads_tables = reads_tables.collect();
         let evaluated_policy = self.evaluated_policies.get(&procedure.name).cloned();
         let tables = tables.into();
         let token_columns = self.token_columns.clone().filter(|_| origin != Origin::Pack);
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
+
         self.procedures.push(RegisteredProcedure {
             id,
             procedure,
@@ -490,6 +508,7 @@ impl Registry {
         next.tasks = self.tasks.clone();
         next.warnings = self.warnings.clone();
         next.lacks_compiled_schemas = self.lacks_compiled_schemas;
+
         next
     }
 
@@ -506,11 +525,13 @@ impl Registry {
                 self.find(name).is_some_and(|id| matches!(self.get(id).origin, Origin::Schema(_)));
             is_compiled || derived.keys().any(|existing| existing.eq_ignore_ascii_case(name))
         });
+
         derived.extend(
             sql_procedures
                 .into_iter()
                 .map(|procedure| (procedure.name.clone(), (procedure, Origin::Sql, None))),
         );
+
         for registered in &self.procedures {
             let existing = &registered.procedure;
             let is_compatible = |(updated, _, policy): &Derived| {
@@ -519,6 +540,7 @@ impl Registry {
                     updated.parameters.strip_prefix(&existing.parameters[..]),
                     updated.routed_parameters().strip_prefix(existing.routed_parameters()),
                 ];
+
                 // The token columns must match. Otherwise, an event that was parsed before a column became
                 // tokenized would be stored in plaintext as a dead letter.
                 let tokens = |policy: &Option<Arc<Policy>>| policy.as_ref().map(|it| it.event.tokens.clone());
@@ -526,6 +548,7 @@ impl Registry {
                     && tokens(policy) == tokens(&registered.policy)
                     && added.iter().all(|added| added.is_some_and(|it| it.iter().all(|new| new.omittable)))
             };
+
             match registered.origin {
                 Origin::Schema(_) => next.push(existing.clone(), registered.origin, None),
                 Origin::Table | Origin::Pack | Origin::Sql
@@ -542,9 +565,11 @@ impl Registry {
                 Origin::Retired => next.push(existing.clone(), Origin::Retired, None),
             }
         }
+
         for (procedure, origin, policy) in derived.into_values() {
             next.push(procedure, origin, policy);
         }
+
         next
     }
 
@@ -611,6 +636,7 @@ impl Registry {
         {
             return Err(RegistryError::TooManyProcedures);
         }
+
         for (schema, Schema { tables, .. }) in self.schemas.iter().enumerate() {
             let written_for = |registered: &&RegisteredProcedure| registered.origin == Origin::Schema(schema);
             let procedures = self.procedures.iter().filter(written_for);
@@ -619,6 +645,7 @@ impl Registry {
             if procedures.is_empty() {
                 continue;
             }
+
             for table in tables {
                 let declared = self.declared.find(table).map(|id| self.declared.table(id));
                 let declared = declared.expect("a schema's tables are declared");
@@ -630,6 +657,7 @@ impl Registry {
                 }
             }
         }
+
         self.check_packs(catalog)
     }
 
@@ -644,6 +672,7 @@ impl Registry {
                 let existing = self.find(name).map(|id| self.get(id).origin);
                 let is_taken = existing.is_some_and(|origin| origin != Origin::Pack);
                 let duplicate = names.iter().find(|(existing, _)| existing.eq_ignore_ascii_case(name));
+
                 if is_taken || duplicate.is_some() {
                     let error = RegistryError::DuplicateProcedure(name.to_string());
                     let Some(policy) = policy else { return Err(error) };
@@ -656,9 +685,11 @@ impl Registry {
                     );
                     return Err(Conflict { subject: name, message }.error(pack, policy).into());
                 }
+
                 names.push((name, &pack.name));
             }
         }
+
         Ok(())
     }
 
@@ -685,6 +716,7 @@ impl Registry {
         let has_name = |declared: &&ProcedureDecl| declared.name.eq_ignore_ascii_case(name);
         let declared = self.catalog.procedures.iter().find(has_name).filter(|_| self.find(name).is_none())?;
         let name = &declared.name;
+
         Some(match (&declared.sql, &declared.class) {
             (Some(_), _) => format!("procedure {name} has invalid SQL: {}", self.sql_errors.get(name)?),
             (None, Some(class)) => format!(

@@ -102,6 +102,7 @@ impl SchemaChange {
         let warnings = ddl::change(&mut after, text)?;
         pack_schema::drop_unused_topics(registry.catalog(), &mut after);
         topic_owners::release(&mut after, &ddl::dropped_topics(registry.catalog(), text));
+
         let change = SchemaChange::new(registry, registry.catalog().clone(), after, None, now_us)?;
         conflicts::check_change(&change.before, &change.after)?;
         Ok((change, warnings))
@@ -124,6 +125,7 @@ impl SchemaChange {
                 SchemaChange::by_pack_over(registry, pack, &known.unwrap_or_default(), now_us)?
             }
         };
+
         conflicts::check_mistakes(&change.after, |other| other.name == pack.name)?;
         Ok((change, warnings))
     }
@@ -199,6 +201,7 @@ impl SchemaChange {
         let mut after = ddl::declare(before, &declared, known)?;
         let topics = TopicTransfer::apply(before, &declared, &mut after, |_| false);
         let change = SchemaChange::new(registry, before.clone(), after, None, now_us)?;
+
         conflicts::check_name_conflicts(before, pack)?;
         topics.check(&change.after)?;
         conflicts::check_change(before, &change.after)?;
@@ -217,11 +220,13 @@ impl SchemaChange {
         if let Some(error) = constraints::broken_by_change(&before, &after) {
             return Err(RegistryError::Sql(error).into());
         }
+
         if declared.is_none() {
             check_row_cost(&before, &after)
                 .map_err(|error| SchemaChangeError::Declaration(error.to_string()))?;
             registry.check_sql(&before, &after)?;
         }
+
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
         path_conflicts::check(&before, &after)?;
         let rules = NewRules::new(&before, &after);
@@ -230,11 +235,13 @@ impl SchemaChange {
             let message = format!("{message}; the limit is {}", ddl::DDL_BYTES_MAX);
             return Err(DdlError::at(ddl::Position { line: 1, column: 1 }, message).into());
         }
+
         let next = NextCatalog::from(&*after);
         // The WAL stores the catalog as DDL. If that DDL could not be parsed, no node could start.
         ddl::parse(next.ddl()).map_err(|error| {
             SchemaChangeError::Declaration(format!("cannot parse the resulting schema: {}", error.message))
         })?;
+
         let (prepared, emptied_logs, retained_packs) = Default::default();
         Ok(SchemaChange {
             before,
@@ -324,6 +331,7 @@ fn check_tasks_and_roles(
         let read = role.permissions.iter().try_for_each(|permission| permission.parse::<Grant>().map(drop));
         read.map_err(|reason| format!("role {}: {reason}", role.name))?;
     }
+
     // It must remain possible to disable a task whose procedure was dropped.
     let is_new = |task: &&TaskDef| task.is_enabled && !before.tasks.contains(task);
     let mut next = None;
@@ -343,6 +351,7 @@ fn check_tasks_and_roles(
         };
         return Err(format!("task {name}: {reason}"));
     }
+
     Ok(())
 }
 
@@ -354,6 +363,7 @@ impl Task for SchemaChange {
         {
             return Err(Abort::Row("the schema was changed concurrently; try again".to_string()));
         }
+
         for (partition, store) in stores.iter_mut().enumerate() {
             let changed = match self.prepared.get(partition) {
                 Some(prepared) => {
@@ -361,6 +371,7 @@ impl Task for SchemaChange {
                 }
                 None => store.change_catalog(self.next.clone(), self.now_us),
             };
+
             changed
                 .map_err(|error| Abort::SchemaChange(constraints::existing_rows_error(error, &self.after)))?;
             if let Some(declared) = &self.declared {
@@ -370,10 +381,12 @@ impl Task for SchemaChange {
                 self.rules.persist(store, self.now_us)?;
                 stored_models::record_change(store, &self.before, self.now_us)?;
             }
+
             self.emptied_logs
                 .iter()
                 .try_for_each(|topic| logs::discard_topic_records(store, *topic, self.now_us))?;
         }
+
         lists::deploy(stores, &self.rules.lists, self.now_us)?;
         backfill::schedule(stores, &self.before)?;
         Ok(vec![0])
@@ -398,6 +411,7 @@ impl Task for PreparationStep {
         let [store] = stores else {
             return Err(Abort::Internal("a preparation step must run on a single partition".to_string()));
         };
+
         let mut preparation = lock(&self.preparation);
         match self.step {
             Step::TrackWrites => Ok(vec![preparation.start_tracking(store).into()]),
@@ -427,6 +441,7 @@ impl NewRules {
         if new.is_empty() {
             return NewRules::default();
         }
+
         let deployments: Vec<_> =
             new.iter().map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
         let rulesets = deployments.iter().map(|entry| (entry.pack.clone(), Ruleset(entry.ruleset))).collect();
@@ -438,6 +453,7 @@ impl NewRules {
         for deployment in &self.deployments {
             deployments::record(store, deployment, now_us)?;
         }
+
         for (pack, ruleset) in &self.rulesets {
             let table = store.catalog().find(RULESETS).expect("system tables always exist");
             let row = [
@@ -450,6 +466,7 @@ impl NewRules {
                 dynamic::insert(store, table, &row, now_us)?;
             }
         }
+
         Ok(())
     }
 }
@@ -475,6 +492,7 @@ fn stored_declarations(store: &Store) -> Declarations {
         Ok([Value::Varchar(name), Value::Varchar(text)]) => Some((name, text)),
         _ => None,
     });
+
     texts.collect()
 }
 
@@ -483,10 +501,12 @@ fn store_declarations(store: &mut Store, declared: &Declarations, now_us: i64) -
     for name in stored_declarations(store).into_keys().filter(|name| !declared.contains_key(name)) {
         dynamic::delete(store, table, &[Value::Varchar(name)])?;
     }
+
     for (name, text) in declared {
         let row = [Value::Varchar(name.clone()), Value::Varchar(text.clone())];
         dynamic::upsert(store, table, &row, &[], now_us)?;
     }
+
     Ok(())
 }
 
@@ -509,6 +529,7 @@ mod tests {
             let [a, b] = stores;
             change.run(&mut [a, b]).expect("the change succeeds");
         }
+
         assert_eq!(stores[0].catalog(), stores[1].catalog());
         assert!(plan(&stores[0]).is_none());
         registry.bind(stores[0].catalog().clone())
@@ -519,13 +540,16 @@ mod tests {
         let mut stores = [(), ()].map(|()| Store::new(Arc::default()));
         let running = start(&mut stores, DDL);
         assert_eq!(stores[0].catalog(), running.declared(), "a new database has the declared catalog");
+
         let text = "DROP TABLE u; ALTER TABLE t ADD COLUMN n INTEGER; CREATE TABLE v (x INTEGER)";
         let (mut change, _) = SchemaChange::by_ddl(&running, text, 2).expect("valid change");
         let [a, b] = &mut stores;
         change.run(&mut [a, b]).expect("the change succeeds");
+
         let altered = stores[0].catalog().clone();
         start(&mut stores, DDL);
         assert_eq!(*stores[0].catalog(), altered);
+
         let registry = start(&mut stores, &format!("CREATE TABLE w (a FLOAT); {DDL}"));
         assert!(registry.find("W.insert").is_some() && registry.find("V.insert").is_some());
         assert!(registry.find("U.insert").is_none());
@@ -538,6 +562,7 @@ mod tests {
                 USING TTL {days} DAYS ON COLUMN at;
              PARTITION TABLE e ON COLUMN k; CREATE INDEX e_of_k ON e (k, at); CREATE INDEX e_at ON e (at);"
         );
+
         let policy = format!(
             "policy = '{topic}'\nevent = {{ table = 'e', time = 'at' }}\nentities = {{ k = 'k' }}
              otherwise = {{ action = 'PASS' }}\nkafka = {{ topic = '{topic}' }}"
@@ -549,10 +574,12 @@ mod tests {
     #[test]
     fn pack_files_do_not_override_later_deployments() {
         const DEPLOYED_US: i64 = 200;
+
         let [first, from_files, deployed] =
             [version("a", 30, "first"), version("b", 10, "of_files"), version("c", 60, "deployed")];
         let next_files = version("d", 10, "of_files");
         let with = |pack| Registry::new().pack(pack).expect("valid pack");
+
         for (configured_us, active, topic, days, columns) in [
             (DEPLOYED_US - 1, &deployed, "deployed", 400, "CAB"),
             (DEPLOYED_US + 1, &from_files, "of_files", 10, "BCA"),
@@ -605,6 +632,7 @@ mod tests {
             );
             let files =
                 [("schema.sql", schema), ("check.toml", policy)].map(|(n, text)| (n.to_string(), text));
+
             PackDef { name: name.to_string(), files: files.to_vec() }
         };
         let registry = |packs: &[PackDef]| {
@@ -643,6 +671,7 @@ mod tests {
         let mut first = plan("DROP TABLE u");
         let mut second = plan("CREATE TABLE v (x INTEGER)");
         let [a, b] = &mut stores;
+
         first.run(&mut [a, b]).expect("the change succeeds");
         let error = second.run(&mut [a, b]).expect_err("the plan is stale").to_string();
         assert!(error.contains("changed concurrently"), "{error}");

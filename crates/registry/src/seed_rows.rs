@@ -38,6 +38,7 @@ pub fn write(
     if sources.is_empty() {
         return Ok(Vec::new());
     }
+
     let registry = &registry.bind(after.clone());
     let mut writer = Writer { registry, stores, ring, now_us, skipped: BTreeSet::new() };
     for source in sources {
@@ -52,6 +53,7 @@ pub fn write(
             })?;
         }
     }
+
     Ok(writer.skipped.into_iter().collect())
 }
 
@@ -76,8 +78,10 @@ impl Writer<'_, '_> {
             .expect("the declaration contains SQL")?;
             return self.call(&procedure, None, &[]);
         }
+
         let (name, values) =
             ddl::parse_call(statement.rest()).map_err(|error| Abort::Row(error.to_string()))?;
+
         // A policy's parameters may need tokenization, which only the API layer performs.
         let is_plain = |found: &&RegisteredProcedure| !found.procedure.internal && found.policy.is_none();
         let found = registry.find(name).map(|id| registry.get(id));
@@ -95,6 +99,7 @@ impl Writer<'_, '_> {
                 self.skipped.insert(format!("skipped EXEC {name}: {reason}"));
             }
         }
+
         Ok(())
     }
 
@@ -109,6 +114,7 @@ impl Writer<'_, '_> {
         let mut writer = ParamWriter::new(&mut parameters);
         values.iter().for_each(|value| _ = writer.put_value(value));
         writer.finish();
+
         let tables = registered.map_or(&[][..], |registered| &registered.tables);
         let now_us = self.now_us;
         let seed = self.now_us as u64;
@@ -120,6 +126,7 @@ impl Writer<'_, '_> {
                 return code(&mut tx, &parameters, &mut Results::new(&mut response));
             }
         };
+
         let partitions = match procedure.kind {
             Kind::Single { parameter } => {
                 let key =
@@ -129,22 +136,27 @@ impl Writer<'_, '_> {
                 })?;
                 let partition = partition_of(self.ring, procedure.parameters[parameter].column_type, &key);
                 let partition = usize::from(partition.map_err(|error| Abort::Row(error.to_string()))?);
+
                 partition..partition + 1
             }
             Kind::Directed => 0..self.stores.len(),
             Kind::Anywhere | Kind::Multi => 0..1,
         };
+
         for (partition, store) in partitions.clone().zip(&mut self.stores[partitions]) {
             // Prevent the procedure from writing to a single copy of a replicated table.
             let scope = store.narrow_guard();
             let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
             let mut tx = tx.with_policy(registered.and_then(|registered| registered.rule_evaluator()));
             let outcome = code(&mut tx, &parameters, &mut Results::new(&mut response));
+
             for scope in scope {
                 store.guard(scope);
             }
+
             outcome?;
         }
+
         Ok(())
     }
 }

@@ -140,6 +140,7 @@ impl StoredModel {
             was_deployed: self.was_deployed.into(),
             used_at: self.used_us,
         })?;
+
         Ok(self)
     }
 
@@ -204,12 +205,14 @@ fn begin(tx: &mut Tx<'_>, call: ModelBegin) -> Result<StoredModel, Abort> {
     if !(1..=BYTES_MAX as u64).contains(&bytes) {
         return Err(Abort::user(format!("invalid model size {bytes}: the range is 1 to {BYTES_MAX} bytes")));
     }
+
     match find(tx, &sha256) {
         // Do not invalidate a verification that is in progress.
         Some(known) if known.missing_bytes() == 0 && !known.is_verified => return Ok(known),
         Some(known) => return known.save_as_used(tx),
         None => {}
     }
+
     let all = list(tx.store());
     let files = all.len() + 1;
     let total = all.iter().map(|model| model.bytes).sum::<u64>() + bytes;
@@ -220,6 +223,7 @@ fn begin(tx: &mut Tx<'_>, call: ModelBegin) -> Result<StoredModel, Abort> {
              `tollgate rules models --remove`"
         )));
     }
+
     StoredModel::new(sha256, bytes).save_as_used(tx)
 }
 
@@ -229,17 +233,20 @@ fn append(tx: &mut Tx<'_>, call: ModelAppend) -> Result<StoredModel, Abort> {
     if chunk < model.chunks {
         return Ok(model);
     }
+
     let next = model.chunks;
     let expected = CHUNK_BYTES.min(model.missing_bytes() as usize);
     if expected == 0 {
         return Err(Abort::user(format!("invalid chunk {chunk}: the model has only {next} chunks")));
     }
+
     if (chunk, content.len()) != (next, expected) {
         return Err(Abort::user(format!(
             "received chunk {chunk} with {} bytes, expected chunk {next} with {expected} bytes",
             content.len()
         )));
     }
+
     let row = TollgateModelChunks { sha256: &sha256, chunk: chunk.into(), content: &content };
     tx.tollgate_model_chunks().insert(row)?;
     StoredModel { chunks: next + 1, ..model }.save_as_used(tx)
@@ -263,10 +270,12 @@ fn shrink(tx: &mut Tx<'_>, ModelShrink { sha256, used_us }: ModelShrink) -> Resu
     if model.used_us != used_us {
         return Err(Abort::user(format!("model {sha256} was used during its removal; try again")));
     }
+
     let Some(last) = model.chunks.checked_sub(1) else {
         tx.tollgate_models().delete(&sha256)?;
         return Ok(false);
     };
+
     tx.tollgate_model_chunks().delete(&sha256, i64::from(last))?;
     StoredModel { chunks: last, is_verified: false, ..model }.save(tx).map(|_| true)
 }
@@ -288,13 +297,16 @@ fn retain(tx: &mut Tx<'_>, sha256: &str) -> Result<(), Abort> {
             for chunk in 0..partial.map_or(0, |partial| i64::from(partial.chunks)) {
                 tx.tollgate_model_chunks().delete(sha256, chunk)?;
             }
+
             for (chunk, content) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
                 tx.tollgate_model_chunks().insert(TollgateModelChunks { sha256, chunk, content })?;
             }
+
             let chunks = bytes.len().div_ceil(CHUNK_BYTES) as u32;
             StoredModel { chunks, is_verified: true, ..StoredModel::new(sha256.into(), bytes.len() as u64) }
         }
     };
+
     StoredModel { was_deployed: true, ..model }.save_as_used(tx).map(drop)
 }
 
@@ -308,6 +320,7 @@ pub(crate) fn record_change(store: &mut Store, before: &Catalog, now_us: i64) ->
         let references = catalog.packs.iter().flat_map(model_store::references);
         std::collections::BTreeSet::from_iter(references.map(|(_, hash)| hash))
     });
+
     old.symmetric_difference(&new)
         .try_for_each(|hash| retain(&mut SystemTables::new(&after).tx(store, now_us), hash))
 }

@@ -73,6 +73,7 @@ impl Database {
             store.enforce_constraints(tollgate_procedures::sql::constraints::compile);
             store
         };
+
         let mut stores: Vec<Store> = (0..PARTITIONS).map(store).collect();
         let declared = tollgate_rules::lists_of(&catalog);
         lists::deploy(&mut Vec::from_iter(&mut stores), &declared, INITIAL_TIME_US).expect("new lists");
@@ -80,6 +81,7 @@ impl Database {
             store.release_to(store.mark());
             store.take_effects();
         }
+
         Database {
             now_us: INITIAL_TIME_US,
             last_us: i64::MIN,
@@ -109,6 +111,7 @@ impl Database {
             let key = TokenKey::for_test_cases();
             parameters = prepare::parameters(&policy.event, &policy.trigger, Some(&key), &parameters)?;
         }
+
         self.route(procedure, parameters)
     }
 
@@ -130,6 +133,7 @@ impl Database {
             Kind::Multi => 0..self.stores.len(),
             Kind::Directed => panic!("{procedure} is a directed procedure; use `call_in`"),
         };
+
         self.run(id, &parameters, partitions)
     }
 
@@ -175,6 +179,7 @@ impl Database {
         let def = catalog.table(id);
         let stores = if catalog.is_replicated(id) { &self.stores[..1] } else { &self.stores[..] };
         let mut rows = Vec::new();
+
         for store in stores {
             if def.is_stream() {
                 let stored = store.stream_read(id, 0, usize::MAX);
@@ -183,6 +188,7 @@ impl Database {
                 rows.extend(store.scan(id).map(|row| (0, record::decode_row(def, row.row()))));
             }
         }
+
         if def.is_stream() {
             rows.sort_by_key(|(at_us, _)| *at_us);
         } else {
@@ -192,6 +198,7 @@ impl Database {
             };
             rows.sort_by(compare_rows);
         }
+
         let visible = def.visible();
         let columns = visible.iter().map(|column| column.name.clone()).collect();
         let rows = rows.into_iter().map(|(_, mut row)| {
@@ -215,6 +222,7 @@ impl Database {
             author: None,
             at_us: 0,
         };
+
         let put = entries.iter().map(entry).collect();
         self.call_system(&ListChange { list: list.to_string(), put, remove: Vec::new() }).map(drop)
     }
@@ -324,6 +332,7 @@ impl Database {
             Some(footprint) => footprint.partitions,
             None => partitions.clone().map(|partition| partition as u16).collect(),
         };
+
         loop {
             let held = self.last_held;
             let outcome = self.attempt(id, parameters, partitions.start as u16);
@@ -346,10 +355,12 @@ impl Database {
         let mut stores = Vec::from_iter(stores.map(|(_, store)| store));
         let marks: Vec<Savepoint> = stores.iter().map(|store| store.mark()).collect();
         let scope = if procedure.kind == Kind::Multi { Scope::All } else { Scope::One };
+
         for store in stores.iter_mut() {
             store.guard(scope);
             store.guard_tokens(registered.token_columns.as_ref());
         }
+
         let mut tables = Vec::new();
         let mut results = Results::new(&mut tables);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
@@ -366,6 +377,7 @@ impl Database {
                     code(&mut tx, parameters, &mut results)
                 }
             }?;
+
             deliver_copies(&mut stores).map_err(|error| match error {
                 DeliveryError::Missing(partitions) => restart_with(partitions.into_iter().collect()),
                 DeliveryError::Write(error) => Abort::from(error),
@@ -374,6 +386,7 @@ impl Database {
         if let Some(NeedsPartitions(more)) = outcome.as_ref().err().and_then(|panic| panic.downcast_ref()) {
             self.last_held = held.union(*more);
         }
+
         let violation = stores.iter_mut().filter_map(|store| store.unguard()).reduce(|first, _| first);
         let wrote = stores.iter().zip(&marks).any(|(store, mark)| store.mark() != *mark);
         let outcome = match outcome {
@@ -388,6 +401,7 @@ impl Database {
                 None => Ok(tables),
             },
         };
+
         for (store, mark) in stores.iter_mut().zip(marks) {
             if outcome.is_err() {
                 store.rollback_to(mark);
@@ -395,6 +409,7 @@ impl Database {
             store.release_to(store.mark());
             store.take_effects();
         }
+
         outcome
     }
 }
@@ -439,6 +454,7 @@ fn encode(parameters: impl ToParameters) -> Vec<u8> {
     for value in parameters.to_parameters() {
         writer.put_value(&value);
     }
+
     writer.finish();
     bytes
 }
@@ -461,6 +477,7 @@ impl Answer {
                 rows: reader.to_values().expect("valid result rows"),
             });
         }
+
         Answer { tables }
     }
 

@@ -58,16 +58,19 @@ impl Oracle {
         if !(1..=i32::from(STATIONS)).contains(&station) {
             return Err(format!("unknown station {station}"));
         }
+
         let station = station as i16;
         let at_us = at_ms * 1000;
         let Some(card) = self.cards.get(&card_id).cloned() else {
             self.record(card_id, at_us, station, 1, 0, 0);
             return Ok((0, "Card Invalid".into()));
         };
+
         if !card.enabled {
             self.record(card_id, at_us, station, 1, 0, 0);
             return Ok((0, "Card Disabled".into()));
         }
+
         if !card.unlimited && card.balance < FARE {
             self.record(card_id, at_us, station, 1, 0, 0);
             if card.notify != 0 {
@@ -75,19 +78,23 @@ impl Oracle {
             }
             return Ok((0, format!("Card has insufficient balance: {}", money(card.balance))));
         }
+
         if card.unlimited && card.expires_us.is_none_or(|e| e <= at_us) {
             self.record(card_id, at_us, station, 1, 0, 0);
             return Ok((0, "Card Expired".into()));
         }
+
         if self.is_fraud(card_id, at_us) {
             self.record(card_id, at_us, station, 1, 0, -1);
             self.fraud.push((format!("{card_id}_{at_ms}"), amount));
             return Ok((0, "Fraudulent transaction".into()));
         }
+
         let charged = if card.unlimited { 0 } else { FARE };
         self.cards.get_mut(&card_id).unwrap().balance -= charged;
         self.record(card_id, at_us, station, 1, charged, 1);
         self.rides.entry(card_id).or_default().push((at_us, station, false));
+
         Ok((
             1,
             match card.expires_us {
@@ -105,6 +112,7 @@ impl Oracle {
         let hour: Vec<_> =
             entries.iter().filter(|e| e.at_us > at_us - 3_600_000_000 && e.at_us <= at_us).collect();
         let mut stations: Vec<_> = hour.iter().map(|e| e.station).collect();
+
         stations.sort_unstable();
         stations.dedup();
         double || stations.len() >= 5 || hour.len() >= 10
@@ -114,9 +122,11 @@ impl Oracle {
         if !(1..=i32::from(STATIONS)).contains(&station) {
             return Err(format!("unknown station {station}"));
         }
+
         let station = station as i16;
         let at_us = at_ms * 1000;
         self.record(card_id, at_us, station, -1, 0, 1);
+
         let rides = self.rides.entry(card_id).or_default();
         let latest = (0..rides.len()).filter(|&i| rides[i].0 <= at_us).max_by_key(|&i| rides[i].0);
         if let Some(ride) = latest
@@ -125,6 +135,7 @@ impl Oracle {
             rides[ride].2 = true;
             self.trips.push((format!("{card_id}_{}", ride + 1), rides[ride].1, station));
         }
+
         Ok((1, String::new()))
     }
 
@@ -140,6 +151,7 @@ impl Oracle {
                 "Card recharged successfully".into()
             }
         };
+
         self.alerts.push((card_id, message));
         Ok((0, String::new()))
     }
@@ -178,11 +190,13 @@ impl SystemUnderTest {
         for value in parameters {
             writer.put_value(value);
         }
+
         writer.finish();
         let registered = self.registry.get(self.registry.find(name).unwrap());
         let Code::Single(code) = &registered.procedure.code else {
             panic!("expected a single-partition procedure")
         };
+
         let mut reply = Vec::new();
         self.now_us += 1;
         let mark = self.store.mark();
@@ -195,6 +209,7 @@ impl SystemUnderTest {
         if name == "RechargeCard" {
             return Ok((0, String::new()));
         }
+
         let rows = TableReader::new(&reply[4..]).and_then(|table| table.to_values()).unwrap();
         let [Value::TinyInt(accepted), Value::Varchar(message)] = &rows[0][..] else { panic!("{rows:?}") };
         Ok((*accepted, message.clone()))
@@ -207,6 +222,7 @@ impl SystemUnderTest {
             let rows = self.store.stream_read(id, 0, usize::MAX);
             return rows.map(|(_, _, row)| record::decode_row(def, row)).collect();
         }
+
         self.store.scan(id).map(|row| record::decode_row(def, row.row())).collect()
     }
 }
@@ -231,6 +247,7 @@ fn setup(oracle: &mut Oracle, system: &mut SystemUnderTest, rng: &mut SmallRng, 
             &[Value::SmallInt(id), name, Value::SmallInt(FARE as i16), Value::Integer(1)],
         );
     }
+
     for id in 1..=CARDS {
         let card = card(rng, start_us);
         system.insert(
@@ -256,6 +273,7 @@ fn pick_time(rng: &mut SmallRng, clock_ms: i64, recent: &[i64]) -> i64 {
     if recent.is_empty() || rng.random_bool(0.6) {
         return clock_ms;
     }
+
     let base = recent[rng.random_range(0..recent.len())];
     let offsets = [0, 999, 1000, 1001, -999, -1000, 3_599_999, 3_600_000, 3_600_001, -3_600_000, 60_000];
     base + offsets[rng.random_range(0..offsets.len())]
@@ -267,6 +285,7 @@ fn run(calls: u32, seed: u64) {
     let mut oracle = Oracle::default();
     let mut system = SystemUnderTest::new();
     setup(&mut oracle, &mut system, &mut rng, start_ms * 1000);
+
     let mut clock_ms = start_ms;
     let mut recent: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
     for n in 0..calls {
@@ -275,10 +294,12 @@ fn run(calls: u32, seed: u64) {
         let station = if rng.random_bool(0.01) { rng.random_range(-5..40) } else { rng.random_range(1..=17) };
         let times = recent.entry(card_id).or_default();
         let at_ms = pick_time(&mut rng, clock_ms, times);
+
         times.push(at_ms);
         if times.len() > 12 {
             times.remove(0);
         }
+
         let amount = rng.random_range(-1000..20_000);
         let tap = [
             Value::Integer(card_id),
@@ -287,6 +308,7 @@ fn run(calls: u32, seed: u64) {
             Value::Integer(1),
             Value::Integer(amount),
         ];
+
         let (expected, got) = match rng.random_range(0..10) {
             0..6 => {
                 (oracle.validate_entry(card_id, at_ms, station, amount), system.call("ValidateEntry", &tap))
@@ -302,6 +324,7 @@ fn run(calls: u32, seed: u64) {
         };
         assert_eq!(got, expected, "seed {seed}, call {n}: card {card_id}, {at_ms} ms, station {station}");
     }
+
     compare_rows(&oracle, &system);
 }
 
@@ -311,6 +334,7 @@ fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
         let Value::Integer(id) = id else { panic!("expected an integer ID") };
         assert_eq!(balance, Value::Integer(oracle.cards[&id].balance), "card {id}");
     }
+
     let mut events: BTreeMap<i32, Vec<Event>> = BTreeMap::new();
     for row in system.rows("card_events") {
         let [
@@ -327,6 +351,7 @@ fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
         };
         events.entry(card).or_default().push(Event { at_us, station, code, amount, accept });
     }
+
     let sorted = |events: &BTreeMap<i32, Vec<Event>>| {
         let mut all = events.clone();
         for list in all.values_mut() {
@@ -335,17 +360,20 @@ fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
         all
     };
     assert_eq!(sorted(&events), sorted(&oracle.events));
+
     let text = |v: &Value| if let Value::Varchar(s) = v { s.clone() } else { panic!("expected a string") };
     let fraud: Vec<_> = system.rows("fraud").iter().map(|r| (text(&r[0]), r[5].clone())).collect();
     let expected: Vec<_> =
         oracle.fraud.iter().map(|(id, amount)| (id.clone(), Value::Integer(*amount))).collect();
     assert_eq!(fraud, expected);
+
     let trips: Vec<_> =
         system.rows("trips").iter().map(|r| (text(&r[0]), r[2].clone(), r[4].clone())).collect();
     let station = |s: i16| Value::Integer(i32::from(s));
     let expected: Vec<_> =
         oracle.trips.iter().map(|(id, a, b)| (id.clone(), station(*a), station(*b))).collect();
     assert_eq!(trips, expected);
+
     let alerts: Vec<_> =
         system.rows("card_alert_export").iter().map(|r| (r[0].clone(), text(&r[7]))).collect();
     let expected: Vec<_> = oracle.alerts.iter().map(|(id, m)| (Value::Integer(*id), m.clone())).collect();

@@ -63,6 +63,7 @@ pub fn file_bytes(file: &str, text: &str) -> Result<Vec<u8>, ModelError> {
     if !is_binary(file) {
         return Ok(text.into());
     }
+
     // The `base64` command wraps its output, so ignore whitespace.
     let encoded: String = text.split_ascii_whitespace().collect();
     STANDARD
@@ -118,6 +119,7 @@ impl ModelFile {
         if let Some(known) = interned.get(&key).and_then(Weak::upgrade) {
             return known;
         }
+
         interned.retain(|_, file| file.strong_count() > 0);
         let (hash, extension) = key.clone();
         let new = Arc::new(ModelFile { hash, extension, parsed: OnceLock::new() });
@@ -164,10 +166,12 @@ pub(crate) fn resolve(file: &str, text: &str) -> Result<Arc<Model>, ModelError> 
     let Some(hash) = referenced_hash(text) else {
         return tollgate_models::read(file, &file_bytes(file, text)?).map(Arc::new);
     };
+
     let file = ModelFile::intern(file, hash);
     if let Some(bytes) = local(hash) {
         file.parse(&bytes);
     }
+
     file.parsed.get().cloned().unwrap_or_else(|| Err(ModelError::Invalid(missing(hash))))
 }
 

@@ -94,9 +94,11 @@ impl PlanBudget {
             );
             return Err(SqlError::new(ErrorKind::Limit, message));
         }
+
         if total - self.0.reported_steps.get() < REPORT_STEPS {
             return Ok(());
         }
+
         let rows = (total - self.0.reported_steps.replace(total)) / STEPS_PER_ROW;
         (self.0.watch.borrow_mut())(Usage { rows, bytes: self.bytes() })
     }
@@ -193,6 +195,7 @@ impl<'a> Budget<'a> {
         if self.bytes > self.bytes_max {
             self.sweep();
         }
+
         if self.bytes > self.bytes_max {
             self.is_exhausted = true;
             let message = format!(
@@ -202,6 +205,7 @@ impl<'a> Budget<'a> {
             );
             return Err(SqlError::new(ErrorKind::Limit, message));
         }
+
         self.report()
     }
 
@@ -219,12 +223,14 @@ impl<'a> Budget<'a> {
             check_array(bytes)?;
             bytes = held_bytes(elements);
         }
+
         bytes += size_of::<(Datum, usize)>();
         self.values.push((datum.clone(), bytes));
         match self.bytes_until_sweep.checked_sub(bytes) {
             Some(left) => self.bytes_until_sweep = left,
             None => self.sweep(),
         }
+
         self.hold(bytes)?;
         datum.elements().iter().try_for_each(|element| self.track(element))
     }

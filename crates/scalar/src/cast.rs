@@ -46,6 +46,7 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
             check_length(
                 datum.elements().iter().map(|element| 1 + element.bytes() - size_of::<Datum>()).sum(),
             )?;
+
             let text = datum.to_string();
             check_length(text.len())?;
             Datum::text(text)
@@ -80,6 +81,7 @@ fn parse_array(text: &str) -> Result<Datum> {
     let mut is_quoted = false;
     let mut was_quoted = false;
     let mut characters = inside.chars().chain((!inside.trim().is_empty()).then_some(','));
+
     while let Some(character) = characters.next() {
         match character {
             '\\' => element.extend(characters.next()),
@@ -99,6 +101,7 @@ fn parse_array(text: &str) -> Result<Datum> {
             _ => element.push(character),
         }
     }
+
     Ok(Datum::Array(elements.into()))
 }
 
@@ -124,6 +127,7 @@ fn general_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<D
     let too_large = || SqlError::from(ArithmeticError::TooLarge(Type::Timestamp));
     let sign = if op == ArithmeticOp::Subtract { -1.0 } else { 1.0 };
     let signed = |interval: Interval| scale(interval, sign).ok_or_else(too_large);
+
     Ok(match (left, right) {
         (Datum::Null, _) | (_, Datum::Null) => Datum::Null,
         (Datum::Timestamp(left), Datum::Timestamp(right)) => {
@@ -142,6 +146,7 @@ fn general_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<D
                 ArithmeticOp::Divide => 1.0 / number.float(),
                 _ => number.float(),
             };
+
             Datum::Interval(scale(*interval, factor).ok_or_else(too_large)?)
         }
         (
@@ -160,6 +165,7 @@ pub(crate) fn scale(interval: Interval, factor: f64) -> Option<Interval> {
         let months = i64::from(interval.months).checked_mul(factor as i64)?.try_into().ok()?;
         return Some(Interval { months, days: 0, micros: micros.checked_mul(factor as i64)? });
     }
+
     let months = f64::from(interval.months) * factor;
     let micros = (micros as f64 * factor + months.fract() * 30.0 * MICROS_PER_DAY as f64).round();
     (months.abs() < 2e9 && micros.abs() < 9e18).then_some(Interval {

@@ -168,6 +168,7 @@ impl Datum {
         fn array_bytes(elements: &[Datum]) -> usize {
             bytes_of(elements)
         }
+
         size_of::<Datum>()
             + match self {
                 Datum::Text(text) if text.is_heap_allocated() => text.len(),
@@ -371,6 +372,7 @@ fn element_text(element: &Datum) -> String {
     {
         return text;
     }
+
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
@@ -386,6 +388,7 @@ impl fmt::Display for Interval {
             .map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" }))
             .collect();
         let rest = self.micros % MICROS_PER_DAY;
+
         if rest != 0 || parts.is_empty() {
             let sign = if rest < 0 { "-" } else { "" };
             let seconds = rest.abs() / MICROS_PER_SECOND;
@@ -395,6 +398,7 @@ impl fmt::Display for Interval {
             let minutes = seconds / 60 % 60;
             parts.push(format!("{sign}{hours:02}:{minutes:02}:{:02}{fraction}", seconds % 60));
         }
+
         f.write_str(&parts.join(" "))
     }
 }

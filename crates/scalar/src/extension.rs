@@ -88,6 +88,7 @@ impl TableFunction {
                 left.rows(&arguments[..count], budget)?.fuse(),
                 right.rows(&arguments[count..], budget)?.fuse(),
             ];
+
             Ok(Box::new(std::iter::from_fn(move || {
                 let rows = both.each_mut().map(Iterator::next);
                 let has_more = rows.iter().any(Option::is_some);
@@ -98,6 +99,7 @@ impl TableFunction {
                 has_more.then(|| filled.collect())
             })))
         });
+
         TableFunction { name: self.name, parameters, columns, code, takes_nulls: true }
     }
 }

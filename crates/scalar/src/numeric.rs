@@ -37,6 +37,7 @@ const POWERS_OF_TEN: [i128; 39] = {
         powers[exponent] = powers[exponent - 1] * 10;
         exponent += 1;
     }
+
     powers
 };
 
@@ -78,6 +79,7 @@ impl Rounding {
             Rounding::Even if half.is_eq() => !(quotient.clone() % (T::one() + T::one())).is_zero(),
             Rounding::Nearest | Rounding::Even => half.is_ge(),
         };
+
         if is_away_from_zero { quotient + rest.signum() } else { quotient }
     }
 }
@@ -127,6 +129,7 @@ impl Numeric {
         {
             return Err(overflow());
         }
+
         let unscaled = if scale < 0 { unscaled * power_of_ten(-scale) } else { unscaled };
         Ok(Numeric::from_large(unscaled, scale.max(0) as u16))
     }
@@ -213,10 +216,12 @@ impl Numeric {
             }
             (unscaled, scale)
         }
+
         let Some(small) = self.small() else {
             let (unscaled, scale) = strip(self.large(), self.scale());
             return Numeric::from_large(unscaled, scale);
         };
+
         // 64-bit division by a constant compiles to a multiplication.
         let (unscaled, scale) = match i64::try_from(small).map(|narrow| strip(narrow, self.scale())) {
             Ok((unscaled, scale)) => (unscaled.into(), scale),
@@ -247,6 +252,7 @@ impl Numeric {
                 ),
             ));
         }
+
         Ok(rounded)
     }
 
@@ -338,6 +344,7 @@ impl Numeric {
             -1 => return self.negated().quotient(&other.negated(), scale, rounding),
             _ => {}
         }
+
         let shift = other.places().max(self.places() - scale);
         match (self.small_at(shift + scale), other.small_at(shift), u16::try_from(scale)) {
             (Some(left), Some(right), Ok(scale)) => Ok(Numeric::new(rounding.divide(left, right), scale)),
@@ -356,6 +363,7 @@ impl Numeric {
                 ((&**unscaled / power_of_ten(dropped)).to_i128(), dropped)
             }
         };
+
         let head = head.unwrap_or_default().unsigned_abs();
         let Some(exponent) = head.checked_ilog10() else { return (0, 0) };
         let unit = POWERS_OF_TEN[exponent.abs_diff(15) as usize] as u128;
@@ -423,12 +431,14 @@ impl FromStr for Numeric {
             let message = format!("type numeric does not support {text}; use double precision");
             return Err(SqlError::new(ErrorKind::Unsupported, message));
         }
+
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let digits = whole.bytes().chain(fraction.bytes()).map(|byte| byte.wrapping_sub(b'0'));
         let (Ok(exponent), Some(0..=9)) = (trim(exponent).parse::<i32>(), digits.clone().max()) else {
             return Err(invalid_input(SqlType::Decimal, input));
         };
+
         let scale = fraction.len() as i64 - i64::from(exponent);
         let digits = digits.skip_while(|digit| *digit == 0);
         let magnitude = match digits.clone().count() as i64 {
@@ -438,6 +448,7 @@ impl FromStr for Numeric {
             count if count > 2 * DIGITS_MAX => return Err(overflow()),
             _ => Numeric::checked(digits.fold(BigInt::ZERO, |sum, digit| sum * 10_u8 + digit), scale)?,
         };
+
         Ok(if text.starts_with('-') { magnitude.negated() } else { magnitude })
     }
 }
@@ -452,6 +463,7 @@ impl fmt::Display for Numeric {
         let sign = if self.signum() < 0 { "-" } else { "" };
         let scale = usize::from(self.scale());
         let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale));
+
         write!(f, "{sign}{whole:0>1}{}{fraction:0>scale$}", if scale > 0 { "." } else { "" })
     }
 }

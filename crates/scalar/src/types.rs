@@ -72,6 +72,7 @@ impl SqlType {
             Unknown, Boolean, TinyInt, SmallInt, Integer, Oid, BigInt, Decimal, Real, Float, Date,
             LocalTimestamp, Timestamp, Time, Interval, Varchar, Name, Text, Json, Jsonb, Uuid, Binary,
         ];
+
         let own = if let Reference(_) = self { BigInt } else { self };
         ELEMENTS.iter().find(|element| **element == own).map_or(self, Array)
     }
@@ -171,6 +172,7 @@ impl SqlType {
         if let Some(element) = name.strip_suffix("[]") {
             return SqlType::named(element).map(SqlType::array);
         }
+
         Some(match name {
             "boolean" | "bool" => SqlType::Boolean,
             "uuid" => SqlType::Uuid,
@@ -279,6 +281,7 @@ impl Column {
             let message = format!("result {} is out of range for {column_type}; cast it to text", self.name);
             return Err(crate::SqlError::coded("22003", message));
         }
+
         Ok(())
     }
 

@@ -79,6 +79,7 @@ impl Core {
         if memory_max > 0 {
             tollgate_storage::set_summary_capacity(memory_max / 8);
         }
+
         let memory_pool = MemoryPool::new(memory_max);
         let watchdog =
             Arc::new(Watchdog::new(&config.procedures, router.shared_registry(), memory_pool.clone())?);
@@ -91,6 +92,7 @@ impl Core {
             replication.clone(),
             board.clone(),
         ));
+
         Ok(Core {
             config,
             data_config,
@@ -136,6 +138,7 @@ impl Services {
             core.executors.clone(),
             core.replication.clone(),
         )?);
+
         let ports = Arc::new(ports(&core.config, security.clone())?);
         let schemas = Arc::new(Schemas::new(&core.config.schema_registry, core.router.clone())?);
         let latency = Arc::new(Latency::new(core.identity.started_ms));
@@ -145,6 +148,7 @@ impl Services {
             data_config: core.data_config.clone(),
             cluster: core.cluster.clone(),
         };
+
         let process = Arc::new(ProcessMonitor {
             config: core.config.clone(),
             board: core.board.clone(),
@@ -153,6 +157,7 @@ impl Services {
             growth: Default::default(),
             started_ms: core.identity.started_ms,
         });
+
         let sql = Arc::new(sql_service(core, change_control.clone(), latency.clone()));
         let rules = Arc::new(RulesService {
             disk_tier,
@@ -167,6 +172,7 @@ impl Services {
             change_control: change_control.clone(),
             process: process.clone(),
         });
+
         let export_stats = Arc::new(ExportStats::default());
         let status = Arc::new(StatusSource {
             health: health_monitor(core),
@@ -184,6 +190,7 @@ impl Services {
             ports: ports.clone(),
             security: security.clone(),
         });
+
         let webhooks = WebhookService::new(core.router.clone(), core.high_watermarks.clone());
         Ok(Services {
             security,

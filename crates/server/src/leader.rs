@@ -56,11 +56,13 @@ pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
     let Some(timestamp_us) = schemas_timestamp_us(core).filter(|_| !store.catalog().tables.is_empty()) else {
         return Ok(());
     };
+
     let change = SchemaChange::by_schemas(&core.router.registry(), store, timestamp_us, clock::wall_us());
     let checked = match change.context(INCOMPATIBLE_SCHEMAS)? {
         Some(change) => tollgate_export::check(&core.config.export, change.after()),
         None => tollgate_export::check(&core.config.export, store.catalog()),
     };
+
     checked.map_err(|error| {
         anyhow!(
             "{error:#}; if the schema changed while this node was down, start it with its previous file \
@@ -117,10 +119,12 @@ impl LeaderTasks {
             .await
             .leader_epoch
             .expect("the awaited state has a leader epoch");
+
         let outcome = tokio::select! {
             outcome = self.take_over(leader_epoch) => outcome,
             _ = replication.wait_for(|state| state.leader_epoch != Some(leader_epoch)) => return Ok(leader_epoch),
         };
+
         if replication.read(Consensus::leader_epoch) == Some(leader_epoch) && !self.core.router.is_stopping()
         {
             outcome?;
@@ -128,6 +132,7 @@ impl LeaderTasks {
             replication.change(Consensus::record_serving);
             replication.set_serving(leader_epoch, true);
         }
+
         Ok(leader_epoch)
     }
 
@@ -136,6 +141,7 @@ impl LeaderTasks {
         self.wait_for_partitions().await?;
         let timestamp_us = schemas_timestamp_us(core);
         self.had_older_files.store(timestamp_us.is_none(), Relaxed);
+
         let applied = core.schema_changes.apply_startup_schemas(timestamp_us).await;
         let applied = applied.map(|before| self.security.record_file_changes(&before));
         if !self.tolerate(
@@ -147,9 +153,11 @@ impl LeaderTasks {
                 core.schema_changes.apply_startup_schemas(None).await.context(INCOMPATIBLE_SCHEMAS)?;
             self.security.record_file_changes(&before);
         }
+
         for warning in core.router.registry().pack_warnings().iter() {
             tracing::warn!("{warning}");
         }
+
         self.schemas.invalidate();
         self.activate_config(leader_epoch).await?;
         self.tolerate(
@@ -157,6 +165,7 @@ impl LeaderTasks {
             "the Kafka port is closed while this node is the leader",
             self.kafka.open().await,
         )?;
+
         self.tolerate(leader_epoch, "exports are stopped while this node is the leader", self.start_exports())
             .map(drop)
     }
@@ -185,6 +194,7 @@ impl LeaderTasks {
             None => Ok(()),
         };
         let is_stored = self.tolerate(leader_epoch, "the configuration was not changed", stored)?;
+
         self.is_config_rejected.store(!is_stored, Relaxed);
         for export in data_config.exports_without_target() {
             tracing::warn!(
@@ -192,10 +202,12 @@ impl LeaderTasks {
                 "export is suspended: this node's configuration has no matching [[export]] section"
             );
         }
+
         let rows = data_config.get().session_rows;
         for partition in 0..executors.partitions() {
             executors.visit(partition, move |partition| partition.sessions_max = rows)?;
         }
+
         Ok(())
     }
 
@@ -225,6 +237,7 @@ impl LeaderTasks {
         let Some(cluster) = self.core.cluster.as_ref().filter(|_| still_leads) else {
             return outcome.map(|()| true);
         };
+
         let warning = outcome.err().map(|error| format!("{consequence}: {error:#}"));
         cluster.warn(consequence, warning.as_deref());
         Ok(warning.is_none())
@@ -249,6 +262,7 @@ impl LeaderTasks {
             self.core.replication.wait_for(|state| !state.is_serving).await;
             tracing::info!("this node is no longer the leader");
             self.kafka.close();
+
             // Long calls would be rolled back anyway. Cancel them so that queued calls get a response.
             self.core.watchdog.cancel_long_calls(LEADER_CHANGED);
             if let Some(exports) = self.exports.lock().take() {

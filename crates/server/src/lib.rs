@@ -118,18 +118,22 @@ impl Node {
         for warning in config.warnings.iter() {
             tracing::warn!("{warning}");
         }
+
         for warning in registry.warnings().iter() {
             tracing::warn!("{warning}");
         }
+
         config.check_cluster()?;
         check_features(&config)?;
         let token_key = settings::token_key(&config)?;
         tokens::check(&registry.decision_policies(), token_key.as_ref())?;
         configure_process(&config);
+
         let directory = DataDirectory::open(&config)?;
         if directory.is_new() {
             directory.record_compiled_schemas(&registry)?;
         }
+
         directory.pin_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
         // Existing data may contain users, so assume for now that it does. The check is repeated after
         // recovery, when the users are known.
@@ -138,6 +142,7 @@ impl Node {
             config.has_configured_logins() || !directory.is_new() || directory.member.is_some(),
         )?;
         BackupThread::check(&config)?;
+
         let listeners = Listeners::bind(&config.listen, config.net_core)?;
         let addresses = listeners.addresses()?;
         let peers = config
@@ -145,6 +150,7 @@ impl Node {
             .is_enabled()
             .then(|| listeners::bind(config.cluster.listen, "cluster.listen"))
             .transpose()?;
+
         let progress = Arc::new(RecoveryProgress::default());
         let reported_progress = progress.clone();
         let tls = ServerTls::new(&config.tls)?;
@@ -153,6 +159,7 @@ impl Node {
         if !directory.is_new() {
             tracing::info!("recovering data from {}", config.data_dir.display());
         }
+
         let data = recover(&config, &directory, &progress)?;
         prepare_memory(&config);
         let (to_net, relays) = mpsc::channel(limits::PEER_HANDSHAKES_MAX);
@@ -162,6 +169,7 @@ impl Node {
         let leader_tasks = LeaderTasks::new(core.clone(), &services);
         let exported = Arc::new(ExportedStreams(core.data_config.clone()));
         let observer: Weak<ExportedStreams> = Arc::downgrade(&exported);
+
         core.schema_changes.add_dependent(observer);
         let listeners = listeners.recovered();
         if core.cluster.is_none() {
@@ -170,6 +178,7 @@ impl Node {
                 wait_for_leadership(&core).await?;
                 leader_tasks.begin(None).await
             })?;
+
             // The database may contain deployed packs that are not in the configuration.
             tokens::check(&core.router.registry().decision_policies(), core.router.token_key())?;
         } else if directory.member.is_none() {
@@ -178,10 +187,12 @@ impl Node {
                  that other nodes can join"
             );
         }
+
         core.executors.refresh(LEADERSHIP_TIMEOUT);
         // Record whether compiled schemas are used only now, so that a failed start does not change that
         // setting for an existing database.
         directory.record_compiled_schemas(&registry)?;
+
         // Startup warnings are visible by the time the node reports that it is healthy.
         logging::flush();
         let net =
@@ -191,6 +202,7 @@ impl Node {
         let kafka_address = addresses.kafka;
         let postgres_address = addresses.postgres;
         let recovery_ms = started.elapsed().as_millis() as u64;
+
         core.board.recovery.lock().ms = recovery_ms;
         tracing::info!(%volt_address, %http_address, %kafka_address, %postgres_address, recovery_ms, "serving");
         Ok(Node {
@@ -242,34 +254,41 @@ impl Node {
         if let Some(cluster) = &core.cluster {
             net.runtime.block_on(drain(cluster, &core.replication, &services.ports));
         }
+
         threads.snapshots.request_stop();
         threads.watchdog.request_stop();
         leader_tasks.stop_exports(clock::now() + SHUTDOWN_TIMEOUT);
+
         // Use a new deadline so that an unresponsive export cannot use up the time for the final sync.
         let deadline = clock::now() + SHUTDOWN_TIMEOUT;
         core.router.stop();
         for cluster in core.cluster.iter() {
             cluster.stop();
         }
+
         net.stop(deadline);
         threads.snapshots.stop(deadline);
         core.executors.stop();
         for thread in threads.executors {
             join(thread, deadline);
         }
+
         threads
             .backup
             .into_iter()
             .for_each(|backup| backup.stop(deadline.min(clock::now() + FINAL_BACKUP_TIMEOUT)));
         threads.watchdog.stop(deadline);
+
         for peers in threads.peers {
             peers.stop(deadline);
         }
+
         core.replication.send_to_log(log_thread::Request::Stop);
         join(threads.log, deadline);
         for tracer in services.tracer.iter() {
             tracer.stop();
         }
+
         tracing::info!("stopped");
     }
 }
@@ -306,6 +325,7 @@ async fn drain(cluster: &Cluster, replication: &Replication, ports: &Ports) {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     let deadline = clock::now() + DRAIN_TIMEOUT;
     let has_clients = || ports.volt.connection_count() + ports.http.connection_count() > 0;
     while has_clients() && replication.leadership().remote_leader.is_some() && clock::now() < deadline {
@@ -329,12 +349,14 @@ fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgre
     let snapshots =
         SnapshotDirectory::open(directory.snapshots(), directory.database(), config.limits.memory_bytes);
     snapshots.tier.reserve_disk_space(config.limits.disk_free_bytes);
+
     let recent_log_bytes = RECENT_LOG_BYTES.min(snapshots.tier.memory_limit_bytes as usize / 16);
     // The catalog starts empty. The first transaction applies the schemas.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
     let (mut writer, log) =
         log_repair::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
     log_end::check(&config.data_dir, log.last_index())?;
+
     // A standalone node commits its entire log as soon as it becomes leader.
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
     let state = recovery.run(&log, through_index)?;
@@ -346,14 +368,17 @@ fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgre
         MemberConfig { member, name, recent_bytes_max, election_timeout_ms, seed: clock::entropy() },
         log,
     )?;
+
     // Create the log before this member votes or acknowledges entries, so that a lost log can be detected.
     let mut first = Actions::default();
     consensus.poll(&mut first);
     assert!(first.events.is_empty(), "nothing can commit before the first log write");
+
     let batch = LogBatch { groups: first.appends };
     writer.append(&batch).and_then(|()| writer.sync())?;
     directory.mark_log_started()?;
     consensus.persisted(batch.ready_number());
+
     let data_us = state.partitions.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
     Ok(NodeData { state, member, consensus, writer, clock: ClockMonitor::start(&config.data_dir, data_us) })
 }
@@ -408,12 +433,14 @@ impl Threads {
         let (to_fetch, offers) = mpsc::unbounded_channel();
         let replication =
             Replication::new(member, consensus, to_log, executors.clone(), send_queues.clone(), to_fetch);
+
         // Only internal calls run until the schemas have been applied.
         let procedures = registry
             .without_tables()
             .with_factory(tollgate_casework::PROCEDURES)
             .with_factory(tollgate_analysis::PROCEDURES)
             .with_models_of(partitions[0].store());
+
         let procedures = Arc::new(SharedRegistry::from(procedures));
         let start_ms = directory.cluster_start_ms;
         let identity = NodeIdentity {
@@ -423,11 +450,13 @@ impl Threads {
             instance: directory.member.as_ref().map_or_else(clock::entropy, |member| member.cluster) as u32,
             started_ms: clock::wall_us() / 1000,
         };
+
         let trigger = SnapshotTrigger(to_snapshots.clone());
         let mut core =
             Core::new(config, identity, procedures, executors.clone(), replication.clone(), trigger, clock)?;
         let config = core.config.clone();
         let board = core.board.clone();
+
         if let Some((socket, _)) = &peers {
             let profile = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
             let data_config = core.data_config.clone();
@@ -440,14 +469,17 @@ impl Threads {
                 replication.clone(),
                 executors.clone(),
             )?;
+
             core.cluster = Some(Arc::new(cluster));
             leader::check(&core, partitions[0].store())?;
         }
+
         let services = Services::new(&core, files.directory.tier.clone())?;
         security::check(&config, &services.security, directory, partitions[0].store(), &addresses)?;
         let retention =
             core.cluster.as_deref().map_or_else(|| settings::retention(&config), Cluster::retention);
         let retention = Arc::new(RwLock::new(retention));
+
         *board.recovery.lock() =
             RecoveryMetrics { ms: 0, blocks: report.blocks, snapshots_refused: report.snapshots_refused };
         let transport = peers.zip(core.cluster.clone()).map(|((socket, relays), cluster)| TransportParts {
@@ -462,6 +494,7 @@ impl Threads {
             snapshot_requests: to_snapshots.clone(),
             retention: retention.clone(),
         });
+
         let source = snapshot_source(&core, &writer);
         let growth = LogGrowth::new(report.log_bytes);
         let threads = Threads {
@@ -472,6 +505,7 @@ impl Threads {
             watchdog: core.watchdog.start()?,
             peers: transport.map(PeersThread::start).transpose()?,
         };
+
         Ok((Arc::new(core), Arc::new(services), threads))
     }
 }
@@ -482,6 +516,7 @@ fn snapshot_source(core: &Core, writer: &LogWriter) -> SnapshotSource {
         let registry = router.registry();
         disk_tier::tiered_tables(registry.catalog(), registry.policies())
     };
+
     SnapshotSource {
         config: core.config.clone(),
         executors: core.executors.clone(),
@@ -502,12 +537,15 @@ fn start_log(
     let board = core.board.clone();
     let config = core.config.clone();
     board.log.lock().stats = writer.stats();
+
     spawn("log", move || {
         if config.net_core {
             threads::pin_to(CpuSet::Others);
         }
+
         let persisted = |number| replication.change(|consensus| consensus.persisted(number));
         log_thread::run(writer, requests, persisted, board, config.log.commit_delay, config.sync_every())?;
+
         // The whole log is synced now, so record where it ends. An error is ignored, because it only weakens
         // the check for a truncated log at the next start.
         let _ = log_end::record(&config.data_dir, log_end::committed_index(&replication));
@@ -533,10 +571,12 @@ fn start_executors(
     let compare_every = Duration::from_millis(config.cluster.compare_every_ms);
     let comparer = || digests::start(replication.clone(), executors.clone(), compare_every);
     let comparer = config.cluster.is_enabled().then(comparer).transpose()?;
+
     for partition in &mut partitions {
         partition.digest_publisher.clone_from(&comparer);
         partition.attach_high_watermarks(core.high_watermarks.clone());
     }
+
     let engine = Engine::new(router.shared_registry(), router.shared_ring(), partitions);
     let context = ExecutorContext {
         executors: executors.clone(),
@@ -548,6 +588,7 @@ fn start_executors(
         is_in_cluster: config.cluster.is_enabled(),
         net_core: config.net_core,
     };
+
     executor::start(engine, Box::new(replication.clone()), context)
 }
 
@@ -557,6 +598,7 @@ fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
         Durability::Async => log::Durability::Async,
     };
     let defaults = log::LogConfig::default();
+
     log::LogConfig {
         segment_bytes: config.log.segment_bytes,
         durability,
@@ -585,9 +627,11 @@ async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_t
         process.sample_growth(&core.router.registry());
         core.clock.check(&core.replication, core.board.last_timestamp_us());
         leader::sync_pause_state(&core);
+
         for cluster in core.cluster.iter() {
             cluster.check_clock_skew();
         }
+
         leader_tasks.apply_file_changes().await;
     }
 }
@@ -601,6 +645,7 @@ fn check_usage(core: &Core, usage: usage::Usage, buffers: &mut usage::WriteBuffe
     if usage.anonymous_bytes > limit / 10 * 9 {
         tokio::task::spawn_blocking(allocator::purge);
     }
+
     // A flush needs memory before it frees any. Backpressure already delays writes at that point, so a brief
     // excess is tolerated while the disk tier holds more than its minimum.
     let tier = *core.board.disk_tier.lock();
@@ -611,11 +656,13 @@ fn check_usage(core: &Core, usage: usage::Usage, buffers: &mut usage::WriteBuffe
     let rejection = reason(limit + excess_max).and_then(|_| reason(limit));
     let would_refill =
         buffers.would_refill(before.is_some(), usage.used_bytes(limit), limit, core.board.row_bytes());
+
     if before.is_some() != rejection.is_some() && !would_refill {
         match &rejection {
             Some(reason) => tracing::error!(%reason, "writes are rejected"),
             None => tracing::info!("writes are accepted again"),
         }
+
         core.replication.change(|consensus| consensus.set_low_on_space(rejection.is_some()));
         core.router.refuse_writes(rejection);
     }

@@ -64,6 +64,7 @@ impl NetworkThreads {
         let net_core = core.config.net_core;
         let mut runtimes = vec![first.handle().clone()];
         let mut threads = Vec::new();
+
         // The other threads keep serving until the first one has waited for the in-flight calls.
         let serving = watch::Sender::new(());
         for number in 1..core.config.network_thread_count() {
@@ -71,6 +72,7 @@ impl NetworkThreads {
             let runtime = runtime.context("cannot start a network thread")?;
             let mut serving = serving.subscribe();
             runtimes.push(runtime.handle().clone());
+
             let work = async move { _ = serving.changed().await };
             threads.push(start_thread(
                 &format!("net-{number}"),
@@ -79,9 +81,11 @@ impl NetworkThreads {
                 work,
             )?);
         }
+
         for runtime in &runtimes {
             runtime.spawn(core.executors.clone().help());
         }
+
         services.ports.serve_on(&runtimes);
         let runtime = first.handle().clone();
         let balancer = Balancer::new(&runtimes, 0);
@@ -95,10 +99,12 @@ impl NetworkThreads {
             let _ = stopped.await;
             drop(call_sources);
             leader_tasks.kafka.close();
+
             let _ =
                 tokio::time::timeout(IN_FLIGHT_TIMEOUT, finish_in_flight_calls(&core, &services.ports)).await;
             drop(serving);
         };
+
         threads.push(start_thread("net", first, net_core.then_some(CpuSet::First), work)?);
         Ok(NetworkThreads { runtime, stop, threads, monitor })
     }
@@ -179,10 +185,12 @@ fn spawn_tasks(
 /// Waits until the calls accepted before shutdown have received their responses.
 async fn finish_in_flight_calls(core: &Core, ports: &Ports) {
     const FLUSH_DELAY: Duration = Duration::from_millis(20);
+
     // Forwarded calls are not tracked, so a follower waits for the full timeout.
     if core.replication.leadership().remote_leader.is_some() {
         return std::future::pending().await;
     }
+
     let _ = core.executors.wait_for(Engine::is_settled).await;
     tokio::time::sleep(FLUSH_DELAY).await;
     while ports.kafka.connection_count() + ports.postgres.connection_count() > 0 {

@@ -58,10 +58,12 @@ pub(super) async fn renew_certificates(
             for tls in tls.iter() {
                 tls.reload();
             }
+
             for cluster in cluster.iter() {
                 cluster.reload_certificates();
             }
         };
+
         // This fails only during shutdown.
         let _ = tokio::task::spawn_blocking(renew).await;
     }
@@ -79,6 +81,7 @@ pub(super) async fn accept_relays(
         let core = core.clone();
         let services = services.clone();
         let system_state = system_state.clone();
+
         balancer.assign().spawn(|thread| async move {
             if let Err(error) = accept_relay(&core, &services, &system_state, arrival, thread).await {
                 tracing::debug!("forwarded connection closed: {error:#}");
@@ -106,6 +109,7 @@ async fn accept_relay(
         }
         _ => (stream, service, None),
     };
+
     let port = match service {
         Service::Forwarding => anyhow::bail!("forwarding channels cannot be nested"),
         Service::Volt => &services.ports.volt,
@@ -115,6 +119,7 @@ async fn accept_relay(
         Service::Audit => return audit::receive(&services.security, stream).await,
         Service::Statistics => return serve_peer_statistics(system_state.clone(), stream).await,
     };
+
     port.serve_relayed(stream, client_identity, channel, thread).await;
     Ok(())
 }

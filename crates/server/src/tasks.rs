@@ -79,6 +79,7 @@ async fn follow_catalog(scheduler: &Arc<Scheduler>) {
         let enabled = || catalog.tasks.iter().filter(|task| task.is_enabled);
         let ended: Vec<_> =
             running.extract_if(.., |_, (task, _)| !enabled().any(|current| current == task)).collect();
+
         for (name, (task, runner)) in ended {
             runner.abort();
             if !enabled().any(|current| current.name == name && current.schedule == task.schedule) {
@@ -87,6 +88,7 @@ async fn follow_catalog(scheduler: &Arc<Scheduler>) {
                     .await;
             }
         }
+
         while runners.try_join_next().is_some() {}
         for task in enabled() {
             let start = || {
@@ -100,6 +102,7 @@ async fn follow_catalog(scheduler: &Arc<Scheduler>) {
             };
             running.entry(task.name.clone()).or_insert_with(start);
         }
+
         next_change.await;
     }
 }
@@ -146,18 +149,21 @@ impl Runner {
             let begin = || system::call(router, Some(0), TaskTimeBegin { task: name.clone() });
             since_us = with_retries(begin).await.unwrap_or(since_us);
         }
+
         let mut logged = (String::new(), 0);
         loop {
             let due_us = schedule.due_us(since_us);
             while let Ok(wait_us @ 1..) = u64::try_from(due_us - clock::wall_us()) {
                 sleep(Duration::from_micros(wait_us).min(WAIT_MAX)).await;
             }
+
             match (self.run_once(due_us).await, on_error) {
                 (Ok(()), _) | (Err(RunError::Failure(_)), ErrorAction::Ignore) => {}
                 (Err(RunError::Failure(reason)), ErrorAction::Stop) => {
                     tracing::error!(
                         "task {name} failed and is disabled until ALTER TASK {name} ENABLE: {reason}"
                     );
+
                     let ddl = format!("ALTER TASK {name} DISABLE");
                     let four_eyes = self.scheduler.change_control.requires_four_eyes();
                     if let Err(error) =
@@ -176,6 +182,7 @@ impl Runner {
                     }
                 }
             }
+
             since_us = schedule.since_us(due_us, clock::wall_us());
             if self.is_persistent() {
                 let store = || {
@@ -185,6 +192,7 @@ impl Runner {
                         TaskTimeSet { task: name.clone(), since_us: Some(since_us) },
                     )
                 };
+
                 // If this fails, the next leader repeats the call and the idempotency key deduplicates it.
                 let _ = with_retries(store).await;
             }
@@ -201,6 +209,7 @@ impl Runner {
                 reason.unwrap_or_else(|| format!("unknown procedure {}", task.procedure)),
             ));
         };
+
         if let Some(user) =
             task.user.as_ref().filter(|user| !self.scheduler.security.may_call(user, &registry, id))
         {
@@ -209,6 +218,7 @@ impl Runner {
                 task.procedure
             )));
         }
+
         let partitions = match (task.scope, registry.get(id).procedure.kind) {
             (TaskScope::Partitions, Kind::Directed) => {
                 (0..self.scheduler.router.ring().partitions()).map(|p| Some(p.into())).collect()
@@ -224,10 +234,12 @@ impl Runner {
         if registry.get(id).is_audited() {
             self.scheduler.security.audit_task_write(task);
         }
+
         let mut outcome = Ok(());
         for partition in partitions {
             outcome = outcome.and(with_retries(|| self.call(due_us, partition)).await);
         }
+
         outcome.map_err(|error| RunError::Failure(error.to_string()))
     }
 
@@ -236,6 +248,7 @@ impl Runner {
         let mut writer = ParamWriter::new(&mut parameters);
         self.task.parameters.iter().for_each(|value| _ = writer.put_value(value));
         writer.finish();
+
         let identity = format!("task {} {due_us}", self.task.name);
         let identity = self.is_persistent().then_some(identity.as_bytes());
         let procedure = self.scheduler.router.admit(&self.task.procedure)?;

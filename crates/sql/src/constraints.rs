@@ -40,6 +40,7 @@ pub fn compile(definition: &TableDef, table: TableId) -> Arc<dyn RowValidator> {
     let columns = (0..).zip(&definition.layout.slots).zip(&definition.columns);
     let columns = columns.map(|((position, slot), column)| (position, *slot, column.declared_type()));
     let plan = |check: &CheckDef| plan_check(definition, &check.sql, &PlanBudget::default());
+
     Arc::new(Validator {
         table,
         columns: columns.filter(|(.., declared)| declared.is_restricted()).collect(),
@@ -58,6 +59,7 @@ pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<SqlError> {
             let wanted = column.declared_type();
             return Some(SqlError::value(format!("the DEFAULT of {table}.{name} requires a valid {wanted}")));
         }
+
         table.checks.iter().find_map(|check| {
             let error = plan_check(table, &check.sql, &budget).err()?;
             let error =
@@ -85,6 +87,7 @@ impl RowValidator for Validator {
                 return Err(WriteError::InvalidValue { table, column });
             }
         }
+
         let mut steps_left = STEPS_MAX + STEPS_PER_BYTE * row.tail.len();
         for (check, plan) in (0..).zip(&self.checks) {
             let plan = plan.as_ref().map_err(|error| error.kind);
@@ -98,6 +101,7 @@ impl RowValidator for Validator {
             };
             return Err(WriteError::Check { table, check, failure });
         }
+
         Ok(())
     }
 }
@@ -109,6 +113,7 @@ fn truth(plan: &CheckPlan, row: RowRef<'_>, steps_left: &mut usize) -> Result<Op
             left.ok_or_else(|| SqlError::new(ErrorKind::Limit, "the constraint is too expensive"))?;
         Ok(())
     };
+
     let mut environment = Environment {
         parameters: &[],
         now_us: 0,
@@ -118,10 +123,12 @@ fn truth(plan: &CheckPlan, row: RowRef<'_>, steps_left: &mut usize) -> Result<Op
         memory_bytes: MEMORY_BYTES_MAX,
         watch,
     };
+
     let context = &mut Context::new(plan.frame, Partitions::Snapshots(&[]), &mut environment);
     for load in plan.loads.iter() {
         context.slots[load.slot] = load.read(row);
     }
+
     stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || plan.condition.truth(context))
 }
 
@@ -134,6 +141,7 @@ pub fn existing_rows_error(error: CatalogChangeError, catalog: &Catalog) -> SqlE
         CatalogChangeError::Stream { .. } | CatalogChangeError::Partitioning { .. } => "42P17",
         CatalogChangeError::Write(error) => sqlstate(error),
     };
+
     SqlError::coded(state, error.message(catalog))
 }
 

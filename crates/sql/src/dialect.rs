@@ -100,22 +100,26 @@ impl Dialect for BoundedDialect {
         if self.is_delegating.take() {
             return None;
         }
+
         let attempts = &self.attempts_left[parser.index().min(self.attempts_left.len() - 1)];
         attempts.set(attempts.get().checked_sub(1).unwrap_or_else(|| too_ambiguous()));
         let depth = self.depth.replace(self.depth.get() + 1);
         if depth >= NESTING_MAX {
             interrupt(too_deep());
         }
+
         let expr = self.is_postgresql.then(|| postgres::prefix(parser)).flatten().unwrap_or_else(|| {
             self.is_delegating.set(true);
             parser.parse_prefix()
         });
         self.depth.set(depth);
+
         // If this error were returned, the parser would retry `NOT` or `CASE` as a column name and could
         // misread the statement.
         if matches!(expr, Err(ParserError::RecursionLimitExceeded)) {
             interrupt(too_deep());
         }
+
         Some(expr)
     }
 

@@ -56,6 +56,7 @@ impl Expression {
                 _ => expr.operands_mut().iter_mut().try_for_each(|operand| renumber(operand, variables)),
             }
         }
+
         let mut expr = Some(expr).filter(|expr| !expr.is_volatile())?.clone();
         renumber(&mut expr, variables).map(|()| Expression(expr))
     }
@@ -123,6 +124,7 @@ fn partition_keys(
             }
         }
     }
+
     let mut unknown = None;
     for scan in &scans {
         match &scan.placement {
@@ -131,6 +133,7 @@ fn partition_keys(
             Placement::All | Placement::PartialGroups => unknown = Some(None),
         }
     }
+
     // A join on the partitioning columns stays in the partition of the other scan.
     let key_slot = |scan: &&Scan| Some(scan.first + catalog.table(scan.table).partition_column?);
     let joined: Vec<Slot> = scans.iter().filter_map(key_slot).collect();
@@ -197,6 +200,7 @@ impl<'a> Variables<'a> {
         if variable.is_large() {
             budget.release(variable.bytes());
         }
+
         *variable = datum;
         if variable.is_large() { budget.hold(variable.bytes()) } else { Ok(()) }
     }
@@ -260,6 +264,7 @@ impl<'a> Variables<'a> {
                 for (slot, value) in context.slots.iter_mut().zip(values) {
                     *slot = value;
                 }
+
                 let mut count = 0;
                 let outcome = query.node.run(context, &mut |context| {
                     let start = cells.len();
@@ -268,26 +273,32 @@ impl<'a> Variables<'a> {
                     if count == rows_max {
                         return Ok(Flow::Stop);
                     }
+
                     context.budget.hold(crate::budget::held_bytes(&cells[start..])).map(|()| Flow::Continue)
                 });
+
                 outcome.map(|_| count)
             }
             Statement::Write(write) => {
                 arguments.clear();
                 arguments.extend(values);
                 environment.parameters = arguments;
+
                 let mut rows = Vec::new();
                 let count = write.run_returning(stores, &mut environment, changed, &mut rows);
                 for row in rows {
                     cells.extend(row);
                 }
+
                 count
             }
         };
+
         // A loop would otherwise retain a copy of every row that it reads from disk.
         for store in stores.iter_mut() {
             store.release_pins();
         }
+
         *random = environment.random;
         budget.release(held);
         count

@@ -28,9 +28,11 @@ pub(crate) fn visit_lines(node: &Node, mut depth: usize, visit: &mut dyn FnMut(L
         visit(Line::Node(node), depth);
         depth += 1;
     }
+
     for input in node.inputs() {
         visit_lines(input, depth, visit);
     }
+
     for expr in node.expressions() {
         visit_subqueries(expr, depth, visit);
     }
@@ -63,6 +65,7 @@ pub(crate) fn write(write: &Write, catalog: &Catalog) -> Vec<String> {
             add_subqueries(change.expressions(), catalog, 2, &mut lines);
         }
     }
+
     lines
 }
 
@@ -121,6 +124,7 @@ fn step(node: &Node, catalog: &Catalog) -> String {
         Node::Recursion { .. } => "Recursive union",
         Node::WorkTableScan { .. } => "Work table scan",
     };
+
     step.to_string()
 }
 
@@ -140,6 +144,7 @@ fn scan(scan: &Scan, catalog: &Catalog) -> String {
             indexes.nth(index).map_or("", |name| name)
         ),
     };
+
     let access = scan.view.as_ref().map_or(access, |it| {
         let method = match it.key {
             Some(_) => "Key lookup",
@@ -148,11 +153,13 @@ fn scan(scan: &Scan, catalog: &Catalog) -> String {
         };
         format!("{method} on TOLLGATE.{}", it.view.definition().name.to_uppercase())
     });
+
     let partitions = match scan.placement {
         Placement::Replicated => "any partition",
         Placement::Key(_) => "a single partition",
         Placement::All | Placement::PartialGroups => "every partition",
     };
+
     let filter = if scan.conditions.is_empty() && scan.ranges.is_empty() { "" } else { ", with filter" };
     let summary = if scan.summary.is_some() { ", with pre-aggregation" } else { "" };
     let order = if scan.hides_order { ", sorted by the visible values" } else { "" };

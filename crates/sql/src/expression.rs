@@ -172,6 +172,7 @@ impl Expr {
                 (left, right) => left.operands().iter().zip(right.operands()).all(has_same_literals),
             }
         }
+
         self == other && has_same_literals((self, other))
     }
 

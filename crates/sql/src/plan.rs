@@ -420,6 +420,7 @@ impl Window {
         if let WindowFunction::Aggregate(Aggregate { arguments, filter, order, .. }) = &mut self.function {
             all.extend(arguments.iter_mut().chain(filter).chain(order.iter_mut().map(|key| &mut key.expr)));
         }
+
         all
     }
 }
@@ -436,6 +437,7 @@ impl Scan {
         for condition in self.conditions.iter() {
             condition.add_slots(&mut tested);
         }
+
         let read =
             self.columns.iter().filter(|load| tested.contains(&load.slot) || needed.contains(&load.slot));
         (self.early, self.late) = read.partition(|load| tested.contains(&load.slot));
@@ -567,6 +569,7 @@ impl Node {
             Node::Recursion { round, .. } => written.extend([round.slot]),
             _ => {}
         });
+
         written
     }
 
@@ -598,9 +601,11 @@ impl Node {
             | Node::Recursion { slots, .. } => needed.extend(slots.iter()),
             _ => {}
         }
+
         for expr in self.expressions() {
             expr.add_slots(needed);
         }
+
         for input in self.inputs_mut().into_iter().rev() {
             input.prune(needed);
         }
@@ -620,6 +625,7 @@ pub(crate) fn visit_scans<'n>(node: &'n Node, visit: &mut dyn FnMut(&'n Scan)) {
         if let Node::Scan(scan) = node {
             visit(scan);
         }
+
         for expr in node.expressions() {
             visit_scans_in(expr, visit);
         }

@@ -168,9 +168,11 @@ impl Query {
             }
             return rows.iter().try_for_each(|data| visit(Row { data, slots: &[0] }, &mut context.budget));
         }
+
         if let Partitions::Sequential(_) = partitions {
             context.snapshot_replicated(&self.node)?;
         }
+
         let mut sink = |context: &mut Context<'_>| {
             context.budget.spend(self.slots.iter().map(|slot| context.slots[*slot].steps()).sum())?;
             visit(Row { data: &context.slots, slots: &self.slots }, &mut context.budget)
@@ -195,6 +197,7 @@ impl Query {
         if let Some((now, start)) = started.filter(|_| analysis.has_summary) {
             lines.push(vec![format!("Execution Time: {:.3} ms", (now() - start) as f64 / 1e6).into()]);
         }
+
         let mut texts = lines.iter_mut().flatten();
         visit_lines(&self.node, 0, &mut |line, _| {
             if let (Some(text), Line::Node(node), Some(profile)) = (texts.next(), line, &context.profile) {
@@ -228,16 +231,19 @@ impl Query {
                 } else {
                     format!("{rows_max} rows")
                 };
+
                 return Err(SqlError::new(
                     ErrorKind::Limit,
                     format!("the result has more than {size}; add WHERE or LIMIT"),
                 ));
             }
+
             budget.hold(size_of_val(&row) + held_bytes(&row))?;
             rows.push(row);
             Ok(())
         })?;
         context.budget.report()?;
+
         Ok(ResultSet { columns: self.columns.clone(), rows })
     }
 }

@@ -49,8 +49,10 @@ fn starts_with(tokens: &[TokenWithSpan], pattern: &str) -> bool {
 /// Rewrites grouping sets, EXCLUDE, `TABLE name` and other forms that have an equivalent.
 pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     use Token::{Comma, LParen, RParen};
+
     let mut output = Vec::<TokenWithSpan>::with_capacity(tokens.len());
     let mut at = 0;
+
     // Indexes in `output` of the open parentheses, and of the one that was closed last.
     let mut open = Vec::new();
     let mut closed = 0_usize;
@@ -112,9 +114,11 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
                 (1, vec![first.token.clone()])
             }
         };
+
         output.extend(replacement.into_iter().map(|token| TokenWithSpan { token, span }));
         at += consumed;
     }
+
     output
 }
 
@@ -143,6 +147,7 @@ pub(crate) fn explain_options(mut tokens: &[TokenWithSpan]) -> Result<(Option<An
                 "OFF" | "FALSE" | "0" => Some(false),
                 _ => None,
             };
+
             match (name, flag) {
                 ("ANALYZE" | "ANALYSE", Some(flag)) => analyzes = flag,
                 ("TIMING", Some(flag)) => analysis.has_timing = flag,
@@ -154,14 +159,17 @@ pub(crate) fn explain_options(mut tokens: &[TokenWithSpan]) -> Result<(Option<An
                 _ => return Err(SqlError::syntax(format!("invalid EXPLAIN option {text:.40}"))),
             }
         }
+
         tokens = tokens.get(end + 1..).unwrap_or_default();
     } else {
         analyzes = starts_with(tokens, "ANALYZE|ANALYSE");
         tokens = &tokens[usize::from(analyzes)..];
         tokens = &tokens[usize::from(starts_with(tokens, "VERBOSE"))..];
     }
+
     if tokens.is_empty() {
         return Err(SqlError::syntax("expected a statement after EXPLAIN"));
     }
+
     Ok((analyzes.then_some(analysis), tokens))
 }

@@ -92,15 +92,18 @@ impl Script {
                 format!("the SQL text is longer than {TEXT_BYTES_MAX} bytes"),
             ));
         }
+
         if Lexer::new(text).find(|token| !token.is(";")).is_some_and(|first| first.starts_ddl()) {
             // Reserve memory for the DDL syntax tree, which the caller builds next. Its nodes are small, so
             // the estimate is based on the token count.
             return budget.hold(Lexer::new(text).count() * 2 * size_of::<TokenWithSpan>()).map(|()| None);
         }
+
         let bytes = syntax_bytes(text);
         let mut script =
             Script { statements: Vec::new(), parameters: 0, budget: budget.clone(), bytes, levels: 0 };
         budget.hold(bytes)?;
+
         let mut tokens = tokenize(text, conventions)?;
         script.parameters = number_parameters(&mut tokens, conventions)?;
         for tokens in
@@ -112,13 +115,16 @@ impl Script {
                     format!("too many statements (limit {STATEMENTS_MAX})"),
                 ));
             }
+
             let levels = count_levels(tokens, conventions)?;
             script.levels = script.levels.max(levels);
             script.statements.push(with_stack(levels, || syntax(tokens, conventions, text.len(), budget))?);
         }
+
         if script.statements.is_empty() {
             return Err(SqlError::syntax("the SQL text contains no statement"));
         }
+
         Ok(Some(script))
     }
 
@@ -144,6 +150,7 @@ pub fn main_keyword(statement: &str) -> Option<lexer::Token<'_>> {
         std::mem::replace(&mut follows_group, depth == 0 && token.is(")"))
             && token.is_any(&["SELECT", "INSERT", "UPDATE", "DELETE"])
     };
+
     first.is("WITH").then(|| tokens.find(is_main)).flatten().or(Some(first))
 }
 
@@ -158,6 +165,7 @@ pub fn only_reads(text: &str) -> bool {
 /// Estimates the memory for the tokens and syntax trees of `text` before they are allocated.
 fn syntax_bytes(text: &str) -> usize {
     const QUERY_BYTES: usize = size_of::<ast::Query>() + size_of::<ast::SetExpr>() + size_of::<ast::Select>();
+
     let mut bytes = 4 * text.len();
     let mut parentheses = 0;
     for token in Lexer::new(text) {
@@ -174,6 +182,7 @@ fn syntax_bytes(text: &str) -> usize {
             };
         parentheses = if token.is("(") { NESTING_MAX.min(parentheses + 1) } else { 0 };
     }
+
     bytes
 }
 
@@ -205,6 +214,7 @@ fn tokenize(text: &str, conventions: Conventions) -> Result<Vec<TokenWithSpan>> 
         }
         tokens.push(TokenWithSpan { token, span });
     }
+
     Ok(tokens)
 }
 
@@ -222,16 +232,19 @@ fn count_levels(tokens: &[TokenWithSpan], conventions: Conventions) -> Result<us
     let mut depth = 0_usize;
     let mut deepest = 0;
     let mut constant_end = 0;
+
     for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
         // A constant at the start of a list item is a leaf of the tree, however long the list is.
         if conventions == Conventions::PostgreSql && matches!(token, Token::LParen | Token::Comma) {
             constant_end = at + 1 + postgres::constant_length(&tokens[at + 1..]);
         }
+
         match token {
             Token::LParen => depth += 1,
             Token::RParen => depth = depth.saturating_sub(1),
             _ => words += usize::from(at >= constant_end && is_counted(token)),
         }
+
         deepest = deepest.max(depth);
         if depth > NESTING_MAX {
             return Err(too_deep().at(*span));
@@ -241,6 +254,7 @@ fn count_levels(tokens: &[TokenWithSpan], conventions: Conventions) -> Result<us
             return Err(SqlError::new(ErrorKind::Limit, message).at(*span));
         }
     }
+
     // Count each level of parentheses twice, because a parenthesized query uses the most stack frames.
     Ok(words + 2 * deepest)
 }
@@ -265,12 +279,14 @@ fn number_parameters(tokens: &mut [TokenWithSpan], conventions: Conventions) -> 
                 .at(*span));
             }
         }
+
         if marks.max(highest) > limit {
             return Err(
                 SqlError::new(ErrorKind::Limit, format!("too many parameters (limit {limit})")).at(*span)
             );
         }
     }
+
     Ok(marks.max(highest))
 }
 
@@ -289,6 +305,7 @@ fn syntax(
     let span = *span;
     let is_upsert = is_any_keyword(first, &["UPSERT"]);
     let verbs = ["SELECT", "WITH", "VALUES", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "CALL"];
+
     if is_upsert {
         *first = Token::make_keyword("INSERT");
     } else if is_any_keyword(first, &["DO"]) {
@@ -297,6 +314,7 @@ fn syntax(
         let message = "expected SELECT, INSERT, UPSERT, UPDATE, DELETE, TRUNCATE, EXPLAIN or DDL";
         return Err(SqlError::syntax(message).at(span));
     }
+
     let alias = take_insert_alias(&mut tokens);
     let dialect = BoundedDialect::new(conventions, budget, tokens.len(), text_bytes);
     let mut parser =
@@ -306,16 +324,19 @@ fn syntax(
     if let ast::Statement::Insert(insert) = &mut tree {
         insert.table_alias = alias;
     }
+
     let next = parser.peek_token();
     if next.token != Token::EOF {
         return Err(SqlError::syntax(format!("unexpected {}", next.token)).at(next.span));
     }
+
     Ok(Syntax { tree, with, span, is_upsert, is_explanation, analysis })
 }
 
 /// Separates a write statement from its WITH clause. The parser represents both together as a query.
 fn split_write(tree: ast::Statement) -> (Option<ast::With>, ast::Statement) {
     use ast::SetExpr::{Delete, Insert, Update};
+
     let ast::Statement::Query(query) = tree else { return (None, tree) };
     // `main_keyword` does not recognize a write after the nonstandard `WITH … FROM table`.
     let is_standard =
@@ -336,6 +357,7 @@ fn take_insert_alias(tokens: &mut Vec<TokenWithSpan>) -> Option<ast::Ident> {
     let [keyword, TokenWithSpan { token: Token::Word(word), span }] = tokens.get(at..at + 2)? else {
         return None;
     };
+
     let alias = is_any_keyword(&keyword.token, &["AS"]).then(|| word.clone().into_ident(*span))?;
     tokens.drain(at..at + 2);
     Some(alias)
@@ -365,6 +387,7 @@ fn wrap_leading_subqueries(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             enclosed[at] = true;
         }
     }
+
     let mut all = Vec::with_capacity(tokens.len());
     for (token, is_enclosed) in tokens.iter().zip(enclosed) {
         let word = |word| TokenWithSpan { token: Token::make_keyword(word), span: token.span };
@@ -376,6 +399,7 @@ fn wrap_leading_subqueries(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             (true, _) => all.extend([token.clone(), word("END")]),
         }
     }
+
     all
 }
 
@@ -393,6 +417,7 @@ fn rewrite(conventions: Conventions, mut rest: &[TokenWithSpan]) -> Vec<TokenWit
                 vec![op, Token::make_keyword(quantifier), Token::LParen, token(at).clone(), Token::RParen],
             )
         };
+
         let operator = |name| {
             vec![Token::make_keyword("OPERATOR"), Token::LParen, Token::make_word(name, None), Token::RParen]
         };
@@ -436,9 +461,11 @@ fn rewrite(conventions: Conventions, mut rest: &[TokenWithSpan]) -> Vec<TokenWit
             }
             _ => (1, vec![first.token.clone()]),
         };
+
         rewritten.extend(replacement.into_iter().map(|token| TokenWithSpan { token, span: first.span }));
         rest = &rest[consumed..];
     }
+
     rewritten
 }
 
@@ -451,6 +478,7 @@ fn parse_error(error: ParserError) -> SqlError {
     let (ParserError::TokenizerError(message) | ParserError::ParserError(message)) = error else {
         return too_deep();
     };
+
     let location = message.rsplit_once(" at Line: ").and_then(|(text, location)| {
         let (line, column) = location.split_once(", Column: ")?;
         Some((text, Some(Position { line: line.parse().ok()?, column: column.parse().ok()? })))
@@ -459,6 +487,7 @@ fn parse_error(error: ParserError) -> SqlError {
     let mut characters = text.chars();
     let message: String =
         characters.next().into_iter().flat_map(char::to_lowercase).chain(characters).collect();
+
     SqlError { position, ..SqlError::syntax(message) }
 }
 
@@ -494,6 +523,7 @@ mod tests {
         let rows = vec!["(?::TIMESTAMP WITH TIME ZONE, -1, TRUE)"; WORDS_MAX].join(",");
         assert_eq!(parse_postgresql(&format!("INSERT INTO t VALUES {rows}")), Ok(WORDS_MAX));
         assert_eq!(parse_postgresql("SELECT $65535"), Ok(65_535));
+
         for text in ["SELECT $65536".to_string(), format!("SELECT (1{})", "::int".repeat(WORDS_MAX))] {
             assert_eq!(parse_postgresql(&text).unwrap_err().kind, ErrorKind::Limit);
         }

@@ -64,6 +64,7 @@ impl MatchedRows {
                 *deleted.entry((row.fixed, row.tail)).or_default() += 1;
             }
         }
+
         self.rows.retain(|(page, FoundRow { change, .. })| match page {
             Some(page) => now.memory_pages().is_unchanged_since(before.memory_pages(), *page),
             None if deleted.is_empty() => true,
@@ -103,6 +104,7 @@ impl Transaction {
             PartitionScope::None | PartitionScope::Any => Some(0),
             PartitionScope::All => None,
         };
+
         // Writes to entity copies would restart the transaction, but prescanned rows can be used only once.
         let may_restart = statements
             .iter()
@@ -110,6 +112,7 @@ impl Transaction {
             .any(|write| catalog.copies_of(write.table).next().is_some());
         let is_prescanned = statements.iter().any(|statement| prescannable_change(statement).is_some());
         let single_partition = single_partition.filter(|_| !(may_restart && is_prescanned));
+
         Transaction {
             statements: statements.into_iter().map(|statement| (statement, Vec::new())).collect(),
             position: 0,
@@ -156,6 +159,7 @@ impl Transaction {
                 &self.snapshots,
             )?;
             rows_scanned += search.rows_scanned;
+
             // The rows of all statements stay in memory until the transaction runs.
             bytes += matched.iter().map(|found| found.bytes + size_of_val(&found.rows[..])).sum::<usize>();
             search.context.budget.hold(bytes)?;
@@ -166,6 +170,7 @@ impl Transaction {
                 .sum::<usize>();
             search.context.budget.report()?;
         }
+
         self.snapshots = snapshots;
         Ok(rows_scanned)
     }
@@ -202,9 +207,11 @@ impl Transaction {
                     0
                 }
             };
+
             for store in stores.iter_mut() {
                 store.release_pins();
             }
+
             bytes += rows.iter().map(|row| bytes_of(row)).sum::<usize>();
             if bytes > RETURNED_BYTES_MAX {
                 let message = format!(
@@ -213,13 +220,16 @@ impl Transaction {
                 );
                 return Err(SqlError::new(ErrorKind::Limit, message));
             }
+
             // A short statement does not report its usage, but there can be many of them.
             if position % 64 == 63 {
                 (environment.watch)(Usage { rows: 0, bytes })?;
             }
+
             let rows = statement.columns().map(|columns| ResultSet { columns: columns.to_vec(), rows });
             outcomes.push(Outcome { count, rows });
         }
+
         Ok(outcomes)
     }
 }
@@ -255,18 +265,21 @@ fn finish_search(
         let message = "rows moved to disk during the table scan; retry the statement";
         return Err(SqlError::new(ErrorKind::Conflict, message));
     }
+
     let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
     search.update(matched, stores.iter().map(|store| store.reader(write.table)), snapshots)?;
     let limit = search.limit.unwrap_or(usize::MAX);
     let is_truncated = matched.iter().any(|matched| matched.is_truncated);
     let mut rows: Vec<FoundRow> =
         matched.drain(..).flat_map(|matched| matched.rows).map(|(_, row)| row).collect();
+
     if is_truncated && rows.len() < limit {
         return Err(SqlError::new(
             ErrorKind::Conflict,
             "too many matching rows were modified concurrently; retry the statement",
         ));
     }
+
     change.keep_first(&mut rows, limit);
     search.context.budget.report()?;
     Ok(rows)
@@ -281,6 +294,7 @@ fn prescannable_change(statement: &Statement) -> Option<(&Write, &Change)> {
     let Action::Change(change) = &write.action else { return None };
     let mut scans = 0;
     write.visit_scans(&mut |_| scans += 1);
+
     (change.scan.access.path == Path::FullScan
         && scans == 1
         && !change.targets_view
@@ -321,6 +335,7 @@ impl<'s, 'c> Search<'s, 'c> {
             size.rows = size.rows + matched.rows.len();
             size.bytes = size.bytes + matched.bytes;
         }
+
         if self.limit.is_none() { self.write.check(size, self.table) } else { Ok(()) }
     }
 
@@ -336,11 +351,13 @@ impl<'s, 'c> Search<'s, 'c> {
             Some(before) => matched.retain_unchanged(now, before),
             None => *matched = MatchedRows::default(),
         }
+
         matched.bytes = matched.rows.iter().map(|(_, row)| row.bytes()).sum();
         let rows_max = self
             .limit
             .filter(|_| self.change.order.is_empty())
             .map_or(usize::MAX, |limit| limit.saturating_add(SPARE_ROWS));
+
         // `Err(None)` stops the scan once enough rows have matched.
         let mut visit = |page, row: RowRef<'_>| {
             self.rows_scanned += 1;
@@ -348,6 +365,7 @@ impl<'s, 'c> Search<'s, 'c> {
                 matched.is_truncated = true;
                 return Err(None);
             }
+
             if self.change.scan.passes(row, &mut self.context)? {
                 let row = self.change.prepare_row(
                     StoredRow { partition, row, id: None },
@@ -355,20 +373,25 @@ impl<'s, 'c> Search<'s, 'c> {
                     self.table,
                     &mut self.context,
                 )?;
+
                 matched.bytes += row.bytes();
                 matched.rows.push((page, row));
                 let rows = matched.rows.len().saturating_sub(SPARE_ROWS);
                 self.write.check(ChangeSize { rows, bytes: matched.bytes }, self.table)?;
             }
+
             Ok(())
         };
+
         let pages_before = before.map(TableReader::memory_pages);
         let mut scan_result =
             now.memory_pages().visit_changed(pages_before, &mut |page, row| visit(Some(page), row));
+
         // Only a flush adds rows on disk. An updated row returns to memory.
         if before.is_none() && scan_result.is_ok() {
             scan_result = now.disk_rows().try_for_each(|row| visit(None, row.row()));
         }
+
         scan_result.err().flatten().map_or(Ok(()), Err)
     }
 }

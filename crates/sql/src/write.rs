@@ -179,6 +179,7 @@ impl Write {
             }
             Action::Bulk(_) => {}
         }
+
         let returned = self.returning.iter().flat_map(|returning| &returning.values);
         let on_conflict = self.on_conflict().into_iter().flat_map(OnConflict::expressions);
         returned.chain(on_conflict).for_each(|expr| visit_scans_in(expr, visit));
@@ -201,6 +202,7 @@ impl Write {
             (Action::Insert(insert), Some(column)) => insert.partition_scope(column, ring),
             _ => PartitionScope::Any,
         };
+
         self.visit_scans(&mut |scan| {
             partition_scope = partition_scope.and(PartitionScope::of_scan(scan, ring))
         });
@@ -245,6 +247,7 @@ impl Write {
                 {
                     return Ok(rows);
                 }
+
                 let rows = self.find(change, stores, environment)?;
                 self.apply(rows, stores, size, returned)
             }
@@ -274,17 +277,21 @@ impl Write {
                 for (column, value) in &change.assignments {
                     all_fit &= put_number(&value.value(context)?, &change.scan.columns[*column], &mut fixed);
                 }
+
                 if all_fit && let Some(returning) = &self.returning {
                     returned.push(returning.evaluate(RowRef { fixed: &fixed, ..stored.row }, context)?);
                 }
+
                 found =
                     Some((stored.id.expect("a primary key lookup yields a row ID"), stored.row.tail.len()));
                 context.budget.finish().map(|()| Flow::Stop)
             },
         )?;
+
         let ([store], Some((id, tail_bytes)), true) = (stores, found, all_fit) else {
             return Ok(all_fit.then_some(0));
         };
+
         // Count both the old and the new row, as `FoundRow::bytes` does.
         size.rows = size.rows + 1;
         size.bytes = size.bytes + 2 * (fixed.len() + tail_bytes);
@@ -307,10 +314,12 @@ impl Write {
         let limit = sort::count(&change.limit, context)?.unwrap_or(usize::MAX);
         let mut rows = Vec::new();
         let mut bytes = 0;
+
         change.visit(context, |context, stored| {
             if change.order.is_empty() && rows.len() >= limit {
                 return Ok(Flow::Stop);
             }
+
             let row = change.prepare_row(stored, self.returning.as_deref(), table, context)?;
             bytes += row.bytes();
             rows.push(row);
@@ -318,9 +327,11 @@ impl Write {
                 change.keep_first(&mut rows, limit);
                 bytes = rows.iter().map(FoundRow::bytes).sum();
             }
+
             self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table).map(|()| Flow::Continue)
         })?;
         change.keep_first(&mut rows, limit);
+
         context.budget.finish().map(|()| rows)
     }
 
@@ -343,6 +354,7 @@ impl Write {
         if self.returning.is_some() {
             returned.extend(rows.iter_mut().map(|row| std::mem::take(&mut row.returned)));
         }
+
         let is_key_column = |column: &usize| table.primary_key.iter().any(|key| key.columns.contains(column));
         // A single row whose primary key is unchanged can be updated directly by row ID.
         if let [FoundRow { partition, id: Some(id), change: RowChange { old, new: Some(new) }, .. }] =
@@ -358,10 +370,12 @@ impl Write {
             };
             return updated.map(|()| 1).map_err(|error| storage_error(error.into(), store.catalog()));
         }
+
         let mut changes: Vec<Vec<RowChange>> = stores.iter().map(|_| Vec::new()).collect();
         for row in rows {
             changes[row.partition].push(row.change);
         }
+
         for (partition, store) in stores.iter_mut().enumerate() {
             let changes = &changes[if is_replicated { 0 } else { partition }];
             if !changes.is_empty() {
@@ -369,6 +383,7 @@ impl Write {
                     .map_err(|error| storage_error(error.into(), store.catalog()))?;
             }
         }
+
         Ok(count as u64)
     }
 
@@ -378,6 +393,7 @@ impl Write {
         if rows <= CHANGED_ROWS_MAX && bytes <= CHANGED_BYTES_MAX {
             return Ok(());
         }
+
         // Suggest a batch that fills half of the byte limit at the current average row size.
         let batch_size = (rows * (CHANGED_BYTES_MAX / 2) / bytes.max(1)).clamp(1, CHANGED_ROWS_MAX);
         let advice = match (self.verb, &self.action) {
@@ -392,6 +408,7 @@ impl Write {
             }
             _ => "use WHERE to split the statement into smaller batches".to_string(),
         };
+
         let megabytes = CHANGED_BYTES_MAX >> 20;
         let message = format!(
             "a transaction cannot change more than {CHANGED_ROWS_MAX} rows or {megabytes} MiB; {advice}"
@@ -410,6 +427,7 @@ impl Change {
                 && table.partition_column != Some(*column)
                 && table.primary_key.iter().all(|key| !key.columns.contains(column))
         };
+
         (self.scan.access.path, self.scan.access.list) == (Path::PrimaryKey, None)
             && matches!(self.limit, Expr::Literal(Datum::Null))
             && !self.assignments.is_empty()
@@ -430,6 +448,7 @@ impl Change {
         mut visit: impl FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow>,
     ) -> Result<Flow> {
         const STORED: &str = "a table scan yields stored rows";
+
         let Some(Joined { node, is_outer: true }) = &self.joined else {
             return self.scan.visit(context, |context, stored| {
                 let stored = stored.expect(STORED);
@@ -439,9 +458,11 @@ impl Change {
                     flow = visit(context, stored)?;
                     Ok(Flow::Stop)
                 })?;
+
                 Ok(flow)
             });
         };
+
         // A table without a primary key can have equal rows. They all match the same outer row first.
         let mut first_matches = BTreeMap::new();
         let mut outer_row = 0_u64;
@@ -455,6 +476,7 @@ impl Change {
                 if *first_matches.entry(image).or_insert(outer_row) == outer_row {
                     return visit(context, stored);
                 }
+
                 context.budget.release(bytes);
                 Ok(Flow::Continue)
             })
@@ -472,6 +494,7 @@ impl Change {
         context
             .budget
             .spend((stored.row.fixed.len() + stored.row.tail.len()) / crate::budget::BYTES_PER_STEP)?;
+
         let mut order = Vec::new();
         context.compute(self.order.iter().map(|key| &key.expr), &mut order)?;
         let new = (!self.assignments.is_empty())
@@ -479,6 +502,7 @@ impl Change {
             .transpose()?;
         let row = new.as_ref().map_or(stored.row, RowBuf::as_ref);
         let returned = returning.map(|it| it.evaluate(row, context)).transpose()?.unwrap_or_default();
+
         Ok(FoundRow {
             returned,
             partition: stored.partition,
@@ -517,14 +541,17 @@ fn updated_row(
             others.push((*column, datum.to_value()));
         }
     }
+
     if !others.is_empty() {
         let mut values = decode_row(table, std::mem::take(&mut new).as_ref());
         for (column, value) in others {
             values[column] = value;
         }
+
         let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
         encoded.map_err(|error| row_error(&error))?;
     }
+
     context.budget.release(copied);
     let assigned = assignments.iter().map(|(column, _)| *column);
     for column in assigned.filter(|column| table.partition_column == Some(*column)) {
@@ -536,6 +563,7 @@ fn updated_row(
             return Err(SqlError::new(ErrorKind::Unsupported, message));
         }
     }
+
     Ok(new)
 }
 
@@ -555,6 +583,7 @@ fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
     else {
         return false;
     };
+
     fixed[offset as usize..][..width].copy_from_slice(&number.to_le_bytes()[..width]);
     true
 }
@@ -567,6 +596,7 @@ fn partition_of_row(key: &Value, table: &TableDef, column: usize, ring: &Ring) -
     };
     let key = tollgate_schema::value::convert(key, column.column_type)
         .map_err(|error| violation(Constraint::Other, format!(": {error}")))?;
+
     ring.partition_of_value(&key)
         .map(usize::from)
         .ok_or_else(|| violation(Constraint::NotNull, " must not be NULL".to_string()))

@@ -87,6 +87,7 @@ impl Workload {
                 width = (number % 12) as usize
             )),
         ];
+
         self.row.fixed.clear();
         self.row.tail.clear();
         let definition = self.store.catalog().table(table);
@@ -102,6 +103,7 @@ impl Workload {
             self.store.update(table, id, self.row.as_ref()).expect("the update succeeds");
             return;
         }
+
         let key = self.random.random_range(0..KEYS);
         self.row(table, key);
         self.store.insert(table, self.row.as_ref()).expect("a new row");
@@ -122,6 +124,7 @@ impl Workload {
         for _ in 0..count {
             self.change(table);
         }
+
         self.release();
         milliseconds(began)
     }
@@ -136,6 +139,7 @@ impl Workload {
             longest = longest.max(self.batch(table, per_batch));
             next += BATCH;
         }
+
         longest
     }
 
@@ -148,10 +152,12 @@ impl Workload {
             thread::park_timeout(next.saturating_duration_since(now()));
             self.batch(table, per_batch);
             next += BATCH;
+
             let step = now();
             let counts = RowCounts { written: ROWS_PER_STEP, unlisted: 0 };
             let left = preparation.copy_written(&mut self.store, counts).expect("all rows convert").written;
             longest = longest.max(milliseconds(step));
+
             if left <= FINAL_ROWS_MAX || steps == STEPS_MAX {
                 let all = milliseconds(began);
                 println!("    {steps} steps in {all:.2} ms, longest {longest:.2} ms, {left} rows left");
@@ -210,6 +216,7 @@ fn prepare(
         println!("    {rows:>8} rows copied in {:>10.2} ms", milliseconds(began));
         rows
     };
+
     let rounds = |preparation: &mut Preparation, factor: usize| {
         let mut before = usize::MAX;
         loop {
@@ -220,6 +227,7 @@ fn prepare(
             before = rows;
         }
     };
+
     rounds(&mut preparation, 2);
     messages.send(Message::StartTracking(preparation)).expect("the store thread is running");
     let (mut preparation, tracks_all) = tracking_started.recv().expect("the preparation");
@@ -228,6 +236,7 @@ fn prepare(
     } else {
         rounds(&mut preparation, 1)
     }
+
     messages.send(Message::Prepared(preparation)).expect("the store thread is running");
 }
 
@@ -247,6 +256,7 @@ fn main() {
         row: RowBuf::default(),
         time_us: 0,
     };
+
     for key in 0..rows {
         for (table, key) in [(0, key), (1, key % KEYS)] {
             work.row(table, key);
@@ -254,39 +264,47 @@ fn main() {
         }
         work.release();
     }
+
     for (_, statement) in (0..).zip(STATEMENTS).filter(|(n, _)| only.is_none_or(|only| only == *n)) {
         println!("{statement}");
         let table = u16::from(statement.contains(" h "));
         let before = work.store.catalog().clone();
         let mut after = (*before).clone();
         ddl::change(&mut after, statement).expect("valid DDL");
+
         let after = Arc::new(after);
         let preparation =
             Box::new(Preparation::new(&before, &after, 0).expect("the change needs preparation"));
         println!("    longest batch, baseline {:>18.2} ms", work.baseline_max_ms(table, per_batch));
+
         let (to_store, messages) = channel();
         let (to_preparing, snapshots) = channel();
         let (tracking_sender, tracking_started) = channel();
         let preparing = thread::spawn(move || prepare(preparation, &snapshots, &tracking_started, &to_store));
         let (mut preparation, longest) =
             work.until_prepared(table, per_batch, &messages, &to_preparing, &tracking_sender);
+
         preparing.join().expect("the preparation thread succeeds");
         println!("    longest batch while preparing {longest:>12.2} ms");
         work.copy_written(table, per_batch, &mut preparation);
         for _ in 0..per_batch * delay {
             work.change(table);
         }
+
         let began = now();
         work.store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows convert");
         println!("    schema change transaction {:>16.2} ms", milliseconds(began));
+
         let mark = work.store.mark();
         let began = now();
         work.store.release_to(mark);
         println!("    releasing undo {:>27.2} ms", milliseconds(began));
+
         let replaced = work.store.take_replaced();
         let began = now();
         drop((replaced, preparation));
         println!("    dropping replaced tables {:>17.2} ms", milliseconds(began));
+
         // Revert the change, so that every statement starts from the same schema.
         work.store.change_catalog(&before, 0).expect("all rows convert");
         work.release();

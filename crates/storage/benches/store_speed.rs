@@ -73,11 +73,13 @@ impl Metro {
                 Slot::Tail { .. } => panic!("expected a fixed-width column"),
             }
         };
+
         let balance = offset(cards, "balance");
         let time = offset(taps, "date_time");
         let station = offset(taps, "station_id");
         let values = [0, 0, 0, 1, 250, 1].map(Value::Integer);
         let mut tap = RowBuf::default();
+
         record::encode_row(catalog.table(taps), &values, 0, &mut tap.fixed, &mut tap.tail).expect("a tap");
         Metro { store: Store::new(catalog), cards, taps, balance, time, station, tap: tap.fixed }
     }
@@ -95,6 +97,7 @@ impl Metro {
             text(format!("rider{card_id}@example.org")),
             Value::TinyInt(1),
         ];
+
         let mut row = RowBuf::default();
         record::encode_row(self.store.catalog().table(self.cards), &values, 0, &mut row.fixed, &mut row.tail)
             .expect("a card");
@@ -111,6 +114,7 @@ fn process_tap(metro: &mut Metro, card_id: i32, time_us: i64, station_id: i16) -
     let mut fixed = [0; 64];
     let row = store.row(*cards, id).fixed;
     let width = row.len();
+
     fixed[..width].copy_from_slice(row);
     let mut entries = 0;
     let mut stations = 0u64;
@@ -121,10 +125,12 @@ fn process_tap(metro: &mut Metro, card_id: i32, time_us: i64, station_id: i16) -
         entries += 1;
         stations |= 1 << (row.integer(*station, 2) & 63);
     }
+
     tap[..4].copy_from_slice(&card_id.to_le_bytes());
     tap[*time..*time + 8].copy_from_slice(&time_us.to_le_bytes());
     tap[*station..*station + 2].copy_from_slice(&station_id.to_le_bytes());
     store.insert(*taps, RowRef { fixed: tap, tail: &[] }).expect("a tap is inserted");
+
     let balance_bytes = &mut fixed[*balance..*balance + 4];
     let left = i32::from_le_bytes((&*balance_bytes).try_into().expect("four bytes")).wrapping_sub(250);
     balance_bytes.copy_from_slice(&left.to_le_bytes());
@@ -161,11 +167,13 @@ impl Riders {
         let effects = keep.unwrap_or(&mut block);
         let clock = Clock::start();
         let mut next: VecDeque<(i32, i16)> = VecDeque::new();
+
         for n in 0..count {
             if next.is_empty() {
                 let tap =
                     |_| (self.random.random_range(0..self.cards), self.random.random_range(1..=STATIONS));
                 next.extend((0..ahead.max(1)).map(tap));
+
                 let mut prefetch = RowPrefetch::default();
                 for (card_id, _) in next.iter().take(ahead) {
                     for table in [metro.cards, metro.taps] {
@@ -177,8 +185,10 @@ impl Riders {
                         );
                     }
                 }
+
                 prefetch.run();
             }
+
             let (card_id, station_id) = next.pop_front().expect("the queue was refilled");
             self.time_us += self.step_us;
             self.checksum += u64::from(process_tap(metro, card_id, self.time_us, station_id));
@@ -189,6 +199,7 @@ impl Riders {
                 commit(metro, effects);
             }
         }
+
         commit(metro, effects);
         clock.lap(label, count);
     }
@@ -232,12 +243,14 @@ fn snapshot(metro: &mut Metro, riders: &mut Riders, taps: u64) -> Vec<(u32, Vec<
     let frozen = metro.store.freeze();
     clock.lap("freeze", 1);
     riders.tap(metro, taps, 8, "process taps while a read snapshot is held", None);
+
     let clock = Clock::start();
     let mut sections: Vec<(u32, Vec<u8>)> = Vec::new();
     let result: Result<(), ()> = frozen.write(&mut |kind, bytes| {
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
+
     result.expect("the sink never fails");
     let bytes: usize = sections.iter().map(|(_, bytes)| bytes.len()).sum();
     clock.lap(&format!("write a snapshot of {} MB", bytes >> 20), metro.store.count(metro.taps));
@@ -252,11 +265,13 @@ fn recover(metro: &Metro, sections: &[(u32, Vec<u8>)], card_effects: &[u8], tap_
     let clock = Clock::start();
     let mut loaded = Store::load(metro.store.catalog().clone(), sections).expect("the snapshot loads");
     clock.lap("load the snapshot", loaded.count(metro.taps));
+
     let before = loaded.count(metro.taps);
     let clock = Clock::start();
     loaded.apply(tap_effects).expect("the effects apply");
     clock.lap(&format!("apply {} MB of taps", tap_effects.len() >> 20), loaded.count(metro.taps) - before);
     drop(loaded);
+
     let mut follower = Store::new(metro.store.catalog().clone());
     let clock = Clock::start();
     follower.apply(card_effects).expect("the effects apply");

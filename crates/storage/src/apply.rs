@@ -28,6 +28,7 @@ impl Store {
             self.undo.start() == self.undo.end(),
             "pending changes must be rolled back or released before applying effects"
         );
+
         self.is_recording = false;
         let result = self.apply_all(effects);
         self.is_recording = true;
@@ -50,6 +51,7 @@ impl Store {
                 rest = after;
                 continue;
             }
+
             match effect::split(&self.shapes, rest) {
                 Ok((effect, after)) => {
                     batch.push((at, effect));
@@ -58,10 +60,12 @@ impl Store {
                 // Report the first error, which may come from an effect that is still in the batch.
                 Err(reason) => return self.apply_batch(&mut batch).and(Err(malformed(reason))),
             }
+
             if batch.len() == BATCH_EFFECTS {
                 self.apply_batch(&mut batch)?;
             }
         }
+
         self.apply_batch(&mut batch)
     }
 
@@ -74,6 +78,7 @@ impl Store {
                 self.prefetch_groups_of(table, row, &mut view_groups);
             }
         }
+
         let mut prefetch = RowPrefetch::default();
         for (_, effect) in batch.iter() {
             if let Effect::Put { table, row: RowRef { fixed, .. } } | Effect::PutFixed { table, fixed } =
@@ -82,13 +87,16 @@ impl Store {
                 prefetch.add_row(self, *table, fixed);
             }
         }
+
         for view_group in view_groups.iter() {
             self.prefetch_group_row(*view_group);
         }
+
         prefetch.run();
         for view_group in view_groups.iter() {
             self.prefetch_group_strings(*view_group);
         }
+
         batch.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))
     }
 
@@ -122,10 +130,12 @@ impl Store {
                 if !(first..=next).contains(&first_offset) {
                     return Err(EffectError::Trim { at, table, first_offset });
                 }
+
                 self.trim_stream(table, first_offset);
                 (table, Ok(()))
             }
         };
+
         result.map_err(|error| EffectError::Rejected { at, table, error })
     }
 
@@ -138,6 +148,7 @@ impl Store {
         {
             return self.update(table, id, row);
         }
+
         self.insert(table, row)
     }
 }

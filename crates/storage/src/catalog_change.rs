@@ -51,6 +51,7 @@ impl CatalogChangeError {
                 let table = catalog.table(table);
                 let column = &table.columns[usize::from(column)];
                 let null = if column.nullable { "" } else { " NOT NULL" };
+
                 format!(
                     "column {}.{} contains a value that is not a valid {}{null}: update or delete those \
                      rows first",
@@ -188,12 +189,14 @@ impl Store {
             self.check_columns(&next.catalog)?;
             self.validate_tables(&next.catalog, now_us)?;
         }
+
         // Drop any tables from the previous change that were not collected with `take_replaced`.
         self.replaced.clear();
         let undo_at = self.undo.end();
         let before = self.catalog.clone();
         let replaced = self.switch_catalog(next.catalog, prebuilt, now_us)?;
         self.fingerprint = next.fingerprint.into();
+
         if self.is_recording {
             self.undo.push(Inverse::Catalog, 0, &[]);
             self.earlier_catalogs.push_back(EarlierCatalog { undo_at, catalog: before, replaced });
@@ -201,6 +204,7 @@ impl Store {
         } else {
             self.replaced.extend(replaced.into_values());
         }
+
         Ok(())
     }
 
@@ -215,6 +219,7 @@ impl Store {
             if !has_same_key_hash(old, new) {
                 return Err(CatalogChangeError::Partitioning { table });
             }
+
             // Readers do not check NOT NULL columns for the NULL sentinel and would treat it as a number.
             let lacks_value = |column: &ColumnDef| {
                 !column.nullable && default_value(column, 0).is_null() && old.column(&column.name).is_none()
@@ -223,6 +228,7 @@ impl Store {
                 return Err(CatalogChangeError::NoDefault { table, column: column as u16 });
             }
         }
+
         Ok(())
     }
 
@@ -265,6 +271,7 @@ impl Store {
             self.fingerprint = Default::default();
             return Ok(BTreeMap::new());
         }
+
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
         let mut migrations: Vec<TableMigration> = Vec::with_capacity(shapes.len());
         for id in 0..shapes.len() as TableId {
@@ -272,6 +279,7 @@ impl Store {
                 Some(table) => Ok(TableMigration::Replaced(table)),
                 None => self.migration(&catalog, &shapes, &migrations, id, now_us),
             };
+
             match migration {
                 Ok(migration) => migrations.push(migration),
                 Err(error) => {
@@ -284,6 +292,7 @@ impl Store {
                 }
             }
         }
+
         let before = std::mem::take(&mut self.tables).into_iter().zip(std::mem::take(&mut self.views));
         let mut before = before.map(|(table, view)| StoredTable { table, view });
         let mut replaced = BTreeMap::new();
@@ -297,16 +306,19 @@ impl Store {
                 (TableMigration::Reused(indexes), Some(old)) => with_indexes(old, indexes, catalog.table(id)),
                 (TableMigration::Reused(_), None) => unreachable!("only existing tables are reused"),
             };
+
             table.views.clear();
             self.tables.push(table);
             self.views.push(view);
         }
+
         replaced.extend((self.tables.len() as TableId..).zip(before));
         for (id, view) in (0..).zip(&self.views) {
             if let Some(view) = view {
                 self.tables[usize::from(view.plan.source)].views.push(id);
             }
         }
+
         self.catalog = catalog;
         self.shapes = shapes;
         self.fingerprint = Default::default();
@@ -331,6 +343,7 @@ impl Store {
             if is_source_reused && old.is_some_and(|old| is_same_view(&self.catalog, old, catalog, new)) {
                 return Ok(TableMigration::Reused(Vec::new()));
             }
+
             let table = Table::new(catalog, id, shape);
             let view = match table.body {
                 Body::View => Some(self.new_view(catalog, id, &migrations[usize::from(view.source)])?),
@@ -338,6 +351,7 @@ impl Store {
             };
             return Ok(TableMigration::Replaced(StoredTable { table, view }));
         }
+
         let replaced = |table| Ok(TableMigration::Replaced(StoredTable { table, view: None }));
         let old = match (rows_migration(old, new), old) {
             (RowsMigration::Empty, _) | (_, None) => return replaced(Table::new(catalog, id, shape)),
@@ -352,12 +366,14 @@ impl Store {
         if !has_same_partition_column(old, new) && self.count(id) > 0 {
             return Err(CatalogChangeError::Partitioning { table: id });
         }
+
         let conversion = Conversion::new(id, old, new, now_us);
         let rows = if self.must_load(catalog, id) {
             self.reader(id).rows(Direction::Forward)
         } else {
             Box::new(self.table(id).pages().iter().map(RowCow::Stored))
         };
+
         let table = rewrite_table(catalog, shape, &conversion, rows, &mut || ())?;
         replaced(Table { disk: self.migrate_disk_rows(catalog, id, now_us), ..table })
     }
@@ -369,6 +385,7 @@ impl Store {
         if catalog.table(view_def.source).is_stream() {
             return Ok(View::new(ViewPlan::new(catalog, catalog.table(id), view_def), true));
         }
+
         let source = match source {
             TableMigration::Reused(_) => self.table(view_def.source),
             TableMigration::Replaced(source) => &source.table,
@@ -390,6 +407,7 @@ impl Store {
                     Ok(IndexMigration::New(build_index(new, id, position, &self.table(id).body, &mut || ())?))
                 }
             });
+
         migrations.collect()
     }
 }
@@ -405,6 +423,7 @@ fn match_indexes(old: &TableDef, new: &TableDef) -> Vec<Option<usize>> {
         before[position] = None;
         Some(position)
     });
+
     positions.collect()
 }
 
@@ -456,6 +475,7 @@ pub(crate) fn build_view(
     if !view.check_sums() {
         return Err(WriteError::SumOverflow { view: id });
     }
+
     Ok(view)
 }
 
@@ -471,6 +491,7 @@ pub(crate) fn rewrite_table<'r>(
     let mut table = Table::new(catalog, id, shape);
     let mut image = RowBuf::default();
     let mut rows = rows.inspect(|_| pause());
+
     if conversion.order() == Some(Order::ByImage) {
         let images = rows.map(|row| Ok(conversion.row(row.row(), &mut image)?.to_buf()));
         let mut images = images.collect::<Result<Vec<RowBuf>, CatalogChangeError>>()?;
@@ -479,9 +500,11 @@ pub(crate) fn rewrite_table<'r>(
     } else {
         rows.try_for_each(|row| add_row(&mut table, id, conversion.row(row.row(), &mut image)?))?;
     }
+
     for position in 0..table.indexes.len() {
         table.indexes[position] = build_index(catalog.table(id), id, position, &table.body, pause)?;
     }
+
     Ok(table)
 }
 
@@ -506,6 +529,7 @@ fn build_index(
         }
         _ => unreachable!("only tables have indexes"),
     }
+
     match index.unique {
         Some(key) if index.has_duplicates() => Err(WriteError::Duplicate { table: id, key }),
         _ => Ok(index),
@@ -523,9 +547,11 @@ fn with_indexes(old: StoredTable, migrations: Vec<IndexMigration>, definition: &
             }
             IndexMigration::New(index) => index,
         };
+
         index.unique = unique;
         table.indexes.push(index);
     }
+
     table.is_indexed = table.indexes.iter().any(Index::has_entries);
     StoredTable { table, view }
 }
@@ -540,6 +566,7 @@ fn add_row(table: &mut Table, id: TableId, row: RowRef<'_>) -> Result<(), Catalo
         Body::History(history) => history.insert(row),
         _ => unreachable!("only tables are rewritten"),
     };
+
     if is_added { Ok(()) } else { Err(WriteError::Full { table: id }.into()) }
 }
 
@@ -550,6 +577,7 @@ fn has_compatible_rows(old: &TableDef, new: &TableDef) -> bool {
         _ => None,
     };
     let key = |table: &TableDef| table.primary_key.as_ref().map(|key| key.columns.clone());
+
     old.is_view() == new.is_view()
         && old.is_stream() == new.is_stream()
         && organization_of(old) == organization_of(new)

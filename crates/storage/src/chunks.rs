@@ -160,12 +160,14 @@ impl ChunkPages {
         let row_width = fixed_width + if has_tails { TAIL_REF_BYTES } else { 0 };
         let capacity_max = ((PAGE_BYTES - HEADER) / row_width).min(CAPACITY_MAX);
         assert!(capacity_max >= 2, "rows of {fixed_width} bytes do not fit in a chunk");
+
         let classes = std::array::from_fn(|class| {
             let capacity = (2 << class).min(capacity_max);
             let size = HEADER + capacity * row_width;
             let chunks_per_page = (PAGE_BYTES / size).min(1 << POSITION_BITS);
             ClassPages { pages: CowPages::default(), capacity, size, chunks_per_page }
         });
+
         let tails = has_tails.then(Tails::default);
         let layout_version = LayoutVersion::default();
         ChunkPages { classes, tails, fixed_width, row_width, count: 0, layout_version }
@@ -217,6 +219,7 @@ impl ChunkPages {
                 }
             }
         }
+
         take
     }
 
@@ -272,6 +275,7 @@ impl ChunkPages {
                 visit(&mut rows)?;
             }
         }
+
         Ok(())
     }
 
@@ -332,6 +336,7 @@ impl ChunkPages {
         if current.older != previous.older {
             return (0..old, 0..new);
         }
+
         let is_same = |(old, new): &(&[u8], &[u8])| {
             old == new
                 && match (&self.tails, &before.tails, new[self.fixed_width..].first_chunk()) {
@@ -341,6 +346,7 @@ impl ChunkPages {
                     _ => true,
                 }
         };
+
         let pairs = previous.rows.chunks_exact(width).zip(current.rows.chunks_exact(width));
         let first = pairs.take_while(is_same).count();
         let previous = &previous.rows[first * width..];
@@ -372,6 +378,7 @@ impl ChunkPages {
         let mut referenced: Vec<u64> = self.iter().map(|(_, chunk)| chunk.older.0).collect();
         referenced.retain(|older| *older != NO_CHUNK.0);
         referenced.sort_unstable();
+
         let mut referenced = referenced.into_iter().peekable();
         // `iter` yields chunks in ascending ID order.
         let ids = self.iter().map(|(id, _)| id);
@@ -387,6 +394,7 @@ impl ChunkPages {
                 chain.push(older);
                 older = self.chunk(older).older;
             }
+
             chain.into_iter().rev().flat_map(|chunk| {
                 let rows = self.chunk(chunk).rows.chunks_exact(self.row_width);
                 rows.map(|stored| self.row(stored))
@@ -424,11 +432,13 @@ impl ChunkPages {
         let end = rows.as_ptr_range().end;
         let first = end.wrapping_sub(wanted.min(count).wrapping_mul(self.row_width));
         let lines = first..end.wrapping_add(self.row_width);
+
         if wanted > FEW_ROWS {
             prefetch_many_lines(lines)
         } else {
             prefetch_lines(lines)
         }
+
         (wanted > count && older != NO_CHUNK).then(|| {
             self.prefetch_header(older);
             (older, wanted - count)
@@ -475,8 +485,10 @@ impl Chunks {
             if class >= from.class && end < pages.directories() {
                 next.get_or_insert(DirectoryNumber { class, directory: end });
             }
+
             if first < end { pages.freeze_part(first..end) } else { CowPages::default() }
         });
+
         (part, next)
     }
 
@@ -491,6 +503,7 @@ impl Chunks {
         if len == class.capacity {
             return false;
         }
+
         chunk[LEN_AT] += 1;
         let slot = &mut chunk[HEADER + len * stored..][..stored];
         write_row(slot, row, &mut self.pages.tails);
@@ -504,9 +517,11 @@ impl Chunks {
         let chunk = self.bytes_mut(id);
         let len = usize::from(chunk[LEN_AT]);
         assert!(position <= len, "position {position} is out of range for a chunk of {len} rows");
+
         chunk[LEN_AT] += 1;
         let rows = &mut chunk[HEADER..HEADER + (len + 1) * stored];
         rows.copy_within(position * stored..len * stored, (position + 1) * stored);
+
         let at = id.position() * self.pages.classes[id.class()].size + HEADER + position * stored;
         let page = self.pages.classes[id.class()].pages.page_mut(id.page());
         write_row(&mut page[at..at + stored], row, &mut self.pages.tails);
@@ -521,6 +536,7 @@ impl Chunks {
         let chunk = self.bytes_mut(id);
         let len = usize::from(chunk[LEN_AT]);
         assert!(position < len, "position {position} is out of range for a chunk of {len} rows");
+
         chunk[LEN_AT] -= 1;
         let rows = &mut chunk[HEADER..HEADER + len * stored];
         let tail = rows[position * stored + fixed..(position + 1) * stored].first_chunk().copied();
@@ -528,6 +544,7 @@ impl Chunks {
         if let (Some(location), Some(tails)) = (tail, &mut self.pages.tails) {
             tails.remove(location);
         }
+
         self.pages.count -= 1;
         len - 1
     }
@@ -548,6 +565,7 @@ impl Chunks {
         let id =
             classes.find_map(|class| self.free[class].pop(ChunkId::page).or_else(|| self.extend(class)))?;
         let header = self.bytes_mut(id);
+
         write_older(header, older);
         header[LEN_AT] = 0;
         header[ROWS_BEFORE_AT] = u8::try_from(rows_before).unwrap_or(u8::MAX);
@@ -568,6 +586,7 @@ impl Chunks {
         if position == 0 {
             class_pages.pages.set(page, [0; PAGE_BYTES]);
         }
+
         self.next[class] = (page, position + 1);
         Some(ChunkId::new(class, page, position))
     }
@@ -587,10 +606,12 @@ impl Chunks {
         let len = rows.len() / stored;
         let half = (len / 2).min(self.pages.capacity(new) - 1);
         let moved = rows[..half * stored].to_vec();
+
         self.pages.layout_version.bump();
         let chunk = self.bytes_mut(new);
         chunk[LEN_AT] = half as u8;
         chunk[HEADER..HEADER + moved.len()].copy_from_slice(&moved);
+
         let chunk = self.bytes_mut(id);
         write_older(chunk, new);
         chunk[LEN_AT] = (len - half) as u8;

@@ -51,11 +51,13 @@ impl<'a> Conversion<'a> {
                 parts.push(Part::Constant(constant));
                 continue;
             };
+
             let old_column = &old.columns[old_position];
             if !is_widening(column, old_column) || old_column.nullable && !column.nullable {
                 parts.push(Part::Value { old: old_position, new: position });
                 continue;
             }
+
             match (old.layout.slots[old_position], old_column.column_type.fixed_width(), parts.last_mut()) {
                 (Slot::Tail { ordinal }, ..) => parts.push(Part::Tail { ordinal: ordinal as usize }),
                 (Slot::Fixed { offset }, Some(width), Some(Part::Fixed { to, .. }))
@@ -69,6 +71,7 @@ impl<'a> Conversion<'a> {
                 }
             }
         }
+
         Conversion { table, old, new, parts }
     }
 
@@ -84,6 +87,7 @@ impl<'a> Conversion<'a> {
             }
             _ => None,
         };
+
         let (new, new_time) = clustering(self.new)?;
         let is_preserved = clustering(self.old).is_some_and(|(old, old_time)| {
             // The conversion must not merge distinct keys.
@@ -94,6 +98,7 @@ impl<'a> Conversion<'a> {
                 && is_widening(new_time, old_time)
                 && is_one_to_one
         });
+
         Some(if is_preserved { Order::Preserved } else { Order::ByImage })
     }
 
@@ -136,9 +141,11 @@ impl<'a> Conversion<'a> {
                 }
             }
         }
+
         if self.new.layout.is_too_long(image.as_ref()) {
             return Err(crate::WriteError::RowTooLong { table: self.table }.into());
         }
+
         Ok(image.as_ref())
     }
 }

@@ -71,6 +71,7 @@ impl CopyShape {
         if let TableKind::Table(TableOrganization::History { key, time }) = table.kind {
             tie_breakers.extend([key, time]);
         }
+
         Some(CopyShape {
             source,
             source_partitioning: shapes[usize::from(source)].partitioning,
@@ -165,6 +166,7 @@ impl<'a> Timeline<'a> {
             ties.clear();
             wants_more
         };
+
         self.visit(until_us, |row| {
             if ties.last().is_some_and(|last| time_of(*last) != time_of(row)) && !flush(&mut ties) {
                 return false;
@@ -175,6 +177,7 @@ impl<'a> Timeline<'a> {
         if ties.len() > TIES_MAX {
             return Some(time_of(ties[0]));
         }
+
         flush(&mut ties);
         None
     }
@@ -191,6 +194,7 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
         if !stores[from].has_copy_changes() {
             continue;
         }
+
         let shapes = stores[from].shapes.clone();
         for CopyChange { source, old, new, .. } in std::mem::take(&mut stores[from].copy_changes) {
             for &copy in &shapes[usize::from(source)].copies {
@@ -201,6 +205,7 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
                     if position.is_none() && !missing.contains(&partition) {
                         missing.push(partition);
                     }
+
                     Some((position?, row))
                 });
                 if missing.is_empty() {
@@ -209,6 +214,7 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
             }
         }
     }
+
     missing.sort_unstable();
     if missing.is_empty() { Ok(()) } else { Err(DeliveryError::Missing(missing)) }
 }
@@ -229,6 +235,7 @@ fn apply_change(
         let change = RowChange { old: old.to_buf(), new: Some(new.to_buf()) };
         return dynamic::change_rows(stores[to], copy, &[change]);
     }
+
     if let Some((from, old)) = old {
         stores[from].delete_equal(copy, old)?;
     }
@@ -251,6 +258,7 @@ pub fn backfill_copy(
     let mut groups = Vec::<(Vec<u8>, Vec<RowBuf>)>::new();
     let mut next = None;
     let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
+
     for (count, row) in store.index_range(shape.source, shape.index, from, Bound::Unbounded).enumerate() {
         let key = key::of_row(row, &shape.key_and_time);
         match groups.last_mut() {
@@ -262,6 +270,7 @@ pub fn backfill_copy(
             _ => groups.push((key, vec![row.to_buf()])),
         }
     }
+
     for (key, rows) in groups {
         if let Some(target) = stores[0].partition_of_row(copy, rows[0].as_ref())
             && !backfill_group(stores[usize::from(target)], copy, partition, &rows, rows_max)?
@@ -269,6 +278,7 @@ pub fn backfill_copy(
             return Ok(Some(key));
         }
     }
+
     Ok(next)
 }
 
@@ -286,12 +296,14 @@ fn backfill_group(
     let mut copied =
         Vec::from_iter(target.rows_at_same_time(copy, rows[0].as_ref()).filter(is_from_partition));
     shape.sort_ties(ring, &mut copied);
+
     let matching = copied.iter().rev().zip(rows).take_while(|(copied, row)| **copied == row.as_ref()).count();
     // Rows that were written during the backfill must follow the older ones.
     let misplaced: Vec<_> = copied[..copied.len() - matching].iter().map(|row| row.to_buf()).collect();
     for row in misplaced {
         target.delete_equal(copy, row.as_ref())?;
     }
+
     rows[matching..].iter().take(rows_max).try_for_each(|row| target.insert(copy, row.as_ref()))?;
     Ok(rows.len() - matching <= rows_max)
 }

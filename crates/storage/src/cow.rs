@@ -88,6 +88,7 @@ impl<T: Clone> Pointer<T> {
         if self.owned_in != epoch {
             self.make_unique(epoch);
         }
+
         #[allow(unsafe_code, reason = "epochs avoid checking the reference count on every write")]
         // SAFETY: `owned_in == epoch` means that `make_unique` or `new` found this pointer unique in the
         // current epoch. It cannot have been duplicated since then:
@@ -232,6 +233,7 @@ impl<P> CowPages<P> {
             let before = before.map(|before| &before.read().pages);
             let slots = if is_same { 0..0 } else { 0..DIRECTORY_PAGES };
             let pages = &now.read().pages;
+
             slots.filter_map(move |slot| {
                 let page = pages[slot].as_ref()?;
                 let before = before.and_then(|before| before[slot].as_ref());
@@ -306,10 +308,12 @@ impl<P: Clone> CowPages<P> {
         let epoch = *self.epoch.get_mut();
         let at = self.directory(number);
         assert!(at < 1 << 32, "page {number} was dropped");
+
         while self.directories.len() <= at {
             self.directories
                 .push(Pointer::new(Directory { pages: [const { None }; DIRECTORY_PAGES] }, epoch));
         }
+
         let directory = self.directories[at].write(epoch);
         let old = directory.pages[number as usize % DIRECTORY_PAGES].replace(page);
         self.count += usize::from(old.is_none());
@@ -363,6 +367,7 @@ mod tests {
         let mut model = vec![None; 1000];
         let mut copies = Vec::new();
         let mut shared = Vec::new();
+
         // Miri, which checks the unsafe code, is about a thousand times slower.
         let (steps, numbers) = if cfg!(miri) { (1500, 40) } else { (40_000, 1000) };
         for step in 0..steps {
@@ -391,12 +396,15 @@ mod tests {
                 _ if pages.get(number).is_some() => pages.page_mut(number)[(step % 4) as usize] = step,
                 _ => continue,
             }
+
             model[number as usize] = pages.get(number).copied();
         }
+
         assert!(!copies.is_empty() && !shared.is_empty());
         for (page, expected) in shared.iter() {
             assert_eq!(**page, *expected);
         }
+
         copies.push((pages, model));
         for (copy, model) in &copies {
             for number in 0..1000u32 {
@@ -411,6 +419,7 @@ mod tests {
         for number in 0..2 {
             pages.set(number, [0]);
         }
+
         let mut copy = pages.freeze();
         pages.page_mut(0)[0] = 1;
         copy.page_mut(1)[0] = 2;
@@ -424,6 +433,7 @@ mod tests {
         for number in 0..count {
             pages.set(number, [u64::from(number); 8]);
         }
+
         std::thread::scope(|scope| {
             for round in 0..4u64 {
                 let copy = pages.freeze();
@@ -432,6 +442,7 @@ mod tests {
                         assert_eq!(page, &[u64::from(number) + round; 8]);
                     }
                 });
+
                 for number in 0..count {
                     for word in pages.page_mut(number).iter_mut() {
                         *word += 1;

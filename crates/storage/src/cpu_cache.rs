@@ -28,6 +28,7 @@ pub fn prefetch_bytes(bytes: &[u8]) {
     for line in bytes.chunks(LINE).take(STRING_LINES_MAX) {
         prefetch_line(line.as_ptr());
     }
+
     // An unaligned slice can span one more line.
     for last in bytes.last() {
         prefetch_line(&raw const *last);

@@ -73,12 +73,14 @@ fn history_differences<'a>(
         let row = pages.row(&pages.chunk(chunk).rows[position * width..(position + 1) * width]);
         (row, equals_before(pages, time, chunk, position) as u32)
     };
+
     now.visit_differences(before, &mut |chunk, old_positions, new_positions| {
         old.extend(old_positions.map(|position| row(before, chunk, position)));
         new.extend(new_positions.map(|position| row(now, chunk, position)));
     });
     old.sort_by_key(|(_, equals_before)| std::cmp::Reverse(*equals_before));
     new.sort_by_key(|(_, equals_before)| *equals_before);
+
     let old = old.into_iter().map(|(row, equals_before)| (Some(row), None, equals_before));
     let new = new.into_iter().map(|(row, equals_before)| (None, Some(row), equals_before));
     let difference =

@@ -18,6 +18,7 @@ impl ReadSnapshot {
                 .map(row_hash)
                 .fold(disk.digest(), u64::wrapping_add);
         }
+
         self.scan(table).map(|row| row_hash(row.row())).fold(0, u64::wrapping_add)
     }
 }
@@ -50,6 +51,7 @@ impl Store {
                     }
                     hash = bytes_hash([hash, row_hash(row.row())].map(u64::to_le_bytes).as_flattened());
                 }
+
                 sum.wrapping_add(hash)
             }
             Body::Stream(stream) => {
@@ -82,6 +84,7 @@ impl Store {
                 Body::View => self.view(id as TableId).allocated_bytes(),
                 Body::Runs(_) => (0, 0, 0),
             };
+
             let rows = if matches!(table.body, Body::Runs(_)) { 0 } else { self.count(id as TableId) };
             let indexes: u64 = table.indexes.iter().map(crate::index::Index::allocated_bytes).sum();
             let [disk_rows, disk_bytes, tombstone_bytes] =
@@ -89,6 +92,7 @@ impl Store {
                     .map(|measure| table.disk.as_deref().map_or(0, measure));
             let index_bytes = lookup_bytes + tombstone_bytes + indexes + table.totals.allocated_bytes();
             let reusable_bytes = self.reusable_bytes(id);
+
             TableMemory {
                 table: id as TableId,
                 rows,
@@ -100,6 +104,7 @@ impl Store {
                 reusable_bytes,
             }
         };
+
         self.tables.iter().enumerate().map(memory_of).collect()
     }
 }

@@ -83,11 +83,13 @@ fn insert_image(
     row.fixed.clear();
     row.tail.clear();
     encode(store.catalog().table(table), &mut row)?;
+
     if store.catalog().table(table).is_stream() {
         store.append(table, row.as_ref(), now_us)?;
     } else {
         store.insert(table, row.as_ref())?;
     }
+
     store.spare_row = row;
     Ok(())
 }
@@ -112,11 +114,13 @@ pub fn upsert(
             return Ok(());
         }
     }
+
     let row = encode(store, table, values, now_us)?;
     match find_image(store, table, row.as_ref()) {
         Some(id) => replace(store, table, id, row)?,
         None => store.insert(table, row.as_ref())?,
     }
+
     Ok(())
 }
 
@@ -146,6 +150,7 @@ fn update_except(
         let old = record::column_value(store.catalog().table(table), store.row(table, id), column);
         values.to_mut()[column] = old;
     }
+
     let row = encode(store, table, &values, now_us)?;
     replace(store, table, id, row)?;
     Ok(true)
@@ -161,6 +166,7 @@ fn replace(store: &mut Store, table: TableId, id: RowId, mut row: RowBuf) -> Res
             row.fixed[hidden.clone()].copy_from_slice(&store.row(table, id).fixed[hidden]);
         }
     }
+
     store.update(table, id, row.as_ref())
 }
 
@@ -184,6 +190,7 @@ pub fn delete_row(store: &mut Store, table: TableId, row: RowRef<'_>) -> Result<
     if def.primary_key.is_none() {
         return store.delete_equal(table, row);
     }
+
     let found = find_image(store, table, row);
     found.map_or(Ok(()), |id| store.delete(table, id))?;
     Ok(found.is_some())
@@ -217,6 +224,7 @@ pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> 
         let Some(new) = &change.new else { return false };
         keys.iter().all(|key| key::of_row(change.old.as_ref(), key) == key::of_row(new.as_ref(), key))
     };
+
     if def.primary_key.is_some() && !def.has_unique_expressions() && changes.iter().all(keeps_keys) {
         for change in changes {
             let id = find_image(store, table, change.old.as_ref()).expect(row_exists);
@@ -224,6 +232,7 @@ pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> 
         }
         return Ok(());
     }
+
     let has_updates = changes.iter().any(|change| change.new.is_some());
     match def.kind {
         TableKind::Table(TableOrganization::History { key, time }) if has_updates => {
@@ -267,6 +276,7 @@ fn reverse_ordered_changes<'c>(
     let mut changes: Vec<_> =
         changes.iter().map(|it| (key::of_row(it.old.as_ref(), key_and_time), it)).collect();
     changes.sort_by(|(this, _), (that, _)| that.cmp(this));
+
     let mut ordered = Vec::with_capacity(changes.len());
     let mut bytes_left = ALL_LATER_BYTES_MAX;
     for group in changes.chunk_by(|(this, _), (that, _)| this == that) {
@@ -274,6 +284,7 @@ fn reverse_ordered_changes<'c>(
         for (_, change) in group {
             pending.entry((&change.old.fixed, &change.old.tail)).or_default().push(change);
         }
+
         let mut left = group.len();
         let mut later_rows = Vec::new();
         let mut later_bytes = 0;
@@ -283,9 +294,11 @@ fn reverse_ordered_changes<'c>(
                 if later_bytes > bytes_left.min(LATER_BYTES_MAX) {
                     break;
                 }
+
                 later_rows.push(row);
                 continue;
             };
+
             bytes_left -= std::mem::take(&mut later_bytes);
             let unchanged = |row: RowRef<'_>| RowChange { old: row.to_buf(), new: Some(row.to_buf()) };
             ordered.extend(later_rows.drain(..).map(unchanged).map(Cow::Owned));
@@ -295,8 +308,10 @@ fn reverse_ordered_changes<'c>(
                 break;
             }
         }
+
         ordered.extend(pending.into_values().flatten().map(Cow::Borrowed));
     }
+
     ordered
 }
 
@@ -348,6 +363,7 @@ fn find_id(store: &Store, table: TableId, key: &[Value]) -> Result<Option<RowId>
 fn encode_key(def: &TableDef, key: &[Value]) -> Result<Vec<u8>, DynamicError> {
     let columns = lookup_columns(def);
     assert!(columns.len() == key.len() && !key.is_empty(), "expected one value per key column");
+
     let mut bytes = Vec::with_capacity(32);
     for (&column, value) in columns.iter().zip(key) {
         let column = &def.columns[column];
@@ -355,6 +371,7 @@ fn encode_key(def: &TableDef, key: &[Value]) -> Result<Vec<u8>, DynamicError> {
             .map_err(|error| DynamicError::Key { column: column.name.clone(), error })?;
         push_value(&value, column.column_type, &mut bytes);
     }
+
     Ok(bytes)
 }
 

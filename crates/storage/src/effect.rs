@@ -115,6 +115,7 @@ pub(crate) fn push_header(effect: &Effect<'_>, out: &mut Vec<u8>) {
         Effect::Append { table, .. } => (APPEND, table),
         Effect::Trim { table, .. } => (TRIM, table),
     };
+
     if table < TableId::from(WIDE_TABLE) {
         out.extend_from_slice(&[operation, table as u8]);
     } else {
@@ -157,6 +158,7 @@ pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>
     let (table, rest) = split_table(&bytes[1..])?;
     let shape = shapes.get(usize::from(table)).ok_or(Malformed::NoSuchTable(table))?;
     use ShapeKind::{Heap, History, Keyed, Stream, View};
+
     match (operation, shape.kind) {
         (PUT, Keyed | History | Heap) => {
             let (row, rest) = split_row(shape, rest)?;
@@ -205,5 +207,6 @@ pub(crate) fn split_row<'a>(shape: &Shape, bytes: &'a [u8]) -> Result<(RowRef<'a
             return Err(Malformed::Text { ordinal });
         }
     }
+
     Ok((row, rest))
 }

@@ -72,6 +72,7 @@ impl EntrySet {
     pub(crate) fn allocated_bytes(&self) -> u64 {
         // Procedure calls wait while memory usage is measured, so sample only the first and last entries.
         const SAMPLE: usize = 128;
+
         let sample = self.iter().take(SAMPLE).chain(self.iter().rev().take(SAMPLE));
         let bytes: usize = sample.map(|entry| 24 + entry.len().next_multiple_of(16)).sum();
         let counts = self.prefixes.as_ref().map_or(0, |prefixes| prefixes.counts.allocated_bytes());

@@ -40,6 +40,7 @@ pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], retract: bool
             if exponent == 0x7FF {
                 return Err(Overflow);
             }
+
             let (mantissa, shift) =
                 if exponent == 0 { (fraction, 0) } else { (fraction | 1 << 52, exponent - 1) };
             add_shifted(sum, u128::from(mantissa), shift, (bits >> 63 == 1) != retract);
@@ -54,6 +55,7 @@ pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], retract: bool
             add_shifted(sum, u128::from(value.unsigned_abs()), 0, (value < 0) != retract);
         }
     }
+
     Ok(())
 }
 
@@ -72,11 +74,13 @@ fn add_shifted(sum: &mut [u8], magnitude: u128, shift: usize, subtract: bool) {
     let high = if bits == 0 { 0 } else { (magnitude >> (128 - bits)) as u64 };
     let parts = [low as u64, (low >> 64) as u64, high];
     let mut carry = false;
+
     for (i, limb) in sum.chunks_exact_mut(8).skip(first).enumerate() {
         let part = parts.get(i).copied().unwrap_or(0);
         if i >= parts.len() && !carry {
             break;
         }
+
         let old = u64::from_le_bytes((&*limb).try_into().expect("eight bytes"));
         let (new, carried) = if subtract {
             let (new, borrow) = old.overflowing_sub(part);
@@ -87,6 +91,7 @@ fn add_shifted(sum: &mut [u8], magnitude: u128, shift: usize, subtract: bool) {
             let (new, again) = new.overflowing_add(u64::from(carry));
             (new, over || again)
         };
+
         limb.copy_from_slice(&new.to_le_bytes());
         carry = carried;
     }
@@ -103,9 +108,11 @@ pub(crate) fn read(sum: &[u8], column_type: Type, value: &mut [u8]) -> Result<()
             if sum == NULL_BIGINT {
                 return Err(Overflow);
             }
+
             value.copy_from_slice(&sum.to_le_bytes());
         }
     }
+
     Ok(())
 }
 
@@ -113,10 +120,12 @@ fn read_decimal(sum: &[u8]) -> Result<i128, Overflow> {
     let (low, high) = sum.split_at(16);
     let low = i128::from_le_bytes(low.try_into().expect("sixteen bytes"));
     let high = i128::from_le_bytes(high.try_into().expect("sixteen bytes"));
+
     // The upper half must be the sign extension of the lower half.
     if high != low >> 127 || low.unsigned_abs() > DECIMAL_MAX {
         return Err(Overflow);
     }
+
     Ok(low)
 }
 
@@ -131,6 +140,7 @@ fn read_float(sum: &[u8]) -> Result<f64, Overflow> {
             (*limb, carry) = (!*limb).overflowing_add(u64::from(carry));
         }
     }
+
     let Some(top) = limbs.iter().rposition(|limb| *limb != 0) else { return Ok(0.0) };
     let highest = top * 64 + 63 - limbs[top].leading_zeros() as usize;
     let bit = |at: usize| limbs[at / 64] >> (at % 64) & 1;
@@ -142,9 +152,11 @@ fn read_float(sum: &[u8]) -> Result<f64, Overflow> {
         let half = bit(shift - 1) == 1;
         let more = (0..shift - 1).any(|at| bit(at) == 1);
         let rounded = mantissa + u64::from(half && (more || mantissa & 1 == 1));
+
         // The mantissa's hidden bit adds one to the exponent; so does rounding up to the next power of two.
         ((shift as u64) << 52) + rounded
     };
+
     let value = f64::from_bits(magnitude);
     let value = if negative { -value } else { value };
     if !value.is_finite() || value <= NULL_FLOAT { Err(Overflow) } else { Ok(value) }
@@ -173,8 +185,10 @@ mod tests {
                 if value > 1e308 { Err(Overflow) } else { Ok(value * 2.0) }
             );
         }
+
         assert_eq!(float_sum(&[1e300, 1.0, -1e300]), Ok(1.0));
         assert_eq!(float_sum(&[0.1, 0.2, 0.3, -0.1, -0.2, -0.3]), Ok(0.0));
+
         // Ties round to even, and anything above a tie rounds up.
         let one = 1u64 << 53;
         assert_eq!(float_sum(&[one as f64, 1.0]), Ok(one as f64));
@@ -209,14 +223,17 @@ mod tests {
                 if column_type == Type::Float {
                     term[7] &= 0xBF;
                 }
+
                 add(&mut sum, column_type, &term, false).unwrap();
                 terms.push(term);
             }
+
             assert!(sum.iter().any(|byte| *byte != 0));
             while !terms.is_empty() {
                 let term = terms.swap_remove(random.random_range(0..terms.len()));
                 add(&mut sum, column_type, &term, true).unwrap();
             }
+
             assert!(sum.iter().all(|byte| *byte == 0));
         }
     }
@@ -227,15 +244,19 @@ mod tests {
         let mut sum = [0; 16];
         add(&mut sum, Type::BigInt, &i64::MAX.to_le_bytes(), false).unwrap();
         assert_eq!(read(&sum, Type::BigInt, &mut value), Ok(()));
+
         add(&mut sum, Type::TinyInt, &[1], false).unwrap();
         assert_eq!(read(&sum, Type::BigInt, &mut value), Err(Overflow));
+
         add(&mut sum, Type::SmallInt, &(-1i16).to_le_bytes(), false).unwrap();
         assert_eq!(read(&sum, Type::BigInt, &mut value), Ok(()));
         assert_eq!(i64::from_le_bytes(value), i64::MAX);
+
         let mut sum = [0; 32];
         for _ in 0..2 {
             add(&mut sum, Type::Decimal, &(-(DECIMAL_MAX as i128)).to_le_bytes(), false).unwrap();
         }
+
         assert_eq!(read_decimal(&sum), Err(Overflow));
         add(&mut sum, Type::Decimal, &(-(DECIMAL_MAX as i128)).to_le_bytes(), true).unwrap();
         assert_eq!(read_decimal(&sum), Ok(-(DECIMAL_MAX as i128)));

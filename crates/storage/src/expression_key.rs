@@ -31,6 +31,7 @@ impl ExpressionKey {
         if self.expressions.filter.as_ref().is_some_and(|filter| filter.holds(&column) != Ok(Some(true))) {
             return None;
         }
+
         let mut bytes = Vec::new();
         for part in &self.expressions.parts {
             let value = part.value(&column).unwrap_or(Value::Null);
@@ -51,6 +52,7 @@ impl ExpressionKey {
                 integer => bytes.extend(integer.as_integer().unwrap_or_default().to_be_bytes()),
             }
         }
+
         Some(bytes)
     }
 }

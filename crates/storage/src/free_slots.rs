@@ -32,6 +32,7 @@ impl<S: Copy> FreeSlots<S> {
         if self.pages.len() <= page as usize {
             self.pages.resize(page as usize + 1, PageState::default());
         }
+
         let state = &mut self.pages[page as usize];
         state.free_slots += 1;
         if !std::mem::replace(&mut state.is_candidate, true) {

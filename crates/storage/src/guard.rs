@@ -73,10 +73,12 @@ impl LocalPartition {
         if self.cached_key == Some(key) {
             return true;
         }
+
         let belongs = self.ring.partition_of_int(key) == self.partition;
         if belongs {
             self.cached_key = Some(key);
         }
+
         belongs
     }
 }
@@ -142,12 +144,14 @@ impl Store {
         if self.shapes[usize::from(table)].layout.is_too_long(row) {
             return Err(WriteError::RowTooLong { table });
         }
+
         self.validate(table, row)?;
         if let Some(tokens) = &self.guard.tokens
             && let Some(column) = tokens.find_plaintext(self.catalog.table(table), row)
         {
             return self.reject(WriteError::NoToken { table, column: column as u16 });
         }
+
         let (Some(scope), Some(local)) = (self.guard.scope, &mut self.guard.local) else { return Ok(()) };
         let error = match &self.shapes[usize::from(table)].partitioning {
             Partitioning::Integer { offset, width } if !local.owns_integer(row.integer(*offset, *width)) => {
@@ -162,6 +166,7 @@ impl Store {
             Partitioning::Replicated if scope == Scope::One => WriteError::Replicated { table },
             _ => return Ok(()),
         };
+
         self.reject(error)
     }
 

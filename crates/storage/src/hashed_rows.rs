@@ -105,6 +105,7 @@ impl HashedRows {
             self.ids.remove(old, id);
             self.ids.insert(new, id);
         }
+
         self.rows.pages.fixed_mut(id).copy_from_slice(row.fixed);
         if self.rows.pages.row(id).tail != row.tail {
             self.rows.pages.set_tail(id, row.tail);

@@ -130,6 +130,7 @@ impl<'a> MemoryHistory<'a> {
             }
             Chunk { older: self.older, rows: self.rows } = self.pages.chunk(self.older);
         }
+
         let rows = self.rows;
         let index = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) <= time_us);
         self.rows = &rows[..index * width];
@@ -142,11 +143,13 @@ impl<'a> MemoryHistory<'a> {
         if !self.rows.is_empty() {
             return Some(std::mem::take(&mut self.rows));
         }
+
         let chunk = match self.older {
             NO_CHUNK => return None,
             older if prefetches => self.pages.prefetched_chunk(older),
             older => self.pages.chunk(older),
         };
+
         self.older = chunk.older;
         Some(chunk.rows)
     }
@@ -158,6 +161,7 @@ impl<'a> MemoryHistory<'a> {
         if rows.is_empty() || self.time.read(rows) >= time_us {
             return rows;
         }
+
         let earlier = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) < time_us);
         self.rows = &rows[..earlier * width];
         &rows[earlier * width..]
@@ -172,6 +176,7 @@ impl<'a> MemoryHistory<'a> {
             bytes += rows.len();
             next = older;
         }
+
         bytes / self.pages.row_width()
     }
 
@@ -191,6 +196,7 @@ impl<'a> Iterator for MemoryHistory<'a> {
             }
             Chunk { older: self.older, rows: self.rows } = self.pages.chunk(self.older);
         }
+
         let (rest, stored) = self.rows.split_at(self.rows.len() - self.pages.row_width());
         self.rows = rest;
         Some(self.pages.row(stored))
@@ -280,8 +286,10 @@ impl HistoryRows {
             }
             &temporary
         });
+
         let starts_by =
             |index| directory.get(index).is_some_and(|chunk| self.oldest_time(*chunk) <= after_us);
+
         // Successive scans advance through chunks that are unlikely to be cached, so prefetch ahead.
         if starts_by(*hint + 1) {
             *hint += 1;
@@ -289,9 +297,11 @@ impl HistoryRows {
                 prefetch_many_lines(pages.chunk(*upcoming).rows.as_ptr_range());
             }
         }
+
         if !starts_by(*hint) || starts_by(*hint + 1) {
             *hint = self.floor(directory, after_us);
         }
+
         let width = pages.row_width();
         for chunk in directory.range(*hint..) {
             let rows = pages.chunk(*chunk).rows;
@@ -304,6 +314,7 @@ impl HistoryRows {
                 }
             }
         }
+
         i64::MAX
     }
 
@@ -326,6 +337,7 @@ impl HistoryRows {
         } else {
             self.heads.find(probe.tag, |head| probe.matches(|| pages.row(oldest(head))))
         };
+
         head.unwrap_or(NO_CHUNK)
     }
 
@@ -345,10 +357,12 @@ impl HistoryRows {
         if head == NO_CHUNK {
             return self.insert_first(tag, row);
         }
+
         let time = self.time.read(row.fixed);
         if time >= self.newest_time(head) {
             return self.chunks.push(head, row) || self.begin_chunk(tag, head, row);
         }
+
         self.insert_out_of_order(tag, head, row, 0)
     }
 
@@ -388,6 +402,7 @@ impl HistoryRows {
         if chunk == head && index == len {
             return self.begin_chunk(tag, head, row);
         }
+
         let directory_index = self.directory_index(head, chunk);
         let Some((older, half)) = self.chunks.split(chunk) else { return false };
         if let Some(directory_index) = directory_index {
@@ -395,11 +410,13 @@ impl HistoryRows {
         } else {
             self.directories.create(&self.chunks.pages, head);
         }
+
         if index <= half {
             self.chunks.insert(older, index, row);
         } else {
             self.chunks.insert(chunk, index - half, row);
         }
+
         true
     }
 
@@ -414,6 +431,7 @@ impl HistoryRows {
         {
             self.directories.create(&self.chunks.pages, new);
         }
+
         true
     }
 
@@ -424,10 +442,12 @@ impl HistoryRows {
         let width = pages.row_width();
         let mut chunk = self.seek_chunk(head, time);
         let mut rows = pages.chunk(chunk).rows;
+
         while self.time.read(rows) > time && pages.chunk(chunk).older != NO_CHUNK {
             chunk = pages.chunk(chunk).older;
             rows = pages.chunk(chunk).rows;
         }
+
         let mut index = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) <= time);
         while equals_after > 0 {
             if index == 0 {
@@ -435,9 +455,11 @@ impl HistoryRows {
                 assert!(chunk != NO_CHUNK, "expected {equals_after} more rows with this key and timestamp");
                 index = pages.chunk(chunk).rows.len() / width;
             }
+
             index -= 1;
             equals_after -= 1;
         }
+
         Position { chunk, index }
     }
 
@@ -495,12 +517,14 @@ impl HistoryRows {
             if self.time.read(other.fixed) < time {
                 return None;
             }
+
             if other == row {
                 let at = self.position(head, time, equals_after + 1);
                 self.remove_at(tag, head, at);
                 return Some(equals_after);
             }
         }
+
         None
     }
 
@@ -512,6 +536,7 @@ impl HistoryRows {
         if self.chunks.remove(at.chunk, at.index) > 0 {
             return;
         }
+
         let mut newer = head;
         if let Some(directory_index) = directory_index {
             self.directories.change(head, |directory| {
@@ -519,6 +544,7 @@ impl HistoryRows {
                 newer = directory.get(directory_index).copied().unwrap_or(head);
             });
         }
+
         if at.chunk != head {
             while self.chunks.pages.chunk(newer).older != at.chunk {
                 newer = self.chunks.pages.chunk(newer).older;
@@ -529,6 +555,7 @@ impl HistoryRows {
         } else {
             self.heads.replace(tag, head, older);
         }
+
         self.chunks.release(at.chunk);
     }
 
@@ -538,8 +565,10 @@ impl HistoryRows {
         if head != NO_CHUNK {
             return rows.iter().all(|row| self.insert(*row));
         }
+
         let mut older = NO_CHUNK;
         let mut done = 0;
+
         // Mimic incremental growth by starting with small chunks, and leave 25% free for future rows.
         let wanted = rows.len() + rows.len() / 4;
         while done < rows.len() {
@@ -549,13 +578,16 @@ impl HistoryRows {
             for row in &rows[done..end] {
                 self.chunks.push(chunk, *row);
             }
+
             older = chunk;
             done = end;
         }
+
         self.heads.insert(tag, older);
         if rows.len() >= DIRECTORY_ROWS_MIN {
             self.directories.create(&self.chunks.pages, older);
         }
+
         true
     }
 
@@ -584,6 +616,7 @@ pub(crate) fn equals_before(pages: &ChunkPages, time: TimeColumn, chunk: ChunkId
         |rows: &[u8], len: usize| partition_point(len, |i| time.read(&rows[i * width..]) < time_us);
     let mut first = first_equal(rows, index);
     let mut equals = index - first;
+
     while first == 0 && older != NO_CHUNK {
         let chunk = pages.chunk(older);
         let len = chunk.rows.len() / width;
@@ -591,6 +624,7 @@ pub(crate) fn equals_before(pages: &ChunkPages, time: TimeColumn, chunk: ChunkId
         equals += len - first;
         older = chunk.older;
     }
+
     equals
 }
 
@@ -607,6 +641,7 @@ pub(crate) fn partition_point(len: usize, is_before: impl Fn(usize) -> bool) -> 
             high = middle;
         }
     }
+
     low
 }
 

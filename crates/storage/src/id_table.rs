@@ -96,6 +96,7 @@ pub(crate) fn bytes_hash(bytes: &[u8]) -> u64 {
     for chunk in &mut chunks {
         hash = fold(hash ^ u64::from_le_bytes(chunk.try_into().expect("eight bytes")));
     }
+
     let rest = chunks.remainder();
     let last = match bytes.last_chunk() {
         Some(word) => u64::from_le_bytes(*word).unbounded_shr(64 - 8 * rest.len() as u32),
@@ -214,15 +215,18 @@ impl Segment {
         if self.entries.is_empty() {
             return None;
         }
+
         let mask = self.entries.len() - 1;
         let mut at = self.home(tag);
         let tag = tag & (u32::MAX >> SEGMENT_BITS);
+
         // The probe distance is unpredictable, so check the first slots without branching.
         if let Some(near) = self.entries.get(at..at + PROBE_WINDOW) {
             let nearer =
                 |found, step: usize| select_unpredictable((near[step] >> ID_BITS) as u32 == tag, step, found);
             at += (0..PROBE_WINDOW).rfold(0, nearer);
         }
+
         loop {
             let entry = self.entries[at & mask];
             if entry == EMPTY {
@@ -231,6 +235,7 @@ impl Segment {
             if (entry >> ID_BITS) as u32 == tag && is_match(entry & ID_MASK) {
                 return Some(at & mask);
             }
+
             at += 1;
         }
     }
@@ -240,6 +245,7 @@ impl Segment {
         if (self.len + 1) * 4 > self.entries.len() * 3 {
             self.grow_to((self.entries.len() * 2).max(SEGMENT_CAPACITY_MIN));
         }
+
         self.store_entry(entry(tag, id));
         self.len += 1;
     }
@@ -250,6 +256,7 @@ impl Segment {
         while self.entries[at] != EMPTY {
             at = (at + 1) & mask;
         }
+
         self.entries[at] = entry;
     }
 
@@ -258,6 +265,7 @@ impl Segment {
         if capacity <= self.entries.len() {
             return;
         }
+
         let old = std::mem::replace(&mut self.entries, vec![EMPTY; capacity].into_boxed_slice());
         for entry in old {
             if entry != EMPTY {
@@ -276,6 +284,7 @@ impl Segment {
             if entry == EMPTY {
                 break;
             }
+
             let home = self.home((entry >> ID_BITS) as u32);
             // An entry can move if the hole lies between its home slot and its current slot.
             if at.wrapping_sub(home) & mask >= at.wrapping_sub(hole) & mask {
@@ -283,6 +292,7 @@ impl Segment {
                 hole = at;
             }
         }
+
         self.entries[hole] = EMPTY;
         self.len -= 1;
     }
@@ -319,12 +329,14 @@ mod tests {
         let mut random = SmallRng::seed_from_u64(11);
         let mut table = IdTable::<u32>::default();
         let mut model = BTreeMap::<u32, u32>::new();
+
         // Use few distinct tags, so that probe sequences are long and wrap around. The ID serves as the key.
         for step in 0..60_000 {
             let id = random.random_range(0..3000u32);
             let tag = mix(id % 700) & 0x0FFF_FFFF;
             let exists = model.contains_key(&id);
             assert_eq!(table.find(tag, |other| other == id), exists.then_some(id));
+
             match random.random_range(0..4) {
                 0 if exists => {
                     table.remove(tag, id);
@@ -338,13 +350,16 @@ mod tests {
                 _ => {}
             }
         }
+
         let mut ids: Vec<u32> = table.ids().collect();
         ids.sort_unstable();
         assert_eq!(ids, model.keys().copied().collect::<Vec<_>>());
+
         for (&id, &tag) in &model {
             assert_eq!(table.find(tag, |other| other == id), Some(id));
             table.remove(tag, id);
         }
+
         assert_eq!(table.ids().count(), 0);
     }
 }

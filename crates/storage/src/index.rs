@@ -101,6 +101,7 @@ impl Index {
                 };
             }
         };
+
         let column =
             |&c: &usize| KeyColumn { slot: table.layout.slots[c], column_type: table.columns[c].column_type };
         let key_columns: Vec<KeyColumn> = columns.iter().map(column).collect();
@@ -114,6 +115,7 @@ impl Index {
             }
             _ => RowLookup::ByRowId,
         };
+
         let entry_columns: Vec<KeyColumn> = all.iter().map(column).collect();
         let is_clustering = unique.is_none()
             && matches!(lookup, RowLookup::ByClustering { key: 0, time: 1 })
@@ -136,6 +138,7 @@ impl Index {
             }
             _ => Entries::Variable(EntrySet::default()),
         };
+
         let packed = PackedLayout::new(&entry_columns, row_id > 0).map(Box::new);
         Index {
             columns: key_columns,
@@ -161,10 +164,12 @@ impl Index {
         if let Some(expressions) = &self.expressions {
             return expressions.key_of(a) == expressions.key_of(b);
         }
+
         self.entry_columns.iter().all(|column| match column.slot {
             Slot::Fixed { offset } => {
                 let at = offset as usize;
                 let width = column.width().expect("a fixed slot has a fixed type");
+
                 // Different FLOAT bit patterns can have the same key encoding.
                 a.fixed[at..at + width] == b.fixed[at..at + width]
                     || column.column_type == Type::Float && {
@@ -250,6 +255,7 @@ impl Index {
                         .for_each(|ahead| leaves.prefetch(ahead));
                     leaves.remove(entry);
                 }
+
                 for (at, entry) in batch.inserted.iter().enumerate() {
                     batch
                         .inserted
@@ -263,6 +269,7 @@ impl Index {
                 for entry in batch.removed.iter() {
                     set.remove(entry);
                 }
+
                 for entry in batch.inserted.drain(..) {
                     set.insert(entry);
                 }
@@ -271,6 +278,7 @@ impl Index {
                 unreachable!("a batch wraps fixed-width or variable-length entries")
             }
         }
+
         self.entries = std::mem::replace(&mut batch.entries, Entries::Clustering);
     }
 
@@ -284,8 +292,10 @@ impl Index {
         if self.may_repeat(&key) {
             return false;
         }
+
         let is_other =
             |entry: &[u8]| entry.starts_with(&key) && except.is_none_or(|except| row_id(entry) != except);
+
         // A unique index has at most one entry per key.
         match &self.entries {
             Entries::Clustering | Entries::Batch(_) => unreachable!("a unique index has entries"),
@@ -315,11 +325,13 @@ impl Index {
                         if let Some(layout) = &self.packed {
                             return layout.pack(row, id);
                         }
+
                         let mut fixed = [0; ENTRY_MAX];
                         fixed_entry(columns, lookup, row, id, &mut fixed);
                         u128::from_be_bytes(*fixed.first_chunk().expect("the buffer has at least 16 bytes"))
                     })
                     .collect();
+
                 entries.sort_unstable();
                 entries.dedup();
                 leaves
@@ -333,6 +345,7 @@ impl Index {
                     fixed_entry(columns, lookup, row, id, &mut fixed);
                     entries.push(fixed);
                 }
+
                 entries.sort_unstable();
                 entries.dedup();
                 leaves.fill(entries.iter().map(|entry| &entry[..width]));
@@ -393,6 +406,7 @@ impl Index {
             Bound::Included(to) => Bound::Included(to.to_vec()),
             Bound::Excluded(to) => Bound::Excluded(to.to_vec()),
         };
+
         let entries = match &self.entries {
             Entries::Clustering | Entries::Batch(_) => unreachable!("the index has no entries to scan"),
             Entries::Fixed(leaves) => EntryIter::Fixed(leaves.range(from)),
@@ -405,6 +419,7 @@ impl Index {
                 from => set.range::<[u8], _>((from, Bound::Unbounded)),
             }),
         };
+
         EntryRange { entries, to }
     }
 
@@ -487,6 +502,7 @@ impl Index {
                     i64::from_be_bytes(value.try_into().expect("a timestamp is eight bytes")) ^ i64::MIN;
             }
         }
+
         (key_bytes, time_us)
     }
 
@@ -506,10 +522,12 @@ impl Index {
                 }
             }
         };
+
         match self.common_key(from, to) {
             Some(key) => add(history.rows_of(history.keying.probe_encoded(key))),
             None => history.keys().for_each(add),
         }
+
         // The rows were collected newest first. Reverse them so that the stable sort keeps ties in storage
         // order.
         rows.reverse();
@@ -558,10 +576,12 @@ fn fixed_entry<'b>(
         key::encode_fixed(&row.fixed[offset as usize..], column.column_type, &mut buffer[at..at + width]);
         at += width;
     }
+
     if let RowLookup::ByRowId = lookup {
         buffer[at..at + ROW_ID_BYTES].copy_from_slice(&id.to_be_bytes());
         at += ROW_ID_BYTES;
     }
+
     &buffer[..at]
 }
 

@@ -63,6 +63,7 @@ pub fn push_text(value: Option<&[u8]>, key: &mut Vec<u8>) {
 #[inline]
 fn has_zero(bytes: &[u8]) -> bool {
     const ONES: u64 = u64::MAX / 0xFF;
+
     let zeros = |word: u64| word.wrapping_sub(ONES) & !word & ONES << 7;
     let half = |half: &[u8; 4]| u64::from(u32::from_le_bytes(*half));
     match (bytes.last_chunk::<8>(), bytes.first_chunk().zip(bytes.last_chunk())) {
@@ -139,6 +140,7 @@ pub fn equals(row: RowRef<'_>, columns: &[KeyColumn], mut key: &[u8]) -> bool {
                 let width = column.width().expect("a fixed slot has a fixed type");
                 let mut encoded = [0; 16];
                 encode_fixed(&row.fixed[offset as usize..], column.column_type, &mut encoded[..width]);
+
                 let Some((head, rest)) = key.split_at_checked(width) else { return false };
                 // Compare 8-byte values inline to avoid calling `memcmp`.
                 let is_equal = match <[u8; 8]>::try_from(head) {
@@ -148,6 +150,7 @@ pub fn equals(row: RowRef<'_>, columns: &[KeyColumn], mut key: &[u8]) -> bool {
                 if !is_equal {
                     return false;
                 }
+
                 key = rest;
             }
             Slot::Tail { ordinal } => match strip_text(row.tail_value(ordinal as usize), key) {
@@ -156,6 +159,7 @@ pub fn equals(row: RowRef<'_>, columns: &[KeyColumn], mut key: &[u8]) -> bool {
             },
         }
     }
+
     key.is_empty()
 }
 
@@ -169,6 +173,7 @@ fn strip_text<'a>(value: Option<&[u8]>, key: &'a [u8]) -> Option<&'a [u8]> {
         if plain == value.len() {
             return key.strip_prefix(&[0, 0]);
         }
+
         key = key.strip_prefix(&[0, 0xFF])?;
         value = &value[plain + 1..];
     }
@@ -186,6 +191,7 @@ pub fn encoded_len(columns: &[KeyColumn], bytes: &[u8]) -> Option<usize> {
             return None;
         }
     }
+
     Some(at)
 }
 
@@ -203,6 +209,7 @@ fn encoded_text_len(bytes: &[u8]) -> Option<usize> {
         1 => {}
         _ => return None,
     }
+
     let mut at = 1;
     loop {
         let zero = at + bytes[at..].iter().position(|&b| b == 0)?;
@@ -230,6 +237,7 @@ pub fn decode(columns: &[KeyColumn], mut key: &[u8]) -> RowBuf {
             key = &key[length..];
             continue;
         };
+
         let at = row.fixed.len();
         row.fixed.extend(key[..width].iter().rev());
         if column.column_type == Type::Float {
@@ -243,8 +251,10 @@ pub fn decode(columns: &[KeyColumn], mut key: &[u8]) -> RowBuf {
         } else {
             row.fixed[at + width - 1] ^= 0x80;
         }
+
         key = &key[width..];
     }
+
     row
 }
 
@@ -252,6 +262,7 @@ fn decode_text(encoded: &[u8]) -> Option<Vec<u8>> {
     if encoded[0] == 0 {
         return None;
     }
+
     let mut value = Vec::with_capacity(encoded.len());
     let mut bytes = encoded[1..encoded.len() - 2].iter();
     while let Some(&byte) = bytes.next() {
@@ -260,6 +271,7 @@ fn decode_text(encoded: &[u8]) -> Option<Vec<u8>> {
             bytes.next();
         }
     }
+
     Some(value)
 }
 
@@ -286,10 +298,13 @@ mod tests {
     fn integers_preserve_order_with_nulls_first() {
         let values = [i64::MIN, -(1 << 40), -2, -1, 0, 1, 255, 256, 1 << 40, i64::MAX];
         assert_ascending(&values.map(|v| fixed(Type::BigInt, &v.to_le_bytes())));
+
         let values = [i16::MIN, -256, -1, 0, 1, 256, i16::MAX];
         assert_ascending(&values.map(|v| fixed(Type::SmallInt, &v.to_le_bytes())));
+
         let values = [i128::MIN, -1, 0, 1, i128::MAX];
         assert_ascending(&values.map(|v| fixed(Type::Decimal, &v.to_le_bytes())));
+
         for (value, column_type) in [(-3, Type::TinyInt), (i64::MIN, Type::Timestamp), (7, Type::Integer)] {
             let mut key = Vec::new();
             push_integer(value, column_type, &mut key);
@@ -318,14 +333,17 @@ mod tests {
             Some(b"a\0"),
             Some(b"a\x01"),
         ];
+
         let keys = values.map(|value| {
             let mut key = Vec::new();
             push_text(value, &mut key);
             assert_eq!(encoded_len(&[column], &[&key[..], b"after"].concat()), Some(key.len()));
             assert_eq!(decode(&[column], &key).as_ref().tail_value(0), value);
+
             for cut in 0..key.len() {
                 assert_eq!(encoded_len(&[column], &key[..cut]), None);
             }
+
             key
         });
         assert_ascending(&keys);
@@ -350,20 +368,24 @@ mod tests {
             KeyColumn { slot: Slot::Tail { ordinal: 0 }, column_type: TEXT },
             KeyColumn { slot: Slot::Fixed { offset: 0 }, column_type: Type::SmallInt },
         ];
+
         let mut row = RowBuf { fixed: (-5i16).to_le_bytes().to_vec(), tail: Vec::new() };
         row.fixed.extend_from_slice(&(-2.5f64).to_le_bytes());
         row.push_tail(Some(b"x\0y"));
+
         let key = of_row(row.as_ref(), &columns);
         let decoded = decode(&columns, &key);
         assert_eq!(decoded.fixed, [&(-2.5f64).to_le_bytes()[..], &(-5i16).to_le_bytes()].concat());
         assert_eq!(decoded.tail, row.tail);
         assert!(equals(row.as_ref(), &columns, &key));
+
         for at in 0..key.len() {
             assert!(!equals(row.as_ref(), &columns, &key[..at]));
             let mut other = key.clone();
             other[at] ^= 1;
             assert!(!equals(row.as_ref(), &columns, &other));
         }
+
         assert!(!equals(row.as_ref(), &columns, &[&key[..], b"x"].concat()));
     }
 }

@@ -111,6 +111,7 @@ impl Cursor {
                 if time_us > end.until_us {
                     return count_by_time(ahead, measure, time_us, row);
                 }
+
                 // Report a point only once it includes all rows with its timestamp.
                 if time_us > point.time_us {
                     on_point(point);
@@ -135,14 +136,17 @@ impl Cursor {
             } else {
                 others.count(measure, row)
             }
+
             if steps.len() + self.ahead.len() > ahead_max || others.rows > 0 {
                 self.ahead.clear();
                 self.horizon_us = self.horizon_us.min(steps.first().map_or(time_us, |step| step.time_us));
             }
         });
+
         for step in steps.iter().chain([&others]) {
             self.point.add(step, -1);
         }
+
         self.ahead.extend(steps.into_iter().rev().filter(|step| step.time_us < self.horizon_us));
         self.point.time_us = edge_us;
     }
@@ -152,6 +156,7 @@ impl Cursor {
         if summands.time_us >= self.horizon_us {
             return;
         }
+
         if sign > 0 && self.ahead.is_empty() {
             // Record the row as a read-ahead step, so that the next read does not have to scan for it.
             self.ahead.reserve_exact(1);
@@ -209,12 +214,14 @@ impl KeyTotals {
         let mut totals = KeyTotals { checkpoints: [first].into(), cursors, rows: 0, counted_bytes: 0 };
         let mut order: Vec<usize> = (0..edges_us.len()).collect();
         order.sort_unstable_by_key(|edge| edges_us[*edge]);
+
         for pair in order.windows(2) {
             totals.cursors[pair[1]] = totals.cursors[pair[0]].clone();
             if !totals.cursors[pair[1]].is_at(edges_us[pair[1]]) {
                 totals.seek(local, measure, pair[1], edges_us[pair[1]]);
             }
         }
+
         totals.checkpoints.shrink_to_fit();
         totals
     }
@@ -235,6 +242,7 @@ impl KeyTotals {
             if !cursor.is_at(*edge_us) {
                 self.seek(local, measure, edge, *edge_us);
             }
+
             for (sum, total) in sums[edge * measure.width..].iter_mut().zip(&self.cursors[edge].point.totals)
             {
                 *sum = sum.wrapping_add(*total);
@@ -247,6 +255,7 @@ impl KeyTotals {
         if edge_us < self.checkpoints[0].time_us {
             self.extend_back(local, measure, edge_us);
         }
+
         // Limit the read-ahead memory to about one byte per row.
         let more_times = READ_AHEAD_MAX.min(self.rows() / (measure.edges * point_bytes(measure)));
         let cursor = &mut self.cursors[edge];
@@ -262,6 +271,7 @@ impl KeyTotals {
         if from_us > edge_us || floor.rows - cursor.point.rows > cursor.ahead.len() as i64 {
             *cursor = Cursor::at(floor);
         }
+
         let mut due_rows = floor.rows + spacing;
         cursor.advance(local, measure, ScanEnd { until_us: edge_us, more_times }, |point| {
             if point.rows >= due_rows {
@@ -288,10 +298,12 @@ impl KeyTotals {
         if time_us <= self.checkpoints[0].time_us {
             return;
         }
+
         let position = count_up_to(&self.checkpoints, time_us - 1, self.checkpoints.len());
         self.rows = (self.rows + sign).max(0);
         let mut summands = Point::zero(measure, time_us);
         summands.count(measure, row);
+
         // Only differences matter, so adding to the later points is equivalent to subtracting from the
         // earlier ones. Update the shorter side: new rows are near the end, and expiring rows are near the
         // start.
@@ -299,6 +311,7 @@ impl KeyTotals {
         let (slots, factor) =
             if changes_later { (position..self.checkpoints.len(), sign) } else { (0..position, -sign) };
         self.checkpoints.range_mut(slots).for_each(|point| point.add(&summands, factor));
+
         for cursor in &mut self.cursors {
             let is_later = cursor.point.time_us >= time_us;
             if is_later == changes_later {
@@ -308,6 +321,7 @@ impl KeyTotals {
                 cursor.record_change(&summands, sign);
             }
         }
+
         if sign < 0 {
             self.thin_out(measure, position);
         }
@@ -342,6 +356,7 @@ impl KeyTotals {
             slots = slots + ahead.capacity();
             points = points + ahead.len();
         }
+
         KeyTotals::bytes_min(measure) + slots * size_of::<Point>() + points * totals_bytes(measure)
     }
 }

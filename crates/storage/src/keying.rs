@@ -48,6 +48,7 @@ impl Keying {
             }
             _ => None,
         };
+
         Keying { columns, integer }
     }
 

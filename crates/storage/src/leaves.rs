@@ -64,6 +64,7 @@ fn is_less(a: &[u8], b: &[u8]) -> bool {
         let last = u64::from_be_bytes(*entry.last_chunk()?);
         Some(u128::from(first) << 64 | u128::from(last))
     };
+
     match (number(a), number(b)) {
         (Some(first), Some(second)) if first != second || a.len() <= 16 => first < second,
         _ => a < b,
@@ -99,6 +100,7 @@ impl Leaf {
             low = std::hint::select_unpredictable(is_before(self.entry(middle, width)), middle, low);
             size -= size / 2;
         }
+
         low + usize::from(size == 1 && is_before(self.entry(low, width)))
     }
 
@@ -126,6 +128,7 @@ impl Leaf {
         if entry <= number(last)? || entry >= number(&self.high)? {
             return None;
         }
+
         *last[width..].first_chunk_mut()? = entry.to_be_bytes();
         prefetch_line(last.as_ptr().wrapping_add(LINE));
         self.last_position = self.len;
@@ -140,6 +143,7 @@ impl Leaf {
         if at < end {
             self.bytes.copy_within(at..end, at + entry.len());
         }
+
         self.bytes[at..at + entry.len()].copy_from_slice(entry);
         self.len += 1;
         self.last_position = position;
@@ -153,6 +157,7 @@ impl Leaves {
             width <= ENTRY_MAX && finger_bytes <= width,
             "invalid entry width {width} or finger width {finger_bytes}"
         );
+
         let mut leaves = Leaves {
             width,
             capacity: LEAF_BYTES / width,
@@ -163,6 +168,7 @@ impl Leaves {
             fingers: Box::new([0; FINGERS]),
             latest: 0,
         };
+
         let first = leaves.allocate(ABOVE_ALL);
         leaves.directory.insert([0; ENTRY_MAX + 1], first);
         leaves
@@ -206,6 +212,7 @@ impl Leaves {
             }
             self.fingers[finger] = self.latest;
         }
+
         self.fingers[finger] as usize
     }
 
@@ -227,6 +234,7 @@ impl Leaves {
     /// Adds an entry unless it is already present.
     pub(crate) fn insert(&mut self, entry: &[u8]) {
         assert!(entry.len() == self.width, "entry has {} bytes, expected {}", entry.len(), self.width);
+
         let number = self.leaf_of(entry);
         let width = self.width;
         let leaf = &mut self.leaves[number];
@@ -234,6 +242,7 @@ impl Leaves {
         if position < leaf.len && !is_less(entry, leaf.entry(position, width)) {
             return;
         }
+
         if leaf.len < self.capacity {
             leaf.insert(position, entry);
         } else {
@@ -258,12 +267,14 @@ impl Leaves {
     fn split(&mut self, number: usize, position: usize, entry: &[u8]) {
         let width = self.width;
         let leaf = &mut self.leaves[number];
+
         // Split at the insertion point if the inserts look sequential, and otherwise in the middle.
         let in_order = position == leaf.len || position == leaf.last_position + 1;
         let cut = if in_order { position } else { leaf.len / 2 };
         let high = leaf.high;
         let moved = leaf.bytes[cut * width..leaf.len * width].to_vec();
         leaf.len = cut;
+
         let low = if moved.is_empty() { pad(entry) } else { pad(&moved[..width]) };
         leaf.high = low;
         let new = self.allocate(high);
@@ -271,6 +282,7 @@ impl Leaves {
         right.bytes[..moved.len()].copy_from_slice(&moved);
         right.len = moved.len() / width;
         self.directory.insert(low, new);
+
         if moved.is_empty() {
             right.insert(0, entry);
             let finger = self.finger(entry);
@@ -289,6 +301,7 @@ impl Leaves {
         let leaf = &mut self.leaves[number];
         let position = leaf.partition_point(width, |other| is_less(other, entry));
         assert!(position < leaf.len && leaf.entry(position, width) == entry, "index entry not found");
+
         leaf.bytes.copy_within((position + 1) * width..leaf.len * width, position * width);
         leaf.len -= 1;
         leaf.last_position = usize::MAX - 1;
@@ -311,6 +324,7 @@ impl Leaves {
             }
             return;
         }
+
         let next = self.directory[&high] as usize;
         let width = self.width;
         let len = self.leaves[number].len;
@@ -318,6 +332,7 @@ impl Leaves {
         if len > 0 && len + more > self.capacity * 3 / 4 {
             return;
         }
+
         let moved = std::mem::take(&mut self.leaves[next].bytes);
         self.directory.remove(&high);
         let next_high = self.leaves[next].high;
@@ -338,6 +353,7 @@ impl Leaves {
     /// Bulk-loads an empty set from entries in ascending order.
     pub(crate) fn fill<E: AsRef<[u8]>>(&mut self, entries: impl Iterator<Item = E>) {
         assert!(self.directory.len() == 1 && self.leaves[0].len == 0, "bulk loading requires an empty set");
+
         let mut number = 0;
         for entry in entries {
             let entry = entry.as_ref();
@@ -347,6 +363,7 @@ impl Leaves {
                 number = self.allocate(ABOVE_ALL) as usize;
                 self.directory.insert(low, number as u32);
             }
+
             let leaf = &mut self.leaves[number];
             leaf.insert(leaf.len, entry);
         }
@@ -361,6 +378,7 @@ impl Leaves {
             Bound::Included(bound) => &move |entry| entry < bound,
             Bound::Excluded(bound) => &move |entry| entry < bound || entry.starts_with(bound),
         };
+
         if let Bound::Included(bound) | Bound::Excluded(bound) = from {
             if matches!(from, Bound::Excluded(_)) {
                 start = ABOVE_ALL;
@@ -368,6 +386,7 @@ impl Leaves {
             let length = bound.len().min(ENTRY_MAX);
             start[..length].copy_from_slice(&bound[..length]);
         }
+
         let (_, number) =
             self.directory.range(..=start).next_back().expect("the first leaf has the minimum bound");
         self.range_in(*number as usize, is_before)
@@ -428,6 +447,7 @@ impl<'a> Iterator for LeavesRange<'a> {
             self.leaf = &self.leaves.leaves[*self.leaves.directory.get(&self.leaf.high)? as usize];
             self.entries = &self.leaf.bytes[..self.leaf.len * width];
         }
+
         let (entry, rest) = self.entries.split_at(width);
         self.entries = rest;
         Some(entry)
@@ -468,6 +488,7 @@ mod tests {
     /// empty.
     fn check(leaves: &Leaves, model: &BTreeSet<Vec<u8>>) {
         assert!(leaves.range(Bound::Unbounded).eq(model.iter().map(Vec::as_slice)));
+
         let lows: Vec<_> = leaves.directory.iter().collect();
         for (i, (low, number)) in lows.iter().enumerate() {
             let leaf = &leaves.leaves[**number as usize];
@@ -476,6 +497,7 @@ mod tests {
             assert_eq!(leaf.high, lows.get(i + 1).map_or(ABOVE_ALL, |(low, _)| **low));
             assert!(leaf.len == 0 || pad(leaf.entry(leaf.len - 1, leaves.width)) < leaf.high);
         }
+
         assert_eq!(lows.len() + leaves.free.len(), leaves.leaves.len());
     }
 
@@ -499,6 +521,7 @@ mod tests {
                     1 => random.random_range(0..30_000),
                     _ => u32::MAX - step,
                 };
+
                 let new = entry(random.random_range(0..5) * 63 + 3, second, width);
                 for _ in 0..2 {
                     if width <= 16 && random.random() {
@@ -507,6 +530,7 @@ mod tests {
                         leaves.insert(&new)
                     }
                 }
+
                 model.insert(new);
                 // Deletes become more frequent as the test progresses.
                 if random.random_range(0..20_000) < step {
@@ -515,18 +539,22 @@ mod tests {
                     leaves.remove(&old);
                     model.remove(&old);
                 }
+
                 if step % 997 == 0 {
                     check(&leaves, &model);
                 }
             }
+
             check(&leaves, &model);
             let mut filled = Leaves::new(width, 1);
             filled.fill(model.iter());
             check(&filled, &model);
+
             while let Some(old) = model.pop_first() {
                 leaves.remove(&old);
                 filled.remove(&old);
             }
+
             check(&leaves, &model);
             check(&filled, &model);
         }
@@ -542,11 +570,13 @@ mod tests {
             leaves.insert(&new);
             model.insert(new);
         }
+
         for _ in 0..500 {
             let mut bound = entry(random.random_range(0..4) * 85, random.random_range(0..1 << 20), 5);
             bound.truncate(random.random_range(0..7));
             let included = model.iter().filter(|e| e.as_slice() >= bound.as_slice());
             assert!(leaves.range(Bound::Included(&bound)).eq(included.map(Vec::as_slice)));
+
             let excluded = model.iter().filter(|e| e.as_slice() > bound.as_slice() && !e.starts_with(&bound));
             assert!(leaves.range(Bound::Excluded(&bound)).eq(excluded.map(Vec::as_slice)));
         }
@@ -560,6 +590,7 @@ mod tests {
                 leaves.insert(&entry(first, second, 14));
             }
         }
+
         let used = leaves.leaves.len() - leaves.free.len();
         let needed = 200_000 / (LEAF_BYTES / 14);
         assert!(used <= needed + 2 * 10 + 1, "used {used} leaves, expected about {needed}");

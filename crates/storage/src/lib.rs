@@ -190,6 +190,7 @@ impl WriteError {
                     UniqueKey::Index(i) => &table.indexes[i].name,
                     UniqueKey::Expressions(i) => &table.expression_indexes[i].name,
                 };
+
                 format!("duplicate key in {} violates unique constraint {key}", table.name)
             }
             WriteError::SumOverflow { view } => {

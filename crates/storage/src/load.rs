@@ -53,9 +53,11 @@ impl Store {
             let result = loader.section(kind, bytes.as_ref());
             result.map_err(|reason| LoadError::Section { section, kind, reason })?;
         }
+
         if !loader.is_ended {
             return Err(LoadError::Incomplete("the end section is missing".into()));
         }
+
         loader.store.rebuild_derived_data().map_err(LoadError::Incomplete)?;
         loader.store.publish_disk_tables();
         Ok(loader.store)
@@ -67,15 +69,18 @@ impl Loader {
         if self.is_ended {
             return Err("unexpected section after the end section".into());
         }
+
         let Some(tables) = self.tables else { return self.begin(kind, bytes) };
         if kind == END {
             return self.end(tables, bytes);
         }
+
         let (table, rest) = bytes.split_first_chunk().ok_or("truncated table ID")?;
         let table = TableId::from_le_bytes(*table);
         let shapes = self.store.shapes.clone();
         let shape = shapes[..tables].get(usize::from(table));
         let shape = shape.ok_or_else(|| format!("unknown table ID {table}"))?;
+
         match (kind, shape.kind) {
             (ROWS, ShapeKind::Keyed | ShapeKind::Heap) => self.rows(table, shape, rest),
             (ROWS, ShapeKind::History) => self.history(table, shape, rest),
@@ -91,6 +96,7 @@ impl Loader {
         if kind != HEADER {
             return Err("expected a header section".into());
         }
+
         let [_, _, low, high, ..] = *bytes else { return Err("truncated header".into()) };
         let count = usize::from(u16::from_le_bytes([low, high]));
         let catalog = &self.store.catalog;
@@ -98,6 +104,7 @@ impl Loader {
         if count > shapes.len() || bytes != header(catalog, shapes, count) {
             return Err("the header has an unsupported version or does not match the catalog".into());
         }
+
         self.tables = Some(count);
         Ok(())
     }
@@ -111,6 +118,7 @@ impl Loader {
         if !counts.eq(bytes.iter().copied()) {
             return Err("the recorded row counts do not match the loaded rows".into());
         }
+
         self.is_ended = true;
         Ok(())
     }
@@ -132,6 +140,7 @@ impl Loader {
             rows.insert(vacancy, row).ok_or_else(|| format!("table {table} is full"))?;
             bytes = rest;
         }
+
         Ok(())
     }
 
@@ -148,17 +157,22 @@ impl Loader {
                     if history.time.read(row.fixed) < last {
                         return Err(format!("rows of table {table} are not in time order"));
                     }
+
                     run.push(row);
                     continue;
                 }
+
                 next = Some(row);
             }
+
             if !history.load_key(&run) {
                 return Err(format!("table {table} is full"));
             }
+
             run.clear();
             run.extend(next);
         }
+
         Ok(())
     }
 
@@ -167,6 +181,7 @@ impl Loader {
         let offset = u64::from_le_bytes(*offset);
         let begun = &mut self.begun_streams[usize::from(table)];
         let stream = self.store.tables[usize::from(table)].stream_mut();
+
         if !std::mem::replace(begun, true) {
             if offset > OFFSET_MAX {
                 return Err(format!("stream offset {offset} is out of range"));
@@ -175,6 +190,7 @@ impl Loader {
         } else if offset != stream.bounds().1 {
             return Err(format!("expected offset {} in stream {table}, found {offset}", stream.bounds().1));
         }
+
         while !bytes.is_empty() {
             let (timestamp_us, rest) = bytes.split_first_chunk().ok_or("truncated timestamp")?;
             let (row, rest) = split_row(shape, rest).map_err(|error| error.to_string())?;
@@ -182,6 +198,7 @@ impl Loader {
             appended.ok_or_else(|| format!("stream {table} is full"))?;
             bytes = rest;
         }
+
         Ok(())
     }
 
@@ -194,6 +211,7 @@ impl Loader {
                 ));
             }
         };
+
         // Stored view rows have internal aggregate state after the visible columns.
         let layout = Layout { fixed_width: view.plan.stored_width, ..shape.layout.clone() };
         while !bytes.is_empty() {
@@ -203,8 +221,10 @@ impl Loader {
             if !view.load(row) {
                 return Err(format!("view {table} has a duplicate group or an invalid count"));
             }
+
             bytes = rest;
         }
+
         Ok(())
     }
 
@@ -217,6 +237,7 @@ impl Loader {
                 ));
             }
         };
+
         while !bytes.is_empty() {
             let (count, rest) = bytes.split_first_chunk().ok_or("truncated value count")?;
             let (length, rest) = rest.split_first_chunk().ok_or("truncated value length")?;
@@ -225,8 +246,10 @@ impl Loader {
             if !view.values.load(u64::from_le_bytes(*count), key) {
                 return Err(format!("view {table} has a duplicate value or an invalid count"));
             }
+
             bytes = rest;
         }
+
         Ok(())
     }
 }
@@ -241,11 +264,13 @@ impl Store {
                     Body::History(history) => index.fill(history.keys().flatten().map(|row| (0, row))),
                     _ => unreachable!("only tables have indexes"),
                 }
+
                 if index.has_duplicates() {
                     return Err(format!("duplicate unique key in table {id}"));
                 }
             }
         }
+
         for (id, table) in self.tables.iter().enumerate() {
             for view_id in &table.views {
                 let view = self.views[usize::from(*view_id)].as_mut().expect("the view is stored");
@@ -259,6 +284,7 @@ impl Store {
                     // Views over streams were loaded from the snapshot.
                     _ => Ok(()),
                 };
+
                 counted.map_err(|error| error.for_view(*view_id).message(&self.catalog))?;
                 if !view.check_sums() {
                     return Err(format!(
@@ -267,6 +293,7 @@ impl Store {
                 }
             }
         }
+
         Ok(())
     }
 }

@@ -32,6 +32,7 @@ impl<'a> LocalTimeline<'a, '_> {
         let [key, KeyColumn { slot: Slot::Fixed { offset }, .. }, ..] = *index.columns() else {
             panic!("the index must start with a key and a timestamp")
         };
+
         TimelineColumns { key, time: TimeColumn { offset: offset as usize } }
     }
 
@@ -57,10 +58,12 @@ impl<'a> LocalTimeline<'a, '_> {
         if let Some(disk) = &self.table.disk {
             return self.scan_tiers(disk, after_us, end, hint, &mut visit);
         }
+
         let Some(index) = self.index else {
             let history = self.table.history();
             return history.scan(history.keying.probe_encoded(self.key), after_us, end, hint, visit);
         };
+
         let Some(first_us) = after_us.checked_add(1) else { return i64::MAX };
         let mut entries = index.entries_from(&with_time(self.key, first_us), hint);
         let mut next_entries = ArrayVec::<_, BATCH_KEYS>::new();
@@ -72,6 +75,7 @@ impl<'a> LocalTimeline<'a, '_> {
                     beyond => next_us = Some(beyond.map_or(i64::MAX, |(time_us, _)| time_us)),
                 }
             }
+
             self.visit_entries(index, &next_entries, &mut visit);
             next_entries.clear();
             if let Some(next_us) = next_us {
@@ -88,6 +92,7 @@ impl<'a> LocalTimeline<'a, '_> {
             ids.clone().for_each(|(_, id)| pages.prefetch(id));
             return ids.for_each(|(time_us, id)| visit(time_us, pages.row(id)));
         };
+
         let clusterings = entries.iter().map(|(_, entry)| index.clustering_of(entry));
         let wanted: ArrayVec<_, BATCH_KEYS> =
             clusterings.map(|(key, time_us)| (history.keying.probe_encoded(key), time_us)).collect();

@@ -41,6 +41,7 @@ impl PackedLayout {
             shift = shift.checked_sub(8 * width as u32)?;
             parts.push(Part { offset: offset as usize, width, shift });
         }
+
         let id_shift = if has_id { Some(shift.checked_sub(u32::BITS)?) } else { None };
         Some(PackedLayout { parts, id_shift, zeros })
     }

@@ -101,6 +101,7 @@ impl TablePages<'_> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -172,6 +173,7 @@ mod tests {
                 store.insert(table, row.as_ref()).unwrap();
                 rows.push(row);
             }
+
             for changes in [0, 1, 30, 3000] {
                 let before = store.freeze();
                 for number in 0..changes {
@@ -182,6 +184,7 @@ mod tests {
                     } else {
                         assert!(store.delete_equal(table, old.as_ref()).unwrap());
                     }
+
                     if random.random() {
                         let id = record::column_value(&def, old.as_ref(), 0).as_integer().unwrap() as i32;
                         let row = image(&def, id, 7, format!("m{changes}.{number}"));
@@ -189,6 +192,7 @@ mod tests {
                         rows.push(row);
                     }
                 }
+
                 let now = store.pages(table);
                 let then = before.pages(table);
                 let mut found = BTreeSet::new();
@@ -196,6 +200,7 @@ mod tests {
                 let mut add = |row: RowRef<'_>| {
                     assert!(found.insert((row.fixed.to_vec(), row.tail.to_vec())), "row visited twice");
                 };
+
                 then.visit_changed::<Infallible>(None, &mut |page, row| {
                     if now.is_unchanged_since(then, page) {
                         add(row);

@@ -67,6 +67,7 @@ impl Store {
         let mut tables: Vec<Table> =
             ids.clone().map(|id| Table::new(&catalog, id, &shapes[usize::from(id)])).collect();
         let mut views: Vec<Option<View>> = ids.clone().map(|_| None).collect();
+
         for id in ids {
             let definition = catalog.table(id);
             if let (TableKind::View(view), Body::View) = (&definition.kind, &tables[usize::from(id)].body) {
@@ -76,6 +77,7 @@ impl Store {
                 tables[usize::from(view.source)].views.push(id);
             }
         }
+
         Store {
             catalog,
             shapes,
@@ -183,6 +185,7 @@ impl Store {
         if let Some(disk) = self.disk(table) {
             return Box::new(self.stream_rows(table).map(|row| RowCow::Stored(disk.pin(row))));
         }
+
         match &self.table(table).body {
             Body::Runs(plan) if self.has_disk_rows(table) => self.reader(plan.source).runs(plan),
             Body::Rows(rows) => Box::new(rows.rows.pages.iter().map(|(_, row)| RowCow::Stored(row))),
@@ -221,6 +224,7 @@ impl Store {
         if table.disk.is_none() {
             return table.memory_range(index, from, to);
         }
+
         let tiers = Some(table.index_rows(index, [from, to], Direction::Forward));
         IndexRange { table, entries: None, rows: Vec::new().into_iter(), tiers }
     }
@@ -341,10 +345,12 @@ impl<'a> Iterator for IndexRange<'a> {
         if let (Some(rows), Some(disk)) = (&mut self.tiers, &self.table.disk) {
             return rows.next().map(|row| disk.pin(row));
         }
+
         loop {
             if let Some(row) = self.rows.next() {
                 return Some(row);
             }
+
             let (index, entries) = self.entries.as_mut()?;
             let entry = entries.next()?;
             match index.row_id(entry) {

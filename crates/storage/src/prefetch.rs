@@ -97,21 +97,26 @@ impl<'a> RowPrefetch<'a> {
         for (history, tag, _) in histories.iter() {
             prefetch_entry(history.heads(), *tag as u32);
         }
+
         for (table, tag, _) in rows.iter() {
             prefetch_entry(table.ids(), *tag);
         }
+
         histories.retain_mut(|(history, number, _)| {
             history.heads().find(*number as u32, |_| true).map(|id| *number = id.0).is_some()
         });
         rows.retain_mut(|(table, number, _)| find(table.ids(), number));
+
         for (table, id, _) in rows.iter() {
             table.rows.pages.prefetch(*id);
         }
+
         let with_strings = rows.iter().filter(|(.., extent)| extent.has_strings);
         with_strings.for_each(|(table, id, _)| prefetch_bytes(table.rows.pages.row(*id).tail));
         for (history, id, _) in histories.iter() {
             history.chunk_pages().prefetch_header(ChunkId(*id));
         }
+
         while !histories.is_empty() {
             histories.retain_mut(
                 #[inline(always)]
@@ -178,9 +183,11 @@ mod tests {
             PARTITION TABLE taps ON COLUMN id;
             CREATE INDEX taps_of_card ON taps (id, at);";
         let mut store = Store::new(ddl::parse(schema).unwrap().into());
+
         for (table, at) in (0..200).map(|at| (1, at)).chain([(0, 0)]) {
             dynamic::insert(&mut store, table, &[Value::Integer(7), Value::Timestamp(at)], 0).unwrap();
         }
+
         let tags = [KeyTag::of_integer(7), KeyTag::of_integer(i64::MIN), KeyTag::of_encoded(b"")];
         for newest_rows in [0, 1, 100, usize::MAX] {
             let extent = Extent { newest_rows, has_strings: newest_rows > 0 };
@@ -190,6 +197,7 @@ mod tests {
                     prefetch.add(&store, table, *tag, extent);
                 }
             }
+
             assert_eq!((prefetch.rows.len(), prefetch.histories.len()), (3, 3));
             prefetch.run();
         }

@@ -107,6 +107,7 @@ impl Preparation {
                 tables.push(PreparedTable::new(id, table));
             }
         }
+
         (!tables.is_empty()).then(|| Preparation {
             before: before.clone(),
             after: after.clone(),
@@ -133,19 +134,23 @@ impl Preparation {
         if !self.is_based_on(snapshot.catalog()) {
             return Ok(0);
         }
+
         snapshot.narrow(&self.tables.iter().map(|prepared| prepared.id).collect());
         let mut count = 0;
         for position in 0..self.tables.len() {
             let table = snapshot.reader(self.tables[position].id);
             count += self.sync_table(position, table, PendingRows::SinceSnapshot, pause)?;
         }
+
         let snapshots = snapshot.into_tables(self.tables.iter().map(|prepared| prepared.id));
         for (prepared, contents) in self.tables.iter_mut().zip(snapshots) {
             prepared.last_snapshot = Some(contents);
         }
+
         if self.tracking == ChangeTracking::Starting {
             self.tracking = ChangeTracking::Active;
         }
+
         Ok(count)
     }
 
@@ -177,6 +182,7 @@ impl Preparation {
         if !self.is_based_on(store.catalog()) {
             return false;
         }
+
         if !self.needs_snapshots() && self.tables.iter().all(|prepared| prepared.last_snapshot.is_none()) {
             self.tracking = ChangeTracking::Active;
             for prepared in &mut self.tables {
@@ -186,6 +192,7 @@ impl Preparation {
             }
             return true;
         }
+
         self.tracking = ChangeTracking::Starting;
         let trackable = self.tables.iter().filter(|prepared| prepared.supports_tracking());
         trackable.for_each(|prepared| store.track_writes(prepared.id, WRITTEN_MAX));
@@ -206,11 +213,13 @@ impl Preparation {
         if self.tracking != ChangeTracking::Active || !self.is_based_on(store.catalog()) {
             return Ok(left);
         }
+
         for position in 0..self.tables.len() {
             let id = self.tables[position].id;
             if !self.tables[position].supports_tracking() {
                 continue;
             }
+
             let Some((rows, unlisted)) = store.take_some_written(id, counts) else { continue };
             let mut conflicts = Vec::new();
             self.sync_table(
@@ -219,12 +228,14 @@ impl Preparation {
                 PendingRows::Written(&rows, Some(&mut conflicts)),
                 &mut || (),
             )?;
+
             if let Some(written) = store.written_mut(id) {
                 conflicts.into_iter().for_each(|row| _ = written.push(row));
                 left.written += written.count();
                 left.unlisted += unlisted;
             }
         }
+
         Ok(left)
     }
 
@@ -238,12 +249,14 @@ impl Preparation {
                 }
                 _ => None,
             };
+
             let pending = match &written {
                 Some(written) => PendingRows::Written(written, None),
                 None => PendingRows::SinceSnapshot,
             };
             self.sync_table(position, store.reader(id), pending, &mut || ())?;
         }
+
         Ok(())
     }
 
@@ -258,6 +271,7 @@ impl Preparation {
         if let Some(failure) = self.failure {
             return Err(failure);
         }
+
         let prepared = &mut self.tables[position];
         let id = prepared.id;
         let table = usize::from(prepared.id);
@@ -265,6 +279,7 @@ impl Preparation {
             Conversion::new(id, &self.before.tables[table], &self.after.tables[table], self.now_us);
         let now = source.memory_pages();
         let mut last_snapshot = prepared.last_snapshot.take();
+
         // If a flush has replaced the table, start over with the few rows that are still in memory.
         if prepared
             .generation
@@ -274,6 +289,7 @@ impl Preparation {
             pending = PendingRows::SinceSnapshot;
             last_snapshot = None;
         }
+
         let copied = match (pending, &last_snapshot) {
             (PendingRows::Written(rows, conflicts), _) => {
                 prepared.copy_written(&conversion, now, rows, conflicts).map(|()| rows.len())
@@ -283,6 +299,7 @@ impl Preparation {
                 prepared.copy_changes(&conversion, now, last_snapshot.pages(), pause)
             }
         };
+
         // Keep the snapshot, because dropping it is slow and this may run inside the transaction.
         prepared.last_snapshot = last_snapshot;
         copied.inspect_err(|error| self.failure = Some(*error))
@@ -309,6 +326,7 @@ impl Preparation {
                 tables.insert(id, StoredTable { table, view: Some(view) });
             }
         }
+
         tables
     }
 }
@@ -329,11 +347,13 @@ impl Store {
         {
             return self.change_catalog(after, now_us);
         }
+
         preparation.copy_remaining(self)?;
         let mut tables = preparation.take_tables();
         for (id, prepared) in &mut tables {
             prepared.table.disk = self.migrate_disk_rows(&after.catalog, *id, now_us);
         }
+
         self.change_catalog_with(after, now_us, tables)
     }
 }
@@ -363,6 +383,7 @@ fn prepare_view(
     if source.is_stream() || ViewPlan::is_virtual(after, view_def) {
         return;
     }
+
     let view = || (id, View::new(ViewPlan::new(after, new, view_def), false));
     let prepared = tables.iter_mut().find(|prepared| prepared.id == view_def.source);
     if let Some(prepared) = prepared {
@@ -412,6 +433,7 @@ impl PreparedTable {
                 rows.iter().map(RowCow::Stored),
                 pause,
             )?;
+
             // The rows were inserted in row ID order, so both tables iterate in the same order.
             if let (Pages::Rows(old), Pages::Rows(new)) = (rows.0, table.pages().0) {
                 let mut id_map = RowIdMap::default();
@@ -422,6 +444,7 @@ impl PreparedTable {
                 self.id_map = Some(id_map);
             }
         }
+
         let images = self.table.as_ref().map_or(rows, Table::pages);
         for (id, view) in &mut self.views {
             let TableKind::View(view_def) = &after.table(*id).kind else {
@@ -429,6 +452,7 @@ impl PreparedTable {
             };
             *view = build_view(after, *id, view_def, images, pause)?;
         }
+
         Ok(rows.count())
     }
 
@@ -449,6 +473,7 @@ impl PreparedTable {
                 difference.has_same_tail = false;
             }
         }
+
         self.indexes().for_each(Index::begin_batch);
         match (now.0, self.id_map.take()) {
             (Pages::Rows(now), Some(mut id_map)) => {
@@ -457,6 +482,7 @@ impl PreparedTable {
             }
             _ => self.apply_by_image(conversion, &differences, pause)?,
         }
+
         self.indexes().for_each(Index::end_batch);
         self.check_sums(conversion, &differences)?;
         Ok(differences.len())
@@ -473,11 +499,13 @@ impl PreparedTable {
         let (Pages::Rows(now), Some(mut id_map)) = (now.0, self.id_map.take()) else {
             unreachable!("write tracking requires row IDs")
         };
+
         self.is_ahead = true;
         self.indexes().for_each(Index::begin_batch);
         for row in written {
             now.prefetch(row.id);
         }
+
         let differences = written.iter().map(|row| Difference {
             old: None,
             new: now.contains(row.id).then(|| now.row(row.id)),
@@ -485,6 +513,7 @@ impl PreparedTable {
             id: row.id,
             has_same_tail: !row.has_new_tail,
         });
+
         let differences: Vec<_> = differences.collect();
         self.apply_by_id(conversion, now, &mut id_map, &differences, &mut || (), conflicts)?;
         self.id_map = Some(id_map);
@@ -524,6 +553,7 @@ impl PreparedTable {
                 inserts.extend(difference.new.map(|new| (difference.id, new)));
             }
         }
+
         for (id, new) in inserts {
             pause();
             match (self.insert(conversion.row(new, &mut image)?, None, 0), &mut conflicts) {
@@ -534,6 +564,7 @@ impl PreparedTable {
                 (Err(error), _) => return Err(error.into()),
             }
         }
+
         Ok(())
     }
 
@@ -546,6 +577,7 @@ impl PreparedTable {
     ) -> Result<(), CatalogChangeError> {
         let is_converted = self.table.is_some();
         let mut row = RowBuf::default();
+
         // Apply all deletes first, because inserted rows may reuse their keys.
         for difference in differences {
             pause();
@@ -553,12 +585,14 @@ impl PreparedTable {
                 self.remove(old, conversion.order(), difference.equals_before as usize);
             }
         }
+
         for difference in differences {
             pause();
             if let Some(new) = image(conversion, is_converted, difference.new, &mut row)? {
                 self.insert(new, conversion.order(), difference.equals_before as usize)?;
             }
         }
+
         Ok(())
     }
 
@@ -579,6 +613,7 @@ impl PreparedTable {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -599,6 +634,7 @@ impl PreparedTable {
         let Table { body, indexes, .. } = self.table.as_mut().expect(REWRITTEN);
         let Body::Rows(rows) = body else { unreachable!("the table has row IDs") };
         let old = rows.rows.pages.row(id);
+
         // Tails rarely change, and reading them would miss the cache.
         let has_same_tail = difference.has_same_tail && conversion.fixed(new, image);
         let new = if has_same_tail {
@@ -606,25 +642,30 @@ impl PreparedTable {
         } else {
             conversion.row(new, image)?
         };
+
         let has_same_keys = rows.keying.is_some()
             && rows.same_key(old, new)
             && indexes.iter().all(|index| index.unique.is_none() || index.same_entry(old, new));
         if !has_same_keys {
             return Ok(false);
         }
+
         for index in indexes.iter_mut().filter(|index| !index.same_entry(old, new)) {
             index.remove(old, id);
             index.insert(new, id);
         }
+
         for (view_id, view) in &mut self.views {
             view.retract_unchecked(old);
             view.add_unchecked(new).map_err(|error| error.for_view(*view_id))?;
         }
+
         if has_same_tail {
             rows.rows.pages.fixed_mut(id).copy_from_slice(&image.fixed)
         } else {
             rows.replace(id, image.as_ref())
         }
+
         Ok(true)
     }
 
@@ -634,6 +675,7 @@ impl PreparedTable {
         let row = table.rows().rows.pages.row(id).to_buf();
         table.rows_mut().remove(id);
         table.remove_from_indexes(row.as_ref(), id);
+
         for (_, view) in self.views.iter_mut() {
             view.retract_unchecked(row.as_ref());
         }
@@ -658,6 +700,7 @@ impl PreparedTable {
             };
             table.remove_from_indexes(row, id);
         }
+
         for (_, view) in self.views.iter_mut() {
             view.retract_unchecked(row);
         }
@@ -678,9 +721,11 @@ impl PreparedTable {
             })?;
             table.add_to_indexes(row, row_id);
         }
+
         for (id, view) in &mut self.views {
             view.add_unchecked(row).map_err(|error| error.for_view(*id))?;
         }
+
         Ok(row_id)
     }
 }

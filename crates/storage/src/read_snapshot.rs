@@ -75,6 +75,7 @@ impl Store {
             }
             Body::Runs(plan) => Contents::Runs(plan.clone()),
         };
+
         ReadSnapshot {
             catalog: self.catalog.clone(),
             shapes: self.shapes.clone(),
@@ -97,6 +98,7 @@ impl ReadSnapshot {
             _ => *id,
         };
         let sources: BTreeSet<TableId> = wanted.iter().map(source).collect();
+
         for (id, contents) in (0..).zip(&mut self.tables) {
             if !wanted.contains(&id) && !sources.contains(&id) {
                 *contents = Contents::Absent;
@@ -118,6 +120,7 @@ impl ReadSnapshot {
         if let Some(disk) = self.disk(table) {
             return Box::new(self.stream_rows(table).map(|row| RowCow::Stored(disk.pin(row))));
         }
+
         match &self.tables[usize::from(table)] {
             Contents::Runs(plan) if self.has_disk_rows(table) => self.reader(plan.source).runs(plan),
             Contents::Rows(pages) => Box::new(pages.iter().map(|(_, row)| RowCow::Stored(row))),
@@ -128,6 +131,7 @@ impl ReadSnapshot {
                 let Contents::History(history) = &self.tables[usize::from(plan.source)] else {
                     unreachable!("the source of a virtual view is a history table")
                 };
+
                 Box::new(
                     history
                         .keys()

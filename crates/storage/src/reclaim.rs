@@ -12,10 +12,12 @@ impl Store {
                 Body::Stream(_) | Body::View | Body::Runs(_) => {}
             }
         }
+
         for view in self.views.iter_mut().flatten() {
             view.rows.release_pages();
             view.values.rows.release_pages();
         }
+
         self.release_pins();
         self.undo.shrink();
         shrink(&mut self.effects);
@@ -52,6 +54,7 @@ mod tests {
                 let row = [Value::Integer(id), Value::Timestamp(1), Value::Varchar(format!("{id:500}"))];
                 dynamic::insert(&mut store, table, &row, 0).unwrap();
             }
+
             let mut rows: Vec<_> = store.scan(table).map(|row| row.row().to_buf()).collect();
             rows.sort_by(|a, b| a.tail.cmp(&b.tail));
             let mark = store.mark();
@@ -70,6 +73,7 @@ mod tests {
                 empty.row_bytes < full.row_bytes / 2 && empty.tail_bytes < full.tail_bytes / 10,
                 "{empty:?}"
             );
+
             store.rollback_to(mark);
             assert_eq!([frozen.table_digest(table), store.freeze().table_digest(table)], [digest; 2]);
             assert_eq!(store.memory()[usize::from(table)].reusable_bytes, 0);

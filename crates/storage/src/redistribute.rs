@@ -42,6 +42,7 @@ impl Store {
             let length = key::encoded_len(&plan.key, value.tail).expect("a value starts with its group key");
             distinct.entry(&value.tail[..length]).or_default().push(value);
         }
+
         for (_, row) in source.rows.pages.iter() {
             let target = &mut targets[target_of(visible(plan, row))].views[usize::from(view)];
             let target = target.as_mut().expect("the stores have the same catalog");
@@ -51,15 +52,18 @@ impl Store {
                 view_row::merge(plan, &mut merged, other.as_ref())
                     .map_err(|_| WriteError::SumOverflow { view })?;
             }
+
             for value in distinct.get(&group[..]).into_iter().flatten() {
                 if !target.values.merge(*value) {
                     view_row::discount_value(plan, &mut merged, &value.tail[group.len()..]);
                 }
             }
+
             if !target.load(merged.as_ref()) {
                 return Err(WriteError::Full { table: view });
             }
         }
+
         Ok(())
     }
 }
@@ -80,11 +84,13 @@ mod tests {
              CREATE VIEW grouped AS SELECT g, {items} FROM s GROUP BY g;
              CREATE VIEW total AS SELECT {items} FROM s;"
         );
+
         let catalog = Arc::new(ddl::parse(&ddl).unwrap());
         let mut random = SmallRng::seed_from_u64(1);
         let new = || Store::new(catalog.clone());
         let mut whole = new();
         let mut merged = [new()];
+
         for _ in 0..4 {
             let mut part = new();
             for number in 0..60 {
@@ -95,6 +101,7 @@ mod tests {
                 dynamic::insert(&mut whole, 0, &row, 0).unwrap();
                 dynamic::insert(if number < 50 { &mut part } else { &mut merged[0] }, 0, &row, 0).unwrap();
             }
+
             for view in [1, 2] {
                 part.copy_groups(view, &mut merged, &|_| 0).unwrap();
                 let rows = |store: &Store| {

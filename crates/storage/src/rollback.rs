@@ -30,6 +30,7 @@ impl Store {
                 rows.free_before(first_offset);
             }
         }
+
         self.release_catalogs(mark.undo_at);
         self.release_installs();
     }
@@ -59,6 +60,7 @@ impl Store {
             let (inverse, table) = self.undo.pop(&mut payload);
             self.invert(inverse, table, &payload);
         }
+
         self.repeat_installs();
         self.is_recording = was_recording;
         self.copy_changes.truncate(self.copy_changes.partition_point(|change| change.undo_end <= position));
@@ -69,9 +71,11 @@ impl Store {
 
     fn invert(&mut self, inverse: Inverse, table: TableId, payload: &[u8]) {
         const RESTORABLE: &str = "restoring a previous state cannot fail";
+
         if inverse == Inverse::Catalog {
             return self.undo_catalog_change();
         }
+
         let width = match &self.views[usize::from(table)] {
             Some(view) => view.plan.stored_width,
             None => self.shapes[usize::from(table)].layout.fixed_width,
@@ -82,6 +86,7 @@ impl Store {
         };
         let number =
             || u32::from_le_bytes(*payload.last_chunk().expect("the payload ends with a row ID or count"));
+
         match inverse {
             Inverse::Remove => {
                 let old = self.row(table, crate::RowId(number())).to_buf();

@@ -64,6 +64,7 @@ impl RowPages {
             _ => (width, 0, stored_width),
         };
         let rows_per_page = rows_per_page(stored_width).min(PAGE_ROWS_MAX) as u32;
+
         RowPages {
             pages: CowPages::default(),
             tails: (has_tails || external_width > 0).then(Tails::default),
@@ -150,8 +151,10 @@ impl RowPages {
         if self.width == 0 {
             return self.external_fixed(id);
         }
+
         let page = self.pages.page(self.page_of(id));
         debug_assert!(is_live(page, self.slot_of(id)), "row {id} does not exist");
+
         let at = self.slot_of(id) as usize * self.stored_width;
         &page[at..at + self.width]
     }
@@ -163,9 +166,11 @@ impl RowPages {
         if self.width == 0 {
             return self.external_fixed_mut(id);
         }
+
         let slot = self.slot_of(id);
         let page = self.pages.page_mut(self.page_of(id));
         debug_assert!(is_live(page, slot), "row {id} does not exist");
+
         let at = slot as usize * self.stored_width;
         &mut page[at..at + self.width]
     }
@@ -203,6 +208,7 @@ impl RowPages {
                 &whole
             }
         };
+
         let number = self.page_of(id);
         let slot = self.slot_of(id);
         if let Some(tails) = &mut self.tails {
@@ -260,11 +266,13 @@ impl RowPages {
                     prefetch_bytes(page);
                 }
             }
+
             let page_before = before.pages.get(number);
             let changed = match page_before {
                 Some(page_before) if self.is_page_comparison_exact() => self.changed_slots(page, page_before),
                 _ => SlotSet::ALL,
             };
+
             for slot in changed.iter(self.rows_per_page) {
                 let old = page_before.filter(|page| is_live(page, slot));
                 let new = Some(page).filter(|page| is_live(page, slot));
@@ -273,6 +281,7 @@ impl RowPages {
                     (None, None) => continue,
                     _ => (false, false),
                 };
+
                 if !(is_same_fixed && is_same_tail) {
                     let old = old.map(|page| before.row_at(page, slot));
                     let new = new.map(|page| self.row_at(page, slot));
@@ -291,11 +300,13 @@ impl RowPages {
     /// only one row differs.
     fn changed_slots(&self, page: &BytesPage, page_before: &BytesPage) -> SlotSet {
         const STEP: usize = 64;
+
         let mut slots = SlotSet::default();
         let live = live_bits(page);
         let live_before = live_bits(page_before);
         let bits = live.iter().zip(live_before).rev().map(|(now, before)| now ^ before);
         bits.zip(&mut slots.0).for_each(|(changed, slots)| *slots = changed);
+
         let rows = self.rows_per_page as usize * self.stored_width;
         let steps = page[..rows].chunks(STEP).zip(page_before[..rows].chunks(STEP));
         for (step, (now, before)) in steps.enumerate() {
@@ -306,6 +317,7 @@ impl RowPages {
                 }
             }
         }
+
         slots
     }
 
@@ -329,6 +341,7 @@ impl RowPages {
                 (Some(now), Some(before), Some(location)) => now.is_unchanged_since(before, *location),
                 _ => true,
             };
+
         (now.0 == then.0, is_same_tail)
     }
 
@@ -408,11 +421,13 @@ impl Rows {
             None => self.extend()?,
         };
         let pages = &mut self.pages;
+
         pages.track_write(id, true);
         let number = pages.page_of(id);
         let slot = pages.slot_of(id);
         let page = pages.pages.page_mut(number);
         debug_assert!(!is_live(page, slot), "row {id} already exists");
+
         page[PAGE_BYTES - 1 - slot as usize / 8] |= 1 << (slot % 8);
         let at = slot as usize * pages.stored_width;
         if let Some(tails) = &mut pages.tails {
@@ -422,9 +437,11 @@ impl Rows {
             };
             page[at + pages.width..][..TAIL_REF_BYTES].copy_from_slice(&tail);
         }
+
         if pages.external_width == 0 {
             page[at..at + pages.width].copy_from_slice(row.fixed);
         }
+
         pages.count += 1;
         Some(id)
     }
@@ -440,6 +457,7 @@ impl Rows {
         if pages.slot_of(self.next) == pages.rows_per_page {
             self.next = (pages.page_of(self.next) + 1) << pages.slot_bits;
         }
+
         let number = pages.page_of(self.next);
         if number == pages.page_of(IDS_END) {
             return None;
@@ -447,6 +465,7 @@ impl Rows {
         if pages.slot_of(self.next) == 0 {
             pages.pages.set(number, [0; PAGE_BYTES]);
         }
+
         self.next += 1;
         Some(self.next - 1)
     }
@@ -458,11 +477,13 @@ impl Rows {
         let slot = self.pages.slot_of(id);
         let page = self.pages.pages.page_mut(number);
         assert!(is_live(page, slot), "row {id} does not exist");
+
         page[PAGE_BYTES - 1 - slot as usize / 8] &= !(1 << (slot % 8));
         let tail = self.pages.tails.is_some().then(|| self.pages.tail_location(id));
         if let (Some(tails), Some(tail)) = (&mut self.pages.tails, tail) {
             tails.remove(tail);
         }
+
         self.pages.count -= 1;
         self.free.push(id, number);
     }
@@ -504,6 +525,7 @@ mod tests {
                 let row = RowBuf { fixed: vec![byte; width], tail: tail(byte, usize::from(byte)) };
                 model.push((rows.insert(row.as_ref()).expect("the table is not full"), row));
             }
+
             let frozen = rows.pages.freeze();
             let before = model.clone();
             for (id, row) in &mut model {
@@ -514,6 +536,7 @@ mod tests {
                     rows.pages.set_tail(*id, &row.tail);
                 }
             }
+
             rows.remove(model.remove(4).0);
             let check = |pages: &RowPages, model: &[(u32, RowBuf)]| {
                 assert!(
@@ -522,6 +545,7 @@ mod tests {
                 );
                 assert!(model.iter().all(|(id, row)| pages.fixed(*id) == row.fixed));
             };
+
             check(&rows.pages, &model);
             check(&frozen, &before);
         }
@@ -534,6 +558,7 @@ mod tests {
             let fixed = vec![7; width];
             rows.next = IDS_END - 512;
             rows.pages.pages.start_at(rows.pages.page_of(rows.next));
+
             let ids: Vec<u32> =
                 std::iter::from_fn(|| rows.insert(RowRef { fixed: &fixed, tail: &[] })).collect();
             assert!(rows.pages.dense_index(ids[0]) > 2_000_000_000, "{width}");

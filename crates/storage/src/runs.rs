@@ -34,19 +34,23 @@ impl<'a, I: Iterator<Item = RowCow<'a>>> Iterator for Runs<'_, I> {
             image.fixed.truncate(plan.visible_width);
             image
         };
+
         loop {
             let Some(row) = self.rows.by_ref().find(|row| plan.admits(row.row())) else {
                 return self.current.take().map(finish);
             };
+
             let row = row.row();
             let mut image = RowBuf::default();
             plan.init_group(row, &mut image);
+
             let group = key::of_row(image.as_ref(), &plan.key);
             let done = match &self.current {
                 Some((_, current, _)) if *current == group => None,
                 _ => self.current.replace((image, group, TransientValues::default())),
             };
             let (image, _, values) = self.current.as_mut().expect("a group is being aggregated");
+
             accumulate(plan, image, row, false, false).expect("the sums of a virtual view cannot overflow");
             accumulate_values(plan, image, row, false, Extremes::Exact, values);
             if let Some(done) = done {

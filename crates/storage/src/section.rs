@@ -46,6 +46,7 @@ pub(crate) fn header(catalog: &Catalog, shapes: &[Shape], count: usize) -> Vec<u
         header.extend_from_slice(&(table.name.len() as u16).to_le_bytes());
         header.extend_from_slice(table.name.as_bytes());
     }
+
     header
 }
 
@@ -124,11 +125,13 @@ impl ReadSnapshot {
             }
             None => reader.rows(Direction::Forward),
         };
+
         let mut section = Section::new(sink, ROWS, &id.to_le_bytes());
         for row in rows {
             section.push_row(row.row());
             section.close_if_full()?;
         }
+
         section.close_if_nonempty()?;
         Ok(reader.count())
     }
@@ -147,6 +150,7 @@ impl ReadSnapshot {
                         section.push_row(row);
                         section.close_if_full()?;
                     }
+
                     section.close_if_nonempty()?;
                     pages.count()
                 }
@@ -163,6 +167,7 @@ impl ReadSnapshot {
                         }
                         section.close_if_full()?;
                     }
+
                     section.close_if_nonempty()?;
                     history.count()
                 }
@@ -176,6 +181,7 @@ impl ReadSnapshot {
             };
             end.extend_from_slice(&rows.to_le_bytes());
         }
+
         sink(END, &end)
     }
 
@@ -187,16 +193,19 @@ impl ReadSnapshot {
             bytes.extend_from_slice(&id.to_le_bytes());
             bytes.extend_from_slice(&offset.to_le_bytes());
         };
+
         begin(&mut bytes, first);
         for (offset, timestamp_us, row) in self.stream_read(id, first, usize::MAX) {
             if bytes.len() >= SECTION_BYTES {
                 sink(STREAM, &bytes)?;
                 begin(&mut bytes, offset);
             }
+
             bytes.extend_from_slice(&timestamp_us.to_le_bytes());
             bytes.extend_from_slice(row.fixed);
             bytes.extend_from_slice(row.tail);
         }
+
         // Write a section even for an empty stream, to record its offset.
         sink(STREAM, &bytes)?;
         Ok(next - first)
@@ -209,11 +218,13 @@ impl ReadSnapshot {
         if !self.catalog.table(plan.source).is_stream() {
             return Ok(());
         }
+
         let mut section = Section::new(&mut *sink, VIEW_ROWS, &id.to_le_bytes());
         for (_, row) in rows.iter() {
             section.push_row(row);
             section.close_if_full()?;
         }
+
         section.close_if_nonempty()?;
         let mut section = Section::new(sink, VIEW_VALUES, &id.to_le_bytes());
         for (_, row) in values.iter() {
@@ -222,6 +233,7 @@ impl ReadSnapshot {
             section.bytes.extend_from_slice(row.tail);
             section.close_if_full()?;
         }
+
         section.close_if_nonempty()
     }
 }

@@ -51,6 +51,7 @@ impl Partitioning {
             let is_replicated = matches!(table.kind, TableKind::Table(_)) && !table.is_internal();
             return if is_replicated { Partitioning::Replicated } else { Partitioning::Unconstrained };
         };
+
         match (table.layout.slots[column], table.columns[column].column_type.fixed_width()) {
             (Slot::Fixed { offset }, Some(width)) => Partitioning::Integer { offset: offset as usize, width },
             (Slot::Tail { ordinal }, _) => Partitioning::Bytes { ordinal: ordinal as usize },
@@ -77,6 +78,7 @@ impl Shape {
             TableKind::Stream { .. } => ShapeKind::Stream,
             TableKind::View(_) => ShapeKind::View,
         };
+
         let key: Vec<KeyColumn> = match &table.kind {
             TableKind::View(view) => (0..view.groups.len()).map(|c| key_column(table, c)).collect(),
             _ => table.primary_key.iter().flat_map(|k| &k.columns).map(|&c| key_column(table, c)).collect(),
@@ -87,10 +89,12 @@ impl Shape {
             .filter(|c| c.column_type.fixed_width().is_none())
             .map(|c| matches!(c.column_type.physical(), Type::Varchar { .. }))
             .collect();
+
         let key_is_fixed = key.iter().all(|column| column.width().is_some());
         let partitioning = Partitioning::of(table);
         let has_added_columns = table.columns.iter().any(|column| column.added > 0);
         let layout = table.layout.clone();
+
         Shape {
             layout,
             kind,

@@ -34,6 +34,7 @@ impl HashedRows {
         if let Some(last) = last.filter(is_current) {
             return last.clone();
         }
+
         let ids = self.ids.share(last.map(|last| &last.ids));
         let rows = SharedRows { pages: self.rows.pages.freeze(), ids, keying: self.keying().clone() };
         self.shared.insert(Arc::new(rows)).clone()
@@ -47,6 +48,7 @@ impl Store {
         if others.is_empty() {
             return;
         }
+
         let rows = self.table_mut(table).rows_mut().share();
         for other in others {
             if other.shared.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &rows)) {
@@ -87,6 +89,7 @@ mod tests {
         let mut reader = Store::new(catalog.clone());
         let mut random = SmallRng::seed_from_u64(1);
         let mut model = BTreeMap::new();
+
         owner.share(0, &mut [&mut reader]);
         for round in 0..300 {
             let mark = owner.mark();
@@ -102,23 +105,28 @@ mod tests {
                     model.insert(name, row[1].clone());
                 }
             }
+
             for name in (0..200).map(|n| n.to_string()) {
                 let mut encoded = Vec::new();
                 key::push_text(Some(name.as_bytes()), &mut encoded);
                 let row = reader.shared_rows().unwrap().get(&encoded);
                 assert_eq!(row.map(|row| column_value(catalog.table(0), row, 1)).as_ref(), shared.get(&name));
             }
+
             if round % 3 == 0 {
                 owner.share(0, &mut [&mut reader]);
                 owner.rollback_to(mark);
                 model = shared;
             }
+
             if round % 7 == 0 {
                 owner.unshare();
             }
+
             owner.release_to(owner.mark());
             owner.release_memory();
             owner.share(0, &mut [&mut reader]);
+
             let version = reader.shared_rows().unwrap().clone();
             owner.share(0, &mut [&mut reader]);
             assert!(Arc::ptr_eq(&version, reader.shared_rows().unwrap()), "nothing has changed");

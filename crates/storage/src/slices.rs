@@ -50,6 +50,7 @@ impl ReadSnapshot {
         let Contents::History(history) = &self.tables[usize::from(table)] else { return None };
         let from = DirectoryNumber::default();
         let layout_version = history.pages.layout_version.clone();
+
         (history.count() > rows && self.disk(table).is_none()).then_some(SliceCursor {
             history: table,
             rows,
@@ -98,9 +99,11 @@ mod tests {
             );
             let store = Store::new(Arc::new(ddl::parse(&text).unwrap()));
             let mut events = Events { store, random: SmallRng::seed_from_u64(seed), count: 0 };
+
             for _ in 0..6000 {
                 events.add(0);
             }
+
             events
         }
 
@@ -139,9 +142,11 @@ mod tests {
                     }
                     Ok(())
                 });
+
                 next = slice.next;
                 slices = slices + 1;
             }
+
             assert!(slices > 3, "{slices} slices");
             Some(visited)
         }
@@ -155,12 +160,14 @@ mod tests {
             for _ in 0..300 {
                 events.add(0);
             }
+
             for _ in 0..20 {
                 let row = events.any_row();
                 expired.insert(events.id(row.as_ref()));
                 assert!(events.store.expire(0, row.as_ref()).unwrap());
             }
         });
+
         let visited = visited.expect("no row has moved");
         assert!((0..6000).all(|id| visited.contains(&id) || expired.contains(&id)));
     }
@@ -178,12 +185,14 @@ mod tests {
             assert!(events.store.expire(0, row.as_ref()).unwrap());
             events.store.rollback_to(mark);
         };
+
         let replaced = |events: &mut Events| events.store = Store::new(events.store.catalog().clone());
         let mut events = Events::new(2);
         for change in [late, deleted, restored, replaced] as [fn(&mut Events); 4] {
             assert!(events.scan(|_| {}).is_some());
             assert_eq!(events.scan(change), None);
         }
+
         assert!(events.store.freeze().first_slice(0, 1).is_none(), "a small table should not be sliced");
     }
 }

@@ -113,6 +113,7 @@ impl StreamRows {
         if offset == OFFSET_MAX {
             return None;
         }
+
         let number = self.page_of(offset);
         if self.chunks.get(number).is_none() {
             let bytes = match number.checked_sub(1).and_then(|before| self.chunks.get(before)) {
@@ -122,6 +123,7 @@ impl StreamRows {
             let skipped = (offset % CHUNK_ROWS) as u32;
             self.chunks.set(number, Chunk { bytes, ends: Vec::with_capacity(CHUNK_ROWS as usize), skipped });
         }
+
         let chunk = self.chunks.page_mut(number);
         chunk.bytes.extend_from_slice(&timestamp_us.to_le_bytes());
         chunk.bytes.extend_from_slice(row.fixed);
@@ -151,20 +153,25 @@ impl StreamRows {
         let mut chunks = Vec::new();
         let mut taken = 0;
         let mut to = from;
+
         while to < before && (taken < bytes || to == from) {
             let chunk = self.chunks.share(self.page_of(to));
             let end = before.min((to / CHUNK_ROWS + 1) * CHUNK_ROWS);
+
             // Usually the whole chunk fits, so its rows need not be measured individually.
             if to.is_multiple_of(CHUNK_ROWS) && taken + chunk.bytes.len() < bytes {
                 taken = taken + chunk.bytes.len();
                 to = end;
             }
+
             while to < end && (taken < bytes || to == from) {
                 taken += chunk.entry(to % CHUNK_ROWS).len();
                 to += 1;
             }
+
             chunks.push(chunk);
         }
+
         StreamSlice { chunks, fixed_width: self.fixed_width, bounds: (self.first, before), from, to }
     }
 
@@ -198,10 +205,12 @@ impl StreamRows {
     /// Frees the chunks that lie entirely below offset `before`.
     pub(crate) fn free_before(&mut self, before: u64) {
         assert!(before <= self.first, "cannot free up to offset {before}: earlier rows are still visible");
+
         let before = before.max(self.retained_from);
         for number in self.page_of(self.retained_from)..self.page_of(before) {
             self.chunks.clear(number);
         }
+
         self.base_chunk += self.chunks.drop_front(self.page_of(before));
         self.retained_from = before;
     }
@@ -225,6 +234,7 @@ mod tests {
         };
         let end = (0..200).map(|byte| append(&mut stream, byte)).last().expect("rows") + 1;
         let slice = stream.slice(0, end - 1, usize::MAX);
+
         // Replace the last row, trim the front and append more rows.
         stream.pop();
         append(&mut stream, 250);
@@ -233,11 +243,13 @@ mod tests {
         (0..100).for_each(|byte| _ = append(&mut stream, byte));
         assert_eq!(slice.bounds(), (3, end - 1));
         assert_eq!(slice.rows().len(), 199);
+
         for (at, (offset, timestamp_us, found)) in slice.rows().enumerate() {
             let byte = at as u8;
             assert_eq!((offset, timestamp_us), (at as u64 + 3, i64::from(byte)));
             assert_eq!((found.fixed, found.tail), (&row(byte)[..], &[byte][..]));
         }
+
         assert_eq!(stream.slice(0, u64::MAX, 0).rows().map(|(offset, ..)| offset).collect::<Vec<_>>(), [150]);
         assert_eq!(stream.slice(u64::MAX, u64::MAX, 9).rows().len(), 0);
     }
@@ -253,6 +265,7 @@ mod tests {
             stream.free_before(oldest);
             assert_eq!(stream.get(oldest).1.fixed, oldest.to_le_bytes());
         }
+
         assert_eq!(stream.chunks.directories(), 1);
     }
 }

@@ -82,6 +82,7 @@ impl Reservation {
             self.table_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
             USED_BYTES.fetch_add(bytes.wrapping_sub(before), Relaxed);
         }
+
         bytes <= before || USED_BYTES.load(Relaxed) <= CAPACITY_BYTES.load(Relaxed)
     }
 }
@@ -168,6 +169,7 @@ impl TableSummaries {
                 keys.remove(&key[..]);
             }
         }
+
         windows.writes_since_sweep += 1;
         if key_count == 0 {
             self.0.take();
@@ -221,6 +223,7 @@ impl Window {
             self.refusals_left -= 1;
             return None;
         }
+
         self.refusals_left = BACKOFF_READS;
         let (mut contents, changes) = self.contents.take().zip(changes).unwrap_or_else(|| {
             let memory = Reservation::new(&self.memory.table_bytes, 0);
@@ -228,11 +231,13 @@ impl Window {
         });
         let mut fits = changes.into_iter().all(|(row, sign)| contents.change(row, sign));
         let [_, (after_us, until_us)] = difference(span, contents.span);
+
         for local in timeline.locals(key).filter(|_| after_us < until_us) {
             local.scan(after_us, ScanEnd { until_us, more_times: 0 }, &mut 0, |_, row| {
                 fits = fits && contents.change(row, 1);
             });
         }
+
         fits.then(|| {
             contents.span = span;
             self.refusals_left = DISTANT_READS;
@@ -250,6 +255,7 @@ fn with_keys<T>(local: LocalTimeline<'_, '_>, access: impl FnOnce(&mut Keys, &Ar
         timelines.push((columns, Keys::new()));
         timelines.len() - 1
     });
+
     access(&mut timelines[position].1, bytes)
 }
 
@@ -287,10 +293,12 @@ impl<'a> Timeline<'a> {
         let summary: &mut dyn Any = &mut **summary;
         let rows = *rows;
         let result = read(summary.downcast_mut().expect("a signature has one summary type"), rows);
+
         drop(window);
         for local in self.locals(&key).filter(|_| rows < ROWS_MIN) {
             with_keys(local, |keys, _| keys.get_mut(&key[..]).map(|of_key| of_key.remove(&id)));
         }
+
         Some(result)
     }
 
@@ -309,13 +317,16 @@ impl<'a> Timeline<'a> {
         if used >= capacity || used > capacity / 2 && self.rows_in(span, LARGE_ROWS).is_some() {
             return None;
         }
+
         let bytes = self.stores.len() * (WINDOW_BYTES + key.len());
         let memory = with_keys(self.locals(key).next()?, |_, counter| Reservation::new(counter, bytes));
         let window = Window { contents: None, refusals_left: 0, idle_writes: None, memory };
         let window = Arc::new(Mutex::new(window));
+
         for local in self.locals(key) {
             with_keys(local, |keys, _| keys.entry(key.into()).or_default().insert(id, window.clone()));
         }
+
         Some(window)
     }
 
@@ -329,6 +340,7 @@ impl<'a> Timeline<'a> {
             let rows = self.rows_in(span, ROWS_MIN + contents.rows / 4 - changes.len())?;
             changes.extend(rows.into_iter().map(|row| (row, sign)));
         }
+
         Some(changes)
     }
 
@@ -343,6 +355,7 @@ impl<'a> Timeline<'a> {
                 is_inside && rows.len() <= rows_max
             });
         }
+
         (rows.len() <= rows_max).then_some(rows)
     }
 }

@@ -54,6 +54,7 @@ impl Store {
             }
             Body::Stream(_) | Body::View | Body::Runs(_) => panic!("cannot sweep a stream or view"),
         }
+
         None
     }
 }
@@ -79,9 +80,11 @@ mod tests {
             for table in [0, 1] {
                 dynamic::insert(&mut store, table, &[Value::Integer(n), name.clone()], 0).unwrap();
             }
+
             let row = [Value::Integer(n * n % 97), Value::Timestamp(n.into()), Value::Integer(n), name];
             dynamic::insert(&mut store, 2, &row, 0).unwrap();
         }
+
         store
     }
 
@@ -96,6 +99,7 @@ mod tests {
                 *visits.entry(name.to_string()).or_insert(0) += 1;
                 true
             });
+
             steps += 1;
             match next {
                 Some(next) => {
@@ -105,6 +109,7 @@ mod tests {
                 None => break,
             }
         }
+
         assert!(steps > 1 || visits.is_empty(), "{steps} steps");
         visits
     }
@@ -130,6 +135,7 @@ mod tests {
             let id_column = def.column("ID").unwrap();
             let mut cursor = SweepCursor::default();
             let mut sweeps = 0;
+
             while sweeps < 3 {
                 let mut found = Vec::new();
                 let next = store.sweep(table, cursor, 4, &mut |row| {
@@ -139,6 +145,7 @@ mod tests {
                     }
                     found.len() < 50
                 });
+
                 for row in &found {
                     match table {
                         0 => {
@@ -148,9 +155,11 @@ mod tests {
                         _ => assert!(store.delete_equal(table, row.as_ref()).unwrap()),
                     }
                 }
+
                 sweeps += u32::from(next.is_none());
                 cursor = next.unwrap_or_default();
             }
+
             assert_eq!(store.count(table), 1000, "table {table}");
         }
     }

@@ -62,6 +62,7 @@ pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (Index
         Some((IndexKey::Expressions(index.unique.as_ref()?), Some(UniqueKey::Expressions(n))))
     });
     let is_table = matches!(table.kind, TableKind::Table(_));
+
     indexes.chain(uniques).chain(computed).filter(move |_| is_table)
 }
 
@@ -91,6 +92,7 @@ impl Table {
                 let KeyColumn { slot: Slot::Fixed { offset }, .. } = key_column(definition, *time) else {
                     unreachable!("a timestamp is in the fixed part")
                 };
+
                 let time = TimeColumn { offset: offset as usize };
                 Body::History(HistoryRows::new(width, has_tails, keying, time))
             }
@@ -100,10 +102,12 @@ impl Table {
             }
             TableKind::View(_) => Body::View,
         };
+
         let indexes = index_definitions(definition);
         let indexes: Vec<Index> =
             indexes.map(|(columns, unique)| Index::new(definition, columns, unique)).collect();
         let is_indexed = indexes.iter().any(Index::has_entries);
+
         Table {
             body,
             indexes,
@@ -179,6 +183,7 @@ impl Table {
             }
             _ => panic!("cannot insert into stream or view {id}"),
         };
+
         row_id.ok_or(WriteError::Full { table: id })
     }
 
@@ -218,16 +223,19 @@ impl Table {
         if !self.is_indexed {
             return;
         }
+
         let Body::History(history) = &self.body else {
             for index in self.indexes.iter_mut() {
                 index.remove(row, id);
             }
             return;
         };
+
         let mut scratch = Vec::new();
         let time_us = history.time.read(row.fixed);
         let others = history.up_to(history.keying.probe_row(row, &mut scratch), time_us);
         let others = others.take_while(|other| history.time.read(other.fixed) == time_us);
+
         for index in &mut self.indexes {
             // Rows with the same key, timestamp and index columns share an entry.
             if !others.clone().any(|other| index.same_entry(other, row)) {

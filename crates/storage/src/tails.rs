@@ -38,6 +38,7 @@ const CLASS_OF_STEPS: [u8; SIZES[SIZES.len() - 1] / SIZE_STEP + 1] = {
         classes[steps] = class as u8;
         steps += 1;
     }
+
     classes
 };
 
@@ -135,6 +136,7 @@ impl Class {
         if self.next_slot == 0 {
             self.add_page();
         }
+
         self.next_slot += 1;
         Some((self.next_page, self.next_slot - 1))
     }
@@ -164,6 +166,7 @@ impl Tails {
         if class == LARGE {
             return self.large.page(page)[slot].as_deref().expect("the tail exists");
         }
+
         let at = slot * SIZES[class];
         &self.classes[class].pages.page(page)[at..at + len]
     }
@@ -174,6 +177,7 @@ impl Tails {
     pub(crate) fn is_unchanged_since(&self, before: &Tails, location: [u8; TAIL_REF_BYTES]) -> bool {
         let version = self.version.load(Ordering::Relaxed);
         let versions_since = version.saturating_sub(before.version.load(Ordering::Relaxed));
+
         // A location stores only 16 version bits, so compare the contents if the version may have wrapped
         // around.
         let versions_ago = (version as u16).wrapping_sub(TailLocation::read(location).version);
@@ -192,6 +196,7 @@ impl Tails {
         if class == LARGE {
             return Arc::make_mut(self.large.page_mut(page)[slot].as_mut().expect("the tail exists"));
         }
+
         let at = slot * SIZES[class];
         &mut self.classes[class].pages.page_mut(page)[at..at + len]
     }
@@ -209,6 +214,7 @@ impl Tails {
                 return TailLocation { class, page, slot, len, version }.bytes();
             }
         }
+
         self.insert_large(tail)
     }
 
@@ -223,6 +229,7 @@ impl Tails {
         if self.large.get(page).is_none() {
             self.large.set(page, [const { None }; LARGE_PER_PAGE]);
         }
+
         self.large.page_mut(page)[slot] = Some(Arc::from(tail));
         let version = *self.version.get_mut() as u16;
         TailLocation { class: LARGE, page, slot, len: LARGE_LEN, version }.bytes()
@@ -298,12 +305,14 @@ mod tests {
         let mut tails = Tails::default();
         let mut model: BTreeMap<[u8; TAIL_REF_BYTES], Vec<u8>> = BTreeMap::new();
         let mut frozen = Vec::new();
+
         for step in 0..6000u32 {
             let length = match random.random_range(0..10) {
                 0 => random.random_range(0..20_000),
                 1 => 5440 + random.random_range(0..2),
                 _ => random.random_range(0..300),
             };
+
             let tail = vec![step as u8; length];
             let any = model.range([random.random(); TAIL_REF_BYTES]..).next().map(|(location, _)| *location);
             match (random.random_range(0..6), any) {
@@ -321,10 +330,12 @@ mod tests {
                 }
                 _ => assert_eq!(model.insert(tails.insert(&tail), tail), None),
             }
+
             if step % 2000 == 1000 {
                 frozen.push((tails.freeze(), model.clone()));
             }
         }
+
         frozen.push((tails, model));
         for (tails, model) in &frozen {
             for (location, tail) in model {
@@ -339,6 +350,7 @@ mod tests {
         let class = &mut tails.classes[class_of(5000)];
         class.next_page = PAGES_MAX - 1;
         class.pages.start_at(class.next_page);
+
         let locations = [0, 1, 2, 3, 4].map(|byte| tails.insert(&[byte; 5000]));
         assert_eq!(
             locations.map(|location| TailLocation::read(location).class == LARGE),

@@ -38,6 +38,7 @@ impl<'a> Timeline<'a> {
         let end = successor(with_time(&key, until_us));
         let mut readers = Vec::with_capacity(self.stores.len());
         readers.extend(self.locals(&key).filter_map(|local| Reader::new(local, until_us, end.as_deref())));
+
         while let Some(newest) = (0..readers.len()).max_by_key(|reader| readers[*reader].time_us) {
             if !readers[newest].visit(&mut visit) {
                 return;
@@ -66,6 +67,7 @@ impl<'a> Timeline<'a> {
         if self.index.is_some() && rows_max >= temporary_rows_min && self.locals(&[]).all(has_budget) {
             return Some(temporary_rows_min);
         }
+
         let key_bytes = if let Value::Varchar(text) = self.key { 2 * text.len() + 3 } else { 8 };
         Some(self.stores.len() * measure.rows_min(key_bytes)).filter(|rows| *rows <= rows_max)
     }
@@ -79,11 +81,13 @@ impl<'a> Timeline<'a> {
     /// Panics if the length of `edges_us` differs from `measure.edges`.
     pub fn totals(&self, measure: &Measure, edges_us: &[i64]) -> EdgeTotals {
         assert_eq!(edges_us.len(), measure.edges, "wrong number of edges for the measure");
+
         let mut totals = smallvec![0; measure.edges * measure.width];
         if let Some(key) = self.encoded_key() {
             self.locals(&key)
                 .for_each(|local| local.table.totals.read(local, measure, edges_us, &mut totals));
         }
+
         totals
     }
 
@@ -107,6 +111,7 @@ impl<'a> Timeline<'a> {
             }
             _ => return None,
         }
+
         Some(encoded)
     }
 }
@@ -138,6 +143,7 @@ impl<'a, 'k> Reader<'a, 'k> {
             Some(index) => Position::Entry(index, &[], index.entries_before(end)),
             None => Position::Row(no_row, local.table.history_up_to(local.key, until_us)),
         };
+
         let mut reader = Reader { local, time_us: until_us, position };
         reader.advance().map(|()| reader)
     }
@@ -157,6 +163,7 @@ impl<'a, 'k> Reader<'a, 'k> {
                 self.local.time_of(entry)?
             }
         };
+
         Some(())
     }
 

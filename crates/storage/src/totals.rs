@@ -147,6 +147,7 @@ impl TableTotals {
         if find(&mut measures, local, measure).is_some_and(|cached| cached.update(local.key, &mut read)) {
             return;
         }
+
         let mut totals = KeyTotals::new(local, measure, edges_us);
         read(&mut totals, measure);
         let bytes = slot_bytes(local.key.len()) + totals.bytes(measure);
@@ -154,11 +155,13 @@ impl TableTotals {
         if !is_compact && !has_budget(&mut measures, local, measure) {
             return;
         }
+
         if find(&mut measures, local, measure).is_none() {
             measures.sort_by_key(|cached| cached.idle_changes);
             measures.truncate(MEASURES_MAX - 1);
             measures.insert(0, MeasureTotals::new(measure.clone(), local.columns()));
         }
+
         let cached = find(&mut measures, local, measure).expect("the measure was just added");
         totals.counted_bytes = bytes;
         cached.bytes += bytes;
@@ -195,6 +198,7 @@ impl TableTotals {
                 return;
             }
         }
+
         self.measures.take();
     }
 
@@ -291,12 +295,14 @@ impl MeasureTotals {
         update(totals, &self.measure);
         self.bytes -= totals.counted_bytes;
         totals.counted_bytes = slot_bytes(key.len()) + totals.bytes(&self.measure);
+
         if totals.counted_bytes < ROW_BYTES_MAX * totals.rows() || self.temporary_keys.contains(key) {
             self.bytes += totals.counted_bytes;
         } else {
             self.keys.remove(key);
             self.keys.shrink_to(2 * self.keys.len());
         }
+
         true
     }
 }

@@ -92,6 +92,7 @@ impl UndoLog {
                 self.bytes.extend_from_slice(part);
             }
         }
+
         let [low, high] = table.to_le_bytes();
         let [a, b, c, d] = (length as u32).to_le_bytes();
         self.bytes.extend_from_slice(&[a, b, c, d, low, high, inverse as u8, 0]);
@@ -104,6 +105,7 @@ impl UndoLog {
             self.bytes[end..].first_chunk().expect("a record ends with a trailer");
         let start = end - u32::from_le_bytes([a, b, c, d]) as usize;
         assert!(start >= self.discarded, "the undo record was already discarded");
+
         payload.clear();
         payload.extend_from_slice(&self.bytes[start..end]);
         self.bytes.truncate(start);
@@ -142,15 +144,18 @@ mod tests {
             undo.push(ALL[n as usize % ALL.len()], n as u16, &[&n.to_le_bytes(), &[7]]);
             marks.push(undo.end());
         }
+
         undo.discard_before(marks[9_000]);
         undo.discard_before(marks[5_000]);
         assert_eq!(undo.start(), marks[9_000]);
+
         let mut payload = Vec::new();
         for n in (9_000..20_000u32).rev() {
             assert_eq!(undo.pop(&mut payload), (ALL[n as usize % ALL.len()], n as u16));
             assert_eq!(payload, [&n.to_le_bytes()[..], &[7]].concat());
             assert_eq!(undo.end(), marks[n as usize]);
         }
+
         undo.push(Inverse::Pop, 3, &[]);
         undo.discard_before(undo.end());
         assert_eq!(undo.start(), undo.end());
@@ -164,6 +169,7 @@ mod tests {
         let mark = undo.end();
         undo.push(Inverse::Pop, 0, &[]);
         undo.discard_before(mark);
+
         let mut payload = Vec::new();
         undo.pop(&mut payload);
         undo.pop(&mut payload);

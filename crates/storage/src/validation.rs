@@ -50,6 +50,7 @@ impl CheckFailure {
             CheckFailure::Value => "a value is invalid or out of range",
             CheckFailure::Limit => "it needs too much time or memory",
         };
+
         format!("cannot evaluate check constraint \"{name}\" for a row of {table}: {problem}")
     }
 }
@@ -67,6 +68,7 @@ fn needs_validation(old: &TableDef, new: &TableDef) -> bool {
         (column.declared_type().is_json() || !new.checks.is_empty())
             && old.column(&column.name).is_some_and(is_retyped)
     };
+
     has_constraints(new)
         && old != new
         && (new.checks.iter().any(|check| !old.checks.contains(check)) || new.columns.iter().any(needs_scan))
@@ -106,6 +108,7 @@ impl Store {
         let validator = compile(new, id);
         let conversion = Conversion::new(id, old, new, now_us);
         let mut image = RowBuf::default();
+
         self.stream_rows(id)
             .try_for_each(|row| Ok(validator.validate(conversion.row(row.row(), &mut image)?)?))
     }

@@ -60,6 +60,7 @@ impl Values for TransientValues {
                 return true;
             }
         }
+
         false
     }
 
@@ -94,6 +95,7 @@ impl StoredValues {
             self.add(row.integer(0, COUNT_BYTES) as u64, row.tail);
             return true;
         };
+
         crate::exact_sum::merge(self.rows.pages.fixed_mut(id), row.fixed);
         false
     }
@@ -117,6 +119,7 @@ impl Values for StoredValues {
             self.add(1, key);
             return true;
         };
+
         let count = self.rows.pages.fixed_mut(id);
         let old = u64::from_le_bytes((&*count).try_into().expect("eight bytes"));
         let new = if retract { old - 1 } else { old + 1 };
@@ -125,6 +128,7 @@ impl Values for StoredValues {
             self.rows.remove(id);
             self.ids.remove(key);
         }
+
         new == 0
     }
 

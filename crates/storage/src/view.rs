@@ -73,6 +73,7 @@ impl View {
             scratch: Vec::new(),
             plan,
         };
+
         if view.plan.key.is_empty() {
             // A view without GROUP BY always has one row, even if its source is empty.
             view.plan.init_group(RowRef { fixed: &[], tail: &[] }, &mut view.image);
@@ -80,6 +81,7 @@ impl View {
             let image = std::mem::take(&mut view.image);
             view.insert(tag, image.as_ref());
         }
+
         view
     }
 
@@ -160,16 +162,19 @@ impl View {
     pub(crate) fn replace(&mut self, old: RowRef<'_>, new: RowRef<'_>) -> Result<(), ViewUpdateError> {
         const RESTORABLE: &str = "the previous state did not overflow";
         const RETRACTABLE: &str = "the row was added earlier and overflow is ignored";
+
         self.apply_row(old, true, true).expect(RETRACTABLE);
         if let Err(error) = self.apply_row(new, false, false) {
             self.apply_row(old, false, false).expect(RESTORABLE);
             return Err(error);
         }
+
         // The old row may belong to a different group, whose sums have not been checked yet.
         let plan = self.plan.clone();
         if self.find_group_of(old).is_none_or(|(_, stored)| sums_are_valid(&plan, stored)) {
             return Ok(());
         }
+
         self.apply_row(new, true, true).expect(RETRACTABLE);
         self.apply_row(old, false, false).expect(RESTORABLE);
         Err(ViewUpdateError::SumOverflow)
@@ -194,6 +199,7 @@ impl View {
             Ok(None) => Ok(()),
             Err(error) => Err(ViewUpdateError::Expression(error)),
         };
+
         self.computed = computed;
         result
     }
@@ -203,6 +209,7 @@ impl View {
         let mut image = std::mem::take(&mut self.image);
         self.plan.init_group(row, &mut image);
         self.image = image;
+
         let (tag, id) = self.locate_image();
         let mut image = std::mem::take(&mut self.image);
         if let Some(id) = id {
@@ -211,11 +218,13 @@ impl View {
             image.tail.clear();
             image.tail.extend_from_slice(stored.tail);
         }
+
         let result = accumulate(&self.plan, &mut image, row, retract, ignore_overflow);
         if let Ok(rows) = result {
             accumulate_values(&self.plan, &mut image, row, retract, self.extremes, &mut self.values);
             self.store(tag, id, image.as_ref(), rows);
         }
+
         self.image = image;
         result.map(drop)
     }
@@ -247,6 +256,7 @@ impl View {
         if !counts_are_valid(&self.plan, row) {
             return false;
         }
+
         let mut scratch = Vec::new();
         let probe = self.keying.probe_row(row, &mut scratch);
         match self.ids.find(probe.tag, |id| probe.matches(|| self.rows.pages.row(id))) {
@@ -258,6 +268,7 @@ impl View {
                 self.insert(tag, row);
             }
         }
+
         true
     }
 

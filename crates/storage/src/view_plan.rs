@@ -104,12 +104,15 @@ impl ViewPlan {
                     (AggregateKind::Sum { state }, Some(column))
                 }
             };
+
             AggregatePlan { kind, column: input.map(column), target }
         });
+
         let condition = |comparison: &Comparison| {
             let computed_count = (comparison.column + 1).saturating_sub(source.columns.len());
             Condition::new(column(comparison.column), computed_count, comparison)
         };
+
         ViewPlan {
             source: view.source,
             columns: (0..source.columns.len()).map(column).collect(),
@@ -150,6 +153,7 @@ impl ViewPlan {
         buffer.fixed.extend_from_slice(row.fixed);
         buffer.tail.clear();
         buffer.tail.extend_from_slice(row.tail);
+
         let mut done = 0;
         for condition in &self.filter {
             self.compute(done..condition.computed_count, row, buffer)?;
@@ -158,6 +162,7 @@ impl ViewPlan {
                 return Ok(false);
             }
         }
+
         self.compute(done..self.computed.len(), row, buffer)?;
         Ok(true)
     }
@@ -173,6 +178,7 @@ impl ViewPlan {
             let KeyColumn { slot, column_type } = self.columns[column];
             record::value_at(row, slot, column_type)
         };
+
         for Computed { expression, column_type, .. } in self.computed.get(range).unwrap_or_default() {
             let value = scalar::cast(&expression.value(&column)?, *column_type)
                 .map_err(|_| ExpressionError::Cast(*column_type))?;
@@ -188,6 +194,7 @@ impl ViewPlan {
         for group in &self.groups {
             group.push(row, image);
         }
+
         for aggregate in &self.aggregates {
             let counts = matches!(aggregate.kind, AggregateKind::Count | AggregateKind::CountDistinct);
             match aggregate.target.width() {
@@ -195,6 +202,7 @@ impl ViewPlan {
                 _ => push_null(aggregate.target.column_type, image),
             }
         }
+
         image.fixed.resize(self.stored_width, 0);
     }
 
@@ -226,12 +234,14 @@ impl ViewPlan {
             }
             _ => false,
         };
+
         let is_small = |aggregate: &Aggregate| match *aggregate {
             Aggregate::Sum(column) => {
                 matches!(source.columns[column].column_type, Type::TinyInt | Type::SmallInt | Type::Integer)
             }
             _ => true,
         };
+
         // Expressions can fail, and such errors must be reported when the row is written.
         view.computed.is_empty() && is_time && view.aggregates.iter().all(is_small)
     }
@@ -313,6 +323,7 @@ impl Condition {
             CompareOp::IsNotNull => return !is_null,
             _ => {}
         }
+
         let Some(literal) = &self.literal else { return false };
         !is_null && self.op.holds(key::of_row(row, &[self.column]).as_slice().cmp(literal))
     }
@@ -325,6 +336,7 @@ fn encode_literal(value: &Value, column_type: Type) -> Vec<u8> {
         encoded.resize(bytes.len(), 0);
         key::encode_fixed(bytes, column_type, &mut encoded);
     };
+
     match value {
         Value::Null => unreachable!("NULL literals are not encoded"),
         Value::TinyInt(value) => fixed(&value.to_le_bytes()),
@@ -336,6 +348,7 @@ fn encode_literal(value: &Value, column_type: Type) -> Vec<u8> {
         Value::Varchar(value) => key::push_text(Some(value.as_bytes()), &mut encoded),
         Value::Varbinary(value) => key::push_text(Some(value), &mut encoded),
     }
+
     encoded
 }
 
@@ -356,6 +369,7 @@ mod tests {
             let table = catalog.table(1);
             let TableKind::View(view) = &table.kind else { panic!("expected a view") };
             assert!(ViewPlan::is_virtual(&catalog, view));
+
             let plan = ViewPlan::new(&catalog, table, view);
             let window_of = |time_us: i64| {
                 let fixed = [&[0; 4][..], &time_us.to_le_bytes()].concat();
@@ -363,10 +377,12 @@ mod tests {
                 plan.init_group(RowRef { fixed: &fixed, tail: &[] }, &mut image);
                 image.as_ref().integer(4, 8)
             };
+
             for time_us in [i64::MIN, i64::MIN + 1, -86_400_000_001, -1, 0, 1_700_000_000_123_456, i64::MAX] {
                 let latest = plan.latest_in_window(window_of(time_us));
                 assert!(latest >= time_us, "{group} of {time_us}");
                 assert_eq!(window_of(latest), window_of(time_us), "{group} of {time_us}");
+
                 // Windows are clamped at both ends of the timestamp range.
                 if latest < i64::MAX && time_us > i64::MIN + 1 {
                     assert!(window_of(latest + 1) > window_of(time_us), "{group} of {time_us}");

@@ -32,6 +32,7 @@ pub(crate) fn accumulate(
         if aggregate.column.is_some_and(|column| is_null(row, column)) {
             continue;
         }
+
         match aggregate.kind {
             AggregateKind::Count => {
                 step_count(target(aggregate, image), retract);
@@ -45,6 +46,7 @@ pub(crate) fn accumulate(
             AggregateKind::CountDistinct | AggregateKind::Min | AggregateKind::Max => {}
         }
     }
+
     Ok(step_count(&mut image.fixed[plan.visible_width..][..COUNT_BYTES], retract))
 }
 
@@ -55,6 +57,7 @@ pub(crate) fn merge(plan: &ViewPlan, image: &mut RowBuf, other: RowRef<'_>) -> R
         exact_sum::merge(&mut image.fixed[at..][..bytes], &other.fixed[at..][..bytes]);
     };
     add(image, plan.visible_width, COUNT_BYTES);
+
     for aggregate in plan.aggregates.iter().filter(|aggregate| !is_null(other, aggregate.target)) {
         match (aggregate.kind, aggregate.target.slot) {
             (AggregateKind::Count | AggregateKind::CountDistinct, Slot::Fixed { offset }) => {
@@ -69,6 +72,7 @@ pub(crate) fn merge(plan: &ViewPlan, image: &mut RowBuf, other: RowRef<'_>) -> R
             _ => update_extreme(aggregate, aggregate.target, image, other),
         }
     }
+
     Ok(())
 }
 
@@ -107,11 +111,13 @@ fn sum(
     let bytes = exact_sum::sum_bytes(column.column_type);
     let terms = step_count(&mut image.fixed[state..][..COUNT_BYTES], retract);
     let sum = &mut image.fixed[state + COUNT_BYTES..][..bytes];
+
     exact_sum::add(sum, column.column_type, &row.fixed[offset as usize..], retract)?;
     if terms == 0 {
         write_value(image, aggregate.target, None);
         return Ok(());
     }
+
     write_visible_sum(aggregate, state, image)
 }
 
@@ -126,6 +132,7 @@ fn write_visible_sum(aggregate: &AggregatePlan, state: usize, image: &mut RowBuf
         visible,
     )?;
     target(aggregate, image).copy_from_slice(visible);
+
     Ok(())
 }
 
@@ -154,6 +161,7 @@ pub(crate) fn counts_are_valid(plan: &ViewPlan, row: RowRef<'_>) -> bool {
         (AggregateKind::Sum { state }, _) => is_valid(state),
         _ => true,
     };
+
     is_valid(plan.visible_width) && plan.aggregates.iter().all(is_aggregate_valid)
 }
 
@@ -210,6 +218,7 @@ fn values_prefix(plan: &ViewPlan, image: &RowBuf, aggregate: usize, key: &mut Ve
     for column in &plan.key {
         key::push_column(image.as_ref(), *column, key);
     }
+
     // The shift keeps the last byte below 255, as `Values::last` requires.
     let number = (aggregate as u16) << 1;
     key.extend_from_slice(&number.to_be_bytes());

@@ -39,6 +39,7 @@ impl Store {
         let listed = written.count();
         let mut unlisted_page = written.unlisted_page;
         let all = &self.table(table).rows().rows;
+
         // Move on to uncopied pages only once the queue of written rows is empty. Otherwise the queue would
         // keep growing until all pages are copied.
         while let Some(page) = unlisted_page.filter(|_| listed == 0 && rows.len() < count) {
@@ -47,6 +48,7 @@ impl Store {
                 page + 1
             });
         }
+
         let unlisted = unlisted_page.map_or(0, |page| all.slots_from(page));
         self.written_mut(table)?.unlisted_page = unlisted_page;
         Some((rows, unlisted))
@@ -58,6 +60,7 @@ impl Store {
         let Some(written) = self.written_mut(table).filter(|written| written.count() > 0) else {
             return Vec::new();
         };
+
         let written = written.take(usize::MAX);
         let pages = &self.table(table).rows().rows.pages;
         written.iter().filter(|row| pages.contains(row.id)).map(|row| RowId(row.id)).collect()

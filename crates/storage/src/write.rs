@@ -27,15 +27,18 @@ impl Store {
         self.assert_image(table, row);
         self.guard_row(table, row)?;
         self.check_tiered_key(table, row, None)?;
+
         let id = self.add(table, row)?;
         if self.is_recording {
             match self.table(table).body {
                 Body::History(_) => self.undo.push(Inverse::HistoryRemove, table, &[row.fixed, row.tail]),
                 _ => self.undo.push(Inverse::Remove, table, &[&id.to_le_bytes()]),
             }
+
             Effect::Put { table, row }.push(&mut self.effects);
             self.queue_copy_change(table, None, Some(row));
         }
+
         Ok(())
     }
 
@@ -45,6 +48,7 @@ impl Store {
         self.guard_row(table, row)?;
         let old = self.row(table, id).to_buf();
         self.check_tiered_key(table, row, Some(old.as_ref()))?;
+
         let id = self.move_to_memory(table, id)?;
         self.replace(table, id.0, old.as_ref(), row)?;
         if self.is_recording {
@@ -55,6 +59,7 @@ impl Store {
             Effect::Put { table, row }.push(&mut self.effects);
             self.queue_copy_change(table, Some(old.as_ref()), Some(row));
         }
+
         Ok(())
     }
 
@@ -68,6 +73,7 @@ impl Store {
             let tail = target.pinned_row(id).tail.to_vec();
             return self.update(table, id, RowRef { fixed, tail: &tail });
         }
+
         let Body::Rows(rows) = &mut target.body else { panic!("table {table} is not a keyed table or heap") };
         // Resolving the tail may miss the cache, so skip it unless a key or index could need it.
         let key_is_fixed = self.shapes[usize::from(table)].key_is_fixed;
@@ -82,6 +88,7 @@ impl Store {
             fixed.len(),
             old.fixed.len()
         );
+
         let new = RowRef { fixed, tail: old.tail };
         let needs_full_update = rows.keying.is_none()
             || !target.views.is_empty()
@@ -98,6 +105,7 @@ impl Store {
             self.undo.push(Inverse::ReplaceFixed, table, &[old.fixed, &id.0.to_le_bytes()]);
             Effect::PutFixed { table, fixed }.push(&mut self.effects);
         }
+
         target.overwrite_fixed(id.0, fixed);
         Ok(())
     }
@@ -108,6 +116,7 @@ impl Store {
         let id = self.move_to_memory(table, id)?;
         let old = self.row(table, id).to_buf();
         self.change_views(table, old.as_ref(), true)?;
+
         let target = self.table_mut(table);
         target.rows_mut().remove(id.0);
         target.remove_from_indexes(old.as_ref(), id.0);
@@ -116,6 +125,7 @@ impl Store {
             self.push_delete(table, old.as_ref(), true);
             self.queue_copy_change(table, Some(old.as_ref()), None);
         }
+
         Ok(())
     }
 
@@ -168,15 +178,18 @@ impl Store {
         let Some(equals_after) = self.table_mut(table).history_mut().remove_equal(row) else {
             return Ok(false);
         };
+
         if let Err(error) = self.change_views(table, row, true) {
             self.table_mut(table).history_mut().insert_before(row, equals_after);
             return Err(error);
         }
+
         self.table_mut(table).remove_from_indexes(row, 0);
         if self.is_recording {
             let count = (equals_after as u32).to_le_bytes();
             self.undo.push(Inverse::HistoryInsert, table, &[row.fixed, row.tail, &count]);
         }
+
         Ok(true)
     }
 
@@ -189,12 +202,14 @@ impl Store {
     /// groups](tollgate_schema::catalog::Catalog::has_deletable_groups).
     pub fn delete_group(&mut self, view: TableId, group: &[u8]) -> bool {
         assert!(self.catalog.has_deletable_groups(view), "view {view} does not support deleting groups");
+
         let target = self.views[usize::from(view)].as_mut().expect("a view over a stream is stored");
         let Some(stored) = target.remove(group) else { return false };
         if self.is_recording {
             self.undo.push(Inverse::ViewInsert, view, &[&stored.fixed, &stored.tail]);
             Effect::Delete { table: view, key: group }.push(&mut self.effects);
         }
+
         true
     }
 
@@ -206,6 +221,7 @@ impl Store {
         if self.is_recording {
             self.push_view_rows(stream, row);
         }
+
         let result = self.change_views(stream, row, false).and_then(|()| {
             let offset = self.table_mut(stream).stream_mut().append(row, timestamp_us);
             offset.ok_or_else(|| {
@@ -213,6 +229,7 @@ impl Store {
                 WriteError::Full { table: stream }
             })
         });
+
         match result {
             Ok(_) if self.is_recording => {
                 self.undo.push(Inverse::Pop, stream, &[]);
@@ -221,6 +238,7 @@ impl Store {
             Ok(_) => {}
             Err(_) => self.undo_to(mark),
         }
+
         result
     }
 
@@ -247,11 +265,13 @@ impl Store {
         if first_offset == old {
             return;
         }
+
         rows.set_first(first_offset);
         if !is_recording {
             rows.free_before(first_offset);
             return;
         }
+
         self.undo.push(Inverse::Untrim, stream, &[&old.to_le_bytes()]);
         self.trims.push_back((before, stream, first_offset));
         Effect::Trim { table: stream, first_offset }.push(&mut self.effects);
@@ -295,6 +315,7 @@ impl Store {
             }
             return Err(error);
         }
+
         self.table_mut(table).add_to_indexes(row, id);
         Ok(id)
     }
@@ -311,6 +332,7 @@ impl Store {
         if !self.table(table).views.is_empty() {
             self.each_view(table, |view| view.replace(old, new), |view| view.replace(new, old))?;
         }
+
         let target = self.table_mut(table);
         target.rows_mut().replace(id, new);
         target.remove_from_indexes(old, id);
@@ -340,6 +362,7 @@ impl Store {
         let mut view = |id: TableId, change: &dyn Fn(&mut View) -> Result<(), ViewUpdateError>| {
             change(views[usize::from(id)].as_mut().expect("the view is stored"))
         };
+
         for (done, &id) in ids.iter().enumerate() {
             if let Err(error) = view(id, &change) {
                 for &id in &ids[..done] {
@@ -348,6 +371,7 @@ impl Store {
                 return Err(error.for_view(id));
             }
         }
+
         Ok(())
     }
 }

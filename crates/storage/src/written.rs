@@ -56,9 +56,11 @@ impl WrittenRows {
             last.has_new_tail |= row.has_new_tail;
             return true;
         }
+
         if self.count == self.count_max {
             return false;
         }
+
         self.count += 1;
         match self.parts.back_mut() {
             Some(part) if part.len() < PART_ROWS => part.push(row),
@@ -68,6 +70,7 @@ impl WrittenRows {
                 self.parts.push_back(part);
             }
         }
+
         true
     }
 
@@ -85,6 +88,7 @@ impl WrittenRows {
                 self.parts.pop_front();
             }
         }
+
         self.count -= rows.len();
         rows.sort_unstable_by_key(|row| row.id);
         rows.dedup_by(|row, retained| {
@@ -107,10 +111,13 @@ mod tests {
             assert!(written.push(row(number % 5000, false)));
             assert!(written.push(row(number % 5000, number == 5001)), "a repeated row should be merged");
         }
+
         assert!(!written.push(row(9, false)));
+
         let first = written.take(PART_ROWS + 9);
         assert!(first.iter().copied().eq((0..PART_ROWS + 9).map(|id| row(id, id == 5001))));
         assert_eq!(written.count(), 2 * PART_ROWS - 9);
+
         let rest = written.take(usize::MAX);
         assert!(rest.iter().copied().eq((0..5000).map(|id| row(id, id == 1))), "rows should be deduplicated");
         assert_eq!((written.count(), written.take(9)), (0, Vec::new()));

@@ -82,6 +82,7 @@ unsafe impl GlobalAlloc for Allocator {
                 self.0.alloc(layout)
             }
         };
+
         record_allocation(start, layout.size());
         start
     }
@@ -99,6 +100,7 @@ unsafe impl GlobalAlloc for Allocator {
         if !start.is_null() {
             record_free(old, layout.size());
         }
+
         record_allocation(start, bytes);
         start
     }
@@ -118,6 +120,7 @@ pub fn retain_freed_memory() {
     const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
     const DEFAULT_MS: c_long = 1_000;
     const RETAIN_MS: c_long = 600_000;
+
     // SAFETY: both functions check the option number and access one integer in mimalloc's option table.
     unsafe {
         if libmimalloc_sys::mi_option_get(PURGE_DELAY) == DEFAULT_MS {
@@ -130,6 +133,7 @@ pub fn retain_freed_memory() {
 /// partly used allocator pages fully resident, which can add more than 100 MiB that no flush frees.
 pub fn adapt_to_limit(limit_bytes: u64) {
     const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 2 << 30;
+
     if limit_bytes < HUGE_PAGES_LIMIT_BYTES_MIN {
         let disable: c_long = 1;
         let unused: c_long = 0;

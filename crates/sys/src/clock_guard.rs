@@ -67,6 +67,7 @@ impl ClockGuard {
     pub fn after_boot(previous: Option<ClockGuard>, data_us: i64, now: Reading) -> ClockGuard {
         let last_us = previous.map_or(now.system_us, |guard| guard.observed_us).max(data_us);
         let jump_us = previous.map_or(0, |guard| guard.jump_us);
+
         // A jump detected before the reboot may still be present, and must not become trusted.
         let corrected_us = now.system_us.saturating_sub(jump_us);
         let is_still_ahead = jump_us > 0 && corrected_us >= last_us;
@@ -85,6 +86,7 @@ impl ClockGuard {
             self.jump_us = jump_us;
             self.jumped_at_us = now.monotonic_us;
         }
+
         let is_downtime = self.is_lower_bound && (0..=DOWNTIME_MAX_US).contains(&jump_us);
         let has_settled = now.monotonic_us.saturating_sub(self.jumped_at_us) >= SETTLE_US;
         if jump_us == 0 || is_downtime || has_settled && jump_us.saturating_abs() <= CORRECTION_MAX_US {
@@ -119,6 +121,7 @@ mod tests {
             assert_eq!(observe(guard, at(110, 110)), (110, 0));
             assert_eq!(observe(guard, at(200, 200 + jump)), (200, jump));
             assert_eq!(observe(guard, at(259, 259 + jump)), (259, jump));
+
             let expected = if jump.abs() == 30 { (260 + jump, 0) } else { (260, jump) };
             assert_eq!(observe(guard, at(260, 260 + jump)), expected);
         }
@@ -128,11 +131,13 @@ mod tests {
     fn reboot_with_implausible_clock_resumes_from_last_known_time() {
         let previous = Some(ClockGuard::trusting(at(500, 0)));
         assert_eq!(ClockGuard::after_boot(previous, 0, at(9, 3 * DAY)).jump_us, 0);
+
         for wrong in [100 * DAY, -100 * DAY] {
             let guard = &mut ClockGuard::after_boot(previous, 0, at(9, wrong));
             assert_eq!(observe(guard, at(10, wrong + 1)), (1, wrong));
             assert_eq!(observe(guard, at(11, DAY)), (DAY, 0));
         }
+
         assert_eq!(ClockGuard::after_boot(None, 0, at(9, 0)).jump_us, 0);
         assert_eq!(ClockGuard::after_boot(None, at(0, DAY).system_us, at(9, 0)).jump_us, -DAY * SECOND_US);
     }

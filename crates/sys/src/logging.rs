@@ -46,6 +46,7 @@ impl Queue {
             state.dropped += 1;
             return;
         }
+
         state.bytes += line.len();
         state.lines.push_back(line.to_vec());
         self.changed.notify_all();
@@ -57,6 +58,7 @@ impl Queue {
         self.changed.wait_while(&mut state, |state| state.lines.is_empty());
         let line = state.lines.pop_front().expect("the queue is not empty");
         drop(state);
+
         let is_written = output.write_all(&line).is_ok();
         let mut state = self.state.lock();
         state.bytes -= line.len();
@@ -71,6 +73,7 @@ pub fn start() -> io::Result<()> {
     if IS_STARTED.load(Ordering::Acquire) {
         return Ok(());
     }
+
     std::thread::Builder::new().name("stderr".to_string()).spawn(write_lines)?;
     IS_STARTED.store(true, Ordering::Release);
     std::panic::set_hook(Box::new(|panic| {
@@ -80,6 +83,7 @@ pub fn start() -> io::Result<()> {
             if trace.status() == BacktraceStatus::Captured { trace.to_string() } else { String::new() };
         QUEUE.push(format!("thread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>")).as_bytes());
     }));
+
     Ok(())
 }
 

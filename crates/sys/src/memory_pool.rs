@@ -93,6 +93,7 @@ impl MemoryPool {
                 ..Account::default()
             }),
         };
+
         pool.update_capacity(0);
         pool
     }
@@ -192,17 +193,20 @@ impl Reservation {
         if self.acquire(bytes).is_ok() {
             return Ok(());
         }
+
         let account = self.account.clone();
         let wait = async {
             loop {
                 let released = account.released.notified();
                 let Err(OutOfMemory::Busy { .. }) = self.acquire(bytes) else { return };
                 released.await;
+
                 // Every finished request releases memory. Sleep so that thousands of waiters do not all retry
                 // after each release.
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
+
         let _ = Box::pin(tokio::time::timeout(Duration::from_millis(REQUEST_MEMORY_WAIT_MAX_MS), wait)).await;
         self.try_resize(bytes)
     }
@@ -234,10 +238,12 @@ impl Reservation {
             self.force_resize(needed);
             return Ok(());
         }
+
         let capacity = self.account.capacity.load(Ordering::Relaxed);
         if needed > capacity {
             return Err(OutOfMemory::TooLarge { needed, capacity });
         }
+
         let reserve = if needed <= SMALL_REQUEST_BYTES_MAX { self.account.small_reserve } else { 0 };
         let grow =
             |used: usize| used.checked_add(needed - self.bytes).filter(|&sum| sum <= capacity + reserve);
@@ -280,6 +286,7 @@ mod tests {
         let _request = pool.try_reserve(100 << 20).unwrap();
         pool.update_capacity(500 << 20);
         assert_eq!(pool.capacity(), 300 << 20);
+
         pool.update_capacity(2000 << 20);
         assert_eq!(pool.capacity(), REQUEST_MEMORY_BYTES_MIN);
     }
@@ -288,11 +295,14 @@ mod tests {
     fn large_requests_cannot_starve_small_ones() {
         let pool = MemoryPool::new(1);
         assert!(matches!(pool.try_reserve(pool.capacity() + 1), Err(OutOfMemory::TooLarge { .. })));
+
         let large = pool.try_reserve(pool.capacity()).unwrap();
         assert!(matches!(pool.try_reserve(SMALL_REQUEST_BYTES_MAX + 1), Err(OutOfMemory::Busy { .. })));
+
         let small: Vec<_> = std::iter::from_fn(|| pool.try_reserve(SMALL_REQUEST_BYTES_MAX).ok()).collect();
         assert_eq!(small.len(), SMALL_REQUESTS_RESERVE_BYTES / SMALL_REQUEST_BYTES_MAX);
         assert!(pool.try_reserve(GUARANTEED_REQUEST_BYTES).is_ok());
+
         drop((large, small));
         assert_eq!((pool.used(), pool.rejections()), (0, 3));
     }
@@ -304,6 +314,7 @@ mod tests {
         first.try_grow(UNAUTHENTICATED_MEMORY_BYTES).unwrap();
         assert!(second.try_grow(1 << 20).is_err());
         assert!(pool.try_reserve(pool.capacity()).is_ok());
+
         pool.authenticate(&mut first);
         assert!(second.try_grow(1 << 20).is_ok());
         assert!(pool.try_reserve(pool.capacity()).is_err());
@@ -314,6 +325,7 @@ mod tests {
         let pool = MemoryPool::new(1);
         let slice = pool.try_reserve(pool.capacity()).unwrap().attach(Bytes::from_static(b"ab")).slice(1..);
         assert!(pool.is_exhausted());
+
         let mut waiting = pool.reservation();
         let (outcome, ()) = tokio::join!(waiting.resize(2 << 20), async { drop(slice) });
         assert_eq!((outcome, pool.used()), (Ok(()), 2 << 20));

@@ -76,6 +76,7 @@ async fn drive<T: Send + 'static>(mut task: Task<T>) -> T {
         if let Some(output) = inline.await {
             return output;
         }
+
         let permit = WORKERS.acquire().await.expect("the semaphore is never closed");
         let wake_up = Arc::new(WakeUp::default());
         let waker = Waker::from(wake_up.clone());
@@ -83,6 +84,7 @@ async fn drive<T: Send + 'static>(mut task: Task<T>) -> T {
             let _permit = permit;
             (task.as_mut().poll(&mut Context::from_waker(&waker)), task)
         });
+
         task = match step.await {
             Ok((Poll::Ready(output), _)) => return output,
             Ok((Poll::Pending, task)) => task,
@@ -125,6 +127,7 @@ pub async fn whenever<F: Future>(is_expensive: impl Fn() -> bool, work: F) -> F:
         // Releases the worker.
         tokio::task::yield_now().await;
     }
+
     output
 }
 
@@ -162,9 +165,11 @@ mod tests {
                     tokio::task::yield_now().await;
                 }
             })));
+
             started.await.unwrap();
             running.push((handle, dropped));
         }
+
         for (handle, dropped) in running {
             handle.abort();
             assert!(dropped.await.is_err());

@@ -56,6 +56,7 @@ fn raise_limit() -> io::Result<u64> {
             return Err(io::Error::last_os_error());
         }
     }
+
     Ok(limit.rlim_cur)
 }
 

@@ -17,6 +17,7 @@ pub fn hostname() -> String {
 pub fn cpu_ms() -> Option<u64> {
     /// Linux reports CPU time in ticks of 10 ms (`USER_HZ` is 100).
     const MS_PER_TICK: u64 = 10;
+
     let text = fs::read_to_string("/proc/self/stat").ok()?;
     // The parenthesized program name may contain spaces.
     let (_, fields) = text.rsplit_once(')')?;
@@ -116,12 +117,14 @@ mod tests {
         let open = open_files().unwrap_or(0);
         assert!(max >= open && open > 0, "{open} of {max}");
         assert!(!hostname().is_empty());
+
         let load = CpuLoad::start();
         let before = cpu_ms();
         let mut sum = 0u64;
         while cpu_ms() == before {
             sum = sum.wrapping_add((0..10_000u64).sum());
         }
+
         load.end_interval();
         assert!(cpu_ms() > before && load.percent() > 0 && sum > 0);
         assert!(memory().anonymous_bytes > 0 && machine_bytes() > memory().resident_bytes);

@@ -65,6 +65,7 @@ impl StopSignal {
             });
             crate::logging::exit(EXIT_INTERRUPTED);
         };
+
         std::thread::Builder::new().name("signals".to_string()).spawn(watch)?;
         Ok(stop)
     }
@@ -92,6 +93,7 @@ impl Interrupts {
                 interruption.stop.stop();
             }
         };
+
         std::thread::Builder::new().name("signals".to_string()).spawn(watch)?;
         Ok(Interrupts(state))
     }
@@ -132,6 +134,7 @@ mod tests {
     fn wait_ends_at_deadline_or_on_stop() {
         let stop = Arc::new(StopSignal::default());
         assert!(!stop.wait_until(clock::now() + Duration::from_millis(1)));
+
         let waiter = {
             let stop = stop.clone();
             std::thread::spawn(move || stop.wait_until(clock::now() + Duration::from_secs(600)))

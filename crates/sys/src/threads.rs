@@ -64,6 +64,7 @@ fn affinity_of(thread: i32) -> Vec<usize> {
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // SAFETY: sched_getaffinity writes no more into `set` than the size it is given.
     unsafe { libc::sched_getaffinity(thread, size_of::<libc::cpu_set_t>(), &raw mut set) };
+
     // SAFETY: `number` is below CPU_SETSIZE, the number of bits in the set.
     (0..libc::CPU_SETSIZE as usize).filter(|&number| unsafe { libc::CPU_ISSET(number, &set) }).collect()
 }
@@ -78,6 +79,7 @@ fn set_affinity(numbers: &[usize]) {
         // SAFETY: `number` is below CPU_SETSIZE, the number of bits in the set.
         unsafe { libc::CPU_SET(number, &mut set) };
     }
+
     // SAFETY: `sched_setaffinity` reads only the given number of bytes, which is the size of `set`.
     if unsafe { libc::sched_setaffinity(CURRENT_THREAD, size_of::<libc::cpu_set_t>(), &raw const set) } != 0 {
         tracing::debug!("cannot set the thread's CPU affinity");
@@ -101,6 +103,7 @@ mod tests {
                 pin_to(cpus);
                 let pinned = available();
                 assert_eq!(super::cpu_count() as usize, before);
+
                 // A new thread inherits its parent's affinity.
                 let started = std::thread::spawn(|| {
                     leave_inherited_cpu();
@@ -108,8 +111,10 @@ mod tests {
                 });
                 (pinned, started.join().expect("no panic"))
             };
+
             std::thread::spawn(pin_and_count).join().expect("no panic")
         };
+
         let others = (before - 1).max(1);
         assert_eq!(on(CpuSet::First), (1, others));
         assert_eq!(on(CpuSet::Others), (others, others));

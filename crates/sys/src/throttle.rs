@@ -55,12 +55,14 @@ impl Throttle {
             let previous = std::mem::replace(&mut self.sample, LoadSample::take((self.commits)()));
             self.is_busy = self.sample.is_busy_since(&previous, threads::cpu_count());
         }
+
         let previous = std::mem::replace(&mut self.cpu_time, clock::thread_time());
         let mut pause = Duration::ZERO;
         if self.is_busy {
             pause = self.cpu_time.saturating_sub(previous) * PAUSE_FACTOR;
             std::thread::park_timeout(pause);
         }
+
         self.resumed_at = clock::now();
         pause
     }

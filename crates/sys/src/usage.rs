@@ -43,6 +43,7 @@ pub fn disk_resume_bytes(disk_free_min: u64) -> u64 {
 /// Samples the current usage. Memory values that cannot be read are 0.
 pub fn usage(data_dir: &Path) -> Usage {
     static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
+
     let anonymous_bytes = process::memory().anonymous_bytes;
     let machine_bytes = process::machine_bytes();
     let disk_free_bytes = disk_free_bytes(data_dir);
@@ -58,6 +59,7 @@ pub fn disk_free_bytes(path: &Path) -> u64 {
     let Ok(path) = CString::new(path.as_os_str().as_bytes()) else { return u64::MAX };
     // SAFETY: all zeros is a valid `statvfs`.
     let mut stats: libc::statvfs = unsafe { std::mem::zeroed() };
+
     // SAFETY: `path` is NUL-terminated, and the call writes only to `stats`.
     let result = unsafe { libc::statvfs(path.as_ptr(), &raw mut stats) };
     if result == 0 { stats.f_bavail.saturating_mul(stats.f_frsize) } else { u64::MAX }
@@ -95,6 +97,7 @@ impl WriteBuffers {
             *self = WriteBuffers::default();
             return false;
         }
+
         self.checks = self.checks.saturating_add(1);
         self.peak_table_bytes = self.peak_table_bytes.max(table_bytes);
         self.checks <= Self::CHECKS_MAX
@@ -125,6 +128,7 @@ pub fn write_rejection_reason(
         let free = usage.disk_free_bytes >> 20;
         return Some(format!("disk: {free} MiB free, the minimum is {} MiB", disk_free_min >> 20));
     }
+
     None
 }
 

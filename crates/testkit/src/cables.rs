@@ -38,6 +38,7 @@ impl Cables {
                 }
             });
         }
+
         cables
     }
 
@@ -58,6 +59,7 @@ impl Cables {
         let mut callee = &TcpStream::connect(port)?;
         [caller, callee].iter().try_for_each(|socket| socket.set_nodelay(true))?;
         let (from, greeting) = read_greeting(&mut caller)?;
+
         // A forwarding connection does not identify its source node, so any new cut toward the destination
         // blocks it. Cuts that existed when it was opened do not.
         let initial_cuts = self.cuts.lock().clone();
@@ -66,6 +68,7 @@ impl Cables {
                 |cut: &Cut| cut.1 == to && from.map_or(!initial_cuts.contains(cut), |from| from == cut.0);
             self.changed.wait_while(&mut self.cuts.lock(), |cuts| cuts.iter().any(is_cut));
         };
+
         wait();
         callee.write_all(&greeting)?;
         let drops = *self.reply_drops.lock();
@@ -74,6 +77,7 @@ impl Cables {
             scope.spawn(|| forward(callee, caller, wait, is_broken));
             forward(caller, callee, wait, || false);
         });
+
         Ok(())
     }
 }

@@ -66,6 +66,7 @@ impl ReplicatedLog for ManualLog {
         if !self.has_peers {
             return Some(ReadIndexTicket::NotNeeded);
         }
+
         self.requests += 1;
         self.due.push(LogEvent::ReadIndexConfirmed(self.requests));
         Some(ReadIndexTicket::Number(self.requests))

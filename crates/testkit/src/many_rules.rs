@@ -45,6 +45,7 @@ action = "BLOCK"
 /// window sum, like the rules of `bench risk`.
 pub fn pack(rules: usize) -> PackDef {
     const WINDOWS: [&str; 8] = ["1m", "10m", "1h", "6h", "12h", "1d", "3d", "7d"];
+
     let mut policy = POLICY.to_string();
     for rule in 3..rules {
         let column = ["amount", "merchant_risk", "country_risk"][rule % 3];
@@ -66,6 +67,7 @@ reason = "{{amount}} is more than {limit}"
             limit * 9,
         );
     }
+
     let files = [("schema.sql", SCHEMA.to_string()), ("payments.toml", policy)];
     let files = files.map(|(name, text)| (name.to_string(), text));
     PackDef { name: "payments".to_string(), files: files.to_vec() }

@@ -53,6 +53,7 @@ impl Request {
             format!(r#""merchant_id":"{merchant_id}""#),
             format!(r#""payment_method":"{payment_method}""#),
         ];
+
         members.extend(self.device.as_ref().map(|device| format!(r#""device_info":{}"#, device.object())));
         members.extend(match self.location {
             Location::Missing => None,
@@ -62,6 +63,7 @@ impl Request {
             Location::Country(country) => Some(format!(r#""location_info":{{"country":"{country}"}}"#)),
         });
         members.extend(self.additional_data.map(|data| format!(r#""additional_data":{data}"#)));
+
         format!("{{{}}}", members.join(","))
     }
 }
@@ -185,17 +187,20 @@ pub fn random_request(users: u32, below: &mut impl FnMut(u32) -> u32) -> Request
         1 => String::new(),
         _ => format!("u{}", below(users)),
     };
+
     let merchant_id = match below(40) {
         0 => BLOCKED_MERCHANT.to_string(),
         1 => String::new(),
         _ => format!("m{}", below(1000)),
     };
+
     // Favor small amounts, or every daily total would exceed the limit.
     let cents = match below(4) {
         0 => CENTS[below(CENTS.len() as u32) as usize],
         1 => 1 + i64::from(below(6_000_000)),
         _ => 1 + i64::from(below(200_000)),
     };
+
     let mut flag = || [None, None, Some(false), Some(false), Some(true)][below(5) as usize];
     let is_emulator = flag();
     let is_rooted = flag();
@@ -212,6 +217,7 @@ pub fn random_request(users: u32, below: &mut impl FnMut(u32) -> u32) -> Request
         Location::Country(RISKY_COUNTRIES[0]),
         Location::Country(RISKY_COUNTRIES[1]),
     ];
+
     Request {
         user_id,
         merchant_id,
@@ -266,12 +272,15 @@ mod tests {
         assert_eq!(assess_alone(&harmless(100_001)), (4, "MINIMAL", "APPROVE", 0));
         assert_eq!(assess_alone(&harmless(1_000_001)), (12, "MINIMAL", "APPROVE", 1));
         assert_eq!(assess_alone(&harmless(5_000_001)), (24, "LOW", "APPROVE_WITH_MONITORING", 1));
+
         let bare = Request { device: None, location: Location::Missing, ..harmless(50_000) };
         assert_eq!(assess_alone(&bare), (12, "MINIMAL", "APPROVE", 2));
+
         let device = Device { id: Some("d1"), is_emulator: Some(true), is_rooted: Some(true) };
         let emulated =
             Request { device: Some(device), location: Location::Country("XX"), ..harmless(6_000_000) };
         assert_eq!(assess_alone(&emulated), (72, "HIGH", "REJECT", 4));
+
         let blocked = Request { merchant_id: BLOCKED_MERCHANT.to_string(), ..harmless(100) };
         assert_eq!(assess_alone(&blocked), (80, "HIGH", "REJECT", 1));
     }
@@ -284,13 +293,16 @@ mod tests {
         for payment in 0..5 {
             assert_eq!(score(1_000, MORNING_MS + payment), 0);
         }
+
         assert_eq!(score(1_000, MORNING_MS + HOUR_MS - 1), 12);
         assert_eq!(score(1_000, MORNING_MS + HOUR_MS), 0);
         assert_eq!(score(9_993_000, MORNING_MS + HOUR_MS), 24);
+
         // The eighth payment brought the daily total to exactly 100,000.
         assert_eq!(score(1, MORNING_MS + HOUR_MS), 20);
         score(1, MORNING_MS + HOUR_MS);
         assert_eq!(score(1, MORNING_MS + HOUR_MS), 36);
+
         // The three velocity checks are capped at 50 points in total.
         assert_eq!(score(1, MORNING_MS + HOUR_MS), 40);
         assert_eq!(score(1, MORNING_MS + 14 * HOUR_MS), 0);
@@ -300,6 +312,7 @@ mod tests {
     fn body_omits_missing_fields() {
         let whole = r#"{"user_id":"u1","transaction_amount":1000.01,"merchant_id":"m1","payment_method":"card","device_info":{"device_id":"d1"},"location_info":{"country":"DE"}}"#;
         assert_eq!(harmless(100_001).body(), whole);
+
         let bare = Request { device: None, location: Location::Null, ..harmless(5) };
         assert!(
             bare.body()
@@ -318,6 +331,7 @@ mod tests {
         let mut at_ms = MORNING_MS;
         let mut levels = BTreeMap::new();
         let mut scores = BTreeMap::new();
+
         for _ in 0..100_000 {
             at_ms = random_time_after(at_ms, &mut below);
             let request = random_request(60, &mut below);
@@ -325,9 +339,11 @@ mod tests {
             *levels.entry(assessment.risk_level).or_insert(0) += 1;
             *scores.entry(assessment.risk_score).or_insert(0) += 1;
         }
+
         assert!(levels.len() == 4 && levels.values().all(|&count| count > 5_000), "{levels:?}");
         // Every multiple of four up to a hundred.
         assert!(scores.len() == 26 && scores.values().all(|&count| count > 50), "{scores:?}");
+
         let busy = |payments: &&Payments| payments.count > 10 && payments.cents < 10_000_000;
         assert!(counters.days.values().filter(busy).count() > 100);
     }

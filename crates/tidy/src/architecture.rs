@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, fs};
 fn every_crate_has_the_workspace_license() {
     let license = fs::read_to_string(root().join("LICENSE")).unwrap();
     assert!(license.contains("Apache License") && license.contains("Version 2.0"));
+
     for source in sources().iter().filter(|s| s.path.ends_with("Cargo.toml") && !s.path.contains("src/")) {
         let manifest: toml::Table = source.text.parse().unwrap();
         if let Some(workspace) = manifest.get("workspace") {
@@ -92,6 +93,7 @@ fn front_ends_do_not_depend_on_each_other() {
         {
             continue;
         }
+
         let dependencies = package.get("dependencies").and_then(toml::Value::as_array).into_iter().flatten();
         let forbidden = dependencies
             .filter_map(toml::Value::as_str)
@@ -100,6 +102,7 @@ fn front_ends_do_not_depend_on_each_other() {
             .filter(|dependency| (name, *dependency) != ("tollgate-api-http-admin", "tollgate-api-http"));
         found.extend(forbidden.map(|dependency| format!("{name} depends on {dependency}")));
     }
+
     assert_no_violations("code that front ends share belongs in `services` or `protocol`", &found);
     assert!(front_ends >= 4, "found only {front_ends} front ends");
 }
@@ -119,6 +122,7 @@ fn modules<'a>(text: &'a str, root: &str) -> Vec<&'a str> {
             modules.push(first_name(rest));
             continue;
         }
+
         let mut depth = 0;
         for (at, letter) in rest.char_indices() {
             match letter {
@@ -126,6 +130,7 @@ fn modules<'a>(text: &'a str, root: &str) -> Vec<&'a str> {
                 '}' => depth -= 1,
                 _ => {}
             }
+
             if depth == 1 && (letter == '{' || letter == ',') {
                 modules.push(first_name(rest[at + 1..].trim_start()));
             }
@@ -134,6 +139,7 @@ fn modules<'a>(text: &'a str, root: &str) -> Vec<&'a str> {
             }
         }
     }
+
     modules
 }
 
@@ -157,6 +163,7 @@ fn the_core_has_no_clock_disk_network_or_thread() {
     let crates = ["tokio::", "rand::", "libc::", "memmap2::"];
     let mut found = Vec::new();
     let sources = sources();
+
     for source in sources.iter().filter(|s| is_core(s)) {
         let program = source.non_test_code();
         let modules = modules(&program, "std::").into_iter().filter(|module| banned.contains(module));
@@ -164,6 +171,7 @@ fn the_core_has_no_clock_disk_network_or_thread() {
         let crates = crates.iter().filter(|name| names_crate(&program, name));
         found.extend(crates.map(|name| format!("{} uses {name}", source.path)));
     }
+
     assert_no_violations("the deterministic core must receive time, randomness and I/O as arguments", &found);
     assert!(sources.iter().filter(|s| is_core(s)).count() > 10, "the deterministic core was not found");
 }
@@ -183,18 +191,21 @@ fn every_limit_is_used() {
     let sources = sources();
     let limits = sources.iter().find(|s| s.path == "crates/config/src/limits.rs").unwrap();
     let names = limits.text.lines().filter_map(|l| l.strip_prefix("pub const ")?.split(':').next());
+
     // Crates that cannot import these limits may have their own with the same names.
     let imports_config = |s: &Source| s.is_under(&["crates/config/"]) || s.text.contains("tollgate_config");
     let users: Vec<_> =
         sources.iter().filter(|s| is_server(s) && imports_config(s) && s.path != limits.path).collect();
     let mut count = 0;
     let mut found = Vec::new();
+
     for name in names {
         count += 1;
         if !users.iter().any(|s| s.text.contains(name)) {
             found.push(name.to_string());
         }
     }
+
     assert_no_violations("every limit must be used", &found);
     assert!(count > 0, "no limits found");
 }
@@ -209,11 +220,13 @@ fn openapi_schema_names_are_unique() {
         for (derives, item) in code.split("#[derive(").skip(1).filter_map(|rest| rest.split_once(")]")) {
             let lines = item.lines().filter(|line| !line.trim_start().starts_with("//"));
             let words = lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+
             // `#[schema(as = Name)]` precedes the name of the type, and overrides it.
             let name = words
                 .filter(|word| !word.is_empty())
                 .skip_while(|word| !["as", "struct", "enum"].contains(word))
                 .nth(1);
+
             if let Some(name) = name.filter(|_| derives.contains("ToSchema"))
                 && let Some(other) = owners.insert(name.to_string(), source.path.clone())
             {
@@ -221,6 +234,7 @@ fn openapi_schema_names_are_unique() {
             }
         }
     }
+
     assert!(owners.contains_key("ErrorResponse") && owners.contains_key("SqlRequest"), "the scan is broken");
     assert_no_violations("schema names must be unique; use #[schema(as = Name)]", &found);
 }

@@ -43,6 +43,7 @@ fn links_resolve_to_headings_and_stay_within_the_book() {
             }
         }
     }
+
     assert_no_violations(
         "anchors must exist, and pages of the book must not link to files outside docs/",
         &found,
@@ -56,6 +57,7 @@ fn every_alert_has_a_runbook() {
     let mut alerts: Vec<_> =
         rules.lines().filter_map(|line| Some(line.split_once("- alert: ")?.1.to_owned())).collect();
     assert!(!alerts.is_empty());
+
     alerts.retain(|alert| !has_anchor(&runbooks, &alert.to_lowercase()));
     assert_no_violations("every alert must have a section in docs/operations/runbooks.md", &alerts);
 }

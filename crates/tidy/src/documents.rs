@@ -13,14 +13,17 @@ fn tests(sources: &[Source]) -> BTreeSet<&str> {
             if let Some(name) = function.filter(|_| is_test) {
                 names.insert(crate::architecture::first_name(name));
             }
+
             // Other attributes and comments may appear between `#[test]` and the function.
             is_test = line.starts_with("#[test") || is_test && line.starts_with(['#', '/']);
         }
+
         if let Some((_, list)) = source.text.split_once("\ntests![") {
             let end = list.find(']').expect("the list has a closing bracket");
             names.extend(list[..end].split(',').map(str::trim).filter(|name| !name.is_empty()));
         }
     }
+
     names
 }
 
@@ -36,10 +39,12 @@ fn invariants_reference_existing_tests() {
     let document =
         sources.iter().find(|s| s.path == "docs/internals/invariants.md").expect("the document exists");
     let mut found = Vec::new();
+
     for ((number, text), expected) in invariants(&document.text).into_iter().zip(1..) {
         if number != expected.to_string() {
             found.push(format!("expected invariant {expected}, found {number}"));
         }
+
         let named: Vec<&str> = match text.split_once("Enforced by ") {
             Some((_, named)) => named.split('`').skip(1).step_by(2).collect(),
             None => Vec::new(),
@@ -47,9 +52,11 @@ fn invariants_reference_existing_tests() {
         if named.is_empty() {
             found.push(format!("{number} has no test"));
         }
+
         let missing = named.iter().filter(|name| !tests.contains(**name));
         found.extend(missing.map(|name| format!("{number} references unknown test {name}")));
     }
+
     assert_no_violations(
         "invariants must be numbered consecutively and list the tests that enforce them",
         &found,
@@ -81,6 +88,7 @@ fn code_references_existing_invariants() {
         sources.iter().find(|s| s.path == "docs/internals/invariants.md").expect("the document exists");
     let count = invariants(&document.text).len();
     let mut found = Vec::new();
+
     for source in sources.iter().filter(|s| s.has_extension(&["rs"]) && !s.is_under(&["crates/tidy/"])) {
         for reference in source.text.split("(invariant ").skip(1) {
             let number = crate::architecture::first_name(reference);
@@ -89,6 +97,7 @@ fn code_references_existing_invariants() {
             }
         }
     }
+
     assert_no_violations("referenced invariants must exist in docs/internals/invariants.md", &found);
 }
 
@@ -109,16 +118,19 @@ fn is_stale_path(code: &str, sources: &[Source]) -> bool {
         "src",
         "tests",
     ];
+
     let is_path = code.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
     if !is_path || code.contains("NAME") {
         return false;
     }
+
     if code.split_once('/').is_some_and(|(first, _)| TOP_LEVEL.contains(&first)) || code.contains("/src") {
         let ignored = format!("/{}/", code.trim_end_matches('/'));
         let is_generated =
             sources.iter().any(|s| s.path == ".gitignore" && s.text.lines().any(|l| l == ignored));
         return !is_generated && !root().join(code).exists();
     }
+
     let suffix = format!("/{code}");
     code.ends_with(".rs") && !sources.iter().any(|s| s.path.ends_with(&suffix))
 }
@@ -129,6 +141,7 @@ fn stale_paths_are_recognized() {
     for code in ["src/missing", "tidy/src/lib.rs", "no_such_file.rs"] {
         assert!(is_stale_path(code, &sources), "{code}");
     }
+
     for code in ["crates/tidy/", "documents.rs", "crates/NAME", "text/csv", "tests/libfuzzer/corpus"] {
         assert!(!is_stale_path(code, &sources), "{code}");
     }
@@ -146,5 +159,6 @@ fn source_paths_in_documents_exist() {
         let stale = codes.filter(|code| is_stale_path(code, &sources));
         found.extend(stale.map(|code| format!("{}: {code}", source.path)));
     }
+
     assert_no_violations("source paths in documents must exist", &found);
 }

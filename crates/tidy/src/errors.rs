@@ -28,6 +28,7 @@ fn until_top_level<'a>(code: &'a str, ends: &[char]) -> &'a str {
             _ => {}
         }
     }
+
     code
 }
 

@@ -53,6 +53,7 @@ impl Source {
                 program.push('\n');
             }
         }
+
         program
     }
 }
@@ -85,12 +86,14 @@ fn collect(directory: &Path, sources: &mut Vec<Source>) {
         let name = path.file_name().expect("an entry has a name").to_string_lossy().into_owned();
         let hidden = name.starts_with('.') && ![".ci", ".cargo", ".gitignore"].contains(&name.as_str());
         let is_generated = ["__pycache__", "artifacts", "corpus", "coverage"].contains(&name.as_str());
+
         // Build output, and the data directories that `serve` and `demo` create.
         let is_output = path.is_dir()
             && (name.starts_with("target") || name.starts_with("tollgate-") || name.ends_with("-data"));
         if hidden || is_generated || is_output || path.ends_with("console/vendor") {
             continue;
         }
+
         if path.is_dir() {
             collect(&path, sources);
         } else if let Ok(text) = String::from_utf8(fs::read(&path).expect("readable file")) {

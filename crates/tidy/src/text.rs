@@ -30,6 +30,7 @@ fn lines_are_short() {
             line.trim_start().starts_with("//") && is_long(line)
         },
     );
+
     // Strings and the expected output in SQL scripts may exceed the limit.
     found.extend(lines_where(
         |s| checked(s) && !s.has_extension(&["rs"]),
@@ -77,10 +78,12 @@ fn a_document_has_one_title() {
             fenced ^= line.starts_with("```");
             titles += usize::from(!fenced && line.starts_with("# "));
         }
+
         if titles != 1 || !source.text.starts_with("# ") {
             found.push(format!("{}: {titles} titles", source.path));
         }
     }
+
     assert_no_violations("documents must have exactly one title, on the first line", &found);
 }
 
@@ -97,6 +100,7 @@ fn relative_links_resolve() {
             }
         }
     }
+
     assert_no_violations("relative links must point to existing files", &found);
 }
 
@@ -136,6 +140,7 @@ fn urls_use_allowed_hosts() {
         });
         hosts.into_iter().any(|host| host.contains('.') && !known(host))
     };
+
     let found = lines_where(|s| s.path != "Cargo.lock", has_unknown_host);
     assert_no_violations("URLs must use a host listed in `HOSTS`", &found);
 }

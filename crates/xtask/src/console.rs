@@ -40,6 +40,7 @@ fn install(workspace: &Workspace) -> Result<PathBuf> {
         fs::copy(workspace.root.join(SOURCES).join(name), directory.join(name))
             .with_context(|| format!("copying {name}"))?;
     }
+
     run_checked(Command::new("npm").args(["ci", "--no-audit", "--no-fund"]).current_dir(&directory))?;
     Ok(directory)
 }

@@ -53,11 +53,13 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
         let (address, numbers) = arguments.split_first().context("the server's address is missing")?;
         let numbers = if numbers.is_empty() { listed(workspace)? } else { numbers.to_vec() };
         fs::write(tests_directory(workspace).join("test.conf"), format!("bootstrap.servers={address}\n"))?;
+
         let logs = workspace.tools().join("librdkafka-logs");
         fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
         let mut passed = 0;
         let mut skipped = 0;
         let mut slow = Vec::new();
+
         for (number, outcome) in outcomes(workspace, &numbers, &logs)? {
             match outcome {
                 Outcome::Passed(_) => passed += 1,
@@ -68,10 +70,12 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
                     failures.push(format!("{number} failed: {path}\n{}", String::from_utf8_lossy(&log)));
                 }
             }
+
             if matches!(outcome, Outcome::Passed(seconds) if seconds > SLOW_S) {
                 slow.push(number);
             }
         }
+
         println!(
             "    longer than {SLOW_S} s: {}",
             if slow.is_empty() { "none".into() } else { slow.join(" ") }
@@ -97,6 +101,7 @@ fn outcomes<'a>(
         }
         Ok(outcomes)
     };
+
     let parts: Vec<_> = thread::scope(|scope| {
         let workers: Vec<_> = (0..CONCURRENCY).map(|_| scope.spawn(work)).collect();
         workers.into_iter().map(|worker| worker.join().expect("a worker does not panic")).collect()
@@ -133,21 +138,25 @@ fn start_server(workspace: &Workspace) -> Result<Server> {
     if directory.exists() {
         fs::remove_dir_all(directory).with_context(|| format!("cannot remove {}", directory.display()))?;
     }
+
     fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     let config = format!(
         "[listen]\nvolt = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nkafka = \"{address}\"\n\
          postgres = \"127.0.0.1:0\"\n[kafka]\nauto_create_topics = true\n"
     );
+
     fs::write(directory.join("tollgate.toml"), config)?;
     let log = fs::File::create(directory.join("server.log"))?;
     let mut command = Command::new(workspace.target.join("debug/tollgate"));
     command.arg("serve").current_dir(directory).stdin(Stdio::null()).stderr(log);
+
     let mut server = Server { process: command.spawn().context("cannot start the server")?, address };
     // Poll with the `sleep` command, because clippy.toml disallows `thread::sleep`.
     for _ in 0..60 {
         if TcpStream::connect(&server.address).is_ok() {
             return Ok(server);
         }
+
         ensure!(
             server.process.try_wait()?.is_none(),
             "the server exited; see server.log in {}",
@@ -155,6 +164,7 @@ fn start_server(workspace: &Workspace) -> Result<Server> {
         );
         run_checked(Command::new("sleep").arg("1"))?;
     }
+
     bail!("the server is not listening; see server.log in {}", directory.display())
 }
 
@@ -193,12 +203,15 @@ fn build(workspace: &Workspace) -> Result<()> {
         let from = origin.join(".");
         run_checked(Command::new("cp").arg("-r").arg(from).arg(&directory))?;
         run_checked(Command::new("chmod").args(["-R", "u+w"]).arg(&directory))?;
+
         let test = directory.join("tests/0033-regex_subscribe.c");
         fs::write(&test, scope_patterns(fs::read_to_string(&test)?)?)?;
+
         // Crate archives do not preserve the executable bit.
         let modules = "chmod +x configure lds-gen.py mklove/modules/*";
         run_checked(Command::new("sh").args(["-c", modules]).current_dir(&directory))?;
         let cpus = std::thread::available_parallelism().map_or(1, usize::from).to_string();
+
         // The tests mostly wait, so optimization would cost more time than it saves.
         run_quietly(
             &directory,
@@ -223,6 +236,7 @@ fn scope_patterns(mut source: String) -> Result<String> {
         );
         source = source.replace(&literal, &format!("rd_strdup(tsprintf(\"{pattern}_%s\", groupid))"));
     }
+
     Ok(source)
 }
 
@@ -231,8 +245,10 @@ fn registry_source(workspace: &Workspace) -> Result<PathBuf> {
     let manifest = workspace.root.join("Cargo.toml");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["metadata", "--format-version", "1", "--locked", "--manifest-path"]).arg(&manifest);
+
     let output = cargo.stderr(Stdio::inherit()).output().context("cannot start cargo metadata")?;
     ensure!(output.status.success(), "cargo metadata failed with {}", output.status);
+
     let metadata = String::from_utf8(output.stdout).context("cargo metadata is not UTF-8")?;
     let manifest =
         manifest_of("rdkafka-sys", &metadata).context("cargo metadata does not list rdkafka-sys")?;
@@ -246,6 +262,7 @@ fn manifest_of(package: &str, metadata: &str) -> Option<PathBuf> {
         .skip(1)
         .filter_map(|rest| rest.split('"').next())
         .map(Path::new);
+
     paths.find_map(|path| {
         let directory = path.parent()?.file_name()?.to_str()?;
         let version = directory.strip_prefix(package)?.strip_prefix('-')?;
@@ -264,6 +281,7 @@ fn run_quietly(directory: &Path, words: &[&str]) -> Result<()> {
         eprint!("{}", String::from_utf8_lossy(&output.stderr));
         bail!("{} failed with {}", words.join(" "), output.status);
     }
+
     Ok(())
 }
 
@@ -276,6 +294,7 @@ fn run_one(workspace: &Workspace, test: &str, logs: &Path) -> Result<Outcome> {
     let file = fs::File::create(&log).with_context(|| format!("cannot create {log}"))?;
     let mut command = Command::new("timeout");
     command.arg("--kill-after=5").arg(TIMEOUT_S.to_string()).args(["./test-runner", "-p1", "-E"]);
+
     let number = test.strip_suffix(FULL).unwrap_or_else(|| {
         command.arg("-Q");
         test
@@ -283,6 +302,7 @@ fn run_one(workspace: &Workspace, test: &str, logs: &Path) -> Result<Outcome> {
     command.current_dir(tests_directory(workspace)).stdin(Stdio::null());
     command.env("LD_LIBRARY_PATH", "../src:../src-cpp").env("TESTS", number);
     command.stdout(file.try_clone().context("cannot duplicate the log file handle")?).stderr(file);
+
     let status = command.status().context("cannot start timeout")?;
     let output = fs::read(&log).with_context(|| format!("reading {log}"))?;
     Ok(outcome(number, status.success(), &String::from_utf8_lossy(&output)))
@@ -294,6 +314,7 @@ fn outcome(number: &str, success: bool, output: &str) -> Outcome {
     let mut seconds = 0.0;
     let mut passed = false;
     let mut skipped = false;
+
     for (name, verdict, row_seconds) in rows {
         if name.starts_with(number) {
             passed |= verdict == "PASSED";
@@ -302,6 +323,7 @@ fn outcome(number: &str, success: bool, output: &str) -> Outcome {
             seconds = row_seconds;
         }
     }
+
     match (success, passed, skipped) {
         (true, true, _) => Outcome::Passed(seconds),
         (true, false, true) => Outcome::Skipped,
@@ -333,6 +355,7 @@ mod tests {
         assert_eq!(outcome("0045", false, PASSED), Outcome::Failed);
         assert_eq!(outcome("0045", true, "it crashed"), Outcome::Failed);
         assert_eq!(outcome("0008", true, PASSED), Outcome::Failed);
+
         let skipped: String = PASSED.lines().filter(|line| !line.contains("0.138s")).collect();
         assert_eq!(outcome("0045", true, &skipped.replace("||", "|\n|")), Outcome::Skipped);
     }

@@ -42,6 +42,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = arguments.collect();
     let workspace = Workspace::find();
     let mut steps = Steps::new(&workspace);
+
     match command.as_str() {
         "check" => checks::run(&mut steps),
         "test" => suites::workspace(&mut steps),
@@ -91,6 +92,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     }
+
     steps.summary()
 }
 

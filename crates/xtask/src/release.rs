@@ -37,13 +37,16 @@ pub(crate) fn run(steps: &mut Steps<'_>) {
         for stale in [&directory, &output].into_iter().filter(|stale| stale.exists()) {
             fs::remove_dir_all(stale)?;
         }
+
         let raw_profiles = directory.join("counts");
         let profile = directory.join("tollgate.profdata");
         let instrumented = build(workspace, &directory, "-Cprofile-generate", &raw_profiles)?;
         train(&instrumented.join("tollgate"), &directory.join("data"))?;
+
         for arguments in RULES_TRAINING {
             run_checked(Command::new(instrumented.join("bench")).args(arguments.split(' ')))?;
         }
+
         run_checked(Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&raw_profiles))?;
         let guided = build(workspace, &directory, "-Cprofile-use", &profile)?;
         let server = output.join("tollgate");
@@ -55,6 +58,7 @@ pub(crate) fn run(steps: &mut Steps<'_>) {
             server.display(),
             bench.display()
         );
+
         package::build(workspace, &server, &output, Compression::Best)
     });
 }
@@ -67,6 +71,7 @@ fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> 
     let option = format!("{option}={}", path.display());
     let flags: Vec<&str> = existing_flags.split_whitespace().chain([option.as_str()]).collect();
     let mut cargo = cargo(workspace);
+
     cargo.args([
         "build",
         "--profile=dist",
@@ -77,6 +82,7 @@ fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> 
         "--package=bench",
     ]);
     run_checked(cargo.env("CARGO_TARGET_DIR", directory).env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
+
     Ok(directory.join(target).join("dist"))
 }
 
@@ -87,6 +93,7 @@ fn train(server: &Path, data: &Path) -> Result<()> {
         command.current_dir(directory).args(arguments.split(' '));
         command
     };
+
     let demo = |arguments: &str, port: u16| {
         tollgate(&format!("demo {arguments} --volt-port 0 --kafka-port 0 --http-port {port} --data-dir"))
     };
@@ -94,6 +101,7 @@ fn train(server: &Path, data: &Path) -> Result<()> {
         run_checked(demo(arguments, 0).arg(data))?;
         fs::remove_dir_all(data)?;
     }
+
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     let mut node = demo(ANALYSES_DEMO, address.port()).arg(data).spawn()?;
     let mut completed = 0;
@@ -106,10 +114,12 @@ fn train(server: &Path, data: &Path) -> Result<()> {
             std::thread::park_timeout(Duration::from_millis(200))
         }
     }
+
     ensure!(
         node.wait()?.success() && completed >= ANALYSES.len(),
         "the demo failed or did not complete {ANALYSES:?}"
     );
+
     println!("ran {completed} backtests and reports");
     Ok(fs::remove_dir_all(data)?)
 }

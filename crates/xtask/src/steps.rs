@@ -27,6 +27,7 @@ impl Workspace {
         let above = |path: &Path, levels| {
             path.ancestors().nth(levels).expect("the path has that many levels").to_path_buf()
         };
+
         // This program is at TARGET/PROFILE/xtask, and its manifest directory is ROOT/crates/xtask.
         Workspace { root: above(&manifest, 2), target: above(&program, 2) }
     }
@@ -104,10 +105,12 @@ impl<'a> Steps<'a> {
             println!("==> all {} steps passed", self.done);
             return ExitCode::SUCCESS;
         }
+
         println!("==> failed:");
         for failure in &self.failures {
             println!("      {failure}");
         }
+
         ExitCode::FAILURE
     }
 }
@@ -120,6 +123,7 @@ pub(crate) fn cargo(workspace: &Workspace) -> Command {
 fn with_cargo_environment(program: OsString, workspace: &Workspace) -> Command {
     let mut command = Command::new(program);
     command.current_dir(&workspace.root).env("CARGO_TARGET_DIR", &workspace.target);
+
     // `cargo run` sets these variables. ring's build script tracks them, so inheriting them would rebuild
     // ring and its dependents whenever xtask and plain Cargo runs alternate.
     for (name, _) in std::env::vars_os() {
@@ -130,6 +134,7 @@ fn with_cargo_environment(program: OsString, workspace: &Workspace) -> Command {
             command.env_remove(name);
         }
     }
+
     command
 }
 
@@ -149,6 +154,7 @@ pub(crate) fn capture_stdout(command: &mut Command) -> Result<String> {
     if !output.status.success() {
         bail!("{} failed with {}", command_line(command), output.status);
     }
+
     Ok(String::from_utf8(output.stdout)?.trim_end().to_owned())
 }
 
@@ -157,6 +163,7 @@ pub(crate) fn run_recorded(mut command: Command) -> Result<()> {
     let name = command_line(&command);
     let (reader, writer) = std::io::pipe()?;
     command.stdout(writer.try_clone()?).stderr(writer);
+
     let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
     // The command holds the write end of the pipe, which must be closed for the loop to end.
     drop(command);
@@ -169,10 +176,12 @@ pub(crate) fn run_recorded(mut command: Command) -> Result<()> {
             output.extend(["\n", &*line]);
         }
     }
+
     let status = child.wait()?;
     if !status.success() {
         bail!("{name} failed with {status}{output}");
     }
+
     Ok(())
 }
 
@@ -187,6 +196,7 @@ fn is_progress(line: &str) -> bool {
         "running ",
         "test result: ok",
     ];
+
     line.is_empty()
         || PREFIXES.iter().any(|prefix| line.starts_with(prefix))
         || line.starts_with("test ") && (line.ends_with(" ... ok") || line.contains(" ... ignored"))

@@ -87,11 +87,13 @@ fn download(steps: &mut Steps<'_>, tier: Tier) {
     steps.step("pyarrow, pandas, XGBoost and PostgreSQL's drivers", |workspace, _| {
         install_python(workspace, "pyarrow", &[&PYARROW[..], &PYTHON_PACKAGE].concat())
     });
+
     for version in JAVA_CLIENT_VERSIONS {
         steps.step(&format!("VoltDB's Java client {version}"), |workspace, _| {
             install_java_client(workspace, version)
         });
     }
+
     steps.step("PostgreSQL's JDBC driver", |workspace, _| {
         tools_kafka::install_jars(workspace, "tests/postgres/java", "postgres-java", None)
     });
@@ -129,6 +131,7 @@ fn install_programs() -> Result<()> {
     if missing.is_empty() {
         return Ok(());
     }
+
     println!("    missing: {}", missing.join(", "));
     let advice = || format!("install them with `apt-get install {}`", missing.join(" "));
     apt_get(&["update", "--quiet"]).with_context(advice)?;
@@ -144,6 +147,7 @@ pub(crate) fn apt_get(arguments: &[&str]) -> Result<()> {
     } else {
         bail!("apt-get {} needs root", arguments.join(" "));
     };
+
     let mut command = Command::new(words[0]);
     run_checked(command.args(&words[1..]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive"))
 }
@@ -165,12 +169,14 @@ pub(crate) fn install_python(workspace: &Workspace, directory: &str, packages: &
 pub(crate) fn pip(workspace: &Workspace) -> Result<Command> {
     /// The first version that supports `--python`.
     const VERSION: &str = "pip>=22.3";
+
     let directory = workspace.tools().join("pip");
     let pip = || {
         let mut pip = Command::new(directory.join("bin/python"));
         pip.args(["-m", "pip", "--quiet", "--disable-pip-version-check"]);
         pip
     };
+
     install_once(&directory, VERSION, || {
         run_checked(Command::new("python3").args(["-m", "venv"]).arg(&directory))?;
         run_checked(pip().args(["install", VERSION]))
@@ -182,6 +188,7 @@ fn install_java_client(workspace: &Workspace, version: &str) -> Result<()> {
     let directory = workspace.tools().join("java").join(version);
     let pom = workspace.root.join("tests/java/pom.xml");
     let cache_key = fs::read_to_string(&pom).with_context(|| pom.display().to_string())?;
+
     install_once(&directory, &cache_key, || {
         let mut maven = Command::new("mvn");
         maven
@@ -190,6 +197,7 @@ fn install_java_client(workspace: &Workspace, version: &str) -> Result<()> {
             .arg(&pom);
         maven.arg(format!("-Dvoltdbclient.version={version}"));
         maven.arg(format!("-DoutputDirectory={}", directory.display()));
+
         run_checked(&mut maven)
     })
 }
@@ -207,6 +215,7 @@ pub(crate) fn install_once(
     if directory.exists() {
         fs::remove_dir_all(directory).with_context(|| format!("removing {}", directory.display()))?;
     }
+
     fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     fill()?;
     fs::write(&marker, cache_key).with_context(|| format!("writing {}", marker.display()))
@@ -225,10 +234,12 @@ mod tests {
             fills.set(fills.get() + 1);
             Ok(())
         };
+
         install_once(&directory, "one", fill).unwrap();
         install_once(&directory, "one", fill).unwrap();
         assert_eq!(fills.get(), 1);
         assert!(install_once(&directory, "two", || bail!("no network")).is_err());
+
         install_once(&directory, "two", fill).unwrap();
         assert_eq!(fills.get(), 2);
         fs::remove_dir_all(&directory).unwrap();

@@ -99,6 +99,7 @@ pub(crate) fn install_jars(
             .arg(&pom);
         maven.args(version.map(|version| format!("-Dkafka-clients.version={version}")));
         maven.arg(format!("-DoutputDirectory={}", directory.display()));
+
         run_checked(&mut maven)
     })
 }
@@ -108,6 +109,7 @@ fn build_go_clients(workspace: &Workspace) -> Result<()> {
     let directory = workspace.tools().join("kafka-go");
     fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
     let mut go = Command::new("go");
+
     // Optimizing the clients would take longer than running them.
     go.args(["build", "-mod=readonly", "-gcflags=all=-N -l", "-o"])
         .arg(&directory)

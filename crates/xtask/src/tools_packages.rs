@@ -31,6 +31,7 @@ pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
             install_from_conda(workspace, "helm", HELM, "helm version --short | grep ^v4")
         });
         steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
+
         steps.step("CycloneDX validator", |workspace, _| {
             install_python(workspace, "cyclonedx", &["cyclonedx-python-lib", "jsonschema"])
         });
@@ -61,6 +62,7 @@ fn unpack(package: &str, directory: &Path) -> Result<()> {
             fs::remove_file(path)?;
         }
     }
+
     Ok(())
 }
 
@@ -79,12 +81,14 @@ fn install_from_conda(workspace: &Workspace, name: &str, package: &str, probe: &
     if probe_succeeds(&["sh", "-c", probe]) {
         return Ok(());
     }
+
     let directory = workspace.tools().join(name);
     install_once(&directory, package, || {
         ensure!(
             probe_succeeds(&["micromamba", "--version"]),
             "install {package}, or micromamba to download it"
         );
+
         let mut micromamba = Command::new("micromamba");
         micromamba.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
         run_checked(micromamba.arg(directory.join("environment")).arg(package))
@@ -102,6 +106,7 @@ fn install_schemas(workspace: &Workspace) -> Result<()> {
                 .arg(&directory)
                 .args(SCHEMA_READERS),
         )?;
+
         run_checked(
             pip(workspace)?.args(["download", "--no-deps", "--dest"]).arg(&directory).arg(KUBERNETES_SCHEMAS),
         )

@@ -37,6 +37,7 @@ pub(crate) fn process_exit(
             accept: ACCEPTED,
             ride: e.ride(),
         });
+
     tx.card_events().insert(CardEvents {
         card_id,
         date_time: exit_us,
@@ -46,11 +47,13 @@ pub(crate) fn process_exit(
         accept: ACCEPTED,
         ride: 0,
     })?;
+
     // A negative `ride` is already paired. Zero marks an entry that was bulk-loaded without validation.
     if let Some(entry) = entry.filter(|entry| entry.ride > 0) {
         let trip_id = format!("{card_id}_{}", entry.ride);
         tx.card_events().delete(entry)?;
         tx.card_events().insert(CardEvents { ride: -entry.ride, ..entry })?;
+
         tx.trips().append(Trips {
             trip_id: &trip_id,
             card_id,
@@ -60,5 +63,6 @@ pub(crate) fn process_exit(
             exit_time: exit_us,
         })?;
     }
+
     Ok(TapResponse::ExitRecorded)
 }

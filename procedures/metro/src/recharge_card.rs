@@ -32,6 +32,7 @@ pub(crate) fn recharge_card(
             }
         },
     };
+
     let read = tx.read();
     let alert = alert(tx.now_us(), card_id, read.cards().get(card_id), &message);
     let image = CardAlertExport { station_name: station_name.as_deref(), ..alert }.image(tx.tables())?;

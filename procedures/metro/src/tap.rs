@@ -121,6 +121,7 @@ mod tests {
         for (cents, text) in texts {
             assert_eq!(money(cents), text);
         }
+
         for cents in [i32::MIN, i32::MAX] {
             assert_eq!(money(cents).replace('.', ""), cents.to_string());
         }

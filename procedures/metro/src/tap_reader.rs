@@ -60,6 +60,7 @@ impl EventReader for TapReader {
             EXIT => "exit",
             _ => "purchase",
         };
+
         let failed = CHECKS.iter().position(|(check, ..)| *check as i32 == tap.ride());
         let (passed, refusal) = match (self.outcome(event), failed) {
             (Outcome::None, _) => (0, None),
@@ -70,6 +71,7 @@ impl EventReader for TapReader {
             }
             _ => (3, None),
         };
+
         EventRecord {
             summary: format!("{activity} at {station}"),
             values: json!({ "station": station, "what": activity, "charged": dollars(tap.amount()) }),
@@ -87,6 +89,7 @@ impl EventReader for TapReader {
             Some(end) => format!("unlimited until {}-{:02}-{:02}", end.year, end.month, end.day),
             None => "unlimited, not activated".to_string(),
         };
+
         Some(format!("{kind}, {}", if card.enabled() == 0 { "disabled" } else { "enabled" }))
     }
 

@@ -102,6 +102,7 @@ fn matching_fraud_rule(tx: &Tx<'_>, tap: &Entry, amount: i32) -> Result<Option<u
         Value::Integer(amount),
         Value::Null,
     ];
+
     let hit = policy.first_hit(tx, &event, tap.at_us)?;
     Ok(hit.filter(|hit| matches!(hit.outcome, Outcome::Block | Outcome::Reject)).map(|hit| hit.rule))
 }
@@ -141,6 +142,7 @@ fn report_fraud(tx: &mut Tx<'_>, tap: &Entry, rule: usize, amount: i32) -> Resul
         score: SCORE_MAX,
         hits: 1_u32.checked_shl(rule as u32).unwrap_or(0),
     });
+
     Ok(TapResponse::Fraudulent)
 }
 
@@ -150,11 +152,13 @@ fn alert_insufficient_balance(tx: &mut Tx<'_>, tap: &Entry, row: RowId) -> Resul
     if card.notify() == 0 {
         return Ok(());
     }
+
     let alert = CardAlertExport {
         station_name: read.stations().get(tap.station_id).and_then(|station| station.name()),
         ..alert(tx.now_us(), tap.card_id, Some(card), "Insufficient Balance")
     };
     let image = alert.image(tx.tables())?;
+
     tx.card_alert_export().append_image(&image)?;
     Ok(())
 }

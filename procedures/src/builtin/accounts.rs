@@ -40,14 +40,17 @@ fn change(tx: &mut Tx<'_>, call: AccountsChange) -> Result<bool, Abort> {
     if version(tx.store()) != call.version {
         return Ok(false);
     }
+
     // The version is a timestamp because a counter value could be reused after a leader rolls back.
     let version = AccountEntry { name: String::new(), json: tx.now_us().to_string() };
     for AccountEntry { name, json } in call.put.iter().chain([&version]) {
         tx.tollgate_accounts().upsert(TollgateAccounts { name, entry: json })?;
     }
+
     for name in &call.remove {
         tx.tollgate_accounts().delete(name)?;
     }
+
     call.event.into_iter().try_for_each(|event| audit::append(tx, event))?;
     Ok(true)
 }

@@ -97,6 +97,7 @@ impl AuditRow {
         {
             hash.update(format!("{}:{text}", text.len()).as_bytes());
         }
+
         hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
@@ -130,11 +131,13 @@ pub(super) fn append(tx: &mut Tx<'_>, mut event: AuditEvent) -> Result<(), Abort
     for text in [&mut event.kind, &mut event.user_name, &mut event.origin, &mut event.subject] {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
     }
+
     let last = read(tx, AuditRead { from: None, limit: 1 })?.pop();
     let AuditRow { serial, event, previous, hash } = &AuditRow::after(last, event);
     let AuditEvent { at_us, kind, user_name, origin, subject } = event;
     let serial = serial.cast_signed();
     let at_us = *at_us;
+
     tx.tollgate_audit().append(TollgateAudit {
         serial,
         at_us,
@@ -145,6 +148,7 @@ pub(super) fn append(tx: &mut Tx<'_>, mut event: AuditEvent) -> Result<(), Abort
         previous,
         hash,
     })?;
+
     Ok(())
 }
 
@@ -162,8 +166,10 @@ fn read(tx: &mut Tx<'_>, AuditRead { from, limit }: AuditRead) -> Result<Vec<Aud
             origin: row.origin().into(),
             subject: row.subject().into(),
         };
+
         AuditRow { serial, event, previous: row.previous().into(), hash: row.hash().into() }
     });
+
     Ok(rows.collect())
 }
 
@@ -178,6 +184,7 @@ mod tests {
         let first = AuditRow::after(None, event.clone());
         let second = AuditRow::after(Some(first.clone()), event);
         assert_eq!(second.verify(Some(&first)), Ok(()));
+
         let changes: [fn(&mut AuditRow); 7] = [
             |row| row.serial += 1,
             |row| row.event.at_us += 1,
@@ -187,6 +194,7 @@ mod tests {
             |row| row.previous.push('0'),
             |row| (row.event.kind, row.event.user_name) = ("logina".into(), "nn".into()),
         ];
+
         for change in changes {
             let mut forgery = first.clone();
             change(&mut forgery);

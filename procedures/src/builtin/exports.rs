@@ -96,11 +96,13 @@ fn claim(tx: &mut Tx<'_>, call: ExportClaim) -> Result<FileClaim, Abort> {
         _ => FileClaim::at(from),
     };
     let after = before.clone().after(requested);
+
     if after != before {
         commit_position(tx, &export, &stream, after.from)?;
         let row = TollgateExports { name: &name, stream: &stream, next_offset: after.to, at: after.time_us };
         tx.tollgate_exports().upsert(row)?;
     }
+
     Ok(after)
 }
 

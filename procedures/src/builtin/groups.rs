@@ -169,12 +169,14 @@ fn commit(tx: &mut Tx<'_>, GroupCommit { group, committed }: GroupCommit) -> Res
         metadata: &committed.metadata,
         at: tx.now_us(),
     };
+
     tx.tollgate_offsets().upsert(row)?;
     Ok(())
 }
 
 fn group_offsets<'t>(tx: &'t Tx<'_>, group: &str) -> impl Iterator<Item = TollgateOffsetsRef<'t>> + use<'t> {
     const GROUP_INDEX: usize = 0;
+
     let mut prefix = Vec::new();
     key::push_text(Some(group.as_bytes()), &mut prefix);
     let bound = Bound::Included(prefix.as_slice());
@@ -190,6 +192,7 @@ fn offsets(tx: &mut Tx<'_>, GroupOffsets { group }: GroupOffsets) -> Result<Vec<
         leader_epoch: row.leader_epoch(),
         metadata: row.metadata().to_string(),
     });
+
     Ok(rows.collect())
 }
 
@@ -202,12 +205,14 @@ fn save(tx: &mut Tx<'_>, GroupSave { group, state, has_members }: GroupSave) -> 
             tx.tollgate_groups().delete(&group)?;
         }
     }
+
     if state.is_some() && !has_members {
         let topic = NO_TOPIC.to_string();
         let metadata = String::new();
         let marker = CommittedOffset { topic, part: NO_PART, offset: 0, leader_epoch: -1, metadata };
         return commit(tx, GroupCommit { group, committed: marker });
     }
+
     tx.tollgate_offsets().delete(&group, NO_TOPIC, NO_PART)?;
     Ok(())
 }
@@ -224,28 +229,33 @@ struct ScannedGroup {
 /// Returns the next batch of groups in name order.
 fn groups_after(tx: &Tx<'_>, after: &str) -> Vec<ScannedGroup> {
     const GROUP_INDEX: usize = 0;
+
     let mut from = Vec::new();
     key::push_text(Some(after.as_bytes()), &mut from);
     let from = Bound::Excluded(from.as_slice());
     let rows = tx.store().index_range(TollgateOffsets::ID, GROUP_INDEX, from, Bound::Unbounded);
     let mut groups: Vec<ScannedGroup> = Vec::new();
+
     for (count, row) in rows.map(TollgateOffsetsRef::from).enumerate() {
         if groups.last().is_none_or(|known| known.group != row.group_id()) {
             if count >= OFFSETS_PER_SCAN {
                 break;
             }
+
             groups.push(ScannedGroup {
                 group: row.group_id().to_string(),
                 empty_since_us: None,
                 offsets: Vec::new(),
             });
         }
+
         let group = groups.last_mut().expect("a group was just pushed");
         match row.topic() {
             NO_TOPIC => group.empty_since_us = Some(row.at()),
             topic => group.offsets.push((topic.to_string(), row.part(), row.at())),
         }
     }
+
     groups
 }
 
@@ -255,27 +265,32 @@ fn expire(tx: &mut Tx<'_>, call: GroupsExpire) -> Result<DeletedGroups, Abort> {
     let now_us = tx.now_us();
     let last = groups.last().map(|scanned| scanned.group.clone());
     let mut deleted = Vec::new();
+
     for ScannedGroup { group, empty_since_us, offsets } in groups {
         let has_members = empty_since_us.is_none() && tx.read().tollgate_groups().find(&group).is_some();
         if has_members {
             continue;
         }
+
         let empty_since_us = empty_since_us.unwrap_or(i64::MIN);
         let is_old =
             |at_us: i64, max_age_us: i64| now_us.saturating_sub(at_us.max(empty_since_us)) > max_age_us;
         let mut left = offsets.len();
         let has_no_offsets = offsets.is_empty();
+
         for (topic, part, at_us) in offsets {
             if is_old(at_us, retention_us) {
                 tx.tollgate_offsets().delete(&group, &topic, part)?;
                 left -= 1;
             }
         }
+
         if left == 0 && (!has_no_offsets || is_old(i64::MIN, unused_retention_us)) {
             delete_group(tx, &group)?;
             deleted.push(group);
         }
     }
+
     Ok(DeletedGroups { last, deleted })
 }
 
@@ -284,17 +299,20 @@ fn delete_topic(tx: &mut Tx<'_>, call: GroupsDeleteTopic) -> Result<DeletedGroup
     let groups = groups_after(tx, &after);
     let last = groups.last().map(|scanned| scanned.group.clone());
     let mut deleted = Vec::new();
+
     for ScannedGroup { group, empty_since_us, offsets } in groups {
         let mut left = offsets.len();
         for (_, part, _) in offsets.iter().filter(|(name, ..)| *name == topic) {
             tx.tollgate_offsets().delete(&group, &topic, *part)?;
             left -= 1;
         }
+
         let is_known = empty_since_us.is_some() || tx.read().tollgate_groups().find(&group).is_some();
         if left == 0 && !is_known {
             deleted.push(group);
         }
     }
+
     Ok(DeletedGroups { last, deleted })
 }
 
@@ -308,6 +326,7 @@ fn delete_group(tx: &mut Tx<'_>, group: &str) -> Result<(), Abort> {
     for (topic, part) in keys {
         tx.tollgate_offsets().delete(group, &topic, part)?;
     }
+
     Ok(())
 }
 
@@ -325,9 +344,11 @@ fn list(tx: &mut Tx<'_>, _: GroupList) -> Result<Vec<StoredGroup>, Abort> {
             *empty_since_us = Some(row.at());
         }
     }
+
     for row in read.tollgate_groups().scan() {
         groups.entry(row.group_id().to_string()).or_default().0 = Some(Bytes::copy_from_slice(row.state()));
     }
+
     let groups = groups.into_iter();
     Ok(groups.map(|(group, (state, empty_since_us))| StoredGroup { group, state, empty_since_us }).collect())
 }
@@ -340,6 +361,7 @@ fn all_offsets(tx: &mut Tx<'_>, GroupsOffsets { limit }: GroupsOffsets) -> Resul
         count -= u64::from(!is_offset);
         is_offset
     };
+
     let rows = read.tollgate_offsets().scan().filter(is_offset).take(limit as usize);
     let rows = rows.map(|row| GroupOffset {
         group: row.group_id().to_string(),
@@ -347,6 +369,7 @@ fn all_offsets(tx: &mut Tx<'_>, GroupsOffsets { limit }: GroupsOffsets) -> Resul
         part: row.part(),
         offset: row.next_offset(),
     });
+
     let offsets = rows.collect();
     Ok(OffsetsPage { count, offsets })
 }
@@ -406,14 +429,18 @@ mod tests {
         partition.commit(0, "g", "a");
         partition.save(0, "g", true);
         assert!(partition.expire(100 * DAY_US).is_empty(), "the group has members");
+
         partition.save(100 * DAY_US, "g", false);
         assert!(partition.expire(107 * DAY_US).is_empty());
         assert_eq!(partition.read("g"), ["a"], "the marker row must not appear as an offset");
+
         partition.save(107 * DAY_US, "g", true);
         assert!(partition.expire(200 * DAY_US).is_empty(), "a member rejoined");
+
         partition.save(200 * DAY_US, "g", false);
         assert_eq!(partition.expire(207 * DAY_US + 1), ["g"]);
         assert!(partition.read("g").is_empty());
+
         let mut tx = partition.at(0);
         assert_eq!(list(&mut tx, GroupList {}).unwrap(), []);
     }
@@ -444,18 +471,22 @@ mod tests {
             partition.commit(0, group, "a");
             partition.commit(0, group, "b");
         }
+
         partition.commit(0, "only a", "a");
         let mut after = String::new();
         let mut deleted = Vec::new();
         let mut calls = 0;
+
         loop {
             let call = GroupsDeleteTopic { after, topic: "a".to_string() };
             let result = delete_topic(&mut partition.at(0), call).unwrap();
             deleted.extend(result.deleted);
+
             let Some(last) = result.last else { break };
             after = last;
             calls += 1;
         }
+
         assert_eq!((deleted, calls), (vec!["only a".to_string()], 3));
         assert!(groups.iter().all(|group| partition.read(group) == ["b"]));
     }

@@ -179,6 +179,7 @@ pub fn append(
         max_time: max_time_us,
         batch,
     })?;
+
     Ok(base_offset)
 }
 
@@ -190,11 +191,13 @@ pub fn append(
 /// Panics if `count` is not positive.
 pub fn advance(tx: &mut Tx<'_>, (topic, part): (i64, i32), count: i32, bytes: i64) -> Result<i64, Abort> {
     assert!(count > 0, "a batch must contain at least one record");
+
     let Some(found) = tx.read().tollgate_logs().find(topic, part) else {
         let next_offset = i64::from(count);
         tx.tollgate_logs().insert(TollgateLogs { topic, part, first_offset: 0, next_offset, bytes })?;
         return Ok(0);
     };
+
     let base_offset = tx.read().tollgate_logs().at(found).next_offset();
     let next_offset =
         base_offset.checked_add(i64::from(count)).ok_or_else(|| Abort::user("the log is full"))?;
@@ -202,6 +205,7 @@ pub fn advance(tx: &mut Tx<'_>, (topic, part): (i64, i32), count: i32, bytes: i6
         log.set_next_offset(next_offset);
         log.set_bytes(log.bytes().saturating_add(bytes));
     })?;
+
     Ok(base_offset)
 }
 
@@ -224,6 +228,7 @@ pub fn watch(store: &mut Store) -> Vec<LogEnd> {
     if !has_tables(store) {
         return Vec::new();
     }
+
     store.watch(TollgateLogs::ID);
     let logs = store.scan(TollgateLogs::ID);
     logs.map(|row| LogEnd::from_row(TollgateLogsRef::from(stored(row)))).collect()
@@ -254,9 +259,11 @@ pub fn discard_topic_records(store: &mut Store, topic: i64, now_us: i64) -> Resu
         let row = [Value::BigInt(topic), Value::Integer(log.part()), end.clone(), end, bytes];
         rows.extend((log.topic() == topic).then_some(row));
     }
+
     for row in rows {
         dynamic::upsert(store, TollgateLogs::ID, &row, &[], now_us)?;
     }
+
     Ok(())
 }
 
@@ -265,16 +272,19 @@ fn append_once(tx: &mut Tx<'_>, call: LogAppend) -> Result<Appended, Abort> {
     if count < 1 {
         return Err(Abort::user("a batch must contain at least one record"));
     }
+
     let producer_batch =
         (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count });
     let checked = producer_batch.as_ref().map(|producer_batch| producers::admit(tx, producer_batch));
     let (admission, mut base_offset) = checked.unwrap_or((Admission::New, NO_OFFSET));
+
     if admission == Admission::New {
         base_offset = append(tx, (topic, part), count, max_time_us, &batch)?;
         if let Some(producer_batch) = &producer_batch {
             producers::record(tx, producer_batch, base_offset)?;
         }
     }
+
     Ok(Appended { admission, base_offset, first_offset: bounds(tx, topic, part).first_offset })
 }
 
@@ -298,12 +308,15 @@ fn batches_from<'t>(
     offset: i64,
 ) -> impl Iterator<Item = TollgateBatchesRef<'t>> + use<'t> {
     const OFFSET_INDEX: usize = 0;
+
     let mut from = Vec::with_capacity(20);
     key::push_integer(topic, Type::BigInt, &mut from);
     key::push_integer(i64::from(part), Type::Integer, &mut from);
+
     let mut to = from.clone();
     key::push_integer(offset, Type::BigInt, &mut from);
     key::push_integer(i64::MAX, Type::BigInt, &mut to);
+
     let from = Bound::Excluded(from.as_slice());
     let to = Bound::Included(to.as_slice());
     let table = TollgateBatches::ID;
@@ -321,6 +334,7 @@ fn read(tx: &mut Tx<'_>, call: LogRead) -> Result<LogPage, Abort> {
         }
         batches.push(TopicBatch::from_row(row));
     }
+
     Ok(LogPage { bounds: bounds(tx, topic, part), batches })
 }
 
@@ -336,23 +350,28 @@ fn trim(tx: &mut Tx<'_>, call: LogTrim) -> Result<LogBounds, Abort> {
     let Some(log) = tx.read().tollgate_logs().get(topic, part) else {
         return Ok(LogBounds { first_offset: 0, next_offset: 0 });
     };
+
     let mut first = log.first_offset();
     let next = log.next_offset();
     let mut bytes = log.bytes();
     first = first.max(before_offset.min(next));
+
     let mut expired = Vec::new();
     for row in batches_from(tx, topic, part, i64::MIN).take(BATCHES_PER_CALL_MAX) {
         let is_over_limit = bytes > retention_bytes && row.next_offset() < next;
         if row.next_offset() > first && row.max_time() >= before_us && !is_over_limit {
             break;
         }
+
         bytes -= row.batch().len() as i64;
         first = first.max(row.next_offset());
         expired.push(row.next_offset());
     }
+
     for next_offset in expired {
         tx.tollgate_batches().delete(topic, part, next_offset)?;
     }
+
     tx.tollgate_logs().update(topic, part, |log| {
         log.set_first_offset(first);
         log.set_bytes(bytes);
@@ -369,6 +388,7 @@ fn replace(tx: &mut Tx<'_>, call: LogReplace) -> Result<bool, Abort> {
     } else {
         tx.tollgate_batches().update_at(found, |row| row.set_batch(&batch))?;
     }
+
     let size_delta = batch.len() as i64 - before;
     tx.tollgate_logs().update(topic, part, |log| log.set_bytes(log.bytes() + size_delta))?;
     Ok(true)
@@ -379,16 +399,19 @@ fn drop_topic(tx: &mut Tx<'_>, LogDrop { topic }: LogDrop) -> Result<bool, Abort
     let topic_logs = read.tollgate_logs().scan().filter(|log| log.topic() == topic);
     let parts: Vec<i32> = topic_logs.map(|log| log.part()).collect();
     let existed = !parts.is_empty();
+
     for part in parts {
         let batches = batches_from(tx, topic, part, i64::MIN).take(BATCHES_PER_CALL_MAX);
         let batches: Vec<i64> = batches.map(|row| row.next_offset()).collect();
         if batches.len() < BATCHES_PER_CALL_MAX {
             tx.tollgate_logs().delete(topic, part)?;
         }
+
         for next_offset in batches {
             tx.tollgate_batches().delete(topic, part, next_offset)?;
         }
     }
+
     Ok(existed)
 }
 
@@ -401,6 +424,7 @@ fn sizes(tx: &mut Tx<'_>, _: LogSizes) -> Result<Vec<LogSize>, Abort> {
         let is_untrimmed = first.is_some_and(|batch| batch.next_offset() <= log.first_offset());
         LogSize { topic, part, bytes: log.bytes(), is_untrimmed }
     });
+
     let mut logs: Vec<_> = logs.collect();
     logs.sort_unstable_by_key(|log| (log.topic, log.part));
     Ok(logs)
@@ -434,6 +458,7 @@ mod tests {
                 if *next > self.first && *time_us >= before_us && !is_over_limit {
                     break;
                 }
+
                 self.first = self.first.max(*next);
                 self.batches.remove(0);
             }
@@ -461,6 +486,7 @@ mod tests {
             let part = index as i32 % 2;
             let model = &mut models[index];
             let mut tx = Tx::new(&mut store, &FIRST_TABLES, n, 0);
+
             match rng.random_range(0..10) {
                 0..5 => {
                     let count = rng.random_range(1..9);
@@ -469,10 +495,12 @@ mod tests {
                     let mark = tx.store().mark();
                     let base = append(&mut tx, (topic, part), count, time_us, &batch).unwrap();
                     assert_eq!(base, model.next);
+
                     if rng.random_ratio(1, 5) {
                         store.rollback_to(mark);
                         continue;
                     }
+
                     model.next += i64::from(count);
                     model.batches.push((base, model.next, time_us, batch));
                 }
@@ -490,6 +518,7 @@ mod tests {
                         })
                         .map(|(_, batch)| batch.clone())
                         .collect();
+
                     let read = read(&mut tx, LogRead { topic, part, offset, bytes }).unwrap();
                     assert_eq!(read, expected(model, &wanted), "{offset} {bytes}");
                 }
@@ -506,6 +535,7 @@ mod tests {
                     let time_us = if rng.random() { (n - 2000) * 1000 } else { 0 };
                     let max_bytes = if rng.random() { rng.random_range(1000..4000) } else { i64::MAX };
                     model.trim(offset, time_us, max_bytes);
+
                     let call = LogTrim {
                         topic,
                         part,
@@ -514,15 +544,19 @@ mod tests {
                         retention_bytes: max_bytes,
                     };
                     assert_eq!(trim(&mut tx, call).unwrap(), expected(model, &[]).bounds);
+
                     let log = tx.read().tollgate_logs().get(topic, part).map(|log| log.bytes());
                     assert_eq!(log.unwrap_or(0), model.bytes());
                 }
             }
         }
+
         assert!(models.iter().all(|model| model.first > 0 && model.next > model.first));
+
         let mut tx = Tx::new(&mut store, &FIRST_TABLES, 0, 0);
         while drop_topic(&mut tx, LogDrop { topic: 1 }).unwrap() {}
         assert_eq!(tx.read().tollgate_logs().count(), 2, "the other topic's logs must remain");
+
         let batches = models[0].batches.len() + models[1].batches.len();
         assert_eq!(tx.read().tollgate_batches().count(), batches as u64);
     }

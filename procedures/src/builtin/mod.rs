@@ -41,5 +41,6 @@ pub fn procedures() -> Vec<Procedure> {
         audit::procedures(),
         task_times::procedures(),
     ];
+
     all.into_iter().flatten().collect()
 }

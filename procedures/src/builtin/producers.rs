@@ -69,6 +69,7 @@ pub fn admit(tx: &Tx<'_>, incoming: &ProducerBatch) -> (Admission, i64) {
     else {
         return (Admission::New, NO_OFFSET);
     };
+
     if incoming.epoch != stored.epoch() {
         let admission = match (incoming.epoch > stored.epoch(), incoming.sequence) {
             (false, _) => Admission::Fenced,
@@ -77,11 +78,13 @@ pub fn admit(tx: &Tx<'_>, incoming: &ProducerBatch) -> (Admission, i64) {
         };
         return (admission, NO_OFFSET);
     }
+
     let batches: Vec<AcceptedBatch> = decode_batches(stored.batches()).collect();
     let same = batches.iter().find(|batch| (batch.first, batch.last) == (incoming.sequence, incoming.last()));
     if let Some(batch) = same {
         return (Admission::Repeated, batch.base_offset);
     }
+
     let admission = match batches.last() {
         Some(last) if incoming.sequence != last.last.checked_add(1).unwrap_or(0) => Admission::OutOfOrder,
         _ => Admission::New,
@@ -97,6 +100,7 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
     if let Some(stored) = stored.filter(|stored| stored.epoch() == incoming.epoch) {
         batches.extend(decode_batches(stored.batches()));
     }
+
     batches.push(AcceptedBatch { first: incoming.sequence, last: incoming.last(), base_offset });
     let retained = &batches[batches.len().saturating_sub(BATCHES_RETAINED)..];
     let mut bytes = Vec::with_capacity(BATCHES_RETAINED * ENCODED_BATCH_BYTES);
@@ -105,6 +109,7 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
         bytes.extend_from_slice(&batch.last.to_le_bytes());
         bytes.extend_from_slice(&batch.base_offset.to_le_bytes());
     }
+
     let row = TollgateProducers {
         topic: incoming.topic,
         part: incoming.part,
@@ -113,12 +118,14 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
         at: tx.now_us(),
         batches: &bytes,
     };
+
     tx.tollgate_producers().upsert(row).map(|_| ())
 }
 
 fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
     let (batches, rest) = bytes.as_chunks::<ENCODED_BATCH_BYTES>();
     assert!(rest.is_empty(), "truncated producer state");
+
     batches.iter().map(|batch| {
         let at = |from: usize| i32::from_le_bytes(batch[from..from + 4].try_into().expect("four bytes"));
         let base_offset = i64::from_le_bytes(batch[8..].try_into().expect("eight bytes"));
@@ -149,11 +156,13 @@ mod tests {
             if incoming.epoch > self.epoch {
                 return (if incoming.sequence == 0 { Admission::New } else { Admission::OutOfOrder }, -1);
             }
+
             let retained = &self.sent[self.sent.len().saturating_sub(5)..];
             let last = (incoming.sequence as u32 + incoming.count as u32 - 1) & i32::MAX as u32;
             if let Some(batch) = retained.iter().find(|b| (b.0, b.1) == (incoming.sequence, last as i32)) {
                 return (Admission::Repeated, batch.2);
             }
+
             let next = retained.last().map(|batch| (batch.1 as u32 + 1) & i32::MAX as u32);
             let is_next = next.is_none_or(|next| next == incoming.sequence as u32);
             (if is_next { Admission::New } else { Admission::OutOfOrder }, -1)
@@ -167,6 +176,7 @@ mod tests {
         let mut counts = [0; 4];
         let mut store = Store::new(Arc::new(builtin::catalog()));
         let mut models: BTreeMap<(i64, i32, i64), Model> = BTreeMap::new();
+
         for n in 0..20_000 {
             let key = (rng.random_range(0..2), rng.random_range(0..2), rng.random_range(0..3));
             let model = models.entry(key).or_default();
@@ -174,6 +184,7 @@ mod tests {
             let mut sequence = next;
             let mut count = rng.random_range(1..20);
             let mut epoch = model.epoch;
+
             match rng.random_range(0..10) {
                 0 => sequence = rng.random_range(0..=i32::MAX),
                 1 | 2 if !model.sent.is_empty() => {
@@ -189,11 +200,13 @@ mod tests {
                 4 if epoch > 0 => epoch -= 1,
                 _ => {}
             }
+
             let (topic, part, producer) = key;
             let incoming = ProducerBatch { topic, part, producer, epoch, sequence, count };
             let mut tx = Tx::new(&mut store, &FIRST_TABLES, n, 0);
             let found = admit(&tx, &incoming);
             assert_eq!(found, model.expect(&incoming), "{incoming:?} after {:?}", model.sent.last());
+
             counts[found.0 as usize] += 1;
             if found.0 == Admission::New {
                 record(&mut tx, &incoming, n).unwrap();
@@ -203,6 +216,7 @@ mod tests {
                 model.sent.push((sequence, incoming.last(), n));
             }
         }
+
         assert!(counts.iter().all(|&count| count > 200), "{counts:?}");
     }
 }

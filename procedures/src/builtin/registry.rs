@@ -48,9 +48,11 @@ fn append(tx: &mut Tx<'_>, SchemaAppend { number, change }: SchemaAppend) -> Res
 
 fn list(tx: &mut Tx<'_>, SchemaChanges { from }: SchemaChanges) -> Result<Vec<StoredChange>, Abort> {
     const NUMBER_INDEX: usize = 0;
+
     let store = tx.store();
     let mut first = Vec::new();
     key::push_integer(from, Type::BigInt, &mut first);
+
     let first = Bound::Included(first.as_slice());
     let rows = store.index_range(TollgateSchemas::ID, NUMBER_INDEX, first, Bound::Unbounded);
     let mut bytes = 0;
@@ -59,6 +61,7 @@ fn list(tx: &mut Tx<'_>, SchemaChanges { from }: SchemaChanges) -> Result<Vec<St
         bytes += row.change().len();
         fits
     });
+
     let changes = page.map(|row| StoredChange {
         number: row.change_number(),
         change: Bytes::copy_from_slice(row.change()),

@@ -114,6 +114,7 @@ impl<'a> StreamBounds<'a> {
             let (first_offset, next_offset) = take_bounds(&mut row)?;
             Ok(StreamBounds { stream, first_offset, next_offset })
         };
+
         table.rows().map(read).collect()
     }
 }
@@ -130,11 +131,13 @@ pub(super) fn procedures() -> Vec<Procedure> {
         nullable: false,
         omittable: false,
     };
+
     let read_parameters = vec![
         parameter("stream", VARCHAR_DEFAULT),
         parameter("offset", Type::BigInt),
         parameter("limit", Type::Integer),
     ];
+
     let read = Code::Single(Box::new(stream_read));
     let bounds = Code::Single(Box::new(stream_bounds));
     vec![
@@ -151,12 +154,14 @@ fn find(tx: &mut Tx<'_>, StreamTime { stream, time_us }: StreamTime) -> Result<O
     if !store.catalog().tables.get(usize::from(stream)).is_some_and(TableDef::is_stream) {
         return Ok(None);
     }
+
     let time_at = |offset: u64| store.stream_read(stream, offset, 1).next().map(|(_, time_us, _)| time_us);
     let (mut low, mut high) = store.stream_bounds(stream);
     while low < high {
         let middle = low + (high - low) / 2;
         if time_at(middle).is_some_and(|at_us| at_us < time_us) { low = middle + 1 } else { high = middle }
     }
+
     Ok(time_at(low).map(|time_us| FoundRow { offset: low, time_us }))
 }
 
@@ -165,6 +170,7 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     if reader.total() != 3 {
         return Err(ParameterError::count(StreamRead::NAME, 3, reader.total()).into());
     }
+
     let name: String = take(&mut reader, "stream", 0)?;
     let offset: i64 = take(&mut reader, "offset", 1)?;
     let limit: i32 = take(&mut reader, "limit", 2)?;
@@ -175,6 +181,7 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     let stream = stream.ok_or_else(|| invalid("stream", 0, &format!("unknown stream {name}")))?;
     let offset = u64::try_from(offset).map_err(|_| invalid("offset", 1, "must not be negative"))?;
     let limit = usize::try_from(limit).map_err(|_| invalid("limit", 2, "must not be negative"))?;
+
     write_page(
         catalog.table(stream),
         store.stream_bounds(stream),
@@ -195,6 +202,7 @@ pub fn write_page<'a>(
     results.one_row(&bounds_header(&[]), |row| put_bounds(row, first, next));
     let columns = stream.visible().iter().map(|column| (column.name.as_str(), column.column_type));
     let head = [("OFFSET", Type::BigInt), ("TIMESTAMP", Type::Timestamp)];
+
     results.table(&TableHeader::new(head.into_iter().chain(columns)), |table| {
         for (offset, timestamp_us, row) in rows.take(STREAM_READ_ROWS_MAX) {
             table.row(|cells| {
@@ -228,6 +236,7 @@ fn stream_bounds(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) 
     if reader.total() != 0 {
         return Err(ParameterError::count(StreamBounds::NAME, 0, reader.total()).into());
     }
+
     let store: &Store = tx.store();
     results.table(&bounds_header(&[("STREAM", VARCHAR_DEFAULT)]), |table| {
         for (def, id) in listed(store) {
@@ -238,6 +247,7 @@ fn stream_bounds(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) 
             });
         }
     });
+
     Ok(())
 }
 
@@ -274,6 +284,7 @@ mod tests {
             dynamic::insert(&mut store, stream, &[Value::Integer(n), Value::Null], i64::from(n) * 10)
                 .unwrap();
         }
+
         store
     }
 
@@ -283,12 +294,15 @@ mod tests {
         let Code::Single(code) = &procedure.code else { panic!("expected a single-partition procedure") };
         let mut bytes = Vec::new();
         let mut writer = ParamWriter::new(&mut bytes);
+
         for value in parameters.iter() {
             writer.put_value(value);
         }
+
         writer.finish();
         let mut out = Vec::new();
         code(&mut Tx::new(store, &[], 1, 1), &bytes, &mut Results::new(&mut out))?;
+
         let mut tables = Vec::new();
         let mut rest = &out[..];
         while let Some((length, after)) = rest.split_first_chunk() {
@@ -296,6 +310,7 @@ mod tests {
             tables.push(TableReader::new(table).unwrap().to_values().unwrap());
             rest = after;
         }
+
         Ok(tables)
     }
 
@@ -308,14 +323,17 @@ mod tests {
         let mut store = store(5);
         let stream = store.catalog().find("S").unwrap();
         store.trim_stream(stream, 1);
+
         let tables = call(&mut store, "@StreamRead", &read(0, 2)).unwrap();
         assert_eq!(tables[0], [[Value::BigInt(1), Value::BigInt(5)]]);
+
         let row = |n: i32| {
             vec![Value::BigInt(n.into()), Value::Timestamp(i64::from(n) * 10), Value::Integer(n), Value::Null]
         };
         assert_eq!(tables[1], [row(1), row(2)]);
         assert_eq!(call(&mut store, "@StreamRead", &read(4, 9)).unwrap()[1], [row(4)]);
         assert!(call(&mut store, "@StreamRead", &read(9, 9)).unwrap()[1].is_empty());
+
         let bounds = call(&mut store, "@StreamBounds", &[]).unwrap();
         assert_eq!(bounds, [[[Value::Varchar("S".to_string()), Value::BigInt(1), Value::BigInt(5)]]]);
     }
@@ -328,6 +346,7 @@ mod tests {
             assert_eq!(error.to_string(), text);
         };
         let [_, offset, limit] = read(0, 1);
+
         check(
             [Value::Varchar("t".to_string()), offset, limit],
             "parameter stream (position 0): unknown stream t",

@@ -36,6 +36,7 @@ fn begin(tx: &mut Tx<'_>, call: TaskTimeBegin) -> Result<i64, Abort> {
     if let Some(since_us) = tx.read().tollgate_runs().get(&key).map(|run| run.period_start()) {
         return Ok(since_us);
     }
+
     tx.tollgate_runs().upsert(TollgateRuns { policy: &key, period_start: now_us })?;
     Ok(now_us)
 }

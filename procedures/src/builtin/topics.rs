@@ -83,6 +83,7 @@ fn create(tx: &mut Tx<'_>, TopicCreate { name, id, partitions, configs }: TopicC
     if existing.count() >= TOPICS_MAX {
         return Err(Abort::user(format!("cannot create more than {TOPICS_MAX} topics")));
     }
+
     tx.tollgate_topics().insert(TollgateTopics {
         name: &name,
         id: &id,
@@ -90,6 +91,7 @@ fn create(tx: &mut Tx<'_>, TopicCreate { name, id, partitions, configs }: TopicC
         configs: &configs,
         at,
     })?;
+
     Ok(())
 }
 
@@ -106,11 +108,13 @@ fn remove(tx: &mut Tx<'_>, TopicRemove { name, tombstone }: TopicRemove) -> Resu
     let Some(id) = tx.read().tollgate_topics().get(&name).map(|topic| topic.id().to_vec()) else {
         return Ok(());
     };
+
     tx.tollgate_topics().delete(&name)?;
     if let Some(tombstone) = tombstone {
         let row = TollgateTopics { name: &tombstone, id: &id, partitions: 0, configs: &name, at };
         tx.tollgate_topics().upsert(row)?;
     }
+
     Ok(())
 }
 
@@ -121,6 +125,7 @@ fn list(tx: &mut Tx<'_>, _: TopicList) -> Result<Vec<StoredTopic>, Abort> {
         partitions: topic.partitions(),
         configs: topic.configs().to_string(),
     });
+
     let mut topics: Vec<_> = topics.collect();
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(topics)

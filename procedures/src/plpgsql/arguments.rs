@@ -40,6 +40,7 @@ pub fn encode_call(signature: &Signature, arguments: &[Option<Datum>]) -> Result
             Some(datum) => writer.put_str(&super::reply::text(datum, parameter.sql_type)?),
         };
     }
+
     writer.put_bytes(TEXT_CALL);
     writer.finish();
     Ok(bytes)
@@ -125,6 +126,7 @@ impl Body {
         let mut omitted = 0;
         let given = reader.total().saturating_sub(is_text.into());
         let wrong_count = || ParameterError::count(&self.name, signature.inputs().count(), given).into();
+
         for (parameter, slot) in
             signature.parameters.iter().zip(0..).filter(|(it, _)| it.mode != ParameterMode::Out)
         {
@@ -134,6 +136,7 @@ impl Body {
                 variables.set(slot, Datum::Integer(number))?;
                 continue;
             }
+
             let raw =
                 if position < given { reader.next_param().map_err(ParameterError::from)? } else { None };
             let datum = match raw {
@@ -145,14 +148,17 @@ impl Body {
                 Some(RawParam::Varchar(text)) if is_text => parse(text, to),
                 Some(raw) => convert(&raw, to),
             };
+
             variables.set(
                 slot,
                 datum.map_err(|reason| ParameterError::value(&parameter.name, position, reason))?,
             )?;
         }
+
         if reader.position() != given || is_text && reader.take_bytes() != Some(TEXT_CALL) {
             return Err(wrong_count());
         }
+
         Ok(reader.finish().map(|()| omitted).map_err(ParameterError::from)?)
     }
 }

@@ -65,9 +65,11 @@ impl Body {
             exception.notices = call.reply.notices;
             return Err(call.abort.unwrap_or(Abort::Exception(exception)));
         }
+
         for update in call.on_success {
             update();
         }
+
         call.reply.finish(call.results);
         Ok(())
     }
@@ -100,6 +102,7 @@ impl Host for Call<'_, '_, '_> {
                     let message = "the key belongs to another partition; remove DIRECTED to access it";
                     return Err(Exception::new(Cause::Fatal, "0A000", message));
                 }
+
                 variables.run(prepared, (&mut [tx.store_mut()], None), rows_max, cells)
             }
             Transaction::Multi(tx) => {
@@ -122,6 +125,7 @@ impl Host for Call<'_, '_, '_> {
                 }
             }
         };
+
         Ok(count?)
     }
 
@@ -132,6 +136,7 @@ impl Host for Call<'_, '_, '_> {
             let message = format!("a procedure can make at most {POLICY_CALLS_MAX} policy calls");
             return Err(Exception::new(Cause::Fatal, "54000", message));
         }
+
         let callee = &self.body.callees[routine];
         let mut values = Vec::with_capacity(arguments.len());
         for (parameter, argument) in callee.parameters().iter().zip(arguments) {
@@ -140,10 +145,12 @@ impl Host for Call<'_, '_, '_> {
                 &argument.to_value(),
                 tollgate_sql::SqlType::from(parameter.column_type).column_type(),
             );
+
             values.push(value.map_err(|error| {
                 Exception::new(Cause::Statement, "22003", format!("{}: {error}", parameter.name))
             })?);
         }
+
         let result = callee.call(tx, &values).map_err(|abort| match abort {
             Abort::Write(error) => write_error(error, tx),
             Abort::Row(text) => Exception::new(Cause::Constraint, "23000", text),
@@ -151,6 +158,7 @@ impl Host for Call<'_, '_, '_> {
             Abort::Statement(text) => Exception::new(Cause::Statement, "22023", text),
             other => Exception::new(Cause::Fatal, "XX000", self.abort.insert(other).to_string()),
         })?;
+
         self.on_success.push(result.on_success);
         Ok(result
             .row
@@ -181,6 +189,7 @@ impl Host for Call<'_, '_, '_> {
             })?;
             decision = tx.decision;
         }
+
         self.tx.for_each_store(|store| marks.push(store.mark()));
         Ok((marks, self.on_success.len(), decision))
     }

@@ -56,6 +56,7 @@ pub(crate) fn compile(
         callees.push(callee);
         Ok(routine)
     };
+
     let program = tollgate_plpgsql::compile(name, source, catalog, resolver, budget)?;
     let kind = kind(declaration, &program, !callees.is_empty(), catalog)?;
     let signature = program.signature.clone();
@@ -66,6 +67,7 @@ pub(crate) fn compile(
         nullable: true,
         omittable: input.has_default,
     });
+
     let shapes =
         signature.result_sets.iter().chain([&signature.output]).map(|it| reply::Shape::new(it)).collect();
     let body = Body { name: name.clone(), program, kind, callees, shapes };
@@ -75,12 +77,15 @@ pub(crate) fn compile(
         }
         _ => Code::Single(Box::new(move |tx, bytes, out| body.run(Transaction::Single(tx), bytes, out))),
     };
+
     let mut procedure = Procedure::new(name, parameters.collect(), kind, code);
     procedure.signature = Some(Arc::new(signature));
     procedure.read_only = read_only;
+
     let Some(clause) = declaration.partition.as_ref().filter(|_| kind == Kind::Multi) else {
         return Ok(procedure);
     };
+
     let position = clause.parameter;
     let key_type = procedure.parameters[clause.parameter].column_type;
     Ok(procedure.with_footprint(move |ring, bytes| {
@@ -99,6 +104,7 @@ fn routine(id: usize, callee: &dyn Callee) -> Routine {
         sql_type: parameter.column_type.into(),
         has_default: parameter.nullable,
     });
+
     let columns = callee.columns().iter().map(|(name, column_type)| Column::new(name, (*column_type).into()));
     Routine { id, parameters: parameters.collect(), columns: columns.collect() }
 }
@@ -118,10 +124,12 @@ fn kind(
         }
         return Ok(Kind::Directed);
     }
+
     let keys = program.key_parameters.as_ref().filter(|_| !has_callees);
     let Some(clause) = &declaration.partition else {
         return Ok(if keys.is_some_and(|keys| keys.is_empty()) { Kind::Anywhere } else { Kind::Multi });
     };
+
     let column = &catalog.table(clause.table).columns[clause.column];
     let is_key = |(key, _): &(&SqlParameter, usize)| {
         !key.has_default
@@ -131,6 +139,7 @@ fn kind(
                 own => key.sql_type == SqlType::from(own),
             }
     };
+
     let mut inputs =
         program.signature.parameters.iter().zip(0..).filter(|(it, _)| it.mode != ParameterMode::Out);
     let Some((_, slot)) = inputs.nth(clause.parameter).filter(is_key) else {
@@ -140,6 +149,7 @@ fn kind(
             column.name, column.column_type
         )));
     };
+
     let is_local = keys.is_some_and(|keys| keys.iter().all(|key| *key == slot));
     Ok(if is_local { Kind::Single { parameter: clause.parameter } } else { Kind::Multi })
 }
@@ -159,5 +169,6 @@ pub(crate) fn locate(error: SqlError, source: &Plpgsql, is_new: bool) -> SqlErro
             format!("{} of the body", Position { line: at.line - body.line + 1, column })
         }
     };
+
     SqlError { position: None, message: format!("{location}: {}", error.message), ..error }
 }

@@ -54,6 +54,7 @@ pub(super) fn text(datum: &Datum, sql_type: SqlType) -> Result<Cow<'_, str>, Sql
         }
         _ => postgres::output(datum, sql_type, zone),
     };
+
     check_length(text.len()).map(|_| text)
 }
 
@@ -86,15 +87,18 @@ impl Reply {
                 format!("a call can return at most {RESULT_SETS_MAX} result sets"),
             ));
         }
+
         for (position, column) in shape.columns.iter().enumerate() {
             let name = match column.sql_type {
                 sql_type if self.is_text => sql_type.postgres_name(),
                 SqlType::Boolean | SqlType::Uuid => column.column_type().to_string(),
                 _ => continue,
             };
+
             self.status_text += &response::typed_column(&name, results.tables(), position);
             self.status_text.push('\n');
         }
+
         // The front end decodes a text reply, so count the values that it will hold.
         self.table_bytes += if self.is_text { size_of_val(cells) } else { 0 };
         let mut outcome = Ok(());
@@ -113,10 +117,12 @@ impl Reply {
                         }
                     }
                 });
+
                 outcome
             });
             self.table_bytes += table.len();
         });
+
         outcome.and_then(|()| fits(0))
     }
 
@@ -147,6 +153,7 @@ impl Reply {
         for notice in &self.notices {
             self.status_text += &(serde_json::to_string(notice).expect("a notice has only strings") + "\n");
         }
+
         if !self.status_text.is_empty() {
             results.app_status_text = Some(self.status_text);
         }
@@ -162,6 +169,7 @@ pub fn decode_reply(response: &Response<'_>) -> Result<(Vec<ResultSet>, Vec<Diag
     fn malformed(error: impl std::fmt::Display) -> SqlError {
         SqlError::coded("XX000", format!("malformed procedure result: {error}"))
     }
+
     let status_text = response.app_status_text.unwrap_or_default();
     let mut types = response::typed_columns(status_text);
     let mut sets = Vec::new();
@@ -172,6 +180,7 @@ pub fn decode_reply(response: &Response<'_>) -> Result<(Vec<ResultSet>, Vec<Diag
             let (type_name, ..) = types.next().ok_or_else(|| malformed("a column has no type"))?;
             set.columns.push(Column::new(name, postgres::parse_type(type_name)?.0));
         }
+
         for row in table.rows() {
             let cells = row.map_err(malformed)?.zip(&set.columns).map(|(cell, column)| {
                 let parse = |text| postgres::input(text, column.sql_type, &postgres::UTC);
@@ -179,8 +188,10 @@ pub fn decode_reply(response: &Response<'_>) -> Result<(Vec<ResultSet>, Vec<Diag
             });
             set.rows.push(cells.collect::<Result<_, _>>()?);
         }
+
         sets.push(set);
     }
+
     let notices = response::notices(status_text).map(serde_json::from_str).collect::<Result<_, _>>();
     Ok((sets, notices.map_err(malformed)?))
 }

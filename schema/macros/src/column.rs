@@ -128,6 +128,7 @@ impl Column<'_> {
         if self.def.nullable || self.is_boolean() {
             return TokenStream::new();
         }
+
         let offset = offset as usize;
         let position = self.position as u16;
         let value_type = self.value_type(&TokenStream::new());
@@ -166,6 +167,7 @@ impl Column<'_> {
             let bytes = self.bytes(&quote!(#name));
             return quote!(__schema::typed::push_text_key(#bytes, #key););
         }
+
         let value = self.stored(&quote!(#name));
         let value =
             if self.def.nullable { quote!(#value.unwrap_or(__schema::typed::Scalar::NULL)) } else { value };
@@ -214,6 +216,7 @@ impl Column<'_> {
                 quote!(#bytes)
             }
         };
+
         if self.def.nullable { quote!(::core::option::Option::Some(#value)) } else { value }
     }
 }

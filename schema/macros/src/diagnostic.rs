@@ -22,6 +22,7 @@ pub(crate) fn error(source: &Source, ddl: &str, cause: &DdlError) -> syn::Error 
         "{}\n{margin}--> {file}:{line}:{column}\n{margin} |\n{line} | {text}\n{margin} | {caret}^",
         cause.message
     );
+
     syn::Error::new(source.literal().span(), message)
 }
 
@@ -32,6 +33,7 @@ fn location_in_file(literal: &LitStr, location: Location) -> (String, Location) 
     if !proc_macro::is_available() {
         return ("DDL".to_owned(), (line, column));
     }
+
     let start = literal.span().unwrap().start();
     let column = if line == 1 { start.column() + column - 1 } else { column };
     (start.file(), (start.line() + line - 1, column))
@@ -46,6 +48,7 @@ fn location_in_literal(token: &str, location: Location) -> Location {
     let ch = decoded_chars.get(start + location.1 - 1).or(decoded_chars.last());
     let before = &token[..ch.map_or(0, |(_, at)| *at)];
     let line = before.rsplit('\n').next().unwrap_or_default();
+
     (before.matches('\n').count() + 1, line.chars().count() + 1)
 }
 
@@ -60,6 +63,7 @@ fn decoded_chars(token: &str) -> Vec<(char, usize)> {
             decoded_chars.push((ch, at));
             continue;
         }
+
         match rest.next() {
             // A line continuation also skips the indentation of the next line.
             Some((_, '\n')) => while rest.next_if(|(_, ch)| ch.is_whitespace()).is_some() {},
@@ -75,6 +79,7 @@ fn decoded_chars(token: &str) -> Vec<(char, usize)> {
             None => {}
         }
     }
+
     decoded_chars
 }
 

@@ -19,6 +19,7 @@ impl Table<'_> {
         let writes = self.writes();
         let reads_doc = format!("A read-only handle to `{}`.", self.def.name);
         let writes_doc = format!("A read-write handle to `{}`.", self.def.name);
+
         quote! {
             #[doc = #reads_doc]
             #[derive(Clone, Copy)]
@@ -72,6 +73,7 @@ impl Table<'_> {
         let parameters = parameters(&key);
         let arguments: Vec<_> = key.iter().map(|column| &column.name).collect();
         let find = self.find(&key);
+
         vec![
             Method {
                 doc: "Looks up a row ID by primary key. The ID is valid until the row is deleted.",
@@ -108,6 +110,7 @@ impl Table<'_> {
             let name = &column.name;
             return quote!(self.store.find_int(self.id, i64::from(#name)));
         }
+
         let encode = encode_key(key);
         quote! {
             #encode
@@ -128,6 +131,7 @@ impl Table<'_> {
                 self.store.history_bytes(self.id, &__key).map(#row_ref::from)
             }
         };
+
         Method {
             doc: "Returns the rows with the given key, newest first.",
             signature: quote! {
@@ -176,6 +180,7 @@ impl Table<'_> {
             },
             call: quote!(get(#(#arguments,)* __read)),
         };
+
         vec![get]
     }
 
@@ -219,6 +224,7 @@ impl Table<'_> {
         let row = self.row_argument();
         let image = self.image();
         let write_now = self.write_now();
+
         quote! {
             /// Appends a row to the stream and returns its offset.
             #[inline]
@@ -253,6 +259,7 @@ impl Table<'_> {
         let rows = &self.rows;
         let write_now = self.write_now();
         let arguments = self.key().into_iter().map(|column| &column.name).collect::<Vec<_>>();
+
         quote! {
             /// Inserts a row, or replaces the row with the same primary key. Returns `true` if it inserted.
             #[inline]
@@ -295,6 +302,7 @@ impl Table<'_> {
         } else {
             TokenStream::new()
         };
+
         quote! {
             /// Updates the row with the given primary key. Returns `false` if there is none. On error, the
             /// row is unchanged.
@@ -354,6 +362,7 @@ fn encode_key(columns: &[&Column<'_>]) -> TokenStream {
     if columns.is_empty() {
         return quote!(let __key: [u8; 0] = [];);
     }
+
     let pushes = columns.iter().map(|column| column.push_key(&quote!(&mut __key)));
     quote! {
         let mut __key = ::std::vec::Vec::with_capacity(32);

@@ -39,9 +39,11 @@ impl Parse for Input {
         } else {
             syn::parse_quote!(::tollgate_storage)
         };
+
         let attributes = input.call(Attribute::parse_outer)?;
         let visibility = input.parse()?;
         input.parse::<Token![mod]>()?;
+
         let name = input.parse()?;
         let source = if input.peek(syn::token::Brace) {
             let text;
@@ -53,6 +55,7 @@ impl Parse for Input {
             input.parse::<Token![;]>()?;
             Source::File(file)
         };
+
         Ok(Input { library, attributes, visibility, name, source })
     }
 }

@@ -26,11 +26,13 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
             let text = std::fs::read_to_string(&path)
                 .map_err(|cause| error(format!("cannot read {}: {cause}", path.display())))?;
             let relative = format!("/{}", file.value());
+
             // `include_str!` makes Cargo rebuild the crate when the file changes.
             let constant = quote!(include_str!(concat!(env!("CARGO_MANIFEST_DIR"), #relative)));
             (text, constant)
         }
     };
+
     let to_compile_error = |cause: DdlError| diagnostic::error(&input.source, &text, &cause);
     let catalog = ddl::parse(&text).map_err(to_compile_error)?;
     let tables = tables(&catalog);
@@ -55,6 +57,7 @@ fn module(input: &Input, ddl: &TokenStream, tables: &[Table<'_>]) -> TokenStream
         let handles = table.handles();
         quote!(#rows #handles)
     });
+
     let tables_trait = tables_trait(tables);
     let read_tables = read_tables(tables);
     quote! {
@@ -83,6 +86,7 @@ fn tables_trait(tables: &[Table<'_>]) -> TokenStream {
         let handle = &table.table;
         let id = table.id;
         let doc = format!("Returns a read-write handle to `{}`.", table.def.name);
+
         quote! {
             #[doc = #doc]
             #[inline]
@@ -92,6 +96,7 @@ fn tables_trait(tables: &[Table<'_>]) -> TokenStream {
             }
         }
     });
+
     quote! {
         /// Typed access to this schema's tables in one partition.
         pub trait Tables: __Access {
@@ -114,6 +119,7 @@ fn read_tables(tables: &[Table<'_>]) -> TokenStream {
         let handle = &table.rows;
         let id = table.id;
         let doc = format!("Returns a read-only handle to `{}`.", table.def.name);
+
         quote! {
             #[doc = #doc]
             #[inline]
@@ -122,6 +128,7 @@ fn read_tables(tables: &[Table<'_>]) -> TokenStream {
             }
         }
     });
+
     quote! {
         /// Read-only access to this schema's tables.
         #[derive(Clone, Copy)]
@@ -203,6 +210,7 @@ mod tests {
             1 | CREATE TABLE tables (a INTEGER)
               |              ^"#]],
         );
+
         check(
             quote!(mod m { "CREATE TABLE read (a INTEGER)" }),
             expect![[r#"
@@ -223,6 +231,7 @@ mod tests {
             ),
             expect!["expected `mod`"],
         );
+
         let error = expand(quote!(mod m = "no/such/file.sql";)).expect_err("there is no such file");
         assert!(error.to_string().contains("no/such/file.sql: "), "{error}");
     }

@@ -34,6 +34,7 @@ pub(crate) fn camel(name: &str) -> String {
             first.to_ascii_uppercase() + &rest.to_ascii_lowercase()
         })
         .collect();
+
     match camel.chars().next() {
         Some(first) if first.is_ascii_alphabetic() && camel != "Self" => camel,
         _ => format!("T{camel}"),
@@ -53,14 +54,17 @@ pub(crate) fn check(tables: &[Table<'_>], ddl: &str) -> Result<(), DdlError> {
                 return reject(format!("{this} and {other} both generate the type `{name}`; rename {this}"));
             }
         }
+
         if table.method == "read" {
             return reject(
                 "table name READ conflicts with the generated method `tx.read()`; rename the table"
                     .to_owned(),
             );
         }
+
         check_columns(table, ddl)?;
     }
+
     Ok(())
 }
 
@@ -74,13 +78,16 @@ fn check_columns(table: &Table<'_>, ddl: &str) -> Result<(), DdlError> {
         let message = format!(
             "columns {other} and {name} of {table} both generate the method `{method}`; rename {name}"
         );
+
         Err(error_at_declaration(ddl, &[table, name], message))
     };
+
     for column in &table.columns {
         if let Some(other) = methods.insert(column.name.to_string(), column) {
             return clash(column, other);
         }
     }
+
     // The `Mut` row type has both setters and getters for fixed-width columns, so their names can collide.
     let key = table.key();
     let has_setter =
@@ -91,6 +98,7 @@ fn check_columns(table: &Table<'_>, ddl: &str) -> Result<(), DdlError> {
             return clash(column, other);
         }
     }
+
     Ok(())
 }
 
@@ -101,6 +109,7 @@ fn error_at_declaration(ddl: &str, names: &[&String], message: String) -> DdlErr
     let mut rest = names.iter();
     let mut wanted = rest.next();
     let mut before = "";
+
     for word in ddl.split(|ch| !is_name(ch)).filter(|word| !word.is_empty()) {
         let Some(name) = wanted else { break };
         // A comment may name a table before it is declared.
@@ -109,8 +118,10 @@ fn error_at_declaration(ddl: &str, names: &[&String], message: String) -> DdlErr
             at = word.as_ptr() as usize - ddl.as_ptr() as usize;
             wanted = rest.next();
         }
+
         before = word;
     }
+
     let line = ddl[..at].rsplit('\n').next().unwrap_or_default();
     DdlError {
         kind: DdlErrorKind::InvalidDefinition,
@@ -132,6 +143,7 @@ mod tests {
                 (expected_snake.to_owned(), expected_camel.to_owned())
             );
         };
+
         check("CARD_EVENTS", "card_events", "CardEvents");
         check("TYPE", "r#type", "Type");
         check("SELF", "self_", "TSelf");

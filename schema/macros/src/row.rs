@@ -88,6 +88,7 @@ impl<'a> Table<'a> {
         if self.is_keyed() {
             types.extend(self.row_mut_type());
         }
+
         types
     }
 
@@ -103,6 +104,7 @@ impl<'a> Table<'a> {
             let doc = column.doc();
             let value_type = column.field_type(&lifetime);
             let read = column.read(&fixed, &row);
+
             quote! {
                 #[doc = #doc]
                 #[inline(always)]
@@ -111,11 +113,13 @@ impl<'a> Table<'a> {
                 }
             }
         });
+
         let fields = self.columns.iter().map(|column| {
             let name = &column.name;
             let text = column.name.to_string();
             quote!(.field(#text, &self.#name()))
         });
+
         let text = row_ref.to_string();
         let to_row = self.impl_to_row();
         quote! {
@@ -163,6 +167,7 @@ impl<'a> Table<'a> {
             let column_type = type_expression(column.def.column_type);
             quote!((#name, #column_type))
         });
+
         let cells = visible.iter().map(|column| match (column.slot, column.def.column_type.fixed_width()) {
             (Slot::Fixed { offset }, Some(width)) => {
                 let start = offset as usize;
@@ -174,6 +179,7 @@ impl<'a> Table<'a> {
                 quote!(__schema::codec::ToCell::put(&(*self).#name(), row);)
             }
         });
+
         quote! {
             impl __schema::codec::ToRow for #row_ref<'_> {
                 const COLUMNS: &'static [(&'static str, __schema::types::Type)] = &[#(#columns),*];
@@ -198,11 +204,13 @@ impl<'a> Table<'a> {
             let field_type = column.field_type(&lifetime);
             quote!(#[doc = #doc] pub #name: #field_type)
         });
+
         let defaults = self.columns.iter().map(|column| {
             let name = &column.name;
             let default = column.default();
             quote!(#name: #default)
         });
+
         let encode = self.encode();
         let at = self.at();
         quote! {
@@ -236,9 +244,11 @@ impl<'a> Table<'a> {
         if !self.has_default_now() {
             return TokenStream::new();
         }
+
         let row = &self.row;
         let unnamed = self.strings_lifetime(&quote!('_));
         let assignments = self.columns.iter().map(Column::write_now);
+
         quote! {
             impl #row #unnamed {
                 /// Returns the row with each `DEFAULT NOW` placeholder replaced by `now_us`.
@@ -276,6 +286,7 @@ impl<'a> Table<'a> {
             let check = column.null_check(&quote!(&fixed), &table);
             quote!(#write #check)
         });
+
         let tail_columns = self.columns.iter().filter(|column| column.is_in_tail());
         let pushes = tail_columns.map(|column| {
             let name = &column.name;
@@ -286,8 +297,10 @@ impl<'a> Table<'a> {
             } else {
                 quote!({ let value = self.#name; #check })
             };
+
             quote!(#check tail.push(#bytes);)
         });
+
         let image = self.image();
         let id = self.id;
         let (tail, encoded) = if self.has_strings() {
@@ -298,6 +311,7 @@ impl<'a> Table<'a> {
         } else {
             (TokenStream::new(), quote!(__schema::typed::FixedImage { fixed }))
         };
+
         quote! {
             impl #row #unnamed {
                 /// Validates the row and encodes it in the storage format. `tables` holds the store's ID for
@@ -342,6 +356,7 @@ impl<'a> Table<'a> {
             let doc = column.doc();
             let read = column.read(&quote!(&self.fixed), &TokenStream::new());
             let field_type = column.field_type(&TokenStream::new());
+
             quote! {
                 #[doc = #doc]
                 #[inline(always)]
@@ -350,6 +365,7 @@ impl<'a> Table<'a> {
                 }
             }
         });
+
         let key: Vec<usize> = self.key().iter().map(|column| column.position).collect();
         let settable = self.columns.iter().filter(|column| !key.contains(&column.position));
         let setters = settable.map(setter);
@@ -359,6 +375,7 @@ impl<'a> Table<'a> {
             Slot::Tail { .. } => TokenStream::new(),
         });
         let string_checks = self.columns.iter().filter_map(|column| changed_length_check(column, &table));
+
         quote! {
             #[doc = #doc]
             pub struct #row_mut #named {
@@ -404,6 +421,7 @@ fn setter(column: &Column<'_>) -> TokenStream {
             quote!(self.changes[#ordinal] = __schema::typed::Change::Set(#bytes);)
         }
     };
+
     quote! {
         #[doc = #doc]
         #[inline(always)]
@@ -421,6 +439,7 @@ fn changed_length_check(column: &Column<'_>, table: &TokenStream) -> Option<Toke
     let as_text = column
         .is_text()
         .then(|| quote!(let value = ::core::str::from_utf8(value).expect("the setter takes a &str");));
+
     Some(quote! {
         if let __schema::typed::Change::Set(::core::option::Option::Some(value)) = self.changes[#ordinal] {
             #as_text

@@ -14,11 +14,13 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
         },
         _ => return Err(unsupported_input(&input)),
     };
+
     let columns = fields.iter().map(|field| {
         let name = field.ident.as_ref().expect("the fields are named").unraw().to_string();
         let field_type = &field.ty;
         quote!((#name, <#field_type as ::tollgate::results::ToCell>::TYPE))
     });
+
     // Use the span of the field's type, so that the compiler points to it if the type is unsupported.
     let cells = fields.iter().map(|field| {
         let name = &field.ident;
@@ -26,6 +28,7 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
     });
     let name = &input.ident;
     let (generics, arguments, conditions) = input.generics.split_for_impl();
+
     Ok(quote! {
         impl #generics ::tollgate::results::ToRow for #name #arguments #conditions {
             const COLUMNS: &'static [(&'static str, ::tollgate::results::Type)] = &[#(#columns),*];

@@ -133,12 +133,15 @@ fn default_now_uses_transaction_time() {
     assert_eq!(tx.by_moment().upsert(ByMoment { note: Some("a"), ..ByMoment::default() }), Ok(true));
     assert_eq!(tx.by_moment().upsert(ByMoment { note: Some("b"), ..ByMoment::default() }), Ok(false));
     assert_eq!(tx.by_moment().get(NOW_US).unwrap().note(), Some("b"));
+
     tx.of_tiny().insert(OfTiny { k: 1, ..OfTiny::default() }).unwrap();
     tx.of_tiny().insert(OfTiny { k: 1, at: 5, n: None }).unwrap();
     assert_eq!(tx.of_tiny().history(1).map(|row| row.at()).collect::<Vec<_>>(), [NOW_US, 5]);
+
     tx.events().append(Events::default()).unwrap();
     tx.numbers().append(Numbers::default()).unwrap();
     tx.numbers().append(Numbers { made: None, ..Numbers::default() }).unwrap();
+
     let made = tx.0.stream_read(Numbers::ID, 0, 9).map(|(_, _, row)| every::NumbersRef::from(row).made());
     assert_eq!(made.collect::<Vec<_>>(), [Some(NOW_US), None]);
     assert_eq!(tx.read().days().get("", 0, |day| day.total()), Some(Decimal::ZERO));
@@ -149,12 +152,14 @@ fn keys_of_every_type() {
     let mut tx = transaction();
     let row = Keyed { price: Decimal::ONE, note: "n", data: &[1], made: 3, ..Keyed::default() };
     tx.keyed().insert(row).unwrap();
+
     let key = (0, 0, 0, 0, 0.0, Decimal::ONE);
     let other = Some(Decimal::new(5, 1));
     let changed =
         tx.keyed().update(key.0, key.1, key.2, key.3, key.4, key.5, "n", &[1], 3, |row| row.set_other(other));
     assert_eq!(changed, Ok(true));
     assert_eq!(tx.keyed().scan().map(|row| row.other()).collect::<Vec<_>>(), [other]);
+
     tx.in_no_order().insert(InNoOrder { k: &[1], price: Decimal::ONE }).unwrap();
     tx.texts().insert(Texts::default()).unwrap();
     assert_eq!((tx.in_no_order().count(), tx.texts().count()), (1, 1));

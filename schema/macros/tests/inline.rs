@@ -62,11 +62,13 @@ fn every_type() {
     let mut tx = transaction();
     let row = Every { r#type: "key", self_: &[1], made: 5, big: Some(-1), ..Default::default() };
     tx.every().insert(row).unwrap();
+
     let price = Decimal(2_500_000_000_000);
     let read = tx.every().get("key", price, &[1]).unwrap();
     assert_eq!((read.tiny(), read.small(), read.number(), read.big()), (Some(1), None, None, Some(-1)));
     assert_eq!((read.rate(), read.price(), read.r#type()), (Some(0.5), price, "key"));
     assert_eq!((read.self_(), read.data(), read.made()), (&[1][..], Some(&[0x0A, 0xFF][..]), 5));
+
     tx.every().update("key", price, &[1], |row| row.set_data(None)).unwrap();
     let read = tx.every().get("key", price, &[1]).unwrap();
     assert_eq!((read.data(), read.made()), (None, 5));
@@ -79,9 +81,11 @@ fn history_table_with_string_key() {
     for at in [3, 1, 2] {
         tx.notes().insert(Notes { owner: "ann", at, note: Some("n") }).unwrap();
     }
+
     tx.notes().insert(Notes { owner: "an", at: 9, note: None }).unwrap();
     let times: Vec<i64> = tx.notes().history("ann").map(|note| note.at()).collect();
     assert_eq!(times, [3, 2, 1]);
+
     let long = "x".repeat(1_000);
     tx.notes().insert(Notes { owner: "ann", at: 4, note: Some(&long) }).unwrap();
     assert_eq!(tx.notes().history("ann").next().unwrap().note(), Some(long.as_str()));
@@ -156,6 +160,7 @@ fn booleans_and_uuids() {
     let id = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
     tx.flags().insert(mine::Flags { id, ..Default::default() }).unwrap();
     assert_eq!(tx.flags().get(id, true).unwrap().seen(), None);
+
     tx.flags().update(id, true, |row| row.set_seen(Some(false))).unwrap();
     let row = tx.flags().get(id, true).unwrap();
     assert_eq!((row.lit(), row.seen()), (true, Some(false)));

@@ -49,6 +49,7 @@ fn tap(tx: &mut Transaction, card_id: i32, station_id: i16, at_us: i64) -> Resul
     let (Some(station), Some(card)) = (tables.stations().get(station_id), tables.cards().get(card_id)) else {
         return Ok(None);
     };
+
     let taps =
         tables.card_events().history(card_id).take_while(|tap| tap.date_time() > at_us - 1_000).count();
     let fare = i32::from(station.fare());
@@ -65,8 +66,10 @@ fn tap(tx: &mut Transaction, card_id: i32, station_id: i16, at_us: i64) -> Resul
         })?;
         return Ok(None);
     }
+
     let balance = card.balance() - fare;
     assert!(tx.cards().update(card_id, |card| card.set_balance(balance))?);
+
     tx.card_events().insert(CardEvents {
         card_id,
         date_time: at_us,
@@ -76,6 +79,7 @@ fn tap(tx: &mut Transaction, card_id: i32, station_id: i16, at_us: i64) -> Resul
         accept: 1,
         ride: 0,
     })?;
+
     Ok(Some(balance))
 }
 
@@ -113,6 +117,7 @@ fn string_update_preserves_other_columns() {
     let card =
         Cards { card_id: 1, name: Some("Ann"), phone: Some("617"), email: Some("a@b"), ..Default::default() };
     assert_eq!(tx.cards().upsert(card), Ok(true));
+
     let phone = "555".to_owned();
     tx.cards()
         .update(1, |card| {
@@ -122,6 +127,7 @@ fn string_update_preserves_other_columns() {
             card.set_balance(card.balance() + 5);
         })
         .unwrap();
+
     let card = tx.cards().get(1).unwrap();
     assert_eq!((card.name(), card.phone(), card.email()), (None, Some("555"), Some("a@b")));
     assert_eq!((card.expires(), card.balance()), (Some(9), 5));
@@ -139,19 +145,24 @@ fn rejected_writes_change_nothing() {
     let cards = tx.tables[usize::from(Cards::ID)];
     let long = Cards { card_id: 1, phone: Some("12345678901"), ..Default::default() };
     assert_eq!(tx.cards().insert(long), Err(WriteError::TooLong { table: cards, column: 6 }));
+
     let null = Cards { card_id: 1, balance: i32::MIN, ..Default::default() };
     assert_eq!(tx.cards().insert(null), Err(WriteError::NotNull { table: cards, column: 3 }));
     assert_eq!(tx.cards().count(), 0);
+
     tx.cards().insert(Cards { card_id: 1, ..Default::default() }).unwrap();
     let error = tx.cards().update(1, |card| card.set_balance(i32::MIN)).unwrap_err();
     assert_eq!(error.message(tx.store.catalog()), "CARDS.BALANCE must not be NULL");
+
     let error = tx.cards().update(1, |card| card.set_phone(Some("12345678901"))).unwrap_err();
     assert_eq!(
         error.message(tx.store.catalog()),
         "value is too long for column CARDS.PHONE of type VARCHAR(10)"
     );
+
     let card = tx.cards().get(1).unwrap();
     assert_eq!((card.balance(), card.phone()), (0, None));
+
     let again = tx.cards().insert(Cards { card_id: 1, ..Default::default() });
     assert!(matches!(again, Err(WriteError::Duplicate { .. })), "{again:?}");
 }
@@ -163,6 +174,7 @@ fn composite_primary_key() {
     tx.train_events().insert(event).unwrap();
     assert!(tx.train_events().get(2, 5, 100).is_none(), "the key's order is station, train, time");
     assert_eq!(tx.train_events().get(5, 2, 100).unwrap().activity_type(), 1);
+
     tx.train_events().update(5, 2, 100, |event| event.set_activity_type(0)).unwrap();
     let all: Vec<String> = tx.read().train_events().scan().map(|event| format!("{event:?}")).collect();
     assert_eq!(all, ["TrainEventsRef { train_id: 2, station_id: 5, activity_type: 0, time: 100 }"]);

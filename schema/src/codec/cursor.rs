@@ -121,6 +121,7 @@ impl<'a> Cursor<'a> {
         if length == -1 {
             return Ok(None);
         }
+
         let count = usize::try_from(length).map_err(|_| CodecError::Length { field, length })?;
         self.take(count, field).map(Some)
     }

@@ -34,11 +34,13 @@ pub fn split(received: &[u8]) -> Result<Frame<'_>, FrameError> {
     let Some((length, rest)) = received.split_first_chunk::<LENGTH_BYTES>() else {
         return Ok(Frame::Partial { missing: LENGTH_BYTES - received.len() });
     };
+
     let length = i32::from_be_bytes(*length);
     let wanted = match usize::try_from(length) {
         Ok(wanted @ 1..=FRAME_BYTES_MAX) => wanted,
         _ => return Err(FrameError { length }),
     };
+
     Ok(match rest.split_at_checked(wanted) {
         Some((body, rest)) => Frame::Whole { body, rest },
         None => Frame::Partial { missing: wanted - rest.len() },
@@ -77,6 +79,7 @@ mod tests {
             bytes.extend_from_slice(body);
             end(&mut bytes, start);
         }
+
         let Ok(Frame::Whole { body, rest }) = split(&bytes) else { panic!("no first frame") };
         assert_eq!(body, b"a");
         assert_eq!(split(rest), Ok(Frame::Whole { body: b"bcd", rest: b"" }));

@@ -64,6 +64,7 @@ impl<'a> ParamReader<'a> {
         if self.position == self.count {
             return Ok(None);
         }
+
         match self.read() {
             Ok(param) => {
                 self.position += 1;
@@ -86,6 +87,7 @@ impl<'a> ParamReader<'a> {
         if self.position == self.count {
             return None;
         }
+
         let (code, rest) = self.cursor.rest().split_first()?;
         let (number, rest) = match *code as i8 {
             code::INTEGER => {
@@ -112,6 +114,7 @@ impl<'a> ParamReader<'a> {
         if number == NULL_BIGINT {
             return None;
         }
+
         self.advance_to(Cursor::new(rest));
         Some(number)
     }
@@ -214,11 +217,13 @@ impl<'a> ArrayReader<'a> {
         if element == code::NULL {
             return Err(CodecError::UnknownType { field: "element type", code: element });
         }
+
         let count = match element {
             code::TINYINT => cursor.count32("array length")?,
             _ => cursor.count16("array length")?,
         };
         let start = *cursor;
+
         if element == code::TINYINT {
             cursor.take(count, "array element")?;
         } else {
@@ -226,6 +231,7 @@ impl<'a> ArrayReader<'a> {
                 value::read(element, cursor, "array element")?;
             }
         }
+
         let count = u32::try_from(count).expect("the count is a non-negative int32");
         Ok(ArrayReader { element, count, cursor: start })
     }
@@ -366,6 +372,7 @@ impl<'a> ParamWriter<'a> {
         for v in values.iter() {
             self.out.extend_from_slice(&v.to_be_bytes());
         }
+
         self
     }
 
@@ -380,6 +387,7 @@ impl<'a> ParamWriter<'a> {
         for v in values.iter() {
             value::put_str(self.out, *v);
         }
+
         self
     }
 
@@ -439,6 +447,7 @@ mod tests {
         else {
             panic!("{params:?}")
         };
+
         assert_eq!(ints.collect::<Vec<_>>(), [RawParam::Integer(1), RawParam::Integer(2)]);
         assert_eq!(bytes, RawParam::Varbinary(&[1]));
         assert_eq!(texts.collect::<Vec<_>>(), [RawParam::Varchar("a"), RawParam::Null]);
@@ -458,6 +467,7 @@ mod tests {
             );
             reader.next_param().unwrap();
         }
+
         assert!(reader.next_param().is_err());
     }
 
@@ -475,6 +485,7 @@ mod tests {
         let params = read_all(&bytes).unwrap();
         let RawParam::Array(array) = params[1] else { panic!("{params:?}") };
         assert!(array.is_empty());
+
         let bytes = hex("0002 9d 06 05 00000001");
         assert!(matches!(read_all(&bytes), Err(ParamError::Parameter { position: 0, .. })));
     }
@@ -516,18 +527,22 @@ mod tests {
             Value::Varbinary(vec![0, 255]),
             Value::Timestamp(1),
         ];
+
         let mut out = vec![0xaa];
         let mut writer = ParamWriter::new(&mut out);
         for value in &values {
             writer.put_value(value);
         }
+
         writer.put_i64_array(&[1, i64::MIN]).put_str_array(&[None, Some("x")]);
         writer.finish();
         let params = read_all(&out[1..]).unwrap();
         assert_eq!(params.len(), values.len() + 2);
+
         for (param, value) in params.iter().zip(&values) {
             assert_eq!(param.to_value().as_ref(), Some(value));
         }
+
         let RawParam::Array(array) = params[values.len()] else { panic!("{params:?}") };
         assert_eq!(array.collect::<Vec<_>>(), [RawParam::BigInt(1), RawParam::Null]);
     }
@@ -550,6 +565,7 @@ mod tests {
                     _ => writer.put_timestamp(number),
                 };
             }
+
             writer.finish();
             bytes.truncate(rng.random_range(2..=bytes.len()));
             let mut reader = ParamReader::new(&bytes).unwrap();
@@ -559,6 +575,7 @@ mod tests {
                 let next = reader.next_param();
                 let expected = next.as_ref().ok().and_then(|p| p.as_ref()).and_then(RawParam::as_integer);
                 assert_eq!(taken, expected);
+
                 if taken.is_some() {
                     assert_eq!((fast.cursor, fast.position), (reader.cursor, reader.position));
                 }
@@ -576,12 +593,14 @@ mod tests {
             hex("0006 9d050002 00000001 00000002  19 00000001 01  9d090002 00000001 61 ffffffff  01 \
              15 0000001d 00000009 80 0001 06 00000001 78 00000001 00000008 0000000000000005  05 80000000");
         let mut failures = 0;
+
         for _ in 0..20_000 {
             let mut bytes = sample.clone();
             for _ in 0..rng.random_range(1..4) {
                 let at = rng.random_range(0..bytes.len());
                 bytes[at] = rng.random();
             }
+
             bytes.truncate(rng.random_range(0..=bytes.len()));
             match read_all(&bytes) {
                 Ok(params) => params.into_iter().for_each(|p| {
@@ -595,6 +614,7 @@ mod tests {
                 }
             }
         }
+
         assert!(failures > 10_000, "most mutations break the set");
     }
 }

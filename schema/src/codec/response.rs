@@ -103,9 +103,11 @@ impl<'a> Response<'a> {
         if length > FRAME_BYTES_MAX - TEXT_SLACK_BYTES {
             return Response::failure(self.handle, Status::OperationalFailure, TOO_LONG).write(out);
         }
+
         let start = frame::begin(out);
         out.push(0);
         out.extend_from_slice(&self.handle.to_be_bytes());
+
         // The Node.js client misreads the flags if only the application text is present, so add an empty
         // status text in that case.
         let status_text = self.status_text.or(self.app_status_text.map(|_| ""));
@@ -115,10 +117,12 @@ impl<'a> Response<'a> {
         if let Some(text) = status_text {
             value::put_bytes(out, text.as_bytes());
         }
+
         out.push(self.app_status as u8);
         if let Some(text) = self.app_status_text {
             value::put_bytes(out, text.as_bytes());
         }
+
         out.extend_from_slice(&self.round_trip_ms.to_be_bytes());
         out.extend_from_slice(&self.tables.count.to_be_bytes());
         out.extend_from_slice(self.tables.bytes);
@@ -132,11 +136,13 @@ impl<'a> Response<'a> {
             0 => {}
             version => return Err(CodecError::Version { field: "response", version }.into()),
         }
+
         let handle = cursor.i64("handle")?;
         let fields = cursor.u8("present fields")?;
         if fields & (present::EXCEPTION | present::HASHES) != 0 {
             return Err(CodecError::Version { field: "present fields", version: fields }.into());
         }
+
         let code = cursor.i8("status")?;
         let status = Status::from_code(code).ok_or(ResponseError::Status(code))?;
         let text = |present: u8, cursor: &mut Cursor<'a>, field| {
@@ -148,10 +154,12 @@ impl<'a> Response<'a> {
         let round_trip_ms = cursor.i32("round trip")?;
         let count = cursor.count16("number of tables")? as u16;
         let bytes = cursor.rest();
+
         for _ in 0..count {
             let length = cursor.count32("table length")?;
             cursor.take(length, "table")?;
         }
+
         cursor.finish("response")?;
         let tables = Tables { count, bytes };
         Ok(Response { handle, status, status_text, app_status, app_status_text, round_trip_ms, tables })
@@ -197,6 +205,7 @@ pub fn end_success(out: &mut Vec<u8>, start: usize, handle: i64, tables: u16) {
         out.shrink_to_fit();
         return write_failure(out, handle, Status::OperationalFailure, TOO_LONG);
     }
+
     let head = &mut out[start..][..SUCCESS_HEAD.len()];
     head[..4].copy_from_slice(&(length as i32).to_be_bytes());
     head[5..13].copy_from_slice(&handle.to_be_bytes());
@@ -298,8 +307,10 @@ mod tests {
             app_status_text: Some("late"),
             ..Response::success(1, Tables::default())
         };
+
         let body = encode_body(&response);
         assert_eq!(body[9], 0xa0);
+
         let read = Response::read(&body).unwrap();
         assert_eq!((read.status_text, read.app_status, read.app_status_text), (Some(""), 5, Some("late")));
     }
@@ -309,6 +320,7 @@ mod tests {
         let bytes = vec![0; FRAME_BYTES_MAX];
         let mut out = b"earlier".to_vec();
         write_success(&mut out, 3, Tables { count: 1, bytes: &bytes });
+
         let read = Response::read(&out.strip_prefix(b"earlier").unwrap()[4..]).unwrap();
         assert_eq!(
             (read.handle, read.status, read.status_text),
@@ -329,6 +341,7 @@ mod tests {
             "00 0000000000000007 00 01 80 00000000 0001 0000003e",
             "malformed response: table: expected 62 bytes, found 0",
         );
+
         check(
             "00 0000000000000007 00 01 80 00000000 0000 00",
             "malformed response: response: 1 trailing bytes",

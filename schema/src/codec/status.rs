@@ -92,6 +92,7 @@ mod tests {
             let known = Status::from_code(code);
             assert!(known.is_none_or(|s| s.code() == code && !s.name().is_empty()));
         }
+
         assert_eq!(Status::from_code(1), Some(Status::Success));
         assert_eq!(Status::from_code(-7), Some(Status::ResponseUnknown));
         assert_eq!(Status::from_code(-8), None, "TXN_RESTART is never sent to clients");

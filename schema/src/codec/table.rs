@@ -44,9 +44,11 @@ impl TableHeader {
         bytes.push(STATUS_NOT_SET as u8);
         bytes.extend_from_slice(&count.to_be_bytes());
         bytes.extend(columns.iter().map(|(_, t)| code::of(*t) as u8));
+
         for (name, _) in columns.iter() {
             value::put_bytes(&mut bytes, name.as_bytes());
         }
+
         let length = i32::try_from(bytes.len() - 4).expect("header length fits in an int32");
         bytes[..4].copy_from_slice(&length.to_be_bytes());
         TableHeader { bytes, columns: columns.len() }
@@ -100,8 +102,10 @@ impl<'a> TableWriter<'a> {
         self.out.extend_from_slice(&[0; 4]);
         let mut row = RowWriter { out: self.out, types: self.header.types(), cells: 0 };
         fill(&mut row);
+
         let cells = row.cells;
         assert_eq!(cells, self.header.columns, "a row must have one cell for each column");
+
         patch_length(self.out, start);
         self.rows += 1;
         self
@@ -154,6 +158,7 @@ impl RowWriter<'_> {
             "type of column {}",
             self.cells
         );
+
         self.cells += 1;
         self.out.extend_from_slice(&bytes);
         self
@@ -227,6 +232,7 @@ impl RowWriter<'_> {
                 bytes => self.out.extend_from_slice(bytes),
             }
         }
+
         patch_length(self.out, start);
         self
     }
@@ -278,6 +284,7 @@ impl RowWriter<'_> {
         let code = *self.types.get(self.cells).expect("no more cells than columns") as i8;
         let width = code::to_type(code).and_then(Type::fixed_width);
         assert_eq!(width, Some(little_endian.len()), "wrong width for column {}", self.cells);
+
         self.cells += 1;
         self.out.extend(little_endian.iter().rev());
         self
@@ -300,6 +307,7 @@ impl<'a> TableReader<'a> {
         let header_length = cursor.count32("table header length")?;
         let mut header = Cursor::new(cursor.take(header_length, "table header")?);
         header.i8("table status")?;
+
         let columns = header.count16("number of columns")?;
         let types = header.take(columns, "column types")?;
         if let Some(&code) = types.iter().find(|c| code::to_type(**c as i8).is_none()) {
@@ -308,10 +316,12 @@ impl<'a> TableReader<'a> {
                 name => CodecError::Unsupported { field: "column type", name },
             });
         }
+
         let names = header;
         for _ in 0..columns {
             header.str("column name")?;
         }
+
         header.finish("table header")?;
         let row_count = cursor.count32("number of rows")?;
         Ok(TableReader { types, names, row_count, rows: cursor })
@@ -340,10 +350,12 @@ impl<'a> TableReader<'a> {
         let mut cursor = self.rows;
         let mut left = self.row_count;
         let mut ended = false;
+
         std::iter::from_fn(move || {
             if ended {
                 return None;
             }
+
             let row = match left {
                 0 => {
                     ended = true;
@@ -351,6 +363,7 @@ impl<'a> TableReader<'a> {
                 }
                 _ => cursor.count32("row length").and_then(|length| cursor.take(length, "row")),
             };
+
             left -= 1;
             ended = row.is_err();
             Some(row.map(|bytes| RowReader { types, cursor: Cursor::new(bytes) }))
@@ -395,11 +408,13 @@ impl<'a> Iterator for RowReader<'a> {
             self.cursor = Cursor::new(&[]);
             return trailing.map(Err);
         };
+
         let cell = value::read(*code as i8, &mut self.cursor, "cell");
         self.types = if cell.is_ok() { types } else { &[] };
         if cell.is_err() {
             self.cursor = Cursor::new(&[]);
         }
+
         Some(cell)
     }
 }
@@ -457,6 +472,7 @@ pub(crate) mod tests {
             Type::Varbinary { max: 9 },
             Type::Timestamp,
         ];
+
         let header = TableHeader::new(columns.map(|t| ("C", t)));
         let values = vec![
             Value::TinyInt(1),
@@ -469,6 +485,7 @@ pub(crate) mod tests {
             Value::Varbinary(vec![0]),
             Value::Timestamp(-1),
         ];
+
         let nulls = vec![Value::Null; columns.len()];
         let mut out = Vec::new();
         let mut table = TableWriter::new(&mut out, &header);
@@ -479,6 +496,7 @@ pub(crate) mod tests {
                 }
             });
         }
+
         table.finish();
         assert_eq!(TableReader::new(&out[4..]).unwrap().to_values().unwrap(), [values, nulls]);
     }
@@ -509,6 +527,7 @@ pub(crate) mod tests {
             let error = TableReader::new(&bytes).and_then(|t| t.to_values()).unwrap_err();
             assert_eq!(error.to_string(), message);
         };
+
         check("00000009", "table header: expected 9 bytes, found 0");
         check("ffffffff", "table header length: invalid length -1");
         check("00000004 80 0001 0c 00000000", "column type: values of type DATE are not supported");
@@ -520,6 +539,7 @@ pub(crate) mod tests {
             "00000009 80 0001 06 00000001 78 00000001 00000009 000000000000000500",
             "row: 1 trailing bytes",
         );
+
         check(
             "00000009 80 0001 06 00000001 78 00000001 00000007 00000000000000",
             "cell: expected 8 bytes, found 7",
@@ -537,9 +557,11 @@ pub(crate) mod tests {
                 let at = rng.random_range(0..bytes.len());
                 bytes[at] = rng.random();
             }
+
             bytes.truncate(rng.random_range(0..=bytes.len()));
             failures += TableReader::new(&bytes).and_then(|t| t.to_values()).is_err() as u32;
         }
+
         assert!(failures > 10_000, "most mutations break the table");
     }
 }

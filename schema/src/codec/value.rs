@@ -180,6 +180,7 @@ pub fn put_null(out: &mut Vec<u8>, code: i8) -> bool {
         code::STRING | code::VARBINARY | code::TABLE => out.extend_from_slice(&(-1i32).to_be_bytes()),
         _ => return false,
     }
+
     true
 }
 
@@ -282,6 +283,7 @@ mod tests {
             cursor.nullable_bytes("value"),
             Err(CodecError::Truncated { field: "value", needed: 0x7fff_ffff, left: 1 })
         );
+
         let mut cursor = Cursor::new(&[0xff, 0xff, 0xff, 0xfe]);
         assert_eq!(cursor.nullable_bytes("value"), Err(CodecError::Length { field: "value", length: -2 }));
     }

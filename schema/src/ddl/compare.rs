@@ -19,6 +19,7 @@ use crate::catalog::{Catalog, TableDef, TableKind, TopicDef};
 /// Fails if the text is not valid DDL or refers to an unknown object.
 pub fn difference<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Result<Option<String>, DdlError> {
     use Statement::{CreateIndex, CreateQueryView, CreateTable, CreateView};
+
     let builder = Builder::new(catalog.clone());
     let text = text.into();
     for statement in &read::script(text, false)?.0 {
@@ -31,11 +32,13 @@ pub fn difference<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Result<O
         if let Some(remedy) = remedy.filter(|_| text.dialect == Dialect::PostgreSql) {
             return Ok(Some(remedy.to_owned()));
         }
+
         let difference = diff_statement(catalog, &builder, statement)?;
         if difference.is_some() {
             return Ok(difference);
         }
     }
+
     Ok(None)
 }
 
@@ -142,9 +145,11 @@ fn diff_table(
     let Some(existing) = catalog.find(&name.text).map(|id| catalog.table(id)) else {
         return Some(missing(declared.kind_word(), &declared.name));
     };
+
     if existing.kind_word() != declared.kind_word() {
         return Some(format!("{} is a {} in the schema", existing.name, existing.kind_word()));
     }
+
     let existing = normalize(existing);
     (existing != *declared).then(|| {
         let object = format!("{} {}", declared.kind_word(), declared.name);
@@ -161,6 +166,7 @@ fn diff_index(
         // An index on a virtual view is ignored, so it changes nothing.
         return Ok(None);
     }
+
     let table = catalog.table(builder.find(&create.table, "table or view")?);
     let (plain, expression_index) = builder.index(create, table)?;
     let existing = table.expression_indexes.iter().find(|existing| existing.name == create.name.text);
@@ -199,6 +205,7 @@ fn diff_stream(
         kind: kind(existing),
         ..existing.clone()
     });
+
     Ok(stream.or_else(|| topic.and_then(|topic| diff_topic(catalog, &topic))))
 }
 
@@ -276,8 +283,10 @@ fn parts(statement: &str) -> Vec<&str> {
             }
             _ => return false,
         }
+
         true
     });
+
     parts.map(|part| part.trim_matches([' ', ';', '\n'])).filter(|part| !part.is_empty()).collect()
 }
 

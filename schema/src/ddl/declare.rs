@@ -62,15 +62,18 @@ pub fn declare_except(
             .iter()
             .any(|table| matches!(table.kind, TableKind::Table(_)) && table_key(table) == key)
     };
+
     let is_new = |key: &str| {
         new.get(key).is_some_and(|text| known.get(key) != Some(text) && present.get(key) != Some(text))
             && (!superseded.contains(key) || is_table(key))
     };
     let mut slots: Vec<Vec<Statement>> = Vec::new();
+
     for table in &catalog.tables {
         let is_replaced = table.is_view() && is_new(&format!("view {}", table.name));
         slots.push(if is_replaced { Vec::new() } else { read::statements(&present[&table_key(table)])? });
     }
+
     for table in declared.tables.iter().filter(|table| is_new(&table_key(table))) {
         let mut statements = read::statements(&new[&table_key(table)])?;
         match catalog.find(&table.name).map(usize::from) {
@@ -106,6 +109,7 @@ pub fn declare_except(
             Some(index) => slots[index] = statements,
         }
     }
+
     let mut builder = Builder::new(Catalog::default());
     for statements in &slots {
         if statements.is_empty() {
@@ -113,6 +117,7 @@ pub fn declare_except(
         }
         statements.iter().try_for_each(|statement| builder.apply(statement))?;
     }
+
     // A view may have changed from virtual to materialized, or the reverse.
     let is_now_materialized =
         |key: &str| key.strip_prefix("view ").is_some_and(|name| is_new(&format!("table {name}")));
@@ -124,6 +129,7 @@ pub fn declare_except(
             read::statements(text)?.iter().try_for_each(|statement| builder.apply(statement))?;
         }
     }
+
     Ok(builder.finish())
 }
 
@@ -137,6 +143,7 @@ fn ineffective_tiering(catalog: &Catalog) -> impl Iterator<Item = String> {
     let is_history =
         |table: &TableDef| matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
     let declared = catalog.tables.iter().filter(|table| table.tiered && !table.is_internal());
+
     declared.filter(move |table| !is_history(table)).map(|table| {
         format!(
             "{} is declared TIERED but stays in memory: it must have no primary key, and an index that \
@@ -152,6 +159,7 @@ fn shorter_ttls(before: &Catalog, after: &Catalog) -> impl Iterator<Item = Strin
         let earlier = before.table(before.find(&table.name)?);
         let ttl = table.ttl.as_ref()?;
         let is_shorter = earlier.ttl.as_ref().is_none_or(|earlier| ttl.period_us < earlier.period_us);
+
         is_shorter.then(|| {
             format!(
                 "the TTL of {} was added or shortened: older rows will be permanently deleted",
@@ -171,6 +179,7 @@ fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = Stri
         let name = &table.name;
         let new = &new.name;
         let old = &old.name;
+
         // Renaming a column in a declaration does not move its values, and omitting a column does not delete
         // them. Users may expect otherwise, so explain what happened.
         let detail = match (earlier.column(new), table.column(old)) {
@@ -178,6 +187,7 @@ fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = Stri
             (Some(_), Some(index)) => format!("; {old} keeps its values and is now column {}", index + 1),
             (Some(_), None) => String::new(),
         };
+
         Some(format!(
             "column {number} of {name} changed from {old} to {new}: update clients that pass values by \
              position{detail}"
@@ -196,6 +206,7 @@ fn keep_alterations(
     present
         .checks
         .retain(|check| !earlier.checks.iter().any(|it| check.is_named(&it.name) && check.sql == it.sql));
+
     let ttl = |table: &TableDef| {
         table.ttl.clone().map(|ttl| (table.columns[ttl.column].name.clone(), Ttl { column: 0, ..ttl }))
     };
@@ -205,6 +216,7 @@ fn keep_alterations(
     if ttl(earlier) == ttl(now) {
         new.ttl.clone_from(&present.ttl);
     }
+
     for column in &mut new.columns {
         let name = &column.name.text;
         let [earlier, now] = [earlier, now].map(|table| table.column(name).map(|at| &table.columns[at]));
@@ -224,6 +236,7 @@ fn merge(present: &mut Vec<Statement>, declared: Vec<Statement>) {
     };
     let names: Vec<String> = declared.iter().filter_map(index_name).collect();
     let before = std::mem::replace(present, declared);
+
     for statement in before {
         match (statement, present.first_mut()) {
             (Statement::CreateTable(old), Some(Statement::CreateTable(new))) => merge_table(old, new),
@@ -242,17 +255,20 @@ fn merge_table(old: CreateTable, new: &mut CreateTable) {
     let has = |columns: &[Column], name: &Name| columns.iter().any(|column| column.name.text == name.text);
     let mut others: Vec<Column> =
         old.columns.into_iter().filter(|column| !has(&new.columns, &column.name)).collect();
+
     // Preserve the storage order of the existing columns that the declaration omits.
     others.sort_by_key(|column| column.added);
     for mut column in others {
         last = last.saturating_add(1);
         column.added = last;
+
         // Clients that follow the declaration do not supply a value for this column.
         column.nullable |= column.default.is_none();
         let is_hidden = |known: &Column| known.hidden;
         let index = if column.hidden { None } else { new.columns.iter().position(is_hidden) };
         new.columns.insert(index.unwrap_or(new.columns.len()), column);
     }
+
     for mut check in old.checks {
         if new.checks.iter().all(|known| known.sql != check.sql) {
             // The declaration may use the same name for another condition.
@@ -260,6 +276,7 @@ fn merge_table(old: CreateTable, new: &mut CreateTable) {
             new.checks.push(check);
         }
     }
+
     // Generate names last, so that they cannot collide with those that are kept.
     new.checks.sort_by_key(|check| check.name.is_none());
     let names = |key: &super::statement::Key| key.name.as_ref().map(|name| name.text.clone());
@@ -302,8 +319,10 @@ mod tests {
         let change = "ALTER TABLE t ADD COLUMN c BIGINT; CREATE INDEX i ON t (c); DROP VIEW v; CREATE TABLE u (a \
              FLOAT)";
         super::super::change(&mut data, change).expect("the change is valid");
+
         let known = declarations(&declared);
         assert_eq!(declare(&data, &declared, &known).expect("the merge is valid"), data);
+
         // Add a column to the declared table and change the declared view.
         let now = BEFORE.replace("b VARCHAR(9),", "b VARCHAR(9), d TINYINT DEFAULT 1 NOT NULL,");
         let now = catalog(&now.replace("COUNT(*)", "COUNT(*), MAX(a)"));
@@ -313,9 +332,11 @@ mod tests {
             table.columns.iter().map(|column| (column.name.as_str(), column.added)).collect();
         assert_eq!(columns, [("A", 0), ("B", 0), ("D", 0), ("C", 1)]);
         assert_eq!(table.indexes.len(), 1);
+
         let [moved] = &Vec::from_iter(moved_columns(&data, &after))[..] else { panic!("one table") };
         assert!(moved.starts_with("column 3 of T changed from C to D:"), "{moved}");
         assert!(moved.ends_with("D is a new column, and C keeps its values"), "{moved}");
+
         let back = moved_columns(&after, &catalog("CREATE TABLE t (a INT, b INT, c INT, d INT);")).next();
         assert!(back.is_some_and(|moved| moved.ends_with("D keeps its values and is now column 4")));
         assert_eq!(moved_columns(&declared, &data).count(), 0, "appending a column moves no others");

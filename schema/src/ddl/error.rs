@@ -41,6 +41,7 @@ impl DdlError {
             }
             _ => DdlErrorKind::InvalidText,
         };
+
         kind.at(position, error.to_string())
     }
 }

@@ -25,6 +25,7 @@ pub fn migration(present: &Catalog, wanted: &Catalog, may_drop: bool) -> Migrati
     let after = non_table_objects(wanted).concat();
     let is_same_ddl = |left: &str, right: &str| left.split_whitespace().eq(right.split_whitespace());
     let mut to_create = Vec::new();
+
     for (key, text) in before.iter().rev().filter(|(key, _)| !key.starts_with("pack ")) {
         match after.iter().find(|(existing, _)| existing.eq_ignore_ascii_case(key)) {
             Some((_, new)) if is_same_ddl(text, new) => {}
@@ -37,8 +38,10 @@ pub fn migration(present: &Catalog, wanted: &Catalog, may_drop: bool) -> Migrati
             None => plan.drop(key.clone(), format!("DROP {} IF EXISTS CASCADE", uppercase_kind(key))),
         }
     }
+
     plan.drop_tables();
     plan.change_tables();
+
     // CASCADE may drop objects that should remain. Simulate the plan to find and recreate them.
     let mut migrated = present.clone();
     let left = match super::change(&mut migrated, &plan.migration.statements.join("\n")) {
@@ -48,12 +51,14 @@ pub fn migration(present: &Catalog, wanted: &Catalog, may_drop: bool) -> Migrati
     let has = |all: &[(String, String)], key: &str| {
         all.iter().any(|(existing, _)| existing.eq_ignore_ascii_case(key))
     };
+
     to_create.extend(after.iter().filter(|(key, _)| !has(&left, key)));
     to_create
         .extend(before.iter().filter(|(key, _)| plan.migration.retained.contains(key) && !has(&left, key)));
     for (_, text) in to_create.into_iter().filter(|(_, text)| !text.is_empty()) {
         plan.push(text.clone());
     }
+
     plan.migration
 }
 
@@ -136,6 +141,7 @@ impl Plan<'_> {
                 } else {
                     format!("{alter} DROP CONSTRAINT {name}")
                 };
+
                 if after.iter().any(|(existing, _)| existing == name) {
                     self.push(statement)
                 } else {
@@ -143,11 +149,13 @@ impl Plan<'_> {
                 }
             }
         }
+
         if matches!(new.kind, TableKind::Table(_)) {
             self.alter_columns(&alter, old, new);
             for (_, key) in keys[1].iter().filter(|key| !keys[0].contains(key)) {
                 self.push(format!("{alter} ADD {key}"));
             }
+
             let partitioning =
                 |table: &TableDef| table.partition_column.map(|column| table.columns[column].name.clone());
             match (partitioning(old), partitioning(new)) {
@@ -158,6 +166,7 @@ impl Plan<'_> {
                 _ => {}
             }
         }
+
         for (_, index) in indexes[1].iter().filter(|index| !indexes[0].contains(index)) {
             self.push(index.clone());
         }
@@ -172,24 +181,29 @@ impl Plan<'_> {
                 self.push(format!("{alter} ADD COLUMN {}{before_clause}", text(column)));
                 continue;
             };
+
             if text(&ColumnDef { personal: existing.personal && column.personal, ..existing.clone() })
                 != text(column)
             {
                 self.push(format!("{alter} ALTER COLUMN {}", text(column)));
             }
+
             if existing.personal && !column.personal {
                 let object = format!("the PERSONAL attribute of {}.{}", new.name, column.name);
                 self.drop(object, format!("{alter} ALTER COLUMN {} SET NOT PERSONAL", column.name));
             }
         }
+
         if old.tiered != new.tiered {
             self.push(format!("{alter} SET {}TIERED", if new.tiered { "" } else { "NOT " }));
         }
+
         match (ttl_text(old), ttl_text(new)) {
             (before, Some(ttl)) if before.as_ref() != Some(&ttl) => self.push(format!("{alter} ALTER {ttl}")),
             (Some(_), None) => self.push(format!("{alter} DROP TTL")),
             _ => {}
         }
+
         for column in old.columns.iter().filter(|column| new.column(&column.name).is_none()) {
             self.drop(
                 format!("column {}.{}", new.name, column.name),

@@ -78,6 +78,7 @@ fn check_alter_count<'a>(
     if count == 0 {
         return Ok(());
     }
+
     let limit = ALTERED_BYTES_MAX / (render(catalog).len() + text.len()).min(DDL_BYTES_MAX);
     if count > limit {
         let message = format!(
@@ -86,6 +87,7 @@ fn check_alter_count<'a>(
         );
         return Err(DdlError::at(Position { line: 1, column: 1 }, message));
     }
+
     Ok(())
 }
 
@@ -102,6 +104,7 @@ pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlE
     for statement in &statements {
         builder.apply(statement)?;
     }
+
     warnings.append(&mut builder.warnings);
     warnings.sort_by_key(|warning| warning.at);
     *catalog = builder.finish();
@@ -112,6 +115,7 @@ pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlE
 /// an invalid table, stream or view is checked only for syntax.
 pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
     const ERRORS_MAX: usize = 50;
+
     let attempts = read::recovery::attempts(text, ERRORS_MAX).and_then(|attempts| {
         check_alter_count(catalog, text, attempts.iter().flat_map(|attempt| &attempt.result))?;
         Ok(attempts)
@@ -123,6 +127,7 @@ pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
     let mut builder = check::Builder::new(catalog.clone());
     let mut errors = Vec::new();
     let mut invalid = std::collections::BTreeSet::new();
+
     for read::recovery::Attempt { words, result } in attempts {
         match result {
             Err(syntax_errors) => errors.extend(syntax_errors),
@@ -140,6 +145,7 @@ pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
                 errors.extend(columns.iter().filter_map(|column| check::checked_column(column).err()));
             }
         }
+
         if let [verb, kind, rest @ ..] = &words[..]
             && verb != "PARTITION"
             && ["TABLE", "STREAM", "VIEW"].contains(&kind.as_str())
@@ -148,6 +154,7 @@ pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
                 .extend(rest.iter().find(|word| !["IF", "NOT", "EXISTS"].contains(&word.as_str())).cloned());
         }
     }
+
     errors.sort_by_key(|error| (error.line, error.column));
     errors.dedup();
     errors.truncate(ERRORS_MAX);
@@ -164,6 +171,7 @@ pub fn change<'a>(catalog: &mut Catalog, input: impl Into<Input<'a>>) -> Result<
     let input = input.into();
     let (statements, mut warnings) = read::script(input, false)?;
     check_alter_count(catalog, input.text, &statements)?;
+
     let mut builder = check::Builder::for_schema_change(catalog.clone(), input.dialect);
     for statement in &statements {
         if let Some(name) = target_name(statement).filter(|name| name.text.starts_with(INTERNAL_PREFIX)) {
@@ -173,8 +181,10 @@ pub fn change<'a>(catalog: &mut Catalog, input: impl Into<Input<'a>>) -> Result<
         }
         builder.apply(statement)?;
     }
+
     warnings.append(&mut builder.warnings);
     let changed = builder.finish();
+
     // The rendered catalog must fit within the parser's limit, because it is parsed again at startup.
     if render(&changed).len() > DDL_BYTES_MAX {
         let at = Position { line: 1, column: 1 };
@@ -183,6 +193,7 @@ pub fn change<'a>(catalog: &mut Catalog, input: impl Into<Input<'a>>) -> Result<
             format!("this change would make the schema larger than the limit of {DDL_BYTES_MAX} bytes"),
         ));
     }
+
     *catalog = changed;
     Ok(warnings)
 }
@@ -207,6 +218,7 @@ pub fn dropped_topics<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Vec<
             _ => None,
         })
     });
+
     let dropped = catalog.topics.iter().filter_map(|topic| {
         let name = topic.name.to_ascii_uppercase();
         let loses_stream = matches!(&topic.source, TopicSource::Stream(stream) if streams.contains(stream));

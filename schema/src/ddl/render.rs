@@ -62,6 +62,7 @@ fn write_catalog(out: &mut String, catalog: &Catalog) -> fmt::Result {
         write_any_table(out, catalog, table)?;
         write_indexes(out, table)?;
     }
+
     catalog.query_views.iter().try_for_each(|view| out.write_str(&query_view_text(view)))?;
     catalog.topics.iter().try_for_each(|topic| write_topic(out, topic, catalog))?;
     catalog.procedures.iter().try_for_each(|procedure| write_procedure(out, catalog, procedure))?;
@@ -91,6 +92,7 @@ pub(super) fn task_text(task: &TaskDef) -> String {
             out.write_str(if position == 0 { " WITH (" } else { ", " })?;
             write_literal(out, value)?;
         }
+
         out.write_str(if task.parameters.is_empty() { "" } else { ")" })?;
         write!(out, " ON ERROR {} RUN ON {}", task.on_error.word(), task.scope.word())?;
         write_optional(out, " AS USER ", task.user.as_deref())?;
@@ -115,11 +117,13 @@ fn write_procedure(out: &mut String, catalog: &Catalog, procedure: &ProcedureDec
     if let Some(plpgsql) = &procedure.plpgsql {
         write!(out, "{} LANGUAGE plpgsql", plpgsql.parameter_list)?;
     }
+
     if let Some(clause) = &procedure.partition {
         let table = catalog.table(clause.table);
         let column = &table.columns[clause.column].name;
         write!(out, " PARTITION ON TABLE {} COLUMN {column} PARAMETER {}", table.name, clause.parameter)?;
     }
+
     write_roles(out, &procedure.allow)?;
     write_optional(out, " FROM CLASS ", procedure.class.as_deref())?;
     write_optional(out, " AS ", procedure.sql.as_deref())?;
@@ -185,6 +189,7 @@ pub(super) fn constraint_texts(table: &TableDef) -> Vec<(String, String)> {
             names(table, &key.columns)
         )
     };
+
     let checks = table.checks.iter();
     let checks = checks.map(|it| (it.name.clone(), format!("CONSTRAINT {} CHECK ({})", it.name, it.sql)));
     keys.chain(uniques).map(|(kind, key)| (key.name.clone(), text(kind, key))).chain(checks).collect()
@@ -200,12 +205,14 @@ fn spelled(name: &str, spelling: Option<&str>) -> String {
 
 pub(super) fn ttl_text(table: &TableDef) -> Option<String> {
     const UNITS: [(i64, &str); 4] = [(1, "SECONDS"), (60, "MINUTES"), (3600, "HOURS"), (86_400, "DAYS")];
+
     let Ttl { period_us, column, unit_us, batch_size, max_frequency } = table.ttl.clone()?;
     // The unit matters only for integer columns. For a TIMESTAMP column, use seconds.
     let (seconds, unit) =
         UNITS.into_iter().find(|(seconds, _)| seconds * 1_000_000 == unit_us).unwrap_or(UNITS[0]);
     let period = period_us / 1_000_000 / seconds;
     let column = &table.columns[column].name;
+
     Some(format!(
         "USING TTL {period} {unit} ON COLUMN {column} BATCH_SIZE {batch_size} MAX_FREQUENCY {max_frequency}"
     ))
@@ -226,6 +233,7 @@ fn write_table(out: &mut String, table: &TableDef) -> fmt::Result {
     if let Some(column) = table.partition_column {
         writeln!(out, "PARTITION TABLE {} ON COLUMN {};", table.name, table.columns[column].name)?;
     }
+
     Ok(())
 }
 
@@ -239,6 +247,7 @@ fn write_columns(out: &mut String, columns: &[ColumnDef]) -> fmt::Result {
             out.write_str(" DEFAULT ")?;
             write_typed_literal(out, &column.default, column.column_type)?;
         }
+
         if !column.nullable {
             out.write_str(" NOT NULL")?;
         }
@@ -252,6 +261,7 @@ fn write_columns(out: &mut String, columns: &[ColumnDef]) -> fmt::Result {
             write!(out, " ADDED {}", column.added)?;
         }
     }
+
     Ok(())
 }
 
@@ -277,6 +287,7 @@ fn write_stream(out: &mut String, stream: &TableDef, key: &[usize], topic: Optio
     if let Some(column) = stream.partition_column {
         write!(out, " PARTITION ON COLUMN {}", stream.columns[column].name)?;
     }
+
     if let Some(topic) = topic.filter(|topic| is_exported(stream, topic)) {
         write!(out, " EXPORT TO TOPIC {}", topic.name)?;
         let value =
@@ -291,6 +302,7 @@ fn write_stream(out: &mut String, stream: &TableDef, key: &[usize], topic: Optio
             write!(out, " VALUE ({value})")?;
         }
     }
+
     out.write_str(" (")?;
     write_columns(out, &stream.columns)?;
     constraint_texts(stream).iter().try_for_each(|(_, check)| write!(out, ", {check}"))?;
@@ -308,10 +320,12 @@ fn write_view(out: &mut String, table: &TableDef, view: &ViewDef, source: &Table
     let column_names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
     write!(out, "CREATE VIEW {} ({}) AS SELECT ", table.name, column_names.join(", "))?;
     write_groups(out, &view.groups, column_sql)?;
+
     for (position, aggregate) in view.aggregates.iter().enumerate() {
         out.write_str(separator(view.groups.len() + position))?;
         write_aggregate(out, *aggregate, column_sql)?;
     }
+
     write!(out, " FROM {}", source.name)?;
     for (position, comparison) in view.filter.iter().enumerate() {
         let word = if position == 0 { "WHERE" } else { "AND" };
@@ -321,10 +335,12 @@ fn write_view(out: &mut String, table: &TableDef, view: &ViewDef, source: &Table
             write_literal(out, &comparison.value)?;
         }
     }
+
     if !view.groups.is_empty() {
         out.write_str(" GROUP BY ")?;
         write_groups(out, &view.groups, column_sql)?;
     }
+
     out.write_str(";\n")
 }
 
@@ -352,6 +368,7 @@ fn write_groups(out: &mut String, groups: &[GroupExpr], column_sql: &dyn Fn(usiz
             }
         }
     }
+
     Ok(())
 }
 
@@ -384,6 +401,7 @@ pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
         };
         (name.clone(), format!("CREATE {kind}INDEX {name} ON {} {text};\n", table.name))
     };
+
     let expression_index_text = |index: &ExpressionIndex| {
         statement(&index.name, index.unique.as_ref().map(|_| index.unique_columns()).as_deref(), &index.text)
     };
@@ -397,6 +415,7 @@ pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
             ),
         }
     });
+
     let lacks_plain_index =
         |index: &&ExpressionIndex| table.indexes.iter().all(|known| known.name != index.name);
     plain
@@ -411,9 +430,11 @@ fn write_topic(out: &mut String, topic: &TopicDef, catalog: &Catalog) -> fmt::Re
             let Some(stream) = catalog.find(stream).map(|id| catalog.table(id)) else {
                 return Ok(());
             };
+
             if is_exported(stream, topic) {
                 return Ok(());
             }
+
             write!(out, "CREATE TOPIC USING STREAM {}", topic.name)?;
             if let TableKind::Stream { key, .. } = &stream.kind
                 && !key.is_empty()
@@ -430,6 +451,7 @@ fn write_topic(out: &mut String, topic: &TopicDef, catalog: &Catalog) -> fmt::Re
             write!(out, "CREATE OPAQUE{partitioned} TOPIC {}", topic.name)?;
         }
     }
+
     write_roles(out, &topic.allow)?;
     write_optional(out, " PROFILE ", topic.profile.as_deref())?;
     out.write_str(&keys)?;
@@ -437,6 +459,7 @@ fn write_topic(out: &mut String, topic: &TopicDef, catalog: &Catalog) -> fmt::Re
         let opening = if position == 0 { " PROPERTIES (" } else { ", " };
         write!(out, "{opening}{name}='{}'", value.replace('\'', "''"))?;
     }
+
     out.write_str(if topic.properties.is_empty() { ";\n" } else { ");\n" })
 }
 

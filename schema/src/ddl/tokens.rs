@@ -72,6 +72,7 @@ impl<'a> Tokens<'a> {
             );
             return Err(DdlError::at(self.at(), message));
         }
+
         Ok(())
     }
 
@@ -132,6 +133,7 @@ impl<'a> Tokens<'a> {
             }
             before = *token;
         }
+
         text
     }
 
@@ -174,6 +176,7 @@ impl<'a> Tokens<'a> {
             let spelling = mixed_case(&self.all[self.mark() - 1]).filter(|_| self.is_postgresql());
             return Ok((name, spelling));
         }
+
         let spelling = self.name_as_written(description)?;
         if !spelling.text.eq_ignore_ascii_case(&name.text) {
             return Err(DdlError::at(
@@ -181,6 +184,7 @@ impl<'a> Tokens<'a> {
                 format!("SPELLED can change only the case of {}", name.text),
             ));
         }
+
         Ok((name, Some(spelling.text)))
     }
 
@@ -199,6 +203,7 @@ impl<'a> Tokens<'a> {
         let Some(text) = self.peek().name_as_written() else {
             return Err(self.expected(description));
         };
+
         check_name(&text).map_err(|rule| {
             DdlErrorKind::Syntax.at(at, format!("expected {description}, found {}; {rule}", self.found()))
         })?;
@@ -215,10 +220,12 @@ impl<'a> Tokens<'a> {
             if !self.peek().is_name() {
                 return Err(self.expected(description));
             }
+
             text.push_str(self.take().text);
             if !self.accept(".") {
                 return Ok(Name { text, at });
             }
+
             text.push('.');
         }
     }

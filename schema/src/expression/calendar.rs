@@ -35,6 +35,7 @@ impl DatePart {
         let date = date_of(time_us);
         let in_day = time_us.rem_euclid(MICROS_PER_DAY);
         let weekday = days_since(time_us, TimeUnit::Week);
+
         Value::Integer(match self {
             DatePart::Year => date.year,
             DatePart::Quarter => (date.month as i32 - 1) / 3 + 1,
@@ -75,12 +76,14 @@ mod tests {
             let parts = [Year, Quarter, Month, Day, DayOfWeek, DayOfYear, Week, Weekday, Hour, Minute];
             assert_eq!(parts.map(|part| part.extract(time_us)), expected.map(Value::Integer), "{text}");
         };
+
         check("2024-05-06 07:08:09", [2024, 2, 5, 6, 2, 127, 19, 0, 7, 8]);
         check("2023-01-01 23:59:59", [2023, 1, 1, 1, 1, 1, 52, 6, 23, 59]);
         check("2020-12-31 00:00:00", [2020, 4, 12, 31, 5, 366, 53, 3, 0, 0]);
         check("2019-12-30 00:00:00", [2019, 4, 12, 30, 2, 364, 1, 0, 0, 0]);
         check("1969-12-31 23:00:00", [1969, 4, 12, 31, 4, 365, 1, 2, 23, 0]);
         assert_eq!(DatePart::Second.extract(-1), Value::Decimal("59.999999".parse().expect("a number")));
+
         for time_us in [i64::MIN + 1, i64::MAX] {
             assert!(matches!(DatePart::Week.extract(time_us), Value::Integer(1..=53)));
         }

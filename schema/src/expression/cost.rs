@@ -43,6 +43,7 @@ pub fn check_row_cost(before: &Catalog, after: &Catalog) -> Result<(), RowCostEr
             }
         }
     }
+
     Ok(())
 }
 
@@ -54,6 +55,7 @@ fn row_costs(catalog: &Catalog, is_widest: bool) -> Vec<u64> {
                 costs[usize::from(view.source)].add(&computed.expression);
             }
         }
+
         for index in table.expression_indexes.iter().filter_map(|index| index.unique.as_ref()) {
             index.parts.iter().for_each(|part| _ = costs[id].add(part));
             for filter in index.filter.iter() {
@@ -61,6 +63,7 @@ fn row_costs(catalog: &Catalog, is_widest: bool) -> Vec<u64> {
             }
         }
     }
+
     costs.into_iter().map(|cost| cost.bytes).collect()
 }
 
@@ -97,6 +100,7 @@ impl Cost<'_> {
                 values.map(|value| self.add(value)).max().unwrap_or(0)
             }
         };
+
         self.bytes += VALUE_BYTES + length;
         length
     }

@@ -86,6 +86,7 @@ fn short_circuit(
             None => outcome = None,
         }
     }
+
     Ok(outcome)
 }
 
@@ -97,6 +98,7 @@ impl Function {
                 _ => Value::Null,
             })
         };
+
         match self {
             Function::Abs => Ok(scalar::abs(&arguments[0].value(row)?)?),
             Function::Coalesce => {
@@ -167,5 +169,6 @@ fn decode(arguments: &[Expression], row: &RowContext<'_>) -> Result<Value, Expre
             return choice[1].value(row);
         }
     }
+
     choices.remainder().first().map_or(Ok(Value::Null), |default| default.value(row))
 }

@@ -17,6 +17,7 @@ impl Expression {
             let types = operands.map(|it| it.portable_type(table).filter(|found| found.is_integer()));
             types.collect::<Option<Vec<Type>>>()?.into_iter().max_by_key(|found| found.fixed_width())
         };
+
         match self {
             Expression::Column(column) => {
                 let DeclaredType { storage, refinement } = table.columns[*column].declared_type();
@@ -76,11 +77,13 @@ impl ViewDef {
     /// Returns the source column or computed column that a column of the view groups by or aggregates.
     fn input(&self, position: usize) -> Option<(usize, Option<Aggregate>)> {
         use {Aggregate::*, GroupExpr::*};
+
         if let Some(Column(column) | Truncate { column, .. } | TimeWindow { column, .. }) =
             self.groups.get(position)
         {
             return Some((*column, None));
         }
+
         match self.aggregates[position - self.groups.len()] {
             CountAll => None,
             aggregate @ (Count(of) | CountDistinct(of) | Sum(of) | Min(of) | Max(of)) => {

@@ -59,6 +59,7 @@ pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
     if time_us == NULL_BIGINT {
         return NULL_BIGINT;
     }
+
     let count = i128::from(count.max(1));
     let time = i128::from(time_us);
     let window = match length(unit) {
@@ -72,6 +73,7 @@ pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
             days_before_month(window * width) * DAY_US
         }
     };
+
     // The first and last windows extend beyond the TIMESTAMP range, whose lowest value is reserved for NULL.
     window.clamp(i128::from(NULL_BIGINT) + 1, i128::from(i64::MAX)) as i64
 }
@@ -89,6 +91,7 @@ pub fn add_units(unit: TimeUnit, count: i64, time_us: i64) -> Option<i64> {
             day.min(days_before_month(to + 1) - 1) * DAY_US + time.rem_euclid(DAY_US)
         }
     };
+
     i64::try_from(later).ok().filter(|later| *later != NULL_BIGINT)
 }
 
@@ -114,14 +117,17 @@ mod tests {
         let mut year = 1600i64;
         let mut month = 1;
         let mut day = 1;
+
         // 1600-01-01 is 135140 days before the epoch.
         for n in -135_140..150_000i64 {
             let months = (year - 1970) * 12 + month - 1;
             for time in [n * DAY, n * DAY + DAY - 1] {
                 assert_eq!(month_of(time), i128::from(months), "{year}-{month}-{day}");
             }
+
             let first = (n - day + 1) * DAY;
             assert_eq!(truncate(TimeUnit::Month, n * DAY + 5), first);
+
             let leap = year % 4 == 0 && year % 100 != 0 || year % 400 == 0;
             let days = [31, 28 + i64::from(leap), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
             day += 1;

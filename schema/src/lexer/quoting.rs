@@ -30,6 +30,7 @@ fn unescape(mut rest: &str, escape: fn(&mut &str) -> Option<char>) -> Option<Str
             _ => character,
         });
     }
+
     Some(content)
 }
 

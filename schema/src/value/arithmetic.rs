@@ -44,6 +44,7 @@ pub fn arithmetic(op: ArithmeticOp, left: &Value, right: &Value) -> Result<Value
     if matches!(left, Value::Float(_)) || matches!(right, Value::Float(_)) {
         return floats(op, float(left), float(right));
     }
+
     decimals(op, unscaled(left), unscaled(right))
 }
 
@@ -63,6 +64,7 @@ pub fn integer_arithmetic(op: ArithmeticOp, left: i64, right: i64) -> Result<i64
         ArithmeticOp::Divide => left.checked_div(right),
         ArithmeticOp::Remainder => left.checked_rem(right),
     };
+
     // `i64::MIN` is reserved for NULL.
     result.filter(|result| *result != i64::MIN).ok_or(ArithmeticError::TooLarge(Type::BigInt))
 }
@@ -78,6 +80,7 @@ fn floats(op: ArithmeticOp, left: f64, right: f64) -> Result<Value, ArithmeticEr
         ArithmeticOp::Divide => left / right,
         ArithmeticOp::Remainder => left % right,
     };
+
     let is_value = result.is_finite() && result > NULL_FLOAT;
     if is_value { Ok(Value::Float(result)) } else { Err(ArithmeticError::TooLarge(Type::Float)) }
 }
@@ -94,6 +97,7 @@ fn decimals(op: ArithmeticOp, left: i128, right: i128) -> Result<Value, Arithmet
         ArithmeticOp::Divide => mul_div(left, DECIMAL_ONE, right),
         ArithmeticOp::Remainder => left.checked_rem(right),
     };
+
     let result = result.and_then(Decimal::from_unscaled).map(Value::Decimal);
     result.ok_or(ArithmeticError::TooLarge(Type::Decimal))
 }

@@ -39,6 +39,7 @@ pub fn convert(value: &Value, wanted: Type) -> Result<Value, ConvertError> {
     if *value == Value::Null {
         return Ok(Value::Null);
     }
+
     match wanted {
         Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt => integer(value, wanted),
         Type::Float => float(value),
@@ -57,6 +58,7 @@ fn boolean(value: &Value) -> Result<Value, ConvertError> {
     {
         return Ok(truth.into());
     }
+
     match float(value) {
         Ok(Value::Float(number @ (0.0 | 1.0))) => Ok((number == 1.0).into()),
         _ => Err(ConvertError::NotABoolean { value: abbreviate(value) }),
@@ -93,9 +95,11 @@ pub fn parse_uuid(text: &str) -> Option<String> {
         if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return None;
         }
+
         canonical.extend((2..6).contains(&group).then_some('-'));
         canonical.push_str(digits);
     }
+
     canonical.make_ascii_lowercase();
     rest.is_empty().then_some(canonical)
 }
@@ -112,6 +116,7 @@ fn integer(value: &Value, wanted: Type) -> Result<Value, ConvertError> {
             value.as_integer().map(i128::from).ok_or_else(|| unsupported(value, wanted))?
         }
     };
+
     // The minimum value of each integer type is reserved for NULL.
     let converted = match wanted {
         Type::TinyInt => i8::try_from(number).ok().filter(|n| *n != i8::MIN).map(Value::TinyInt),
@@ -132,6 +137,7 @@ fn float(value: &Value) -> Result<Value, ConvertError> {
         },
         other => other.as_integer().ok_or_else(|| unsupported(value, Type::Float))? as f64,
     };
+
     // Values at or below the sentinel would be read back as NULL.
     if number <= NULL_FLOAT { Err(out_of_range(value, Type::Float)) } else { Ok(Value::Float(number)) }
 }
@@ -150,7 +156,9 @@ fn decimal(value: &Value) -> Result<Value, ConvertError> {
             Ok(Decimal::from_integer(number))
         }
     };
+
     use super::decimal::DecimalError;
+
     parsed.map(Value::Decimal).map_err(|error| match error {
         DecimalError::Malformed => malformed(value, Type::Decimal),
         DecimalError::OutOfRange => out_of_range(value, Type::Decimal),
@@ -167,6 +175,7 @@ fn to_timestamp(value: &Value) -> Result<Value, ConvertError> {
     if micros == i64::MIN {
         return Err(out_of_range(value, Type::Timestamp));
     }
+
     Ok(Value::Timestamp(micros))
 }
 
@@ -177,6 +186,7 @@ fn varchar(value: &Value, max: u32, in_bytes: bool) -> Result<Value, ConvertErro
         Value::Varbinary(bytes) => String::from_utf8(bytes.clone()).map_err(|_| malformed(value, wanted))?,
         other => other.to_string(),
     };
+
     check_text_length(&text, max, in_bytes)?;
     Ok(Value::Varchar(text))
 }
@@ -188,10 +198,12 @@ pub fn check_text_length(text: &str, max: u32, in_bytes: bool) -> Result<(), Con
     if text.len() > VALUE_BYTES_MAX as usize {
         return Err(ConvertError::TooLong { length: text.len(), unit: "bytes", wanted });
     }
+
     // A string has no more characters than bytes, so there is no need to count them if the bytes fit.
     if text.len() <= max as usize {
         return Ok(());
     }
+
     let (length, unit) = if in_bytes { (text.len(), "bytes") } else { (text.chars().count(), "characters") };
     if length > max as usize { Err(ConvertError::TooLong { length, unit, wanted }) } else { Ok(()) }
 }
@@ -212,6 +224,7 @@ fn varbinary(value: &Value, max: u32) -> Result<Value, ConvertError> {
         Value::Varchar(text) => decode_hex(text).ok_or_else(|| malformed(value, wanted))?,
         _ => return Err(unsupported(value, wanted)),
     };
+
     check_binary_length(&bytes, max)?;
     Ok(Value::Varbinary(bytes))
 }
@@ -223,16 +236,19 @@ pub fn decode_hex(text: &str) -> Option<Vec<u8>> {
     if !rest.is_empty() {
         return None;
     }
+
     pairs.iter().map(|[high, low]| Some(nibble(*high)? << 4 | nibble(*low)?)).collect()
 }
 
 /// Formats a value for an error message, truncating it if it is long.
 fn abbreviate(value: &Value) -> String {
     const SHOWN_CHARACTERS_MAX: usize = 40;
+
     let text = value.to_string();
     if text.chars().count() <= SHOWN_CHARACTERS_MAX {
         return text;
     }
+
     text.chars().take(SHOWN_CHARACTERS_MAX).chain("…".chars()).collect()
 }
 
@@ -325,6 +341,7 @@ mod tests {
         for value in [text(canonical), text(&digits), braced, decode_hex(&digits).into()] {
             check(value, Type::Uuid, Ok(text(canonical)));
         }
+
         for (from, to) in [("a0", "-a0"), ("a0", "{a0"), ("11", "11-"), ("11", "1"), ("eb", "é"), ("f", "g")]
         {
             assert_eq!(parse_uuid(&canonical.replace(from, to)), None, "{to}");
@@ -336,6 +353,7 @@ mod tests {
         let two_characters = Type::Varchar { max: 2, in_bytes: false };
         check(text("éé"), two_characters, Ok(text("éé")));
         check(text("ééé"), two_characters, Err("a value of 3 characters is too long for VARCHAR(2)"));
+
         let two_bytes = Type::Varchar { max: 2, in_bytes: true };
         check(text("éé"), two_bytes, Err("a value of 4 bytes is too long for VARCHAR(2 BYTES)"));
         check(
@@ -343,6 +361,7 @@ mod tests {
             Type::Varchar { max: 30, in_bytes: true },
             Ok(text("1970-01-01 00:00:00.000000")),
         );
+
         let binary = Type::Varbinary { max: 2 };
         check(text("0aFF"), binary, Ok(Value::Varbinary(vec![10, 255])));
         check(text("0a0"), binary, Err("cannot convert '0a0' to VARBINARY(2)"));

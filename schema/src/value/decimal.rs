@@ -94,6 +94,7 @@ impl fmt::Display for Decimal {
             let digits = if places == 0 { whole.to_string() } else { format!("{whole}.{fraction:0places$}") };
             return f.pad_integral(self.0 >= 0 || rounded == 0, "", &digits);
         }
+
         let one = DECIMAL_ONE.unsigned_abs();
         let sign = if self.0 < 0 { "-" } else { "" };
         write!(f, "{sign}{}.{:012}", magnitude / one, magnitude % one)
@@ -110,24 +111,29 @@ impl FromStr for Decimal {
             Some(b'+') => (false, &text[1..]),
             _ => (false, text),
         };
+
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
         let all_digits = |s: &str| s.bytes().all(|b| b.is_ascii_digit());
         if (whole.is_empty() && fraction.is_empty()) || !all_digits(whole) || !all_digits(fraction) {
             return Err(DecimalError::Malformed);
         }
+
         let whole = whole.trim_start_matches('0');
         if whole.len() > DECIMAL_INTEGER_DIGITS_MAX {
             return Err(DecimalError::OutOfRange);
         }
+
         let digit = |b: u8| i128::from(b - b'0');
         let mut unscaled = whole.bytes().fold(0, |sum, b| sum * 10 + digit(b));
         let mut places = fraction.bytes();
         for _ in 0..DECIMAL_SCALE {
             unscaled = unscaled * 10 + places.next().map_or(0, digit);
         }
+
         if places.next().is_some_and(|b| b >= b'5') {
             unscaled += 1;
         }
+
         Decimal::from_unscaled(if negative { -unscaled } else { unscaled }).ok_or(DecimalError::OutOfRange)
     }
 }
@@ -159,9 +165,11 @@ mod tests {
             Err(DecimalError::OutOfRange)
         );
         assert_eq!("100000000000000000000000000".parse::<Decimal>(), Err(DecimalError::OutOfRange));
+
         for malformed in ["", ".", "-", "1e5", "1.2.3", "1-", "NaN", "٣"] {
             assert_eq!(malformed.parse::<Decimal>(), Err(DecimalError::Malformed), "{malformed}");
         }
+
         assert_eq!(Decimal(-1_500_000_000_000).to_string(), "-1.500000000000");
         assert_eq!(Decimal::from_f64(0.1).map(|d| d.0), Ok(100_000_000_000));
     }
@@ -173,6 +181,7 @@ mod tests {
             format!("{price:.2}|{price:9.1}|{price:<5.0}|{price:.99}"),
             "-12.35|    -12.3|-12  |-12.345000000000"
         );
+
         let little = Decimal::new(-4, 3);
         assert_eq!(
             format!("{little:.2}|{:+.1}|{:08.2}", Decimal::ONE, Decimal::new(5, 1)),

@@ -28,6 +28,7 @@ fn write_float(number: f64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if magnitude != 0.0 && number.is_finite() && !(1e-3..1e7).contains(&magnitude) {
         return write!(f, "{number:E}");
     }
+
     write!(f, "{number}")?;
     // The decimal point distinguishes a FLOAT from an integer.
     if number.is_finite() && number.fract() == 0.0 { f.write_str(".0") } else { Ok(()) }

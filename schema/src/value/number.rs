@@ -16,12 +16,14 @@ pub fn parse_value(text: &str) -> Option<Value> {
     {
         return Some(Value::Decimal(decimal));
     }
+
     match parse_integer(text) {
         // `i64::MIN` is reserved for NULL.
         Some(i64::MIN) => return None,
         Some(integer) => return Some(Value::BigInt(integer)),
         None => {}
     }
+
     if let Some(plain) = expand_exponent(text) {
         let places = plain.split_once('.').map_or(0, |(_, fraction)| fraction.len());
         if places <= DECIMAL_SCALE as usize
@@ -30,6 +32,7 @@ pub fn parse_value(text: &str) -> Option<Value> {
             return Some(Value::Decimal(decimal));
         }
     }
+
     text.parse::<f64>().ok().filter(|number| number.is_finite()).map(Value::Float)
 }
 
@@ -51,12 +54,14 @@ pub fn expand_exponent(text: &str) -> Option<String> {
     if !(-EXPONENT_MAX..=EXPONENT_MAX).contains(&exponent) {
         return None;
     }
+
     let (sign, digits) = mantissa.strip_prefix('-').map_or(("", mantissa), |digits| ("-", digits));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let mut digit_bytes = whole.bytes().chain(fraction.bytes()).peekable();
     if digit_bytes.peek().is_none() || !digit_bytes.all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+
     // Pad both sides with zeros, so that the shifted decimal point stays within the string.
     let padding = "0".repeat(exponent.unsigned_abs() as usize);
     let all = [&padding, whole, fraction, &padding].concat();
@@ -65,6 +70,7 @@ pub fn expand_exponent(text: &str) -> Option<String> {
     let whole = whole.trim_start_matches('0');
     let whole = if whole.is_empty() { "0" } else { whole };
     let fraction = fraction.trim_end_matches('0');
+
     Some(if fraction.is_empty() { [sign, whole].concat() } else { [sign, whole, ".", fraction].concat() })
 }
 
@@ -84,9 +90,11 @@ mod tests {
         check("12.5e3", Some(12_500));
         check("100E-2", Some(1));
         check("0.5", None);
+
         for text in ["", "-", ".", "e5", "0-1"] {
             check(text, None);
         }
+
         check("9223372036854775808", None);
         check("1e400", None);
         check("1e99999999999", None);

@@ -10,6 +10,7 @@ use super::{Decimal, Value};
 /// bytewise.
 pub fn compare(left: &Value, right: &Value) -> Ordering {
     use Value::{Decimal as D, Float as F};
+
     match (left, right) {
         (F(left), F(right)) => compare_floats(*left, *right),
         (F(left), right) if is_number(right) => compare_float(*left, right),
@@ -73,7 +74,9 @@ fn compare_float(left: f64, right: &Value) -> Ordering {
     if left <= -1e27 {
         return Ordering::Less;
     }
+
     const ONE: i128 = super::decimal::DECIMAL_ONE;
+
     let whole = left.floor();
     let by_whole = (whole as i128).cmp(&right.div_euclid(ONE));
     by_whole.then_with(|| compare_floats((left - whole) * ONE as f64, right.rem_euclid(ONE) as f64))

@@ -38,6 +38,7 @@ impl Date {
         let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
         let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
         let year = year_of_era + era * 400 + i64::from(month <= 2);
+
         Date { year: year as i32, month: month as u32, day: day as u32 }
     }
 
@@ -50,6 +51,7 @@ impl Date {
         let shifted_month = if month > 2 { month - 3 } else { month + 9 };
         let day_of_year = (153 * shifted_month + 2) / 5 + i64::from(self.day) - 1;
         let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
+
         era * DAYS_PER_ERA + day_of_era - 719_468
     }
 
@@ -99,6 +101,7 @@ impl fmt::Display for Display {
         let minute = seconds / 60 % 60;
         let second = seconds % 60;
         let fraction = micros % MICROS_PER_SECOND;
+
         // Every policy response contains a timestamp, and zero-padding with `write!` is slow.
         let mut text = *b"-00-00 00:00:00.000000";
         let parts =
@@ -110,6 +113,7 @@ impl fmt::Display for Display {
                 number /= 10;
             }
         }
+
         write!(f, "{year:04}")?;
         f.write_str(str::from_utf8(&text).expect("digits are ASCII"))
     }
@@ -135,6 +139,7 @@ pub fn parse_timestamp(text: &str) -> Option<i64> {
         b'T' => matches!(byte, b'T' | b' '),
         _ => byte == limit,
     });
+
     parse_iso8601(text).filter(|_| fits && matches!(local.len(), 10 | 19..))
 }
 
@@ -143,20 +148,24 @@ pub fn parse_any_year(text: &str) -> Option<i64> {
     if let Some(micros) = parse_iso8601(text) {
         return Some(micros);
     }
+
     let (negative, digits) = match text.strip_prefix('-') {
         Some(digits) => (true, digits),
         None => (false, text),
     };
     const YEAR_DIGITS_MAX: usize = 6;
+
     let year_digits = digits.bytes().take_while(u8::is_ascii_digit).count();
     if !(1..=YEAR_DIGITS_MAX).contains(&year_digits) || (!negative && year_digits <= 4) {
         return None;
     }
+
     // The calendar repeats every 400 years. Parse the text with the equivalent year between 2000 and 2399,
     // then shift the result by whole 400-year eras.
     let year: i64 = digits[..year_digits].parse().ok()?;
     let year = if negative { -year } else { year };
     const YEARS_PER_ERA: i64 = 400;
+
     let equivalent = 2000 + year.rem_euclid(YEARS_PER_ERA);
     let eras = (year - equivalent) / YEARS_PER_ERA;
     let within = parse_timestamp(&format!("{equivalent:04}{}", &digits[year_digits..]))?;
@@ -190,6 +199,7 @@ impl ParsedTimestamp {
 
     fn parse_standard(text: &str) -> Option<ParsedTimestamp> {
         const EPOCH: civil::DateTime = civil::date(1970, 1, 1).at(0, 0, 0, 0);
+
         let pieces = Pieces::parse(text).ok()?;
         let (local, offset) = if pieces.time_zone_annotation().is_some() {
             let zoned =
@@ -198,6 +208,7 @@ impl ParsedTimestamp {
         } else {
             (pieces.date().to_datetime(pieces.time().unwrap_or_default()), pieces.to_numeric_offset())
         };
+
         // `jiff::Timestamp` cannot represent 9999-12-31, a common value for "never".
         let elapsed = local.duration_since(EPOCH);
         let local_us =
@@ -223,6 +234,7 @@ fn normalize(text: &str) -> Option<String> {
     if let Some((date, "Z")) = text.split_at_checked(10) {
         return Some(format!("{date}T00:00Z"));
     }
+
     let (seconds, fraction) = text.split_once('.')?;
     let digits = fraction.bytes().take_while(u8::is_ascii_digit).count();
     (digits > 9).then(|| format!("{seconds}.{}{}", &fraction[..9], &fraction[digits..]))
@@ -244,6 +256,7 @@ mod tests {
         check("2024-02-29T12:00:00", Some(1_709_208_000 * MICROS_PER_SECOND));
         check("2024-02-29T12:00:00Z", Some(1_709_208_000 * MICROS_PER_SECOND));
         check("2024-02-29 12:00:00.123456000", Some(1_709_208_000_123_456));
+
         for invalid in [
             "",
             "2023-02-29",
@@ -262,6 +275,7 @@ mod tests {
         ] {
             check(invalid, None);
         }
+
         assert_eq!(Display(1_709_208_000_123_456).to_string(), "2024-02-29 12:00:00.123456");
     }
 
@@ -271,6 +285,7 @@ mod tests {
         assert!(nine.is_some());
         assert_eq!(parse_iso8601("1969-12-31T23:59:59.9999999Z"), Some(-1));
         assert_eq!(parse_iso8601("2016-12-31T23:59:60Z"), Some(1_483_228_799_000_000));
+
         for text in [
             "2026-03-02T09:00Z",
             "2026-03-02t09:00:00z",
@@ -290,6 +305,7 @@ mod tests {
             assert_eq!(parse_iso8601(text), nine, "{text}");
             assert_eq!(parse_timestamp(text), None, "{text}");
         }
+
         for invalid in [
             "+01:00",
             "2026-03-02+01:00",
@@ -318,6 +334,7 @@ mod tests {
         for days in last.to_days() + 1..(Date { year: 2405, month: 1, day: 1 }).to_days() {
             let date = Date::from_days(days);
             assert_eq!(date.to_days(), days);
+
             let next_day = Date { day: last.day + 1, ..last };
             let next_month = Date { month: last.month + 1, day: 1, ..last };
             let next_year = Date { year: last.year + 1, month: 1, day: 1 };

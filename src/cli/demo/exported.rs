@@ -40,6 +40,7 @@ impl ExportProgress {
         } else {
             "running"
         };
+
         (!partitions.is_empty()).then(|| ExportProgress {
             rows: partitions.iter().map(|partition| partition.rows).sum(),
             lag_rows: partitions.iter().map(|partition| partition.lag_rows).sum(),

@@ -129,25 +129,31 @@ impl Demo {
             let Demo { rate, cards, data_dir, seconds, ports, chaos, json, .. } = self;
             return cluster::ClusterDemo { nodes, rate, cards, data_dir, seconds, ports, chaos, json }.run();
         }
+
         drive::kafka::credentials(&"localhost".parse()?)?;
         if let Some(OtherDemo::Payments(payments)) = self.other {
             return payments.run(tollgate_metro::registry());
         }
+
         // The live table already shows a stalled export, so suppress those warnings.
         start_logging("warn,tollgate_export::stats=error", tollgate_config::LogFormat::Text)?;
         let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
+
         for line in replaced.iter() {
             eprintln!("{line}");
         }
+
         let node = Node::start(self.config(listen), Arc::new(tollgate_metro::registry()))?;
         announce(&node, &self.data_dir, is_new);
         let outcome = self.simulate(&node, &stop);
+
         // Shut the node down cleanly even if the simulation failed.
         let stats = DemoStats::from_status(&node.status());
         eprintln!("stopping the server");
         node.stop();
+
         let (view, run_result) = outcome?;
         if self.json {
             let mut line = view.report().json();
@@ -159,6 +165,7 @@ impl Demo {
             let read = format!("fraud read over Kafka: {}\n", grouped(view.fraud_read()));
             print_line((view.report().text() + &read + &stats.text()).trim_end())?;
         }
+
         run_result?;
         Ok(ExitCode::SUCCESS)
     }
@@ -180,17 +187,20 @@ impl Demo {
         if stop.is_stopped() {
             return Ok((View::new(clock::now()), Ok(())));
         }
+
         created?;
         let kafka = node.kafka_address.to_string();
         let reader = TopicReader::start(&kafka, "FRAUD", "tollgate-demo", |_| ())?;
         let began = clock::now();
         drive.end = self.seconds.end();
+
         let mut view = View::new(began);
         let mut console = format!("the console is at http://{}/", node.http_address);
         if self.cards >= COPIED_CARD {
             drive::riders::copied_card(&drive, &view.tallies().rides)?;
             console += &format!(" (look up card {COPIED_CARD} to see why it was declined)");
         }
+
         eprintln!("{console}");
         let simulators = Simulators::start(&drive, &kafka, self.rate, self.cards, view.tallies())?;
         let mut next = began;
@@ -200,8 +210,10 @@ impl Demo {
             if stopped || stop::has_passed(drive.end) {
                 break;
             }
+
             view.draw(&DemoStats::from_status(&node.status()), reader.read());
         }
+
         view.end();
         stop.stop();
         let run_result = simulators.join();

@@ -72,6 +72,7 @@ impl NodeStats {
         }) else {
             unreachable!("the literal is an object")
         };
+
         fields
     }
 }

@@ -38,11 +38,14 @@ impl Ports {
                     "{address} is in use; stop the process that listens on it, or omit {option} to use a \
                      free port"
                 );
+
                 replaced.push(format!("{address} is in use; using a free port for {clients}"));
                 address.set_port(0);
             }
+
             Ok(address)
         };
+
         let listen = Listen {
             volt: choose(defaults.volt, self.volt_port, "--volt-port", "VoltDB clients")?,
             http: choose(defaults.http, self.http_port, "--http-port", "HTTP clients")?,
@@ -55,6 +58,7 @@ impl Ports {
                 .transpose()?,
             names: defaults.names,
         };
+
         Ok((listen, replaced))
     }
 }
@@ -76,6 +80,7 @@ mod tests {
         let (listen, replaced) = Ports::default().choose(defaults.clone()).unwrap();
         assert_eq!((listen.volt, listen.http), (free, free));
         assert_eq!(replaced, [format!("{taken} is in use; using a free port for VoltDB clients")]);
+
         let explicit = Ports { kafka_port: Some(taken.port()), ..Ports::default() };
         let error = explicit.choose(Listen { volt: free, ..defaults }).unwrap_err().to_string();
         assert!(error.contains(&taken.to_string()) && error.contains("--kafka-port"), "{error}");

@@ -46,9 +46,11 @@ impl Report<'_> {
         }) else {
             unreachable!("the literal is an object")
         };
+
         for (name, tally) in &self.others {
             line.insert((*name).to_string(), json!(tally.done));
         }
+
         line
     }
 
@@ -59,20 +61,24 @@ impl Report<'_> {
             self.seconds,
             grouped(self.per_second() as u64)
         );
+
         out.push_str(&latency_text(&self.entries.latency.summary()));
         let mut grid = Grid::new(&["outcome", ">entries"]);
         for outcome in Outcome::ALL {
             grid.row(vec![outcome.name().to_string(), grouped(self.entries.count(outcome))]);
         }
+
         out.push_str(&grid.render());
         let mut others = vec![format!("exits {}", grouped(self.exits.done))];
         others.extend(self.others.iter().map(|(name, tally)| format!("{name} {}", grouped(tally.done))));
         out.push_str(&others.join(", "));
         out.push('\n');
+
         let tallies = self.others.iter().map(|(_, tally)| &tally.failures);
         for failures in [&self.entries.failures, &self.exits.failures].into_iter().chain(tallies) {
             out.push_str(&failures_text(failures));
         }
+
         out
     }
 }
@@ -90,9 +96,11 @@ pub(super) fn failures_text(failures: &Failures) -> String {
     for (reason, count) in &failures.reasons {
         text.push_str(&format!("failed: {} x {reason}\n", grouped(*count)));
     }
+
     if failures.others() > 0 {
         text.push_str(&format!("failed: {} for other reasons\n", grouped(failures.others())));
     }
+
     text
 }
 
@@ -112,6 +120,7 @@ mod tests {
         let others = vec![("train_events", &trains)];
         let report = Report { seconds: 2.0, entries: &entries, exits: &exits, others };
         let line = report.json();
+
         for key in [
             "decisions",
             "decisions_per_s",
@@ -126,6 +135,7 @@ mod tests {
         ] {
             assert!(line[key].is_number(), "{key}");
         }
+
         assert_eq!(line["by_rule"]["insufficient_balance"], json!(0));
         assert!(report.text().starts_with("0 decisions in 2.0 s"));
     }

@@ -141,6 +141,7 @@ impl Simulate {
         {
             drive::kafka::credentials(server)?;
         }
+
         workload::require_metro(server)?;
         drive::line::create(server)?;
         let started = clock::now();
@@ -200,6 +201,7 @@ impl Common {
                 format!("{} {label} in {:.1} s\n", grouped(tally.done), started.elapsed().as_secs_f64());
             print_line((head + &latency_text(&latency) + &failures_text(&tally.failures)).trim_end())?;
         }
+
         result?;
         Ok(exit_code(tally.failures.count))
     }
@@ -229,6 +231,7 @@ impl Cards {
         if self.create_only {
             return Ok(ExitCode::SUCCESS);
         }
+
         // `--seconds` does not include the time to create the cards.
         drive.end = self.common.seconds.end();
         let tally = Arc::new(Mutex::new(CallTally::default()));
@@ -237,6 +240,7 @@ impl Cards {
             Some(kafka) => drive::kafka::recharges(&drive, kafka, self.rate, count, random, &tally),
             None => drive::cards::recharges(&drive, self.rate, count, random, &tally).map_err(Into::into),
         };
+
         self.common.print_report("recharges", &tally.lock(), started, result)
     }
 }
@@ -246,9 +250,11 @@ pub(super) fn create_cards(drive: &DriverContext, count: i32) -> Result<()> {
     let style = ProgressStyle::with_template("creating cards {bar:40} {pos}/{len} {per_sec} {eta}");
     let bar = ProgressBar::new(u64::from(count.unsigned_abs()));
     bar.set_style(style.expect("the progress template should be valid"));
+
     let created =
         drive::cards::create(drive, count, &mut |sent| bar.set_position(u64::from(sent.unsigned_abs())));
     bar.finish_and_clear();
+
     let text = if created? { "cards created" } else { "cards already exist" };
     eprintln!("{} {text}", grouped(u64::from(count.unsigned_abs())));
     Ok(())
@@ -262,6 +268,7 @@ impl RidersCommand {
             "card {cards} does not exist; create the cards with `tollgate simulate cards --create-only \
              --cards {cards}`, or set --cards to the number of existing cards"
         );
+
         let tallies = RideTallies::default();
         let riders = Riders::new(cards, self.common.random());
         let result = drive::riders::riders(&self.common.drive(stop)?, self.rate, riders, &tallies);
@@ -269,11 +276,13 @@ impl RidersCommand {
         let exits = tallies.exits.lock();
         let seconds = started.elapsed().as_secs_f64();
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };
+
         if self.common.json {
             print_json(&Json::Object(report.json()))?;
         } else {
             print_line(report.text().trim_end())?;
         }
+
         result?;
         Ok(exit_code(report.errors()))
     }

@@ -40,12 +40,14 @@ impl Simulators {
         let address = kafka.to_string();
         simulators
             .spawn("trains", drive, move |drive| drive::kafka::trains(drive, &address, 1.0, &train_events))?;
+
         let address = kafka.to_string();
         let recharges = tallies.recharges.clone();
         simulators.spawn("recharges", drive, move |drive| {
             let random = SmallRng::seed_from_u64(clock::entropy());
             drive::kafka::recharges(drive, &address, 1e3 / RECHARGE_EVERY_MS, cards, random, &recharges)
         })?;
+
         let rides = tallies.rides.clone();
         simulators.spawn("riders", drive, move |drive| {
             let riders = Riders::new(cards, SmallRng::seed_from_u64(clock::entropy()));
@@ -68,6 +70,7 @@ impl Simulators {
             }
             outcome
         });
+
         self.threads.push((name, thread.with_context(|| format!("cannot start the {name} simulator"))?));
         Ok(())
     }
@@ -82,6 +85,7 @@ impl Simulators {
             };
             outcome = outcome.and(ended);
         }
+
         outcome
     }
 }

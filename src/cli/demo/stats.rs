@@ -53,6 +53,7 @@ impl DemoStats {
         if let Some(exported) = &self.exported {
             fields.insert("export".to_string(), exported.json());
         }
+
         fields
     }
 }

@@ -82,6 +82,7 @@ impl View {
             self.entries.clone_from(&entries);
             interval
         };
+
         self.exits.clone_from(&self.tallies.rides.exits.lock());
         self.train_events.clone_from(&self.tallies.train_events.lock());
         self.recharges.clone_from(&self.tallies.recharges.lock());
@@ -94,6 +95,7 @@ impl View {
         let now = Counts { seconds: self.began.elapsed().as_secs_f64(), decisions: self.entries.decisions() };
         let since = now.seconds - self.last.seconds;
         let added = now.decisions - self.last.decisions;
+
         self.last = now;
         let frame = Frame {
             seconds: now.seconds,
@@ -107,6 +109,7 @@ impl View {
             errors: self.report().errors(),
             stats,
         };
+
         if self.bar.is_hidden() {
             eprintln!("{}", frame.line());
         } else {
@@ -163,6 +166,7 @@ impl Frame<'_> {
         let mut grid = Grid::new(&["", ">now", ">since the start"]);
         let mut row = |name: &str, now: String, all: String| grid.row(vec![name.to_string(), now, all]);
         row("decisions/s", grouped(self.now_per_second), grouped(self.per_second()));
+
         for (name, now, all) in [
             ("p50 ms", self.interval.p50_ms, total.p50_ms),
             ("p99 ms", self.interval.p99_ms, total.p99_ms),
@@ -170,10 +174,12 @@ impl Frame<'_> {
         ] {
             row(name, format!("{now:.3}"), format!("{all:.3}"));
         }
+
         row("decisions", String::new(), grouped(self.entries.decisions()));
         for (name, count) in self.counts() {
             row(name, String::new(), grouped(count));
         }
+
         let mut text = format!(
             "{}\n{:.0} s   fraud: {}\nlog      {}\nmemory   {}",
             grid.render(),
@@ -182,15 +188,18 @@ impl Frame<'_> {
             self.stats.node.log_text(),
             self.stats.node.memory_text()
         );
+
         if let Some(last) = &self.fraud_read.last {
             let alert = sanitized(last);
             let mut ends = alert.char_indices();
             let cut = ends.find(|(at, c)| alert[..at + c.len_utf8()].width() > ALERT_WIDTH_MAX);
             text.push_str(&format!("\nalert    {}", &alert[..cut.map_or(alert.len(), |(at, _)| at)]));
         }
+
         if let Some(exported) = &self.stats.exported {
             text.push_str(&format!("\nexport   {}", exported.text()));
         }
+
         text
     }
 
@@ -200,6 +209,7 @@ impl Frame<'_> {
             ("rejected", self.entries.rejected()),
             ("fraud", self.entries.count(Outcome::Fraud)),
         ];
+
         let rejections =
             [Outcome::InsufficientBalance, Outcome::CardExpired, Outcome::CardDisabled, Outcome::CardInvalid];
         let hit = rejections.into_iter().filter(|outcome| self.entries.count(*outcome) > 0);
@@ -211,6 +221,7 @@ impl Frame<'_> {
             ("fraud read", self.fraud_read.records),
             ("errors", self.errors),
         ]);
+
         counts
     }
 
@@ -234,6 +245,7 @@ impl Frame<'_> {
         if let Some(exported) = &self.stats.exported {
             line.push_str(&format!(", export {}", exported.text()));
         }
+
         line
     }
 }
@@ -255,6 +267,7 @@ mod tests {
             sync_us: 250_000,
             ..NodeStats::default()
         };
+
         let stats = DemoStats {
             node,
             fraud_by_rule: [("double_tap", 1), ("many_stations", 2), ("many_entries", 0)]
@@ -262,6 +275,7 @@ mod tests {
                 .to_vec(),
             exported: Some(ExportProgress { rows: 3_000, lag_rows: 4, state: "waiting" }),
         };
+
         let frame = Frame {
             seconds: 10.0,
             now_per_second: 5_000,
@@ -274,6 +288,7 @@ mod tests {
             errors: 0,
             stats: &stats,
         };
+
         expect![[r#"
                             now  since the start
             decisions/s   5,000                0

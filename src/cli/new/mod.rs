@@ -31,16 +31,19 @@ impl New {
         let dir = &self.dir;
         let display_path = dir.display();
         fs::create_dir_all(dir).with_context(|| format!("cannot create {display_path}"))?;
+
         let mut entries = fs::read_dir(dir).with_context(|| format!("{display_path} could not be read"))?;
         if entries.next().is_some() {
             bail!("{display_path} is not empty; choose a new or empty directory");
         }
+
         let path = dir.canonicalize().with_context(|| format!("{display_path} could not be found"))?;
         let name = package_name(&path.file_name().unwrap_or_default().to_string_lossy());
         let write = |file: &str, text: &str| {
             fs::write(dir.join(file), text)
                 .with_context(|| format!("{display_path}/{file} could not be written"))
         };
+
         fs::create_dir(dir.join("src")).with_context(|| format!("cannot create {display_path}/src"))?;
         write("Cargo.toml", &manifest(&name, &sources))?;
         write("src/main.rs", MAIN)?;
@@ -49,6 +52,7 @@ impl New {
         if let Some(lockfile) = sources.lockfile() {
             write("Cargo.lock", &lockfile)?;
         }
+
         print_line(&format!(
             "created {display_path} with a schema, a procedure and its test in src/main.rs\n\
              Cargo.toml depends on Tollgate at {sources} (use --tollgate to change this)\n\
@@ -70,6 +74,7 @@ impl Sources {
         if location.contains("://") {
             return Ok(Sources::Git(location.to_string()));
         }
+
         let manifest = fs::read_to_string(Path::new(location).join("Cargo.toml")).unwrap_or_default();
         let package = manifest.parse::<toml::Table>().ok().and_then(|mut all| all.remove("package"));
         let name = package.as_ref().and_then(|package| package.get("name")?.as_str());
@@ -79,6 +84,7 @@ impl Sources {
                  --tollgate"
             );
         }
+
         let path =
             Path::new(location).canonicalize().with_context(|| format!("{location} could not be found"))?;
         Ok(Sources::Directory(path))
@@ -123,6 +129,7 @@ fn package_name(directory: &str) -> String {
     if is_reserved || name.starts_with(|first: char| first.is_ascii_digit()) {
         return format!("my-{}", if name.is_empty() { "store" } else { name });
     }
+
     name.to_string()
 }
 
@@ -181,9 +188,11 @@ mod tests {
         let dir = temporary.path().join("a/cafe");
         let new = || New { dir: dir.clone(), tollgate: None };
         new().run().unwrap();
+
         let manifest: toml::Table = fs::read_to_string(dir.join("Cargo.toml")).unwrap().parse().unwrap();
         assert_eq!(manifest["package"]["name"].as_str(), Some("cafe"));
         assert_eq!(manifest["dependencies"]["tollgate"]["path"].as_str(), Some(BUILT_FROM));
+
         let error = new().run().unwrap_err();
         assert!(error.to_string().contains("is not empty"), "{error}");
     }
@@ -196,6 +205,7 @@ mod tests {
         let error = new(&temporary.path().to_string_lossy()).run().unwrap_err();
         assert!(error.to_string().contains("--tollgate"), "{error}");
         assert!(!dir.exists());
+
         new("https://github.com/someone/tollgate").run().unwrap();
         let manifest = fs::read_to_string(dir.join("Cargo.toml")).unwrap();
         assert!(

@@ -108,9 +108,11 @@ impl Api {
             if line.is_empty() {
                 continue;
             }
+
             let Ok(JobProgress { progress: phase, done, of: total }) = serde_json::from_str(&line) else {
                 return parse_response(line.as_bytes());
             };
+
             bar.set_message(if phase == "judging" { "evaluating".to_string() } else { phase });
             bar.set_length(total.unwrap_or(done));
             bar.set_position(done);

@@ -188,6 +188,7 @@ impl Casework {
                     author: attribution.author(),
                     reason: attribution.reason,
                 };
+
                 api.print(&api.post(&policy.policy_path("suppress"), &body)?, suppression)
             }
             Casework::Suppressions { policy: Policy { policy, api }, holder } => {
@@ -292,6 +293,7 @@ fn statement(HolderStatement { holder, balance, entries }: &HolderStatement) -> 
             ],
         );
     }
+
     text
 }
 
@@ -321,6 +323,7 @@ fn suppressions(SuppressionList { count, suppressions }: &SuppressionList) -> St
             ("reason", |entry| cell(&entry.reason)),
         ],
     );
+
     match suppressions.len() {
         0 => "no active suppressions".to_string(),
         all if *count == all => lines,
@@ -355,6 +358,7 @@ fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
     if result.trimmed_from_streams != 0 {
         text += &format!("trimmed the oldest {} from streams\n", counted(result.trimmed_from_streams, "row"));
     }
+
     text.extend(result.left_in_streams.iter().map(|(stream, rows)| format!("{stream}: {rows} remaining\n")));
     if !result.left_in_streams.is_empty() {
         text += if trims_streams {
@@ -364,6 +368,7 @@ fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
         };
         text += "; view rows can only be removed by dropping the view\n";
     }
+
     if result.left_in_audit_trail != 0 {
         text += &format!(
             "audit log: the key remains in {}; declare its column PERSONAL to keep it out of \
@@ -371,10 +376,12 @@ fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
             counted(result.left_in_audit_trail, "row")
         );
     }
+
     let nodes = result.left_on_nodes.iter();
     text.extend(
         nodes.map(|node| format!("node {node} is unreachable and will rewrite its files when it rejoins\n")),
     );
+
     text + if result.are_files_replaced {
         "the deleted data was purged from the log and snapshots; backups and exports are not affected"
     } else {

@@ -174,6 +174,7 @@ impl LocalPack {
             if end {
                 return format!("{pack}: shadow mode ended");
             }
+
             print_warnings(warnings);
             format!(
                 "{pack}: ruleset {} is running in shadow mode; see `tollgate rules report {pack}` for results",
@@ -258,6 +259,7 @@ impl Deploy {
             !rules.is_empty(),
             "--guard has nothing to monitor: no new or changed rule both has history and can be demoted"
         );
+
         Ok(GuardSettings { lasts: DurationArg(lasts_us), rules })
     }
 }
@@ -299,6 +301,7 @@ fn history(pack: &PackHistory) -> String {
             ("note", |entry| cell(&entry.note)),
         ],
     );
+
     entries + &guards(&pack.guards)
 }
 
@@ -310,6 +313,7 @@ fn guards(guards: &[RuleGuard]) -> String {
         ("guarded until", |guard| cell(&guard.guarded_until)),
         ("demoted", |guard| cell(&guard.demoted)),
     ];
+
     if guards.is_empty() { String::new() } else { format!("\n{}", table(guards, columns)) }
 }
 
@@ -323,5 +327,6 @@ fn differences(diff: &PackDiff) -> String {
             }
         }
     }
+
     if text.is_empty() { "no difference".to_string() } else { text }
 }

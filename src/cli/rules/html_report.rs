@@ -69,6 +69,7 @@ fn score_section(score: &ScorePerformance) -> Result<String> {
         html += &format!("<dl>{}</dl>", reports::score_metrics(score).map(tile).concat());
         html += &format!("<div class=\"plots\">{}</div>", plots(score)?.concat());
     }
+
     Ok(html + &table("Thresholds", &score.thresholds, &reports::THRESHOLD_COLUMNS))
 }
 
@@ -80,6 +81,7 @@ fn plots(score: &ScorePerformance) -> Result<[String; 3]> {
         .map(|point| (point.recall, point.precision))
         .scan(0.0, |last, (x, y)| Some([(std::mem::replace(last, x), y), (x, y)]))
         .flatten();
+
     let roc = [(0.0, 0.0)]
         .into_iter()
         .chain(score.curve.iter().map(|point| (point.false_positive_rate, point.recall)));
@@ -89,6 +91,7 @@ fn plots(score: &ScorePerformance) -> Result<[String; 3]> {
         days.get(*x as usize).filter(|_| x.fract() == 0.0).map_or_else(String::new, |day| cell(&day.day))
     };
     let fraction = |x: &f64| format!("{x:.1}");
+
     Ok([
         plot("Precision-recall curve", ["Recall", "Precision"], steps.collect(), &fraction)?,
         plot("ROC curve", ["False positive rate", "Recall"], roc.collect(), &fraction)?,
@@ -112,6 +115,7 @@ fn plot(
             .x_label_area_size(42)
             .y_label_area_size(48)
             .build_cartesian_2d(0.0..points.last().map_or(1.0, |last| last.0), 0.0..1.0)?;
+
         chart
             .configure_mesh()
             .x_desc(x)
@@ -125,6 +129,7 @@ fn plot(
         chart.draw_series(LineSeries::new(points, RGBColor(29, 78, 216).stroke_width(2)))?;
         area.present()?;
     }
+
     Ok(format!("<figure>{}{svg}</figure>", element("figcaption", title)))
 }
 
@@ -135,6 +140,7 @@ fn table<T>(caption: &str, rows: &[T], columns: &[Column<T>]) -> String {
         html += "</tr>\n<tr>";
         html.extend(columns.iter().map(|(_, format)| element("td", &format(row))));
     }
+
     format!("<div class=\"table\"><table>{html}</tr></table></div>\n")
 }
 

@@ -78,5 +78,6 @@ fn summary(counts: &ImportCounts) -> String {
             text += &format!(", {} {name}", grouped(count));
         }
     }
+
     text
 }

@@ -110,6 +110,7 @@ fn check_together(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCo
             None => succeeded = false,
         }
     }
+
     Ok(exit_code(succeeded))
 }
 
@@ -130,10 +131,12 @@ fn check(registry: &Registry, directory: &Path) -> Result<Option<(Registry, Pack
         Ok((registry, warnings)) => (Some(registry), warnings),
         Err(diagnostics) => (None, diagnostics),
     };
+
     for diagnostic in diagnostics {
         let file = directory.join(&diagnostic.file).display().to_string();
         print_line(&Diagnostic { file, ..diagnostic }.to_string())?;
     }
+
     Ok(checked.map(|registry| (registry, pack)))
 }
 
@@ -148,18 +151,22 @@ fn test(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCode> {
         packs.push(pack);
         with_packs = Some(checked);
     }
+
     // Packs can share lists, so each is tested with all of them loaded.
     for pack in &packs {
         outcomes.extend(pack_tests::run(with_packs.as_ref().unwrap_or(registry), pack)?);
     }
+
     if let ([], [.., directory]) = (&outcomes[..], directories) {
         bail!("{} has no test cases; put the tests for NAME.toml in NAME.test.toml", directory.display());
     }
+
     for outcome in &outcomes {
         let result =
             outcome.failure.as_ref().map_or("ok".to_string(), |failure| format!("FAILED: {failure}"));
         print_line(&format!("{}: {}: {result}", outcome.file, outcome.name))?;
     }
+
     let failed = outcomes.iter().filter(|outcome| outcome.failure.is_some()).count();
     print_line(&format!("{}, {failed} failed", counted(outcomes.len(), "case")))?;
     Ok(exit_code(failed == 0))

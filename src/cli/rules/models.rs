@@ -35,12 +35,14 @@ impl Models {
             let model = upload_file(&api, &file.display().to_string(), &hash, &bytes)?;
             return api.print(&model, |_| format!("sha256:{hash}"));
         }
+
         if let Some(text) = remove {
             let hash = model_store::referenced_hash(&text).unwrap_or(&text);
             return api.print(&api.delete::<ModelFile>(&path(&[ENDPOINT, hash]))?, |_| {
                 format!("removed model {hash}")
             });
         }
+
         api.print(&api.get(&path(&[ENDPOINT]))?, |list: &ModelFileList| {
             table(
                 &list.models,
@@ -71,11 +73,13 @@ fn upload_file(api: &Api, file: &str, hash: &str, bytes: &[u8]) -> Result<ModelF
         api.post(&path(&[ENDPOINT, hash]), &ModelUpload { bytes: bytes.len() as u64 })?;
     let bar = progress_bar().with_message(format!("uploading {file}"));
     bar.set_length(bytes.len().div_ceil(CHUNK_BYTES) as u64);
+
     for (chunk, content) in (0_u64..).zip(bytes.chunks(CHUNK_BYTES)).skip(model.chunks as usize) {
         bar.set_position(chunk);
         let body = ModelChunk { data: STANDARD.encode(content) };
         model = api.post(&path(&[ENDPOINT, hash, &chunk.to_string()]), &body)?;
     }
+
     Ok(model)
 }
 
@@ -86,11 +90,13 @@ pub(super) fn download(api: &Api, file: &str, hash: &str) -> Result<Vec<u8>> {
     let chunks = model.with_context(|| model_store::missing(hash))?.chunks;
     let bar = progress_bar().with_message(format!("downloading {file}"));
     let mut bytes = Vec::new();
+
     bar.set_length(chunks.into());
     for chunk in bar.wrap_iter(0..chunks) {
         let ModelChunk { data } = api.get(&path(&[ENDPOINT, hash, &chunk.to_string()]))?;
         STANDARD.decode_vec(data, &mut bytes)?;
     }
+
     ensure!(model_store::hash(&bytes) == hash, "the download of {file} does not match its hash; try again");
     Ok(bytes)
 }

@@ -109,6 +109,7 @@ fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
     let models = tollgate_rules::model_files(&pack);
     let mut contents = Contents::new();
     let mut skipped = Vec::new();
+
     for (name, text) in &pack.files {
         let is_safe_name =
             !name.starts_with('.') && !name.contains(['/', '\\']) && !name.contains(char::is_control);
@@ -120,6 +121,7 @@ fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
             skipped.push(name.clone());
         }
     }
+
     Ok((contents, skipped))
 }
 
@@ -161,11 +163,13 @@ impl Pull {
                 report.push(format!("preserved your changes to {name}"));
                 continue;
             }
+
             outdated.push(name);
             if local.is_some() && local.as_ref() != base {
                 conflicts.push(name);
             }
         }
+
         ensure!(
             self.force || conflicts.is_empty(),
             "pulling would overwrite your changes to {}, so no file was changed. Merge by hand with the \
@@ -173,12 +177,14 @@ impl Pull {
              FILE.orig",
             conflicts.join(", ")
         );
+
         // Download first, so that a failure leaves the directory unchanged.
         let fetch = |name, Content { hash, bytes }: &Content| {
             bytes.clone().map_or_else(|| models::download(&self.api, name, hash), Ok)
         };
         let updates = outdated.iter().map(|&name| remote.get(name).map(|it| fetch(name, it)).transpose());
         let updates = updates.collect::<Result<Vec<_>>>()?;
+
         fs::create_dir_all(&self.directory)
             .with_context(|| format!("cannot create {}", self.directory.display()))?;
         for name in conflicts {
@@ -186,10 +192,12 @@ impl Pull {
             while self.directory.join(&backup).exists() {
                 backup += ".orig";
             }
+
             fs::copy(self.directory.join(name), self.directory.join(&backup))
                 .with_context(|| format!("cannot write {backup}"))?;
             report.push(format!("saved your version of {name} as {backup}"));
         }
+
         for (name, update) in outdated.into_iter().zip(updates) {
             if let Some(bytes) = update {
                 replace(&self.directory, name, &bytes)?;
@@ -200,6 +208,7 @@ impl Pull {
                 report.push(format!("removed {name}"));
             }
         }
+
         Ok(report)
     }
 }

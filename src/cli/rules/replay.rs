@@ -95,9 +95,11 @@ impl Backtest {
         } else {
             self.replay.offline().backtest(self.report.ranking())?
         };
+
         for warning in result.warnings.iter() {
             print_warning(warning);
         }
+
         self.replay.local.api.print(&result, reports::backtest)?;
         self.report.write_html(|| html_report::backtest(&result))?;
         Ok(exit_code(rejected == 0))
@@ -142,6 +144,7 @@ impl Export {
             "--output must not be an event file"
         );
         ensure!(output.is_file() || !output.exists(), "--output must be a regular file, but {name} is not");
+
         // The file gets its name only when it is complete.
         let partial = output.with_added_extension("partial");
         let result = self.write(&partial).inspect_err(|_| drop(fs::remove_file(&partial)))?;
@@ -149,6 +152,7 @@ impl Export {
         for warning in result.warnings.iter() {
             print_warning(warning);
         }
+
         replay.local.api.print(&result, |result| {
             let rows = counted(grouped(result.rows), "row");
             format!("{name}: {rows}, {}", counted(result.columns.len(), "column"))
@@ -164,6 +168,7 @@ impl Export {
         } else {
             self.replay.offline().export(self.replay.policy.as_deref(), file)
         }?;
+
         let written = ParquetReader::open(File::open(path)?).context("the export is incomplete")?;
         Ok(ExportSummary {
             rows: written.row_count(),

@@ -86,6 +86,7 @@ pub(super) fn verification(result: &BacktestResult) -> String {
             0 => "",
             _ => "This usually means that rows were added, changed or deleted outside the policy.\n",
         };
+
         format!(
             "{}.{}: {}, {} differ in their action, score, rules or reasons\n{cause}{}\n",
             result.pack,
@@ -95,6 +96,7 @@ pub(super) fn verification(result: &BacktestResult) -> String {
             changes(&policy.comparison.changes)
         )
     });
+
     sections.collect()
 }
 
@@ -162,6 +164,7 @@ fn scores(scores: &[ScorePerformance]) -> String {
         };
         format!("\n{}\n{metrics}\n{}", score_title(score), table(&score.thresholds, &THRESHOLD_COLUMNS))
     });
+
     sections.collect()
 }
 
@@ -171,10 +174,12 @@ pub(super) fn score_title(score: &ScorePerformance) -> String {
         "decision.outcome" => "outcome (0 accept, 1 review, 2 reject, 3 block)".to_string(),
         model => format!("model `{model}`"),
     };
+
     let unscored = match score.unscored {
         0 => String::new(),
         count => format!(", {count} without a score"),
     };
+
     format!(
         "Ranking by {name}: {}, {}{unscored}",
         counted(score.events, "event"),
@@ -266,12 +271,14 @@ pub(super) fn changes(changes: &[ActionChange]) -> String {
             counted(change.entities, "customer"),
             cell(&change.money)
         );
+
         for total in &change.labels {
             let label = total.label.as_ref().map_or("without a label".to_string(), cell);
             text += &format!("  {} {label}, amount {}\n", total.decisions, cell(&total.money));
         }
         text += &format!("  {}\n", examples(&change.examples));
     }
+
     text
 }
 

@@ -115,6 +115,7 @@ impl Label {
                 format!("invalid label time {text:?} for {id}; use the format 2026-03-02 10:00:00")
             })
         });
+
         Ok(LabelEntry(id.clone(), label.cloned().map(LabelValue::Text), known_at.transpose()?, key.cloned()))
     }
 
@@ -126,6 +127,7 @@ impl Label {
             self.labels.is_none() || self.labels != self.ids,
             "--id-column and --label-column name the same column"
         );
+
         let columns = match (&self.ids, &self.label) {
             (Some(_), _) => Columns::Headings(
                 [&self.ids, &self.labels, &self.label_time, &self.key_column]
@@ -137,6 +139,7 @@ impl Label {
             (None, Some(_)) => Columns::First,
             (None, None) => Columns::IdAndLabel,
         };
+
         let mut warnings = BTreeSet::new();
         let mut ambiguous = 0;
         send_in_batches(&self.file, &columns, &mut |lines| {
@@ -154,9 +157,11 @@ impl Label {
             warnings.extend(result.warnings.iter().map(cell));
             Ok(())
         })?;
+
         for warning in warnings.iter() {
             eprintln!("warning: {warning}");
         }
+
         let code =
             api.print(&json!({ "labelled": labeled, "unknown": unknown }), |_| match unknown.len() {
                 0 => format!("{labeled} labeled"),
@@ -174,6 +179,7 @@ impl Label {
             "no ID in the file matches an event; check the policy name, and select the ID column with \
              --id-column"
         );
+
         Ok(code)
     }
 }

@@ -62,6 +62,7 @@ pub(super) fn show(session: &mut Session, kind: &str) -> Result<()> {
         "CLASSES" | "FUNCTIONS" => string_table(["NAME"], []),
         _ => bail!("SHOW takes TABLES, STREAMS, VIEWS, PROCEDURES, TASKS, TOPICS, ROLES or SCHEMA"),
     };
+
     table.rows.sort_by_key(|row| row[0].to_string().to_uppercase());
     session.print(&table)
 }
@@ -73,6 +74,7 @@ fn tables(catalog: &Catalog, kind: &str) -> ResultTable {
         [&table.name, table.kind_word(), column]
     });
     let all = stored.chain(catalog.query_views.iter().map(|view| [&view.name, "view, not stored", ""]));
+
     string_table(
         ["NAME", "KIND", "PARTITIONED ON"],
         all.filter(|row| row[1].starts_with(kind)).map(|row| row.map(String::from)),
@@ -85,6 +87,7 @@ fn procedures(session: &mut Session) -> Result<ResultTable> {
         session.call("@SystemCatalog", &["PROCEDURECOLUMNS".into()])?.pop().unwrap_or_default();
     let mut rows = std::mem::take(&mut parameters.rows);
     rows.sort_by_key(|row| parameters.integer(row, "ORDINAL_POSITION"));
+
     let names = procedure_names(session)?.into_iter().filter(|name| !name.contains('.'));
     Ok(string_table(
         ["NAME", "PARAMETERS"],
@@ -121,6 +124,7 @@ pub(super) fn describe(session: &mut Session, name: &str) -> Result<()> {
         let known = tables.chain(catalog.query_views.iter().map(|view| &view.name)).chain(&procedures);
         bail!("unknown table, view or procedure {name}{}", did_you_mean(name, known.map(String::as_str)));
     };
+
     session.print(&table)?;
     // The columns are already shown, so print only the keys and TTL of a CREATE TABLE statement.
     let declared =
@@ -134,6 +138,7 @@ pub(super) fn describe(session: &mut Session, name: &str) -> Result<()> {
             print_line(line)?
         }
     }
+
     Ok(())
 }
 
@@ -144,10 +149,12 @@ fn columns(table: &TableDef) -> ResultTable {
             Value::Null => String::new(),
             value => value.to_text(column.column_type),
         };
+
         let remarks = [(!column.nullable, "NOT NULL"), (column.personal, "PERSONAL")];
         let remarks: Vec<&str> =
             remarks.into_iter().filter_map(|(applies, word)| applies.then_some(word)).collect();
         [column.name.clone(), column.column_type.to_string(), remarks.join(" "), default]
     });
+
     string_table(["COLUMN", "TYPE", "REMARKS", "DEFAULT"], rows)
 }

@@ -60,6 +60,7 @@ impl Names {
                         words.windows(2).any(|two| two == [name, &table])
                             || words.windows(3).any(|three| three == [name, "AS", &table])
                     };
+
                     self.columns_of(|name| name == table || has_alias(name))
                 }
                 None => {
@@ -69,6 +70,7 @@ impl Names {
                 }
             },
         };
+
         // Match the case that the user typed, except for procedure names.
         let is_lower = !word.contains(char::is_uppercase) && (!word.is_empty() || before.trim().is_empty());
         let spell = |name: &str| {
@@ -78,6 +80,7 @@ impl Names {
                 format!("{qualifier}{name}")
             }
         };
+
         let prefix = prefix.to_uppercase();
         let mut found: Vec<String> =
             all.into_iter().filter(|name| name.to_uppercase().starts_with(&prefix)).map(spell).collect();
@@ -103,6 +106,7 @@ mod tests {
             &tollgate_schema::ddl::parse(ddl).unwrap(),
             vec!["ShutShop".into(), "SHOPS.insert".into()],
         );
+
         for (before, word, after, expected) in [
             ("", "sel", "", "select"),
             ("SELECT 1; ", "SH", "", "SHOW"),

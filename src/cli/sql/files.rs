@@ -21,6 +21,7 @@ fn csv(table: &ResultTable) -> Result<Vec<u8>> {
             _ => cell_text(value, *type_code),
         }))?;
     }
+
     Ok(writer.into_inner()?)
 }
 
@@ -63,6 +64,7 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
         }
         Ok(file.flush()?)
     };
+
     write().with_context(|| format!("{} could not be written", path.display()))?;
     let rows = table.rows.len();
     let name = path.display().to_string();
@@ -72,5 +74,6 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
         if rows == 1 { "" } else { "s" },
         sanitized(&name)
     );
+
     Ok(())
 }

@@ -71,6 +71,7 @@ impl Sql {
             None if self.csv => Output::Csv,
             None => Output::Table,
         };
+
         match (self.text, &self.file) {
             (Some(text), _) => session.run(&text, None)?,
             (None, Some(path)) => session.run_file(path)?,
@@ -83,6 +84,7 @@ impl Sql {
                 session.run(&text, None)?;
             }
         }
+
         Ok(if session.has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
 }

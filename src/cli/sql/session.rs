@@ -113,17 +113,20 @@ impl Session {
         let (sender, outcome) = mpsc::channel();
         let end = stop.clone();
         let hang_up = connection.cancel_handle()?;
+
         // Call on a separate thread, which can be abandoned together with the connection on Ctrl-C.
         std::thread::spawn(move || {
             let _ = sender.send(connection.call(&procedure, &values).map(|response| (connection, response)));
             end.stop();
         });
         stop.wait();
+
         let interrupted = "interrupted while waiting for the response; the statement may still take effect";
         let (connection, response) =
             outcome.try_recv().inspect_err(|_| hang_up()).ok().context(interrupted)??;
         self.connection = Some(connection);
         ensure!(response.is_success(), "{}", response.status_text);
+
         crate::cli::output::print_notices(&response.notices);
         Ok(response.tables)
     }
@@ -139,9 +142,11 @@ impl Session {
 
     pub(super) fn run_file(&mut self, path: &Path) -> Result<()> {
         ensure!(self.depth < NESTING_MAX, "FILE commands are nested more than {NESTING_MAX} deep");
+
         let text =
             std::fs::read_to_string(path).with_context(|| format!("{} could not be read", path.display()))?;
         self.depth += 1;
+
         let outcome = self.run(&text, Some(path));
         self.depth -= 1;
         outcome
@@ -154,6 +159,7 @@ impl Session {
             if self.has_ended || self.has_failed && !self.keeps_going {
                 break;
             }
+
             let piece = &group[0];
             let began = clock::now();
             let outcome = match piece.kind {
@@ -161,6 +167,7 @@ impl Session {
                 PieceKind::Ddl => self.change_schema(group, file),
                 PieceKind::Statement => self.statement(piece),
             };
+
             match (outcome, file) {
                 (Ok(()), _) if self.is_timing && piece.kind != PieceKind::Command => {
                     eprintln!("({:.1} ms)", began.elapsed().as_secs_f64() * 1000.0);
@@ -177,8 +184,10 @@ impl Session {
                     print_error(&format!("{}:{}: {error:#}", file.display(), piece.at.line))
                 }
             }
+
             self.has_failed = true;
         }
+
         Ok(())
     }
 
@@ -283,6 +292,7 @@ impl Session {
             }
             _ => bail!("unknown command {}; use HELP to list the commands", word.to_lowercase()),
         }
+
         Ok(())
     }
 }

@@ -23,6 +23,7 @@ pub(super) fn run_shell(session: &mut Session) -> Result<()> {
     let mut editor = line_editor(&history)?;
     (session.is_timing, session.interrupts) = (true, Some(Interrupts::catch()?));
     eprintln!("HELP lists the commands, Tab completes names, Ctrl-D exits.");
+
     while !session.has_ended {
         session.interrupts.iter().for_each(Interrupts::reset);
         let draft = editor.helper_mut().expect("the editor has a helper");
@@ -31,6 +32,7 @@ pub(super) fn run_shell(session: &mut Session) -> Result<()> {
             let catalog = session.with_connection(catalog::fetch_schema).unwrap_or_default();
             draft.names = Names::new(&catalog, catalog::procedure_names(session).unwrap_or_default());
         }
+
         let prompt = if draft.lines.is_empty() { "sql> " } else { "...> " };
         let line = editor.readline(prompt);
         let lines = &mut editor.helper_mut().expect("the editor has a helper").lines;
@@ -40,6 +42,7 @@ pub(super) fn run_shell(session: &mut Session) -> Result<()> {
             Err(ReadlineError::Eof) => break,
             Err(error) => return Err(error.into()),
         }
+
         match ddl::pieces(lines).last().map(|piece| piece.is_complete) {
             Some(false) => {}
             Some(true) => {
@@ -52,6 +55,7 @@ pub(super) fn run_shell(session: &mut Session) -> Result<()> {
             None => lines.clear(),
         }
     }
+
     Ok(())
 }
 
@@ -61,9 +65,11 @@ fn line_editor(history: &History) -> Result<Editor<Draft, MemHistory>> {
     let config = config.max_history_size(HISTORY_MAX)?.build();
     let mut editor = Editor::with_history(config.clone(), MemHistory::with_config(&config))?;
     editor.set_helper(Some(Draft::default()));
+
     for entry in &history.entries {
         editor.add_history_entry(entry)?;
     }
+
     Ok(editor)
 }
 
@@ -89,11 +95,13 @@ impl Completer for Draft {
         if typed.trim().is_empty() {
             return Ok((cursor, vec!["  ".to_string()]));
         }
+
         let (before, word) = typed.split_at(typed.trim_end_matches(is_word_part).len());
         let mut found = self.names.candidates(&format!("{}{before}", self.lines), word, after);
         if let ([only], "") = (&mut found[..], after) {
             only.push(' ');
         }
+
         Ok((before.len(), found))
     }
 }
@@ -124,6 +132,7 @@ impl History {
         if let Some(path) = path.as_ref().filter(|_| lines.len() > 2 * HISTORY_MAX) {
             let _ = fs::write(path, recent.join("\n") + "\n");
         }
+
         History { entries: recent.iter().filter_map(|line| serde_json::from_str(line).ok()).collect(), path }
     }
 
@@ -131,6 +140,7 @@ impl History {
         if self.entries.last().is_some_and(|last| last == text) {
             return;
         }
+
         self.entries.push(text.to_string());
         // Keep the file private, because statements can contain personal data.
         let open = |path| fs::OpenOptions::new().create(true).append(true).mode(0o600).open(path).ok();

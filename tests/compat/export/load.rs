@@ -38,6 +38,7 @@ impl Load {
                 if stop_flag.load(Ordering::Relaxed) {
                     break;
                 }
+
                 let parameters = [Value::Integer(1 + n % cards), Value::Integer(100), Value::Integer(1)];
                 let called = pipeline.call("RechargeCard", (), wait::now(), |params| {
                     for value in &parameters {
@@ -51,9 +52,11 @@ impl Load {
                     wait::pause(Duration::from_millis(15));
                 }
             }
+
             // This fails if the server was killed.
             let _ = pipeline.finish(wait::TIMEOUT);
         });
+
         Load { completed, should_stop, thread }
     }
 

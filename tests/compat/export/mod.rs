@@ -54,6 +54,7 @@ fn lanes(server: &Server) -> Vec<Json> {
     let reply = wait::until(|| request().filter(|reply| reply.status != 503))
         .expect("timed out waiting for a leader");
     assert_eq!(reply.status, 200, "{}", reply.body);
+
     let Json::Array(lanes) = reply.json()["exports"].take() else { panic!("no exports: {}", reply.body) };
     assert_eq!(lanes.len(), usize::from(PARTITIONS));
     lanes
@@ -93,6 +94,7 @@ fn run_with_crashes(mode: &str, rounds: u64) -> (KafkaBroker, Server) {
         wait_for_progress(&server);
         let delay = Duration::from_millis(random.random_range(0..200));
         wait::pause(delay);
+
         match round % 3 {
             0 => server.kill(),
             1 => {
@@ -110,11 +112,14 @@ fn run_with_crashes(mode: &str, rounds: u64) -> (KafkaBroker, Server) {
                 broker.restart();
             }
         }
+
         load.finish();
         server.restart();
     }
+
     let rows = stream::rows(&server, STREAM).len() as u64;
     assert!(rows > rounds * 20, "too little load: {rows} rows");
+
     wait_until_caught_up(&server, rows);
     (broker, server)
 }
@@ -127,15 +132,18 @@ fn check_committed(server: &Server, broker: &KafkaBroker) {
 fn check(server: &Server, exported: &[ExportedRow]) {
     let rows = stream::rows(server, STREAM);
     let mut in_order: Vec<&ExportedRow> = exported.iter().collect();
+
     // The sort is stable, so it preserves the arrival order within a partition.
     in_order.sort_by_key(|message| message.partition);
     assert_eq!(in_order.len(), rows.len());
+
     let mut expected = (0, 0);
     for (message, row) in in_order.iter().zip(&rows) {
         if message.partition != expected.0 {
             assert!(message.partition > expected.0);
             expected = (message.partition, 0);
         }
+
         assert_eq!((message.partition, message.offset), expected, "missing or duplicate row");
         expected.1 += 1;
         let card = row["CARD_ID"].to_string();
@@ -177,6 +185,7 @@ fn at_least_once_has_no_gaps_after_crashes() {
             is_new
         })
         .collect();
+
     let duplicates = all - first_deliveries.len();
     println!("{} rows, {duplicates} duplicates", first_deliveries.len());
     check(&server, &first_deliveries);
@@ -191,10 +200,12 @@ fn missing_progress_on_target_requires_reset() {
     let load = Load::start(&server, CARDS);
     load.wait_for(50);
     load.finish();
+
     // Stop cleanly, because a crash in at-least-once mode could cause duplicates.
     let rows = stream::rows(&server, STREAM).len() as u64;
     wait_until_caught_up(&server, rows);
     assert!(server.stop().success());
+
     // The server now has export positions, but the broker has no transactional progress records.
     server.change_config("at_least_once", "exactly_once");
     server.restart();
@@ -205,6 +216,7 @@ fn missing_progress_on_target_requires_reset() {
     let error = stopped.expect("the export did not stop");
     assert!(error.contains("reset = true"), "{error}");
     assert!(server.stop().success());
+
     server.change_config("mode =", "reset = true\nmode =");
     server.restart();
     let load = Load::start(&server, CARDS);
@@ -225,22 +237,27 @@ fn check_oversized_rows(mode: &str) {
          format = \"json\"\ntopics = {{ FRAUD = \"fraud\" }}\nproperties = {{ \"batch.size\" = \"1000\" }}\n",
         broker.address
     );
+
     let server =
         Server::with(&Settings { partitions: PARTITIONS, dynamic_sections: export, ..Settings::default() });
     let mut connection = server.connect();
     let mut rows = 0;
+
     for card in 0..300 {
         let length = if card == 77 || card == 200 { 1_600 } else { 10 };
         let id = Value::Varchar("x".repeat(length));
         let time = Value::Timestamp(1_700_000_000_000_000);
         let rest = [Value::Integer(1), Value::TinyInt(1), Value::Integer(250)];
         let row = [vec![id, Value::Integer(card), time], rest.to_vec()].concat();
+
         line::succeed(&mut connection, "FRAUD.insert", &row);
         rows += 1;
     }
+
     wait_until_caught_up(&server, rows);
     let dead: u64 = lanes(&server).iter().map(|lane| number(lane, "dead_letters")).sum();
     assert_eq!(dead, 2, "{:#?}", lanes(&server));
+
     let exported = read_committed(&broker, "fraud", (rows - dead) as usize);
     let cards: std::collections::BTreeSet<i64> = exported
         .iter()
@@ -252,6 +269,7 @@ fn check_oversized_rows(mode: &str) {
     if mode == "exactly_once" {
         assert_eq!(exported.len(), cards.len(), "duplicate rows");
     }
+
     let missing: Vec<i64> = (0..300).filter(|card| !cards.contains(card)).collect();
     assert_eq!(missing, [77, 200]);
 }
@@ -278,17 +296,21 @@ fn fenced_exporter_stops() {
         let parameters = [Value::Integer(card), Value::Integer(100), Value::Integer(1)];
         line::succeed(&mut connection, "RechargeCard", &parameters);
     };
+
     (1..=CARDS).for_each(&mut recharge);
     wait_until_caught_up(&server, CARDS as u64);
     let cluster = read_committed(&broker, TOPIC, 1)[0].cluster.clone();
+
     // Fence the exporter of partition 1 by reusing its transactional ID.
     let mut config = rdkafka::ClientConfig::new();
     config.set("bootstrap.servers", broker.address.to_string());
     config.set("transactional.id", format!("tollgate-{cluster}-test-{STREAM}-1"));
+
     let other_producer: rdkafka::producer::BaseProducer = config.create().expect("cannot create a producer");
     rdkafka::producer::Producer::init_transactions(&other_producer, wait::TIMEOUT)
         .expect("cannot initialize transactions");
     (1..=CARDS).for_each(&mut recharge);
+
     let stopped = wait::until(|| (lanes(&server)[1]["state"] == "stopped").then(|| lanes(&server)));
     let lanes = stopped.expect("the export did not stop");
     let error = lanes[1]["last_error"].to_string();
@@ -315,10 +337,13 @@ fn exactly_once_survives_failovers() {
             wait_for_progress(&cluster.nodes[(leader + 1) % 3]);
             cluster.nodes[leader].resume();
         }
+
         load.finish();
     }
+
     let leader = cluster.leader();
     let server = &cluster.nodes[leader];
+
     // The old leader may still forward calls that were buffered during its pause, so recount the rows on
     // every attempt.
     let has_sent_all = || is_caught_up(server, stream::rows(server, STREAM).len() as u64);

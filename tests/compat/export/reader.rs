@@ -22,10 +22,12 @@ pub(super) fn read_topic(broker: &KafkaBroker, topic: &str, isolation: &str) -> 
     let metadata = consumer.fetch_metadata(Some(topic), wait::TIMEOUT).expect("cannot fetch topic metadata");
     let partitions = metadata.topics()[0].partitions().len();
     let mut assignment = TopicPartitionList::new();
+
     for partition in 0..partitions {
         let added = assignment.add_partition_offset(topic, partition as i32, Offset::Beginning);
         added.expect("valid offset");
     }
+
     consumer.assign(&assignment).expect("cannot assign partitions");
     let mut exported = Vec::new();
     let mut ended = 0;
@@ -42,6 +44,7 @@ pub(super) fn read_topic(broker: &KafkaBroker, topic: &str, isolation: &str) -> 
                 let partition = std::str::from_utf8(header("tollgate-partition")).expect("valid UTF-8");
                 let partition: u16 = partition.parse().expect("numeric partition");
                 assert_eq!(usize::from(partition) % partitions, message.partition() as usize);
+
                 let offset = header("tollgate-offset").try_into().expect("the offset has 8 bytes");
                 exported.push(ExportedRow {
                     partition,
@@ -53,6 +56,7 @@ pub(super) fn read_topic(broker: &KafkaBroker, topic: &str, isolation: &str) -> 
             }
         }
     }
+
     exported
 }
 

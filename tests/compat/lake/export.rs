@@ -25,11 +25,13 @@ fn check_events(table: &Json, count: i64) {
         Vec::from_iter(0..count)
     );
     assert_eq!(rows[7]["words"], "event 7", "exports are not masked");
+
     for partition in 0..2 {
         let partition_rows = rows.iter().filter(|row| row["tollgate_partition"] == partition);
         let offsets: Vec<_> = partition_rows.map(|row| row["tollgate_offset"].as_u64().unwrap()).collect();
         assert_eq!(offsets, Vec::from_iter(0..offsets.len() as u64));
     }
+
     let time = tollgate_schema::value::timestamp::Display(rows[0]["tollgate_time"].as_i64().unwrap());
     assert_eq!(rows[0]["tollgate_date"], time.to_string()[..10]);
 }
@@ -42,19 +44,23 @@ fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
     let address = store.address;
     let credentials = directory.path().join("credentials");
     let [key_id, secret] = [0, 1].map(|at| &store.startup_values[at]);
+
     fs::write(
         &credentials,
         format!("[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {secret}"),
     )
     .unwrap();
+
     let s3 = format!("s3 = {{ endpoint = \"http://{address}\", credentials_file = {credentials:?} }}");
     let config = format!("[limits]\nstream_rows = 1\n{}", export("remote", "s3://copies/lake", &s3));
     let mut server = Server::with(&settings(config));
     let gate = |action: &str| http::get(address, &format!("/_gate/{action}")).unwrap().body;
+
     for round in 0..2 {
         gate("hold/1");
         add_events(&server, round * 40..round * 40 + 20);
         wait::until(|| (gate("holds") == "true").then_some(())).expect("timed out waiting for an upload");
+
         // If the restarted server recomputed the file boundaries, it would add these rows to the file whose
         // upload is still waiting for a response.
         add_events(&server, round * 40 + 20..round * 40 + 40);
@@ -62,6 +68,7 @@ fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
         gate("open");
         server.restart();
     }
+
     gate("away");
     add_events(&server, 80..100);
     let is_unavailable =
@@ -70,6 +77,7 @@ fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
     gate("open");
     wait_for_events(&server, "remote", 100);
     pyarrow.env("AWS_ACCESS_KEY_ID", key_id).env("AWS_SECRET_ACCESS_KEY", secret);
+
     let url = format!("s3://copies/lake/events?scheme=http&region=us-east-1&endpoint_override={address}");
     check_events(&read(pyarrow, [url])[0], 100);
 }

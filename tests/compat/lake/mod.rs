@@ -45,6 +45,7 @@ fn check_things(table: &Json) {
         ("moment", "timestamp[us, tz=UTC]", 1_000_005.into()),
     ];
     assert_eq!((&table["types"]["id"], table["rows"].as_array().unwrap().len()), (&"int32".into(), 2));
+
     for (name, type_name, value) in expected {
         let found = [&table["types"][name], &table["rows"][0][name], &table["rows"][1][name]];
         assert_eq!(found, [&type_name.into(), &value, &Json::Null], "{name} in {table}");

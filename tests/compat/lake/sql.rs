@@ -18,18 +18,22 @@ fn pyarrow_reads_query_results() {
         let response = tollgate_client::http::request(&address, credentials, "POST", &path, body.as_bytes());
         let response = response.unwrap();
         assert_eq!(response.status, 200, "{}", String::from_utf8_lossy(&response.body));
+
         std::fs::write(directory.path().join(name), response.body).unwrap();
         directory.path().join(name).display().to_string()
     };
+
     let things = "SELECT *, id = 1 AS is_first, CAST(moment AS DATE) AS on_day FROM things";
     let files = [
         download("things.arrow", things),
         download("things.parquet", things),
         download("none.arrow", "SELECT id FROM things WHERE id = 9"),
     ];
+
     let [arrow, parquet, none] = read(pyarrow, files);
     check_things(&arrow);
     assert_eq!(arrow, parquet);
+
     let [first, second] =
         [0, 1].map(|row| json!([arrow["rows"][row]["is_first"], arrow["rows"][row]["on_day"]]));
     assert_eq!([first, second], [json!([true, "1970-01-01"]), json!([false, null])]);

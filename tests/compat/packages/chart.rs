@@ -35,6 +35,7 @@ fn helm() -> Command {
     let found =
         [tools::directory().join("helm/environment/bin/helm"), "helm".into()].into_iter().find(is_helm_4);
     let mut helm = Command::new(found.expect("Helm 4 is not installed; run `cargo xtask tools`"));
+
     helm.args(["install", "risk", "--namespace=bank", "--dry-run=client", "--output=json"])
         .arg(artifact(".tgz"));
     helm
@@ -48,6 +49,7 @@ impl Release {
         let rendered = programs::run(helm.args(values.iter().map(|value| format!("--set={value}"))));
         let rendered: Value = serde_json::from_str(&rendered).unwrap();
         let manifest = tempfile::NamedTempFile::new().unwrap();
+
         write(&manifest, text(&rendered["manifest"]));
         python.arg(source("tests/compat/packages/decode.py")).arg(tools::directory().join("kubernetes"));
         let objects = serde_json::from_str(&programs::run(python.arg(manifest.path()))).unwrap();
@@ -89,12 +91,14 @@ impl Release {
                 Some(name) => self.object("Secret", name),
                 None => self.object("ConfigMap", text(&volume["configMap"]["name"])),
             };
+
             for (key, content) in object["data"].as_object().unwrap() {
                 let decoded = || String::from_utf8(BASE64_STANDARD.decode(text(content)).unwrap()).unwrap();
                 let content = if secret.is_some() { decoded() } else { text(content).to_string() };
                 files.push((format!("{}/{key}", text(&mount.unwrap()["mountPath"])), content));
             }
         }
+
         files
     }
 }
@@ -124,6 +128,7 @@ impl Pod {
             translations.push((format!("{}:3021", release.host(pod)), address.to_string()));
             translations.push((release.host(pod), address.ip().to_string()));
         }
+
         for (default_port, local_address) in [
             (21212, server.volt),
             (8080, server.http),
@@ -133,16 +138,20 @@ impl Pod {
         ] {
             translations.push((format!(":{default_port}\""), format!(":{}\"", local_address.port())));
         }
+
         translations.push(("=127.0.0.1:8080".to_string(), format!("={}", server.http)));
         translations
             .extend(["/etc/tollgate/", "/var/lib/tollgate/"].map(|path| (path.into(), directory.clone())));
+
         let mut pod = Pod { server, translations, environment: Vec::new() };
         for variable in list(&release.container()["env"]).filter(|variable| variable["value"].is_string()) {
             pod.environment.push((text(&variable["name"]).into(), pod.localize(text(&variable["value"]))));
         }
+
         for (path, content) in release.files().iter() {
             pod.mount(path, content);
         }
+
         pod
     }
 
@@ -164,6 +173,7 @@ impl Pod {
     fn exec<'a>(&self, command: impl IntoIterator<Item = &'a str>) -> String {
         let arguments: Vec<&str> = command.into_iter().collect();
         assert!(arguments[0] == "tollgate" && !arguments.concat().contains('$'), "{arguments:?}");
+
         let mut command = self.server.command(&[]);
         programs::run(
             command
@@ -214,6 +224,7 @@ impl Service {
             let first = self.taps.fetch_add(Self::TAPS_PER_CONNECTION, Ordering::Relaxed);
             let endpoint = endpoints[(first / Self::TAPS_PER_CONNECTION) as usize % endpoints.len()];
             let mut curl = Command::new("curl");
+
             for tap in first..first + Self::TAPS_PER_CONNECTION {
                 curl.args((tap > first).then_some("--next"))
                     .args(login)
@@ -221,10 +232,12 @@ impl Service {
                 let body = format!(r#"{{"parameters": [1, {}, 4, 1, 0]}}"#, line::MORNING_MS + tap * 60_000);
                 curl.args(["--json", &body, &format!("https://{endpoint}/api/v1/procedures/ValidateEntry")]);
             }
+
             let responses = String::from_utf8(curl.output().unwrap().stdout).unwrap();
             failures
                 .extend(responses.lines().filter(|response| !response.ends_with(" 200")).map(String::from));
         }
+
         failures
     }
 
@@ -248,8 +261,10 @@ impl Drop for CloseGuard<'_> {
 fn replace(pod: &mut Pod, service: &Service, old: &Release, new: &Release) {
     pod.exec(list(&old.container()["lifecycle"]["preStop"]["exec"]["command"]).map(text));
     assert!(!pod.is_ready(old), "a drained pod must not be ready");
+
     service.endpoints.write().retain(|endpoint| *endpoint != pod.server.http);
     assert!(pod.server.stop().success());
+
     // Keep the old Secrets. Helm preserves them on upgrade, but a dry run cannot look them up.
     new.files()
         .iter()
@@ -290,6 +305,7 @@ fn rolling_upgrade_under_load_loses_no_calls() {
         for pod in pods.iter_mut().rev() {
             replace(pod, &service, &old, &new);
         }
+
         drop(closer);
         clients.map(|client| client.join().unwrap()).concat()
     });

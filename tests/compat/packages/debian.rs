@@ -26,6 +26,7 @@ impl System {
         );
         fs::copy(package, system.path("tollgate.deb")).unwrap();
         fs::create_dir_all(system.path("run/systemd/system")).unwrap();
+
         let systemctl = system.path("usr/local/bin/systemctl");
         write(&systemctl, "#!/bin/sh\necho \"$*\" >> /systemctl.log\necho enabled\n");
         fs::set_permissions(systemctl, fs::Permissions::from_mode(0o755)).unwrap();
@@ -53,6 +54,7 @@ impl System {
             Vec::from_iter(["start", "restart", "stop"].into_iter().filter(|a| was_requested(*a))),
             [action]
         );
+
         printed
     }
 
@@ -63,6 +65,7 @@ impl System {
         let user = format!("{}:{}", value("User="), value("Group="));
         let mut server =
             server_in(&self.path(""), &user, &value("ExecStart=").split(' ').collect::<Vec<_>>());
+
         server.restart();
         server
     }
@@ -124,10 +127,12 @@ fn systemd_unit_is_valid_and_hardened() {
     let path = directory.path().join("tollgate.service");
     let unit = read(source("packaging/debian/tollgate.service"));
     write(&path, unit.replace("/usr/bin/tollgate", env!("CARGO_BIN_EXE_tollgate")));
+
     // An unknown key only causes a warning, so check the output as well as the exit status.
     let output = Command::new("systemd-analyze").arg("verify").arg(&path).output().unwrap();
     let warnings = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && !warnings.contains("tollgate.service"), "{warnings}");
+
     // Require an exposure score of at most 1.5 out of 10. A unit without hardening scores 9.6.
     programs::run(
         Command::new("systemd-analyze").args(["security", "--offline=true", "--threshold=15"]).arg(path),

@@ -26,6 +26,7 @@ static RELEASE: LazyLock<PathBuf> = LazyLock::new(|| {
     if directory.exists() {
         fs::remove_dir_all(&directory).unwrap();
     }
+
     let built = std::env::var_os("TOLLGATE_XTASK");
     let mut xtask = Command::new(built.clone().unwrap_or(env!("CARGO").into()));
     xtask.args(built.is_none().then_some("xtask")).env_remove("CARGO_MANIFEST_DIR");
@@ -78,6 +79,7 @@ fn server_in(root: &Path, user: &str, command: &[&str]) -> Server {
     {
         server.arguments.push(format!("--{port}-port={}", address.port()));
     }
+
     server
 }
 
@@ -107,15 +109,18 @@ fn checksums_match_and_archive_is_complete() {
     let checked =
         programs::run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&*RELEASE));
     assert_eq!([checked.lines().count(), fs::read_dir(&*RELEASE).unwrap().count()], [5, 6], "{checked}");
+
     let directory = tempfile::tempdir().unwrap();
     unpack(&artifact(".tar.gz"), directory.path());
     let top = directory.path().join(format!("tollgate-{VERSION}"));
     let mut tollgate = Command::new(top.join("bin/tollgate"));
     programs::run(tollgate.args(["rules", "test"]).arg(top.join("share/tollgate/packs/bonus")));
     assert!(read(top.join("share/bash-completion/completions/tollgate")).contains("--url"));
+
     let licenses = read(top.join("share/doc/tollgate/third-party-licenses"));
     assert!(licenses.contains("\nraft v0.7") && licenses.contains("librdkafka - Apache Kafka C driver"));
     assert_eq!(read(top.join("share/doc/tollgate/sbom.cdx.json")), read(artifact(".cdx.json")));
+
     let checksum = programs::run(Command::new("sha256sum").arg(top.join("bin/tollgate")));
     assert!(read(artifact(".cdx.json")).contains(&checksum[..64]));
 }
@@ -128,12 +133,14 @@ import sys
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
 sys.exit(JsonStrictValidator(SchemaVersion.V1_5).validate_str(open(sys.argv[1]).read()))";
+
     let path = artifact(".cdx.json");
     programs::run(tools::venv_python(&tools::installed("cyclonedx")).args(["-c", VALIDATE]).arg(&path));
     let sbom = read(path);
     for (name, is_linked) in [("raft", true), ("object_store", true), ("proptest", false), ("syn", false)] {
         assert_eq!(sbom.contains(&format!("\"pkg:cargo/{name}@")), is_linked, "{name}");
     }
+
     for (name, is_bundled) in [("preact", true), ("%40codemirror/view", true), ("esbuild", false)] {
         assert_eq!(sbom.contains(&format!("\"pkg:npm/{name}@")), is_bundled, "{name}");
     }

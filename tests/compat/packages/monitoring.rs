@@ -35,6 +35,7 @@ impl Prometheus {
             .replace("/etc/prometheus/", "")
             .replace("127.0.0.1:8080", &node.to_string())
             .replace("15s", "1s");
+
         write(directory.path().join("prometheus.yaml"), config);
         write(directory.path().join("tollgate-password"), "unused");
         let address = free_address();
@@ -122,6 +123,7 @@ fn every_alert_has_a_passing_promtool_test() {
         let mut promtool = program("promtool");
         programs::run(promtool.args(arguments).current_dir(source("packaging/monitoring")));
     }
+
     let cases = read(source("packaging/monitoring/rules.test.yaml"));
     for line in read(source("packaging/monitoring/rules.yaml")).lines() {
         if let Some(alert) = line.trim().strip_prefix("- alert: ") {

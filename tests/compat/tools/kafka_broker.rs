@@ -48,6 +48,7 @@ impl KafkaBroker {
              auto.create.topics.enable=false\n",
             data.display()
         );
+
         fs::write(directory.path().join("server.properties"), properties)
             .expect("cannot write the broker configuration");
         let mut broker = KafkaBroker { jars, directory, address, process: None };
@@ -55,6 +56,7 @@ impl KafkaBroker {
         format.args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"]);
         programs::run(format.arg(broker.directory.path().join("server.properties")));
         broker.restart();
+
         broker
     }
 
@@ -71,6 +73,7 @@ impl KafkaBroker {
     /// Starts the broker on its existing data and waits until it responds.
     pub(crate) fn restart(&mut self) {
         assert!(self.process.is_none(), "the broker is already running");
+
         let log = self.directory.path().join("log");
         let log =
             fs::OpenOptions::new().create(true).append(true).open(log).expect("cannot open the broker log");
@@ -78,6 +81,7 @@ impl KafkaBroker {
         command.arg("kafka.Kafka").arg(self.directory.path().join("server.properties"));
         command.stdout(log.try_clone().expect("cannot duplicate the log file handle")).stderr(log);
         self.process = Some(command.spawn().expect("cannot start the broker"));
+
         let consumer = self.consumer(&[]);
         let metadata = wait::until(|| consumer.fetch_metadata(None, Duration::from_secs(1)).ok());
         assert!(metadata.is_some(), "the broker did not respond:\n{}", self.log());
@@ -98,6 +102,7 @@ impl KafkaBroker {
         for (property, value) in properties {
             config.set(*property, *value);
         }
+
         config.create().expect("cannot create a consumer")
     }
 
@@ -108,9 +113,11 @@ impl KafkaBroker {
         let admin: AdminClient<DefaultClientContext> =
             config.create().expect("cannot create an admin client");
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
+
         for (property, value) in properties {
             topic = topic.set(property, value);
         }
+
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("cannot create a runtime");
         let results = runtime.block_on(admin.create_topics([&topic], &AdminOptions::new()));
         results.expect("the admin request failed")[0].as_ref().expect("cannot create the topic");
@@ -128,6 +135,7 @@ impl Drop for KafkaBroker {
             let _ = process.kill();
             let _ = process.wait();
         }
+
         if std::thread::panicking() {
             let log = self.log();
             let tail: Vec<&str> = log.lines().rev().take(30).collect();

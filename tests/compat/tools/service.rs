@@ -23,14 +23,17 @@ impl Service {
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("cannot start Python");
         let mut line = String::new();
+
         BufReader::new(process.stdout.take().expect("stdout is piped"))
             .read_line(&mut line)
             .expect("cannot read the service's output");
+
         let mut startup_values = line.split_whitespace().map(str::to_string);
         let port: u16 = startup_values
             .next()
             .and_then(|port| port.parse().ok())
             .expect("the service did not print its port");
+
         Service {
             address: (Ipv4Addr::LOCALHOST, port).into(),
             startup_values: startup_values.collect(),

@@ -8,6 +8,7 @@ pub(super) fn repair_if_flagged(input: &[u8], repair: fn(&mut [u8])) -> Vec<u8> 
     if *flag != 0 {
         repair(&mut bytes);
     }
+
     bytes
 }
 
@@ -15,10 +16,12 @@ pub(super) fn repair_if_flagged(input: &[u8], repair: fn(&mut [u8])) -> Vec<u8> 
 pub(super) fn log_segment(segment: &mut [u8]) {
     const HEADER_BYTES: usize = 64;
     const RECORD_HEADER_BYTES: usize = 32;
+
     let Some(header) = segment.get_mut(..HEADER_BYTES) else { return };
     write_u32(header, 12, crc32c::crc32c_append(crc32c::crc32c(&header[0..12]), &header[16..64]));
     let number: [u8; 8] = header[16..24].try_into().expect("eight bytes");
     let mut at = HEADER_BYTES;
+
     while let Some(length) = segment.get(at..at + RECORD_HEADER_BYTES).map(|header| read_u32(header, 4)) {
         let end = at + RECORD_HEADER_BYTES + length as usize;
         let Some(record) = segment.get_mut(at..end) else { return };
@@ -33,11 +36,13 @@ pub(super) fn log_segment(segment: &mut [u8]) {
 pub(super) fn snapshot(file: &mut [u8]) {
     const HEADER_BYTES: usize = 24;
     const FOOTER_BYTES: usize = 32;
+
     let Some(end) = file.len().checked_sub(FOOTER_BYTES).filter(|end| *end >= HEADER_BYTES) else { return };
     let head_end = HEADER_BYTES + read_u32(file, 12) as usize;
     let Some(head) = file.get(HEADER_BYTES..head_end) else { return };
     let crc = crc32c::crc32c_append(crc32c::crc32c(&file[0..16]), head);
     write_u32(file, 16, crc);
+
     let mut headers_crc = crc32c::crc32c(&file[..HEADER_BYTES]);
     let mut at = head_end.next_multiple_of(8);
     let mut sections = 0u64;
@@ -46,16 +51,19 @@ pub(super) fn snapshot(file: &mut [u8]) {
         let Some(data) = file.get(at + HEADER_BYTES..data_end.min(end)) else { break };
         let crc = crc32c::crc32c(data);
         write_u32(file, at + 16, crc);
+
         let crc = crc32c::crc32c(&file[at..at + 20]);
         write_u32(file, at + 20, crc);
         headers_crc = crc32c::crc32c_append(headers_crc, &file[at..at + HEADER_BYTES]);
         sections += 1;
         at = data_end.next_multiple_of(8);
     }
+
     let length = file.len() as u64;
     let footer = &mut file[end..];
     footer[8..16].copy_from_slice(&sections.to_le_bytes());
     footer[16..24].copy_from_slice(&length.to_le_bytes());
+
     let crc = crc32c::crc32c_append(headers_crc, &footer[0..24]);
     write_u32(footer, 24, crc);
 }
@@ -64,12 +72,14 @@ pub(super) fn snapshot(file: &mut [u8]) {
 pub(super) fn record_batches(batches: &mut [u8]) {
     const CRC_AT: usize = 17;
     const CHECKED_FROM: usize = 21;
+
     let mut at = 0;
     while let Some(length) = batches.get(at + 8..at + 12) {
         let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
         let Some(batch) = batches.get_mut(at..at + 12 + length).filter(|b| b.len() >= CHECKED_FROM) else {
             return;
         };
+
         let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
         batch[CRC_AT..CHECKED_FROM].copy_from_slice(&crc.to_be_bytes());
         at += batch.len();

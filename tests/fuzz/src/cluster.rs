@@ -33,6 +33,7 @@ pub(super) const BLOCK: Decoder = Decoder {
             block::finish(&mut encoded, block.catalog, block.timestamp_us, block.transactions);
             assert_eq!(encoded, bytes, "a block must round-trip");
         }
+
         outcome_of(decoded)
     },
     seeds: || {
@@ -56,12 +57,15 @@ pub(super) const ROUND: Decoder = Decoder {
             let mut written = Vec::new();
             Receipt::read_all(receipts).for_each(|receipt| receipt.write(&mut written));
             assert!(receipts.starts_with(&written), "receipts must round-trip");
+
             let mut encoded = RoundWriter::new(4, 0, receipts);
             for part in parts.iter() {
                 encoded.add(part.partition, part.needs_digest, |out| out.extend(&part.block))
             }
+
             assert_eq!(encoded.finish(), bytes, "a round must round-trip");
         }
+
         outcome_of(decoded)
     },
     seeds: || {
@@ -69,6 +73,7 @@ pub(super) const ROUND: Decoder = Decoder {
         for partition in 1..4 {
             round.add(partition, partition == 2, |out| out.extend(b"a block"));
         }
+
         let mut receipt = Vec::new();
         Receipt { request: 1, step: 2, reply: b"a reply" }.write(&mut receipt);
         vec![round.finish().into(), RoundWriter::new(4, 0, &receipt).finish().into()]
@@ -89,6 +94,7 @@ pub(super) const PEER_FRAME: Decoder = Decoder {
             frame.encode(&mut bytes);
             bytes
         };
+
         [Frame::Heartbeat(heartbeat), Frame::Digest(digest)].map(encode).into()
     },
     ..RAFT_MESSAGE
@@ -108,6 +114,7 @@ pub(super) const PEER_GREETING: Decoder = Decoder {
                 "settings": { "retention": retention, "checksums": { "schema and packs": member } },
             })
         };
+
         let sender = json!({
             "cluster": 7, "cluster_start_ms": 1, "profile": profile(1), "others": [profile(2)], "names_in_use": ["a"],
             "epoch": 0, "is_leaderless": false,
@@ -115,6 +122,7 @@ pub(super) const PEER_GREETING: Decoder = Decoder {
         let greeting = json!({ "protocol": 10, "purpose": { "snapshot": 3 }, "sender": sender });
         let opening =
             json!({ "cluster": 7, "service": "volt", "voucher": { "address": "[::1]:1", "user": null } });
+
         [greeting, opening].map(|message| message.to_string().into_bytes()).into()
     },
     dictionary: &[b"null", b"[]", b"{}", b"-1", b"18446744073709551615", b"\"frames\""],
@@ -158,16 +166,19 @@ fn log_segments(input: &[u8]) -> String {
     let (first, second) = rest.split_at(length.min(rest.len()));
     let disk = FaultyDisk::new(1);
     let mut copied = CopiedLog::default();
+
     for (path, bytes) in SEGMENTS.iter().zip([first, second]) {
         if !bytes.is_empty() {
             let chosen = [&head[..1], bytes].concat();
             let segment = checksums::repair_if_flagged(&chosen, checksums::log_segment);
             write_file(&disk, path, &segment);
+
             // Also exercise the backup reader. Its result is ignored because it may treat trailing bytes
             // differently.
             let _ = copied.read(&Bytes::from(segment.to_vec()), &mut |_, _| ());
         }
     }
+
     let verified = log::verify(&disk, Path::new("log")).map(|verification| verification.report);
     let mut opened = match log::open(Arc::new(disk), Path::new("log"), LOG_CONFIG) {
         Ok(opened) => opened,
@@ -178,6 +189,7 @@ fn log_segments(input: &[u8]) -> String {
         }
     };
     assert!(verified.is_ok(), "`verify` rejected a log that `open` accepted: {verified:?}");
+
     for group in opened.groups() {
         let recovered = opened.take_group(group);
         let mut last = recovered.start().map_or(0, |start| start.index);
@@ -185,8 +197,10 @@ fn log_segments(input: &[u8]) -> String {
             assert_eq!(index, last + 1, "gap in the recovered entries");
             last = index;
         }
+
         assert_eq!(last, recovered.last_index());
     }
+
     ACCEPTED.to_string()
 }
 
@@ -203,15 +217,18 @@ fn log_seeds() -> Vec<Vec<u8>> {
         let blocks = blocks.iter().map(|block| Bytes::from_static(block)).collect();
         GroupAppend::from_blocks(group, 1, first, blocks)
     };
+
     append(vec![blocks(1, 2, &[b"two", b"three", b""]).with_start(start(1, true))]);
     append(vec![blocks(2, 8, &[b"eight"]).with_start(start(7, true)), blocks(1, 4, &[b"four"])]);
     append(vec![blocks(1, 5, &[&[0xee; 800]])]);
     append(vec![blocks(1, 6, &[b"six"]).with_start(start(2, false))]);
+
     let [first, second] = SEGMENTS.map(|path| read_file(&disk, path));
     let golden = include_bytes!("../../../cluster/tests/golden/log.segment").as_slice();
     let build_input = |repair_flag: u8, first: &[u8], second: &[u8]| {
         [&[repair_flag], &(first.len() as u32).to_le_bytes()[..], first, second].concat()
     };
+
     vec![
         build_input(0, &first, &second),
         build_input(1, &first, &second),
@@ -227,6 +244,7 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
         let disk = FaultyDisk::new(1);
         let file = checksums::repair_if_flagged(input, checksums::snapshot);
         write_file(&disk, "snapshot", &file);
+
         let checked = snapshot::check(&mut &file[..]).expect("reading from memory cannot fail");
         let opened = snapshot::open_file(&disk, Path::new("snapshot"));
         assert_eq!(checked.is_ok(), opened.is_ok(), "{checked:?}, {opened:?}");
@@ -244,6 +262,7 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
             manifest: Bytes::from_static(b"manifest"),
             files: Vec::new(),
         };
+
         let mut pace = |_| Ok(());
         let writer = SnapshotWriter::create(Arc::new(disk.clone()), Path::new("snapshots"), &head, &mut pace);
         let mut writer = writer.expect("no disk faults are injected");
@@ -251,6 +270,7 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
             writer.section(kind).expect("no disk faults are injected");
             writer.write(b"some rows").expect("no disk faults are injected");
         }
+
         let file = writer.finish().expect("no disk faults are injected").path;
         let file = read_file(&disk, file.to_str().expect("ASCII file name"));
         let golden = include_bytes!("../../../cluster/tests/golden/partition.snapshot");
@@ -275,6 +295,7 @@ pub(super) const RAFT_MESSAGE: Decoder = Decoder {
                 "a message must round-trip"
             );
         }
+
         outcome_of(decoded)
     },
     seeds: raft_messages,
@@ -293,6 +314,7 @@ fn raft_messages() -> Vec<Vec<u8>> {
             Replica::new(&config, opened.take_group(1), None, member).expect("valid group configuration")
         })
         .collect();
+
     members[0].campaign();
     let mut seen = Vec::new();
     for round in 0..12 {
@@ -304,22 +326,27 @@ fn raft_messages() -> Vec<Vec<u8>> {
                 for part in out.appends.drain(..) {
                     member.persisted(part.ready_number);
                 }
+
                 for entry in out.committed.drain(..) {
                     member.applied_to(entry.position.index);
                 }
             }
+
             messages.append(&mut out.messages);
         }
+
         for message in messages {
             let mut bytes = Vec::new();
             message.encode(&mut bytes);
             seen.push(bytes);
             members[message.to() as usize - 1].step(message).expect("valid Raft message");
         }
+
         if round == 8 && members[0].ready_to_lead() {
             members[0].propose(Bytes::from_static(b"a block")).expect("the first member is the leader");
         }
     }
+
     seen.sort();
     seen.dedup();
     assert!(seen.len() > 5, "too few distinct messages");

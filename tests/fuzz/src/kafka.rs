@@ -49,9 +49,11 @@ fn read(bytes: Bytes) -> Result<(), RecordsError> {
             payload_bytes +=
                 record.key.map_or(0, |key| key.len()) + record.value.map_or(0, |value| value.len());
         }
+
         assert_eq!(count, batch.head.record_count, "record count differs from the batch header");
         assert!(payload_bytes <= DECOMPRESSED_BYTES_MAX, "{payload_bytes} bytes of keys and values");
     }
+
     Ok(())
 }
 
@@ -65,6 +67,7 @@ fn seed(compression: Compression, batches: usize) -> Vec<u8> {
         }
         seed.extend_from_slice(&writer.finish(compression, None).expect("compression succeeds"));
     }
+
     seed
 }
 
@@ -92,12 +95,14 @@ fn request(frame: &[u8]) -> String {
     };
     let (head, _) = read_header(frame).expect("the header was already parsed");
     assert_eq!(head.api, request.api());
+
     // The request must round-trip if its API version can encode it.
     let mut out = Out::default();
     if head.is_served() && request.write(head.version, &mut out).is_ok() {
         let decoded = read_body(&head, out.into_vec());
         assert_eq!(decoded, request);
     }
+
     ACCEPTED.to_string()
 }
 
@@ -127,6 +132,7 @@ fn group_state(state: &[u8]) -> String {
         assert!(groups.list().is_empty(), "a failed restore must not create a group");
         return error.to_string();
     }
+
     let description = groups.describe("g").expect("the group was restored");
     // Exercise the restored group: send heartbeats, add a member, and let all sessions expire.
     for member in &description.members {
@@ -138,6 +144,7 @@ fn group_state(state: &[u8]) -> String {
         };
         groups.heartbeat(&identity, 1, 1001);
     }
+
     groups.join(join(None), 7, 2, 1002);
     let mut now_ms = 1002;
     for _ in 0..20 {
@@ -150,6 +157,7 @@ fn group_state(state: &[u8]) -> String {
             }
         }
     }
+
     ACCEPTED.to_string()
 }
 
@@ -186,6 +194,7 @@ fn group_seed(instance_id: Option<&str>) -> Vec<u8> {
         protocol_name: None,
         assignments: vec![(joined.member_id, Bytes::from_static(b"p0"))],
     };
+
     groups.sync(sync, 2, 0);
     let state = groups.drain().into_iter().find_map(|effect| match effect {
         Effect::Persist { state, .. } => state,
@@ -208,6 +217,7 @@ pub(super) const SASL: Decoder = Decoder {
             }
             seed
         };
+
         vec![
             messages(0, &[b"\0user\0pencil"]),
             messages(0, &[b"user\0user\0pencil", &text]),
@@ -229,11 +239,13 @@ const SCRAM_FINAL_512: &[u8] = b"c=biws,r=clientBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcH
 
 fn sasl(input: &[u8]) -> String {
     static USERS: OnceLock<OneUser> = OnceLock::new();
+
     let users = USERS.get_or_init(|| OneUser::new("user", "pencil", b"salt of the fuzzer"));
     let Some((mechanism, mut rest)) = input.split_first() else { return "empty input".to_string() };
     let mechanism = Mechanism::ALL[usize::from(*mechanism) % Mechanism::ALL.len()];
     let mut exchange = Exchange::new(mechanism, [7; NONCE_BYTES]);
     let mut status = "no message".to_string();
+
     while let Some((length, after)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_be_bytes(*length)).min(after.len());
         let (message, next) = after.split_at(length);
@@ -253,6 +265,7 @@ fn sasl(input: &[u8]) -> String {
             }
         }
     }
+
     status
 }
 

@@ -23,6 +23,7 @@ fn policy(text: &str) -> Policy {
         ("rates.csv", text_of!("procedures/packs/bank/rates.csv")),
         ("schema.sql", text_of!("procedures/packs/bank/schema.sql")),
     ];
+
     let files = files.map(|(name, text)| (name.to_string(), text.to_string())).into();
     let pack = PackDef { name: "bank".to_string(), files };
     let registry = tollgate_registry::Registry::new().pack(&pack).expect("valid pack");
@@ -34,6 +35,7 @@ fn respond(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
     let key = TokenKey::new(&[1; 32])?;
     let message = endpoint.format.read(bytes, &endpoint.inputs, policy.event.fields())?;
     let mut rows = Vec::new();
+
     for event in &message.events {
         rows.push(decide::fallback_response(
             policy,
@@ -42,6 +44,7 @@ fn respond(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
             "",
         )?);
     }
+
     Ok(message.encode_response(endpoint, &rows.iter().map(|row| (policy, &row[..])).collect::<Vec<_>>(), 0))
 }
 
@@ -70,6 +73,7 @@ pub(super) const ISO_8583: Decoder = Decoder {
             [dialect].into_iter().chain(bytes.map(|byte| byte.expect("hexadecimal"))).collect()
         };
         let dialects = (0..).zip(DIALECTS);
+
         dialects
             .flat_map(|(dialect, (_, lines))| lines.lines().map(move |line| seed(dialect, line)))
             .collect()

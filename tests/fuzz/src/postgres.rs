@@ -34,6 +34,7 @@ pub(super) const MESSAGE: Decoder = Decoder {
              (c) to stdout",
             "create procedure p as begin select case when a then 1 end; end; insert into t values ('ä')",
         ];
+
         let others: [&[u8]; 7] = [
             b"\0\0\x03\0\0user\0ann\0\0",
             b"\0\x04\xd2\x16\x2e12345678",
@@ -43,6 +44,7 @@ pub(super) const MESSAGE: Decoder = Decoder {
             b"DPp\0",
             b"Ep\0\0\0\0\x05",
         ];
+
         texts.map(|text| format!("Q{text}\0").into_bytes()).into_iter().chain(others.map(Vec::from)).collect()
     },
     dictionary: &[
@@ -75,11 +77,13 @@ pub(super) const VALUE: Decoder = Decoder {
             format,
             &tollgate_sql::postgres::UTC,
         );
+
         for (datum, format) in
             outcome.iter().flat_map(|datum| [(datum, Format::Text), (datum, Format::Binary)])
         {
             value::write(&mut Vec::new(), datum, SqlType::of(datum), format, &tollgate_sql::postgres::UTC);
         }
+
         outcome_of(outcome)
     },
     seeds: || {
@@ -94,6 +98,7 @@ pub(super) const VALUE: Decoder = Decoder {
             b"\x8d{1.5,NULL}",
             b"\x8a2026-03-01 12:30:00+01",
         ];
+
         seeds.map(Vec::from).into()
     },
     dictionary: &[b"\x7f\xff", b"\x80\0", b"\xff\xff\xff\xff", b"\x27\x0f", b"{", b","],

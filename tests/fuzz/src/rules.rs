@@ -42,6 +42,7 @@ impl Fixture {
             record::encode_row(table, values, NOW_US, &mut row.fixed, &mut row.tail).expect("valid row");
             row
         };
+
         let opened = Value::Timestamp(NOW_US - 3_600_000_000);
         let account = row("accounts", &[Value::BigInt(1), Value::TinyInt(2), opened, Value::from("Ann")]);
         let payments = (0..6).map(|number| {
@@ -50,6 +51,7 @@ impl Fixture {
             values[1] = Value::Timestamp(at);
             (at, row("payments", &values))
         });
+
         let payments = payments.collect();
         Fixture { catalog, account, payments }
     }
@@ -62,6 +64,7 @@ impl Fixture {
             column_type: column.column_type,
             nullable: column.nullable,
         });
+
         let history = EventHistory { name: "payments".to_string(), table: payments, time: 1 };
         let account = Entity {
             name: "account".to_string(),
@@ -69,6 +72,7 @@ impl Fixture {
             histories: vec![history],
             ledgers: Vec::new(),
         };
+
         Compiler::new(Names {
             catalog: &self.catalog,
             variables: variables.collect(),
@@ -135,6 +139,7 @@ pub(super) const EXPRESSION: Decoder = Decoder {
              b'\\x00'))",
             "it has {account.payments.last().cents} cents, {{so}} {string(amount)}",
         ];
+
         texts.map(|text| text.as_bytes().to_vec()).to_vec()
     },
     dictionary: &[
@@ -190,6 +195,7 @@ pub(super) const EXPRESSION: Decoder = Decoder {
 /// events.
 fn expression(bytes: &[u8]) -> String {
     static FIXTURE: OnceLock<Fixture> = OnceLock::new();
+
     let fixture = FIXTURE.get_or_init(Fixture::new);
     let text = text(bytes);
     let mut compiler = fixture.compiler();
@@ -202,6 +208,7 @@ fn expression(bytes: &[u8]) -> String {
         assert!(text.is_char_boundary(error.at), "byte {} of {text:?}: {error}", error.at);
         Some(error.to_string())
     };
+
     let outcome = match (error_of(&condition), error_of(&value), error_of(&template)) {
         (Some(_), Some(error), Some(other)) => {
             if text.contains('{') {
@@ -212,6 +219,7 @@ fn expression(bytes: &[u8]) -> String {
         }
         _ => ACCEPTED.to_string(),
     };
+
     let program = compiler.finish();
     for number in 0..6 {
         let event = event(number);
@@ -223,6 +231,7 @@ fn expression(bytes: &[u8]) -> String {
             Ok(&observations),
             "observations must round-trip"
         );
+
         evaluate(
             &program,
             &event,
@@ -234,6 +243,7 @@ fn expression(bytes: &[u8]) -> String {
             program.text(template, &event, NOW_US, &observations);
         }
     }
+
     outcome
 }
 
@@ -247,6 +257,7 @@ fn evaluate(
     for value in values.iter().flatten() {
         let _ = program.value(**value, event, NOW_US, observations);
     }
+
     let Some(condition) = condition else { return };
     let holds = program.holds(*condition, event, NOW_US, observations);
     let evaluation = program.evaluate(event, NOW_US, observations);
@@ -269,6 +280,7 @@ pub(super) const PACK: Decoder = Decoder {
                     .concat()
             };
         }
+
         let small = "==> schema.sql\nCREATE TABLE things (owner_id BIGINT NOT NULL, at TIMESTAMP NOT NULL,\n\
             size BIGINT, action VARCHAR(8) NOT NULL, severity VARCHAR(8));\nPARTITION TABLE things ON COLUMN owner_id;\n\
             CREATE INDEX things_of_owner ON things (owner_id, at);\n\
@@ -278,6 +290,7 @@ pub(super) const PACK: Decoder = Decoder {
             [let]\npast = 'owner.things.within(\"1h\")'\n\
             [[rule]]\nname = \"many\"\nwhen = 'past.size() > 1 && size > 5'\naction = \"STOP\"\n\
             severity = 'size > 9 ? \"high\" : \"low\"'\nreason = '{past.size()} things'\n";
+
         let packs = [
             small.to_string(),
             pack!("payments", "amount.csv", "assess.toml", "levels.toml", "schema.sql", "transactions.toml"),
@@ -333,6 +346,7 @@ fn pack(bytes: &[u8]) -> String {
     });
     let calls: Vec<(String, Vec<Value>)> = calls.collect();
     let mut database = Database::new(registry);
+
     for _ in 0..2 {
         for (procedure, event) in &calls {
             // The event may violate a table constraint, so errors are ignored.
@@ -340,6 +354,7 @@ fn pack(bytes: &[u8]) -> String {
             database.now_us += 1_000_000;
         }
     }
+
     ACCEPTED.to_string()
 }
 

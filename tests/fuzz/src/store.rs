@@ -41,6 +41,7 @@ pub(super) fn metro_store(catalog: &Arc<Catalog>) -> Store {
     let stations = find("stations");
     let cards = find("cards");
     let text = |text: &str| Value::Varchar(text.to_string());
+
     for id in [1, 2] {
         let station = [Value::SmallInt(id), text("somewhere")];
         dynamic::insert(&mut store, stations, &station, 0).expect("the insert succeeds");
@@ -58,6 +59,7 @@ pub(super) fn metro_store(catalog: &Arc<Catalog>) -> Store {
         ];
         dynamic::insert(&mut store, cards, &card, 0).expect("the insert succeeds");
     }
+
     store.take_effects();
     let mark = store.mark();
     store.release_to(mark);
@@ -70,6 +72,7 @@ fn sample_store() -> (Store, Vec<u8>) {
     let mut store = Store::new(catalog.clone());
     let find = |name: &str| catalog.find(name).expect("the table exists");
     let text = |text: &str| Value::Varchar(text.to_string());
+
     for n in 0..6 {
         let account = [
             Value::Integer(n),
@@ -78,9 +81,11 @@ fn sample_store() -> (Store, Vec<u8>) {
             Value::Float(0.5),
             Value::Varbinary(vec![n as u8]),
         ];
+
         dynamic::insert(&mut store, find("accounts"), &account, 0).expect("the insert succeeds");
         let name = [text("abc"), Value::TinyInt(n as i8), Value::BigInt(n.into())];
         dynamic::insert(&mut store, find("names"), &name, 0).expect("the insert succeeds");
+
         let event = [
             Value::Integer(n % 2),
             Value::Timestamp(i64::from(n) * 1_000_000),
@@ -88,17 +93,20 @@ fn sample_store() -> (Store, Vec<u8>) {
             Value::TinyInt((n % 3) as i8),
             text("noted"),
         ];
+
         dynamic::insert(&mut store, find("events"), &event, 0).expect("the insert succeeds");
         dynamic::insert(&mut store, find("marks"), &[Value::SmallInt(1), text("m")], 0)
             .expect("the insert succeeds");
         dynamic::insert(&mut store, find("log"), &[Value::Integer(n), text("said")], n.into())
             .expect("the insert succeeds");
     }
+
     dynamic::delete(&mut store, find("accounts"), &[Value::Integer(2)]).expect("the row exists");
     dynamic::delete(&mut store, find("names"), &[text("abc"), Value::TinyInt(2)]).expect("the row exists");
     let account = [Value::Integer(1), text("other")];
     dynamic::update(&mut store, find("accounts"), &[Value::Integer(1)], &account, 0).expect("the row exists");
     store.trim_stream(find("log"), 2);
+
     let effects = store.take_effects();
     (store, effects)
 }
@@ -126,6 +134,7 @@ fn effects(bytes: &[u8]) -> String {
     if let Err(error) = store.apply(bytes) {
         return error.to_string();
     }
+
     let restored = reloaded(&store);
     assert_eq!(restored.state_digest(), store.state_digest(), "applied effects must survive a snapshot");
     ACCEPTED.to_string()
@@ -160,6 +169,7 @@ pub(super) const SECTIONS: Decoder = Decoder {
             }
             bytes
         };
+
         vec![
             encode(snapshot_sections(&Store::new(sample_catalog()))),
             encode(snapshot_sections(&sample_store().0)),
@@ -180,11 +190,13 @@ fn sections(bytes: &[u8]) -> String {
         sections.push((number(0), &after[..length]));
         rest = &after[length..];
     }
+
     let store = match Store::load(sample_catalog(), sections) {
         Ok(store) => store,
         Err(error) => return error.to_string(),
     };
     assert_eq!(reloaded(&store).state_digest(), store.state_digest(), "a loaded snapshot must round-trip");
+
     let tables = 0..store.catalog().tables.len() as TableId;
     tables.for_each(|table| store.scan(table).for_each(|row| assert!(byte_sum(row.row()) < u64::MAX)));
     ACCEPTED.to_string()

@@ -53,6 +53,7 @@ fn value(bytes: &[u8]) -> String {
         Type::Varbinary { max: 100 },
         Type::Varchar { max: 100, in_bytes: false },
     ];
+
     let mut errors = String::new();
     let mut accepted = 0;
     for target_type in types {
@@ -72,6 +73,7 @@ fn value(bytes: &[u8]) -> String {
             Err(error) => errors += &error.to_string(),
         }
     }
+
     if accepted > 0 { ACCEPTED.to_string() } else { errors }
 }
 
@@ -104,6 +106,7 @@ pub(super) const DDL: Decoder = Decoder {
             [store::METRO.as_bytes(), SQLCMD_FILE, COMPUTING_VIEW, TASKS_AND_INDEXES]
                 .map(<[u8]>::to_vec)
                 .into();
+
         // Add each statement that is valid on its own as a separate seed.
         let standalone = store::METRO.split_inclusive(';').filter(|statement| ddl::parse(statement).is_ok());
         seeds.extend(standalone.map(|statement| statement.as_bytes().to_vec()));
@@ -178,6 +181,7 @@ pub(super) const SQL: Decoder = Decoder {
             "INSERT INTO cards (card_id, name) SELECT card_id + 900000, SUBSTRING(name, 2) || 'x' FROM cards",
             "CREATE TABLE t (a INTEGER);",
         ];
+
         texts.map(|text| text.as_bytes().to_vec()).to_vec()
     },
     dictionary: &[
@@ -242,6 +246,7 @@ fn small_budget() -> impl FnMut(Usage) -> Result<(), SqlError> {
 /// Plans the input and executes it with a small budget against a few metro rows.
 fn sql_text(bytes: &[u8]) -> String {
     static METRO: OnceLock<(Arc<Catalog>, ReadSnapshot)> = OnceLock::new();
+
     let (catalog, rows) = METRO.get_or_init(|| {
         let catalog = Arc::new(ddl::parse(store::METRO).expect("valid schema"));
         (catalog.clone(), store::metro_store(&catalog).freeze())
@@ -252,6 +257,7 @@ fn sql_text(bytes: &[u8]) -> String {
         Ok(None) => return outcome_of(ddl::difference(catalog, &text)),
         Err(error) => return error.to_string(),
     };
+
     let watch = &mut small_budget();
     let environment = &mut Environment {
         parameters: &[],
@@ -262,6 +268,7 @@ fn sql_text(bytes: &[u8]) -> String {
         memory_bytes: 1 << 20,
         watch,
     };
+
     let context = PlanContext { values: Some(&[]), ..PlanContext::new(catalog) };
     let mut run = |statement| match statement {
         Statement::Query(query) => {
@@ -271,6 +278,7 @@ fn sql_text(bytes: &[u8]) -> String {
             .run(&mut [&mut store::metro_store(catalog)], environment, &mut ChangeSize::default())
             .map(drop),
     };
+
     let plans =
         plan(&script, &context).and_then(|_| plan(&script, &PlanContext { has_indexes: false, ..context }));
     outcome_of(plans.and_then(|plans| plans.statements.into_iter().try_for_each(&mut run)))
@@ -338,6 +346,7 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
         let procedure = &volt::procedure(*selector).procedure;
         let parameters =
             tollgate_api_http::parameters_of_body(body, procedure).map_err(|error| error.message);
+
         if let Ok(parameters) = &parameters {
             let mut reader = ParamReader::new(parameters).expect("valid encoded parameters");
             let given = reader.total();
@@ -345,6 +354,7 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
             assert_eq!(reader.by_ref().filter_map(Result::ok).count(), given);
             assert_eq!(reader.finish(), Ok(()));
         }
+
         outcome_of(parameters)
     },
     seeds: || {
@@ -404,6 +414,7 @@ pub(super) const CSV: Decoder = Decoder {
             Type::Varchar { max: 20, in_bytes: false },
             Type::Varbinary { max: 20 },
         ];
+
         let column = |(number, declared_type)| DeclaredField {
             name: format!("C{number}"),
             declared_type,
@@ -412,6 +423,7 @@ pub(super) const CSV: Decoder = Decoder {
             has_postgres_input: false,
             is_time_of_day: false,
         };
+
         let columns: Vec<DeclaredField> = (0..).zip(types).map(column).collect();
         let rows = rows_of_csv(&columns, bytes);
         if let Ok(rows) = &rows {
@@ -420,6 +432,7 @@ pub(super) const CSV: Decoder = Decoder {
                 "every row must have one value per column"
             );
         }
+
         outcome_of(rows)
     },
     seeds: || {
@@ -467,22 +480,27 @@ fn tfl_lines(bytes: &[u8]) -> String {
     let mut survey = Survey::default();
     let lines: Vec<StringRecord> =
         text.lines().map(|line| line.split(',').collect::<Vec<_>>().into()).collect();
+
     for (number, line) in (1..).zip(&lines) {
         if let Err(error) = survey.add(number, line) {
             return error.to_string();
         }
     }
+
     let known = ["Osterley", "Heathrow Terminal 5", "King's Cross St. Pancras"].map(str::to_string).into();
     let locations = [
         Locations::new(&survey.stations, &survey.bus_routes, None),
         Locations::new(&survey.stations, &survey.bus_routes, Some(&known)),
     ];
+
     for tap in lines.iter().filter_map(|line| tap::read(line).ok()) {
         assert!(locations[0].id(tap.location).is_some(), "every referenced location must have an ID");
     }
+
     assert!(
         locations.iter().all(|locations| locations.new_stations().all(|station| station.name.len() <= 25))
     );
+
     match survey.invalid_lines.keys().next() {
         Some(defect) => defect.to_string(),
         None => ACCEPTED.to_string(),

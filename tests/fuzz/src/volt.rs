@@ -86,6 +86,7 @@ fn bodies(written: &[u8]) -> Vec<Vec<u8>> {
         bodies.push(body.to_vec());
         rest = after;
     }
+
     bodies
 }
 
@@ -108,6 +109,7 @@ pub(super) const LOGIN: Decoder = Decoder {
             build: "b",
         }
         .write(&mut out);
+
         bodies(&out)
     },
     dictionary: &[b"database", b"kerberos", &[0, 0, 0, 8]],
@@ -130,6 +132,7 @@ pub(super) const CALL: Decoder = Decoder {
             query_timeout_ms: Some(1500),
             ..plain
         };
+
         let mut out = Vec::new();
         plain.write(&mut out);
         with_all.write(&mut out);
@@ -150,6 +153,7 @@ fn call(bytes: &[u8]) -> String {
         Ok(params) => params,
         Err(error) => return error.to_string(),
     };
+
     // The integer fast path must agree with the general decoder.
     let mut fast = params;
     loop {
@@ -158,17 +162,21 @@ fn call(bytes: &[u8]) -> String {
             Ok(Some(param)) => param,
             Err(error) => return error.to_string(),
         };
+
         match fast.take_integer() {
             Some(integer) => assert_eq!(param.as_integer(), Some(integer)),
             None => drop(fast.next_param()),
         }
+
         assert_eq!(params.rest(), fast.rest(), "both paths must consume the same bytes");
+
         let value = param.to_value();
         if let (RawParam::Table(body), None) = (param, value)
             && let Err(error) = TableReader::new(body).and_then(|table| table.to_values())
         {
             return format!("table: {error}");
         }
+
         if let RawParam::Array(array) = param {
             let length = array.len();
             assert_eq!(array.count(), length, "array length differs from its header");
@@ -185,6 +193,7 @@ fn every_param() -> Vec<u8> {
     params.put_str("text").put_bytes(&[1, 2, 3]).put_table(&small_table());
     params.put_i64_array(&[1, 2, 3]).put_str_array(&[Some("a"), None]).put_value(&Value::Integer(5));
     params.finish();
+
     out
 }
 
@@ -198,6 +207,7 @@ fn small_table() -> Vec<u8> {
         ("AT", Type::Timestamp),
         ("RATE", Type::Float),
     ];
+
     let header = TableHeader::new(columns);
     let mut table = TableWriter::new(&mut out, &header);
     for id in 0..2 {
@@ -206,6 +216,7 @@ fn small_table() -> Vec<u8> {
             row.put_timestamp(5).put_f64(1.5);
         });
     }
+
     table.row(|row| {
         (0..6).for_each(|_| {
             row.put_null();
@@ -244,9 +255,11 @@ pub(super) const SYSTEM_CALL: Decoder = Decoder {
             for text in texts.iter() {
                 params.put_str(text);
             }
+
             params.finish();
             out
         };
+
         let all = [
             texts(&["OVERVIEW"]),
             texts(&["TABLES"]),
@@ -254,6 +267,7 @@ pub(super) const SYSTEM_CALL: Decoder = Decoder {
             texts(&["INTEGER"]),
             texts(&["TOPOLOGY"]),
         ];
+
         (0..).zip(all).map(|(selector, params)| [&[selector], params.as_slice()].concat()).collect()
     },
     dictionary: &[b"STRING", b"VARBINARY", b"DEPLOYMENT", b"COLUMNS", b"MANAGEMENT", b"PROCEDURE"],
@@ -329,6 +343,7 @@ fn procedure_seeds() -> Vec<Vec<u8>> {
         });
         out.put_str("STATIONS").put_i8(1).put_table(&table);
     };
+
     let calls: [(&str, WriteParams<'_>); 8] = [
         ("ValidateEntry", &tap),
         ("ProcessExit", &tap),
@@ -357,6 +372,7 @@ fn procedure_seeds() -> Vec<Vec<u8>> {
         }),
         ("@LoadMultipartitionTable", &loaded),
     ];
+
     let seed = |(name, fill): (&str, WriteParams<'_>)| {
         let mut bytes = vec![selector_of(name)];
         let mut params = ParamWriter::new(&mut bytes);
@@ -364,6 +380,7 @@ fn procedure_seeds() -> Vec<Vec<u8>> {
         params.finish();
         bytes
     };
+
     calls.into_iter().map(seed).chain(system_call_seeds()).collect()
 }
 
@@ -374,9 +391,11 @@ fn system_call_seeds() -> [Vec<u8>; 4] {
         call.write(&mut bytes);
         bytes
     }
+
     let name = "g".to_string();
     let topic = "t".to_string();
     let read = CommittedOffset { topic, part: 1, offset: 5, leader_epoch: 0, metadata: String::new() };
+
     [
         seed(&LogAppend {
             topic: 1,
@@ -423,6 +442,7 @@ fn procedure_call(bytes: &[u8]) -> String {
             drop(partition_of(ring(), parameter.column_type, &raw));
         }
     }
+
     let mut harness = HARNESS.take().unwrap_or_else(Harness::new);
     let marks = harness.stores.each_ref().map(Store::mark);
     let outcome = invoke(registered, params, &mut harness.stores);
@@ -436,9 +456,11 @@ fn procedure_call(bytes: &[u8]) -> String {
                 "the follower diverged from the leader"
             );
         }
+
         store.rollback_to(mark);
         assert_eq!(store.state_digest(), before, "rollback must restore the previous state");
     }
+
     HARNESS.set(Some(harness));
     outcome_of(outcome)
 }

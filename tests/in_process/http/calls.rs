@@ -9,6 +9,7 @@ fn call_returns_result_tables() {
     assert_eq!(server.call("ACCOUNTS.insert", r#"[1, "Ada", 9007199254740993]"#).scalar(), 1);
     assert_eq!(server.call("accounts.INSERT", r#"{"ID": 2, "name": "Bob", "balance": 5}"#).scalar(), 1);
     assert_eq!(server.call("Pay", r#"{"account": 1, "amount": 2}"#).scalar(), 9_007_199_254_740_995);
+
     let response = server.call("ACCOUNTS.select", "[1]");
     let expected = r#"{"status":"ok","results":[{"columns":[{"name":"ID","type":"INTEGER"},
         {"name":"NAME","type":"VARCHAR"},{"name":"BALANCE","type":"BIGINT"}],
@@ -28,9 +29,11 @@ fn upsert_by_name_preserves_omitted_columns() {
         let found = server.call("ACCOUNTS.select", "[1]").json();
         assert_eq!(found["results"][0]["rows"][0].to_string(), row, "{parameters}");
     };
+
     check(r#"{"id": 1, "name": "Ada"}"#, r#"[1,"Ada",0]"#);
     check(r#"{"id": 1, "balance": 5}"#, r#"[1,"Ada",5]"#);
     check(r#"{"id": 1, "name": null}"#, "[1,null,5]");
+
     let error = server.call("ACCOUNTS.upsert", r#"{"balance": 5}"#).error();
     assert_eq!(error, (422, "invalid_parameter".to_string(), Some("id".to_string())));
 }
@@ -55,6 +58,7 @@ fn large_result_is_complete() {
     let response = server.call("Many", "[1, 50000]").json();
     let rows = response["results"][0]["rows"].as_array().unwrap();
     assert_eq!((rows.len(), rows[49_999][0].as_i64()), (50_000, Some(49_999)));
+
     let objects = server.get("/api/2.0/?Procedure=Many&Parameters=[1,50000]").json();
     assert_eq!(objects["results"]["0"][49_999]["N"], 49_999);
 }
@@ -64,6 +68,7 @@ fn errors_map_to_http_statuses() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
+
     let check = |procedure: &str, parameters: &str, status: u16, code: &str, parameter: Option<&str>| {
         let expected = (status, code.to_string(), parameter.map(str::to_string));
         assert_eq!(server.call(procedure, parameters).error(), expected, "{procedure} {parameters}");
@@ -104,16 +109,19 @@ fn rejected_writes_include_retry_after() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
+
     let router = server.node().router();
     router.refuse_writes(Some("disk: full".to_string()));
     let response = server.call("Pay", "[1, 1]");
     assert_eq!((response.error().0, response.error().1.as_str()), (503, "writes_refused"));
     assert_eq!(response.header("retry-after"), Some("1"));
     assert_eq!(server.call("ACCOUNTS.select", "[1]").status, 200);
+
     let health = server.get("/api/v1/health");
     assert_eq!((health.status, health.json()["status"].as_str()), (200, Some("degraded")));
     assert_eq!(health.json()["writes_refused"], "disk: full");
     assert_eq!(health.json()["deciding"], false);
+
     router.refuse_writes(None);
     assert_eq!(server.call("Pay", "[1, 1]").scalar(), 11);
 }
@@ -124,9 +132,11 @@ fn calls_survive_a_restart() {
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
     assert_eq!(server.call("Pay", "[1, 5]").scalar(), 15);
+
     drop(server);
     let server = Server::start(directory.path());
     assert_eq!(server.call("Pay", "[1, 5]").scalar(), 20);
+
     let health = server.get("/api/v1/health").json();
     assert_eq!(
         (health["status"].as_str(), health["partitions"].as_array().map(Vec::len)),

@@ -61,6 +61,7 @@ fn invalid_http_is_rejected() {
     let mut client = server.connect();
     client.write(b"\0\0\0\x20SSH-2.0 what is this\r\n\r\n");
     assert_eq!(client.read().status, 400);
+
     let long = format!("GET / HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(2 * limits::HTTP_HEAD_BYTES_MAX));
     let mut client = server.connect();
     client.write(long.as_bytes());
@@ -81,6 +82,7 @@ fn half_closed_client_receives_response() {
         0,
         "the server closes the connection after the response"
     );
+
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
     // This call waits for the WAL, so the server sees the EOF long before the response is ready.
     let mut client = server.connect();
@@ -90,6 +92,7 @@ fn half_closed_client_receives_response() {
          Content-Length: {}\r\n\r\n",
         body.len()
     );
+
     client.write(&[head.as_bytes(), body.as_bytes()].concat());
     client.stream.get_ref().shutdown(Shutdown::Write).unwrap();
     assert_eq!(client.read().status, 200);
@@ -101,6 +104,7 @@ fn start_pending_call(server: &Server) -> Client {
         "POST /api/v1/procedures/Pay HTTP/1.1\r\nHost: localhost\r\n{JSON}Content-Length: 20\r\n\
          Expect: 100-continue\r\n\r\n"
     );
+
     // The harness's own connection may still be counted.
     loop {
         let mut client = server.connect();
@@ -118,9 +122,11 @@ fn health_and_metrics_are_served_at_connection_limit() {
     let mut caller = start_pending_call(&server);
     let rejected = server.get("/openapi.json");
     assert_eq!((rejected.error().0, rejected.header("connection")), (503, Some("close")));
+
     let metrics = server.get("/metrics");
     assert_eq!((metrics.status, metrics.header("connection")), (200, Some("close")));
     assert_eq!(server.get("/api/v1/health").status, 200);
+
     caller.write(br#"{"parameters":[9,1]}"#);
     assert_eq!(caller.read().error().0, 409, "the active connection was not evicted");
 }
@@ -137,8 +143,10 @@ fn incomplete_requests_do_not_block_new_clients() {
         })
         .collect();
     assert_eq!(server.get("/openapi.json").status, 200, "regular endpoints stay available");
+
     let result = silent[0].stream.read(&mut [0]);
     assert!(result.is_err() || result.is_ok_and(|read| read == 0), "the oldest connection is evicted");
+
     let evictions = "tollgate_connections_refused_total{protocol=\"http\",reason=\"gave_way\"}";
     assert!(super::prometheus::read(&server.get("/metrics").body)[evictions] >= 36.0);
 }

@@ -29,8 +29,10 @@ fn console_files_are_served_with_etags() {
         let response = get(path, &[]);
         assert_eq!(response.status, 200, "{path}: {response:?}");
         assert!(response.header("content-type").is_some_and(|found| found.starts_with(kind)), "{response:?}");
+
         let policy = response.header("content-security-policy").expect("a policy");
         assert!(policy.contains("script-src 'self';") && policy.contains("frame-ancestors 'none'"));
+
         let tag = response.header("etag").expect("a tag").to_string();
         let again = get(path, &[("If-None-Match", &tag)]);
         assert_eq!((again.status, again.body.as_str()), (304, ""), "{path}");

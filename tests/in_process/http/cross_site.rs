@@ -51,6 +51,7 @@ fn cross_site_requests_cannot_read_or_write() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
+
     // Old browsers omit these headers, and all browsers do so for plain HTTP to a remote address.
     let strip_headers = |request: &str| {
         let is_kept = |line: &&str| !line.starts_with("Sec-Fetch") && !line.starts_with("Referer");
@@ -66,15 +67,18 @@ fn cross_site_requests_cannot_read_or_write() {
         (strip_headers(CALL), 403),
         (FORM.to_string(), 415),
     ];
+
     for (request, status) in requests {
         let port = server.address().port().to_string();
         let mut client = Client::to(server.address());
         client.write(request.replace("{}", &port).replace('\n', "\r\n").as_bytes());
+
         let response = client.read();
         assert_eq!(response.status, status, "{request}\n{response:?}");
         assert!(!response.body.contains("Ada"), "{response:?}");
         assert_eq!(response.header("cross-origin-resource-policy"), Some("same-origin"));
         assert_eq!(response.header("x-content-type-options"), Some("nosniff"));
     }
+
     assert_eq!(server.call("Pay", "[1, 0]").scalar(), 10, "the balance is unchanged");
 }

@@ -13,6 +13,7 @@ fn payment(user: &str, amount: i64) -> String {
         "transaction_id": user, "transaction_amount": amount,
     })
     .to_string();
+
     let head = "POST /api/v1/risk/assess HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json";
     format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
 }
@@ -68,6 +69,7 @@ fn idempotent_replay_keeps_original_response_fields() {
             .status,
         200
     );
+
     let again = send(&mut server.connect(), &keyed);
     assert_eq!([&first, &again].map(|response| response.header("idempotent-replayed")), [None, Some("true")]);
     assert_eq!(body_without_timing(&again), body_without_timing(&first));
@@ -82,6 +84,7 @@ fn pipelined_requests_stay_ordered_at_any_split() {
     for cut in (0..rest.len()).step_by(7) {
         let mut client = server.connect();
         assert_eq!(send(&mut client, &(payment("a", 5) + &rest[..cut])).json()["user_id"], "a");
+
         client.write(&rest.as_bytes()[cut..]);
         client.stream.get_ref().shutdown(Shutdown::Write).unwrap();
         let users = [(); 3].map(|()| client.read().json()["user_id"].take());

@@ -13,21 +13,26 @@ fn retry_returns_stored_response() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
+
     let first = keyed(&server, "Pay", "[1, 5]", "till 7, receipt 1");
     assert_eq!((first.scalar(), first.header("idempotent-replayed")), (15, None));
+
     let again = keyed(&server, "pay", r#"{"amount": 5, "account": 1}"#, "till 7, receipt 1");
     assert_eq!((again.scalar(), again.header("idempotent-replayed")), (15, Some("true")));
     assert_eq!(again.body, first.body);
     assert_eq!(keyed(&server, "Pay", "[1, 5]", "till 7, receipt 2").scalar(), 20);
+
     let other = keyed(&server, "Pay", "[1, 6]", "till 7, receipt 1");
     let expected = (422, "idempotency_key_reused".to_string(), Some("Idempotency-Key".to_string()));
     assert_eq!(other.error(), expected);
     assert_eq!(server.post("/api/v1/admin/snapshot", "").status, 200);
     assert_eq!(keyed(&server, "Pay", "[1, 0]", "after the snapshot").scalar(), 20);
+
     drop(server);
     let server = Server::start(directory.path());
     let again = keyed(&server, "Pay", "[1, 5]", "till 7, receipt 1");
     assert_eq!((again.scalar(), again.header("idempotent-replayed")), (15, Some("true")));
+
     let after = keyed(&server, "Pay", "[1, 0]", "after the snapshot");
     assert_eq!(after.header("idempotent-replayed"), Some("true"));
     assert_eq!(server.call("Pay", "[1, 0]").scalar(), 20);
@@ -38,6 +43,7 @@ fn oldest_key_is_evicted() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with(directory.path(), |config| config.sessions.rows = 2);
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 0]"#);
+
     let pay = |key: &str| keyed(&server, "Pay", "[1, 1]", key).scalar();
     assert_eq!([pay("a"), pay("b"), pay("a"), pay("b")], [1, 2, 1, 2]);
     assert_eq!([pay("c"), pay("b"), pay("a")], [3, 2, 4], "key `a` was evicted, so its call runs again");
@@ -48,6 +54,7 @@ fn aborted_call_can_be_retried() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").error().0, 409);
+
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
     assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").scalar(), 15);
     assert_eq!(keyed(&server, "Pay", "[1, 5]", "k").scalar(), 15);
@@ -61,6 +68,7 @@ fn multi_partition_calls_are_idempotent() {
     assert_eq!(keyed(&server, "SetRate", "[7]", "k").header("idempotent-replayed"), Some("true"));
     assert_eq!(keyed(&server, "SetRate", "[7]", "l").error().0, 409, "the primary key already exists");
     assert_eq!(keyed(&server, "SetRate", "[8]", "k").error().1, "idempotency_key_reused");
+
     drop(server);
     let server = Server::start(directory.path());
     assert_eq!(keyed(&server, "SetRate", "[7]", "k").scalar(), 2);
@@ -81,6 +89,7 @@ fn sql_rejects_a_key_unless_it_is_read_only() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
+
     let sql = |body: &str| {
         server.connect().send("POST", "/api/v1/sql", &[("Idempotency-Key", "k")], body.as_bytes())
     };

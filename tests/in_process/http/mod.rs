@@ -54,10 +54,12 @@ fn pay(tx: &mut Tx<'_>, account: i32, amount: i64) -> Result<i64, Abort> {
         tx.decided(Decision { hits: 0b100, ..Outcome::Reject.into() });
         return Err(Abort::user("the account would be overdrawn"));
     }
+
     tx.decided(Decision { hits: u32::from(amount >= 5), ..Outcome::Accept.into() });
     row[2] = Value::BigInt(balance + amount);
     let now_us = tx.now_us();
     dynamic::update(tx.store_mut(), accounts, &key, &row, now_us)?;
+
     let paid = [Value::Integer(account), Value::BigInt(amount), Value::Varchar("paid".into()), Value::Null];
     dynamic::insert(tx.store_mut(), payments, &paid, now_us)?;
     Ok(balance + amount)
@@ -119,12 +121,14 @@ impl Server {
             executors: 2,
             ..Config::default()
         };
+
         config.listen.volt = ([127, 0, 0, 1], 0).into();
         config.listen.http = ([127, 0, 0, 1], 0).into();
         config.listen.kafka = ([127, 0, 0, 1], 0).into();
         config.log.segment_bytes = 1 << 20;
         config.limits.disk_free_bytes = 0;
         change(&mut config);
+
         let server = Server { node: Some(Node::start(config, registry()).expect("the server starts")) };
         // Calls are rejected until each partition has a leader.
         while server.get("/api/v1/health").status != 200 {}
@@ -197,9 +201,11 @@ impl Client {
         if !body.is_empty() && !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type")) {
             request.push_str("Content-Type: application/json\r\n");
         }
+
         for (name, value) in headers.iter() {
             request.push_str(&format!("{name}: {value}\r\n"));
         }
+
         request.push_str("\r\n");
         self.write(&[request.as_bytes(), body].concat());
         self.read()
@@ -215,17 +221,20 @@ impl Client {
             let mut line = String::new();
             let read = self.stream.read_line(&mut line).expect("a response");
             assert!(read > 0, "the server disconnected after {lines:?}");
+
             match line.trim_end() {
                 "" => break,
                 line => lines.push(line.to_string()),
             }
         }
+
         let status = lines[0].split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status");
         let headers = lines[1..].iter().filter_map(|line| line.split_once(": "));
         let headers: Vec<_> = headers.map(|(n, v)| (n.to_ascii_lowercase(), v.to_string())).collect();
         let length = headers.iter().find(|(name, _)| name == "content-length");
         let length = length.map_or(0, |(_, value)| value.parse().expect("a length"));
         let mut body = vec![0; length];
+
         self.stream.read_exact(&mut body).expect("the whole body");
         Response { status, headers, body: String::from_utf8(body).expect("valid UTF-8") }
     }

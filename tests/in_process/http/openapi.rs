@@ -26,6 +26,7 @@ fn assert_references_resolve(part: &Value, document: &Value) {
     if let Some(reference) = part["$ref"].as_str() {
         assert!(document.pointer(&reference[1..]).is_some(), "unresolved reference {reference}");
     }
+
     let members = part.as_object().into_iter().flat_map(|members| members.values());
     members
         .chain(part.as_array().into_iter().flatten())
@@ -43,20 +44,25 @@ fn every_operation_is_fully_described() {
     let server = Server::with_payments(directory.path());
     let document = server.get("/openapi.json").json();
     assert_references_resolve(&document, &document);
+
     let mut ids = BTreeSet::new();
     let mut without_body = BTreeSet::new();
     for (method, path, operation) in operations(&document) {
         assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{path} reuses an operation ID");
         assert!(operation["summary"].is_string() && operation["tags"][0].is_string(), "{path}");
         assert_eq!(is_server_path(path), operation["tags"][0] != "policies", "{path} must be reserved");
+
         let placeholders = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         assert_eq!(parameter_names(operation, "path"), placeholders.collect(), "{path}");
+
         let responses = &operation["responses"];
         assert!(is_typed(&responses["200"]) || responses["303"].is_object(), "{method} {path}");
+
         if method == "POST" && !is_typed(&operation["requestBody"]) {
             without_body.insert(path.rsplit('/').next().unwrap());
         }
     }
+
     assert_eq!(without_body, ["accept-clock", "drain", "retry", "run", "snapshot", "test"].into());
     assert!(server.get("/").body.contains("<td>POST</td><td>/api/v1/sql</td><td>Run SQL"));
 }
@@ -68,6 +74,7 @@ fn only_health_console_and_login_are_public() {
     let public = operations(&document).filter(|(_, _, operation)| operation["security"].is_array());
     let paths: BTreeSet<_> =
         public.map(|(_, path, _)| path).filter(|path| !path.starts_with("/api/v1/session/oidc")).collect();
+
     // The VoltDB API authenticates with form fields, and the document omits the console.
     assert_eq!(paths, ["/api/1.0/", "/api/2.0/", "/api/v1/health", "/api/v1/session"].into());
 }
@@ -80,6 +87,7 @@ fn policy_schemas_follow_the_declared_fields() {
     let schemas = &document["components"]["schemas"];
     assert_eq!(operation["operationId"], "decide_payments_assess");
     assert_eq!(parameter_names(operation, "header"), ["Deadline-Ms", "Idempotency-Key"].into());
+
     let event = &schemas["PaymentsAssessEvent"];
     let required: BTreeSet<_> =
         event["required"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
@@ -98,6 +106,7 @@ fn every_operation_rejects_unknown_and_duplicate_query_parameters() {
     let server = Server::with_payments(directory.path());
     let document = server.get("/openapi.json").json();
     let mut client = server.connect();
+
     for (method, path, operation) in operations(&document).filter(|(_, path, _)| !path.ends_with("/callback"))
     {
         let path = path.replace(['{', '}'], "");
@@ -113,6 +122,7 @@ fn every_operation_rejects_unknown_and_duplicate_query_parameters() {
             assert!(valid.iter().all(|name| response.body.contains(name)), "{response:?}");
         }
     }
+
     assert_eq!(server.get("/api/v1/decisions/summary?number=1").status, 400, "it belongs to /{{id}}");
 }
 
@@ -130,9 +140,11 @@ fn rejected_query_has_no_effect_and_foreign_protocols_still_work() {
         assert_eq!(server.post(&format!("{ASSESS}?{query}"), event).status, status);
         assert_eq!(server.get("/api/v1/decisions").json()["decisions"].as_array().unwrap().len(), stored);
     }
+
     let rejected = server.post("/subjects/s/versions?dry_run=true", r#"{"schema":"\"int\""}"#);
     assert_eq!(rejected.json()["error_code"], 400);
     assert_eq!(server.get("/subjects?deleted=False&deleted_only=False&offset=0&limit=-1").json(), json!([]));
+
     for (path, status) in [
         ("/api/1.0/?Procedure=@Ping&admin=false&_=17", 200),
         ("/console/main.js?v=2", 200),

@@ -9,10 +9,12 @@ pub(crate) type Samples = BTreeMap<String, f64>;
 /// which must be unique and well formed.
 pub(crate) fn read(text: &str) -> Samples {
     assert!(text.ends_with('\n'), "missing final newline");
+
     let mut samples = Samples::new();
     let mut family = String::new();
     let mut seen = Vec::new();
     let mut kind = String::new();
+
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {
             family = rest.split_once(' ').expect("a help text").0.to_string();
@@ -27,15 +29,18 @@ pub(crate) fn read(text: &str) -> Samples {
             let (series, value) = line.rsplit_once(' ').expect("a value");
             let name = series.split('{').next().expect("a name");
             assert!(name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_'), "{line}");
+
             let base = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
             let is_in_family = name == family || (kind == "histogram" && base == Some(&family));
             assert!(is_in_family, "{line} does not belong to {family}");
             assert_eq!(kind == "counter", name.ends_with("_total"), "{line}");
+
             labels(series);
             let value: f64 = value.parse().unwrap_or_else(|_| panic!("{line}"));
             assert!(samples.insert(series.to_string(), value).is_none(), "duplicate sample {line}");
         }
     }
+
     samples
 }
 
@@ -46,6 +51,7 @@ fn labels(series: &str) {
     while !rest.is_empty() {
         let (name, value) = rest.split_once("=\"").expect("a label");
         assert!(name.trim_start_matches(',').chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{series}");
+
         let mut characters = value.char_indices();
         let end = loop {
             match characters.next().expect("a closing quote") {

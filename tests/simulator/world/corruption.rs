@@ -31,6 +31,7 @@ impl World {
         if !self.chaos {
             return;
         }
+
         let member = self.rng.random_range(0..self.members.len());
         match self.rng.random_range(0..8) {
             0 => self.cut_all_power(),
@@ -40,6 +41,7 @@ impl World {
             _ if self.may_lose_a_disk() => self.corrupt_tail(member),
             _ => {}
         }
+
         let delay_us = self.rng.random_range(500_000..5_000_000);
         self.schedule(delay_us, Event::Corrupt);
     }
@@ -63,13 +65,16 @@ impl World {
         let Some(leader) = self.members.iter().position(|member| member.serves()) else { return };
         let absent = (0..self.members.len()).find(|&other| other != leader && other != member);
         self.crash(absent.expect("there are at least three members"));
+
         let acknowledged = self.report.acknowledged;
         let end_us = self.now_us + 100_000;
         while self.report.acknowledged == acknowledged && self.now_us < end_us {
             self.run_until(self.now_us + 200);
         }
+
         self.crash(leader);
         self.crash(member);
+
         // Apply the corruption only if the log still passes verification. If the last record allowed older
         // segments to be deleted, corrupting it would leave a node that cannot start and has to be replaced.
         if let Some(record) = self.records(member).last()
@@ -96,6 +101,7 @@ impl World {
         let disk = self.with_flipped_bit(member, record);
         let directory = Path::new(LOG);
         assert!(log::verify(&disk, directory).is_err(), "the corruption is detected");
+
         let plan = log_repair::plan(&disk, directory, Path::new(SNAPSHOTS), DatabaseId::UNKNOWN, PARTITIONS);
         plan.unwrap().expect("the record is not needed").apply().unwrap();
         self.members[member].disk = disk;
@@ -108,6 +114,7 @@ impl World {
         if !disk.files().is_empty() {
             log::inspect(disk, Path::new(LOG), &mut |record| records.push(record)).unwrap();
         }
+
         records
     }
 
@@ -123,6 +130,7 @@ impl World {
     pub(super) fn corrupt_in_transit(&mut self, frame: &Frame, bytes: &mut [u8]) {
         const ROUND_HEADER: [u8; 3] = [3, PARTITIONS as u8, 0];
         const ROUND_BYTES_MIN: usize = 27;
+
         if self.chaos
             && frame.entry_bytes() > 0
             && chance(&mut self.rng, 5)

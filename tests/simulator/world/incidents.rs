@@ -10,6 +10,7 @@ impl World {
         let random_member = self.rng.random_range(0..self.members.len());
         let member = leader.filter(|_| self.rng.random()).unwrap_or(random_member);
         let until_us = self.now_us + self.rng.random_range(10_000..2_500_000);
+
         match self.rng.random_range(0..6) {
             0 => {
                 self.members[member].paused_until_us = until_us;
@@ -60,6 +61,7 @@ impl World {
         if PlantedBug::VoteAfterWipe.is_planted() {
             return self.members[member].wipe(lost);
         }
+
         self.members[member].wipe(100 + self.report.wiped);
         self.wiped_members.push((lost, self.members[member].name.clone()));
         if let Some(leader) = remove_via

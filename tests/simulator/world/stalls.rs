@@ -45,6 +45,7 @@ impl Stalls {
             Event::Log { member, .. } => (member, Log),
             _ => return 0,
         };
+
         match self.active(member, now_us) {
             Some((Scheduler, _)) => now_us + (-now_us).rem_euclid(QUOTA_PERIOD_US),
             Some((component, until_us)) if component == thread => until_us,
@@ -64,8 +65,10 @@ impl World {
                 Some(&component) => _ = self.stalls.by_member.insert(member, (component, until_us)),
                 None => self.stalls.slow_disks_until_us = until_us,
             }
+
             self.report.stalls += 1;
         }
+
         for member in 0..self.members.len() {
             let stalled = self.stalls.active(member, self.now_us).map(|stall| stall.0);
             if let Some(up) = self.members[member].running_at(self.now_us) {
@@ -89,6 +92,7 @@ impl World {
         let leader = self.serving_member().expect("the cluster has formed");
         inject(&mut self, leader);
         self.run_while("another member leads", |world| world.serving_member().is_none_or(|it| it == leader));
+
         let before = self.report.acknowledged;
         self.run_while("calls are acknowledged", |world| world.report.acknowledged < before + 10);
     }

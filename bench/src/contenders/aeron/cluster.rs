@@ -74,6 +74,7 @@ impl Cluster {
         let shared_memory = TempDir::with_prefix_in("bench-aeron-", "/dev/shm")?;
         let options = data.path().join("jvm.options");
         fs::write(&options, include_str!("jvm.options"))?;
+
         let overrides = std::env::var("BENCH_AERON_OPTIONS").unwrap_or_default();
         let start = |class: &str, directory: &TempDir, properties: &[String], output: Stdio| {
             let mut java = Command::new("java");
@@ -82,6 +83,7 @@ impl Cluster {
             java.args(["-cp", &classes.class_path, class]).current_dir(directory);
             java.stdin(Stdio::piped()).stdout(output).spawn().map(Jvm).context("starting java")
         };
+
         let endpoints = member_endpoints()?;
         let members = format!("-Daeron.cluster.members=0,{}", endpoints.join(","));
         let node = start("peers.Node", &data, &[members], std::io::stderr().into())?;
@@ -91,11 +93,13 @@ impl Cluster {
             format!("-Dbench.node={}", node.0.id()),
             format!("-Dbench.tick.ns={TICK_NS}"),
         ];
+
         let client = start("peers.Client", &shared_memory, &properties, Stdio::piped())?;
         let release = classes.version_of("aeron-all")?;
         let version = format!("Aeron Cluster {release}, one node, UDP, file sync level 1 {overrides}");
         let version = version.trim_end().to_owned();
         let mut cluster = Self { version, client, node, shared_memory, _data: data, _classes: classes };
+
         // Run an empty phase to wait until the client has opened its session.
         cluster.send(std::iter::empty(), Pace::Closed { window: 1, seconds: 0.0 }, &mut |_, _| {})?;
         Ok(cluster)
@@ -118,24 +122,28 @@ impl Cluster {
             file.write_all(&message)?;
             calls += 1;
         }
+
         file.flush()?;
         let input = self.client.0.stdin.as_mut().expect("stdin is piped");
         match pace {
             Pace::Closed { window, seconds } => writeln!(input, "{calls} {window} 0 {seconds}")?,
             Pace::Open { calls_per_s } => writeln!(input, "{calls} {calls} {} Infinity", 1e9 / calls_per_s)?,
         }
+
         let output = BufReader::new(self.client.0.stdout.as_mut().expect("stdout is piped"));
         let line = output.lines().map_while(Result::ok).find(|line| line.starts_with('{'));
         let mut phase: Phase =
             serde_json::from_str(&line.context("the Aeron client exited; see its error above")?)?;
         let responses = fs::read(self.shared_memory.path().join("answers"))?;
         let mut responses = responses.chunks(RESPONSE_BYTES);
+
         for call in 0..phase.calls {
             let (reply, latency_ns) =
                 responses.next().and_then(messages::decode_response).context("malformed response")?;
             phase.tally.reply(&reply, latency_ns);
             on_reply(call, &reply);
         }
+
         Ok(phase)
     }
 }

@@ -61,6 +61,7 @@ pub(super) fn decode_response(bytes: &[u8]) -> Option<(Reply<'_>, u64)> {
         -1 => Outcome::Fraud,
         _ => Outcome::Failed,
     };
+
     let reply = Reply { handle: None, outcome, message: text.get(..usize::from(length))? };
     Some((reply, u64::from_ne_bytes(*latency_ns)))
 }

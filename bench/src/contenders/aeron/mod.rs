@@ -29,12 +29,14 @@ pub(crate) fn run(plan: &Plan) -> anyhow::Result<Measurement> {
     eprintln!("aeron: {}; loading {} cards", cluster.version, plan.population.len());
     let start_ns = clock::now_ns();
     load(&mut cluster, plan.population)?;
+
     let load_seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
     eprintln!("aeron: verifying {} responses", plan.verification_taps);
     verify::compare(plan.population, plan.seed, plan.verification_taps, |taps, on_reply| {
         Ok(cluster.send(taps.iter().map(messages::tap), UNTIMED, on_reply)?.tally.counts)
     })
     .context("verifying aeron")?;
+
     // Run all phases once to warm up the JIT compiler. Reloading the cards then resets their state.
     let warm_up = measure(&mut cluster, plan, load_seconds).context("warming aeron up")?;
     eprintln!("aeron: {} decisions/s while warming up", warm_up.decisions_per_s);
@@ -56,12 +58,14 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
         let taps = std::iter::repeat_with(|| stream.next_tap()).skip(first_call as usize);
         cluster.send(taps.take(max_calls as usize).map(|tap| messages::tap(&tap)), pace, &mut |_, _| {})
     };
+
     let window = plan.window.unwrap_or(WINDOW);
     let saturated = run_phase(cluster, 0, plan.max_taps, Pace::Closed { window, seconds: plan.seconds })?;
     let counts = saturated.tally.counts;
     let per_second = (counts.total() - counts.failed) as f64 * 1e9 / saturated.elapsed_ns;
     let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
     let half_calls = plan.max_taps.min((calls_per_s * plan.seconds) as u64);
+
     // Reload the cards so that the open loop replays the same taps, as for the other contenders.
     load(cluster, plan.population)?;
     machine::settle()?;
@@ -73,6 +77,7 @@ fn measure(cluster: &mut Cluster, plan: &Plan, load_seconds: f64) -> anyhow::Res
         single_calls,
         Pace::Closed { window: 1, seconds: plan.seconds.min(5.0) },
     )?;
+
     Ok(Measurement {
         name: Kind::Aeron.name(),
         version: cluster.version.clone(),
@@ -120,15 +125,18 @@ mod tests {
             max_taps: 3_000,
             rate: None,
         };
+
         let results = run(&plan).unwrap();
         let Measurement { accepted, rejected, fraud, errors: failed, .. } = results;
         let counts = Counts { accepted, rejected, fraud, failed };
         let mut stream = TapStream::new(plan.seed, population);
         let mut model = ReferenceModel::new(population);
         let mut expected = Counts::default();
+
         for _ in 0..counts.total() {
             expected.add(model.evaluate(&stream.next_tap()).0);
         }
+
         assert!(accepted > 0, "{results:?}");
         assert_eq!(counts, expected);
     }

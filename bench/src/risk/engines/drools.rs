@@ -43,5 +43,6 @@ fn drl(rules: &[Rule]) -> String {
              then checksum.add($payment.getNumber(), {number}, 1); end"
         );
     }
+
     text
 }

@@ -58,6 +58,7 @@ fn windows() -> String {
             2 * window + 1
         );
     }
+
     text
 }
 
@@ -86,9 +87,11 @@ fn table_of_windows() -> String {
             "@Priority(2) into table Windows select count(*) as {count}, sum(amount) as {sum} \
              from Payment#ext_timed(at, {width_ms} milliseconds) group by user;"
         );
+
         let _ =
             write!(values, ", Windows[user].{count} - 1 as {count}, Windows[user].{sum} - amount as {sum}");
     }
+
     let event_columns = COLUMNS.join(", ");
     format!(
         "@public create table Windows(user long primary key{columns});\n{statements}\

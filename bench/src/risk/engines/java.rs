@@ -53,6 +53,7 @@ impl Java {
         write_payments(&payments, &task.payments).context("writing the payments")?;
         let text_file = self.classes.directory.path().join("text");
         fs::write(&text_file, text)?;
+
         let mut java = Command::new("java");
         // The serial collector is the fastest for this single-threaded workload.
         java.args(["-XX:+UseSerialGC", "-Xms2g", "-Xmx2g", "-cp", &self.classes.class_path]);
@@ -87,6 +88,7 @@ fn payment_class() -> String {
         ["user".to_owned(), "at".to_owned()].into_iter().chain((0..FIELDS).map(field_name)).collect();
     let mut properties = String::new();
     let mut reads = String::new();
+
     for name in &names {
         let (first, rest) = name.split_at(1);
         let getter = format!("get{}{rest}", first.to_uppercase());
@@ -94,6 +96,7 @@ fn payment_class() -> String {
         let _ = writeln!(properties, "public long {getter}() {{ return {name}; }}");
         let _ = writeln!(reads, "{name} = input.readLong();");
     }
+
     format!(
         "package peers;\npublic final class Payment {{\nprivate final long number;\n\
          public long getNumber() {{ return number; }}\n{properties}\

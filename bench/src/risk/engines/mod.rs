@@ -80,11 +80,13 @@ pub(super) fn run(
             let found = pass.checksum;
             ensure!(found == expected, "{workload}: found checksum {found}, expected {expected}");
         }
+
         let payments_per_s = passes.iter().map(|pass| pass.payments_per_s).fold(0.0, f64::max);
         eprintln!(
             "{name}: {workload}: {payments_per_s:.0} payments/s, the fastest of {} passes",
             passes.len()
         );
+
         measurements.push(Measurement {
             name,
             version: engine.version().to_owned(),
@@ -92,6 +94,7 @@ pub(super) fn run(
             payments_per_s,
         });
     }
+
     Ok(())
 }
 
@@ -107,6 +110,7 @@ mod tests {
                 Task { rules: rules::rules(1, workload.rules(), &payments), payments: payments.clone() };
             let expected = workload.checksum(&task.payments, &task.rules);
             assert!(expected > 0, "{workload}: the workload must produce results");
+
             let passes = engine.evaluate(*workload, &task, 0.0).unwrap();
             assert!(!passes.is_empty() && passes.iter().all(|pass| pass.checksum == expected), "{workload}");
         }

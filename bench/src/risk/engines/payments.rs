@@ -64,6 +64,7 @@ pub(crate) fn stream(seed: u64, payments: usize, users: u32) -> Vec<Payment> {
     let mut stream: Vec<Payment> = Vec::with_capacity(payments);
     let step_ms = 2 * DAY_MS / (PER_USER_AND_DAY * i64::from(users));
     let mut at_ms = FIRST_MS;
+
     for number in 0..payments {
         at_ms += i64::from(random.below(step_ms as u32 + 1));
         let last = 1 << random.below(REPEAT_DOUBLINGS);
@@ -72,6 +73,7 @@ pub(crate) fn stream(seed: u64, payments: usize, users: u32) -> Vec<Payment> {
             Some(earlier) if random.one_in(REPEAT_ONE_IN) => stream[earlier].user,
             _ => i64::from(random.below(users)),
         };
+
         // The product skews the distribution toward small amounts.
         let amount = i64::from(1 + random.below(100) * random.below(100) * random.below(10) / 9);
         let history = histories.entry(user).or_default();
@@ -83,6 +85,7 @@ pub(crate) fn stream(seed: u64, payments: usize, users: u32) -> Vec<Payment> {
         history.add(at_ms, amount);
         stream.push(Payment { user, at_ms, fields });
     }
+
     stream
 }
 
@@ -105,9 +108,11 @@ impl History {
                 self.sums[window] -= amount;
                 *begin += 1;
             }
+
             values[2 * window] = (self.payments.len() - *begin) as i64;
             values[2 * window + 1] = self.sums[window];
         }
+
         values
     }
 
@@ -137,9 +142,11 @@ mod tests {
                 let field = COLUMNS.len() + 2 * window;
                 assert_eq!(payment.fields[field..field + 2], [count, sum], "payment {number}, {width_ms} ms");
             }
+
             filled += usize::from(payment.fields[COLUMNS.len()] > 0);
             emptied += usize::from(payment.fields[FIELDS - 2] < before().count() as i64);
         }
+
         (filled, emptied)
     }
 

@@ -39,6 +39,7 @@ pub(crate) fn rules(seed: u64, count: usize, payments: &[Payment]) -> Vec<Rule> 
             values
         })
         .collect();
+
     let mut rule = |number: usize| {
         let mut window = || COLUMNS.len() + 2 * random.below(WINDOWS.len() as u32) as usize;
         let fields = [number % COLUMNS.len(), window(), window() + 1];

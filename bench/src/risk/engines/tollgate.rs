@@ -60,6 +60,7 @@ impl Tollgate {
             lists: Vec::new(),
             files: &[],
         };
+
         let mut compiler = Compiler::new(names);
         let mut expressions = Vec::new();
         if workload == Workload::Windows {
@@ -67,6 +68,7 @@ impl Tollgate {
                 expressions.push(compiler.value(&expression(field))?);
             }
         }
+
         for rule in rules {
             let mut text = String::new();
             for condition in &rule.conditions {
@@ -77,6 +79,7 @@ impl Tollgate {
             }
             expressions.push(compiler.condition(&text).with_context(|| text.clone())?);
         }
+
         Ok((compiler.finish(), expressions))
     }
 }
@@ -143,6 +146,7 @@ impl Engine for Tollgate {
         let mut effects = Vec::new();
         let until_ns = clock::now_ns() + (seconds * 1e9) as u64;
         let mut passes = Vec::new();
+
         while passes.is_empty() || clock::now_ns() < until_ns {
             let mut store = Store::new(self.catalog.clone().into());
             let start_ns = clock::now_ns();
@@ -152,6 +156,7 @@ impl Engine for Tollgate {
                     .iter_mut()
                     .zip(&payment.fields)
                     .for_each(|(value, field)| *value = Value::BigInt(*field));
+
                 let at_us = payment.at_ms * 1000;
                 program.observe_into(
                     &mut observations,
@@ -159,6 +164,7 @@ impl Engine for Tollgate {
                     at_us,
                     &Payments { store: &store, user: payment.user },
                 );
+
                 let found = payment_checksum(&program, &expressions, workload, &event, at_us, &observations)?;
                 sum = sum.wrapping_add(number.wrapping_mul(found));
                 if !matches!(workload, Workload::Rules(_)) {
@@ -167,9 +173,11 @@ impl Engine for Tollgate {
                     store.drain_effects_into(&mut effects);
                 }
             }
+
             let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
             passes.push(Pass { payments_per_s: task.payments.len() as f64 / seconds, checksum: sum });
         }
+
         Ok(passes)
     }
 }
@@ -190,10 +198,12 @@ fn payment_checksum(
             .map(|hit| hit.position() as i64 + 1)
             .sum());
     }
+
     let mut sum = 0_i64;
     for (id, position) in expressions.iter().zip(1..) {
         sum += position * program.value(*id, event, at_us, observations)?.as_integer().unwrap_or(0);
     }
+
     Ok(sum)
 }
 

@@ -51,10 +51,12 @@ impl Workload {
                     add(at, *value);
                 }
             }
+
             for (_, at) in rules.iter().zip(1..).filter(|(rule, _)| rule.matches(payment)) {
                 add(at, 1);
             }
         }
+
         sum.0
     }
 }

@@ -43,9 +43,11 @@ impl FastApi {
         let redis = Redis::start(Persistence::Off, Form::Plain)?;
         let blocked = [format!("user:{BLOCKED_USER}"), format!("merchant:{BLOCKED_MERCHANT}")];
         redis.command(&[b"SADD", b"blacklist", blocked[0].as_bytes(), blocked[1].as_bytes()])?;
+
         let postgres = Postgres::start()?;
         let directory = tempfile::Builder::new().prefix("bench-fastapi-").tempdir()?;
         std::fs::write(directory.path().join("assess.py"), PROGRAM)?;
+
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let mut command = Command::new(&python);
         command.args(["-m", "uvicorn", "assess:app", "--workers", "1", "--loop", "uvloop"]);
@@ -61,6 +63,7 @@ impl FastApi {
         command.args(["--host", "127.0.0.1", "--port"]).arg(address.port().to_string());
         command.current_dir(directory.path());
         command.env("REDIS_URL", format!("redis://{}", redis.address)).env("POSTGRES_URL", postgres.url());
+
         let mut server = Server::start(&mut command, &directory.path().join("log"))?;
         server.wait_for_port(address, START_LIMIT)?;
         let versions = "import platform, fastapi, uvicorn; \
@@ -73,6 +76,7 @@ impl FastApi {
             redis.version,
             postgres.version
         );
+
         Ok(FastApi { server, redis, postgres, _directory: directory, address, version })
     }
 }
@@ -114,6 +118,7 @@ mod tests {
         let service = FastApi::start().unwrap();
         let mut connections = connect(service.address(), 4).unwrap();
         verification::run(&mut connections, 1, 2_400).unwrap();
+
         let calls = Calls { per_second: None, seconds: 60.0, max_calls: 1 };
         let zero_amount =
             r#"{"user_id":"u1","transaction_amount":0,"merchant_id":"m1","payment_method":"card"}"#;

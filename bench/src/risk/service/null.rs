@@ -32,6 +32,7 @@ pub(in crate::risk) fn run(
     let log = tempfile::tempfile_in(directory)?;
     log.write_all_at(&vec![0; LOG_BYTES], 0)?;
     log.sync_all()?;
+
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut connections = Vec::new();
     let mut sockets = Vec::new();
@@ -39,6 +40,7 @@ pub(in crate::risk) fn run(
         connections.extend(connect(listener.local_addr()?, 1)?);
         sockets.push(listener.accept()?.0);
     }
+
     let mut requests = requests(plan.seed).into_iter().cycle();
     machine::settle()?;
     let server = std::thread::spawn(move || serve(sockets, &log));
@@ -48,10 +50,12 @@ pub(in crate::risk) fn run(
         callers: other.callers,
         ..Measurement::default()
     };
+
     let mut next_call = || requests.next().expect("a cycle never ends");
     let mut pass = |measurement| {
         open_loop(measurement, other.responses_per_s / 2.0, plan, &mut next_call, &mut connections)
     };
+
     // Run twice. The first pass only triggers the page faults of the connection buffers. For other services,
     // the saturated phase has the same effect.
     let measurement = pass(measurement).and_then(pass);
@@ -69,10 +73,12 @@ fn serve(mut sockets: Vec<TcpStream>, log: &File) -> std::io::Result<()> {
     let mut record = Vec::new();
     let mut callers = Vec::new();
     let mut offset = 0;
+
     loop {
         if !poll::wait(&mut interests, 1_000_000_000)? {
             continue;
         }
+
         for caller in (0..sockets.len()).filter(|caller| interests[*caller].readable()) {
             // One read returns one request: requests are short, not pipelined, and not fragmented on
             // loopback.
@@ -82,6 +88,7 @@ fn serve(mut sockets: Vec<TcpStream>, log: &File) -> std::io::Result<()> {
             }
             callers.push(caller);
         }
+
         log.write_all_at(&record, offset as u64)?;
         log.sync_data()?;
         offset = (offset + record.len()) % LOG_BYTES;

@@ -21,6 +21,7 @@ impl Tollgate {
                 &json!({ "put": [{ "entry": entry }] }).to_string(),
             )?;
         }
+
         Ok(node)
     }
 }

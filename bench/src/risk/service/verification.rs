@@ -46,12 +46,14 @@ pub(super) fn run(connections: &mut [Connection<Vec<u8>>], seed: u64, requests: 
     let mut counters = Counters::default();
     let mut mismatches = 0;
     let mut shown = Vec::new();
+
     callers::run(&calls, &mut next_call, &mut connections[..callers], &mut |call, reply| {
         let request = &requests[call as usize];
         let difference = match reply.outcome {
             Outcome::Accepted => difference(request, reply.message, &mut counters),
             _ => Some("the request was rejected".to_owned()),
         };
+
         if let Some(expected) = difference {
             mismatches += 1;
             if shown.len() < SHOWN_DIFFERENCES {
@@ -66,6 +68,7 @@ pub(super) fn run(connections: &mut [Connection<Vec<u8>>], seed: u64, requests: 
         requests.len(),
         shown.join("\n  ")
     );
+
     Ok(())
 }
 
@@ -82,6 +85,7 @@ fn round_robin_requests(seed: u64, count: usize) -> Vec<Request> {
         };
         Request { user_id, ..random_request(1, &mut below) }
     };
+
     (0..count).map(request).collect()
 }
 
@@ -94,6 +98,7 @@ fn difference(request: &Request, body: &[u8], counters: &mut Counters) -> Option
     let Some(hour) = hours_since_1970(&response.timestamp) else {
         return Some("invalid timestamp".to_owned());
     };
+
     let expected = published_assessment(request, counters, hour * 3_600_000);
     let Assessment { risk_score, risk_level, decision, reasons } = expected;
     let is_same = response.risk_score == f64::from(risk_score)
@@ -110,6 +115,7 @@ fn hours_since_1970(timestamp: &str) -> Option<i64> {
     let month = number(5, 7)?;
     let day = number(8, 10)?;
     let hour = number(11, 13)?;
+
     // Start the year in March, so that a leap day is the last day of its year.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;

@@ -19,6 +19,7 @@ fn log_start() -> impl Strategy<Value = LogStart> {
             auto_leave,
         },
     );
+
     (any::<bool>(), 0..=COUNT_MAX, any::<u64>(), members).prop_map(|(reset, index, term, members)| LogStart {
         reset,
         index,
@@ -61,6 +62,7 @@ fn groups() -> impl Strategy<Value = Vec<GroupAppend>> {
             entries,
             hard_state,
         });
+
     proptest::collection::vec(part, 0..4)
 }
 
@@ -143,9 +145,11 @@ fn out_of_range_numbers_are_rejected() {
         )
     };
     assert_eq!(header(COUNT_MAX + 1, 1), Err("segment number is out of range"));
+
     let out_of_range = Err("first sequence number is out of range");
     assert_eq!(header(1, 0), out_of_range);
     assert_eq!(header(1, COUNT_MAX + 1), out_of_range);
+
     for index in [COUNT_MAX + 1, u64::MAX] {
         let entries = vec![Entry { index, ..Entry::default() }];
         let start = Some(LogStart { index, ..LogStart::default() });

@@ -35,6 +35,7 @@ impl Harness {
         let view =
             LogView::new(GROUP, &start, hard_state, ConfState::default(), VecDeque::new(), index, 1500);
         let random = SmallRng::seed_from_u64(seed);
+
         Self { view, writer: opened.writer, start: (1, 1), entries: Vec::new(), applied: 1, random }
     }
 
@@ -49,6 +50,7 @@ impl Harness {
         } else {
             self.random.random_range(self.applied.max(self.start.0) + 1..=self.last() + 1)
         };
+
         self.entries.truncate((first - self.start.0 - 1) as usize);
         let term =
             self.entries.last().map_or(self.start.1, |entry| entry.term) + self.random.random_range(0..2);
@@ -59,12 +61,14 @@ impl Harness {
                 Entry { index, term, data: data.into(), ..Entry::default() }
             })
             .collect();
+
         if entries.is_empty() {
             // Nothing was appended, so nothing was replaced: the view still has the tail.
             self.entries =
                 self.view.entries(self.start.0 + 1, self.view.last_index + 1, None, context()).unwrap();
             return;
         }
+
         self.entries.extend(entries.iter().cloned());
         self.view.append(entries.iter().cloned());
         let part = GroupAppend { group: GROUP, entries, ..GroupAppend::default() };
@@ -82,6 +86,7 @@ impl Harness {
         self.entries.drain(..(index - self.start.0) as usize);
         self.start = (index, term);
         self.view.compact(index);
+
         let start = LogStart { reset: false, index, term, members: Membership::default() };
         let part = GroupAppend { group: GROUP, ..GroupAppend::default() }.with_start(start);
         self.writer.append(&LogBatch { groups: vec![part] }).unwrap();
@@ -93,10 +98,12 @@ impl Harness {
             term: self.start.1 + 50,
             members: Membership::from_voters(&[1]),
         };
+
         self.entries.clear();
         self.start = (meta.index, meta.term);
         self.applied = meta.index;
         self.view.reset(&meta);
+
         let start = LogStart { reset: true, index: meta.index, term: meta.term, members: meta.members };
         let part = GroupAppend { group: GROUP, ..GroupAppend::default() }.with_start(start);
         self.writer.append(&LogBatch { groups: vec![part] }).unwrap();
@@ -107,9 +114,11 @@ impl Harness {
         let last = self.last();
         assert_eq!((self.view.first_index().unwrap(), self.view.last_index().unwrap()), (start + 1, last));
         assert_eq!(self.view.term(start).unwrap(), self.start.1);
+
         for entry in &self.entries {
             assert_eq!(self.view.term(entry.index).unwrap(), entry.term);
         }
+
         assert_eq!(self.view.term(last + 1), Err(Error::Store(StorageError::Unavailable)));
         if start > 0 {
             assert_eq!(self.view.term(start - 1), Err(Error::Store(StorageError::Compacted)));
@@ -118,16 +127,20 @@ impl Harness {
                 Err(Error::Store(StorageError::Compacted))
             );
         }
+
         let low = self.random.random_range(start + 1..=last + 1);
         let high = self.random.random_range(low..=last + 1);
         let expected = &self.entries[(low - start - 1) as usize..(high - start - 1) as usize];
         assert_eq!(self.view.entries(low, high, None, context()).unwrap(), expected);
+
         let bytes_limit = self.random.random_range(0..600);
         let limited = self.view.entries(low, high, bytes_limit, context()).unwrap();
         assert_eq!(limited, expected[..limited.len()]);
         assert_eq!(limited.is_empty(), expected.is_empty(), "a size limit still returns at least one entry");
+
         let limited_bytes: u64 = limited.iter().map(|entry| entry.data.len() as u64).sum();
         assert!(limited.len() <= 1 || limited_bytes <= bytes_limit);
+
         let counted: usize = self.view.recent.iter().map(|entry| self.view.cost(entry)).sum();
         assert_eq!(counted, self.view.recent_bytes);
     }
@@ -149,10 +162,12 @@ fn view_matches_vector_model() {
                 88..98 => harness.compact(),
                 _ => harness.reset(),
             }
+
             harness.check();
             evicted += harness.entries.len() - harness.view.recent.len();
         }
     }
+
     assert!(evicted > 1000, "too few entries were evicted: {evicted}");
 }
 
@@ -163,6 +178,7 @@ fn disk_reads_for_followers_are_bounded() {
     harness.view.append(part.entries.iter().cloned());
     harness.writer.append(&LogBatch { groups: vec![part] }).unwrap();
     harness.view.evict(4);
+
     let count = |low, is_for_follower| {
         harness
             .view
@@ -173,6 +189,7 @@ fn disk_reads_for_followers_are_bounded() {
     assert_eq!(count(4, true), Err(Error::Store(StorageError::LogTemporarilyUnavailable)));
     assert_eq!(count(5, true), Ok(1), "the entry is cached");
     assert_eq!(count(2, false), Ok(4), "reads of entries to apply are not limited");
+
     harness.view.allow_read_back(true);
     assert_eq!(count(4, true), Ok(2));
 }
@@ -183,11 +200,14 @@ fn snapshot_is_offered_only_to_members_and_if_recent_enough() {
     while harness.last() < 20 {
         harness.append();
     }
+
     assert!(harness.view.snapshot(0, 1).is_err(), "no snapshot has been set");
+
     let meta = SnapshotMeta { index: 10, term: 1, members: Membership::from_voters(&[1, 2]) };
     harness.view.set_snapshot(&meta, Bytes::from_static(b"manifest"));
     let offered = harness.view.snapshot(10, 2).unwrap();
     assert_eq!((offered.get_metadata().index, &offered.data[..]), (10, &b"manifest"[..]));
+
     for (request_index, to) in [(11, 2), (0, 3)] {
         assert_eq!(
             harness.view.snapshot(request_index, to),
@@ -206,12 +226,15 @@ fn reading_corrupt_entry_returns_error() {
     let mut view =
         LogView::new(GROUP, &start, HardState::default(), ConfState::default(), VecDeque::new(), index, 0);
     let part = GroupAppend::from_blocks(GROUP, 1, 2, vec![Bytes::from(vec![3; 500])]);
+
     view.append(part.entries.iter().cloned());
     opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
     view.evict(2);
     assert!(view.recent.is_empty());
+
     disk.flip_bit(Path::new("log/0000000000000001.log"), 300, 2);
     assert!(matches!(view.entries(2, 3, None, context()), Err(Error::Store(StorageError::Other(_)))));
+
     disk.flip_bit(Path::new("log/0000000000000001.log"), 300, 2);
     assert_eq!(view.entries(2, 3, None, context()).unwrap()[0].data, vec![3; 500]);
 }

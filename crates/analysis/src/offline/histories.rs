@@ -64,10 +64,12 @@ impl Rows {
                 }
             }
         }
+
         rows.fixed = vec![0; rows.width * spans.len()];
         rows.tail_numbers = vec![0; if strings.is_empty() { 0 } else { spans.len() }];
         let mut numbers = FxHashMap::<Vec<u8>, u32>::default();
         let mut row = RowBuf::default();
+
         for (event, (entry, span)) in log.entries.iter().zip(spans).enumerate() {
             spans.get(event + 16).inspect(|next| prefetch_line(&rows.fixed[next.end as usize * rows.width]));
             let index = span.end as usize;
@@ -75,17 +77,20 @@ impl Rows {
                 let bytes = cell(entry, column).unwrap_or_default();
                 rows.fixed[index * rows.width + offset..][..bytes.len()].copy_from_slice(bytes);
             }
+
             if !strings.is_empty() {
                 row.tail.clear();
                 for column in strings.iter() {
                     row.push_tail(column.and_then(|it| cell(entry, it)));
                 }
+
                 rows.tail_numbers[index] = numbers.get(&row.tail).copied().unwrap_or_else(|| {
                     rows.tails.push(row.tail[..].into());
                     *numbers.entry(row.tail.clone()).or_insert(rows.tails.len() as u32 - 1)
                 });
             }
         }
+
         rows
     }
 }
@@ -120,6 +125,7 @@ impl History {
             ColumnSource::Value(_) => !is_label(column),
             source => source == ColumnSource::Default && is_label(column),
         };
+
         // An index does not return rows with equal timestamps in the order of their events.
         if usage.depends_on_order && path.index.is_some()
             || table.layout.slots[time] != (Slot::Fixed { offset: path.time_offset as u32 })
@@ -127,6 +133,7 @@ impl History {
         {
             return None;
         }
+
         let labels = match columns.iter().find(|column| is_label(**column)) {
             Some(column) => encoded_labels(log, table, *column)?,
             None => Vec::new(),
@@ -138,6 +145,7 @@ impl History {
                 _ => labels[if has_labels { entry.label as usize } else { 0 }].as_deref(),
             })
         };
+
         let unlabeled = rows(false);
         let mut labeled = Rows::default();
         let mut known_us = Vec::new();
@@ -148,6 +156,7 @@ impl History {
                 known_us[span.end as usize] = it.known_us;
             }
         }
+
         let time_offset = path.time_offset;
         let mut history = History { source, time_offset, spans, unlabeled, labeled, known_us, scan_rows: 0 };
         history.scan_rows = history.sample_scans(log, entity.value, usage.reach_us.unwrap_or(i64::MAX));
@@ -176,6 +185,7 @@ impl History {
             .iter()
             .step_by(64)
             .for_each(|it| prefetch_line(it));
+
         for it in self.known_us.get(end - count..end).into_iter().flatten().step_by(8) {
             prefetch_line(it);
         }
@@ -191,6 +201,7 @@ fn encoded_labels(log: &EventLog<'_>, table: &TableDef, column: usize) -> Option
         record::encode(table, column, &label, &mut row.fixed, &mut row.tail).ok()?;
         Some(if row.tail.is_empty() { Some(row.fixed) } else { row.as_ref().tail_value(0).map(Vec::from) })
     };
+
     [column.default.clone()].into_iter().chain(labels).map(encode).collect()
 }
 
@@ -209,11 +220,13 @@ fn group(log: &EventLog<'_>, key: usize) -> Vec<Range<u32>> {
             } else {
                 *strings.entry(log.encoded(entry, key)).or_insert(counts.len())
             };
+
             counts.resize(counts.len().max(number + 1), 0_u32);
             counts[number] += 1;
             (number as u32, counts[number] - 1)
         })
         .collect();
+
     let starts =
         Vec::from_iter(counts.iter().scan(0, |end, count| Some(std::mem::replace(end, *end + count))));
     ranks.into_iter().map(|(number, rank)| starts[number as usize]..starts[number as usize] + rank).collect()
@@ -278,9 +291,11 @@ impl RuleInputs for PrebuiltInputs<'_> {
         let start = spans[self.index].start as usize;
         let mut end = spans[self.index].end as usize;
         let timed = if known_us.is_empty() { unlabeled } else { labeled };
+
         while end > start && timed.get(end - 1).integer(*time_offset, 8) > until_us {
             end -= 1;
         }
+
         let width = timed.width;
         let at_us = self.at_us;
         let mut known_us = known_us.get(start..end).unwrap_or_default().iter().rev();
@@ -293,6 +308,7 @@ impl RuleInputs for PrebuiltInputs<'_> {
             }
             return;
         }
+
         let [mut rest, labeled] = [unlabeled, timed].map(|rows| &rows.fixed[start * width..end * width]);
         while let Some(at) = rest.len().checked_sub(width) {
             let is_labeled = known_us.next().is_some_and(|known_us| *known_us <= at_us);
@@ -300,6 +316,7 @@ impl RuleInputs for PrebuiltInputs<'_> {
             if !visit(RowRef { fixed: &rows[at..], tail: &[] }) {
                 return;
             }
+
             rest = &rest[..at];
         }
     }

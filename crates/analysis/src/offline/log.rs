@@ -54,6 +54,7 @@ impl Dictionary {
         if let Some(number) = self.numbers.get(text) {
             return *number;
         }
+
         self.texts.push(text.to_string());
         *self.numbers.entry(text.to_string()).or_insert(self.texts.len() as u32)
     }
@@ -95,6 +96,7 @@ impl<'p> EventLog<'p> {
                 self.policies.push(policy);
                 self.policies.len() - 1
             });
+
         self.entries.push(Entry {
             at_us: event.at_us,
             known_us: event.label_known_us.unwrap_or(NEVER_US),
@@ -104,9 +106,11 @@ impl<'p> EventLog<'p> {
             label: self.labels.add(event.label.as_deref()),
             action: self.actions.add(event.action.map(|action| past_action(&policy.logic, action).0)),
         });
+
         for (value, value_type) in event.values.iter().zip(&self.layouts[number].1) {
             write(value, *value_type, &mut self.bytes, &mut self.tail);
         }
+
         self.bytes.append(&mut self.tail);
     }
 
@@ -148,21 +152,25 @@ impl<'p> EventLog<'p> {
         if !self.entries.is_sorted_by_key(|entry| entry.at_us) {
             self.entries.sort_unstable_by_key(|entry| (entry.at_us, entry.offset));
         }
+
         // Integer IDs are not hashed, because they are often sorted already.
         let hash = |entry: &Entry| {
             let id = self.value(entry, self.policy(entry).event.id?);
             id.as_integer().or_else(|| Some(FxBuildHasher.hash_one(text_of(&id)?) as i64))
         };
         let mut ids = Vec::with_capacity(self.entries.len());
+
         ids.extend(self.entries.iter().enumerate().filter_map(|(index, entry)| Some((hash(entry)?, index))));
         ids.sort_unstable();
         let mut is_removed = vec![false; self.entries.len()];
         let mut retries = 0;
+
         for similar in ids.chunk_by(|one, other| one.0 == other.0).filter(|similar| similar.len() > 1) {
             let mut firsts = FxHashMap::default();
             for &(_, index) in similar {
                 let entry = self.entries[index];
                 let Policy { event, trigger, .. } = self.policy(&entry);
+
                 // A single-partition policy accepts the same ID for customers in different partitions.
                 let home = trigger.is_local.then_some(event.home);
                 let key = [event.id, home].map(|at| Some(self.value(&entry, at?).to_string()));
@@ -176,6 +184,7 @@ impl<'p> EventLog<'p> {
                 }
             }
         }
+
         let mut is_removed = is_removed.into_iter();
         self.entries.retain(|_| is_removed.next() == Some(false));
         retries
@@ -190,17 +199,20 @@ impl<'p> EventLog<'p> {
                 !event.uses_caller_time() && self.value(&retry, *at) == Value::Timestamp(retry.at_us);
             !is_clock && self.value(&original, *at) != self.value(&retry, *at)
         };
+
         let difference = match [original.label, retry.label] {
             _ if original.policy != retry.policy => Some("policy"),
             [one @ (1..), other @ (1..)] if one != other => Some("label"),
             _ => (0..event.parameters.len()).find(differs).map(|at| event.names[at].as_str()),
         };
+
         if let Some(name) = difference {
             let line = original.location.line;
             return Err(format!(
                 "line {line} has the same ID and a different {name}; use a unique ID for each event"
             ));
         }
+
         let label = original.label.max(retry.label);
         let known_us = original.known_us.min(retry.known_us);
         self.entries[first] = Entry { label, known_us, ..original };

@@ -71,6 +71,7 @@ impl<'p> OfflineRun<'p> {
         let Some((first, last)) = log.entries.first().zip(log.entries.last()) else {
             return Err(Abort::user("there are no events to evaluate: the input has no valid rows"));
         };
+
         let position = |at_us: i64| log.entries.partition_point(|entry| entry.at_us < at_us);
         let selected = position(period.start)..position(period.end);
         if selected.is_empty() {
@@ -79,6 +80,7 @@ impl<'p> OfflineRun<'p> {
                 "there are no events in the period; the input has events from {first} to {last}"
             )));
         }
+
         log.entries.truncate(selected.end);
         let mut run = OfflineRun { log, policies, catalog, selected, retries, histories: None };
         run.histories = run.prebuild(for_each);
@@ -99,12 +101,14 @@ impl<'p> OfflineRun<'p> {
             let mut own = crate::histories_read(reader).filter(|(_, table)| *table == event.table);
             own.any(|(it, _)| reader.logic.program.history_use(it).reach_us.is_none_or(|it| it > ttl_us))
         };
+
         (span_us >= ttl_us && self.readers().any(is_visible)).then_some(ttl_us)
     }
 
     fn prebuild(&self, for_each: ForEach<'_>) -> Option<Vec<History>> {
         let [policy @ Policy { event, logic, .. }] = self.log.policies[..] else { return None };
         let table = self.catalog.table(event.table);
+
         // Removing duplicates has enforced the keys that include the ID and the first entity.
         let identity = [event.id.and_then(|id| event.column_of(id)), table.partition_column];
         let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.columns);
@@ -116,6 +120,7 @@ impl<'p> OfflineRun<'p> {
         {
             return None;
         }
+
         let own = crate::histories_read(policy).filter(|(_, id)| *id == event.table);
         let built = Vec::from_iter(own.map(|(source, _)| (source, OnceLock::new())));
         for_each(built.len(), &|at| _ = built[at].1.set(History::new(&self.log, table, built[at].0)));
@@ -127,6 +132,7 @@ impl<'p> OfflineRun<'p> {
         let entry = &self.log.entries[index];
         let policy @ Policy { id, event, .. } = self.log.policy(entry);
         self.log.read(entry, &mut values);
+
         let original = self.log.actions.get(entry.action);
         let evaluation = evaluation_of(policy, original.unwrap_or_default().into());
         let own_id = event.id.and_then(|id| Some(event.decision_id(&text_of(&values[id])?)));
@@ -142,6 +148,7 @@ impl<'p> OfflineRun<'p> {
             evaluation,
             extras: DecisionExtras::default(),
         };
+
         IdentifiedDecision { id: own_id.unwrap_or((index as u128).to_be_bytes()), decision }
     }
 
@@ -209,6 +216,7 @@ impl<'p> OfflineRun<'p> {
         let backtest =
             Backtest { pack, active: self.policies, candidate: None, reinstates: true, period, ranking };
         backtest.ranking.check(&self.log.policies)?;
+
         let scratch = &MemoryScratch::unlimited();
         let mut tallies: Vec<_> =
             self.log.policies.iter().map(|it| Measurements::new(it, &backtest.ranking, scratch)).collect();
@@ -216,6 +224,7 @@ impl<'p> OfflineRun<'p> {
             tallies[entry.policy as usize].record(event);
             Ok(())
         })?;
+
         let mut result = backtest.result(tallies);
         result.warnings.extend(self.warnings());
         Ok(result)
@@ -242,16 +251,19 @@ impl<'p> OfflineRun<'p> {
         let mut row = Vec::new();
         let mut observations = Observations::default();
         let histories = self.histories.as_deref().unwrap_or_default();
+
         for index in part {
             let entry = &self.log.entries[index];
             self.log.read(entry, &mut event);
             let inputs =
                 PrebuiltInputs::new(set.policy, &state.sandbox.store, histories, index, &event, entry.at_us);
             let observe = || program.observe_into(&mut observations, &event, entry.at_us, &inputs);
+
             budget::limit(budget::EVENT_STEPS, observe).map_err(|error| failure(entry, error))?;
             set.fill(&mut row, &event, entry.at_us, &observations, self.label(entry))?;
             sink(&row)?;
         }
+
         Ok(())
     }
 
@@ -271,6 +283,7 @@ impl<'p> OfflineRun<'p> {
             set.fill(&mut row, &event.decision.event, entry.at_us, event.observations, self.label(entry))?;
             sink(&row)
         })?;
+
         if row.is_empty() { Err(set.no_events()) } else { Ok(()) }
     }
 

@@ -35,6 +35,7 @@ impl<'r> State<'r> {
         for policy in run.policies.of_pack(&run.log.policies[0].id.pack) {
             lists::create_missing(&mut sandbox.store, &policy.sources.lists, 0)?;
         }
+
         let visible = run.log.policies.iter().map(|policy| {
             let reads_labels = |label| is_read(run.readers(), run.catalog, policy.event.table, label);
             (policy.event.label.is_some_and(reads_labels), run.visible_ttl_us(policy))
@@ -53,11 +54,13 @@ impl<'r> State<'r> {
         if known_us != NEVER_US && (reads_labels || policy.event.is_fraud(log.labels.get(label))) {
             schedule(known_us, Task::Label);
         }
+
         for (number, follow_up) in policy.follow_ups.iter().enumerate() {
             if follow_up.rules.logic.has_side_effects() {
                 schedule(at_us + follow_up.delay_us, Task::FollowUp(number, action.to_string()));
             }
         }
+
         if let Some(ttl_us) = ttl_us {
             schedule(at_us.saturating_add(ttl_us), Task::Expiry);
         }
@@ -75,6 +78,7 @@ impl<'r> State<'r> {
             let label = log.labels.get(entry.label);
             let event = &policy.event;
             let is_fraud = entry.known_us <= due_us && policy.event.is_fraud(label);
+
             self.sandbox.transaction(policy, due_us, |partitions, _| match task {
                 Task::Label => {
                     let column = event.label.expect("only a policy with a label column has labels");
@@ -85,6 +89,7 @@ impl<'r> State<'r> {
                         column,
                         label,
                     )?;
+
                     if is_fraud && written.is_some() {
                         ledgers::revoke_rewards(&policy.sources, partitions, &decided)
                     } else {
@@ -109,6 +114,7 @@ impl<'r> State<'r> {
                 }
             })?;
         }
+
         Ok(())
     }
 }

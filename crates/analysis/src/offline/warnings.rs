@@ -13,6 +13,7 @@ impl OfflineRun<'_> {
         if self.retries > 0 {
             found.push(format!("duplicate rows, which count once like a retried call: {}", self.retries));
         }
+
         for policy in self.policies.of_pack(&self.log.policies[0].id.pack) {
             let name = &policy.id.name;
             if self.log.policies.iter().any(|known| known.id.name == *name) {
@@ -23,6 +24,7 @@ impl OfflineRun<'_> {
                 found.push(format!("{name} {reason} and does not run, so its side effects are missing"));
             }
         }
+
         found
     }
 
@@ -33,17 +35,20 @@ impl OfflineRun<'_> {
             let names = sources.lists.iter().map(|list| list.name.as_str()).collect::<Vec<_>>().join(", ");
             found.push(format!("lists have only their `first` entries and those that rules add: {names}"));
         }
+
         for (number, entity) in sources.entities.iter().enumerate() {
             if let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) {
                 let table = &self.catalog.table(table).name;
                 let name = &entity.name;
                 found.push(format!("table {table} starts empty, so each {name} has the column defaults"));
             }
+
             for (history, path) in entity.histories.iter().enumerate() {
                 let name = format!("{}.{}", entity.name, entity.history_names[history]);
                 if !logic.program.reads_history(number, history) {
                     continue;
                 }
+
                 if self.log.policies.iter().all(|writer| writer.event.table != path.table) {
                     found.push(format!("{name} is empty because no event file fills its table"));
                 } else if path.is_scattered
@@ -57,11 +62,13 @@ impl OfflineRun<'_> {
                 }
             }
         }
+
         for (name, column) in event.label_columns.iter().filter(|(_, column)| event.label != Some(*column)) {
             if is_read(self.readers(), self.catalog, event.table, *column) {
                 found.push(format!("column {name} is set after the decision and keeps its default here"));
             }
         }
+
         if event.ttl.as_ref().is_some_and(|ttl| Some(ttl.column) != event.column_of(event.time)) {
             found.push("rows do not expire because the TTL does not count from the event time".to_string());
         }
@@ -72,6 +79,7 @@ impl OfflineRun<'_> {
         if policy.has_tokens() {
             found.push("tokens use a temporary key, so they and their hashes differ from a server's".into());
         }
+
         found
     }
 
@@ -91,6 +99,7 @@ impl OfflineRun<'_> {
         let mut found = Vec::new();
         let own = || log.entries.iter().filter(|entry| std::ptr::eq(log.policy(entry), policy));
         let labeled = || own().filter(|entry| entry.label != 0);
+
         if !labeled().any(|entry| event.is_fraud(log.labels.get(entry.label))) && labeled().next().is_some() {
             found.push(format!(
                 "no label counts as fraud: the labels are {:.200}, but `fraud` in [event] lists {}",
@@ -98,16 +107,19 @@ impl OfflineRun<'_> {
                 event.fraud.join(", ")
             ));
         }
+
         if event.label.is_some_and(|label| is_read(self.readers(), self.catalog, event.table, label))
             && let count @ 1.. = labeled().filter(|entry| entry.known_us == NEVER_US).count()
         {
             found.push(format!("labels without a time, which rules never see: {count}; add --label-delay"));
         }
+
         let actions = log.actions.texts.iter().map(String::as_str);
         let unknown = Vec::from_iter(actions.filter(|it| past_action(&policy.logic, it).1 == Outcome::None));
         if !unknown.is_empty() {
             found.push(format!("the baseline omits actions of unknown meaning: {:.200}", unknown.join(", ")));
         }
+
         found
     }
 }

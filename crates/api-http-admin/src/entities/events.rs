@@ -96,11 +96,13 @@ async fn list(
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(ApiError::parameter("limit", format!("expected a number from 1 to {LIMIT_MAX}")));
     }
+
     let from_us = filter.from.map_or(-i64::MAX, |it| it.0);
     let to_us = filter.to.map_or(i64::MAX, |it| it.0);
     if from_us > to_us {
         return Err(ApiError::parameter("from", "must not be later than `to`"));
     }
+
     let first = Cursor::before(to_us);
     let cursor = filter.cursor.as_deref().map_or(Some(first), Cursor::parse);
     let cursor =
@@ -111,6 +113,7 @@ async fn list(
     let mut warnings = directory.hidden_warnings(|source| source.name() == filter.entity_type);
     let mut policies = Vec::new();
     let mut pages = Vec::new();
+
     for source in distinct_events(&sources) {
         for partition in directory.partitions(source, std::slice::from_ref(&key)) {
             let policy = (&*source.policy).into();
@@ -118,11 +121,13 @@ async fn list(
             let start = cursor.start(pages.len());
             let call = TimelineRead { policy, entity, key: key.clone(), start, from_us, limit, outcomes };
             let page = system::call(&context.router, Some(partition), call).await?;
+
             warnings.extend(source.index_warning().filter(|_| page.is_partial));
             policies.push(&source.policy);
             pages.push(page);
         }
     }
+
     let (events, next) = timeline::merge(pages, limit as usize);
     let events: Vec<_> = events
         .into_iter()
@@ -132,6 +137,7 @@ async fn list(
             Some(ScopedEvent { pack: policy.id.pack.clone(), policy: policy.id.name.clone(), stream, item })
         })
         .collect();
+
     let events = masked_for(&context, &directory.registry, &caller, events, "entity events").await?;
     Ok(Json(EntityEventPage {
         events: events

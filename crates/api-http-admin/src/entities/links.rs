@@ -71,6 +71,7 @@ pub(crate) async fn search(
     if !(1..=DEPTH_MAX).contains(&depth) {
         return Err(ApiError::parameter("depth", format!("expected a number from 1 to {DEPTH_MAX}")));
     }
+
     let mut directory = Directory::new(context, caller).in_policy(filter.policy.as_deref())?;
     let (key, _) = directory.resolve(&filter.entity_type, &filter.key)?;
     if let Some(types) = &filter.types {
@@ -81,12 +82,14 @@ pub(crate) async fn search(
             });
         }
     }
+
     let mut search = LinkSearch::new(
         &directory.sources,
         (filter.entity_type, key),
         depth,
         filter.follow_hubs == Some(true),
     );
+
     loop {
         for scan in search.scans() {
             caller.check_revoked()?;
@@ -95,22 +98,27 @@ pub(crate) async fn search(
                 search.add(&scan, system::call(&context.router, Some(partition), scan.call.clone()).await?);
             }
         }
+
         if !search.advance() {
             break;
         }
     }
+
     let mut graph = search.finish();
     let entities: Vec<_> = graph.nodes.iter().map(|node| (&*node.entity_type, &*node.key)).collect();
     let statuses = lists::read(&directory, &entities).await?;
     let is_reached = |source: &EntitySource| {
         source.policy.sources.entities.iter().any(|path| entities.iter().any(|(name, _)| *name == path.name))
     };
+
     graph.warnings.extend(directory.hidden_warnings(is_reached));
     graph.complete = graph.warnings.is_empty();
     directory.sources.retain(is_reached);
     directory.audit(&directory.sources, "linked entities");
+
     for (node, (status, _)) in graph.nodes.iter_mut().zip(statuses) {
         node.status = status;
     }
+
     Ok(graph)
 }

@@ -53,6 +53,7 @@ pub(super) async fn read(
     if !directory.caller.privileges().has(Permission::Review) {
         return Ok(Vec::new());
     }
+
     let sources = rules_by_source(directory);
     let mut call = MembershipsRead { entities: Vec::new() };
     for (entity_type, key) in entities {
@@ -65,11 +66,13 @@ pub(super) async fn read(
         }
         call.entities.push(Vec::from_iter(lookups));
     }
+
     let found = system::call(&directory.context.router, Some(0), call).await?;
     let mut by_type: BTreeMap<&str, Vec<ListRule>> = BTreeMap::new();
     for (source, rules) in sources {
         by_type.entry(source.name()).or_default().extend(rules);
     }
+
     let listings = entities.iter().zip(found);
     Ok(listings
         .map(|((name, _), lists)| (by_type.get(name).and_then(|rules| status(rules, &lists)), lists))
@@ -220,6 +223,7 @@ fn plan(
         effect.is_none_or(|effect| rule.effect == effect && rule.writable)
             && request.lists.as_ref().map_or(rule.default || effect.is_none(), |it| it.contains(&rule.list))
     };
+
     for EntityIdentifier { entity_type, key: EntryText(key) } in &request.entities {
         directory.resolve(entity_type, key)?;
         let sources = all.iter().filter(|(source, _)| source.name() == entity_type);
@@ -230,6 +234,7 @@ fn plan(
         if chosen.is_empty() {
             return Err(no_list(entity_type, effect, request.lists.is_some()));
         }
+
         for (source, rules, key) in
             sources.iter().filter(|it| it.1.iter().any(|rule| chosen.contains(&rule.list)))
         {
@@ -240,6 +245,7 @@ fn plan(
                     && (rule.default || rule.effect == ListEffect::Allow);
                 let adds = effect.is_some() && chosen.contains(&rule.list);
                 let list = source.policy.sources.lists.iter().find(|list| list.name == rule.list);
+
                 match list.and_then(|list| list.matching.entry_of_event(key)) {
                     Some(entry) if is_opposite || chosen.contains(&rule.list) => {
                         *plan.entries.entry(rule.list.clone()).or_default().entry(entry).or_default() |= adds;
@@ -254,8 +260,10 @@ fn plan(
                 }
             }
         }
+
         used.extend(chosen);
     }
+
     match request.lists.iter().flatten().find(|list| !used.contains(list)) {
         Some(list) => Err(ApiError::parameter(
             "lists",
@@ -271,12 +279,14 @@ fn no_list(entity_type: &str, effect: Option<ListEffect>, has_lists: bool) -> Ap
         Some(ListEffect::Allow) => ("allowlist", "an accepting action"),
         None => ("blocklist or allowlist", "an action"),
     };
+
     if has_lists {
         return ApiError::parameter(
             "lists",
             format!("contains no {list} for {entity_type}; see GET /api/v1/entities/types"),
         );
     }
+
     let text = format!(
         "no policy has any {list} for {entity_type}; declare one in [lists], and add a rule \
          `COLUMN in lists.NAME` with {action}"
@@ -302,6 +312,7 @@ async fn apply(
     if request.expires_in.as_ref().is_some_and(|duration| duration.0 <= 0) {
         return Err(ApiError::parameter("expires_in", "must be positive; omit it for permanent entries"));
     }
+
     let Plan { entries, policies } = plan(directory, effect, &request)?;
     let until_us = request.expires_in.map(|duration| clock::wall_us().saturating_add(duration.0));
     let reason = request.reason;
@@ -315,21 +326,25 @@ async fn apply(
             ListChange { list, put, remove: remove.into_iter().map(|(entry, _)| entry).collect() }
         })
         .collect();
+
     let added = changes.iter().map(|change| change.put.len()).sum();
     let removed = system::call(&directory.context.router, None, ListsChange { changes }).await?;
     let entities: Vec<_> = request.entities.iter().map(|it| (&*it.entity_type, &*it.key.0)).collect();
     let mut warnings = directory.hidden_warnings(|source| entities.iter().any(|it| it.0 == source.name()));
     let listings = read(directory, &entities).await?;
+
     for ((entity_type, key), (status, lists)) in entities.iter().zip(listings) {
         let state = match status {
             Some(EntityStatus::Blocked) if effect != Some(ListEffect::Block) => "blocked",
             Some(EntityStatus::Allowed) if effect != Some(ListEffect::Allow) => "allowed",
             _ => continue,
         };
+
         let lists =
             lists.iter().map(|it| format!("{} on {}", it.entry, it.list)).collect::<Vec<_>>().join(", ");
         warnings.insert(format!("The {entity_type} {key} is still {state}. It matches {lists}."));
     }
+
     Ok(EntityListResult {
         added,
         removed,

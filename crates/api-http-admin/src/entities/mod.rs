@@ -68,10 +68,12 @@ impl<'a> Directory<'a> {
         for sources in [&mut self.sources, &mut self.hidden] {
             sources.retain(|source| source.policy.id.name == name || source.policy.id.full_name == name);
         }
+
         if self.sources.is_empty() && self.hidden.is_empty() {
             let hint = did_you_mean(name, self.registry.policies().iter().map(|it| it.id.full_name.as_str()));
             return Err(ApiError::parameter("policy", format!("no policy {name} has entities{hint}")));
         }
+
         Ok(self)
     }
 
@@ -84,6 +86,7 @@ impl<'a> Directory<'a> {
         if self.hidden.iter().any(|source| source.name() == name) {
             self.caller.require(Permission::Personal, format_args!("look up {name} keys (personal data)"))?;
         }
+
         let known = Vec::from_iter(self.types()).join(", ");
         Err(ApiError::parameter(
             parameter,
@@ -99,6 +102,7 @@ impl<'a> Directory<'a> {
     fn resolve(&self, entity_type: &str, key: &str) -> Result<(String, Vec<EntitySource>), ApiError> {
         let mut sources = self.of_type("type", entity_type)?;
         let keys: Vec<_> = sources.iter().filter_map(|source| source.key(key)).collect();
+
         // `007` stays as it is if any policy has string keys.
         let Some(canonical) = keys.iter().find(|it| *it == key).or(keys.first()) else {
             let path = sources.iter().find(|it| it.policy.stores_decisions()).unwrap_or(&sources[0]).path();
@@ -108,6 +112,7 @@ impl<'a> Directory<'a> {
                 path.check_token(key).err().map_or(invalid, |error| error.to_string()),
             ));
         };
+
         sources.retain(|source| source.key(key).is_some());
         Ok((canonical.clone(), sources))
     }
@@ -182,6 +187,7 @@ async fn types(State(context): State<Arc<HttpContext>>) -> Result<Json<EntityTyp
         let name = source.name().to_string();
         let known = types.entry(name.clone()).or_insert(EntityType { name, policies: vec![], lists: vec![] });
         known.lists.extend(list_rules(&source));
+
         known.policies.push(EntityDeclaration {
             pack: source.policy.id.pack.clone(),
             policy: source.policy.id.name.clone(),
@@ -189,6 +195,7 @@ async fn types(State(context): State<Arc<HttpContext>>) -> Result<Json<EntityTyp
             missing_index: source.missing_index,
         });
     }
+
     Ok(Json(EntityTypeList { types: types.into_values().collect() }))
 }
 
@@ -266,6 +273,7 @@ async fn show(
     };
     let mut entities = Vec::new();
     let mut has_data = false;
+
     for (key, sources) in found {
         let entity = summarize(&directory, key, &sources, &mut warnings).await?;
         let is_known = !entity.records.is_empty() || entity.lists.as_ref().is_some_and(|it| !it.is_empty());
@@ -275,12 +283,14 @@ async fn show(
             entities.push(entity);
         }
     }
+
     // Reject an untokenized card number, because an empty result could be mistaken for a clean history.
     if !has_data && key.bytes().filter(u8::is_ascii_digit).count() >= crate::histories::NUMBER_DIGITS_MIN {
         for source in directory.sources.iter().filter(|it| wanted.is_none_or(|name| name == it.name())) {
             source.path().check_token(&key).map_err(|reason| ApiError::parameter("key", reason))?;
         }
     }
+
     Ok(Json(EntityList { entities, warnings: Vec::from_iter(warnings) }))
 }
 
@@ -301,11 +311,13 @@ async fn summarize(
             }
         }
     }
+
     for source in sources {
         let Some(history) = crate::histories::latest(context, &source.policy, source.entity, &key).await?
         else {
             continue;
         };
+
         warnings.extend(source.index_warning().filter(|_| history.is_partial));
         if crate::histories::has_data(&history) {
             let page = explanation::history(&source.policy, registry.catalog(), source.entity, &history);
@@ -315,6 +327,7 @@ async fn summarize(
             records.push(EntityRecord { pack, policy, description, row: page.row, ledgers: page.ledgers });
         }
     }
+
     let records = masked_for(context, registry, caller, records, "entity records").await?;
     let entity_type = sources[0].name().to_string();
     let (status, lists) = lists::read(directory, &[(&entity_type, &key)]).await?.pop().unzip();

@@ -71,6 +71,7 @@ impl StoredBacktests {
             }
             stored.0.lock().retain(|(other, _)| other.id != name.id);
         });
+
         id
     }
 
@@ -141,11 +142,13 @@ async fn list(
     if !(1..=PAGE_ROWS_MAX).contains(&limit) {
         return Err(ApiError::parameter("limit", format!("use a number from 1 to {PAGE_ROWS_MAX}")));
     }
+
     let parse = |cursor: String| u128::from_str_radix(&cursor, 16).ok().filter(|_| cursor.len() == 32);
     let position = paging.cursor.map_or(Some(0), parse);
     let position =
         position.ok_or_else(|| ApiError::parameter("cursor", "use the next_cursor of the previous page"))?;
     let (changes, next) = stored.page(&name, Arc::new(filter), position, limit).await?;
+
     caller.audit_personal_read(format_args!("the changed decisions of a backtest of {}", name.pack));
     Ok(Json(ChangedDecisionPage { changes, next_cursor: next.map(|next| format!("{next:032x}")) }))
 }
@@ -185,8 +188,10 @@ async fn export(
             permit.send(bytes::Bytes::from(String::from_iter(changes.iter().map(csv_line))));
             next = rest;
         }
+
         anyhow::Ok(())
     };
+
     tokio::spawn(async move { end.send(JobEvent::End(send_pages.await)).await.is_ok() });
     let headers =
         [(header::CONTENT_TYPE, "text/csv; charset=utf-8"), (header::CONTENT_DISPOSITION, &disposition)];
@@ -200,11 +205,13 @@ fn csv_line(change: &ChangedDecision) -> String {
         Some(Numeric::Text(digits)) => digits.clone(),
         None => String::new(),
     };
+
     let [before, after] = [change.before.as_ref(), Some(&change.after)].map(|side| {
         let Some(side) = side else { return ",,".to_owned() };
         let score = side.score.map(|score| score.to_string()).unwrap_or_default();
         format!("{},{score},{}", csv_text(&side.action), csv_text(&side.rules.join(" ")))
     });
+
     let [event, currency, label] = [&change.event_id, &change.currency, &change.label].map(optional);
     let ChangedDecision { id, at, policy, fraud, .. } = change;
     let entity = csv_text(&change.entity);

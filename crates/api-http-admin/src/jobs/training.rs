@@ -85,6 +85,7 @@ async fn export(
         result.inspect_err(|error| tracing::warn!(pack = pack.name, %error, "training set export failed"))
     })?;
     let mut download = Download { first: None, chunks, events };
+
     // Most errors precede the first chunk, and can still determine the status.
     let first = poll_fn(|cx| download.poll_chunk(cx)).await.transpose();
     download.first = first.map_err(|error| super::job_failed(&error))?;
@@ -125,6 +126,7 @@ impl Download {
         if chunk.is_some() {
             return Poll::Ready(chunk.map(Ok));
         }
+
         loop {
             return Poll::Ready(match ready!(self.events.poll_recv(cx)) {
                 Some(JobEvent::Progress(_)) => continue,

@@ -10,10 +10,12 @@ pub(super) fn write(out: &mut Exposition, status: &NodeStatus) {
     for table in tables.iter() {
         rows.sample(&[("table", &table.name)], table.disk_rows);
     }
+
     let mut bytes = out.gauge("tollgate_table_disk_bytes", "Uncompressed size of a table's rows on disk.");
     for table in tables.iter() {
         bytes.sample(&[("table", &table.name)], table.disk_bytes);
     }
+
     out.gauge("tollgate_disk_tier_bytes", "Size of the data files.").value(tier.bytes);
     out.gauge("tollgate_disk_tier_files", "Number of data files.").value(tier.files);
     out.gauge("tollgate_disk_tier_unflushed_bytes", "Memory used by rows that the next flush moves to disk.")
@@ -35,10 +37,12 @@ pub(super) fn write(out: &mut Exposition, status: &NodeStatus) {
         .value(tier.compacted_bytes);
     out.counter("tollgate_disk_tier_stalled_seconds_total", "Time that writes have waited for a flush.")
         .value(tier.stalled_ms as f64 / 1e3);
+
     let mut full = out.gauge(
         "tollgate_time_until_full_seconds",
         "Projected time until writes are rejected, by resource; +Inf if the data is not growing.",
     );
+
     for (resource, projection) in [("memory", status.capacity.memory), ("disk", status.capacity.disk)] {
         let seconds = projection.full_in_s.map_or("+Inf".to_string(), |seconds| seconds.to_string());
         full.sample(&[("resource", resource)], seconds);

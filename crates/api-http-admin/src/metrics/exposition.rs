@@ -39,6 +39,7 @@ impl Exposition {
         for (bound, below) in buckets {
             write_line(text, format_args!("{name}_bucket{{le=\"{bound}\"}} {below}"));
         }
+
         write_line(text, format_args!("{name}_bucket{{le=\"+Inf\"}} {count}"));
         write_line(text, format_args!("{name}_sum {sum}"));
         write_line(text, format_args!("{name}_count {count}"));

@@ -30,14 +30,17 @@ pub(super) fn write(out: &mut Exposition, lags: &ConsumerLag) {
             members.sample(&[("consumergroup", &group.group)], group.members);
         }
     }
+
     if !lags.committed.is_empty() {
         let help = "Committed offset of a consumer group, which is the next record it will read.";
         write_committed(out.gauge("kafka_consumergroup_current_offset", help), lags, |commit| {
             Some(commit.offset)
         });
+
         let help = "Records in a partition that a consumer group has not yet consumed.";
         write_committed(out.gauge("kafka_consumergroup_lag", help), lags, |commit| commit.lag);
     }
+
     if !lags.ends.is_empty() {
         let help = "End offset of a partition.";
         let mut offsets = out.gauge("kafka_topic_partition_current_offset", help);
@@ -46,6 +49,7 @@ pub(super) fn write(out: &mut Exposition, lags: &ConsumerLag) {
             offsets.sample(&[("topic", &end.topic), ("partition", &partition)], end.offset);
         }
     }
+
     if lags.left_out > 0 {
         let help = "Consumer group, committed offset and end offset series omitted to limit cardinality.";
         out.gauge("tollgate_kafka_facts_left_out", help).value(lags.left_out);

@@ -50,24 +50,29 @@ fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -
     tables(&mut out, &status.storage.tables);
     capacity::write(&mut out, status);
     replication(&mut out, &status.service.partitions);
+
     for report in status.cluster.iter() {
         cluster(&mut out, report);
     }
+
     streams(&mut out, &status.storage);
     exports(&mut out, &status.exports);
     webhooks::write(&mut out, webhooks);
     kafka::write(&mut out, lags);
     log(&mut out, &status.log);
     snapshots(&mut out, status);
+
     for status in status.backup.iter() {
         backup(&mut out, status);
     }
+
     if let Some(traces) = status.traces {
         let mut spans =
             out.counter("tollgate_spans_total", "Trace spans sent to the collector or dropped, by outcome.");
         spans.sample(&[("outcome", "sent")], traces.sent);
         spans.sample(&[("outcome", "dropped")], traces.dropped);
     }
+
     out.gauge("tollgate_deciding", "1 while decisions are being made for this node's clients.")
         .value(u8::from(status.service.outage.is_none()));
     out.counter("tollgate_stderr_dropped_lines_total", "Log lines that could not be written to stderr.")
@@ -91,6 +96,7 @@ fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -
         .value(status.machine.disk_free_bytes);
     request_memory(&mut out, &status.process);
     process(&mut out, &status.process);
+
     let mut build = out.gauge("tollgate_build_info", "Version of the running binary.");
     build.sample(&[("version", status.version)], 1);
     out.into_text()
@@ -118,16 +124,19 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
             ("failed", procedure.failed),
             ("repeated", procedure.repeated),
         ];
+
         for (outcome, count) in outcomes {
             calls.sample(&[("procedure", &procedure.name), ("outcome", outcome)], count);
         }
     }
+
     out.counter("tollgate_calls_restarted_total", "Calls that were restarted with more partitions.")
         .value(status.restarted);
     out.counter("tollgate_calls_parked_total", "Calls that waited for rows to be read from disk.")
         .value(status.parked);
     out.counter("tollgate_all_partitions_seconds_total", "Time spent on work that locks all partitions.")
         .value(status.all_partitions_us as f64 / 1e6);
+
     let mut decisions = out.counter("tollgate_decisions_total", "Decisions of committed calls, by outcome.");
     let decided = status.decisions;
     let outcomes = [
@@ -136,15 +145,18 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
         ("rejected", decided.rejected),
         ("fraud", decided.blocked),
     ];
+
     for (outcome, count) in outcomes.iter() {
         decisions.sample(&[("outcome", outcome)], count);
     }
+
     let mut hits = out.counter("tollgate_rule_hits_total", "Rule matches, by procedure and rule.");
     for procedure in &status.procedures {
         for rule in &procedure.rules {
             hits.sample(&[("procedure", &procedure.name), ("rule", &rule.rule)], rule.hits);
         }
     }
+
     let latency = &status.latency;
     let buckets = latency.buckets.iter().map(|bucket| (bucket.up_to_us as f64 / 1e6, bucket.calls));
     out.histogram(
@@ -161,17 +173,20 @@ fn tables(out: &mut Exposition, tables: &[TableStatus]) {
     for table in tables.iter() {
         rows.sample(&[("table", &table.name)], table.rows);
     }
+
     let mut bytes = out.gauge(
         "tollgate_table_bytes",
         "Memory used by a table, stream or view on this node, by kind: rows, tails (variable-length data) \
          or indexes.",
     );
+
     for table in tables {
         let kinds = [("rows", table.row_bytes), ("tails", table.tail_bytes), ("indexes", table.index_bytes)];
         for (kind, count) in kinds.iter() {
             bytes.sample(&[("table", &table.name), ("kind", kind)], count);
         }
     }
+
     let mut expired =
         out.counter("tollgate_ttl_expired_rows_total", "Rows deleted because their TTL expired.");
     for table in tables {
@@ -186,6 +201,7 @@ fn replication(out: &mut Exposition, partitions: &[PartitionRole]) {
     let each = || labels.iter().map(String::as_str).zip(partitions);
     let mut leader = out.gauge("tollgate_partition_leader", "1 if this node is the partition's leader.");
     each().for_each(|(label, role)| leader.sample(&[("partition", label)], u8::from(role.leads)));
+
     let mut applied =
         out.gauge("tollgate_partition_applied_index", "Last log index applied to the partition.");
     each().for_each(|(label, role)| applied.sample(&[("partition", label)], role.applied_index));
@@ -204,6 +220,7 @@ fn cluster(out: &mut Exposition, report: &ClusterReport) {
         "Last log index at which this node's data was verified against a quorum.",
     )
     .value(report.compared_index);
+
     let warnings = report.nodes.first().map_or(0, |local| local.view.warnings.len());
     out.gauge("tollgate_cluster_warnings", "Warnings that `cluster status` reports for this node.")
         .value(warnings);
@@ -230,7 +247,9 @@ fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
     if partition_exports.is_empty() {
         return;
     }
+
     type Value = fn(&PartitionExportStatus) -> u64;
+
     let each = |mut family: Family<'_>, value: Value| {
         for partition_export in partition_exports {
             let partition = partition_export.partition.to_string();
@@ -242,11 +261,13 @@ fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
             family.sample(&labels, value(partition_export));
         }
     };
+
     let lag = out.gauge("tollgate_export_lag_rows", "Stream rows not yet delivered to the export target.");
     each(lag, |partition_export| partition_export.lag_rows);
     let running =
         out.gauge("tollgate_export_running", "1 while the export is running or idle; 0 after an error.");
     each(running, |partition_export| u64::from(partition_export.state == ExportState::Running));
+
     let counters: [(&str, &str, Value); 5] = [
         ("tollgate_export_files_total", "Files written to the data lake.", |partition_export| {
             partition_export.lake.as_ref().map_or(0, |lake| lake.files)
@@ -266,6 +287,7 @@ fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
             |partition_export| partition_export.lost_rows,
         ),
     ];
+
     for (name, help, value) in counters {
         each(out.counter(name, help), value);
     }
@@ -295,6 +317,7 @@ fn snapshots(out: &mut Exposition, status: &NodeStatus) {
         "Unix time of the last snapshot; 0 if none was taken since startup.",
     )
     .value(snapshots.last_at_ms as f64 / 1e3);
+
     let recovery = &status.recovery;
     out.gauge("tollgate_recovery_seconds", "Duration of recovery at startup.")
         .value(recovery.ms as f64 / 1e3);
@@ -314,6 +337,7 @@ fn backup(out: &mut Exposition, backup: &BackupStatus) {
     out.gauge("tollgate_backup_failing", "1 while writing or pruning backups fails.")
         .value(u8::from(backup.error.is_some() || backup.pruning_error.is_some()));
     out.counter("tollgate_backup_failures_total", "Failed backup attempts.").value(backup.failures);
+
     out.counter(
         "tollgate_backup_written_bytes_total",
         "Write-ahead log and snapshot bytes copied to the backup.",
@@ -326,16 +350,19 @@ fn limits(out: &mut Exposition, ports: &PortsStatus) {
     for port in ports.all() {
         connections.sample(&[("protocol", port.protocol.as_str())], port.connections);
     }
+
     let mut rejected = out.counter(
         "tollgate_connections_refused_total",
         "Connections rejected or terminated, by protocol and reason.",
     );
+
     for port in ports.all() {
         for by_reason in &port.refused {
             let labels = [("protocol", port.protocol.as_str()), ("reason", by_reason.reason.as_str())];
             rejected.sample(&labels, by_reason.connections);
         }
     }
+
     out.gauge("tollgate_connections_max", "Connection limit per protocol.").value(ports.volt.connections_max);
 }
 

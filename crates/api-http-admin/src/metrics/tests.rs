@@ -9,6 +9,7 @@ fn output_matches_prometheus_text_format() {
     family.sample(&[("name", "x\"y\\z\nw"), ("other", "1")], 3);
     out.gauge("b", "B.").value(1.5);
     out.histogram("c_seconds", "C.", &[(0.1, 1), (1.0, 3)], 4, 2.5);
+
     let text = out.into_text();
     let expected = "# HELP a_total A.\n# TYPE a_total counter\na_total{name=\"x\\\"y\\\\z\\nw\",other=\"1\"} 3\n\
         # HELP b B.\n# TYPE b gauge\nb 1.5\n# HELP c_seconds C.\n# TYPE c_seconds histogram\n\

@@ -30,6 +30,7 @@ pub(super) fn add_operations(document: &mut Value, registry: &Registry) {
         {
             builder.add_policy(policy, endpoint);
         }
+
         if !procedure.name.starts_with('@') && !procedure.internal {
             builder.add_procedure(procedure);
         }
@@ -60,6 +61,7 @@ impl Builder<'_> {
             number += 1;
             candidate = words(&format!("{name} {number}"));
         }
+
         candidate
     }
 
@@ -81,6 +83,7 @@ impl Builder<'_> {
         let mut properties = Map::new();
         let mut required = Vec::new();
         let schemas = values::parameters(procedure);
+
         for (parameter, schema) in parameters.iter().zip(&schemas) {
             // `TABLE.update` takes its key twice by position, but only once by name.
             if !properties.contains_key(&parameter.name) {
@@ -88,28 +91,33 @@ impl Builder<'_> {
                 required.extend((!is_optional(procedure, parameter)).then_some(&parameter.name));
             }
         }
+
         let by_name = json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false });
         let by_name = self.add_schema(&format!("{name} parameters"), by_name);
         let count_min =
             parameters.iter().rposition(|parameter| !parameter.omittable).map_or(0, |last| last + 1);
         let mut by_position = json!({ "type": "array", "minItems": count_min, "maxItems": parameters.len() });
+
         if parameters.is_empty() {
             by_position["items"] = json!({})
         } else {
             by_position["prefixItems"] = schemas.into()
         }
+
         let body = json!({
             "type": "object",
             "properties": { "parameters": { "oneOf": [by_name, by_position] } },
             "required": Vec::from_iter((count_min > 0).then_some("parameters")),
             "additionalProperties": false,
         });
+
         let body = self.add_schema(&format!("{name} call"), body);
         let mut options = Vec::from_iter((!procedure.read_only).then(idempotency_key));
         if procedure.kind == Kind::Directed {
             let schema = json!({ "type": "integer", "minimum": 0 });
             options.push(json!({ "name": "partition", "in": "query", "required": true, "schema": schema }));
         }
+
         let operation = json!({
             "tags": ["procedures"],
             "summary": format!("Call {name}"),
@@ -141,6 +149,7 @@ impl Builder<'_> {
             Format::Iso8583(_) => message("An ISO 8583 message"),
             Format::Iso20022 => message("An ISO 20022 XML document"),
         };
+
         let content = |schema: &Value| json!({ endpoint.format.media_type(): { "schema": schema } });
         let mut options = vec![json!({
             "name": "Deadline-Ms",
@@ -148,16 +157,19 @@ impl Builder<'_> {
             "description": "The number of milliseconds after which you receive a fallback decision",
             "schema": { "type": "integer", "minimum": 1 },
         })];
+
         options.push(json!({
             "name": tollgate_api_http::policies::DRY_RUN,
             "in": "query",
             "description": "Returns the decision that the event would receive, without storing or counting it",
             "schema": { "type": "boolean" },
         }));
+
         let mut responses = json!({
             "200": { "description": "The committed decision", "content": content(&response) },
             "202": { "description": "A fallback decision, because the deadline passed", "content": content(&response) },
         });
+
         if matches!(endpoint.format, Format::Json) {
             options.push(idempotency_key());
             responses["200"]["headers"] = replay_header();
@@ -166,6 +178,7 @@ impl Builder<'_> {
         } else {
             responses["204"] = json!({ "description": "The message was processed and needs no response" });
         }
+
         let operation = json!({
             "tags": ["policies"],
             "summary": format!("Evaluate an event with the policy {name}"),
@@ -207,13 +220,16 @@ impl Builder<'_> {
                 ),
                 None => self.add_event(&format!("{name} {field:.64}"), event, nested, depth + 1),
             };
+
             properties.insert(field.clone(), values::nullable_if(!is_required, schema));
             required.extend(is_required.then_some(field));
         }
+
         let mut schema = json!({ "type": "object", "properties": properties, "required": required });
         if event.unknown_fields == tollgate_rules::model::UnknownFields::Reject && depth < DEPTH_MAX {
             schema["additionalProperties"] = false.into();
         }
+
         self.add_schema(name, schema)
     }
 
@@ -229,10 +245,12 @@ impl Builder<'_> {
                 values::nullable_if(true, values::response_value(feature.kind.column_type())),
             )
         });
+
         let details = [
             json!({ "properties": Map::from_iter(features) }),
             json!({ "additionalProperties": { "type": ["number", "null"] } }),
         ];
+
         for (name, mut detail) in
             DETAIL_COLUMNS.into_iter().zip(details).filter(|(name, _)| !properties.contains_key(*name))
         {
@@ -240,6 +258,7 @@ impl Builder<'_> {
             detail["description"] = "Present only in a dry run".into();
             schema["properties"][name] = detail;
         }
+
         self.add_schema(&format!("{} decision", policy.id.full_name), schema)
     }
 }
@@ -266,6 +285,7 @@ fn words(name: &str) -> Vec<String> {
         spaced.push(if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { ' ' });
         previous = letter;
     }
+
     spaced.split_whitespace().map(String::from).collect()
 }
 
@@ -281,9 +301,11 @@ mod tests {
         let schemas = &document["components"]["schemas"];
         assert!(paths.keys().all(|path| !path.contains('@')), "system procedures must be omitted");
         assert_eq!(paths["/api/v1/procedures/ValidateEntry"]["post"]["operationId"], "call_validate_entry");
+
         let by_position = &schemas["ValidateEntryCall"]["properties"]["parameters"]["oneOf"][1];
         assert_eq!(by_position["prefixItems"].as_array().map(Vec::len), Some(5));
         assert_eq!(schemas["ValidateEntryParameters"]["properties"]["activity_code"]["maximum"], 127);
+
         let insert = &schemas["CardsInsertParameters"];
         assert_eq!(insert["properties"]["name"]["type"], json!(["string", "null"]));
         assert_eq!(insert["required"], json!(["card_id"]));
@@ -299,6 +321,7 @@ mod tests {
         let mut builder = Builder::new(&mut document);
         assert_eq!(builder.add_schema("LONG call", json!({})), reference("LongCall2"));
         assert_eq!(builder.add_schema("lo_ng.é call", json!({})), reference("LoNgCall3"));
+
         builder.add_operation("/b", "call Procedure", json!({}));
         assert_eq!(document["paths"]["/b"]["post"]["operationId"], "call_procedure_2");
         assert_eq!(document["components"]["schemas"]["LongCall"], true);

@@ -119,6 +119,7 @@ fn add_access_and_errors(operation: &mut Value, requirement: Requirement) {
                 format!("{description}\n\nRequires the {permission} permission.").trim().into();
         }
     }
+
     let unauthorized = (requirement != Requirement::Public).then_some(("401", "Unauthorized"));
     for (status, name) in unauthorized.into_iter().chain([("503", "Unavailable"), ("default", "Error")]) {
         let response = &mut operation["responses"][status];

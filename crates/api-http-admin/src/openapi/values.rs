@@ -18,6 +18,7 @@ pub(super) fn parameter(parameter: &Parameter) -> Value {
 /// Returns the schema of each parameter of a procedure. PL/pgSQL also has arrays and JSON.
 pub(super) fn parameters(procedure: &tollgate_procedures::Procedure) -> Vec<Value> {
     use tollgate_sql::SqlType;
+
     let mut inputs = procedure.signature.iter().flat_map(|signature| signature.inputs());
     let schemas = procedure.parameters.iter().map(|declared| match inputs.next().map(|it| it.sql_type) {
         Some(SqlType::Json | SqlType::Jsonb) => {
@@ -29,6 +30,7 @@ pub(super) fn parameters(procedure: &tollgate_procedures::Procedure) -> Vec<Valu
         }
         _ => parameter(declared),
     });
+
     schemas.collect()
 }
 
@@ -54,6 +56,7 @@ pub(super) fn event_field(conversion: Conversion, column_type: Type, bounds: Inp
                     schema[keyword] = bound.into();
                 }
             }
+
             schema
         }
     }
@@ -92,6 +95,7 @@ pub(super) fn decision_field(field: OutputField, event: &EventTable) -> Value {
             (json!({ "type": "number" }), false, "The processing time in milliseconds")
         }
     };
+
     schema["description"] = description.into();
     nullable_if(is_nullable, schema)
 }
@@ -100,6 +104,7 @@ pub(super) fn nullable_if(is_nullable: bool, mut schema: Value) -> Value {
     if is_nullable && schema.get("$ref").is_some() {
         return json!({ "oneOf": [schema, { "type": "null" }] });
     }
+
     match schema.get_mut("type").filter(|_| is_nullable) {
         Some(Value::Array(types)) => types.push("null".into()),
         Some(single) => *single = json!([single, "null"]),

@@ -17,16 +17,19 @@ fn add<Data: ToSchema>(document: &mut Value, event_type: &str, summary: &str) {
     for (name, schema) in schemas {
         document["components"]["schemas"][name] = json!(schema);
     }
+
     let headers = [
         ("webhook-id", "The message ID, which is the same in every attempt"),
         ("webhook-timestamp", "The time of this attempt, in seconds since the Unix epoch"),
         ("webhook-signature", "Standard Webhooks `v1` signatures, separated by spaces"),
     ];
+
     let headers = headers.map(|(name, description)| {
         let schema = json!({ "type": "string" });
         json!({ "name": name, "in": "header", "required": true, "description": description, "schema": schema })
     });
     let name = format!("{}Message", Data::name());
+
     document["components"]["schemas"][&name] = json!({
         "type": "object",
         "required": ["type", "timestamp", "data"],
@@ -36,6 +39,7 @@ fn add<Data: ToSchema>(document: &mut Value, event_type: &str, summary: &str) {
             "data": reference(&Data::name()),
         },
     });
+
     document["webhooks"][event_type]["post"] = json!({
         "operationId": format!("on_{}", event_type.replace('.', "_")),
         "summary": summary,

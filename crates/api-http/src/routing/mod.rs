@@ -198,6 +198,7 @@ impl<S: Clone + Send + Sync + 'static> Route<S> {
             None => any(handler),
         };
         let declaration = Declaration { method, properties, query_parameters: None };
+
         Route {
             path: path.to_string(),
             declaration,
@@ -217,6 +218,7 @@ pub fn operations(item: &PathItem) -> Vec<(Method, &Operation)> {
         (Method::PATCH, &item.patch),
         (Method::DELETE, &item.delete),
     ];
+
     methods.into_iter().filter_map(|(method, operation)| Some((method, operation.as_ref()?))).collect()
 }
 

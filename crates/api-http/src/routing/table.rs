@@ -104,6 +104,7 @@ impl RouteTable {
         if !is_server_path(path) {
             return MatchedRoute { properties: POLICY, query_parameters: None, endpoint: None };
         }
+
         match self.endpoints.iter().find(|endpoint| endpoint.matches(path)) {
             Some(endpoint) => endpoint.route(method),
             None => MatchedRoute { properties: UNKNOWN, query_parameters: None, endpoint: None },
@@ -208,6 +209,7 @@ mod tests {
             let Declaration { method, properties, .. } = route.declaration;
             table.add(&(), vec![Route::undocumented(method, &route.path, async || {}, properties)]);
         }
+
         table.add(&(), vec![Route::undocumented(None, "/api/v1/decisions/{id}", async || {}, UNKNOWN)]);
         table.finish()
     }

@@ -54,6 +54,7 @@ async fn export(
     budget::offload_handler().await;
     let (filter, warnings) = filter.resolve(&context, &caller)?;
     let registry = context.router.registry();
+
     // A file has no place for warnings.
     if let Some(warning) = warnings.first() {
         return Err(invalid(
@@ -61,6 +62,7 @@ async fn export(
             format!("{warning}; narrow the export with 'entity_type' or 'policy'"),
         ));
     }
+
     caller.audit_personal_read(AUDIT_SOURCE);
     let entities = selected(&registry, &filter).flat_map(|policy| &policy.sources.entities);
     let entities = BTreeSet::from_iter(entities.map(|entity| entity.name.clone()));
@@ -68,6 +70,7 @@ async fn export(
     let minor_units = selected(&registry, &filter)
         .map(|policy| ((policy.id.pack.clone(), policy.id.name.clone()), policy.event.has_minor_units))
         .collect();
+
     // An error in the first page can still determine the status.
     let first = Export { search: Search::new(context, filter, None), caller, entities, minor_units }
         .next(head)
@@ -76,6 +79,7 @@ async fn export(
         (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"decisions.csv\""),
     ];
+
     Ok((headers, Body::new(Download(Some(Box::pin(async { Ok(first) }))))).into_response())
 }
 
@@ -122,6 +126,7 @@ impl Export {
             summary.grounds.as_ref().unwrap_or(&decision.reasons).join("; "),
             summary.imported,
         ]);
+
         let keys = self.entities.iter().map(|name| decision.about.get(name).unwrap_or(&Value::Null));
         let fields = fields.as_array().into_iter().flatten().chain(keys);
         out.extend([&Vec::from_iter(fields.map(field)).join(","), "\r\n"]);
@@ -135,10 +140,12 @@ pub fn field(value: &Value) -> String {
         Value::String(text) => text,
         other => return other.to_string(),
     };
+
     let is_negative =
         text.strip_prefix('-').is_some_and(|it| it.bytes().all(|it| b"0123456789.".contains(&it)));
     let is_formula = text.starts_with(['\t', '\r', '\n'])
         || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_negative;
+
     if is_formula || text.contains(['"', ',', ';', '\t', '\r', '\n']) {
         format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
     } else {
@@ -160,6 +167,7 @@ impl HttpBody for Download {
         let Some(next) = &mut self.0 else { return Poll::Ready(None) };
         let chunk = ready!(next.as_mut().poll(cx));
         self.0 = None;
+
         let (text, rest) = chunk.map_err(|error| {
             tracing::warn!(error = error.message, "decision export failed");
             error.message
@@ -167,6 +175,7 @@ impl HttpBody for Download {
         if let Some(rest) = rest {
             self.0 = Some(Box::pin(offload::task(offload::run(rest.next(String::new())))));
         }
+
         Poll::Ready(Some(Ok(Frame::data(text.into()))))
     }
 }

@@ -87,14 +87,17 @@ async fn list(
     let parse =
         |text| Position::parse(text).ok_or_else(|| invalid("cursor", "use the next_cursor of a response"));
     let cursor = page.cursor.as_deref().map(parse).transpose()?;
+
     filter.from_us = filter.from_us.max(page.after.map_or(i64::MIN, |after_us| after_us.saturating_add(1)));
     let mut search = Search::new(context, filter, cursor);
     let hits = search.next_page(page.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX)).await?;
+
     // Partitions are read at different times. After its read, a partition can still make decisions that are
     // older than the newest one in this page, so polling must not skip past the earliest read.
     let next = search.cursor();
     let newest_us = hits.first().map(|hit| hit.position.at_us);
     let newest_us = newest_us.or(next.map(|_| search.read_us)).unwrap_or(0).min(search.read_us);
+
     Ok(Json(DecisionPage {
         as_of,
         cursor: newest_us.max(page.after.unwrap_or(0)).to_string(),

@@ -54,6 +54,7 @@ impl Search {
     pub(super) async fn next_page(&mut self, limit: usize) -> Result<Vec<Hit>, ApiError> {
         let mut hits = Vec::new();
         let mut work = 0;
+
         // Matches are usually spread over the partitions. If they are not, the batches grow.
         let mut batch = limit / usize::from(self.context.router.ring().partitions()) + 2;
         loop {
@@ -61,6 +62,7 @@ impl Search {
             if hits.len() == limit || work >= PAGE_WORK || self.cursor().is_none() {
                 return Ok(hits);
             }
+
             // The extra match shows whether a full page is the last one.
             batch = batch.min(limit - hits.len() + 1);
             work += self.probe(batch as u32).await?;
@@ -82,6 +84,7 @@ impl Search {
             };
             handles.push((source, handle?));
         }
+
         let mut results = calls.submit(RunOn::Owner).await?.results().await?;
         for (source, handle) in handles {
             let matches = results.take(handle)?;
@@ -89,6 +92,7 @@ impl Search {
             self.read_us = self.read_us.min(matches.read_us);
             self.merge.supply(source, matches);
         }
+
         Ok(work)
     }
 
@@ -103,6 +107,7 @@ impl Search {
         let summaries = hits.into_iter().map(|hit| summarize(&registry, caller, hit, source));
         let summaries = summaries.collect::<Result<Vec<_>, _>>()?;
         let mut summaries = masked_for(&self.context, &registry, caller, summaries, source).await?;
+
         // A key can be personal in an earlier ruleset only. A match must not reveal it either.
         if let Some(entity) =
             self.filter.entity.as_ref().filter(|_| !caller.privileges().has(Permission::Personal))
@@ -114,6 +119,7 @@ impl Search {
                 })
             });
         }
+
         Ok(summaries)
     }
 }
@@ -129,6 +135,7 @@ fn summarize(
     let policy = registry.policies().get(&decision.pack, &decision.policy);
     let policy = policy.filter(|policy| policy.stores_decisions() || hit.event_id.is_some());
     let mut summary = explanation::summary(&hit.position.id, &decision, policy);
+
     match hit.event_id {
         Some(id) => {
             summary.decision.id = id;
@@ -136,6 +143,7 @@ fn summarize(
         }
         None => summary.grounds = policy.and_then(|it| explanation::effective_reasons_for(it, &decision)),
     }
+
     summary.label = hit.label;
     summary.is_fraud = hit.is_fraud;
     if summary.label.is_some() && policy.is_none_or(|it| is_personal(registry, it, it.event.label)) {
@@ -146,5 +154,6 @@ fn summarize(
             summary.is_fraud = None;
         }
     }
+
     Ok(summary)
 }

@@ -82,6 +82,7 @@ impl FilterParams {
     ) -> Result<(Filter, Vec<String>), ApiError> {
         let registry = context.router.registry();
         let mut warnings = BTreeSet::new();
+
         // A policy's own name can contain a period.
         let may_be_qualified = |name: &&str| registry.policies().iter().all(|it| it.id.name != *name);
         let qualified = self.policy.as_deref().filter(may_be_qualified);
@@ -89,6 +90,7 @@ impl FilterParams {
             Some((pack, policy)) => (Some(pack.to_string()), Some(policy.to_string())),
             None => (self.pack.clone(), self.policy),
         };
+
         require(self.pack.is_none() || self.pack == pack, "pack", "it must agree with the pack in 'policy'")?;
         let mut filter = Filter {
             from_us: self.from.map_or(EARLIEST_US, |from| from.0),
@@ -103,10 +105,12 @@ impl FilterParams {
             max_score: self.max_score,
             label: self.label,
         };
+
         require(filter.from_us <= filter.to_us, "from", "it must not be later than 'to'")?;
         let highest = filter.max_score.unwrap_or(100);
         require(highest <= 100, "max_score", "expected 0 to 100")?;
         require(filter.min_score <= Some(highest), "min_score", format_args!("expected 0 to {highest}"))?;
+
         if let Some(label) = &filter.label {
             let classes = LABEL_CLASSES.map(|(name, _)| name).join(", ");
             let is_known = filter.label_states().is_some() || !label.starts_with(':');
@@ -119,11 +123,13 @@ impl FilterParams {
                 )?;
             }
         }
+
         require(self.entity.is_none() || self.about.is_none(), "about", "specify only 'entity'")?;
         let Some(key) = self.entity.or(self.about) else {
             require(self.entity_type.is_none(), "entity_type", "specify the key in 'entity' too")?;
             return Ok((filter, Vec::new()));
         };
+
         let mut entities = Vec::new();
         let mut types = BTreeSet::new();
         for policy in selected(&registry, &filter) {
@@ -146,9 +152,11 @@ impl FilterParams {
                 }
             }
         }
+
         if let Some(name) = self.entity_type.filter(|name| !types.contains(name)) {
             warnings.insert(format!("no selected policy has an entity named '{name:.64}'"));
         }
+
         filter.entity = Some(EntityFilter { key, entities });
         Ok((filter, warnings.into_iter().collect()))
     }

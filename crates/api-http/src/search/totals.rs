@@ -157,21 +157,25 @@ async fn totals(
     } else {
         count_matches(&context, &query, &mut warnings).await?
     };
+
     let complete = warnings.is_empty();
     let policies = BTreeSet::from_iter(cells.iter().map(|cell| cell.policy)).into_iter();
     let views =
         policies.map(|name| (name, PolicyView::new(&registry, &caller, name, &mut warnings))).collect();
     let key = |cell: &Cell<'_>| (cell.start_us, cell.outcome as u8);
     let mut groups = BTreeMap::<_, Vec<_>>::new();
+
     for cell in cells.iter() {
         let names = (by_policy.then_some(cell.policy), cell.action, query.by_rule.then_some(cell.name));
         groups.entry((key(&cell), names)).or_default().push(cell);
     }
+
     let rows = groups.into_iter().map(|((_, (policy, action, rule)), cells)| {
         let (pack, policy) = policy.map(split_name).unzip();
         let action = query.by_action.then(|| action.to_string());
         let rule = rule.map(String::from);
         let outcome = query.by_outcome.then(|| outcome_name(cells[0].outcome).to_string());
+
         TotalsRow {
             start: iso(cells[0].start_us),
             pack,
@@ -182,6 +186,7 @@ async fn totals(
             ..sum(&cells, &views)
         }
     });
+
     Ok(Json(TotalsReport {
         as_of: iso(now_us),
         from: iso(query.filter.from_us),
@@ -203,15 +208,19 @@ impl GroupParams {
         } else {
             floor(filter.from_us, MINUTE_US)
         };
+
         let interval_us = self.interval.map_or((to_us - from_us).max(MINUTE_US), |interval| interval.0);
         let is_valid = (1..LATEST_US).contains(&interval_us) && interval_us % MINUTE_US == 0;
         require(is_valid, "interval", "expected a whole number of minutes, such as 5m, 1h or 1d")?;
+
         let remedy =
             format!("the limit is {BUCKETS_MAX} buckets, so use a longer interval or a shorter range");
         require((to_us - from_us - 1) / interval_us < BUCKETS_MAX, "interval", remedy)?;
+
         let groups: Vec<_> = self.group_by.iter().flat_map(|list| list.split(',')).collect();
         let remedy = format!("expected a comma-separated list of: {}", GROUPS.join(", "));
         require(groups.iter().all(|group| GROUPS.contains(group)), "group_by", remedy)?;
+
         let [by_policy, by_action, by_outcome, by_rule] = GROUPS.map(|group| groups.contains(&group));
         let filter = Filter { from_us, to_us, ..filter };
         let by_outcome = by_outcome || by_action;
@@ -241,6 +250,7 @@ async fn read_stored(
             "totals are retained for {RETENTION_DAYS} days; earlier decisions are not counted"
         ));
     }
+
     let mut positions = vec![from_us.max(retained_us); context.router.ring().partitions().into()];
     let mut sum = Cells::default();
     let mut is_complete = true;
@@ -251,6 +261,7 @@ async fn read_stored(
             let call = TotalsRead { query: query.clone(), from_us, work: CALL_WORK };
             handles.push((partition, calls.add(Some(partition), &call)?));
         }
+
         let mut results = calls.submit(RunOn::Owner).await?.results().await?;
         for (partition, handle) in handles {
             let part = results.take(handle)?;
@@ -260,9 +271,11 @@ async fn read_stored(
             is_complete = is_complete && part.is_complete;
         }
     }
+
     if !is_complete {
         warnings.push("some decisions or labels are still being indexed; try again shortly".to_string());
     }
+
     Ok(sum)
 }
 
@@ -281,6 +294,7 @@ async fn count_matches(
             break;
         }
     }
+
     warnings.extend(search.cursor().map(|position| {
         format!("this filter was counted only back to {}; use a shorter range", iso(position.at_us))
     }));
@@ -304,19 +318,23 @@ impl<'a> PolicyView<'a> {
     ) -> PolicyView<'a> {
         let policy = registry.policies().iter().find(|policy| policy.id.full_name == name);
         let event = policy.map(|policy| &policy.event);
+
         // The columns of a removed policy may have been personal.
         let mut shows = |what: &str, column| {
             if policy.is_some_and(|policy| !is_personal(registry, policy, column)) {
                 return true;
             }
+
             let is_allowed = caller.privileges().has(Permission::Personal);
             if is_allowed {
                 caller.audit_personal_read(format_args!("the totals of {name}"))
             } else {
                 warnings.push(format!("the {what} of {name} require the PERSONAL permission"))
             }
+
             is_allowed
         };
+
         let money = event.and_then(|event| event.column_of(event.money?));
         PolicyView {
             shows_amounts: event.is_none_or(|event| event.money.is_some()) && shows("amounts", money),
@@ -345,6 +363,7 @@ fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow 
                 let currency =
                     Some(cell.currency).filter(|it| !it.is_empty()).or(views[cell.policy].currency);
                 let sums = amounts.entry((cell.policy, currency)).or_default();
+
                 // The three sums are of all decisions, the labeled ones and the frauds.
                 let included = cell.is_fraud.map_or(1, |is_fraud| 2 + usize::from(is_fraud));
                 for (count, sum) in counts.iter_mut().zip(sums).take(included) {
@@ -358,11 +377,13 @@ fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow 
             Measure::ShadowChanged => *row.shadow_changed.get_or_insert(0) += cell.count,
         }
     }
+
     let shows_labels = amounts.keys().all(|(policy, _)| views[policy].shows_labels);
     for ((name, currency), sums) in amounts.into_iter().filter(|((name, _), _)| views[name].shows_amounts) {
         let (pack, policy) = split_name(name);
         let [amount, labeled, fraud] = sums.map(number);
         let [labeled, fraud] = [labeled, fraud].map(|sum| views[name].shows_labels.then_some(sum));
+
         row.amounts.push(TotalsAmount {
             pack,
             policy,
@@ -372,6 +393,7 @@ fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow 
             fraud,
         });
     }
+
     let [labeled, fraud] = [counts[1], counts[2]].map(|count| shows_labels.then_some(count.max(0)));
     TotalsRow { count: counts[0], labeled, fraud, ..row }
 }

@@ -45,6 +45,7 @@ const SESSION: &[Entry] = &[
         if warning.is_some() || settings.get(name) != cx.viewer.settings.get(name) {
             return Err(SqlError::value(format!("set_config cannot change {name}: use SET")));
         }
+
         Ok(settings.get(name).into())
     }),
     ("pg_backend_pid", "-> integer", |cx, _| Ok(i64::from(cx.viewer.process).into())),
@@ -102,6 +103,7 @@ const DEFINITIONS: &[Entry] = &[
             let is_pretty = a.get(1) == Some(&Datum::Boolean(true));
             return Ok(if is_pretty { format!("CHECK ({sql})") } else { format!("CHECK (({sql}))") }.into());
         }
+
         let index = cx.relation(a[0].integer().saturating_sub(CONSTRAINT_OFFSET));
         let text = |index: &Relation| {
             let key = index.index()?;
@@ -187,6 +189,7 @@ pub(super) fn named(cx: &Arc<CatalogContext>, name: &str) -> Vec<Function> {
         Function::new(name, signature, move |arguments| code(&cx, arguments))
             .with_return_type(result.expect("a signature ends in a PostgreSQL type"))
     });
+
     functions.chain(references::lookup(cx, name)).collect()
 }
 

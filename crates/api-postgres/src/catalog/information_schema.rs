@@ -80,6 +80,7 @@ pub(super) const TABLES: &[Table] = &[
                     constraint_type: "CHECK",
                 }
             });
+
             rows.chain(checks).collect()
         },
     ),
@@ -95,6 +96,7 @@ pub(super) const TABLES: &[Table] = &[
                     check_clause: format!("(({}))", check.definition.sql),
                 }
             });
+
             rows.collect()
         },
     ),
@@ -123,6 +125,7 @@ pub(super) const TABLES: &[Table] = &[
                     routine_definition: routine.sql,
                 }
             });
+
             rows.collect()
         },
     ),
@@ -159,6 +162,7 @@ fn column(cx: &CatalogContext, table: &Relation, (number, attribute): (i64, &Att
         }
         _ => None,
     };
+
     let (precision, radix, scale) = match sql_type {
         SqlType::Decimal => (size.map(|size| size >> 16), Some(10), size.map(|size| size & 0xffff)),
         SqlType::Real => (Some(24), Some(2), None),
@@ -166,6 +170,7 @@ fn column(cx: &CatalogContext, table: &Relation, (number, attribute): (i64, &Att
         _ if sql_type.is_integer() => (Some(i64::from(known.bytes) * 8), Some(2), Some(0)),
         _ => (None, None, None),
     };
+
     row! {
         column_name: attribute.name.as_str(),
         ordinal_position: number,
@@ -214,5 +219,6 @@ fn parameters(cx: &CatalogContext) -> Vec<Row> {
             }
         })
     });
+
     rows.collect()
 }

@@ -56,6 +56,7 @@ fn tables() -> impl Iterator<Item = (Namespace, &'static Table)> {
         (INFORMATION_SCHEMA, information_schema::TABLES),
         (TOLLGATE, tollgate_tables::TABLES),
     ];
+
     lists.into_iter().flat_map(|(namespace, tables)| tables.iter().map(move |table| (namespace, table)))
 }
 

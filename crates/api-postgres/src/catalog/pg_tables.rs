@@ -147,9 +147,11 @@ fn class(cx: &CatalogContext, relation: &Relation) -> Row {
         Kind::View(_) => ("v", 0),
         Kind::Index(_) => ("i", BTREE),
     };
+
     let letters: String = cx.privileges(relation).iter().map(|(letter, _)| letter).collect();
     let acl =
         relation.index().is_none().then(|| array([format!("{}={letters}/{OWNER}", quote_name(cx.user()))]));
+
     row! {
         oid: relation.oid,
         relname: relation.name.as_str(),
@@ -215,6 +217,7 @@ fn indexes(cx: &CatalogContext) -> Vec<Row> {
             indoption: zeros,
         }
     });
+
     rows.collect()
 }
 
@@ -229,6 +232,7 @@ fn constraints(cx: &CatalogContext) -> Vec<Row> {
             conkey: array(index.keys.iter().copied()),
         }
     });
+
     let checks = cx.checks().map(|check| {
         row! {
             oid: check.oid,
@@ -240,6 +244,7 @@ fn constraints(cx: &CatalogContext) -> Vec<Row> {
             conbin: format!("({})", check.definition.sql),
         }
     });
+
     rows.chain(checks).collect()
 }
 
@@ -247,6 +252,7 @@ fn pg_type(known: &PgType, is_array: bool) -> Row {
     let [input, output, receive, send] = type_function_oids(if is_array { 0 } else { known.oid });
     let (oid, element, array) =
         if is_array { (known.array_oid, known.oid, 0) } else { (known.oid, 0, known.array_oid) };
+
     row! {
         oid: i64::from(oid),
         typname: format!("{}{}", if is_array { "_" } else { "" }, known.name),
@@ -282,5 +288,6 @@ fn procedures(cx: &CatalogContext) -> Vec<Row> {
             prosrc: routine.sql.as_deref().unwrap_or(&routine.name),
         }
     });
+
     rows.collect()
 }

@@ -123,5 +123,6 @@ fn activities(cx: &CatalogContext) -> Vec<Row> {
             state: activity.state,
         }
     });
+
     rows.collect()
 }

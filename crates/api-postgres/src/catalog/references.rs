@@ -83,6 +83,7 @@ pub(super) fn name_parts(text: &str) -> Vec<String> {
             _ => *last += &format!(" {}", token.value()),
         }
     }
+
     parts
 }
 
@@ -101,6 +102,7 @@ fn to_text(sql_type: SqlType) -> Option<impl Fn(&CatalogContext, &Datum) -> Datu
         SqlType::Vector => None,
         _ => return None,
     };
+
     Some(move |cx: &CatalogContext, datum: &Datum| match (name_of, datum.integer()) {
         (None, _) => datum.elements().iter().map(Datum::to_string).collect::<Vec<_>>().join(" ").into(),
         (Some(_), 0) => "-".into(),
@@ -113,6 +115,7 @@ pub(super) fn resolve(cx: &CatalogContext, type_name: &str, datum: &Datum) -> Re
     let Datum::Text(text) = datum else { return Ok(datum.integer()) };
     let (_, oid_of, _) =
         REFERENCE_TYPES[kind_named(type_name).expect("the type is listed in REFERENCE_TYPES")];
+
     text.parse().ok().or_else(|| oid_of(cx, &name_parts(text))).ok_or_else(|| {
         let kind = if type_name == "regclass" { ErrorKind::UnknownTable } else { ErrorKind::Value };
         SqlError::new(kind, format!("{} {text:.80} does not exist", &type_name["reg".len()..]))
@@ -125,6 +128,7 @@ pub(super) fn cast(cx: &Arc<CatalogContext>, from: SqlType, to: &str) -> Option<
     if let Some(to_text) = to_text(from).filter(|_| SqlType::named(to) == Some(SqlType::Text)) {
         return Some(Function::new(to, "any -> text", move |arguments| Ok(to_text(&cx, &arguments[0]))));
     }
+
     let (type_name, ..) = REFERENCE_TYPES[kind_named(to)?];
     let signature = if from.is_integer() { "bigint -> bigint" } else { "text -> bigint" };
     let code = move |arguments: &[Datum]| resolve(&cx, type_name, &arguments[0]).map(Datum::Integer);

@@ -118,6 +118,7 @@ impl Attribute {
             Value::Varchar(_) | Value::Timestamp(_) => Some(quote_text(&column.default.to_string())),
             other => Some(other.to_text(column.column_type)),
         };
+
         let description =
             column.personal.then_some("Personal data: masked for roles without the PERSONAL permission.");
         let name = column.postgres_name();
@@ -162,6 +163,7 @@ impl Relation {
         let schema = if is_short { "" } else { "public." };
         let name = quote_name(&self.name);
         let table = quote_name(&index.table_name);
+
         Some(format!(
             "CREATE {unique}INDEX {name} ON {schema}{table} USING btree ({}){}",
             self.column_list(),
@@ -179,6 +181,7 @@ fn description(table: &TableDef) -> String {
         (TableKind::Table(_), Some(column)) => format!("Partitioned by {}.", name(column)),
         (TableKind::Table(_), None) => "Replicated in every partition.".to_string(),
     };
+
     let ttl = table
         .ttl
         .as_ref()
@@ -212,6 +215,7 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
                 description: None,
                 ..attributes[*column].clone()
             };
+
             Relation {
                 oid: index_oid,
                 name: index_name.to_lowercase(),
@@ -230,11 +234,13 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
             }
         },
     );
+
     let mut relations: Vec<Relation> = indexes.collect();
     let query =
         || ddl::table_text(catalog, table).split_once(" AS ").map(|(_, query)| query.trim().to_string());
     let kind = if table.is_view() { Kind::View(query()) } else { Kind::Table };
     let description = Some(description(table));
+
     relations
         .insert(0, Relation { oid, name, namespace: PUBLIC, kind, attributes, table: Some(id), description });
     relations
@@ -280,6 +286,7 @@ impl CatalogContext {
                     && !catalog.table(*id).is_internal()
                     && !privileges.is_denied_by_allow_clause(catalog, *id)
             };
+
             let ids = (0..=TableId::MAX).take(catalog.tables.len()).filter(is_readable);
             let computed =
                 (COMPUTED_OIDS..).zip(super::tables()).map(|(next_oid, (namespace, table))| Relation {
@@ -291,6 +298,7 @@ impl CatalogContext {
                     table: None,
                     description: None,
                 });
+
             let views = catalog.query_views.iter().filter(|_| self.has_permission(Permission::SqlRead));
             let views = views.filter_map(|view| query_view(catalog, view));
             let mut relations: Vec<Relation> =
@@ -316,6 +324,7 @@ impl CatalogContext {
             Some(schema) => Some(NAMESPACES.into_iter().find(|namespace| namespace.name == schema)?),
             None => None,
         };
+
         // Search in reverse so that user tables, which have the highest OIDs, take precedence.
         self.relations().iter().rev().find(|relation| {
             relation.name.eq_ignore_ascii_case(name)
@@ -360,6 +369,7 @@ impl CatalogContext {
     pub(super) fn privileges(&self, relation: &Relation) -> &'static [(char, &'static str)] {
         const ALL: [(char, &str); 5] =
             [('r', "SELECT"), ('a', "INSERT"), ('w', "UPDATE"), ('d', "DELETE"), ('D', "TRUNCATE")];
+
         match relation.table.map(|id| &self.registry.catalog().table(id).kind) {
             Some(TableKind::Table(_)) if self.has_permission(Permission::Sql) => &ALL,
             Some(TableKind::Stream { .. }) if self.has_permission(Permission::Sql) => &ALL[..2],

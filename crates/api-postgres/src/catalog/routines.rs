@@ -35,6 +35,7 @@ impl Routine {
             };
             return signature.parameters.iter().map(parameter).collect::<Vec<_>>().join(", ");
         }
+
         let parameter = |(name, oid): &(String, u32)| {
             format!("IN {} {}", quote_name(name), types::format(*oid, -1).unwrap_or_default())
         };
@@ -72,9 +73,11 @@ impl CatalogContext {
         {
             return None;
         }
+
         let parameters = procedure.parameters.iter();
         let declaration =
             catalog.procedures.iter().find(|known| known.name.eq_ignore_ascii_case(&procedure.name));
+
         Some(Routine {
             oid: PROCEDURE_OIDS + i64::from(registered.id),
             name: procedure.name.to_lowercase(),
@@ -108,6 +111,7 @@ impl CatalogContext {
         if routine.signature.is_none() {
             return Some(format!("CREATE PROCEDURE {} AS {}", routine.name, routine.sql?));
         }
+
         let catalog = self.registry.catalog();
         let declaration = catalog.procedures.iter().find(|it| it.name.eq_ignore_ascii_case(&routine.name))?;
         let text = tollgate_schema::ddl::render::procedure_text(catalog, declaration);
@@ -130,21 +134,25 @@ impl CatalogContext {
             can_log_in,
             memberships: roles.iter().map(|role| role_oid(role, false)).collect(),
         };
+
         let own_roles = self.viewer.caller.privileges().roles();
         let mut all = vec![
             Role { oid: OWNER_OID, ..user(OWNER, &[], false, false) },
             user(self.user(), own_roles, sees_all, true),
         ];
+
         for (name, other) in accounts.users.iter().filter(|(name, _)| sees_all && *name != self.user()) {
             let is_admin = other.roles.iter().any(|role| is_admin(&accounts, role));
             all.push(user(name, &other.roles, is_admin, !other.disabled));
         }
+
         for name in accounts.role_names().filter(|name| sees_all || own_roles.iter().any(|own| own == name)) {
             all.push(Role {
                 oid: role_oid(name, false),
                 ..user(name, &[], is_admin(&accounts, name), false)
             });
         }
+
         all
     }
 }

@@ -42,12 +42,14 @@ fn column(text: &str) -> (Column, Datum) {
         text.trim().split_once('=').map_or((text.trim(), None), |(text, given)| (text, Some(given)));
     let (name, type_name) = text.split_once(' ').unwrap_or((text, "text"));
     let plain_name = type_name.trim_end_matches('?');
+
     // All timestamps in the catalogs have a time zone.
     let named = if plain_name == "timestamp" { SqlType::named } else { SqlType::postgres_named };
     let sql_type = references::type_named(plain_name).or_else(|| named(plain_name));
     let sql_type = sql_type.unwrap_or_else(|| panic!("unknown type {type_name}"));
     let has_zero = plain_name == type_name && (sql_type.is_number() || sql_type == SqlType::Boolean);
     let default = default.or(has_zero.then_some("0"));
+
     (
         Column::new(name, sql_type),
         cast(default.into(), sql_type).expect("the default is valid for the column type"),
@@ -69,6 +71,7 @@ impl Table {
             }
             cells
         };
+
         let rows = (self.rows)(cx).into_iter().map(fill).collect();
         ResultSet { columns, rows }
     }

@@ -27,6 +27,7 @@ fn partitions(cx: &CatalogContext) -> Vec<Row> {
             }));
         }
     }
+
     rows
 }
 
@@ -44,5 +45,6 @@ fn rules(cx: &CatalogContext) -> Vec<Row> {
             }
         })
     });
+
     rows.collect()
 }

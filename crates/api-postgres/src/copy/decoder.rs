@@ -52,6 +52,7 @@ impl Decoder {
                 is_null: [true, false],
             })
             .collect();
+
         for (names, is_quoted) in [(&options.force_not_null, false), (&options.force_null, true)] {
             for name in names {
                 let field = fields.iter_mut().find(|field| field.name.eq_ignore_ascii_case(name));
@@ -60,6 +61,7 @@ impl Decoder {
                 field.ok_or_else(unknown)?.is_null[usize::from(is_quoted)] = is_quoted;
             }
         }
+
         let expects_header = options.has_header || options.format == CopyFormat::Binary;
         Ok(Decoder {
             csv_scanner: csv_decoder(&options),
@@ -94,9 +96,11 @@ impl Decoder {
             let Some(length) = length.filter(|_| !self.has_ended) else {
                 return self.check_incomplete(is_last).map(|()| None);
             };
+
             let record = &self.buffer[self.start..][..length];
             self.start = self.start + length;
             self.scanned = 0;
+
             let row = if is_binary {
                 self.line += usize::from(!self.expects_header);
                 self.has_ended = record == super::BINARY_TRAILER;
@@ -111,6 +115,7 @@ impl Decoder {
                 return Ok(Some(row));
             }
         }
+
         Ok(None)
     }
 
@@ -124,6 +129,7 @@ impl Decoder {
             _ if self.buffer.len() - self.start <= limit => return Ok(()),
             _ => format!("the row is longer than {} MiB; check the format and the quotes", limit >> 20),
         };
+
         Err(malformed(format!("line {}: {problem}", self.line + 1)))
     }
 
@@ -141,6 +147,7 @@ impl Decoder {
         } else {
             Some(reader.int16("").ok()? as usize).filter(|it| *it == self.fields.len()).unwrap_or(0)
         };
+
         (0..values).try_for_each(|_| reader.value("").map(drop)).ok()?;
         Some(data.len() - reader.0.len())
     }
@@ -153,12 +160,14 @@ impl Decoder {
         } else if self.expects_header || self.has_ended {
             return Ok(Vec::new());
         }
+
         let mut reader = Reader(record);
         let found = reader.int16("row")?;
         let expected = self.fields.len();
         if found as usize != expected {
             return Err(self.locate(malformed(format!("expected {expected} fields, found {found}")), None));
         }
+
         self.fields.iter().map(|field| self.value(reader.value("row")?, field, Format::Binary)).collect()
     }
 
@@ -183,6 +192,7 @@ impl Decoder {
                 return Some(self.scanned);
             }
         }
+
         is_last.then_some(data.len())
     }
 
@@ -306,6 +316,7 @@ fn backslash_sequence(rest: &mut &[u8]) -> Option<u8> {
             return Some(b"btnvfr".iter().position(|letter| *letter == byte).map_or(byte, |at| at as u8 + 8));
         }
     };
+
     let digits = rest[skipped..].iter().take(digits_max).map_while(|byte| char::from(*byte).to_digit(radix));
     let (count, number) = digits.fold((0, 0), |(count, number), digit| (count + 1, number * radix + digit));
     *rest = &rest[skipped + count..];
@@ -337,6 +348,7 @@ mod tests {
                 rows.push(row);
             }
         }
+
         Ok(rows)
     }
 

@@ -38,9 +38,11 @@ pub(crate) fn column_list(tokens: &mut Tokens<'_>) -> Result<Vec<String>> {
     while names.is_empty() || names.len() < tollgate_sql::limits::COLUMNS_MAX && tokens.accept(",") {
         names.push(take_value(tokens, "a column name")?);
     }
+
     if is_enclosed {
         tokens.expect(")")?;
     }
+
     Ok(names)
 }
 
@@ -53,6 +55,7 @@ impl CopyOptions {
             if tokens.accept_any(&["(", ",", ")", "format"]) {
                 continue;
             }
+
             match take_value(tokens, "an option")?.as_str() {
                 "text" => options.format = CopyFormat::Text,
                 "csv" => options.format = CopyFormat::Csv,
@@ -86,6 +89,7 @@ impl CopyOptions {
                 }
             }
         }
+
         options.check().map(|()| options)
     }
 
@@ -118,6 +122,7 @@ impl CopyOptions {
         } else {
             return Ok(());
         };
+
         Err(Error::new(code, format!("COPY {problem}")))
     }
 }

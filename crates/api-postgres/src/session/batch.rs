@@ -94,6 +94,7 @@ impl PendingBatch {
             );
             return Err(Error::new(code::LIMIT_EXCEEDED, message));
         }
+
         Ok(self.entries.memory.try_grow(bytes)?)
     }
 }
@@ -125,6 +126,7 @@ impl Session {
         let arguments =
             Arguments { values: values.to_vec(), types: statement.sql_types.clone(), ..Arguments::default() };
         let results = self.call_read_only(&sql, arguments).await?;
+
         Ok(results.map(|results| self.described_result(statement, results)))
     }
 
@@ -149,13 +151,16 @@ impl Session {
                 tried: 0,
             })
         });
+
         let mut bytes = 2 * size_of::<Execution>() + execution.portal.len() + execution.formats.0.len();
         let index = *batch.indexes.entry(Arc::as_ptr(statement).addr()).or_insert(batch.statements.len());
+
         // The text is copied when the batch runs, and DDL is copied for each execution.
         if index == batch.statements.len() || kind == Kind::Schema {
             bytes += 2 * (size_of::<Statement>() + statement.bytes);
             batch.statements.push(statement.clone());
         }
+
         batch.entries.push(index, values)?;
         batch.unanswered.push(execution);
         batch.reserve(bytes).map(|()| PortalState::Recorded(batch.entries.count - 1))
@@ -178,10 +183,12 @@ impl Session {
         if let Some(statements) = batch.acknowledged_statements {
             self.statements = statements;
         }
+
         let is_stated = [code::COMPLETION_UNKNOWN, code::READ_ONLY_TRANSACTION].contains(&&*error.code);
         if (batch.entries.count > 1 || batch.trial.is_some()) && !is_stated {
             error.message += "; the whole batch was rolled back";
         }
+
         error
     }
 
@@ -205,6 +212,7 @@ impl Session {
         if !batch.is_flush_requested || self.link.has_message() {
             return Ok(());
         }
+
         let mode = if batch.kind == Kind::Data { BatchMode::Trial } else { BatchMode::Commit };
         self.answer_outside_block(mode).await?;
         Ok(self.link.flush().await?)
@@ -228,6 +236,7 @@ impl Session {
         } else if self.is_holding_replies() {
             self.answer(BatchMode::Trial).await?;
         }
+
         self.batch = None;
         Ok(())
     }
@@ -243,10 +252,12 @@ impl Session {
                 return Err(error.into());
             }
         };
+
         self.has_committed = mode == BatchMode::Commit;
         let answered = batch.entries.count - batch.unanswered.len();
         let mut results = results.into_iter().skip(answered);
         let zone = self.settings.time_zone();
+
         for (execution, position) in batch.unanswered.drain(..).zip(answered..) {
             let Execution { statement, portal, formats, rows_max, held_replies } = execution;
             if let Some(mut cursor) = self.handle_result(&statement.command, results.next()) {
@@ -258,9 +269,11 @@ impl Session {
                     portal.state = PortalState::Open(cursor);
                 }
             }
+
             self.link.replies.0.extend(held_replies);
             self.link.flush_if_full().await?;
         }
+
         batch.acknowledged_statements = None;
         batch.is_flush_requested = false;
         self.batch = (mode == BatchMode::Trial).then_some(batch);
@@ -275,11 +288,13 @@ impl Session {
         let mut omitted = 0;
         let shape =
             |set: &ResultSet| set.columns.iter().map(|it| (it.name.clone(), it.sql_type)).collect::<Vec<_>>();
+
         for next in results {
             let StatementResult::Rows { rows, memory: reserved, .. } = next else { continue };
             memory.force_resize(memory.bytes() + reserved.bytes());
             if shape(&rows) == shape(&result) { result.rows.extend(rows.rows) } else { omitted += 1 }
         }
+
         if omitted > 0 {
             let message = format!(
                 "the call succeeded, but the extended query protocol cannot return {omitted} of its result \
@@ -287,6 +302,7 @@ impl Session {
             );
             self.link.replies.warning(code::WARNING, &message);
         }
+
         let result = StatementResult::Rows { rows: result, age: Duration::ZERO, is_write: true, memory };
         Vec::from_iter(call.columns.is_some().then_some(result))
     }
@@ -305,6 +321,7 @@ impl Session {
                 return Err(Error::new(code::LIMIT_EXCEEDED, message));
             }
         }
+
         let first = &batch.statements[0];
         let is_single = batch.entries.count == 1;
         if batch.kind != Kind::Data || is_single && batch.trial.is_none() && first.columns.is_none() {
@@ -316,15 +333,18 @@ impl Session {
             };
             return self.run_sql(&Sql { text: texts.join("\n;"), offset: first.offset }, arguments).await;
         }
+
         let statements = batch.statements.iter().map(|statement| BatchStatement {
             text: PendingBatch::text_of(statement).to_string(),
             parameter_types: statement.sql_types.clone(),
             column_types: statement.columns.iter().flatten().map(|column| column.sql_type).collect(),
         });
+
         let results = self.run_batch(batch.entries.batch(mode, statements.collect(), batch.trial)).await?;
         if let Some(trial) = batch.trial.as_mut().filter(|_| mode == BatchMode::Trial) {
             offload::run(async { trial.record(&results) }).await;
         }
+
         Ok(results)
     }
 }

@@ -19,6 +19,7 @@ pub(super) fn write_values(out: &mut Vec<u8>, values: &[Datum]) {
         out.push(tag);
         out
     }
+
     out.put_u32(values.len() as u32);
     for value in values {
         match value {
@@ -65,5 +66,6 @@ fn read_list(from: &mut Cursor<'_>, depth: usize) -> Result<Vec<Datum>, CodecErr
             version => return Err(CodecError::Version { field: FIELD, version }),
         });
     }
+
     Ok(values)
 }

@@ -48,6 +48,7 @@ impl CopyIn {
             0 => message += "; no rows were loaded",
             rows => message += &format!("; NOT ROLLED BACK: the first {rows} rows were committed"),
         }
+
         // A failed transaction has consumed the rows, unlike an abort by the client.
         let is_timeout = error.code == code::QUERY_CANCELED
             && self.rows.count == 0
@@ -56,6 +57,7 @@ impl CopyIn {
             let rows = ((self.decoder.line - self.committed_rows) / 10).clamp(1, 10_000);
             message += &format!(". To load in smaller transactions, first run SET {BATCH_ROWS} = {rows}");
         }
+
         Error { message, position: None, ..error }
     }
 }
@@ -88,6 +90,7 @@ impl Session {
             batch_rows: self.settings.get(BATCH_ROWS).parse().unwrap_or(0),
             committed_rows: 0,
         };
+
         self.load(&mut copy).await?;
         let format = if options.format == CopyFormat::Binary { Format::Binary } else { Format::Text };
         self.link.replies.copy_response(b'G', format, columns.len());
@@ -108,6 +111,7 @@ impl Session {
             Message::Flush | Message::Sync => Ok(()),
             _ => Err(Error::fatal(code::PROTOCOL_VIOLATION, "expected CopyData, CopyDone or CopyFail")),
         };
+
         if outcome.is_ok() && message == Message::CopyDone {
             self.link.replies.complete(&format!("COPY {}", copy.committed_rows));
             self.has_committed = true;
@@ -131,6 +135,7 @@ impl Session {
             }
             Ok::<_, Error>(())
         };
+
         offload::if_large(buffered, pin!(decode)).await?;
         let limit = limits::POSTGRES_BATCH_BYTES_MAX;
         match data {
@@ -143,6 +148,7 @@ impl Session {
             None if copy.rows.count > 0 => self.load(copy).await?,
             _ => {}
         }
+
         Ok(())
     }
 
@@ -155,6 +161,7 @@ impl Session {
             parameter_types: copy.types.clone(),
             column_types: Vec::new(),
         };
+
         self.run_batch(rows.batch(BatchMode::Load, vec![insert], None)).await?;
         copy.committed_rows += rows.count;
         Ok(())

@@ -51,11 +51,13 @@ impl Session {
                 self.portals.values_mut().filter(|portal| matches!(portal.state, PortalState::Open(_)));
             open.for_each(|portal| portal.state = PortalState::Revoked);
         }
+
         self.caller.refresh();
         self.link.caller = Some(self.caller.clone());
         if self.caller.is_admitted() {
             return Ok(());
         }
+
         Err(Error::fatal(
             code::INVALID_AUTHORIZATION,
             self.caller.deny("run SQL statements", "a login").to_string(),
@@ -68,6 +70,7 @@ impl Session {
         if self.context.router.is_stopping() {
             return Err(Error::fatal(code::SHUTDOWN, STOPPING));
         }
+
         let Some(cluster) = &self.context.cluster else { return Ok(None) };
         match cluster.route().await {
             Ok(Route::Here(_)) => Ok(None),
@@ -122,6 +125,7 @@ impl Session {
                 }
             }
         };
+
         self.forward(&cluster, mode, sql, &arguments).await
     }
 
@@ -146,6 +150,7 @@ impl Session {
             settings: self.settings.clone(),
             process: self.registration.key.process,
         };
+
         let catalog = Arc::new(PgCatalog::new(self.context.clone(), self.sessions.clone(), viewer));
         Request {
             values,
@@ -175,6 +180,7 @@ impl Session {
         let cancel_request = self.registration.cancellation.notified();
         self.registration
             .update(|activity| (activity.state, activity.statement_us) = ("active", Some(clock::wall_us())));
+
         let disconnect = self.link.disconnect();
         let cancel_request = async {
             tokio::select! {
@@ -182,8 +188,10 @@ impl Session {
                 () = disconnect.wait() => {}
             }
         };
+
         let notices = request.notices.clone();
         let mut running = pin!(sql::run(&self.context.sql, &self.caller, request));
+
         // Wait for the outcome even after canceling, because it may be too late to stop a write.
         let outcome = tokio::select! {
             outcome = &mut running => outcome,
@@ -192,9 +200,11 @@ impl Session {
                 running.await
             }
         };
+
         for notice in notices.lock().drain(..) {
             self.link.replies.notice(&notice.severity.clone(), &notice.into());
         }
+
         outcome.map_err(|failure| to_client_error(&failure, sql))
     }
 }
@@ -205,13 +215,16 @@ fn to_client_error(failure: &StatementError, sql: &Sql) -> Error {
     {
         return exception.error.clone().into();
     }
+
     let Reason::Statement(error) = &failure.reason else {
         return Error::new(sqlstate(&failure.reason), failure.to_string());
     };
+
     let position = error.position.map(|Position { line, column }| {
         let before = sql.text.split_inclusive('\n').take((line as usize).saturating_sub(1));
         sql.offset + before.map(|line| line.chars().count()).sum::<usize>() + column as usize
     });
+
     Error {
         position,
         ..Error::new(sqlstate(&failure.reason), format!("{}{}", error.message, failure.progress()))

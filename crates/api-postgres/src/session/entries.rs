@@ -33,6 +33,7 @@ impl Entries {
         if self.open.len() >= CHUNK_BYTES {
             self.end_chunk();
         }
+
         Ok(())
     }
 
@@ -62,10 +63,12 @@ impl Entries {
 
 pub(super) fn decode(chunk: &[u8]) -> Vec<BatchEntry> {
     const VALID: &str = "chunks are written by `Entries::push`";
+
     let mut from = Cursor::new(chunk);
     let mut entries = Vec::new();
     while !from.is_empty() {
         entries.push((from.i64("entry").expect(VALID) as usize, codec::read_values(&mut from).expect(VALID)));
     }
+
     entries
 }

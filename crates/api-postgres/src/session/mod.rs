@@ -165,6 +165,7 @@ impl Session {
             statement_us: None,
             state: "idle",
         };
+
         Session {
             message_memory: context.memory_pool.reservation(),
             state_memory: context.memory_pool.reservation(),
@@ -194,6 +195,7 @@ impl Session {
             self.link.close(error).await;
             return Ok(());
         }
+
         self.link.replies.cancel_key(self.registration.key);
         self.ready().await?;
         let mut stop = pin!(stop);
@@ -208,6 +210,7 @@ impl Session {
                 Ok(message) => offload::if_large(body.len(), pin!(self.handle_message(message))).await,
                 Err(error) => Err(error.into()),
             };
+
             match outcome {
                 Ok(()) => {}
                 Err(Failure::Connection(error)) => return Err(error),
@@ -224,11 +227,14 @@ impl Session {
                     self.link.flush().await?;
                 }
             }
+
             if ends_request && self.copy_in.is_none() {
                 self.ready().await?;
             }
+
             self.link.flush_if_full().await?;
         }
+
         Ok(())
     }
 
@@ -268,6 +274,7 @@ impl Session {
         if matches!(message, Message::Parse { .. } | Message::Close(_)) {
             self.save_statements();
         }
+
         let start = self.link.replies.0.len();
         match message {
             Message::Query(text) => self.query(text).await?,
@@ -286,6 +293,7 @@ impl Session {
             Message::Sync => self.answer_outside_block(BatchMode::Commit).await?,
             Message::Terminate | Message::CopyData(_) | Message::CopyDone | Message::CopyFail(_) => {}
         }
+
         self.hold_replies(start).await
     }
 
@@ -297,6 +305,7 @@ impl Session {
             self.portals.retain(|_, portal| portal.is_held);
             self.settings.end_transaction();
         }
+
         self.state_memory.force_resize(self.state_bytes());
         for (name, value) in self.settings.reported() {
             if self.reported.get(name).is_none_or(|known| known != value) {
@@ -304,6 +313,7 @@ impl Session {
                 self.link.replies.setting(name, value);
             }
         }
+
         self.publish_idle(self.transaction.is_open());
         self.link.replies.ready(self.transaction.status());
         self.link.flush().await
@@ -329,6 +339,7 @@ impl Session {
         if count < count_max && held + bytes <= bytes_max {
             return Ok(self.state_memory.try_resize(held + bytes)?);
         }
+
         let message = format!(
             "limit of {count_max} {noun} or {bytes_max} bytes per connection exceeded; close unused \
                  ones"
@@ -353,6 +364,7 @@ impl Session {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(code::DUPLICATE_STATEMENT, message));
         }
+
         let mut commands = command::read_all(text)?;
         let (at, command) = commands.pop().unwrap_or((0..0, Command::Empty));
         if !commands.is_empty() {
@@ -361,6 +373,7 @@ impl Session {
                 "cannot insert multiple commands into a prepared statement",
             ));
         }
+
         let offset = text[..at.start].chars().count();
         let mut description = Description::default();
         if let Command::Query(sql)
@@ -374,6 +387,7 @@ impl Session {
             let given = parameter_types.iter().map(|oid| types::sql_type_of(*oid)).collect();
             description = self.describe_sql(sql, given).await.map_err(|error| error.offset_by(offset))?;
         }
+
         let Description { parameters: sql_types, columns, .. } = description;
         parameter_types.resize(parameter_types.len().max(sql_types.len()), 0);
         for (oid, found) in parameter_types.iter_mut().zip(&sql_types) {
@@ -381,17 +395,20 @@ impl Session {
                 *oid = types::oid_of(*found);
             }
         }
+
         let columns = columns.filter(|_| matches!(command, Command::Query(_) | Command::Change { .. }));
         let column_bytes: usize =
             columns.iter().flatten().map(|column| size_of::<Column>() + column.name.len()).sum();
         let bytes =
             text.len() + size_of_val(&parameter_types[..]) + size_of_val(&sql_types[..]) + column_bytes;
+
         self.reserve_state(
             "prepared statements",
             self.statements.len(),
             limits::POSTGRES_PREPARED_MAX,
             bytes,
         )?;
+
         let statement = Statement { command, offset, bytes, parameter_types, sql_types, columns };
         self.statements.insert(name.to_string(), Arc::new(statement));
         self.link.replies.signal(Signal::ParseComplete);
@@ -403,16 +420,19 @@ impl Session {
             self.statements.get(bind.statement).ok_or_else(|| unknown_statement(bind.statement))?.clone();
         let given = bind.values.len();
         let needed = statement.parameter_types.len();
+
         if given != needed {
             let message = format!(
                 "Bind message supplies {given} parameters, but the prepared statement requires {needed}"
             );
             return Err(Error::new(code::PROTOCOL_VIOLATION, message));
         }
+
         bind.formats.check(given, "values")?;
         if let Some(columns) = &statement.columns {
             bind.result_formats.check(columns.len(), "columns")?;
         }
+
         let mut values = Vec::new();
         let mut value_bytes = 0;
         let zone = self.settings.time_zone();
@@ -421,17 +441,20 @@ impl Session {
                 // An array element takes at least two bytes, and the decoded array grows by doubling.
                 self.message_memory.try_grow(bytes.map_or(0, <[u8]>::len) * size_of::<Datum>())?;
             }
+
             let datum = bytes
                 .map_or(Ok(Datum::Null), |bytes| value::read(bytes, *oid, bind.formats.of(position), &zone));
             let named = |error: Error| Error { message: format!("${}: {error}", position + 1), ..error };
             values.push(datum.map_err(named)?);
             value_bytes += values[position].bytes();
+
             // A value such as `1e999` is far larger than its text, so stop once the portal cannot be
             // reserved.
             if value_bytes > limits::POSTGRES_SESSION_BYTES_MAX {
                 break;
             }
         }
+
         let bytes = statement.bytes + bind.result_formats.0.len() + value_bytes;
         self.reserve_portal(bind.portal, bytes)?;
         let state = PortalState::Ready { statement, values };
@@ -462,10 +485,12 @@ impl Session {
                 (columns, &portal.formats)
             }
         };
+
         match columns {
             Some(columns) => rows::write_columns(&mut self.link.replies, &columns, formats),
             None => self.link.replies.signal(Signal::NoData),
         }
+
         Ok(())
     }
 
@@ -484,14 +509,17 @@ impl Session {
                         batch::Execution { statement, portal, formats, rows_max, held_replies },
                         &values,
                     )?;
+
                     self.portals.entry(name.to_string()).and_modify(|portal| portal.state = state);
                     return Ok(());
                 }
+
                 if let Command::Transaction(control @ (Control::Commit | Control::Rollback)) =
                     &statement.command
                 {
                     self.end_batch(control).await?;
                 }
+
                 self.save_statements();
                 let arguments =
                     Arguments { values, types: statement.sql_types.clone(), ..Arguments::default() };
@@ -502,6 +530,7 @@ impl Session {
                 let Some(cursor) = result.map_err(|failure| failure.offset_by(statement.offset))? else {
                     return Ok(());
                 };
+
                 statement.columns.as_ref().map_or(Ok(()), |described| cursor.check_columns(described))?;
                 cursor
             }
@@ -520,11 +549,13 @@ impl Session {
                 .into());
             }
         };
+
         let zone = self.settings.time_zone();
         cursor.send(&mut self.link, &mut self.message_memory, &formats, rows_max, &zone).await?;
         if let Some(portal) = self.portals.get_mut(name) {
             portal.state = PortalState::Open(cursor);
         }
+
         Ok(())
     }
 }

@@ -152,6 +152,7 @@ impl Session {
             is_read_only: arguments.is_read_only,
             batch: arguments.batch.as_deref().map(BatchHeader::new),
         };
+
         loop {
             let Remote(mut link, upstream) = self.connect(cluster, &ticket).await?;
             ticket.running_since = Some(clock::now());
@@ -164,6 +165,7 @@ impl Session {
                     return Err(Error::fatal(code::COMPLETION_UNKNOWN, "the client has disconnected"));
                 }
             };
+
             match reply {
                 Some(Some(outcome)) => {
                     self.remote = Some(Remote(link, upstream));
@@ -174,6 +176,7 @@ impl Session {
                 Some(None) => ticket.running_since = None,
                 None => {}
             }
+
             drop(link);
             ticket.end_attempt(cluster.resolve(&upstream).await).map_err(to_client_error)?;
         }
@@ -183,6 +186,7 @@ impl Session {
         if let Some(remote) = self.remote.take().filter(|remote| !cluster.is_superseded(&remote.1)) {
             return Ok(remote);
         }
+
         let identity = self.caller.client_identity(self.slot.peer);
         let opened =
             cluster.open_upstream(Service::Postgres, Some(&identity), ticket.receipts(), clock::now());
@@ -205,6 +209,7 @@ impl Session {
             link.replies.message(CHUNK, |out| out.extend_from_slice(chunk));
             link.flush_if_full().await?;
         }
+
         link.flush().await?;
         let reply = loop {
             match link.receive(limits::PEER_FRAME_BYTES_MAX, &mut buffer).await? {
@@ -213,6 +218,7 @@ impl Session {
                 _ => return Err(io::ErrorKind::UnexpectedEof.into()),
             }
         };
+
         Ok(Some(match reply {
             Reply::ChannelClosed => return Ok(None),
             Reply::Error(error) => Err(error),
@@ -248,6 +254,7 @@ impl Session {
                 }
             });
         }
+
         Ok(Result::from_iter(results).map_err(|error| {
             if has_written {
                 Error::new(code::COMPLETION_UNKNOWN, format!("{error} (all statements are committed)"))
@@ -276,6 +283,7 @@ impl Session {
             });
             tokio::task::consume_budget().await;
         }
+
         Ok(match result {
             Ok((rows, memory)) => Ok(StatementResult::Rows {
                 rows: ResultSet { columns, rows },
@@ -304,6 +312,7 @@ impl Session {
             .and_then(|name| security.log_in_trusted(name, identity.user_id, origin).ok());
         let caller = caller.unwrap_or_else(|| security.anonymous(origin));
         let startup = Startup { minor_version: 0, parameters: Vec::new() };
+
         slot.record_login();
         let mut session = Session::new(context, sessions, Link::new(stream), slot, caller, &startup);
         loop {
@@ -324,6 +333,7 @@ impl Session {
                 batch,
                 ..
             } = statement;
+
             let values = receive_values(&mut session.link, &mut values_memory).await?;
             let batch = match batch {
                 Some(batch) => {
@@ -331,10 +341,12 @@ impl Session {
                 }
                 None => None,
             };
+
             session.database = database;
             let restored = Settings::with_overrides(settings).map(|settings| session.settings = settings);
             session.registration.adopt(key);
             session.publish_idle(is_in_transaction);
+
             let mut outcome = None;
             if cluster.is_open(&channel) {
                 let work = async {
@@ -343,10 +355,12 @@ impl Session {
                     let is_read_only = statement.is_read_only;
                     session.run_locally(mode, &sql, Arguments { values, types, batch, is_read_only }).await
                 };
+
                 outcome = Some(
                     forwarded::scope(Some(forwarded::Request::new(&channel, request, None)), work).await,
                 );
             }
+
             session.publish_idle(is_in_transaction);
             send_reply(&mut session.link, mode, outcome.filter(|it| it.is_ok() || cluster.is_open(&channel)))
                 .await?;
@@ -363,6 +377,7 @@ async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>
         StatementResult::Change { rows } => ResultHeader::Change(*rows),
         StatementResult::SchemaChange { warnings } => ResultHeader::SchemaChange(warnings.clone()),
     };
+
     match (outcome, mode) {
         (None, _) => write_json(link, &Reply::ChannelClosed)?,
         (Some(Err(error)), _) => write_json(link, &Reply::Error(error))?,
@@ -381,6 +396,7 @@ async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>
             }
         }
     }
+
     link.flush().await
 }
 

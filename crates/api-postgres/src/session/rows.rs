@@ -51,6 +51,7 @@ async fn send_row(
         memory.try_resize(memory.bytes().max(4 * bytes)).map_err(Error::from)?;
         offload::run(async { link.replies.message(kind, encode) }).await;
     }
+
     Ok(link.flush_if_full().await?)
 }
 
@@ -75,6 +76,7 @@ impl Cursor {
             Some(count) => self.rows.by_ref().take(count).collect::<Vec<_>>().into_iter(),
             None => std::mem::take(&mut self.rows),
         };
+
         Cursor {
             columns: self.columns.clone(),
             rows,
@@ -91,6 +93,7 @@ impl Cursor {
         if self.columns.iter().map(oid).eq(described.iter().map(oid)) {
             return Ok(());
         }
+
         let message = "the result columns have changed since the statement was prepared; prepare it again";
         Err(Error::new(code::NOT_SUPPORTED, message))
     }
@@ -112,14 +115,17 @@ impl Cursor {
                     value::write(out, datum, column.sql_type, formats.of(position), zone);
                 }
             };
+
             send_row(link, memory, b'D', &row, encode).await?;
             count += 1;
         }
+
         match self.tag {
             _ if self.rows.len() > 0 => link.replies.signal(Signal::PortalSuspended),
             "SHOW" | "CALL" => link.replies.complete(self.tag),
             tag => link.replies.complete(&format!("{tag} {count}")),
         }
+
         Ok(())
     }
 
@@ -142,6 +148,7 @@ impl Cursor {
         if options.has_header {
             link.replies.message(b'd', |out| options.write_header(out, &self.columns));
         }
+
         let mut header = if is_binary { BINARY_HEADER } else { &[] };
         for row in self.rows.by_ref() {
             let encode = |out: &mut Vec<u8>| {
@@ -150,9 +157,11 @@ impl Cursor {
             };
             send_row(link, memory, b'd', &row, encode).await?;
         }
+
         if is_binary {
             link.replies.message(b'd', |out| out.extend([header, BINARY_TRAILER].concat()));
         }
+
         link.replies.signal(Signal::CopyDone);
         link.replies.complete(&format!("COPY {count}"));
         Ok(())

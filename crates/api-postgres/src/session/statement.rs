@@ -81,6 +81,7 @@ impl Session {
                 Some(sql) => self.send_read_only_call(command, sql).await.map(|()| None),
                 None => self.run_command(command, Arguments::default()).await,
             };
+
             if let Some(cursor) =
                 result.map_err(|failure| failure.offset_by(text[..at.start].chars().count()))?
             {
@@ -99,14 +100,17 @@ impl Session {
             self.check_writable()?;
             return Err(not_atomic().into());
         };
+
         if results.is_empty() {
             self.link.replies.complete("CALL");
         }
+
         for result in results {
             if let Some(cursor) = self.handle_result(command, Some(result)) {
                 self.send_all(cursor).await?;
             }
         }
+
         Ok(())
     }
 
@@ -131,8 +135,10 @@ impl Session {
             ] => (inner, true),
             _ => (script, false),
         };
+
         self.transaction.check_usable()?;
         self.check_writable()?;
+
         // Writes must come last, because a later statement could fail after they have committed.
         let mut writes = inner.iter().skip_while(|(_, command)| matches!(command, Command::Query(_)));
         if !writes.all(|(_, command)| matches!(command, Command::Change { .. })) {
@@ -141,6 +147,7 @@ impl Session {
                  separately";
             return Err(Error::new(code::NOT_SUPPORTED, message).into());
         }
+
         let start = inner[0].0.start;
         let end = inner[inner.len() - 1].0.end;
         let sql = Sql { text: text[start..end].to_string(), offset: text[..start].chars().count() };
@@ -149,15 +156,18 @@ impl Session {
         if is_block {
             self.link.replies.complete("BEGIN");
         }
+
         // A group of DDL statements produces a single result, and a CALL may produce several.
         for (_, command) in inner.iter().cycle().take(inner.len().max(results.len())) {
             if let Some(cursor) = self.handle_result(command, results.next()) {
                 self.send_all(cursor).await?;
             }
         }
+
         if is_block {
             self.link.replies.complete("COMMIT");
         }
+
         Ok(())
     }
 
@@ -183,6 +193,7 @@ impl Session {
             }
             _ => 0,
         };
+
         let tag = if let Command::Change { tag, .. } = command { tag } else { "SELECT 0" };
         self.link.replies.complete(&change_tag(tag, rows));
         None
@@ -194,12 +205,14 @@ impl Session {
             _ => 0,
         });
         let limit = limits::POSTGRES_UNREAD_ROWS_MAX;
+
         if unread.sum::<usize>() > limit {
             let message = format!(
                 "open cursors on this connection hold more than {limit} unread rows; fetch or close them"
             );
             return Err(Error::new(code::LIMIT_EXCEEDED, message));
         }
+
         match self.run_sql(sql, arguments).await?.pop() {
             Some(StatementResult::Rows { rows, memory, .. }) => Ok(Cursor::new(rows, memory, "SELECT")),
             _ => Err(Error::new(code::SYNTAX, "statement does not return rows")),
@@ -215,6 +228,7 @@ impl Session {
         if !matches!(command, Command::Transaction(_) | Command::Empty) {
             self.transaction.check_usable()?;
         }
+
         match command {
             Command::Empty => self.link.replies.signal(Signal::EmptyQuery),
             Command::Query(sql) => return Ok(Some(self.select(sql, arguments).await?)),
@@ -231,9 +245,11 @@ impl Session {
                     let message = "DECLARE CURSOR requires a transaction block or WITH HOLD";
                     return Err(Error::new(code::NO_TRANSACTION, message).into());
                 }
+
                 self.reserve_portal(name, 0)?;
                 let mut cursor = self.select(query, arguments).await?;
                 cursor.formats = Formats(vec![if *is_binary { Format::Binary } else { Format::Text }]);
+
                 let formats = cursor.formats.clone();
                 let portal =
                     Portal { state: PortalState::Open(cursor), formats, bytes: 0, is_held: *is_held };
@@ -246,10 +262,12 @@ impl Session {
                     Some(PortalState::Revoked) => return Err(revoked_portal(name).into()),
                     _ => return Err(unknown_portal(name).into()),
                 };
+
                 let part = cursor.fetch(*rows);
                 if !is_move {
                     return Ok(Some(part));
                 }
+
                 self.link.replies.complete(&format!("MOVE {}", part.unread_rows()));
             }
             Command::Show(name) => {
@@ -264,6 +282,7 @@ impl Session {
                 self.link.replies.complete(tag);
             }
         }
+
         Ok(None)
     }
 
@@ -308,9 +327,11 @@ impl Session {
                 if !self.transaction.is_open() {
                     self.portals.retain(|_, portal| portal.is_held);
                 }
+
                 for (code, text) in outcome.warning {
                     self.link.replies.warning(code, text);
                 }
+
                 outcome.tag
             }
             Command::NoOp(tag) => tag,
@@ -325,6 +346,7 @@ impl Session {
                 SETTINGS.iter().map(|setting| vec![setting.name.into(), self.settings.value(setting).into()]);
             return Ok(ResultSet { columns: vec![text("name"), text("setting")], rows: rows.collect() });
         }
+
         let setting = settings::find(name)?;
         Ok(ResultSet {
             columns: vec![text(setting.name)],

@@ -83,6 +83,7 @@ pub(super) async fn explain(
                 .procedures
                 .iter()
                 .find(|declared| declared.name.eq_ignore_ascii_case(&given));
+
             let text = declared.and_then(|declared| declared.statements().map(String::from));
             text.ok_or_else(|| {
                 SystemError::graceful(format!(
@@ -91,6 +92,7 @@ pub(super) async fn explain(
             })?
         }
     };
+
     let statements = state.context.sql.plan_slots.clone().run(move || {
         // One statement beyond the limit is enough for the text to be rejected.
         lexer::statements(&text)
@@ -98,12 +100,14 @@ pub(super) async fn explain(
             .map(|at| format!("EXPLAIN {};\n", &text[at]))
             .collect::<String>()
     });
+
     let description = sql::describe(
         &state.context.sql,
         caller,
         Request { cancellation: cancellation.clone(), ..Request::new(statements.await?) },
     )
     .await?;
+
     tables(
         description
             .explanations
@@ -220,6 +224,7 @@ async fn decode(state: &SystemState, params: &[u8]) -> Result<(Request, Reservat
         let memory = state.context.memory_pool.try_reserve(params.len() + datums * size_of::<Datum>())?;
         Ok((read_params(params)?, memory))
     };
+
     offload::if_large(params.len(), decode).await
 }
 
@@ -233,15 +238,18 @@ fn read_params(params: &[u8]) -> Result<Request, SystemError> {
             "@AdHoc: got {count} values, but the limit is {PARAMETERS_MAX}"
         )));
     }
+
     let text = reader.next_param().map_err(malformed)?.and_then(|param| param.as_str());
     let text =
         text.ok_or_else(|| SystemError::graceful("@AdHoc: the first parameter must be a SQL string"))?;
     let mut values: Vec<Datum> = Vec::with_capacity(count);
+
     while let Some(param) = reader.next_param().map_err(malformed)? {
         let invalid =
             |reason| SystemError::graceful(format!("@AdHoc: parameter {}: {reason}", values.len() + 1));
         values.push(datum_of(&param, SqlType::Unknown).map_err(invalid)?);
     }
+
     reader.finish().map_err(malformed)?;
     Ok(Request { values, ..Request::new(text) })
 }
@@ -260,6 +268,7 @@ mod tests {
             writer.finish();
             read_params(&out).map(|request| (request.text, request.values))
         };
+
         let read =
             params(&|p| _ = p.put_str("SELECT ?").put_i32(7).put_null().put_str("\\N").put_i64_array(&[1]));
         let values =
@@ -267,6 +276,7 @@ mod tests {
         assert_eq!(read, Ok(("SELECT ?".to_string(), values)));
         assert!(params(&|_| ()).is_err());
         assert!(params(&|p| _ = p.put_i32(1)).unwrap_err().text.contains("must be a SQL string"));
+
         let many = params(&|p| {
             p.put_str("SELECT ?");
             (0..=PARAMETERS_MAX).for_each(|_| _ = p.put_i8(1));

@@ -26,6 +26,7 @@ pub(super) fn topology(state: &SystemState) -> ClusterInfo {
             vec![NodeInfo { host_id: host, start_ms: context.identity.started_ms, ..NodeInfo::default() }]
         }
     };
+
     nodes.sort_by_key(|node| node.host_id);
     let partition = PartitionInfo { leader: host, replicas: nodes.iter().map(|node| node.host_id).collect() };
     ClusterInfo {
@@ -72,6 +73,7 @@ fn this_node(state: &SystemState, local: SocketAddr) -> NodeInfo {
     let listen = context.config.listen.volt.ip();
     let machine = MachineStatus::gather(&context.config);
     let paused = context.router.is_paused();
+
     NodeInfo {
         host_id: context.identity.host_id(),
         hostname: machine.hostname,
@@ -113,6 +115,7 @@ fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
         // Clients can send both kinds to any node.
         Kind::Anywhere | Kind::Multi => Routing::Everywhere,
     };
+
     let param = |p: &Parameter| ParamInfo {
         name: p.name.clone(),
         param_type: p.column_type,
@@ -120,6 +123,7 @@ fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
         has_default: p.omittable && procedure.signature.is_some(),
         has_postgres_input: procedure.signature.is_some(),
     };
+
     ProcedureInfo {
         name: procedure.name.clone(),
         read_only: procedure.read_only,
@@ -133,6 +137,7 @@ pub(super) fn settings(config: &Config) -> Vec<(String, String, String)> {
     let setting =
         |name: &str, value: String, description: &str| (name.to_string(), value, description.to_string());
     let durability = format!("{:?}", config.durability).to_lowercase();
+
     vec![
         setting(
             "data_dir",

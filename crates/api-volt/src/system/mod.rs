@@ -95,6 +95,7 @@ impl SystemProcedures for SystemState {
                     slow.run(&scope.state, caller, local, &invocation, cancellation).await
                 }
             };
+
             encode_response(call.handle, outcome)
         })
     }
@@ -149,6 +150,7 @@ impl SystemCalls {
                 let local = self.scope.local;
                 let sink = self.sink.clone();
                 let caller = caller.clone();
+
                 tokio::spawn(offload::task(async move {
                     let request =
                         sink.channel.as_ref().map(|it| forwarded::Request::new(it, handle as u64, None));
@@ -167,9 +169,11 @@ impl Scope {
         let Some((name, procedure)) = name else {
             return Dispatch::Ready(Err(unknown(call.name)));
         };
+
         if let Err(denial) = procedure.authorize(caller, name, call.params) {
             return Dispatch::Ready(Err(denial.into()));
         }
+
         let outcome = match procedure {
             SystemProcedure::Ping => Ok(ResultTables::new()),
             SystemProcedure::Subscribe => {
@@ -200,6 +204,7 @@ impl Scope {
             SystemProcedure::Slow(slow) => return Dispatch::Deferred(slow()),
             SystemProcedure::Unsupported(reason) => Err(SystemError::graceful(format!("{name}: {reason}"))),
         };
+
         Dispatch::Ready(outcome)
     }
 
@@ -226,6 +231,7 @@ impl Scope {
         if request.selector == Selector::Topo {
             self.with_subscriber(|subscriber| subscriber.mark_topology_sent(&cluster));
         }
+
         let stats = stats::gather(&self.state, request);
         statistics::respond(request, &cluster, self.state.context.router.ring(), &stats)
     }
@@ -235,6 +241,7 @@ impl Scope {
         if selector == catalog::Selector::Procedures {
             self.with_subscriber(|subscriber| subscriber.mark_procedures_sent(&self.state.procedures()));
         }
+
         let settings = info::settings(&context.config);
         catalog::respond(selector, context.router.registry().catalog(), &self.state.procedures(), &settings)
     }
@@ -330,6 +337,7 @@ impl SystemProcedure {
             | SystemProcedure::GetPartitionKeys
             | SystemProcedure::Unsupported(_) => None,
         };
+
         match permission {
             Some(permission) => caller.require(permission, format_args!("call {name}")),
             None if caller.is_admitted() => Ok(()),
@@ -401,5 +409,6 @@ fn encode_response(handle: i64, outcome: Result<ResultTables, SystemError>) -> V
         }
         Err(error) => volt::write_failure(&mut out, handle, error),
     }
+
     out
 }

@@ -49,6 +49,7 @@ impl SystemState {
         if !Arc::ptr_eq(&cached.0, registry.catalog()) {
             *cached = (registry.catalog().clone(), Arc::new(info::procedures(&registry)));
         }
+
         cached.1.clone()
     }
 
@@ -70,6 +71,7 @@ impl SystemState {
                 let ring = self.context.router.ring();
                 self.subscribers.push_changes(&info::topology(&self), &self.procedures(), ring);
             }
+
             if polls == POLLS_PER_SAMPLE {
                 polls = 0;
                 self.context.latency.end_interval(clock::wall_us() / 1000);

@@ -52,16 +52,19 @@ pub(super) async fn respond(
         }
         _ => Vec::new(),
     };
+
     others.sort_by_key(|node| node.host_id);
     let (state, slots) = (state.clone(), state.context.sql.slots.clone());
     let write = move || {
         let cluster = info::cluster(&state, local);
         let tables_of =
             |node: &NodeStats| statistics::respond(request, &cluster, state.context.router.ring(), node);
+
         others
             .iter()
             .fold(tables_of(&gather(&state, request)), |all, node| all.with_rows_of(&tables_of(node)))
     };
+
     Ok(slots.run(write).await?)
 }
 
@@ -83,6 +86,7 @@ pub(super) fn gather(state: &SystemState, request: Request) -> NodeStats {
         hostname: state.hostname.clone(),
         ..NodeStats::default()
     };
+
     let all = request.selector == Selector::Management;
     let is_selected = |selector| all || request.selector == selector;
     let executor_selectors =
@@ -111,6 +115,7 @@ pub(super) fn gather(state: &SystemState, request: Request) -> NodeStats {
     if is_selected(Selector::Queue) || is_selected(Selector::IdleTime) {
         stats.executors = executors(context);
     }
+
     stats.log = log(context);
     stats.snapshots = snapshots(context);
     stats.cpu_percent = context.process.cpu_load.percent() as i64;
@@ -123,6 +128,7 @@ fn storage(context: &SystemContext, stats: &mut NodeStats) {
         physical_bytes: MachineStatus::gather(&context.config).memory_bytes,
         ..MemoryStats::default()
     };
+
     let partitions = StorageStatus::gather(&context.board, &context.router).partitions;
     // Load the registry after the statistics, so that its catalog includes every table they mention.
     let registry = context.router.registry();
@@ -140,6 +146,7 @@ fn storage(context: &SystemContext, stats: &mut NodeStats) {
             stats.ttl.extend(ttl(partition.partition, status));
         }
     }
+
     stats.memory = memory;
 }
 
@@ -183,6 +190,7 @@ fn indexes(partition: u16, def: &TableDef, status: &TableStatus) -> Vec<IndexSta
         entries: status.rows,
         bytes: share,
     };
+
     named.into_iter().map(stats).collect()
 }
 
@@ -193,6 +201,7 @@ fn procedures(state: &SystemState, is_delta: bool) -> Vec<ProcedureStats> {
     if is_delta {
         counters = counters.since(&std::mem::replace(&mut *last, counters.clone()));
     }
+
     called_procedures(&counters, &state.context.router.registry())
 }
 
@@ -236,12 +245,14 @@ fn initiators(state: &SystemState, is_delta: bool) -> Vec<InitiatorStats> {
             metrics.call_stats.calls().into_iter().map(move |(p, calls)| ((metrics.id, p), (metrics, calls)))
         })
         .collect();
+
     let before = if is_delta {
         let now = counted.iter().map(|(key, (_, calls))| (*key, *calls)).collect();
         std::mem::replace(&mut *baseline, now)
     } else {
         BTreeMap::new()
     };
+
     let registry = state.context.router.registry();
     let zero = Calls::default();
     let rows = counted.into_iter().map(|(key, (metrics, calls))| {
@@ -259,6 +270,7 @@ fn initiators(state: &SystemState, is_delta: bool) -> Vec<InitiatorStats> {
             failures: calls.failures,
         }
     });
+
     rows.collect()
 }
 
@@ -288,6 +300,7 @@ fn connection(metrics: &ConnectionMetrics) -> ConnectionStats {
     let made = get(&metrics.replies_made);
     let written = get(&metrics.replies_written);
     let calls_waiting = calls.saturating_sub(made);
+
     ConnectionStats {
         connection_id: metrics.id,
         hostname: hostname(metrics),
@@ -308,6 +321,7 @@ fn limits(context: &SystemContext) -> LimitStats {
     let int = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
     let process = ProcessStatus::gather(&context.process);
     let port = PortsStatus::gather(&context.ports).volt;
+
     LimitStats {
         files_max: process.open_files_max,
         files_open: process.open_files.unwrap_or(0),
@@ -352,5 +366,6 @@ fn snapshots(context: &SystemContext) -> Vec<SnapshotStats> {
         succeeded: true,
         ..SnapshotStats::default()
     });
+
     last.into_iter().collect()
 }

@@ -71,6 +71,7 @@ impl Subscribers {
             all.retain(|subscriber| subscriber.strong_count() > 0);
             all.iter().filter_map(Weak::upgrade).collect()
         };
+
         for subscriber in subscribers {
             let frames = subscriber.sent.lock().encode_updates(cluster, procedures, ring);
             if !frames.is_empty() {
@@ -110,6 +111,7 @@ impl SentVersions {
         if !self.subscribed {
             return frames;
         }
+
         let topology = Topology::of(cluster);
         if self.topology.as_ref() != Some(&topology) {
             let request = Request { selector: Selector::Topo, flag: false };
@@ -117,12 +119,14 @@ impl SentVersions {
             response::write_success(&mut frames, HANDLE_PUSH_TOPOLOGY, result.tables());
             self.topology = Some(topology);
         }
+
         if self.procedures.as_ref() != Some(procedures) {
             let selector = catalog::Selector::Procedures;
             let result = catalog::respond(selector, &Catalog::default(), procedures, &[]);
             response::write_success(&mut frames, HANDLE_PUSH_PROCEDURES, result.tables());
             self.procedures = Some(procedures.clone());
         }
+
         frames
     }
 }
@@ -170,6 +174,7 @@ mod tests {
         let mut check = |leader, name, expected: &[i64]| {
             assert_eq!(handles(&sent.encode_updates(&cluster(leader), &procedures(name), &ring)), expected);
         };
+
         check(0, "A", &[HANDLE_PUSH_TOPOLOGY, HANDLE_PUSH_PROCEDURES]);
         check(0, "A", &[]);
         check(1, "A", &[HANDLE_PUSH_TOPOLOGY]);

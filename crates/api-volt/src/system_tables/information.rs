@@ -25,6 +25,7 @@ impl Selector {
             [param] => param.as_str().unwrap_or(param.type_name()),
             _ => return Err(SystemError::graceful("@SystemInformation takes at most one parameter")),
         };
+
         [
             ("OVERVIEW", Selector::Overview),
             ("DEPLOYMENT", Selector::Deployment),
@@ -56,6 +57,7 @@ fn overview(cluster: &ClusterInfo, now_ms: i64) -> ResultTables {
         node_properties(node, cluster, now_ms).into_iter().map(|property| (node.host_id, property))
     });
     let columns = [("HOST_ID", INTEGER), ("KEY", STRING), ("VALUE", STRING)];
+
     ResultTables::new().with(&columns, rows, |r, (host, (key, value))| {
         r.put_i32(host).put_str(key).put_str(&value);
     })
@@ -109,6 +111,7 @@ fn uptime(ms: i64) -> String {
     let seconds = seconds % 60;
     let hours = minutes / 60;
     let minutes = minutes % 60;
+
     format!("{} days {:02}:{minutes:02}:{seconds:02}.{ms:03}", hours / 24, hours % 24)
 }
 
@@ -119,6 +122,7 @@ fn deployment(cluster: &ClusterInfo) -> Vec<(&'static str, String)> {
     let copies = usize::from(cluster.k_factor) + 1;
     let first_node = cluster.nodes.first();
     let data_dir = first_node.map_or(String::new(), |n| n.data_dir.clone());
+
     vec![
         ("hostcount", nodes.to_string()),
         ("sitesperhost", (cluster.partitions.len() * copies / nodes).to_string()),
@@ -158,6 +162,7 @@ mod tests {
             state: "RUNNING".into(),
             ..NodeInfo::default()
         };
+
         let partitions = vec![PartitionInfo { leader: 0, replicas: vec![0] }; 4];
         ClusterInfo { nodes: vec![node], partitions, ..ClusterInfo::default() }
     }

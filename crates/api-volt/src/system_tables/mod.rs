@@ -30,6 +30,7 @@ fn read_params<'a>(procedure: &str, params: &'a [u8]) -> Result<Vec<RawParam<'a>
             reader.total()
         )));
     }
+
     let read = reader.by_ref().collect::<Result<_, _>>().map_err(invalid)?;
     reader.finish().map_err(invalid)?;
     Ok(read)
@@ -47,6 +48,7 @@ mod testing {
         for value in values {
             params.put_str(value);
         }
+
         params.finish();
         out
     }
@@ -63,6 +65,7 @@ mod testing {
                 out += &format!("  {}\n", cells.join(" | "));
             }
         }
+
         out
     }
 

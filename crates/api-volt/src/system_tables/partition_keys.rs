@@ -14,6 +14,7 @@ pub fn respond(params: &[u8], ring: &Ring) -> Result<ResultTables, SystemError> 
     let [name] = params[..] else {
         return Err(SystemError::graceful("@GetPartitionKeys takes one parameter, the type of the key"));
     };
+
     let name = name.as_str().unwrap_or(name.type_name());
     let (kind, key_type) = match name.to_ascii_uppercase().as_str() {
         "INTEGER" => (KeyKind::Integer, INTEGER),
@@ -25,6 +26,7 @@ pub fn respond(params: &[u8], ring: &Ring) -> Result<ResultTables, SystemError> 
             )));
         }
     };
+
     let columns = [("PARTITION_ID", INTEGER), ("PARTITION_KEY", key_type)];
     Ok(ResultTables::new().with(&columns, (0..).zip(ring.keys(kind)), |r, (partition, key)| {
         r.put_i32(partition);

@@ -19,6 +19,7 @@ pub fn respond(host: i32, hostname: &str, saved: &SnapshotOutcome) -> ResultTabl
         ("RESULT", STRING),
         ("ERR_MSG", STRING),
     ];
+
     ResultTables::new().with(&columns, [saved], |r, saved| {
         r.put_i32(host).put_str(hostname).put_str("");
         r.put_str(if saved.error.is_none() { "SUCCESS" } else { "FAILURE" });

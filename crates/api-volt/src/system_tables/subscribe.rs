@@ -10,12 +10,14 @@ pub fn respond(params: &[u8]) -> Result<ResultTables, SystemError> {
     if params.is_empty() {
         return Err(SystemError::graceful("@Subscribe requires the parameter TOPOLOGY"));
     }
+
     for param in params {
         let name = param.as_str().unwrap_or(param.type_name());
         if !name.eq_ignore_ascii_case("TOPOLOGY") {
             return Err(SystemError::graceful(format!("Parameter \"{name}\" is not recognized/supported")));
         }
     }
+
     Ok(ResultTables::new())
 }
 

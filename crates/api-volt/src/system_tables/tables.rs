@@ -106,10 +106,12 @@ impl ResultTables {
     #[must_use]
     pub fn with_rows_of(self, other: &ResultTables) -> ResultTables {
         const VALID_TABLE: &str = "ResultTables holds only valid tables";
+
         let type_of = |code| {
             let mut types = [TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, STRING, BINARY].into_iter();
             types.find(|known| code::of(*known) == code).expect("unsupported column type in a system table")
         };
+
         self.tables().iter().zip(other.tables().iter()).fold(ResultTables::new(), |all, (first, second)| {
             let pair = [first, second].map(|table| table.expect(VALID_TABLE));
             let columns: Vec<_> =

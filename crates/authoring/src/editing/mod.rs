@@ -113,6 +113,7 @@ pub fn apply(files: &mut Files, policy: &str, edit: &PolicyEdit) -> Result<(), E
     };
     let file = source.file.to_string();
     let text = edit.apply(&source).map_err(EditError::Invalid)?;
+
     PolicyFile::parse(&file, &text).map_err(EditError::Layout)?;
     files.insert(file, text);
     Ok(())
@@ -152,6 +153,7 @@ fn insert_rule(source: &PolicyFile<'_>, lines: &str, before: Option<&str>) -> Re
     if let Some(next) = before {
         return Ok(source.insert(source.lines_of(source.rule(next)?).start, &format!("{lines}\n")));
     }
+
     // Plain rules must follow the decision tables.
     let ends = ["rule", "table"].map(|key| source.sections(key).last().map(|last| source.lines_of(last).end));
     Ok(source.insert(ends.into_iter().flatten().max().unwrap_or(source.text.len()), &format!("\n{lines}")))
@@ -162,12 +164,14 @@ fn update_rule(source: &PolicyFile<'_>, name: &str, rule: &RuleFields) -> Result
     if rule.name != name {
         check_new_name("rule", &rule.name, source.rule(&rule.name).is_ok())?;
     }
+
     let mut text = source.text.to_string();
     for ((key, value), _) in rule.entries().into_iter().zip(old.entries()).filter(|(new, old)| new != old) {
         let source = PolicyFile::parse(source.file, &text)?;
         let table = source.rule(if key == "name" { name } else { &rule.name })?;
         text = source.set(table, key, value.as_deref());
     }
+
     Ok(text)
 }
 
@@ -177,11 +181,13 @@ fn delete_rule(source: &PolicyFile<'_>, name: &str) -> Result<String, String> {
     if PolicyFile::parse(source.file, &source.text[lines.clone()])?.document.len() > 1 {
         return Err(format!("other sections interrupt rule {name}; edit {} instead", source.file));
     }
+
     let above = source.previous_line(lines.start);
     let below = lines.end..source.line_end(lines.end);
     if above.trim().is_empty() && source.text[below].trim().is_empty() {
         lines.start -= above.len();
     }
+
     Ok(source.replace(lines, ""))
 }
 
@@ -194,6 +200,7 @@ fn declare(
     let declared = source.document.get(section);
     let field = quote(field);
     check_new_name(kind, name, declared.is_some_and(|all| all.get(name).is_some()))?;
+
     let key = if kind == "list" { "of" } else { "column" };
     Ok(match declared {
         Some(Item::Table(table)) if table.is_dotted() => {
@@ -227,5 +234,6 @@ pub fn add_missing_indexes(files: &mut Files, findings: &[Diagnostic]) -> Vec<St
         let separator = if schema.ends_with('\n') { "" } else { "\n" };
         *schema += &with_line_endings(schema, &format!("{separator}{statement};\n"));
     }
+
     statements.into_iter().map(String::from).collect()
 }

@@ -123,6 +123,7 @@ pub fn functions() -> Vec<RuleFunction> {
         };
         RuleFunction { name, receiver, example }
     });
+
     let mut seen = BTreeSet::new();
     all.filter(|function| seen.insert((function.name, function.receiver))).collect()
 }
@@ -139,6 +140,7 @@ pub fn policies(
         let policy = compiled.get(pack, source.policy());
         let mut rules = policy.map(|policy| read_only_rules(&source, policy)).unwrap_or_default();
         rules.extend(editable_rules(&source, findings));
+
         PolicyOutline {
             policy: source.policy().to_string(),
             file: source.file.to_string(),
@@ -150,6 +152,7 @@ pub fn policies(
             scope: policy.map(|policy| scope(&source, policy, catalog)),
         }
     };
+
     PolicyFile::all(files).filter(|source| seen.insert(source.policy().to_string())).map(describe).collect()
 }
 
@@ -176,8 +179,10 @@ fn read_only_rules(source: &PolicyFile<'_>, policy: &Policy) -> Vec<RuleOutline>
             points: (rule.points != 0).then_some(rule.points),
             ..RuleFields::default()
         };
+
         Some(RuleOutline { rule, file: file.to_string(), ..RuleOutline::default() })
     });
+
     outlines.collect()
 }
 
@@ -190,6 +195,7 @@ pub(super) fn editable_rules(source: &PolicyFile<'_>, findings: &[Diagnostic]) -
         let character = rest.nth(finding.column.checked_sub(1)?)?;
         Some((text.len() - rest.as_str().len() - character.len_utf8(), finding))
     });
+
     let located = Vec::from_iter(located);
     let editable = RuleFields::default().entries().map(|(key, _)| key);
     let describe = |table: &Table| {
@@ -201,6 +207,7 @@ pub(super) fn editable_rules(source: &PolicyFile<'_>, findings: &[Diagnostic]) -
             item => text[item.span().unwrap_or_default()].to_string(),
         };
         let own = located.iter().filter(|(at, _)| lines.contains(at));
+
         RuleOutline {
             rule: RuleFields::of(table),
             other_keys: others
@@ -212,6 +219,7 @@ pub(super) fn editable_rules(source: &PolicyFile<'_>, findings: &[Diagnostic]) -
             findings: own.map(|(at, finding)| locate(text, table, *at, finding)).collect(),
         }
     };
+
     source.sections("rule").map(describe).collect()
 }
 
@@ -224,10 +232,12 @@ fn locate(text: &str, table: &Table, at: usize, finding: &Diagnostic) -> RuleFin
         let span = item.span().filter(|span| span.contains(&at))?;
         let value = item.as_str().unwrap_or_default();
         let is_multiline = ["'''", "\"\"\""].iter().any(|quotes| text[span.clone()].starts_with(quotes));
+
         // The compiler adds the offset in the decoded string to the position after the opening quotes.
         let offset = (at - span.start).saturating_sub(if is_multiline { 3 } else { 1 });
         Some((key, &value[..value.floor_char_boundary(offset)]))
     });
+
     let before = found.map_or("", |(_, before)| before);
     RuleFinding {
         key: found.map(|(key, _)| key.to_string()),
@@ -249,6 +259,7 @@ fn typed(name: String, kind: Kind) -> TypedName {
         Kind::Time => "timestamp",
         Kind::Duration => "duration",
     };
+
     TypedName { name, kind }
 }
 
@@ -270,6 +281,7 @@ fn scope(source: &PolicyFile<'_>, policy: &Policy, catalog: &Catalog) -> PolicyS
                 if ledger.kind == LedgerKind::Tag { Kind::Bool } else { Kind::Integer },
             )
         });
+
         EntityScope {
             name: entity.name.clone(),
             field: field(entity.value).unwrap_or_default(),
@@ -277,9 +289,11 @@ fn scope(source: &PolicyFile<'_>, policy: &Policy, catalog: &Catalog) -> PolicyS
             attributes: entity.row.into_iter().flat_map(|row| columns(catalog, row)).chain(ledgers).collect(),
         }
     };
+
     let histories =
         sources.entities.iter().flat_map(|entity| entity.history_names.iter().zip(&entity.histories));
     let history = source.document.get("event").and_then(|event| event.get("history")?.as_str());
+
     PolicyScope {
         fields: event.names.iter().map(|name| typed(name.clone(), kind_of(name))).collect(),
         id_field: event.id.and_then(field),

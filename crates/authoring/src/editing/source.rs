@@ -57,6 +57,7 @@ impl<'a> PolicyFile<'a> {
         while start > limit && self.previous_line(start).trim_start().starts_with('#') {
             start -= self.previous_line(start).len();
         }
+
         start..self.line_end(end_of(table, true))
     }
 
@@ -87,6 +88,7 @@ impl<'a> PolicyFile<'a> {
         };
         let mut sections = String::new();
         let mut copied = lines.start;
+
         for rule in array {
             sections += "\n[[rule]]\n";
             for (keys, value) in rule.as_inline_table()?.get_values() {
@@ -97,6 +99,7 @@ impl<'a> PolicyFile<'a> {
                 sections += &format!("{} = {}\n", key.join("."), &self.text[span]);
             }
         }
+
         sections += &comments(copied..lines.end);
         Some(self.replace(lines, "") + &with_line_endings(self.text, &sections))
     }

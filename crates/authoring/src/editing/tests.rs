@@ -16,6 +16,7 @@ fn policy_texts() -> Vec<String> {
         .filter_map(|path| Some((path.display().to_string(), fs::read_to_string(&path).ok()?)))
         .collect();
     let texts = PolicyFile::all(&files).map(|source| source.text.to_string()).chain([UNUSUAL.to_string()]);
+
     texts.flat_map(|text| [text.replace('\n', "\r\n"), text]).collect()
 }
 
@@ -44,6 +45,7 @@ fn comments(text: &str) -> Vec<&str> {
 
 fn new_rule() -> impl Strategy<Value = RuleFields> {
     const TEXT: &str = "[a-c'\"\\\\\n\té\\[\\]= ]{0,12}";
+
     let fields = (TEXT, proptest::option::of(TEXT), any::<Option<i64>>(), any::<Option<bool>>());
     fields.prop_map(|(when, reason, points, enabled)| RuleFields {
         name: "added".into(),
@@ -100,6 +102,7 @@ fn declarations_are_appended_in_any_layout() {
         let new = edited(&text, PolicyEdit::AddList { name: "added".into(), field: "f".into() }).unwrap();
         let new = edited(&new, PolicyEdit::AddEntity { name: "added".into(), field: "f".into() }).unwrap();
         assert_eq!((rules(&new), comments(&new)), (rules(&text), comments(&text)));
+
         let document = PolicyFile::parse("", &new).unwrap().document;
         for section in ["lists", "entities"] {
             assert_eq!(document[section].as_table_like().unwrap().iter().last().unwrap().0, "added", "{new}");
@@ -130,6 +133,7 @@ fn unsafe_edits_are_rejected() {
         before: None,
     };
     let interrupted = "policy = 'p'\n[[rule]]\nname = 'a'\n[otherwise]\n[rule.set]\nx = 1";
+
     for (text, edit, expected) in [
         (UNUSUAL, add("one"), "already exists"),
         (UNUSUAL, add("a b"), "invalid rule name"),

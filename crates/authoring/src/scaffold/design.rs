@@ -79,6 +79,7 @@ impl Design {
         let warnings = Vec::new();
         let mut builder = Builder { file: &file, roles: &roles, columns: Vec::new(), names, warnings };
         builder.columns = (0..file.columns.len()).map(|index| builder.column(index)).collect();
+
         let id = match roles.id {
             Some(index) => builder.take(index, file.columns[index].key_type()),
             None => Column::new(builder.names.add("event_id"), TEXT, Some("#row")),
@@ -97,6 +98,7 @@ impl Design {
             let remedy = roles.style.instruction("entities");
             warnings.push(format!("without an entity, rules cannot read earlier events; {remedy}"));
         }
+
         Design { file, roles, id, time, entities, amount, currency_column, others, names, warnings }
     }
 
@@ -113,6 +115,7 @@ impl Builder<'_> {
         if [self.roles.label, self.roles.label_time].contains(&Some(index)) {
             return None;
         }
+
         let unnamed = format!("column_{}", index + 1);
         let name = self.names.add(if profile.name.is_empty() { &unnamed } else { &profile.name });
         let is_card_number = profile.is_named(CARD_NUMBERS) && profile.bytes_max >= 13;
@@ -121,6 +124,7 @@ impl Builder<'_> {
                 "{name} appears to hold card numbers; before deploying, add tokens = [\"{name}\"] to [event]"
             ));
         }
+
         let is_personal = is_card_number
             || profile.is_named(PERSONAL) && !profile.is_named("country domain")
             || ["name", "first", "last"].contains(&name.as_str());
@@ -136,6 +140,7 @@ impl Builder<'_> {
             let name = type_name(column_type);
             self.warnings.push(format!("{header} is not a valid {name} in {rows}, which will be rejected"));
         }
+
         Column { column_type, ..self.columns[index].take().expect("a column has only one role") }
     }
 
@@ -161,29 +166,34 @@ impl Builder<'_> {
             }
             _ => return self.take(index, Type::Timestamp),
         };
+
         Column { input: Some(input), ..Column::new(self.names.add("at"), Type::Timestamp, None) }
     }
 
     fn entity(&mut self, index: usize, id: &str) -> (String, Column) {
         let profile = &self.file.columns[index];
         let is_first = self.roles.entities[0] == index;
+
         // The partitioning column cannot be NULL, and a shared default would merge unrelated histories.
         let missing = self.file.rows - profile.present;
         let needs_fallback = is_first && missing * 100 > self.file.rows;
         let is_text = needs_fallback || profile.is_named(CARD_NUMBERS);
         let mut key = self.take(index, if is_text { TEXT } else { profile.key_type() });
         key.is_required = is_first;
+
         let name = &key.name;
         key.input = normalizer(profile, name).filter(|_| key.column_type == TEXT);
         if needs_fallback {
             let value = key.input.as_ref().unwrap_or(name);
             key.input = Some(format!("coalesce({value}, join_key(\"unknown\", {id}))"));
         }
+
         if is_first && missing > 0 {
             let outcome = if needs_fallback { "have no history" } else { "be rejected" };
             self.warnings
                 .push(format!("{name} is empty in {}, which will {outcome}", counted(missing, "row")));
         }
+
         (self.names.add_entity(name), key)
     }
 
@@ -193,6 +203,7 @@ impl Builder<'_> {
         let Some((thousands, point)) = profile.separators() else {
             return Column { is_required, ..self.take(index, profile.number_type(true)) };
         };
+
         let column = self.take(index, TEXT);
         let field = self.names.add(&format!("{}_text", column.name));
         let removed = AMOUNT_SYMBOLS.into_iter().chain([thousands]);
@@ -209,6 +220,7 @@ impl Builder<'_> {
         let header = &profile.header;
         let is_outcome = profile.is_named("fraud scenario label") && fraud_values(profile).is_some()
             || profile.is_named("dispute disputed chargeback refunded") && !profile.is_named("count rate");
+
         if index == self.roles.time {
             return Some(self.take(index, column_type));
         } else if is_outcome && self.roles.label.is_some() {
@@ -222,6 +234,7 @@ impl Builder<'_> {
                  currency with lookup() in [event.inputs]"
             ));
         }
+
         (!profile.is_row_index()).then(|| self.take(index, column_type))
     }
 }
@@ -231,6 +244,7 @@ fn normalizer(profile: &Profile, name: &str) -> Option<String> {
     if profile.is_mostly(profile.float_integers) {
         return Some(format!("coalesce({name}.extract(\"^(-?[0-9]+)[.]0$\"), {name})"));
     }
+
     Some(match profile.rank("email ip iban")? {
         0 => format!("coalesce(email_normal(text_normal({name})), {name})"),
         1 => format!("coalesce(ip_normal({name}), {name})"),

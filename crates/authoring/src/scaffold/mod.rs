@@ -161,11 +161,13 @@ pub fn generate(
         options.style.instruction("amount"),
         options.style.name("entities")
     );
+
     let pack = PackDef { files: render::files(name, &design, &starter)?, name: name.to_owned() };
     let (_, warnings) = check_pack(&Registry::new(), &pack).map_err(|errors| {
         let errors = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
         anyhow!("cannot generate a valid pack from this file:\n{errors}")
     })?;
+
     design.warnings.extend(warnings.iter().map(ToString::to_string));
     Ok(Generated {
         pack,
@@ -184,6 +186,7 @@ fn effective_options(Design { file, roles, .. }: &Design) -> PackOptions {
     let header = |index: usize| file.columns[index].header.clone();
     let header_or_empty = |index: Option<usize>| Some(index.map(header).unwrap_or_default());
     let has_delay = roles.label.is_some() && roles.label_time.is_none();
+
     PackOptions {
         id: header_or_empty(roles.id),
         time: Some(header(roles.time)),

@@ -29,6 +29,7 @@ pub(super) fn snake_case(header: &str) -> String {
         spaced.extend((character.is_ascii_uppercase() && (follows_word || starts_word)).then_some(' '));
         spaced.push(if character.is_ascii_alphanumeric() { character.to_ascii_lowercase() } else { ' ' });
     }
+
     spaced.truncate(NAME_BYTES_MAX);
     spaced.split_whitespace().collect::<Vec<_>>().join("_")
 }

@@ -71,6 +71,7 @@ impl FileProfile {
         for header in data.headers().iter().filter(|header| !header.is_empty()) {
             ensure!(seen.insert(header), "the header has several columns named {header}; rename all but one");
         }
+
         let columns = data.headers().iter().enumerate().map(|(index, header)| Profile {
             header: header.clone(),
             name: snake_case(header),
@@ -78,6 +79,7 @@ impl FileProfile {
             formats: Vec::from_iter(time_format.map(|format| (format.to_owned(), 0))),
             ..Profile::default()
         });
+
         let mut file = FileProfile { columns: columns.collect(), rows: 0, malformed_rows: 0 };
         let malformed_rows = data.scan(&mut |row| {
             file.rows += 1;
@@ -88,6 +90,7 @@ impl FileProfile {
             }
             true
         })?;
+
         file.malformed_rows = malformed_rows;
         ensure!(file.rows > 0, "the file has no valid rows; it needs a header and events");
         Ok(file)
@@ -136,6 +139,7 @@ impl Profile {
         if self.values.len() <= CATEGORIES_MAX && !self.values.contains(text) {
             self.values.insert(text.to_owned());
         }
+
         self.add_formatted_time(text);
         self.booleans += u64::from(parse_boolean(text).is_some());
         let number = number(text);
@@ -148,6 +152,7 @@ impl Profile {
                 });
             }
         }
+
         let Some(number) = number else {
             self.uuids += u64::from(text.len() == 36 && parse_uuid(text).is_some());
             // A failed parse is slow, because it tries every format.
@@ -156,6 +161,7 @@ impl Profile {
             self.clocks += u64::from(matches!(text.as_bytes(), [b'0'..=b'2', _, b':', _, _, ..]));
             return;
         };
+
         let is_integer = text.parse::<i64>().is_ok_and(|number| number != i64::MIN);
         let is_padded = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..]);
         self.codes += u64::from(is_padded || !is_integer && !text.contains(['.', 'e', 'E']));
@@ -164,6 +170,7 @@ impl Profile {
         self.float_integers += u64::from(text.strip_suffix(".0").is_some_and(|it| it.parse::<i64>().is_ok()));
         self.decimals += u64::from(is_integer || text.parse::<Decimal>().is_ok());
         self.epochs += u64::from(number >= 315_532_800.0);
+
         let digits = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
         self.fraction_digits_max = self.fraction_digits_max.max(digits);
     }
@@ -176,6 +183,7 @@ impl Profile {
         if self.formats.is_empty() && self.present <= 10 {
             self.formats.extend(time_formats().filter(|format| fits(format)).map(|format| (format, 0)));
         }
+
         for (format, count) in self.formats.iter_mut() {
             *count += u64::from(fits(format));
         }
@@ -269,6 +277,7 @@ impl Profile {
             // A lone F or N is as likely to be a code.
             false => self.bytes_max > 2 || self.values.len() > 1,
         };
+
         match self.declared {
             Some(known @ (Type::Boolean | Type::Uuid | Type::Timestamp | Type::Float | Type::Decimal)) => {
                 known

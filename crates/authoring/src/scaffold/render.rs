@@ -24,17 +24,21 @@ pub(super) fn files(
     writeln!(policy, "policy = \"events\"\nprocedure = \"{pack}_decide\"")?;
     write_event(&mut policy, &table, design, starter)?;
     writeln!(policy, "\n[http]\npath = \"/api/v1/decide/{pack}\"\n\n[http.answer]")?;
+
     for field in ["id", "action", "score", "rules", "reasons"] {
         writeln!(policy, "{field} = \"decision.{field}\"")?;
     }
+
     writeln!(policy, "\n[review]\na_day = 100  # the number of reviews that your team can handle")?;
     write_import(&mut policy, design)?;
     let lists = list_rules(pack, design);
     write_lists(&mut policy, &lists)?;
     write_rules(&mut policy, starter)?;
+
     let mut tests = "# Each case starts with an empty database. All values are made up.\n".to_owned();
     starter.rules.iter().try_for_each(|rule| write_case(&mut tests, design, &rule.name, &rule.scenario))?;
     lists.iter().try_for_each(|rule| write_list_case(&mut tests, design, rule))?;
+
     let files = [("events.test.toml", tests), ("events.toml", policy), ("schema.sql", schema)];
     Ok(files.map(|(name, text)| (name.to_owned(), text)).into())
 }
@@ -60,24 +64,28 @@ fn write_schema(out: &mut String, table: &str, design: &Design) -> fmt::Result {
     writeln!(out, "-- One row per event. To limit memory use, add USING TTL 180 DAYS ON COLUMN {time}")?;
     writeln!(out, "-- after the column list. Older events then expire, including imported ones.\n")?;
     writeln!(out, "CREATE TABLE {table} (")?;
+
     let width = design.columns().map(|column| column.name.len()).fold("action".len(), usize::max);
     for Column { name, column_type, is_required, is_personal, .. } in design.columns() {
         let required = if *is_required { " NOT NULL" } else { "" };
         let personal = if *is_personal { " PERSONAL" } else { "" };
         writeln!(out, "  {name:width$}  {}{required}{personal},", type_name(*column_type))?;
     }
+
     writeln!(out, "  -- Tollgate writes the decision and the label.")?;
     writeln!(
         out,
         "  {:width$}  TEXT,\n  {:width$}  SMALLINT,\n  {:width$}  TEXT\n);",
         "action", "score", "label"
     )?;
+
     let home = design.entities.first().map_or(&design.id, |(_, key)| key);
     writeln!(out, "PARTITION TABLE {table} ON COLUMN {};", home.name)?;
     let others = design.entities.iter().skip(1).map(|(_, key)| key);
     for Column { name, .. } in [home].into_iter().chain(others) {
         writeln!(out, "CREATE INDEX {table}_by_{name} ON {table} ({name}, {time});")?;
     }
+
     Ok(())
 }
 
@@ -90,12 +98,14 @@ fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter
     if design.roles.label.is_some() {
         writeln!(out, "fraud = {}", quoted_list(&starter.fraud))?;
     }
+
     design.amount.iter().try_for_each(|amount| writeln!(out, "money = \"{}\"", amount.name))?;
     design.roles.currency.iter().try_for_each(|code| writeln!(out, "currency = \"{code}\""))?;
     design.currency_column.iter().try_for_each(|name| writeln!(out, "currency_column = \"{name}\""))?;
     if design.amount.is_some() {
         writeln!(out, "minor_units = {}", design.roles.has_minor_units)?;
     }
+
     let fields = design.columns().filter_map(|it| Some(format!("{} = \"TEXT\"", it.text_field.as_ref()?)));
     write_table(out, "[event.fields]", fields)?;
     let is_signed = design.roles.amount.is_some_and(|index| design.file.columns[index].has_negative);
@@ -105,10 +115,12 @@ fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter
         }
         Some(format!("{name} = {{ from = '{}', at_least = 0 }}", input.as_ref().unwrap_or(name)))
     });
+
     write_table(out, "# Computed and validated before the rules run.\n[event.inputs]", inputs)?;
     if design.entities.len() > 1 {
         write!(out, "\n# Reading any entity but the first requires a slower, multi-partition transaction.")?;
     }
+
     let entities = design.entities.iter().map(|(name, key)| format!("{name} = \"{}\"", key.name));
     let fallback =
         design.entities.is_empty().then(|| format!("{} = \"{id}\"", design.names.clone().add_entity(id)));
@@ -125,6 +137,7 @@ fn write_import(out: &mut String, design: &Design) -> fmt::Result {
         ("label_delay", has_delay.then(|| tollgate_cel::format_duration(roles.label_delay_us))),
         ("time_format", roles.time_format.clone()),
     ];
+
     let settings =
         settings.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", quoted(&value?))));
     write_table(
@@ -132,10 +145,12 @@ fn write_import(out: &mut String, design: &Design) -> fmt::Result {
         "# Defaults for reading event files in backtests, exports and imports.\n[import]",
         settings,
     )?;
+
     let renamed = design.columns().filter_map(|column| {
         let header = column.header.as_ref().filter(|header| *header != column.field())?;
         Some(format!("{} = {}", column.field(), quoted(header)))
     });
+
     // These headers would otherwise be read as the original decision and the label.
     let is_ordinary = |name: &&str| design.columns().any(|column| column.name == format!("source_{name}"));
     let implicit = ["action"].into_iter().chain(roles.label.is_none().then_some("label"));
@@ -175,6 +190,7 @@ fn write_lists(out: &mut String, rules: &[ListRule<'_>]) -> fmt::Result {
         writeln!(out, "precedence = \"{precedence}\"\naction = \"{action}\"")?;
         writeln!(out, "reason = \"This {keys} is {name}\"")?;
     }
+
     Ok(())
 }
 
@@ -192,6 +208,7 @@ fn write_rules(out: &mut String, starter: &Starter) -> fmt::Result {
         writeln!(out, "\n# {comment}\n[[rule]]\nname = \"{name}\"\nwhen = '{when}'")?;
         writeln!(out, "points = {points}\nreason = \"{reason}\"")?;
     }
+
     writeln!(out, "\n# The score is the sum of the points, up to 100.\n[score]")?;
     let total: u32 = starter.rules.iter().map(|rule| rule.points).sum();
     let levels = [
@@ -199,9 +216,11 @@ fn write_rules(out: &mut String, starter: &Starter) -> fmt::Result {
         (REVIEW_POINTS.min(total), "MEDIUM", "REVIEW"),
         (0, "LOW", "APPROVE"),
     ];
+
     for (from, level, action) in levels.into_iter().filter(|(from, ..)| *from <= total) {
         writeln!(out, "\n[[level]]\nfrom = {from}\nlevel = \"{level}\"\naction = \"{action}\"")?;
     }
+
     Ok(())
 }
 
@@ -230,21 +249,25 @@ fn write_case(out: &mut String, design: &Design, name: &str, scenario: &Scenario
                 quoted(&design.roles.fraud[0])
             )?;
         }
+
         write!(out, "body = {{ {} = {}", design.id.name, test_key(&design.id, number))?;
         for (index, (_, key)) in design.entities.iter().enumerate() {
             let number = if scenario.entity == Some(index) { 1 } else { number };
             write!(out, ", {} = {}", key.name, test_key(key, number))?;
         }
+
         let amount = match separators {
             Some((_, point)) => quoted(&amount.to_string().replace('.', &point.to_string())),
             None => amount.to_string(),
         };
         design.amount.iter().try_for_each(|column| write!(out, ", {} = {amount}", column.field()))?;
+
         match scenario.amounts.len() - number {
             0 => writeln!(out, " }}, expect.rules = [\"{name}\"] }},")?,
             1 => writeln!(out, " }}, expect.rules = [] }},")?,
             _ => writeln!(out, " }} }},")?,
         }
     }
+
     writeln!(out, "]")
 }

@@ -67,8 +67,10 @@ impl Candidates<'_> {
             let hint = hint.unwrap_or_else(|| format!("; use one of: {}", self.headers()));
             bail!("{option}: the file has no column {name}{hint}");
         };
+
         ensure!(!self.columns[index].header.is_empty(), "{option}: give the column a name in the header");
         ensure!(!self.taken.contains(&index), "{option}: {name} already has a role; use another column");
+
         self.taken.push(index);
         Ok(Some(index))
     }
@@ -207,6 +209,7 @@ fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> boo
             })
         })
         .collect();
+
     let is_found = !entities.is_empty();
     entities.extend(free.guess(is_found, |it| it.rank("id").filter(|_| !it.is_unique() && !is_sparse(it))));
     entities
@@ -226,6 +229,7 @@ fn currency(options: &PackOptions, column: Option<usize>) -> Result<Option<Strin
         "{}: {code:.20} is not a currency code; use three letters, such as USD",
         style.name("currency")
     );
+
     Ok(Some(code.to_ascii_uppercase()))
 }
 
@@ -286,6 +290,7 @@ fn time_unit_us(column: &Profile, given_us: Option<i64>, style: OptionStyle) -> 
         style.name("time_unit"),
         column.header
     );
+
     let units = [("step hour hours", 3600), ("day days", 86_400), ("minute minutes", 60)];
     let seconds = units.iter().find(|(words, _)| column.is_named(words)).map_or(1, |unit| unit.1);
     Ok(given_us.or((!has_times(column)).then_some(seconds * 1_000_000)))
@@ -303,6 +308,7 @@ fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<S
         );
         return Ok(given.to_vec());
     };
+
     let all = values.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
     if given.is_empty() {
         return fraud_values(column).with_context(|| {
@@ -312,6 +318,7 @@ fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<S
             )
         });
     }
+
     let mut found = Vec::new();
     for wanted in given {
         let is_same = |it: &&String| {
@@ -325,6 +332,7 @@ fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<S
         );
         found.extend(spellings);
     }
+
     Ok(found)
 }
 
@@ -351,9 +359,11 @@ fn means_fraud(label: &str) -> Option<bool> {
     if let Some(number) = number(label) {
         return (number.fract() == 0.0).then_some(number > 0.0);
     }
+
     let name = snake_case(label);
     let has = |stems: &str| name.split('_').any(|word| stems.split(' ').any(|stem| word.starts_with(stem)));
     let genuine = has("no genuine legit good ok valid false").then_some(false);
+
     parse_boolean(label)
         .or(genuine)
         .or(has("fraud chargeback bad scam stolen takeover illicit").then_some(true))

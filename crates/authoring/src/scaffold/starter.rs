@@ -40,6 +40,7 @@ impl Starter {
     pub(super) fn new(design: &Design, thresholds: &Thresholds) -> Starter {
         let mut fraud = design.roles.fraud.clone();
         let labels = design.roles.label.and_then(|index| design.file.columns[index].categories());
+
         // pandas writes `True` and `1.0` for labels that clients send as `true` and `1`.
         let sent = design.roles.fraud.iter().filter_map(|it| {
             if it.eq_ignore_ascii_case("true") { Some("true") } else { it.strip_suffix(".0") }
@@ -49,18 +50,22 @@ impl Starter {
                 fraud.push(label);
             }
         }
+
         let mut starter =
             Starter { features: Vec::new(), rules: Vec::new(), fraud, names: design.names.clone() };
         starter.feature("hour_of_day", "now.getHours()".to_owned());
         starter.feature("day_of_week", "now.getDayOfWeek()".to_owned());
+
         let (large, usual) = match design.amount.as_ref().map(|amount| amount.column_type) {
             Some(Type::BigInt) => (thresholds.amount.max(4.0), (thresholds.amount / 4.0).floor().max(1.0)),
             _ => (thresholds.amount, thresholds.amount / 4.0),
         };
         starter.add_amount_rules(design, large, usual);
+
         for (index, velocity) in thresholds.velocities.iter().enumerate() {
             starter.add_entity_rules(design, index, *velocity, usual);
         }
+
         starter
     }
 
@@ -69,6 +74,7 @@ impl Starter {
         if let Some((name, _)) = self.features.iter().find(|(_, other)| *other == expression) {
             return name.clone();
         }
+
         let name = self.names.add(name.trim_start_matches("by_"));
         self.features.push((name.clone(), expression));
         name
@@ -90,6 +96,7 @@ impl Starter {
                 format!("{row}{}", column.name)
             }
         };
+
         let amount = size("");
         self.feature("log_amount", format!("math.log1p({amount})"));
         self.rules.push(Rule {
@@ -100,11 +107,13 @@ impl Starter {
             reason: format!("The amount is over {large}"),
             scenario: Scenario { amounts: vec![large, large.floor() + 1.0], ..Scenario::default() },
         });
+
         let Some((entity, key)) = design.entities.first() else { return };
         let average = format!("{entity}.events.within(\"30d\").avg(e, {})", size("e."));
         let average = self.feature(&format!("{entity}_average_30d"), average);
         let ratio = self.feature("amount_ratio", format!("double({amount}) / {average}"));
         let count = self.count(entity, "30d");
+
         self.rules.push(Rule {
             name: "unusual_amount".to_owned(),
             comment: "An average of fewer than five events is unreliable.",
@@ -130,9 +139,11 @@ impl Starter {
         let prefix = entity.trim_start_matches("by_");
         let scenario =
             |events| Scenario { entity: Some(index), amounts: vec![usual; events], ..Scenario::default() };
+
         for window in ["30d", "7d", "1d"] {
             self.count(entity, window);
         }
+
         if let Some((window, threshold)) = velocity {
             let count = self.count(entity, window);
             self.rules.push(Rule {
@@ -144,6 +155,7 @@ impl Starter {
                 scenario: Scenario { is_burst: true, ..scenario(threshold + 1) },
             });
         }
+
         if design.roles.label.is_some() {
             let roles = &design.roles;
             let days =
@@ -151,6 +163,7 @@ impl Starter {
             let labels = quoted_list(&self.fraud);
             let frauds = format!("{entity}.events.within(\"{days}d\").filter(e, e.label in {labels}).size()");
             let frauds = self.feature(&format!("{entity}_frauds_{days}d"), frauds);
+
             self.rules.push(Rule {
                 name: self.names.add(&format!("{prefix}_known_fraud")),
                 comment: "A label counts only from the time at which it became known.",

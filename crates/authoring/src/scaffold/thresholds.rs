@@ -35,25 +35,31 @@ impl Thresholds {
         let mut amounts = Vec::new();
         let mut rows = 0;
         let mut histories = vec![Vec::new(); roles.entities.len()];
+
         data.scan(&mut |row| {
             let Some(at_us) = time_us(row, roles) else { return true };
             rows += 1;
             ids.extend(roles.id.and_then(|index| cell(row, index)).map(hash));
             amounts.extend(roles.amount.and_then(|index| amount(cell(row, index)?)).map(f64::abs));
+
             for (events, index) in histories.iter_mut().zip(&roles.entities) {
                 events.extend(cell(row, *index).map(|key| (hash(key), at_us)));
             }
+
             rows < ROWS_MAX
         })?;
         ids.sort_unstable();
+
         if let repeats @ 1.. = ids.array_windows().filter(|[left, right]| left == right).count() {
             let name = &design.id.name;
             let rows = counted(repeats, "row");
             let option = roles.style.name("id");
+
             design
                 .warnings
                 .push(format!("{name} repeats in {rows}; if they are separate events, set {option} to none"));
         }
+
         let amount = high_percentile(amounts).filter(|amount| *amount > 0.0).unwrap_or(100.0);
         let amount = format!("{:.1e}", amount.clamp(1e-6, 1e12)).parse()?;
         Ok(Thresholds { amount, velocities: histories.into_iter().map(velocity).collect() })
@@ -86,6 +92,7 @@ fn velocity(mut events: Vec<(u64, i64)>) -> Option<(&'static str, usize)> {
             start += events[start..index].iter().take_while(|event| **event <= edge).count();
             (index - start) as f64
         });
+
         let threshold = high_percentile(counts.collect())? as usize + 1;
         (threshold <= VELOCITY_MAX).then_some((window, threshold.max(3)))
     })

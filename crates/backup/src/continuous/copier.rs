@@ -97,6 +97,7 @@ impl<'a> Copier<'a> {
         self.drop_stale_files(offer);
         let mut backup = Manifest::new(offer, self.retention_s);
         backup.member = Some(self.member);
+
         // Timestamps must increase even if the clock has gone backward.
         backup.taken_us = offer.taken_us.max(self.newest_us + 1);
         if self.last.is_none() && self.copied.is_empty() {
@@ -105,6 +106,7 @@ impl<'a> Copier<'a> {
         if self.last.is_none() && !self.copy_snapshots(files, on_progress)? {
             return Ok(None);
         }
+
         let is_caught_up = snapshots(offer).all(|file| self.is_copied(file));
         let offered = offsets(offer);
         let is_deleted = |file: &&StoredFile| !offered.contains_key(file.name.as_str());
@@ -114,11 +116,13 @@ impl<'a> Copier<'a> {
         if let Some(last) = self.last.as_ref().filter(|_| !replaces) {
             self.pinned = last.files.iter().map(|file| (file.name.clone(), file.pieces.len())).collect();
         }
+
         for segment in offer.files.iter().map(|offered| &offered.file).filter(|file| file.is_segment()) {
             if !self.copy(files, segment, on_progress)? {
                 return Ok(None);
             }
         }
+
         let complete = offer.files.iter().filter(|offered| self.is_copied(&offered.file));
         backup.files = complete.map(|offered| self.copied[&offered.file.name].clone()).collect();
         backup.files.extend(deleted.into_iter().filter(|_| !is_caught_up));
@@ -126,6 +130,7 @@ impl<'a> Copier<'a> {
         if !on_progress(0) {
             return Ok(None);
         }
+
         self.commit_manifest(backup, replaces).map(|taken_us| Some(Outcome { taken_us, is_caught_up }))
     }
 
@@ -139,6 +144,7 @@ impl<'a> Copier<'a> {
         {
             tracing::debug!("cannot delete a superseded backup; it remains until it expires: {error:#}");
         }
+
         Ok(self.newest_us)
     }
 
@@ -182,6 +188,7 @@ impl<'a> Copier<'a> {
         if self.copied.values().any(differs) || self.last.as_ref().is_some_and(has_gap) {
             self.last = None;
         }
+
         self.copied.retain(|name, file| same_bytes(name) == Some(file.bytes()));
         self.pinned.retain(|name, _| self.copied.contains_key(name));
     }
@@ -197,11 +204,13 @@ impl<'a> Copier<'a> {
         if !self.copied.contains_key(name) {
             verify(files, file)?;
         }
+
         while !self.is_copied(file) {
             let empty = || StoredFile { name: name.clone(), mark: 0, pieces: Vec::new() };
             let mut stored = self.copied.get(name).cloned().unwrap_or_else(empty);
             let pinned = self.pinned.get(name).copied().unwrap_or(0);
             stored.pieces.truncate(unmerged_piece_count(&stored.pieces, pinned, file.bytes - stored.bytes()));
+
             let offsets = (stored.bytes()..file.bytes).step_by(PIECE_BYTES as usize);
             let offsets: Vec<u64> = offsets.take(CONCURRENT_PIECES).collect();
             let mut written = 0;
@@ -210,6 +219,7 @@ impl<'a> Copier<'a> {
                 stored.pieces.push(piece);
                 written += if is_new { piece.bytes } else { 0 };
             }
+
             stored.mark =
                 protocol::fingerprint(stored.bytes(), &mut |at, buffer| files.read_at(name, at, buffer))?;
             self.copied.insert(name.clone(), stored);
@@ -217,6 +227,7 @@ impl<'a> Copier<'a> {
                 return Ok(self.is_copied(file));
             }
         }
+
         Ok(true)
     }
 
@@ -229,6 +240,7 @@ impl<'a> Copier<'a> {
         if is_new {
             self.target.put(&listed.0, &content)?;
         }
+
         Ok((piece, is_new))
     }
 }
@@ -251,6 +263,7 @@ fn verify(files: &dyn Files, FileState { name, bytes, .. }: &FileState) -> Resul
     for offset in (0..*bytes).step_by(PIECE_BYTES as usize) {
         crc = crc32c::crc32c_append(crc, &read(files, name, offset, PIECE_BYTES.min(bytes - offset))?);
     }
+
     ensure!(crc == expected, "the node's data file {name} is corrupt and was not backed up; check the disk");
     Ok(())
 }
@@ -273,5 +286,6 @@ fn unmerged_piece_count(pieces: &[Piece], pinned: usize, new_bytes: u64) -> usiz
         count -= 1;
         tail_bytes += pieces[count].bytes;
     }
+
     count
 }

@@ -150,6 +150,7 @@ fn ensure_sole_writer(
         archive.target.describe(),
         PointInTime(newest.taken_us)
     );
+
     Ok(())
 }
 
@@ -163,6 +164,7 @@ impl Worker {
                 .leadership()
                 .leader_epoch
                 .map_or(Ok(()), |leader_epoch| self.run_as_leader(leader_epoch));
+
             failures = if outcome.is_ok() { 0 } else { WAIT_INTERVALS_MAX.min(failures + 1) };
             let pause = LEADERSHIP_POLL_INTERVAL.max(self.parts.config.backup.interval() * failures);
             if let Err(error) = outcome {
@@ -209,6 +211,7 @@ impl Worker {
             let status = &board.backup;
             let ended = &ended;
             let pruner = std::thread::Builder::new().name("backup-pruner".to_string());
+
             pruner.spawn_scoped(scope, move || prune(archive, config, status, pruning, ended, &is_leader))?;
             let _end = end;
             let mut is_last = false;
@@ -220,8 +223,10 @@ impl Worker {
                 if is_last {
                     break;
                 }
+
                 is_last = !wait(&self.stopped, next);
             }
+
             Ok(())
         })
     }
@@ -250,6 +255,7 @@ impl Worker {
             if status.last_success_us == 0 || status.error.is_some() {
                 tracing::info!("backing up to {}", target.describe());
             }
+
             status.last_success_us = source.offer.taken_us;
             status.error = None;
         }
@@ -282,6 +288,7 @@ impl Worker {
             tracing::warn!("backup failed and will be retried: {error:#}");
             self.warned_at = Some(clock::now());
         }
+
         let status = &mut *self.parts.board.backup.lock();
         status.failures += 1;
         status.error = Some(format!("{error:#}"));
@@ -302,16 +309,19 @@ fn prune(
     let retention = Duration::from_millis(config.backup.keep_ms);
     let mut pruner = Pruner::new(archive, GRACE_PERIOD.min(retention).as_micros() as i64);
     let mut pause = interval;
+
     while wait(ended, clock::now() + pause) {
         let caught_up_us = pruning.lock().caught_up_us;
         if caught_up_us == 0 || !clock::is_trusted() {
             continue;
         }
+
         let outcome = pruner.scan(&clock::wall_us).and_then(|lost_pieces| {
             pruning.lock().lost_pieces = lost_pieces;
             pruner.prune(caught_up_us, &|| is_leader() && wait(ended, clock::now()))
         });
         let error = outcome.err().map(|error| format!("{error:#}"));
+
         pause = PRUNE_INTERVAL.min(retention).max(interval);
         if let Some(error) = &error {
             pause = pause.min(interval * WAIT_INTERVALS_MAX);
@@ -319,6 +329,7 @@ fn prune(
                 tracing::warn!("cannot prune old backups; will retry: {error}");
             }
         }
+
         status.lock().pruning_error = error;
     }
 }

@@ -66,6 +66,7 @@ impl Node {
             identity: String::new(),
             files: Vec::new(),
         };
+
         let mut view = View(self, offer);
         let existing = copier.request().files;
         for (name, content) in &self.files {
@@ -79,6 +80,7 @@ impl Node {
             let mark = mark(bytes);
             view.1.files.push(OfferedFile { file: FileState { name: name.clone(), bytes, mark }, from });
         }
+
         view
     }
 
@@ -165,10 +167,12 @@ fn small_appends_leave_one_manifest_and_few_pieces() {
         node.append(&segment(1), 100);
         node.back_up(&mut copier).unwrap();
     }
+
     store.has_stale_listing.store(true, Ordering::Relaxed);
     let archive = Archive::open(&store).unwrap();
     assert_eq!(archive.backups().len(), 1);
     assert!(archive.referenced_pieces().len() <= 10 && newest(&store) == node.files);
+
     let written = store.piece_bytes.load(Ordering::Relaxed);
     assert!(
         written < 10 * 20_000,
@@ -187,6 +191,7 @@ fn large_appends_are_uploaded_once_across_restarts() {
             node.back_up(&mut copier).unwrap();
         }
     }
+
     assert_eq!(store.piece_bytes.load(Ordering::Relaxed), 4 << 20);
     assert_eq!(Archive::open(&store).unwrap().chains().len(), 1);
 }
@@ -197,10 +202,12 @@ fn interrupted_first_backup_resumes() {
     let mut node = Node::default();
     node.append(&snapshot(1), PIECE_BYTES as usize + 10);
     node.append(&segment(1), 10);
+
     let mut first = copier(&store, 1, 0);
     let view = node.view(&first);
     assert_eq!(first.back_up(&view, &mut |_| false).unwrap(), None);
     assert!(newest(&store).is_empty());
+
     node.back_up(&mut copier(&store, 1, 0)).unwrap();
     assert_eq!(store.piece_bytes.load(Ordering::Relaxed), PIECE_BYTES + 20);
     assert!(newest(&store) == node.files);
@@ -214,21 +221,27 @@ fn old_snapshot_is_used_until_new_one_is_copied() {
     for name in [segment(1), segment(2), snapshot(1)].iter() {
         node.append(name, 10);
     }
+
     node.back_up(&mut copier).unwrap();
     node.files.retain(|name, _| *name == segment(2));
     for name in [segment(2), snapshot(2)].iter() {
         node.append(name, 10);
     }
+
     assert!(!node.back_up(&mut copier).unwrap().is_caught_up);
+
     let files = newest(&store);
     assert!(files.keys().eq(&[snapshot(1), segment(1), segment(2)]), "{:?}", files.keys());
     assert_eq!(files[&segment(2)].len(), 20);
     assert!(node.copy_snapshots(&mut copier).unwrap());
+
     for _ in 0..5 {
         node.append(&segment(2), 100);
         assert!(node.back_up(&mut copier).unwrap().is_caught_up);
     }
+
     assert_eq!(newest(&store), node.files);
+
     let archive = Archive::open(&store).unwrap();
     assert_eq!(
         (archive.backups().len(), archive.chains().len()),
@@ -244,6 +257,7 @@ fn lost_piece_is_detected_and_repaired() {
     let mut copier = copier(&store, 1, 3600);
     node.append(&segment(1), 10);
     node.back_up(&mut copier).unwrap();
+
     let (name, _) = store.list("pieces").unwrap().remove(0);
     store.delete(&name).unwrap();
     let mut pruner = Pruner::new(Archive::open(&store).unwrap(), 0);
@@ -260,15 +274,19 @@ fn other_database_is_rejected_and_restored_copy_waits() {
     node.append(&segment(1), 10);
     copy.append(&segment(1), 5);
     node.back_up(&mut copier(&store, 1, 0)).unwrap();
+
     let archive = Archive::open(&store).unwrap();
     let copier = copier(&store, 1, 0);
     let check_writer = |offer: &Offer| ensure_sole_writer(&archive, offer, 1, Some(Duration::from_secs(30)));
     let own = node.view(&copier).1;
     check_writer(&own).unwrap();
+
     let error = check_writer(&Offer { cluster_start_ms: 2, ..own }).unwrap_err().to_string();
     assert!(error.contains("backups of another database"), "{error}");
+
     let error = check_writer(&copy.view(&copier).1).unwrap_err().to_string();
     assert!(error.contains("another node has backed up"), "{error}");
+
     ensure_sole_writer(&archive, &copy.view(&copier).1, 2, None).expect("an elected leader does not wait");
     copy.now_us += 30 * SECOND_US;
     check_writer(&copy.view(&copier).1).unwrap();
@@ -283,12 +301,14 @@ fn random_failures_leave_complete_backups_and_no_orphans() {
         let mut nodes = [Node::default(), Node::default()];
         let mut now_us = 0;
         *store.rng.lock() = Some(SmallRng::seed_from_u64(!seed));
+
         for leader_epoch in 0..4 {
             let member = rng.random_range(0..2);
             let node = &mut nodes[member];
             let mut copier = copier(&store, member as u64, 10);
             let mut pruner = Pruner::new(Archive::open(&store).unwrap(), 2 * SECOND_US);
             let mut caught_up_us = 0;
+
             node.now_us = now_us;
             for step in 0..30 {
                 let is_quiescent = leader_epoch == 3 && step >= 12;
@@ -297,27 +317,33 @@ fn random_failures_leave_complete_backups_and_no_orphans() {
                 } else {
                     grow(node, &mut rng);
                 }
+
                 if let Ok(outcome) = node.back_up(&mut copier) {
                     caught_up_us = if outcome.is_caught_up { outcome.taken_us } else { caught_up_us };
                     let files = newest(&store);
                     let is_due = |name: &String| outcome.is_caught_up || name.ends_with(".log");
                     assert!(node.files.iter().all(|(name, file)| !is_due(name) || files[name] == *file));
+
                     let log: Vec<_> = files
                         .keys()
                         .filter_map(|name| tollgate_cluster::log::segment_of_file(name))
                         .collect();
                     assert!(log.windows(2).all(|pair| pair[1] == pair[0] + 1), "seed {seed}: {log:?}");
+
                     if is_quiescent || rng.random_ratio(1, 3) {
                         let _ = node.copy_snapshots(&mut copier);
                     }
                 }
+
                 now_us = node.now_us;
                 assert_eq!(pruner.scan(&|| now_us).unwrap(), Vec::<String>::new());
+
                 let _ = pruner.prune(caught_up_us, &|| true);
                 let listed = Archive::open(&store).unwrap().referenced_pieces();
                 assert!(listed.iter().all(|name| store.get(name).is_ok()), "seed {seed}, step {step}");
             }
         }
+
         let archive = Archive::open(&store).unwrap();
         assert_eq!(archive.referenced_pieces().len(), store.list("pieces").unwrap().len(), "seed {seed}");
         assert_eq!(archive.backups().len(), 1, "seed {seed}");
@@ -347,8 +373,10 @@ fn corrupt_data_file_is_reported_instead_of_uploaded() {
     node.files.insert(name.clone(), b"gold".to_vec());
     assert!(node.copy_snapshots(&mut copier).unwrap_err().to_string().contains("is corrupt"));
     assert!(!node.back_up(&mut copier).unwrap().is_caught_up);
+
     node.files.insert(name, b"good".to_vec());
     assert!(node.copy_snapshots(&mut copier).unwrap());
+
     node.back_up(&mut copier).unwrap();
     assert_eq!(newest(&store), node.files);
 }

@@ -39,6 +39,7 @@ impl Mover<'_> {
             let unknown =
                 "decisions that retries and labels may not find, because their rules no longer compile";
             mover.warn(unknown, home.is_none().into());
+
             if mover.insert_unique(home.unwrap_or(source % count), table, row)?.is_some() {
                 let id = id_of(TollgateDecisionsRef::from(row).id());
                 ensure!(
@@ -50,14 +51,17 @@ impl Mover<'_> {
                 );
                 dropped.insert((source, id));
             }
+
             Ok(())
         })?;
         self.warn("decisions dropped because of a duplicate ID", dropped.len() as u64);
+
         for name in &TABLES[2..] {
             self.each_row(name, |mover, table, source, row| {
                 let id = id_of(row.tail_value(0).unwrap_or_default());
                 let mut encoded = Vec::new();
                 key::push_text(Some(&id), &mut encoded);
+
                 let decision = mover.sources[source].reader(decisions).get(&encoded);
                 let Some(decision) = decision.filter(|_| !dropped.contains(&(source, id))) else {
                     let is_counted = *name != "TOLLGATE_CASE_REVIEWS";
@@ -67,10 +71,12 @@ impl Mover<'_> {
                     );
                     return Ok(());
                 };
+
                 let home = mover.home_of_decision(&homes, source, decision.row())?;
                 mover.insert(home.unwrap_or(source % count), table, row)
             })?;
         }
+
         self.cases(&homes, &dropped)?;
         self.ledgers(&homes)
     }
@@ -85,16 +91,19 @@ impl Mover<'_> {
             let store = mover.sources[source];
             let decision = |id| store.reader(decisions).get(&IndexKey::of(id).into_bytes());
             case.members.retain(|it| !dropped.contains(&(source, it.id)) && decision(it.id).is_some());
+
             let Some(first) = case.members.first().and_then(|it| decision(it.id)) else { return Ok(()) };
             let target =
                 mover.home_of_decision(homes, source, first.row())?.unwrap_or(source % mover.targets.len());
             case.save(&tables, &mut tables.tx(&mut mover.targets[target], clock::wall_us()))?;
             mover.commit(target)?;
+
             let subject = IndexKey::of(case.subject()).into_bytes();
             let thread = Bound::Included(&*subject);
             let mut rows = store.reader(comments).index_range(0, thread, thread, Direction::Forward);
             rows.try_for_each(|row| mover.insert(target, comments, row.row()))
         })?;
+
         self.each_row("TOLLGATE_COMMENTS", |mover, table, _, row| {
             match TollgateCommentsRef::from(row).pack() {
                 "" => mover.insert(0, table, row),
@@ -109,6 +118,7 @@ impl Mover<'_> {
         let _models = stored_models::load(self.sources[0]);
         let policies = CompiledCatalog::from(sources[0].catalog().clone()).policies();
         let tables = SystemTables::new(self.catalog);
+
         indexer::repartition(&policies, sources, self.targets.len(), |target, change| {
             change(&mut tables.tx(&mut self.targets[target], 0))?;
             self.commit(target)
@@ -122,10 +132,12 @@ impl Mover<'_> {
             let unknown =
                 "ledger entries that rules may not find, because the type of their holder is unknown";
             mover.warn(unknown, home.is_none().into());
+
             let target = home.unwrap_or(mover.ring.partition_of_bytes(entry.holder().as_bytes()).into());
             if mover.insert_unique(target, table, row)?.is_none() {
                 return Ok(());
             }
+
             let mut values = decode_row(mover.catalog.table(table), row);
             values[0] = Value::Varbinary(decision_id(&hex(&id_of(entry.id())), entry.holder()).to_vec());
             mover.warn("ledger entries that have a new ID, because theirs was taken", 1);

@@ -35,12 +35,14 @@ impl Homes {
         for pack in catalog.packs.iter() {
             homes.add(first, catalog, pack);
         }
+
         for row in catalog.find("TOLLGATE_RULESETS").into_iter().flat_map(|table| first.scan(table)) {
             let ruleset = TollgateRulesetsRef::from(row.row());
             let Ok(earlier) = ddl::parse(ruleset.ddl()) else { continue };
             let packs = earlier.packs.iter().filter(|pack| pack.name == ruleset.pack());
             packs.for_each(|pack| homes.add(first, &earlier, pack));
         }
+
         homes
     }
 
@@ -54,6 +56,7 @@ impl Homes {
                     self.holders.entry(name.clone()).or_default().push(entity.key_type);
                 }
             }
+
             let versions = self.events.entry(policy.id.pack).or_default().entry(policy.id.name).or_default();
             versions.push((policy.id.ruleset, policy.event));
         }

@@ -70,17 +70,20 @@ impl Repartition {
         let directory = offline::snapshots(data_dir);
         let sources: Vec<_> = old.iter().map(Partition::store).collect();
         directory.tier.select(tiered_tables(&sources), 0);
+
         let spill = |partition, store: &mut Store| directory.tier.spill(partition, store);
         let (stores, warnings) = DiskError::catch(|| self.redistribute(&sources, &spill, progress))??;
         let timestamp_us = old.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
         let index = FOUNDING_INDEX + 1;
         let term = 1;
         let members = Membership::from_voters(&[FOUNDER]);
+
         for (partition, store) in (0..).zip(stores) {
             let position = Position { index, term };
             let view = PositionedSnapshot { partition, position, timestamp_us, rows: store.freeze() };
             directory.write(view, members.clone(), clock::wall_us(), &mut |_| Ok(()))?;
         }
+
         let mut log = offline::create_log(&data_dir.join("log"))?;
         let start = LogStart { reset: true, index, term, members };
         log.append(&LogBatch { groups: vec![GroupAppend::reset(GROUP, start)] })?;
@@ -99,6 +102,7 @@ impl Repartition {
         let tables = || (0..).zip(&catalog.tables).filter(|(_, table)| !table.is_view());
         let rows = |id| sources.iter().map(|store| store.count(id)).sum::<u64>();
         progress.begin_rows("moving", tables().map(|(id, _)| rows(id)).sum());
+
         let mut mover = Mover {
             catalog,
             sources,
@@ -110,11 +114,13 @@ impl Repartition {
             progress,
             warnings: BTreeMap::new(),
         };
+
         tables().filter(|(id, _)| rows(*id) > 0).try_for_each(|(id, table)| mover.table(id, table))?;
         mover.decisions(self.drops_duplicate_ids)?;
         mover.totals()?;
         mover.streams()?;
         mover.topics()?;
+
         let warnings = mover.warnings.iter().map(|(what, count)| format!("{what}: {count}"));
         Ok((mover.targets, warnings.collect()))
     }
@@ -215,6 +221,7 @@ impl Mover<'_> {
                 self.progress.add(1);
             }
         }
+
         Ok(())
     }
 
@@ -239,11 +246,13 @@ impl Mover<'_> {
         for ((_, old), (_, new)) in self.old_ring.tokens().zip(self.ring.tokens()) {
             heirs[usize::from(old)].insert(usize::from(new));
         }
+
         let rows = self
             .sources
             .iter()
             .zip(&heirs)
             .flat_map(|(it, heirs)| it.scan(table).map(move |row| (row, heirs)));
+
         let mut rows = Vec::from_iter(rows);
         let mut bytes = 0;
         rows.sort_by_key(|(row, _)| Reverse(TollgateSessionsRef::from(row.row()).at()));
@@ -260,12 +269,14 @@ impl Mover<'_> {
                     found => is_lost |= found.as_ref() != Some(&values),
                 }
             }
+
             self.warn(
                 "idempotency keys whose responses were dropped; do not retry their calls",
                 is_lost.into(),
             );
             self.progress.add(1);
         }
+
         Ok(())
     }
 
@@ -309,6 +320,7 @@ impl Mover<'_> {
             (self.spill)(largest as u16, &mut self.targets[largest])?;
             self.buffered[largest] = 0;
         }
+
         Ok(())
     }
 

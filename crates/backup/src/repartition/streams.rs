@@ -64,6 +64,7 @@ impl Mover<'_> {
                 _ => {}
             }
         }
+
         Ok(())
     }
 
@@ -78,6 +79,7 @@ impl Mover<'_> {
             positions.at_us = at_us.max(positions.at_us);
             positions.old.insert(source, offset);
         };
+
         self.each_row(EXPORTS, |mover, table, source, row| {
             let it = TollgateExportsRef::from(row);
             match (it.name().split_once('/'), stream_named(it.stream())) {
@@ -88,8 +90,10 @@ impl Mover<'_> {
                 // The rows of a claimed file are not exported yet, and a dropped stream has no rows.
                 _ => {}
             }
+
             Ok(())
         })?;
+
         let stored_topics = self.stored_topics();
         self.each_row(OFFSETS, |mover, table, _, row| {
             let it = TollgateOffsetsRef::from(row);
@@ -99,13 +103,16 @@ impl Mover<'_> {
                 Some(_) => None,
                 None => stream_named(it.topic()).filter(|id| catalog.table(*id).is_notification_stream()),
             };
+
             if let Some(stream) = stream {
                 let reader = Reader::Group { group: it.group_id().into(), topic: it.topic().into() };
                 add(stream, reader, table, it.part() as usize, it.next_offset(), it.at());
                 return Ok(());
             }
+
             mover.move_offset(&stored_topics, table, row)
         })?;
+
         Ok(all)
     }
 
@@ -120,11 +127,13 @@ impl Mover<'_> {
                 store.reset_stream(id, end + 1);
             }
         }
+
         let mut rows: Vec<_> =
             sources.iter().map(|store| store.stream_read(id, 0, usize::MAX).peekable()).collect();
         let firsts =
             rows.iter_mut().zip(0..).filter_map(|(rows, source)| Some(Reverse((rows.peek()?.1, source))));
         let mut next: BinaryHeap<Reverse<(i64, usize)>> = firsts.collect();
+
         while let Some(Reverse((_, source))) = next.pop()
             && let Some((old_offset, at_us, row)) = rows[source].next()
         {
@@ -132,6 +141,7 @@ impl Mover<'_> {
             let target = target_of(self.ring, table, source, row);
             let offset = self.targets[target].load_stream_row(id, row, at_us);
             let offset = offset.map_err(|error| anyhow!(error.message(self.catalog)))?;
+
             for positions in readers.values_mut() {
                 if positions.old.get(&source).is_some_and(|unread| (old_offset as i64) < *unread) {
                     positions.repeated += u64::from(positions.new.contains_key(&target));
@@ -139,8 +149,10 @@ impl Mover<'_> {
                     positions.new.entry(target).or_insert(offset);
                 }
             }
+
             self.progress.add(1);
         }
+
         Ok(())
     }
 
@@ -159,6 +171,7 @@ impl Mover<'_> {
                     let epoch = Value::Integer(-1);
                     let values =
                         [group.as_str().into(), topic.as_str().into(), part, offset, epoch, "".into(), at];
+
                     self.upsert(
                         self.ring.partition_of_bytes(group.as_bytes()).into(),
                         positions.table,
@@ -167,12 +180,14 @@ impl Mover<'_> {
                 }
             }
         }
+
         let what = match reader {
             Reader::Export(export) => format!("rows of {name} that export {export} will send again"),
             Reader::Group { group, .. } => {
                 format!("rows of {name} that consumer group {group} will read again")
             }
         };
+
         self.warn(&what, positions.repeated);
         Ok(())
     }

@@ -66,6 +66,7 @@ fn decided(events: impl Iterator<Item = (i64, i64)>) -> Vec<Store> {
         let pack = PackDef { name: "p".into(), files };
         database.change(SchemaChange::by_pack(database.registry(), &pack, database.now_us).unwrap().0);
     };
+
     deploy(&mut database, POLICY.into());
     for (id, who) in events {
         database.call("Pay", (id, who)).unwrap();
@@ -74,6 +75,7 @@ fn decided(events: impl Iterator<Item = (i64, i64)>) -> Vec<Store> {
         let policy = PolicyName { pack: "p".into(), policy: "pay".into() };
         database.call_system(&Label { policy, column: None, labels: vec![label] }).unwrap();
     }
+
     deploy(&mut database, POLICY.replace("'pay'", "'renamed'"));
     let load = |snapshot: &tollgate_storage::ReadSnapshot| {
         let mut sections = Vec::new();
@@ -81,9 +83,11 @@ fn decided(events: impl Iterator<Item = (i64, i64)>) -> Vec<Store> {
             sections.push((kind, bytes.to_vec()));
             anyhow::Ok(())
         };
+
         snapshot.write(&mut sink).unwrap();
         Store::load(database.catalog(), sections).unwrap()
     };
+
     database.read_snapshots().iter().map(load).collect()
 }
 
@@ -94,6 +98,7 @@ fn decisions_and_their_records_follow_the_first_entity() {
     for partitions in [16, 1, 7, 4] {
         let (next, warnings) = convert(stores.as_ref().unwrap_or(&original), partitions, false).unwrap();
         assert_eq!(warnings, [""; 0]);
+
         let ring = Ring::new(partitions);
         for (partition, store) in (0..).zip(&next) {
             let expected = (0..60).filter(|id| ring.partition_of_int(id % 40) == partition).count();
@@ -101,8 +106,10 @@ fn decisions_and_their_records_follow_the_first_entity() {
                 assert_eq!(rows(store, table).len(), expected, "{table}");
             }
         }
+
         stores = Some(next);
     }
+
     for (before, after) in original.iter().zip(&stores.unwrap()) {
         for table in before.catalog().tables.iter().filter(|table| table.name != "TOLLGATE_COUNTERS") {
             assert_eq!(rows(before, &table.name), rows(after, &table.name), "{}", table.name);
@@ -116,8 +123,10 @@ fn duplicate_ids_are_dropped_only_on_request() {
     let other = (1..99).find(|who| ring.partition_of_int(*who) != ring.partition_of_int(0)).unwrap();
     let stores = decided([(5, 0), (5, other)].into_iter());
     assert!(convert(&stores, 1, false).unwrap_err().to_string().contains("--drop-duplicate-ids"));
+
     let (merged, warnings) = convert(&stores, 1, true).unwrap();
     assert_eq!(warnings[0], "decisions dropped because of a duplicate ID: 1");
+
     let tables = ["PAYS", "TOLLGATE_LEDGERS", "TOLLGATE_DECISIONS", "TOLLGATE_LABELS"];
     assert_eq!(tables.map(|table| rows(&merged[0], table).len()), [2, 2, 1, 1]);
 }
@@ -131,11 +140,14 @@ fn every_system_table_has_a_placement() {
             None if column.name == "ID" => Value::from("00".repeat(16).as_str()),
             None => Value::from("00"),
         };
+
         insert(&mut stores[0], &table.name, &table.columns.iter().map(value).collect::<Vec<_>>(), 0);
         let (stores, _) = convert(&stores, 2, false).unwrap();
+
         // The decision index is rebuilt. Totals are merged, which takes valid rows (tests/workbench).
         let is_rebuilt =
             ["TOLLGATE_RELABELED", "TOLLGATE_SEARCH_BLOCKS", "TOLLGATE_TOTALS"].contains(&&*table.name);
+
         // A case moves with its decisions, and this one has none.
         let is_orphaned =
             ["TOLLGATE_CASES", "TOLLGATE_CASE_COUNTS", "TOLLGATE_COMMENTS"].contains(&&*table.name);
@@ -159,9 +171,11 @@ fn readers_resume_at_their_first_unread_row() {
     let ring = Ring::new(4);
     let catalog = stores[0].catalog().clone();
     let stream = catalog.find("S").unwrap();
+
     for at in 0..200 {
         insert(&mut stores[usize::from(ring.partition_of_int(at % 50))], "S", &[Value::BigInt(at % 50)], at);
     }
+
     let at = Value::Timestamp(0);
     let topic = Value::from(&*catalog.topics[0].name);
     for (part, store) in (0..).zip(&mut stores) {
@@ -171,23 +185,28 @@ fn readers_resume_at_their_first_unread_row() {
         let row = ["g".into(), topic.clone(), part, end, Value::Integer(0), "".into(), at.clone()];
         insert(store, "TOLLGATE_OFFSETS", &row, 0);
     }
+
     let unread = |stores: &[Store]| {
         let position = |store| exports::position(store, "behind", "S").unwrap();
         BTreeSet::from_iter(
             stores.iter().flat_map(|it| it.stream_read(stream, position(it), 200)).map(|row| row.1),
         )
     };
+
     for partitions in [1, 3, 9] {
         let (moved, warnings) = convert(&stores, partitions, false).unwrap();
         assert!(unread(&moved).is_superset(&unread(&stores)));
+
         let repeated = unread(&moved).len() - unread(&stores).len();
         assert_eq!(warnings, [format!("rows of S that export behind will send again: {repeated}")]);
         assert_eq!(moved.iter().map(|store| store.count(stream)).sum::<u64>(), 188);
+
         let ring = Ring::new(partitions);
         let offsets = rows(&moved[usize::from(ring.partition_of_bytes(b"g"))], "TOLLGATE_OFFSETS");
         for (partition, store) in moved.iter().enumerate() {
             assert_eq!(offsets[partition][3], Value::BigInt(store.stream_bounds(stream).1 as i64));
         }
+
         for key in 0..50 {
             let groups = rows(&moved[usize::from(ring.partition_of_int(key))], "V");
             assert!(groups.contains(&vec![Value::BigInt(key), Value::BigInt(4)]));
@@ -204,8 +223,10 @@ fn removed_topic_partitions_are_appended() {
         let position = [topic, part, 15, 10, 0].map(Value::BigInt);
         insert(store, "TOLLGATE_BATCHES", &[&position[..], &[Value::Varbinary(vec![1])]].concat(), 0);
     }
+
     let (moved, warnings) = convert(&stores, 2, false).unwrap();
     assert_eq!(warnings, ["records of topic t that consumers will see as new: 10"]);
+
     let numbers = |table| {
         rows(&moved[1], table)
             .iter()

@@ -43,16 +43,19 @@ impl Mover<'_> {
                 declared.push((dead_letters_of(&topic.name), true));
             }
         }
+
         let mut all = StoredTopics::new();
         for (name, is_resized) in declared {
             let number = number_of(&declared_id(&name));
             all.insert(name, StoredTopic { number, is_resized });
         }
+
         for row in self.catalog.find("TOLLGATE_TOPICS").into_iter().flat_map(|id| self.sources[0].scan(id)) {
             let topic = TollgateTopicsRef::from(row.row());
             let number = number_of(&topic.id().try_into().unwrap_or_default());
             all.insert(topic.name().to_string(), StoredTopic { number, is_resized: false });
         }
+
         all
     }
 
@@ -70,6 +73,7 @@ impl Mover<'_> {
             None => self
                 .warn(&format!("consumer offsets to reset if topic {} serves a stream", offset.topic()), 1),
         }
+
         self.insert(self.ring.partition_of_bytes(offset.group_id().as_bytes()).into(), table, row)
     }
 
@@ -79,11 +83,13 @@ impl Mover<'_> {
         let count = self.targets.len() as i32;
         let mut old = BTreeMap::new();
         let topics = BTreeMap::from_iter(topics.iter().map(|(name, it)| (it.number, (name, it.is_resized))));
+
         self.each_row(LOGS, |_, _, _, row| {
             let log = TollgateLogsRef::from(row);
             old.insert((log.topic(), log.part()), [log.first_offset(), log.next_offset(), log.bytes()]);
             Ok(())
         })?;
+
         // A batch can begin before its log does, and must not overlap the one that it is appended to.
         let mut starts = BTreeMap::new();
         for row in self.sources.iter().flat_map(|store| store.scan(TollgateBatches::ID)) {
@@ -91,6 +97,7 @@ impl Mover<'_> {
             let start = starts.entry((batch.topic(), batch.part())).or_insert(i64::MAX);
             *start = batch.base_offset().min(*start);
         }
+
         // `shifts` has the amount to add to the offsets of each appended partition.
         let mut logs = BTreeMap::<_, [i64; 3]>::new();
         let mut shifts = BTreeMap::new();
@@ -112,23 +119,28 @@ impl Mover<'_> {
                 ),
                 _ => {}
             }
+
             logs.insert((topic, part), [first, next, bytes]);
         }
+
         for ((topic, part), [first, next, bytes]) in logs {
             let values = [topic, part.into(), first, next, bytes].map(Value::BigInt);
             self.upsert((part % count) as usize, table, &values)?;
         }
+
         self.each_row(BATCHES, |mover, table, _, row| {
             let batch = TollgateBatchesRef::from(row);
             let target = batch.part() % count;
             let Some(shift) = shifts.get(&(batch.topic(), batch.part())) else {
                 return mover.insert(target as usize, table, row);
             };
+
             let mut values = decode_row(mover.catalog.table(table), row);
             let position = [target.into(), batch.next_offset() + shift, batch.base_offset() + shift];
             values[1..4].clone_from_slice(&position.map(Value::BigInt));
             mover.upsert(target as usize, table, &values)
         })?;
+
         // Each partition has recorded only its own share of a batch, and the shares have changed.
         self.each_row(PRODUCERS, |mover, _, _, _| {
             mover.warn("Kafka producer states dropped; restart the producers", 1);

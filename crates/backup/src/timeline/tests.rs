@@ -30,6 +30,7 @@ fn round_of(partitions: u16, changes: &[Change]) -> Bytes {
             block::finish(&mut out[start..], 0, time_us, 1);
         });
     }
+
     round.finish()
 }
 
@@ -47,11 +48,14 @@ impl History {
                     record.push((group as u32, index_before(number as usize) + 1, times[group]));
                 }
             }
+
             for &(group, index, time_us) in record.iter().filter(|_| random.random_bool(0.3)) {
                 snapshots.push((group, index, time_us));
             }
+
             records.push(record);
         }
+
         History { records, snapshots }
     }
 
@@ -77,6 +81,7 @@ impl History {
             manifest: Bytes::new(),
             files: Vec::new(),
         };
+
         let snapshots = self.snapshots.iter().map(head).collect();
         let mut timeline = Timeline::new(PARTITIONS, snapshots, -1, until_us);
         for record in from..self.records.len() {
@@ -85,6 +90,7 @@ impl History {
                 break;
             }
         }
+
         timeline.finish()
     }
 
@@ -100,6 +106,7 @@ impl History {
             let newest = self.snapshots.iter().filter(usable).map(|change| change.1).max();
             newest.or((index_before(from) == FOUNDING_INDEX && until_us >= -1).then_some(FOUNDING_INDEX))
         };
+
         (end, (0..3).map(base).collect())
     }
 }
@@ -113,6 +120,7 @@ fn plans_match_reference_model() {
         let history = History::new(&mut random);
         let from = random.random_range(0..20);
         let mut earliest = None;
+
         for until_us in (-2..420).step_by(3) {
             let (end, bases) = history.expected(from, until_us);
             match history.plan(from, Some(until_us)) {
@@ -135,6 +143,7 @@ fn plans_match_reference_model() {
             }
         }
     }
+
     assert!(found > 2_000 && rejected > 500, "{found} found, {rejected} rejected");
 }
 
@@ -154,6 +163,7 @@ fn catch_up_record_is_split_at_the_target_time() {
     };
     let initial =
         LogStart { reset: true, index: FOUNDING_INDEX, term: 1, members: Membership::from_voters(&[1]) };
+
     // The member was the leader in term 1, and its last two entries were never replicated.
     let records =
         [GroupAppend::reset(GROUP, initial), rounds(1, 1, &[10, 20, 30]), rounds(2, 2, &[40, 50, 60])];
@@ -162,6 +172,7 @@ fn catch_up_record_is_split_at_the_target_time() {
         (1..)
             .zip(&records)
             .for_each(|(sequence, part)| timeline.record(sequence, std::slice::from_ref(part)));
+
         let plan = timeline.finish().unwrap();
         let restored = plan.entries(&records[..plan.last_sequence as usize]);
         let spans = restored.iter().filter_map(GroupAppend::span);

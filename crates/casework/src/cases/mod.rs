@@ -102,6 +102,7 @@ fn get(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseGet) -> Result<Optio
     let tx = tx.partition(partition);
     let reviews =
         case.members.iter().filter_map(|member| reviews::render(policy, &tx, &member.id).transpose());
+
     Ok(Some(CaseDetail {
         reviews: reviews.collect::<Result<_, _>>()?,
         case: CaseSummary::new(policy, &case),
@@ -114,6 +115,7 @@ fn assign(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseAssign) -> Result
     if case.closed_us.is_some() {
         return Err(Abort::user("case is closed, so its assignee cannot change"));
     }
+
     if let Some(other) = case.assignee.as_ref().filter(|current| **current != call.author)
         && ![&call.assignee, &call.previous].contains(&&case.assignee)
     {
@@ -121,6 +123,7 @@ fn assign(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseAssign) -> Result
             "case is assigned to {other}; to take it over, set `previous` to {other}"
         )));
     }
+
     set_assignee(policy, tx, &mut case, call.assignee.as_deref(), &call.author)?;
     Ok(Some(CaseSummary::new(policy, &case)))
 }
@@ -138,6 +141,7 @@ pub(crate) fn set_assignee(
     if current == assignee {
         return Ok(());
     }
+
     let kind = assignee.map_or(CommentKind::Released, |_| CommentKind::Assigned);
     Thread::of_case(tables, case).append(tx, kind, author, assignee.or(current).unwrap_or_default(), true)?;
     case.assign(tx, assignee)?;
@@ -161,6 +165,7 @@ fn take_next(
             );
         }
     }
+
     Ok(None)
 }
 
@@ -173,11 +178,13 @@ fn close(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseClose) -> Result<O
             "case has no revision {revision}; send the `revision` that you read"
         )));
     }
+
     let wanted = call.review.as_ref().map(|text| Vec::from_iter(reviews::candidate_ids(policy, text)));
     let seen = case.members.iter().filter(|member| {
         member.revision <= call.revision && wanted.as_ref().is_none_or(|ids| ids.contains(&member.id))
     });
     let pending = Vec::from_iter(seen.clone().filter(|member| member.is_pending).map(|member| member.id));
+
     if pending.is_empty() {
         check_retry(&tx.partition(partition), seen.map(|member| member.id), &verdict)?;
     } else if let Some(other) = case.assignee.as_ref().filter(|assignee| **assignee != call.author) {
@@ -192,6 +199,7 @@ fn close(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseClose) -> Result<O
             &verdict,
         )?;
     }
+
     Ok(Some(VerdictEffect { closed: pending.len(), pending: case.pending().count() }))
 }
 
@@ -210,6 +218,7 @@ fn check_retry(
     if (reviewer, label) == (verdict.reviewer, verdict.label) {
         return Ok(());
     }
+
     Err(Abort::user(format!("already closed by {reviewer} with verdict {label}")))
 }
 
@@ -226,15 +235,18 @@ pub(crate) fn close_reviews(
         reviews::close_review(policy, partitions, (*id, partition), &hex(&case.id), verdict)?;
         case.record_verdict(id, verdict.label);
     }
+
     if case.pending().next().is_none() {
         case.assignee = Some(verdict.reviewer.into());
     }
+
     let tables = &policy.sources.system_tables;
     let tx = &mut partitions.at(partition);
     let text = match (ids.len(), case.members.len()) {
         (closed, all) if closed < all => format!("{} ({closed} of {all} reviews)", verdict.label),
         _ => verdict.label.into(),
     };
+
     Thread::of_case(tables, case).append(tx, CommentKind::Verdict, verdict.reviewer, &text, true)?;
     case.save(tables, tx)
 }

@@ -64,6 +64,7 @@ impl CaseCursor {
             CaseSort::Age => (row.opened_at(), 0),
             CaseSort::Due => (row.opened_at() + policy.outputs.review_within_us, 0),
         };
+
         CaseCursor { rank, opened_us, id: id_of(row.id()) }
     }
 
@@ -118,6 +119,7 @@ impl<'a> Group<'a> {
                 Some(Group { policy, store, status, assignee, cases })
             }));
         }
+
         groups
     }
 
@@ -134,19 +136,23 @@ impl<'a> Group<'a> {
                 CaseSort::Due => vec![rank.saturating_sub(policy.outputs.review_within_us)],
                 _ => vec![rank, opened_us],
             };
+
             let mut start = prefix.clone();
             for number in numbers {
                 key::push_integer(number, Type::BigInt, &mut start);
             }
+
             key::push_text(Some(&id), &mut start);
             start
         });
+
         let index = match sort {
             CaseSort::Amount => 1,
             CaseSort::Score => 2,
             CaseSort::Recent => 3,
             CaseSort::Age | CaseSort::Due => 4,
         };
+
         let table = policy.sources.system_tables.table_id(TollgateCases::ID);
         let all = Bound::Included(&*prefix);
         let rows = self.store.index_range(table, index, start.as_deref().map_or(all, Bound::Excluded), all);
@@ -182,12 +188,14 @@ fn merge<'a>(groups: &[Group<'a>], call: &CasesList) -> Selection<'a> {
     let mut sources = Vec::from_iter(groups.map(|group| group.entries(call.sort, call.cursor).peekable()));
     let heads = sources.iter_mut().enumerate().filter_map(|(at, it)| Some(Reverse((it.peek()?.0, at))));
     let mut heads = BinaryHeap::from_iter(heads);
+
     while found.entries.len() <= call.limit.into()
         && let Some(Reverse((_, at))) = heads.pop()
     {
         found.entries.extend(sources[at].next());
         heads.extend(sources[at].peek().map(|entry| Reverse((entry.0, at))));
     }
+
     found
 }
 
@@ -201,6 +209,7 @@ fn look_up<'a>(policies: &'a Policies, stores: &[&'a Store], call: &CasesList) -
         let normalize = |text| Some(text_of(&policy.key(0, text)?)?.into_owned());
         let customer = filter.customer.as_deref().map(|text| normalize(text).unwrap_or_else(|| text.into()));
         let mut rows = Vec::new();
+
         for &store in stores {
             if let Some(text) = &filter.decision {
                 rows.extend(crate::reviews::candidate_ids(policy, text).filter_map(|id| {
@@ -212,6 +221,7 @@ fn look_up<'a>(policies: &'a Policies, stores: &[&'a Store], call: &CasesList) -
                 rows.extend(key.all(store, cases, CUSTOMER_INDEX).take(CUSTOMER_CASES_MAX + 1));
             }
         }
+
         found.is_partial |= rows.len() > CUSTOMER_CASES_MAX;
         rows.retain(|row| {
             let row = TollgateCasesRef::from(*row);
@@ -219,10 +229,12 @@ fn look_up<'a>(policies: &'a Policies, stores: &[&'a Store], call: &CasesList) -
                 && filter.matches(row.status(), row.assignee())
                 && customer.as_ref().is_none_or(|customer| customer == row.customer())
         });
+
         found
             .entries
             .extend(rows.into_iter().map(|row| (CaseCursor::of(policy, call.sort, row), policy, row)));
     }
+
     found.total = found.entries.len() as u64;
     found.entries.retain(|entry| Some(entry.0) > call.cursor);
     found.entries.sort_unstable_by_key(|entry| entry.0);
@@ -237,16 +249,19 @@ fn count(policy: &Policy, groups: &[Group<'_>], now_us: i64) -> CaseQueue {
             queue.closed += group.cases;
             continue;
         }
+
         queue.open += group.cases;
         match &*group.assignee {
             "" => queue.unassigned += group.cases,
             name => *queue.assignees.entry(name.into()).or_default() += group.cases,
         }
+
         let mut times = group.entries(CaseSort::Age, None).map(|entry| entry.0.rank).peekable();
         heads.extend(times.peek().copied());
         let overdue = times.take_while(|opened_us| opened_us + policy.outputs.review_within_us <= now_us);
         queue.overdue += overdue.take((OVERDUE_MAX + 1 - queue.overdue) as usize).count() as u64;
     }
+
     let overdue = queue.overdue.min(OVERDUE_MAX);
     let more_overdue = queue.overdue > OVERDUE_MAX;
     CaseQueue { overdue, more_overdue, oldest_at: heads.into_iter().min().map(iso), ..queue }
@@ -262,6 +277,7 @@ pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: CasesList) -
         _ => look_up(policies, &stores, &call),
     };
     let page = &entries[..limit.min(entries.len())];
+
     Ok(CasePage {
         cases: page.iter().map(|(_, policy, row)| CaseSummary::new(policy, &Case::from(*row))).collect(),
         total,

@@ -81,6 +81,7 @@ impl CaseSummary {
             _ => None,
         };
         let entity = policy.sources.entities.iter().find(|entity| entity.value == policy.home());
+
         CaseSummary {
             id: hex(&case.id),
             queue: case.policy.clone(),

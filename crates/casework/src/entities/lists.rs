@@ -80,10 +80,12 @@ fn overriding_rules(logic: &RuleLogic, position: usize, effect: ListEffect) -> V
         let is_earlier_row = *index < position
             && rule.first_hit_table.is_some()
             && rule.first_hit_table == other.first_hit_table;
+
         differs == Some(true) && (other.precedence, position) > (rule.precedence, *index)
             || is_earlier_row && differs != Some(false)
             || is_scored && other.points < 0
     };
+
     logic.rules.iter().enumerate().filter(overrides).map(|(_, other)| other.name.clone()).collect()
 }
 
@@ -111,6 +113,7 @@ pub fn list_rules(source: &EntitySource) -> Vec<ListRule> {
             });
         }
     }
+
     // Prefer a general list to one with a specific meaning, such as a sanctions list.
     for (effect, word) in [(ListEffect::Block, "block"), (ListEffect::Allow, "allow")] {
         let candidates = found.iter_mut().filter(|rule| rule.effect == effect && rule.writable);
@@ -118,6 +121,7 @@ pub fn list_rules(source: &EntitySource) -> Vec<ListRule> {
             best.default = true;
         }
     }
+
     found
 }
 
@@ -136,6 +140,7 @@ pub fn status(rules: &[ListRule], memberships: &[ListMembership]) -> Option<Enti
             (&it.pack, &it.policy) == (&rule.pack, &rule.policy) && rule.overridden_by.contains(&it.rule)
         })
     };
+
     if matched().any(|rule| rule.effect == ListEffect::Block && !is_overridden(rule)) {
         Some(EntityStatus::Blocked)
     } else {
@@ -210,9 +215,12 @@ pub(crate) fn memberships(
                     at: iso(row.at()),
                 }
             }));
+
             false
         });
+
         found
     };
+
     call.entities.iter().map(|lookups| lookups.iter().flat_map(matches).collect()).collect()
 }

@@ -38,11 +38,13 @@ impl EntitySource {
             let event = &policy.event;
             let has_personal_label =
                 event.label.is_some_and(|at| personal.occurs_in(&event.column_names[at]));
+
             for (entity, path) in policy.sources.entities.iter().enumerate() {
                 let parts =
                     [personal.entities.contains(&path.name), personal.has_personal_money, has_personal_label];
                 let [is_visible, has_amounts, has_labels] =
                     parts.map(|is_personal| may_see_personal || !is_personal);
+
                 sources.push(EntitySource {
                     policy: policy.clone(),
                     entity,
@@ -54,6 +56,7 @@ impl EntitySource {
                 });
             }
         }
+
         sources
     }
 

@@ -62,6 +62,7 @@ pub fn merge(pages: Vec<TimelinePage>, limit: usize) -> (Vec<(usize, PastEvent)>
             entries.insert(cursor(event.at_us, ordinal), Some(event));
         }
     }
+
     let mut events = Vec::new();
     for (cursor, event) in entries {
         // The merged page must end where the page of any stream ends.
@@ -70,6 +71,7 @@ pub fn merge(pages: Vec<TimelinePage>, limit: usize) -> (Vec<(usize, PastEvent)>
             None => return (events, Some(cursor)),
         }
     }
+
     (events, None)
 }
 
@@ -100,11 +102,13 @@ impl EntityEvent {
             Json::String(text) => Some(text.clone()),
             other => Some(other.to_string()),
         };
+
         let value = |value: usize| text(&table.names[value]);
         let label = table.label.and_then(|column| text(&table.column_names[column]));
         let currency =
             table.currency_column().map(|it| currency_code(&value(it).map_or(Value::Null, Value::Varchar)));
         let entities = policy.sources.entities.iter();
+
         EntityEvent {
             event_id: table.id.and_then(value),
             entities: entities.filter_map(|it| Some((it.name.clone(), value(it.value)?))).collect(),

@@ -78,6 +78,7 @@ impl EntityTotals {
         if let Some(label) = event.label {
             *self.labels.entry(label).or_default() += 1;
         }
+
         if let Some(total) = event.amount {
             let [declined, fraud] = [is_declined, is_fraud].map(|counts| if counts { total } else { 0.0 });
             let policy = policy.id.full_name.clone();
@@ -99,12 +100,15 @@ impl EntityTotals {
         self.fraud += other.fraud;
         self.first_seen = self.first_seen.take().into_iter().chain(other.first_seen).min();
         self.last_seen = self.last_seen.take().max(other.last_seen);
+
         for action in other.actions {
             self.add_action(action);
         }
+
         for amount in other.amounts {
             self.add_amount(amount);
         }
+
         for (label, events) in other.labels {
             *self.labels.entry(label).or_default() += events;
         }

@@ -144,6 +144,7 @@ impl Events<'_> {
                 found[index].push(row);
             }
         };
+
         if self.is_partial(entity) && self.is_indexed(0) && self.policy.stores_decisions() {
             let customers = self.customers.get_or_init(|| self.recent_customers(value, keys));
             for timeline in customers.iter().filter_map(|customer| self.timeline(0, customer)) {
@@ -162,15 +163,18 @@ impl Events<'_> {
                 }
             }
         }
+
         for rows in found.iter_mut() {
             rows.sort_by_key(|row| Reverse(self.time_of(*row)));
         }
+
         found
     }
 
     /// Returns the first entity's keys in the recent decisions whose `value` is one of `keys`.
     fn recent_customers(&self, value: usize, keys: &[Value]) -> Vec<Value> {
         const CUSTOMERS_MAX: usize = 200;
+
         let event = &self.policy.event;
         let mut seen = BTreeSet::new();
         let table = self.policy.sources.system_tables.table_id(TollgateDecisions::ID);
@@ -181,6 +185,7 @@ impl Events<'_> {
             keys.contains(&header.value_at(event, value).ok()?)
                 .then(|| header.value_at(event, event.home).ok())?
         });
+
         customers.filter(|customer| seen.insert(customer.to_string())).take(CUSTOMERS_MAX).collect()
     }
 
@@ -194,6 +199,7 @@ impl Events<'_> {
         let mut next = None;
         let mut scanned = 0;
         let mut previous: Option<Position> = None;
+
         self.visit(entity, &key, call.start.at_us, |row| {
             let at_us = self.time_of(row);
             let ordinal = previous.filter(|it| it.at_us == at_us).map_or(0, |it| it.ordinal + 1);
@@ -205,13 +211,16 @@ impl Events<'_> {
                 next = previous;
                 return false;
             }
+
             scanned += 1;
             if takes_all || call.outcomes & outcome_bits([self.action(row).1]) != 0 {
                 rows.push(row);
                 ordinals.push(ordinal);
             }
+
             true
         });
+
         let events = rows.into_iter().map(|row| self.event(row)).collect::<Result<_, _>>()?;
         Ok(TimelinePage { events, ordinals, next, is_partial: self.is_partial(entity) })
     }
@@ -228,6 +237,7 @@ impl Events<'_> {
             });
             rows
         };
+
         let rows = if self.is_indexed(entity) {
             keys.iter().map(rows_of).collect()
         } else {
@@ -243,9 +253,11 @@ impl Events<'_> {
         for row in rows.iter() {
             activity.totals.add(self.policy, self.facts(*row, call));
         }
+
         if let Some((newest, oldest)) = rows.first().zip(rows.last()) {
             activity.totals.set_times(self.time_of(*oldest), self.time_of(*newest));
         }
+
         for other in self.policy.sources.entities.iter().filter(|it| call.neighbors.contains(&it.name)) {
             let keys = rows.iter().filter_map(|row| self.column(*row, ColumnSource::Value(other.value)));
             let counts = activity.neighbors.entry(other.name.clone()).or_default();
@@ -253,6 +265,7 @@ impl Events<'_> {
                 *counts.entry(key).or_default() += 1;
             }
         }
+
         activity
     }
 
@@ -265,6 +278,7 @@ impl Events<'_> {
             let label = column_value(table, row, column);
             (!label.is_null()).then(|| label.to_text(table.columns[column].column_type))
         });
+
         // An event that a custom procedure did not decide, such as a top-up, is not a payment.
         let has_amount = call.has_amounts && (self.reader.is_none() || outcome != Outcome::None);
         let amount = match event.money.filter(|_| has_amount).map(|it| convert(&value(it), Type::Float)) {
@@ -273,6 +287,7 @@ impl Events<'_> {
         };
         let currency = event.currency_column().map(|column| currency_code(&value(column)));
         let currency = currency.or_else(|| event.currency_of(&[])).map(String::from);
+
         EventFacts { action, outcome, label, amount, currency }
     }
 
@@ -281,6 +296,7 @@ impl Events<'_> {
         if let Some(outcome) = self.reader.map(|reader| reader.outcome(row)) {
             return (action_of(outcome).to_string(), outcome);
         }
+
         let action = self.column(row, ColumnSource::Output(OutputField::Action));
         let action = action.map(|action| action.to_string()).unwrap_or_default();
         match self.policy.logic.outcome(&action) {

@@ -44,6 +44,7 @@ impl Block {
             expires: self.expires_us,
             terms: &self.terms.encode(),
         })?;
+
         Ok(())
     }
 
@@ -74,6 +75,7 @@ pub(super) fn store(tx: &mut Tx<'_>, blocks: &[Block], size: i64) -> Result<(), 
         replace(tx, 0, block, size)?;
         union.append(block, 1);
     }
+
     (1..HEIGHTS).try_for_each(|height| replace(tx, height, &union, size * FANOUT.pow(height as u32)))
 }
 
@@ -85,6 +87,7 @@ fn replace(tx: &mut Tx<'_>, height: i64, new: &Block, size: i64) -> Result<(), A
         if old.times.end > end {
             Block { times: end..old.times.end, ..old.clone() }.write(tx, height)?;
         }
+
         if old.times.start >= start {
             tx.tollgate_search_blocks().delete(height, old.times.start)?;
         } else if old.decisions + new.decisions <= size {
@@ -95,6 +98,7 @@ fn replace(tx: &mut Tx<'_>, height: i64, new: &Block, size: i64) -> Result<(), A
             old.write(tx, height)?;
         }
     }
+
     new.write(tx, height)
 }
 
@@ -111,7 +115,9 @@ pub(super) fn amend(tx: &mut Tx<'_>, additions: &[(i64, Terms)]) -> Result<(), A
                 block.terms.merge(terms, height);
             }
         }
+
         changed.iter().try_for_each(|block| block.write(tx, height))?;
     }
+
     Ok(())
 }

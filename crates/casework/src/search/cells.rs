@@ -149,6 +149,7 @@ impl Cells {
         if outline.is_imported {
             return;
         }
+
         let value = |position: usize| outline.value(event?, position)?.to_value();
         let amount =
             event.and_then(|event| value(event.money?)).map_or(0, scaled).saturating_mul(count.into());
@@ -157,6 +158,7 @@ impl Cells {
             Some(Currency::Column(position)) => currency_code(&value(*position).unwrap_or(Value::Null)),
             None => Cow::from(""),
         };
+
         let policy = match entry.policy {
             Some(policy) => self.number(&policy.id.full_name),
             None => self.number(&format!("{}.{}", outline.pack, stored_name(&outline.policy))),
@@ -170,16 +172,19 @@ impl Cells {
             let names = [policy, action, currency, self.number(name)];
             self.add(Key { start_us, names, kind: kind(outline.outcome, is_fraud, measure) }, count, amount);
         };
+
         add(Measure::Decisions, "");
         for rule in outline.rules.iter() {
             add(Measure::Rule, rule);
         }
+
         for (index, field) in event.into_iter().flat_map(|event| outline.missing_fields(event)).enumerate() {
             add(Measure::MissingField, field);
             if index == 0 {
                 add(Measure::MissingAny, "");
             }
         }
+
         if let Some(shadow) = &outline.shadow_action {
             add(Measure::Shadowed, "");
             if shadow != outline.action {
@@ -196,6 +201,7 @@ impl Cells {
             varint::write(name.len() as u64, &mut out);
             out.extend_from_slice(name.as_bytes());
         }
+
         let mut sums: Vec<_> = self.sums.iter().filter(|(_, sum)| **sum != (0, 0)).collect();
         sums.sort_unstable();
         for (key, (count, amount)) in sums {
@@ -203,10 +209,12 @@ impl Cells {
             for name in key.names.iter() {
                 varint::write(*name, &mut out);
             }
+
             out.push(key.kind);
             varint::write(*count, &mut out);
             varint::write(*amount, &mut out);
         }
+
         out
     }
 }
@@ -221,16 +229,19 @@ fn read_cells<'a>(from: &mut &'a [u8]) -> Option<Vec<Cell<'a>>> {
     let mut dictionary = Vec::new();
     let mut cells = Vec::new();
     let mut start_us = 0i64;
+
     for _ in 0..varint::read::<usize>(from)? {
         let length: usize = varint::read(from)?;
         dictionary.push(str::from_utf8(from.split_off(..length)?).ok()?);
     }
+
     while !from.is_empty() {
         start_us = start_us.checked_add(varint::read(from)?)?;
         let names = [varint::read(from)?, varint::read(from)?, varint::read(from)?, varint::read(from)?];
         let key = Key { start_us, names, kind: *from.split_off_first()? };
         cells.push(key.cell((varint::read(from)?, varint::read(from)?), |at| dictionary.get(at).copied())?);
     }
+
     Some(cells)
 }
 

@@ -58,6 +58,7 @@ impl<'a> EntityPlan<'a> {
                 plan.keys.push((policy, index, key));
             }
         }
+
         plan
     }
 
@@ -104,6 +105,7 @@ fn look_up(
         candidates.add(&times, limit);
         return Some(());
     }
+
     // The caller's times do not determine the order of the decisions, so all events are needed.
     let mut rows = Vec::new();
     timeline.visit(i64::MAX, |row| {
@@ -112,16 +114,19 @@ fn look_up(
     });
     candidates.work += rows.len() as u32;
     (rows.len() <= limit).then_some(())?;
+
     for row in rows {
         let text = |source| {
             let column = event.column_sources.iter().position(|known| *known == source)?;
             let value = column_value(partition.store.catalog().table(event.table), row, column);
             (!value.is_null()).then(|| value.to_string())
         };
+
         let id = event.id.and_then(|id| text(ColumnSource::Value(id))).map(|id| event.decision_id(&id));
         let id = id.or_else(|| parse_id(&text(ColumnSource::Output(OutputField::Id))?))?;
         candidates.times.extend(partition.decision(&id).map(|it| TollgateDecisionsRef::from(it.row()).at()));
         candidates.work += LOOKUP_WORK;
     }
+
     Some(())
 }

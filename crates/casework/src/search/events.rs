@@ -32,6 +32,7 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
     let (index, keys) = search.timelines()?;
     let stores = &[events.store];
     let policy_hash = u128::from_be_bytes(decision_id(&policy.id.full_name, ""));
+
     // Each timeline is queued under an upper bound on the time of its next event.
     let mut queue = BinaryHeap::from_iter((0..keys.len()).map(|number| (times.end - 1, number)));
     while let Some((at_us, number)) = queue.pop().filter(|(at_us, _)| *at_us >= times.start) {
@@ -45,6 +46,7 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
             }
             time_us == at_us
         });
+
         for (ordinal, row) in ties.into_iter().rev().enumerate().rev() {
             // Cursors are not masked, so a position must not derive from the event's key.
             let id = (policy_hash << 64 | (number as u128) << 32 | ordinal as u128).to_be_bytes();
@@ -52,6 +54,7 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
             if position >= probe.before {
                 continue;
             }
+
             search.check(position, row, &mut found)?;
             if found.hits.len() >= probe.limit as usize
                 || found.work >= probe.work
@@ -62,6 +65,7 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
             }
         }
     }
+
     Ok(found)
 }
 
@@ -82,6 +86,7 @@ impl<'a> Search<'a> {
         let mut outcomes = Outcome::ALL.to_vec();
         outcomes.retain(|it| *it != Outcome::None && filter.allows_action(action_of(*it), *it));
         outcomes.retain(|it| *it != Outcome::Accept || filter.rule.is_none());
+
         let keys = filter.entity.as_ref().map(|entity| entity.keys(events.policy));
         let can_match = !outcomes.is_empty()
             && events.store.count(events.policy.event.table) > 0
@@ -89,6 +94,7 @@ impl<'a> Search<'a> {
             && filter.scores().is_none()
             && filter.label_states()?.contains(&None)
             && filter.rule.as_ref().is_none_or(|name| rules.iter().any(|rule| rule.name == *name));
+
         can_match.then_some(Search { events, reader: events.reader?, probe, outcomes, keys })
     }
 
@@ -100,6 +106,7 @@ impl<'a> Search<'a> {
         {
             return Ok((path.index, vec![key.clone()]));
         }
+
         let (name, mut keys) = self.reader.sources(store);
         keys.sort_by_cached_key(Value::to_string);
         let mut indexes = store.catalog().table(policy.event.table).indexes.iter();
@@ -109,6 +116,7 @@ impl<'a> Search<'a> {
                 "cannot search {policy} without the index {name}; create it, or filter by policy"
             ))
         })?;
+
         Ok((Some(index), keys))
     }
 
@@ -118,11 +126,13 @@ impl<'a> Search<'a> {
             self.events.column(row, source).as_ref() == Some(key)
         };
         found.work += 2;
+
         if !self.outcomes.contains(&self.reader.outcome(row))
             || self.keys.as_ref().is_some_and(|keys| !keys.iter().any(has_key))
         {
             return Ok(());
         }
+
         found.work += LOOKUP_WORK;
         let event = self.events.recorded(self.reader, row, false);
         if let Some(decision) = event.decision
@@ -132,6 +142,7 @@ impl<'a> Search<'a> {
             let description = event.record.map(|record| record.summary);
             found.hits.push(Hit { position, decision, label: None, is_fraud: None, event_id, description });
         }
+
         Ok(())
     }
 }

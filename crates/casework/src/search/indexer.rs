@@ -88,6 +88,7 @@ fn save(tx: &mut Tx<'_>, progress: &Progress) -> Result<(), Abort> {
         stale_from_us: progress.stale.start,
         stale_to_us: progress.stale.end,
     })?;
+
     Ok(())
 }
 
@@ -106,6 +107,7 @@ pub fn record_import(policy: &Policy, tx: &mut Tx<'_>, at_us: i64) -> Result<(),
     if at_us >= progress.watermark_us || progress.stale.contains(&at_us) {
         return Ok(());
     }
+
     let old = if progress.stale.is_empty() { at_us..at_us } else { progress.stale.clone() };
     save(tx, &Progress { stale: old.start.min(at_us)..old.end.max(at_us + 1), ..progress })
 }
@@ -157,12 +159,14 @@ impl<'a> Fold<'a> {
                 }
                 return Ok(Some(end_us));
             }
+
             let mut entry = Entry::read(self.policies, row.decision())?;
             let may_have_label = if entry.outline.is_imported {
                 self.block_size.is_some()
             } else {
                 row.at() < tracked_us || partition.is_relabeled(row)
             };
+
             work += if may_have_label { 1 + entry.load_label(partition.store)? } else { 1 };
             self.cells.count(&entry, entry.is_fraud(), 1);
             if let Some(size) = self.block_size {
@@ -170,15 +174,18 @@ impl<'a> Fold<'a> {
                 if self.blocks.last().is_none_or(|block| block.decisions >= size && !is_tie) {
                     self.blocks.push(Block { times: end_us..end_us, ..Block::default() });
                 }
+
                 let block = self.blocks.last_mut().expect("a block was added");
                 block.times.end = row.at() + 1;
                 block.expires_us = block.expires_us.max(row.expires());
                 block.decisions += 1;
                 block.terms.add(&entry);
             }
+
             end_us = row.at() + 1;
             self.counted_us = if entry.outline.is_imported { self.counted_us } else { end_us };
         }
+
         Ok(None)
     }
 
@@ -202,6 +209,7 @@ impl<'a> Fold<'a> {
             if entry.load_label(partition.store)? == 0 {
                 continue;
             }
+
             self.cells.count(&entry, change.was_fraud().map(|it| it != 0), -1);
             self.cells.count(&entry, entry.is_fraud(), 1);
             if self.block_size.is_some() {
@@ -210,6 +218,7 @@ impl<'a> Fold<'a> {
                 self.amendments.push((row.at(), terms));
             }
         }
+
         Ok((keys, changes.next().is_some()))
     }
 }
@@ -233,6 +242,7 @@ pub fn repartition<E: From<Abort>>(
     if sources.iter().all(|source| source.progress() == Progress::NONE) {
         return Ok(());
     }
+
     let mut end_us = EARLIEST_US;
     for (source, target) in sources.into_iter().zip((0..targets).cycle()) {
         for width_us in totals::WIDTHS_US {
@@ -243,18 +253,22 @@ pub fn repartition<E: From<Abort>>(
                 apply(target, &|tx| totals::store(tx, width_us, &cells))?;
             }
         }
+
         // The new partitions mix the decisions of the old ones, so all must be counted up to the same time.
         let mut fold = Fold::new(policies, source.progress(), None);
         let watermark_us = fold.progress.watermark_us;
         fold.label_changes(source, EARLIEST_US..watermark_us, u32::MAX)?;
+
         let mut rest = Some(watermark_us);
         while let Some(from_us) = rest {
             rest = fold.decisions(source, from_us..LATEST_US, STEP_WORK)?;
             let cells = std::mem::take(&mut fold.cells);
             apply(target, &|tx| totals::store_minutes(tx, &cells))?;
         }
+
         end_us = end_us.max(fold.counted_us);
     }
+
     let progress = Progress { started_us: end_us, watermark_us: end_us, stale: EARLIEST_US..end_us };
     (0..targets).try_for_each(|target| apply(target, &|tx| save(tx, &progress)))
 }

@@ -79,6 +79,7 @@ impl<'a> Partition<'a> {
         if times.is_empty() || self.table(table) == TableId::MAX {
             return Box::new(std::iter::empty());
         }
+
         let [from, to] = [times.start, times.end].map(|time_us| {
             let mut key = Vec::with_capacity(16);
             for it in prefix.into_iter().chain([time_us]) {
@@ -86,6 +87,7 @@ impl<'a> Partition<'a> {
             }
             key
         });
+
         let reader = self.store.reader(self.table(table));
         reader.index_range(0, Bound::Included(&from), Bound::Excluded(&to), direction)
     }
@@ -129,8 +131,10 @@ impl<'a> Entry<'a> {
         let Some((event, column)) = self.policy.and_then(|it| Some((&it.event, it.event.label?))) else {
             return Ok(0);
         };
+
         let mut decision = StoredDecision::read(self.bytes)?;
         decision.adapt_to(event);
+
         // A key that no longer fits its column has no row, and must not stall the indexer.
         let row = labels::event_row(event, store, &decision).ok().flatten();
         let table = store.catalog().table(event.table);

@@ -52,12 +52,14 @@ pub(super) fn search(policies: &Policies, tx: &mut Tx<'_>, call: DecisionSearch)
     let limit = (probe.work as usize / 2).max(1);
     let plan = |entity| EntityPlan::new(partition, policies, (filter, entity), &mut candidates, limit);
     let entity = filter.entity.as_ref().map(plan);
+
     if filter.label.is_some() {
         let queue =
             partition.rows(TollgateRelabeled::ID, None, candidates.range.clone(), Direction::Backward);
         let times = queue.take(limit).map(|row| TollgateRelabeledRef::from(row.row()).at());
         candidates.add(&Vec::from_iter(times), limit);
     }
+
     let entity = entity.as_ref();
     let range = candidates.range.clone();
     let mut scan =
@@ -67,6 +69,7 @@ pub(super) fn search(policies: &Policies, tx: &mut Tx<'_>, call: DecisionSearch)
         Err(Stop::At(position)) => position,
         Err(Stop::Failed(abort)) => return Err(abort),
     };
+
     let frontier = (frontier > Position::start_of(filter.from_us)).then_some(frontier);
     Ok(Matches { hits: scan.hits, frontier, work: scan.work + candidates.work, read_us: tx.now_us() })
 }
@@ -90,6 +93,7 @@ impl Scan<'_> {
         if scanned.is_some_and(<[_]>::is_empty) {
             return self.candidates.range(times).rev().try_for_each(|at_us| self.read(*at_us..at_us + 1));
         }
+
         let stale = self.partition.progress().stale;
         let [stale_start, stale_end] = [stale.start, stale.end].map(|it| it.clamp(times.start, times.end));
         self.descend(&terms, HEIGHTS - 1, stale_end..times.end)?;
@@ -102,6 +106,7 @@ impl Scan<'_> {
         if height < 0 || times.end - times.start <= 1 {
             return self.read(times);
         }
+
         let mut end_us = times.end;
         for block in blocks::overlapping(self.partition, height, times.clone()) {
             let block = TollgateSearchBlocksRef::from(block.row());
@@ -117,11 +122,13 @@ impl Scan<'_> {
             });
             spans.into_iter().try_for_each(|span| self.descend(terms, height - 1, span))?;
             end_us = covered.start;
+
             self.charge(
                 LOOKUP_WORK + (block.terms().len() / BYTES_PER_WORK) as u32,
                 Position::start_of(end_us),
             )?;
         }
+
         self.descend(terms, height - 1, times.start..end_us)
     }
 
@@ -130,6 +137,7 @@ impl Scan<'_> {
         if times.is_empty() {
             return Ok(());
         }
+
         let Probe { partition, before, work, .. } = *self.probe;
         let rows = self.partition.rows(TollgateDecisions::ID, None, times.clone(), Direction::Backward);
         let positioned = rows.map(|row| {
@@ -138,6 +146,7 @@ impl Scan<'_> {
         });
         let mut rows = positioned.filter(|(position, _)| *position < before).peekable();
         let mut ties = Vec::new();
+
         while let Some((position, row)) = rows.next() {
             // The index does not order equal timestamps by ID. Dropped rows lie beyond the work limit.
             ties.push((position, row));
@@ -150,6 +159,7 @@ impl Scan<'_> {
                 ties.drain(..).try_for_each(|(position, row)| self.check(position, &row))?;
             }
         }
+
         self.charge(LOOKUP_WORK, Position::start_of(times.start))
     }
 
@@ -158,12 +168,14 @@ impl Scan<'_> {
         let filter = &self.probe.filter;
         let mut entry = Entry::read(self.policies, bytes)?;
         let mut work = 1;
+
         if filter.allows_outline(&entry.outline) && self.entity.is_none_or(|plan| plan.allows(&entry)) {
             work += entry.load_label(self.partition.store)? + (bytes.len() / BYTES_PER_WORK) as u32;
             if filter.allows_label(&entry) {
                 let decision = Bytes::copy_from_slice(bytes);
                 let is_fraud = entry.is_fraud();
                 let label = entry.label;
+
                 self.hits.push(Hit {
                     position,
                     decision,
@@ -174,6 +186,7 @@ impl Scan<'_> {
                 });
             }
         }
+
         self.charge(work, position)
     }
 

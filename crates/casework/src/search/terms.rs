@@ -55,12 +55,14 @@ impl Terms {
     pub(super) fn add(&mut self, entry: &Entry<'_>) {
         let outline = &entry.outline;
         let at_us = entry.outline.decided_us;
+
         // Checking a label takes a random read. A salt gives each fraud its own term, with its exact time.
         let salt = if entry.is_fraud() == Some(true) { ((at_us % 8191) as u16) << OUTCOME_BITS } else { 0 };
         let [pack, policy, action] = [&*outline.pack, &*outline.policy, outline.action].map(hash);
         let outcome = outline.outcome as u16 | salt;
         let label = entry.label.as_deref().map_or(0, hash);
         let scores = outline.score.map_or(0, |score| score_bit(score.into()));
+
         for rule in outline.rules.iter().copied().map(hash).chain(outline.rules.is_empty().then_some(0)) {
             let posting = Posting { scores, first_us: at_us, last_us: at_us };
             self.insert([pack, policy, action, outcome, rule, label], posting);
@@ -87,10 +89,12 @@ impl Terms {
         if self.is_saturated || self.postings.len() > TERMS_MAX {
             return Vec::new();
         }
+
         let mut out = vec![VERSION];
         let mut previous_us = 0;
         let mut postings = Vec::from_iter(&self.postings);
         postings.sort_unstable_by_key(|(term, posting)| (posting.first_us, **term));
+
         for (term, posting) in postings {
             out.extend_from_slice(term.map(u16::to_le_bytes).as_flattened());
             varint::write(posting.scores, &mut out);
@@ -98,6 +102,7 @@ impl Terms {
             varint::write(posting.last_us - posting.first_us, &mut out);
             previous_us = posting.first_us;
         }
+
         out
     }
 
@@ -115,12 +120,14 @@ fn visit(mut bytes: &[u8], mut visit: impl FnMut(Term, Posting)) -> Option<()> {
         let (fields, _) = bytes.split_off(..size_of::<Term>())?.as_chunks();
         let scores = varint::read(&mut bytes)?;
         first_us = first_us.checked_add(varint::read(&mut bytes)?)?;
+
         let last_us = first_us.checked_add(varint::read(&mut bytes)?)?;
         visit(
             std::array::from_fn(|at| u16::from_le_bytes(fields[at])),
             Posting { scores, first_us, last_us },
         );
     }
+
     Some(())
 }
 
@@ -145,6 +152,7 @@ impl TermFilter {
             (Some(label), None) => Some(events.map(|it| hash(it.canonical_label(label))).collect()),
             _ => None,
         };
+
         let unrestricted = Filter { from_us: filter.from_us, to_us: filter.to_us, ..Filter::default() };
         (*filter != unrestricted).then(|| TermFilter {
             names: [&filter.pack, &filter.policy, &filter.action, &filter.rule]
@@ -171,6 +179,7 @@ impl TermFilter {
                 && self.labels.as_ref().is_none_or(|labels| labels.contains(&label));
             spans.extend((is_match && !span.is_empty()).then_some(span));
         };
+
         visit(terms, check).ok_or_else(varint::corrupt)?;
         Ok(spans)
     }

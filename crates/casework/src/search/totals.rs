@@ -39,6 +39,7 @@ pub(super) fn store_minutes(tx: &mut Tx<'_>, minutes: &Cells) -> Result<(), Abor
         let mut rows = cells.chunk_by(|a, b| (a.start_us, a.policy) == (b.start_us, b.policy));
         rows.try_for_each(|cells| store(tx, width_us, cells))?;
     }
+
     Ok(())
 }
 
@@ -56,9 +57,11 @@ pub(super) fn store(tx: &mut Tx<'_>, width_us: i64, cells: &[Cell<'_>]) -> Resul
             }
             part += 1;
         }
+
         sum.extend(added.iter().copied());
         tx.tollgate_totals().upsert(TollgateTotals { width_us, at, policy, part, cells: &sum.encode() })?;
     }
+
     Ok(())
 }
 
@@ -107,6 +110,7 @@ pub(super) fn read(policies: &Policies, tx: &mut Tx<'_>, call: TotalsRead) -> Re
     let (_, has_more) =
         backlog.label_changes(partition, call.from_us..split_us, BACKLOG_WORK_MAX / LOOKUP_WORK)?;
     let rest = backlog.decisions(partition, split_us..to_us, BACKLOG_WORK_MAX)?;
+
     sum.extend(backlog.cells.iter().filter_map(|cell| query.project(cell)));
     Ok(TotalsPart { cells: sum.encode().into(), to_us, is_complete: !has_more && rest.is_none() })
 }
@@ -120,18 +124,22 @@ fn read_stored(partition: Partition<'_>, call: &TotalsRead, sum: &mut Cells) -> 
         if work > call.work {
             return Ok(last_us);
         }
+
         for row in partition.rows(TollgateTotals::ID, Some(width_us), times, Direction::Forward) {
             let row = TollgateTotalsRef::from(row.row());
             if work > call.work && row.at() > last_us {
                 return Ok(row.at());
             }
+
             let cells = if query.allows_policy(row.policy()) { cells::decode(row.cells())? } else { vec![] };
             work = work + 1 + cells.len() as u32;
             last_us = row.at();
             sum.extend(cells.into_iter().filter_map(|cell| query.project(cell)));
         }
+
         work += LOOKUP_WORK;
     }
+
     Ok(query.filter.to_us)
 }
 
@@ -150,12 +158,15 @@ impl TotalsQuery {
             let level = level.expect("the range and the interval are whole minutes");
             let wider_us = WIDTHS_US.get(level + 1).map_or(end_us, |wider| floor(from_us, *wider) + wider);
             let to_us = floor(end_us, WIDTHS_US[level]).min(wider_us);
+
             match runs.last_mut() {
                 Some((width_us, run)) if *width_us == WIDTHS_US[level] => run.end = to_us,
                 _ => runs.push((WIDTHS_US[level], from_us..to_us)),
             }
+
             from_us = to_us;
         }
+
         runs
     }
 
@@ -173,6 +184,7 @@ impl TotalsQuery {
             && filter.allows_action(cell.action, cell.outcome)
             && filter.label_states().is_none_or(|states| states.contains(&cell.is_fraud))
             && self.allows_policy(cell.policy);
+
         is_match.then(|| Cell {
             start_us: self.bucket_of(cell.start_us),
             action: if self.by_action { cell.action } else { "" },
@@ -187,6 +199,7 @@ impl TotalsQuery {
         for hit in hits {
             minutes.count(&Entry::read(policies, &hit.decision)?, hit.is_fraud, 1);
         }
+
         sum.extend(minutes.iter().filter_map(|cell| self.project(cell)));
         Ok(())
     }

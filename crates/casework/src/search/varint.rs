@@ -9,6 +9,7 @@ pub(super) fn write(number: impl Into<i128>, out: &mut Vec<u8>) {
         out.push(bits as u8 | 0x80);
         bits >>= 7;
     }
+
     out.push(bits as u8);
 }
 
@@ -22,6 +23,7 @@ pub(super) fn read<T: TryFrom<i128>>(from: &mut &[u8]) -> Option<T> {
             return T::try_from((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed()).ok();
         }
     }
+
     None
 }
 

@@ -50,6 +50,7 @@ impl<'a> Decision<'a> {
         for reader in reader.iter() {
             stored.adapt_to(&reader.policy.event);
         }
+
         Ok(Decision { viewer, partitions, home, id: id_of(row.id()), stored, reader, label: OnceCell::new() })
     }
 
@@ -79,6 +80,7 @@ impl<'a> Decision<'a> {
         let event = &reader.policy.event;
         let values = &self.stored.event;
         let label = || self.label.get_or_init(|| self.find_label(reader)).as_deref();
+
         Some(match name {
             "event_id" => {
                 // The policy may have had another ID column, or none, at the time.
@@ -105,6 +107,7 @@ impl<'a> Decision<'a> {
             let packs = rows.chunk_by(|a, b| a.pack() == b.pack());
             packs.map(|rows| (rows[0].pack().to_string(), Versions::of(rows.iter().copied()))).collect()
         });
+
         versions.get(&*self.stored.pack)?.number(self.stored.ruleset)
     }
 
@@ -126,6 +129,7 @@ impl<'a> Decision<'a> {
             (column_type.is_integer() || matches!(value, Value::Varchar(_)))
                 .then(|| encoded(value, column_type))
         };
+
         let primary_key = table.primary_key.as_ref();
         let row = if let TableKind::Table(TableOrganization::History { key, .. }) = &table.kind
             && let Some(key) = key_part(key)
@@ -148,6 +152,7 @@ impl<'a> Decision<'a> {
             });
             return labels.get(&[event.home, id].map(|value| values[value].to_string())).cloned();
         };
+
         label_in_row(table, row?.row(), label)
     }
 }

@@ -213,6 +213,7 @@ impl Viewer {
             let masked = self.masks_personal.then(|| PersonalNames::of(policy, &self.catalog));
             let masked = masked.unwrap_or_default();
             let event = &policy.event;
+
             PolicyReader {
                 masks_key: masked.occurs_in(&event.names[policy.home()]),
                 masks_label: event.label.is_some_and(|label| masked.occurs_in(&event.column_names[label])),
@@ -221,6 +222,7 @@ impl Viewer {
                 labels: OnceLock::new(),
             }
         };
+
         self.readers
             .get_or_init(|| self.policies.iter().filter(|it| it.stores_decisions()).map(reader).collect())
     }

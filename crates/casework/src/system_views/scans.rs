@@ -53,6 +53,7 @@ fn in_range<'a>(table: TableReader<'a>, prefix: Option<i64>, times: &RangeInclus
         }
         encoded
     });
+
     table.index_range(0, Bound::Included(&from), Bound::Included(&to), Direction::Forward)
 }
 
@@ -71,6 +72,7 @@ fn candidates<'a>(
         }),
         key => key.map(|(_, id)| parse_id(id).into_iter().collect()),
     };
+
     let table = viewer.table(table);
     let times = filter.times.clone();
     partitions.iter().flat_map(move |&partition| {
@@ -106,11 +108,13 @@ pub(super) fn reviews(
     for (home, row) in candidates(viewer, partitions, TollgateReviews::ID, filter) {
         let review = TollgateReviewsRef::from(row.row());
         let related = |table| get(home.reader(viewer.table(table)), review.id());
+
         // A review expires shortly after its decision.
         let Some(row) = related(TollgateDecisions::ID) else {
             emit!(sink, None);
             continue;
         };
+
         let decision = Decision::read(viewer, partitions, home, row.row())?;
         let case_id = |row: RowCow<'_>| hex(&id_of(TollgateCaseReviewsRef::from(row.row()).case_id()));
         let column = |name: &str| match name {
@@ -126,6 +130,7 @@ pub(super) fn reviews(
         };
         emit!(sink, Some(&column));
     }
+
     Ok(())
 }
 
@@ -144,6 +149,7 @@ fn label_column(viewer: &Viewer, decision: &Decision<'_>, record: &LabelRecord<'
     let is_visible = !viewer.masks_personal || event.is_some_and(|event| is_public(event.table));
     let is_main = event.is_some_and(|it| it.label.is_some_and(|at| record.is_for(&it.column_names[at])));
     let label = record.label.as_deref().filter(|_| is_visible);
+
     match name {
         "column_name" => record.column.to_lowercase().into(),
         "label" => label.into(),
@@ -166,15 +172,18 @@ pub(super) fn labels(
             emit!(sink, None);
             continue;
         };
+
         let decision = Decision::read(viewer, partitions, home, row.row())?;
         let record = LabelRecord::new(label.column_name(), label.label(), label.at());
         emit!(sink, Some(&|name| label_column(viewer, &decision, &record, name)));
     }
+
     // Labels that have a time or were imported are stored in their decisions. They leave a horizon counter.
     let mut counters = partitions[0].scan(viewer.table(TollgateCounters::ID));
     if !counters.any(|row| TollgateCountersRef::from(row.row()).name().starts_with("label ")) {
         return Ok(());
     }
+
     for (home, row) in candidates(viewer, partitions, TollgateDecisions::ID, filter) {
         emit!(sink, None);
         let decision = Decision::read(viewer, partitions, home, row.row())?;
@@ -190,6 +199,7 @@ pub(super) fn labels(
             }
         }
     }
+
     Ok(())
 }
 
@@ -232,6 +242,7 @@ pub(super) fn cases(
         };
         emit!(sink, Some(&column));
     }
+
     Ok(())
 }
 
@@ -256,11 +267,13 @@ impl Groups {
         if stored.extras.import.is_some() {
             return;
         }
+
         let policy = format!("{}.{}", stored.pack, stored.policy);
         let currency = decision.column("currency");
         let is_fraud = if let Datum::Boolean(it) = decision.column("is_fraud") { Some(it) } else { None };
         let amount = decision.column("amount").numeric().to_decimal().map_or(0, |it| it.0);
         let no_rule = ["".into()];
+
         for rule in if by_rule { &result.rules[..] } else { &no_rule } {
             let group = [&*policy, rule, &result.action, outcome_name(result.outcome), currency.as_str()];
             self.add(group, is_fraud, 1, amount);
@@ -286,9 +299,11 @@ pub(super) fn totals<const BY_RULE: bool>(
             let from_us = watermark_us.max(*filter.times.start());
             let uncounted = from_us..=filter.times.end().saturating_add(MINUTE_US).max(from_us);
             let stored = in_range(table(TollgateTotals::ID), Some(MINUTE_US), &filter.times);
+
             (home, stored.peekable(), in_range(table(TollgateDecisions::ID), None, &uncounted).peekable())
         })
         .collect();
+
     let of_total = |row: &RowCow<'_>| TollgateTotalsRef::from(row.row()).at();
     let of_decision =
         |row: &RowCow<'_>| TollgateDecisionsRef::from(row.row()).at().div_euclid(MINUTE_US) * MINUTE_US;
@@ -297,6 +312,7 @@ pub(super) fn totals<const BY_RULE: bool>(
             [stored.peek().map(of_total), uncounted.peek().map(of_decision)]
         });
         let (Some(minute), mut groups) = (next.flatten().min(), Groups::default()) else { return Ok(()) };
+
         for (home, stored, uncounted) in &mut sources {
             while let Some(row) = stored.next_if(|row| of_total(row) == minute) {
                 emit!(sink, None);
@@ -306,11 +322,13 @@ pub(super) fn totals<const BY_RULE: bool>(
                     groups.add(group, it.is_fraud, it.count, it.amount);
                 }
             }
+
             while let Some(row) = uncounted.next_if(|row| of_decision(row) == minute) {
                 emit!(sink, None);
                 groups.count(&Decision::read(viewer, partitions, home, row.row())?, BY_RULE);
             }
         }
+
         for (group, sums) in groups.0 {
             let group = group.each_ref().map(Datum::as_str);
             emit!(sink, Some(&|name| total_column(viewer, minute, group, sums, name)));
@@ -331,6 +349,7 @@ fn total_column(
         viewer.reader(pack, policy).map_or((viewer.masks_personal, viewer.masks_personal), |it| {
             (it.masked.has_personal_money || it.policy.event.money.is_none(), it.masks_label)
         });
+
     match name {
         "amount" | "fraud_amount" if lacks_amount => Datum::Null,
         "labeled" | "fraud" | "fraud_amount" if masks_label => Datum::Null,

@@ -146,6 +146,7 @@ impl Webhook {
                 }
             }
         }
+
         self.events = EventType::ALL.into_iter().filter(|event| events.contains(event)).collect();
         Ok(())
     }
@@ -161,6 +162,7 @@ impl Webhook {
                 pending += end.saturating_sub(position.max(first));
             }
         }
+
         let [retrying, failed] =
             DeliveryState::ALL.map(|state| queue::rows(tx.stores()[0], &self.name, state).count() as u64);
         WebhookStatus { webhook: self, pending, retrying, failed }
@@ -189,6 +191,7 @@ fn save(tx: &mut MultiTx<'_>, call: WebhookSave) -> Result<Option<WebhookStatus>
         }
         (None, true) => Webhook { name, created_us: tx.now_us(), ..Webhook::default() },
     };
+
     webhook.url = call.url.unwrap_or(webhook.url);
     if let Some(events) = &call.events {
         webhook.subscribe(tx, events)?;
@@ -196,11 +199,13 @@ fn save(tx: &mut MultiTx<'_>, call: WebhookSave) -> Result<Option<WebhookStatus>
     if let Some(enabled) = call.enabled {
         webhook.disabled_reason = (!enabled).then(|| "an administrator disabled it".to_string());
     }
+
     if let Some(secret) = call.secret {
         let previous = std::mem::replace(&mut webhook.secret, secret);
         webhook.previous_secret = (call.overlap_us > 0).then_some(previous);
         webhook.previous_until_us = tx.now_us().saturating_add(call.overlap_us);
     }
+
     webhook.store(tx)?;
     Ok(Some(webhook.status(tx)))
 }
@@ -213,6 +218,7 @@ fn delete(tx: &mut MultiTx<'_>, WebhookDelete { name }: WebhookDelete) -> Result
         webhook.disabled_reason = Some("it is being deleted".to_string());
         return webhook.store(tx).map(|()| Some(false));
     }
+
     webhook.subscribe(tx, &[])?;
     tx.partition(0).tollgate_webhooks().delete(&name)?;
     Ok(Some(true))

@@ -124,6 +124,7 @@ impl EventType {
                     reviewer: row.reviewer(),
                     case_id: row.case_id(),
                 };
+
                 (row.message_id().into(), envelope(self, at_us, data))
             }
             EventType::FindingCreated => {
@@ -135,6 +136,7 @@ impl EventType {
                     rules: row.rules().split_terminator(',').collect(),
                     reasons: row.reasons(),
                 };
+
                 (row.message_id().into(), envelope(self, at_us, data))
             }
         }

@@ -172,6 +172,7 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
     let now_us = tx.now_us();
     let stores = &*tx.stores();
     let retrying = || rows(stores[0], &call.name, DeliveryState::Retrying);
+
     // Retries get half of the batch, so that they cannot starve new messages.
     let due = retrying().take(limit / 2).take_while(|row| row.due() <= now_us);
     let mut messages = Vec::from_iter(due.map(|row| Outgoing {
@@ -179,6 +180,7 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
         body: row.payload().into(),
         source: None,
     }));
+
     let capacity = QUEUE_MAX.saturating_sub(retrying().count()).min(limit - messages.len());
     let length_max = messages.len() + capacity;
     let mut unread = Vec::new();
@@ -188,6 +190,7 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
             unread.push((event, partition, rows.peekable()));
         }
     }
+
     // Merge the streams by time, so that a backlog of one event type cannot starve another.
     while messages.len() < length_max
         && let Some((_, oldest)) =
@@ -198,6 +201,7 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
         let (id, body) = event.render(at_us, row);
         messages.push(Outgoing { id, body, source: Some(Source { event, partition, offset }) });
     }
+
     let mut oldest = DeliveryState::ALL.iter().filter_map(|state| rows(stores[0], &call.name, *state).next());
     Ok(Some(Batch {
         next_retry_us: retrying().next().filter(|_| limit > 0).map(|row| row.due()),
@@ -219,6 +223,7 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
     let Some(mut webhook) = found.filter(|it| it.created_us == call.webhook.created_us) else { return Ok(0) };
     let now_us = tx.now_us();
     let dropped_before = webhook.dropped;
+
     for Attempt { message, error } in call.attempts {
         if let Some(Source { event, partition, offset }) = message.source {
             let position = webhook.position(tx.stores()[usize::from(partition)], event);
@@ -226,24 +231,29 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
             if !webhook.events.contains(&event) || offset < position {
                 continue;
             }
+
             webhook.dropped += offset - position;
             let tx = &mut tx.partition(partition.into());
             exports::commit_position(tx, &webhook.reader(), event.stream(), offset as i64 + 1)?;
         }
+
         let Some(error) = error else {
             tx.partition(0).tollgate_deliveries().delete(&webhook.name, &message.id)?;
             webhook.delivered = webhook.delivered + 1;
             webhook.last_success_us = Some(now_us);
             continue;
         };
+
         enqueue(tx, &webhook.name, &message, &error)?;
         if error.status == Some(410) && webhook.url == call.webhook.url {
             webhook.disabled_reason = Some("the endpoint responded with 410 Gone".to_string());
         }
+
         webhook.failed_attempts += 1;
         webhook.last_failure_us = Some(now_us);
         webhook.last_error = Some(clip(&error.message).into());
     }
+
     webhook.dropped += purge(tx, &webhook.name, now_us - RETENTION_US)?;
     webhook.store(tx)?;
     Ok(webhook.dropped - dropped_before)
@@ -259,12 +269,14 @@ fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &Attempt
         None if message.source.is_none() => return Ok(()),
         None => (now_us, 1),
     };
+
     let random = FxBuildHasher.hash_one((&message.id, attempts));
     let (state, delay_us) = if now_us - first_attempt < RETRY_PERIOD_US {
         (DeliveryState::Retrying, backoff_us(attempts, random).max(error.retry_after_us))
     } else {
         (DeliveryState::Failed, 0)
     };
+
     tx.tollgate_deliveries().upsert(TollgateDeliveries {
         webhook: name,
         message_id: &message.id,
@@ -275,6 +287,7 @@ fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &Attempt
         last_error: clip(&error.message),
         payload: &message.body,
     })?;
+
     Ok(())
 }
 
@@ -288,9 +301,11 @@ pub(super) fn purge(tx: &mut MultiTx<'_>, name: &str, before_us: i64) -> Result<
         let expired = oldest.take_while(|(at, row)| *at < excess || row.due() < before_us);
         ids.extend(expired.map(|(_, row)| row.message_id().to_string()));
     }
+
     for id in &ids {
         tx.partition(0).tollgate_deliveries().delete(name, id)?;
     }
+
     Ok(ids.len() as u64)
 }
 
@@ -299,12 +314,14 @@ pub(super) fn retry(tx: &mut MultiTx<'_>, WebhookRetry { name, at_us }: WebhookR
     let failed = rows(store, &name, DeliveryState::Failed);
     let waiting = failed.chain(rows_after(store, &name, DeliveryState::Retrying, at_us));
     let ids = Vec::from_iter(waiting.take(STEP_ROWS).map(|row| row.message_id().to_string()));
+
     for id in &ids {
         tx.partition(0).tollgate_deliveries().update(&name, id, |row| {
             row.set_state(DeliveryState::Retrying as i8);
             row.set_due(at_us);
         })?;
     }
+
     Ok(ids.len() as u64)
 }
 
@@ -319,5 +336,6 @@ pub(super) fn list(tx: &mut MultiTx<'_>, call: WebhookQueue) -> Result<Vec<Undel
         error: row.last_error().into(),
         body: row.payload().into(),
     });
+
     Ok(page.collect())
 }

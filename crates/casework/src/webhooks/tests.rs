@@ -56,11 +56,13 @@ impl World {
                 let id = message.id.parse().unwrap();
                 let status = Some(endpoint(id)).filter(|status| *status != 200);
                 self.received.extend(status.is_none().then_some(id));
+
                 let retry_after_us = if status == Some(429) { DELAY_MAX_US } else { 0 };
                 let error = status.map(|_| AttemptError { status, message: "failed".into(), retry_after_us });
                 Attempt { message, error }
             })
             .collect();
+
         (batch.has_expired || !attempts.is_empty())
             .then_some(WebhookRecord { webhook: batch.webhook, attempts })
     }
@@ -72,6 +74,7 @@ impl World {
         while let Some(call) = self.attempt(endpoint) {
             self.run(record, call);
         }
+
         let it = self.run(super::list, WebhookList {}).remove(0);
         let counts = [it.webhook.delivered, it.pending, it.retrying, it.failed, it.webhook.dropped];
         assert_eq!((counts.iter().sum(), counts[0]), (self.published, self.received.len() as u64));
@@ -87,6 +90,7 @@ fn rejected_messages_do_not_block_others_and_can_be_retried_after_failing() {
     assert_eq!(world.drain(0, endpoint), [20, 0, 10, 0, 0]);
     assert_eq!(world.drain(RETRY_PERIOD_US, endpoint), [20, 0, 0, 10, 0]);
     assert_eq!(world.drain(DELAY_MAX_US, |_| 200), [20, 0, 0, 10, 0]);
+
     let call = WebhookRetry { name: "w".into(), at_us: world.now_us };
     assert_eq!([(); 3].map(|()| world.run(retry, call.clone())), [8, 2, 0]);
     assert_eq!(world.drain(0, |_| 200), [30, 0, 0, 0, 0]);
@@ -97,6 +101,7 @@ fn queue_of_dead_endpoint_is_bounded_and_every_loss_is_counted() {
     let mut world = World::new();
     world.publish(70);
     assert_eq!(world.drain(0, |_| 503), [0, 50, 20, 0, 0]);
+
     let stream = EventType::FindingCreated.table(&world.stores[0]);
     world.stores[0].trim_stream(stream, 15);
     assert_eq!(world.drain(0, |_| 503), [0, 45, 20, 0, 5]);
@@ -112,9 +117,11 @@ fn retry_after_postpones_and_gone_disables_without_loss() {
     world.publish(1);
     world.drain(0, |_| 429);
     assert_eq!(world.drain(DELAY_MAX_US / 2, |_| 200), [0, 0, 1, 0, 0]);
+
     world.drain(DELAY_MAX_US, |_| 410);
     world.publish(2);
     assert_eq!(world.drain(DELAY_MAX_US, |_| 200), [0, 2, 1, 0, 0]);
+
     world.save(WebhookSave { enabled: Some(true), ..Default::default() });
     assert_eq!(world.drain(0, |_| 200), [3, 0, 0, 0, 0]);
 }
@@ -125,11 +132,14 @@ fn unrecorded_batch_is_repeated_and_does_not_affect_a_recreated_webhook() {
     world.publish(10);
     world.drain(0, |_| 500);
     world.publish(3);
+
     let in_flight = world.attempt(|_| 410).unwrap();
     assert_eq!(world.attempt(|_| 410).as_ref(), Some(&in_flight));
+
     let steps = [(); 3].map(|()| world.run(delete, WebhookDelete { name: "w".into() }));
     assert_eq!(steps, [Some(false), Some(true), None]);
     assert_eq!(exports::slowest_webhook(&world.stores[1], EventType::FindingCreated.stream()), None);
+
     world.save(WebhookSave { is_new: true, events: Some(EventType::ALL.into()), ..Default::default() });
     world.run(record, in_flight);
     world.published = 0;

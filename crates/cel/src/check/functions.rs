@@ -52,6 +52,7 @@ impl Checker<'_> {
             ("lookup", _) => return self.lookup(arguments, span),
             _ => {}
         }
+
         let mut first = None;
         if let ("size", [operand]) = (function.text, arguments) {
             first = match self.resolve(operand)? {
@@ -65,6 +66,7 @@ impl Checker<'_> {
                 other => return Err(self.not_scalar_error(operand.span, &other)),
             };
         }
+
         let arguments: Vec<&Syntax<'_>> = arguments.iter().collect();
         self.call(function, &arguments, first, span)
     }
@@ -92,6 +94,7 @@ impl Checker<'_> {
         if let SyntaxKind::Name("math") = target.kind {
             return self.math_call(function, arguments, span).map(Resolved::Scalar);
         }
+
         match self.resolve(target)? {
             Resolved::Rows(rows) => self.history_method(rows, function, arguments, span),
             Resolved::Scalar(node) => {
@@ -124,6 +127,7 @@ impl Checker<'_> {
             };
             return Err(self.error(function.span, format!("unknown function `{}`{hint}", function.text)));
         }
+
         // A resource argument is compiled from its string literal instead of being evaluated.
         let is_resource = |position: usize| {
             overloads().any(|signature| {
@@ -133,6 +137,7 @@ impl Checker<'_> {
                 )
             })
         };
+
         let mut nodes = Vec::with_capacity(arguments.len());
         for (position, argument) in arguments.iter().enumerate() {
             let is_text = matches!(argument.kind, SyntaxKind::Text(_));
@@ -142,11 +147,13 @@ impl Checker<'_> {
                 None => Some(self.scalar(argument)?),
             });
         }
+
         let kinds = nodes.iter().map(|node| node.map(|node| self.builder.code.kind(node)));
         let kinds: Vec<Option<Kind>> = kinds.collect();
         let Some(signature) = overloads().find(|signature| accepts(signature, &kinds)) else {
             return Err(self.argument_error(function, &nodes, span));
         };
+
         for ((node, parameter), argument) in nodes.iter_mut().zip(signature.parameters).zip(arguments) {
             *node = Some(match (*node, parameter) {
                 (Some(node), Parameter::Number) => self.converted(node, Kind::Float, argument.span)?,
@@ -160,18 +167,21 @@ impl Checker<'_> {
                 (None, _) => self.pattern(argument)?,
             });
         }
+
         if let ([.., Parameter::Timetable], [Some(from), Some(to), Some(file)]) =
             (signature.parameters, &nodes[..])
         {
             self.check_station(*from, *file, arguments[0].span)?;
             self.check_station(*to, *file, arguments[1].span)?;
         }
+
         let nodes: Box<[NodeId]> = nodes.into_iter().flatten().collect();
         self.check_constants(signature.function, &nodes).map_err(|message| self.error(span, message))?;
         let call = Node::Call(signature.function, nodes);
         if signature.function.may_change() {
             return self.query_node(call, signature.result, span);
         }
+
         self.node(call, signature.result, span)
     }
 
@@ -185,6 +195,7 @@ impl Checker<'_> {
         {
             return Err("extract allows at most one capture group; write the others as (?:…)".to_owned());
         }
+
         if function == Function::IpPrefix {
             for (argument, (version, max)) in arguments[1..].iter().zip([(4, 32), (6, 128)]) {
                 if let Some(Scalar::Integer(bits)) = code.constant(*argument)
@@ -194,6 +205,7 @@ impl Checker<'_> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -209,6 +221,7 @@ impl Checker<'_> {
         let name = function.text;
         let overloads = SIGNATURES.iter().filter(|signature| signature.name == name);
         let mut examples: Vec<&str> = overloads.map(|signature| signature.example).collect();
+
         examples.dedup();
         self.error(
             span,
@@ -220,20 +233,24 @@ impl Checker<'_> {
         let SyntaxKind::Text(text) = &argument.kind else {
             return Err(self.error(argument.span, "regular expression must be a string literal"));
         };
+
         if let Some(known) = self.patterns.get(text) {
             return self.node(Node::Resource(*known), Kind::Text, argument.span);
         }
+
         let build = |bytes: &usize| regex::RegexBuilder::new(text).size_limit(*bytes).build();
         let mut sizes = PATTERN_BYTES.iter().filter(|bytes| **bytes <= self.pattern_bytes_left);
         let Some(smallest) = sizes.next() else {
             return Err(self.error(argument.span, "regular expressions exceed the total size limit"));
         };
+
         let mut bytes = *smallest;
         let mut pattern = build(smallest);
         while let (Err(regex::Error::CompiledTooBig(_)), Some(larger)) = (&pattern, sizes.next()) {
             bytes = *larger;
             pattern = build(larger);
         }
+
         let pattern = pattern.map_err(|error| {
             let error = error.to_string();
             let last = error.lines().last().unwrap_or_default();
@@ -242,6 +259,7 @@ impl Checker<'_> {
                 format!("invalid regular expression: {}", last.trim_start_matches("error: ")),
             )
         })?;
+
         let index = self.add_resource(Resource::Pattern(MeteredRegex::new(pattern)), argument.span)?;
         self.pattern_bytes_left -= bytes;
         self.patterns.insert(text.clone(), index);
@@ -252,6 +270,7 @@ impl Checker<'_> {
         let SyntaxKind::Text(text) = &argument.kind else {
             return Err(self.error(argument.span, "network must be a string literal"));
         };
+
         let network = Network::parse(text).ok_or_else(|| {
             self.error(
                 argument.span,
@@ -265,14 +284,17 @@ impl Checker<'_> {
         let (SyntaxKind::Text(name), span) = (&argument.kind, argument.span) else {
             return Err(self.error(argument.span, "timetable file name must be a string literal"));
         };
+
         if let Some(known) = self.timetables.get(name) {
             return self.node(Node::Resource(*known), Kind::Text, span);
         }
+
         let (_, text) =
             find_file(self.names.files, name).map_err(|error| self.error(span, error.to_string()))?;
         if self.timetables.len() == TIMETABLES_MAX {
             return Err(self.error(span, format!("a policy can use at most {TIMETABLES_MAX} timetables")));
         }
+
         // Truncate the error because it may quote an arbitrarily long cell.
         let timetable =
             Timetable::read(text).map_err(|error| self.error(span, format!("{name}: {error:.300}")))?;
@@ -298,6 +320,7 @@ impl Checker<'_> {
             }
             _ => return Ok(()),
         };
+
         Err(self.error(span, message))
     }
 
@@ -320,14 +343,17 @@ impl Checker<'_> {
                 self.error(argument.span, "time zone must be a string literal, such as \"Europe/Berlin\"")
             );
         };
+
         if let Some((_, known)) = self.zones.iter().find(|(other, _)| other == name) {
             return Ok(*known);
         }
+
         let Some(zone) = Zone::find(name) else {
             let names = Zone::names();
             let hint = did_you_mean(name, names.iter().map(String::as_str));
             return Err(self.error(argument.span, format!("unknown time zone \"{name}\"{hint}")));
         };
+
         let index = self.add_resource(Resource::Zone(zone), argument.span)?;
         self.zones.push((name.clone(), index));
         Ok(index)
@@ -339,12 +365,14 @@ impl Checker<'_> {
                 let qualified = Name { text: &format!("math.{}", function.text), span: function.span };
                 return self.call(qualified, &Vec::from_iter(arguments), None, span);
             }
+
             let hint = match function.text {
                 "ln" => "; did you mean log?".to_owned(),
                 other => did_you_mean(other, math_names()),
             };
             return Err(self.error(function.span, format!("unknown function math.{}{hint}", function.text)));
         };
+
         let is_variadic = matches!(known, Function::Least | Function::Greatest);
         let mut numbers = Vec::with_capacity(arguments.len());
         for argument in arguments {
@@ -354,6 +382,7 @@ impl Checker<'_> {
                 other => return Err(self.not_scalar_error(argument.span, &other)),
             }
         }
+
         let is_number = |node: &NodeId| self.builder.code.kind(*node).is_number();
         let is_arity_valid = !numbers.is_empty() && (is_variadic || numbers.len() == 1);
         if !is_arity_valid || !numbers.iter().all(is_number) {
@@ -363,15 +392,18 @@ impl Checker<'_> {
                 self.error(span, format!("invalid arguments; expected math.{}{example}", function.text))
             );
         }
+
         let mut result = numbers[0];
         if !is_variadic {
             let kind = self.builder.code.kind(result);
             return self.node(Node::Call(*known, [result].into()), kind, span);
         }
+
         for number in &numbers[1..] {
             let (left, right, kind) = self.promote(result, *number, span)?;
             result = self.node(Node::Call(*known, [left, right].into()), kind, span)?;
         }
+
         Ok(result)
     }
 }

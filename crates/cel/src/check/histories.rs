@@ -91,12 +91,14 @@ impl Checker<'_> {
                 let [time] = arguments else {
                     return Err(self.usage_error(function, "since(account.opened_at)"));
                 };
+
                 let node = self.scalar(time)?;
                 if self.builder.code.kind(node) != Kind::Time {
                     let text = self.text(time.span);
                     let message = format!("`{text}` is not a timestamp; for a duration, use .within(…)");
                     return Err(self.error(time.span, message));
                 }
+
                 rows.add(Window::Since(node));
             }
             "recent" => {
@@ -106,6 +108,7 @@ impl Checker<'_> {
                     }
                     _ => None,
                 };
+
                 let Some(count) = count else { return Err(self.usage_error(function, "recent(10)")) };
                 rows.add_step(Step::Recent(count));
             }
@@ -128,12 +131,14 @@ impl Checker<'_> {
                 return Ok(Resolved::Scalar(node));
             }
         }
+
         let range = Range::fixed_offsets(&rows.windows);
         if range.after_us >= range.until_us {
             let message = "the window is always empty; both durations count back from the event, as in \
                            .within(\"14d\").older_than(\"7d\")";
             return Err(self.error(function.span, message));
         }
+
         Ok(Resolved::Rows(rows))
     }
 
@@ -171,6 +176,7 @@ impl Checker<'_> {
                     ("percentile", [lambda @ .., percent]) => (lambda, self.rank(percent)?),
                     _ => (arguments, RANK_MAX / 2),
                 };
+
                 // payments.sum(p, p.cents) is short for payments.map(p, p.cents).sum().
                 if !arguments.is_empty() {
                     let element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?);
@@ -182,6 +188,7 @@ impl Checker<'_> {
                     }
                     rows.element = element;
                 }
+
                 self.reduce_elements(rows, function, rank, span)
             }
             _ => Err(self.usage_error(function, "size(), or filter(e, …).size()")),
@@ -196,12 +203,14 @@ impl Checker<'_> {
             Some(Scalar::Decimal(number)) => Some(number.to_f64()),
             _ => None,
         };
+
         // A number such as 0.95 is almost certainly meant as a fraction, as in SQL and pandas.
         let Some(number) = number.filter(|number| *number == 0.0 || (1.0..=100.0).contains(number)) else {
             let text = self.text(percent.span);
             let message = format!("invalid percentile `{text}`; use a constant from 1 to 100, such as 95");
             return Err(self.error(percent.span, message));
         };
+
         Ok((number * f64::from(RANK_MAX / 100)).round() as u32)
     }
 
@@ -218,6 +227,7 @@ impl Checker<'_> {
             };
             return Err(self.error(function.span, message));
         };
+
         let kind = self.builder.code.kind(element);
         let is_summable = kind.is_number() || kind == Kind::Duration;
         let fractional = if kind == Kind::Integer { Kind::Decimal } else { kind };
@@ -237,6 +247,7 @@ impl Checker<'_> {
                 return Err(self.error(function.span, message));
             }
         };
+
         self.aggregate(rows, reducer, result, span)
     }
 
@@ -251,6 +262,7 @@ impl Checker<'_> {
         if rows.element.is_some() {
             return Err(self.error(name.span, format!("a mapped value has no field `{}`", name.text)));
         }
+
         let element = self.column(rows.entity, rows.history, name, 0, span)?;
         rows.element = Some(element);
         let reducer = if is_newest { Reducer::OfNewestRow } else { Reducer::OfOldestRow };
@@ -275,6 +287,7 @@ impl Checker<'_> {
             is_distinct: rows.is_distinct,
             reducer,
         };
+
         let origin = self.origin(span);
         self.builder.aggregate(aggregate, kind, origin).map_err(|TooLarge| self.too_large(span))
     }
@@ -298,6 +311,7 @@ impl Checker<'_> {
             };
             return Err(self.usage_error(function, &example));
         };
+
         if let Some(other) = self.name_conflict(name) {
             let message = format!("`{name}` is already {other}; choose another name for the row");
             return Err(self.error(*span, message));
@@ -306,12 +320,14 @@ impl Checker<'_> {
             let message = format!("history scans can be nested at most {LEVELS_MAX} levels deep");
             return Err(self.error(function.span, message));
         }
+
         self.depth += 1;
         let depth = self.depth;
         let resolved = match rows.element {
             Some(node) => Resolved::Element { node, depth },
             None => Resolved::Row { entity: rows.entity, history: rows.history, depth },
         };
+
         self.bound.push(((*name).to_owned(), resolved));
         let node = check(self, body);
         self.bound.pop();
@@ -341,6 +357,7 @@ impl Checker<'_> {
         if micros <= 0 {
             return Err(self.error(at, "duration must be positive"));
         }
+
         Ok(micros)
     }
 
@@ -350,6 +367,7 @@ impl Checker<'_> {
         else {
             return Err(self.usage_error(function, "this(\"day\"), or .this(\"day\", \"Europe/Berlin\")"));
         };
+
         let zone = arguments.get(1).map(|zone| self.zone(zone)).transpose()?;
         match UNITS.iter().find(|(name, _)| name == text) {
             Some((_, unit)) => Ok(Window::This(*unit, zone)),
@@ -382,6 +400,7 @@ impl Rows {
             "quantile" => "; did you mean percentile?".to_owned(),
             _ => did_you_mean(name, METHODS),
         };
+
         Err(format!("unknown history method `{name}`{hint}"))
     }
 

@@ -136,6 +136,7 @@ impl<'a> Checker<'a> {
                 ),
             ));
         }
+
         if let Some(other) = self.name_conflict(name) {
             return Err(ExpressionError::new(0, format!("`{name}` is already {other}; choose another name")));
         }
@@ -148,6 +149,7 @@ impl<'a> Checker<'a> {
         if let Resolved::Null | Resolved::Lists = resolved {
             return Err(self.error(syntax.span, "cannot assign a name to `null` or `lists`"));
         }
+
         let recorded = self.take_recorded(0);
         self.definitions.push(Definition { name: name.to_owned(), resolved, recorded });
         Ok(())
@@ -225,6 +227,7 @@ impl<'a> Checker<'a> {
             Scalar::Text(text) => Node::Text(text.as_ref().into()),
             Scalar::Binary(bytes) => Node::Binary(bytes.as_ref().into()),
         };
+
         let origin = self.origin(span);
         self.builder.node(node, value.kind(), origin).map_err(|TooLarge| self.too_large(span))
     }
@@ -281,6 +284,7 @@ impl<'a> Checker<'a> {
             }
             Resolved::Scalar(_) => "a value".to_owned(),
         };
+
         self.error(span, message)
     }
 
@@ -291,6 +295,7 @@ impl<'a> Checker<'a> {
         if kind == Kind::Bool {
             return Ok(node);
         }
+
         let text = self.text(syntax.span);
         let hint = match kind {
             Kind::Integer | Kind::Decimal | Kind::Float => format!("; compare it, as in {text} == 1"),
@@ -336,6 +341,7 @@ impl<'a> Checker<'a> {
             SyntaxKind::Or(parts) => self.logical(parts, Node::Or, span)?,
             SyntaxKind::Conditional(parts) => self.conditional(&parts[..], span)?,
         };
+
         Ok(Resolved::Scalar(node))
     }
 }
@@ -359,6 +365,7 @@ fn fold_constant(code: &Code, id: NodeId) -> Option<Scalar<'static>> {
     if parts == 0 || parts != constants {
         return None;
     }
+
     let value = Scope::new(code, &[], 0, &[], &NoInputs).scalar(id).ok()?;
     let is_short = match &value {
         Scalar::Text(text) => text.len() <= CONSTANT_BYTES_MAX,

@@ -22,6 +22,7 @@ impl Checker<'_> {
         if is_valid || expected == InputKind::Unused {
             return Ok(ModelInput(Subexpression { origin: self.origin(syntax.span), node }));
         }
+
         let text = self.text(syntax.span);
         let kind = kind.description();
         let message = format!("`{text}` is {kind}, but the model was trained with {remedy}");
@@ -32,6 +33,7 @@ impl Checker<'_> {
         let name = call.name.clone();
         self.check_new_name(&name)?;
         self.begin(&name);
+
         let node = Node::Score(self.builder.code.models.len() as u32);
         self.builder.code.models.push(call);
         let score = self.query_node(node, Kind::Decimal, Span { start: 0, end: name.len() as u32 });

@@ -31,6 +31,7 @@ impl Checker<'_> {
                 other => other.clone(),
             });
         }
+
         if let Some(definition) = self.definitions.iter().find(|definition| definition.name == name) {
             let resolved = definition.resolved.clone();
             match resolved {
@@ -42,15 +43,18 @@ impl Checker<'_> {
             }
             return Ok(resolved);
         }
+
         let matches_name = |other: &str| other.eq_ignore_ascii_case(name);
         if let Some((position, kind)) = self.variable(name) {
             let node = self.stored_value(Node::Variable(position), kind, span)?;
             self.record(span, node);
             return Ok(Resolved::Scalar(node));
         }
+
         if let Some(entity) = self.names.entities.iter().position(|entity| matches_name(&entity.name)) {
             return Ok(Resolved::Entity(entity));
         }
+
         match name {
             "now" => self.node(Node::Now, Kind::Time, span).map(Resolved::Scalar),
             "lists" => Ok(Resolved::Lists),
@@ -64,6 +68,7 @@ impl Checker<'_> {
         if kind != Kind::Bool {
             return self.node(node, kind, span);
         }
+
         let number = self.node(node, Kind::Integer, span)?;
         let one = self.constant(&Scalar::Integer(1), span)?;
         self.node(Node::CompareIntegers(crate::syntax::Operator::Equal, number, one), kind, span)
@@ -92,6 +97,7 @@ impl Checker<'_> {
         let variable =
             self.node(Node::Variable(self.names.variables.len() as u16), Kind::Integer, syntax.span)?;
         self.bound.push((parameter.to_owned(), Resolved::Scalar(variable)));
+
         let node = self.scalar(syntax)?;
         let code = &self.builder.code;
         let is_used_by = |roots| {
@@ -107,6 +113,7 @@ impl Checker<'_> {
         } else {
             return Ok((node, is_used_by(vec![node])));
         };
+
         Err(self.error(syntax.span, message))
     }
 
@@ -114,20 +121,24 @@ impl Checker<'_> {
         if let Some(error) = self.invalid_name_error(name, span) {
             return error;
         }
+
         let has_column = |(_, resolved): &&(String, Resolved)| {
             let Resolved::Row { entity, history, .. } = resolved else { return false };
             self.history_table(*entity, *history).column(name).is_some()
         };
+
         if let Some((row, _)) = self.bound.iter().rfind(has_column) {
             return self
                 .error(span, format!("unknown name `{name}`; did you mean {row}.{name}?"))
                 .with_kind(ExpressionErrorKind::UnknownName);
         }
+
         let bound = self.bound.iter().rev().map(|(name, _)| name.as_str());
         let definitions = self.definitions.iter().map(|definition| definition.name.as_str());
         let variables = self.names.variables.iter().map(|variable| variable.name.as_str());
         let entities = self.names.entities.iter().map(|entity| entity.name.as_str());
         let known = bound.chain(definitions).chain(variables).chain(entities).chain(["now", "lists", "math"]);
+
         self.error(span, format!("unknown name `{name}`{}", did_you_mean(name, known)))
             .with_kind(ExpressionErrorKind::UnknownName)
     }
@@ -140,6 +151,7 @@ impl Checker<'_> {
         {
             return self.row_member(rows, function.text == "last", name, span).map(Resolved::Scalar);
         }
+
         match self.resolve(receiver)? {
             Resolved::Entity(entity) => self
                 .entity_member(entity, name, span)
@@ -165,6 +177,7 @@ impl Checker<'_> {
                     ),
                     Some(_) => format!("`{text}` is a list and has no field `{}`", name.text),
                 };
+
                 Err(self.error(name.span, message))
             }
             Resolved::Scalar(node) => {
@@ -198,6 +211,7 @@ impl Checker<'_> {
                 format!("{table} has no column `{}`{}", name.text, lowercase_hint(&hint)),
             ));
         };
+
         let column_type = table.columns[column].column_type;
         let location = ColumnLocation::new(table.layout.slots[column], column_type);
         let column =
@@ -211,11 +225,13 @@ impl Checker<'_> {
         if let Some(history) = definition.histories.iter().position(|history| matches_name(&history.name)) {
             return Ok(Resolved::Rows(self.rows(entity, history)));
         }
+
         if let Some(ledger) = definition.ledgers.iter().position(|ledger| matches_name(&ledger.name)) {
             let kind = if definition.ledgers[ledger].is_tag { Kind::Bool } else { Kind::Integer };
             let node = Node::Balance { entity: entity as u16, ledger: ledger as u16 };
             return self.query_node(node, kind, span).map(Resolved::Scalar);
         }
+
         let table = definition.row.map(|row| self.names.catalog.table(row));
         let column = table.and_then(|table| Some((table, table.column(name.text)?)));
         let Some((table, column)) = column else {
@@ -227,6 +243,7 @@ impl Checker<'_> {
             let message = format!("`{}` has no {missing} `{}`{hint}", definition.name, name.text);
             return Err(self.error(name.span, message));
         };
+
         let definition = &table.columns[column];
         let column_type = definition.column_type;
         let default_now = definition.default_now;
@@ -238,6 +255,7 @@ impl Checker<'_> {
             let scalar = value.as_boolean(column_type).map(Scalar::Bool).or_else(|| Scalar::of(&value));
             scalar.map(|value| self.constant(&value, span)).transpose()?
         };
+
         let node = Node::EntityColumn { entity: entity as u16, location, default };
         self.query_node(node, Kind::of(column_type), span).map(Resolved::Scalar)
     }

@@ -18,6 +18,7 @@ impl Checker<'_> {
         {
             return Ok(Scalar::Decimal(exact));
         }
+
         let number = text.parse().ok().and_then(Scalar::float);
         number.ok_or_else(|| self.error(span, format!("number {text} is out of range")))
     }
@@ -46,6 +47,7 @@ impl Checker<'_> {
         if let [only] = parts {
             return Ok(*only);
         }
+
         let (left, right) = parts.split_at(parts.len() / 2);
         let left = self.join(left, join, span)?;
         let right = self.join(right, join, span)?;
@@ -58,6 +60,7 @@ impl Checker<'_> {
         if kind.is_number() || kind == Kind::Duration {
             return self.node(Node::Negative(node), kind, span);
         }
+
         let hint = if kind == Kind::Bool { "; use ! for logical negation" } else { "" };
         Err(self.error(
             span,
@@ -85,6 +88,7 @@ impl Checker<'_> {
                 return Err(self.error(span, message));
             }
         };
+
         self.node(Node::Conditional(condition, if_true, if_false), kind, span)
     }
 
@@ -98,6 +102,7 @@ impl Checker<'_> {
         if operator == Operator::In {
             return self.membership(left, right, span);
         }
+
         let is_comparison = operator.precedence() == 1;
         let first = self.resolve(left)?;
         let second = self.resolve(right)?;
@@ -112,11 +117,13 @@ impl Checker<'_> {
             };
             return Err(self.error(span, message));
         }
+
         let (first, second) = match (first, second) {
             (Resolved::Scalar(first), Resolved::Scalar(second)) => (first, second),
             (Resolved::Scalar(_), other) => return Err(self.not_scalar_error(right.span, &other)),
             (other, _) => return Err(self.not_scalar_error(left.span, &other)),
         };
+
         if is_comparison {
             self.comparison(operator, (first, left.span), (second, right.span), span)
         } else {
@@ -141,6 +148,7 @@ impl Checker<'_> {
                         span,
                     )?);
                 }
+
                 if parts.is_empty() {
                     self.constant(&Scalar::Bool(false), span)
                 } else {
@@ -179,6 +187,7 @@ impl Checker<'_> {
         let mut second = right.0;
         let kind = self.kind(first);
         let other = self.kind(second);
+
         if kind.is_number() && other.is_number() {
             (first, second) = self.comparable(first, second, span)?;
         } else if kind != other {
@@ -186,6 +195,7 @@ impl Checker<'_> {
         } else if kind == Kind::Bool && !matches!(operator, Operator::Equal | Operator::NotEqual) {
             return Err(self.error(span, "booleans can only be compared with == or !="));
         }
+
         let are_integers = [first, second]
             .iter()
             .all(|side| matches!(self.kind(*side), Kind::Integer | Kind::Time | Kind::Duration));
@@ -210,6 +220,7 @@ impl Checker<'_> {
             }
             _ => String::new(),
         };
+
         let left = left.0.description();
         let right = right.0.description();
         self.error(span, format!("`{first}` is {left}, but `{second}` is {right}{hint}"))
@@ -242,6 +253,7 @@ impl Checker<'_> {
                     }
                     _ => String::new(),
                 };
+
                 let message = format!(
                     "`{}` is {} and `{}` is {}: operator {} is not defined for these types{hint}",
                     self.text(left.1),
@@ -253,6 +265,7 @@ impl Checker<'_> {
                 return Err(self.error(span, message));
             }
         };
+
         self.node(Node::Arithmetic(operator, first, second), kind, span)
     }
 

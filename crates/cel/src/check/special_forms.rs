@@ -41,9 +41,11 @@ impl Checker<'_> {
                     return Err(self.error(argument.span, message));
                 }
             };
+
             let is_given = self.node(Node::Given(*node), Kind::Bool, span)?;
             result = self.node(Node::Conditional(is_given, value, fallback), kind, span)?;
         }
+
         Ok(result)
     }
 
@@ -72,10 +74,12 @@ impl Checker<'_> {
         else {
             return Err(self.error(span, usage));
         };
+
         let key = self.scalar(key)?;
         let key_kind @ (Kind::Text | Kind::Integer) = self.builder.code.kind(key) else {
             return Err(self.error(arguments[1].span, usage));
         };
+
         let identity = (file.clone(), column.clone(), key_kind);
         if !self.lookups.contains_key(&identity) {
             let table = self.lookup_table(file, key_kind, column).map_err(|error| self.error(span, error))?;
@@ -83,6 +87,7 @@ impl Checker<'_> {
             let resource = self.resource(Resource::Lookup(Box::new(table)), span)?;
             self.lookups.insert(identity.clone(), (resource, kind));
         }
+
         let (table, kind) = self.lookups[&identity];
         let node = self.node(Node::Call(Function::Lookup, [table, key].into()), kind, span)?;
         self.record(span, node);
@@ -96,6 +101,7 @@ impl Checker<'_> {
             let limit = LOOKUP_BYTES_MAX >> 20;
             return Err(format!("lookups read more than {limit} MiB; store {file} in an entity's row table"));
         }
+
         // Truncate the error because it may quote an arbitrarily long cell.
         LookupTable::read(text, key_kind, column).map_err(|error| format!("{file}: {error:.300}"))
     }

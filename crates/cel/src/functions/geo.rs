@@ -19,11 +19,13 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         let ends = station(0)?.zip(station(1)?);
         return Ok(ends.and_then(|(from, to)| timetable.shortest_us(from, to)).map(Scalar::Duration));
     }
+
     if function == Function::Distance {
         let [from, to] = [[0, 1], [2, 3]].map(|point| point.map(|position| arguments.float(position)));
         let distance = distance_km([from[0]?, from[1]?], [to[0]?, to[1]?]);
         return Ok(distance.and_then(Scalar::float));
     }
+
     let from = [arguments.float(0)?, arguments.float(1)?];
     let to = [arguments.float(3)?, arguments.float(4)?];
     let micros = arguments.integer(2)?.abs_diff(arguments.integer(5)?).max(MICROS_MIN);
@@ -36,6 +38,7 @@ fn distance_km(from: [f64; 2], to: [f64; 2]) -> Option<f64> {
     if [from, to].iter().any(|[latitude, longitude]| latitude.abs() > 90.0 || longitude.abs() > 180.0) {
         return None;
     }
+
     let [from_latitude, to_latitude] = [from[0], to[0]].map(f64::to_radians);
     let half = |degrees: f64| (degrees.to_radians() / 2.0).sin().powi(2);
     let chord = half(to[0] - from[0]) + from_latitude.cos() * to_latitude.cos() * half(to[1] - from[1]);
@@ -53,6 +56,7 @@ mod tests {
         let distance = distance_km(vienna, sydney).unwrap();
         assert!((15_950.0..16_050.0).contains(&distance), "{distance}");
         assert_eq!(distance_km(vienna, vienna), Some(0.0));
+
         let half_around = distance_km([0.0, 0.0], [0.0, 180.0]).unwrap();
         assert!((20_015.0..20_016.0).contains(&half_around), "{half_around}");
         assert_eq!(distance_km([91.0, 0.0], vienna), None);

@@ -70,6 +70,7 @@ fn normalize_address(text: &str) -> Option<String> {
     if DOT_INSENSITIVE_DOMAINS.contains(&domain.as_str()) {
         name.retain(|character| character != '.');
     }
+
     let alias = DOMAIN_ALIASES.iter().find(|(other, _)| *other == domain);
     let domain = alias.map_or(domain.as_str(), |(_, main)| main);
     Some(format!("{name}@{domain}"))
@@ -99,6 +100,7 @@ mod tests {
         ] {
             assert_eq!(normalize_address(text).as_deref(), Some(normal), "{text}");
         }
+
         for text in ["", "@", "joe", "joe@", "@gmail.com"] {
             assert_eq!(normalize_address(text), None, "{text}");
         }

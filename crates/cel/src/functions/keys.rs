@@ -18,6 +18,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             other => Cow::Owned(to_cel_string(&other)),
         })
     };
+
     Ok(match function {
         Function::Hash => Some(Scalar::Integer(hash(&key(0)?))),
         Function::Bucket => {
@@ -36,10 +37,12 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
                     joined.extend(matches!(character, '|' | '\\').then_some('\\'));
                     joined.push(character);
                 }
+
                 if joined.len() > VALUE_BYTES_MAX as usize {
                     return Ok(None);
                 }
             }
+
             Some(Scalar::Text(joined.into()))
         }
     })

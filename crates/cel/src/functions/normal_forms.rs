@@ -20,6 +20,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Function::IpNormal => parse_ip(&text).map(|address| address.to_string()),
         _ => ip_prefix(&text, arguments.integer(1)?, arguments.integer(2)?),
     };
+
     Ok(result.filter(|text| text.len() <= VALUE_BYTES_MAX as usize).map(|text| Scalar::Text(text.into())))
 }
 
@@ -33,6 +34,7 @@ fn normalize_text(text: &str) -> String {
         let upper = characters.flat_map(char::to_lowercase).flat_map(char::to_uppercase);
         upper.flat_map(char::to_lowercase).nfkc().collect()
     };
+
     folded.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
@@ -50,6 +52,7 @@ fn is_visible(character: &char) -> bool {
 fn normalize_iban(text: &str) -> String {
     let mut iban = normalize_text(text).to_ascii_uppercase();
     iban.retain(char::is_alphanumeric);
+
     // The print format can start with the word IBAN.
     match iban.strip_prefix("IBAN").map(str::as_bytes) {
         Some([b'A'..=b'Z', b'A'..=b'Z', b'0'..=b'9', b'0'..=b'9', ..]) => iban.split_off(4),
@@ -68,6 +71,7 @@ fn parse_ip(text: &str) -> Option<IpAddr> {
     if host.contains(':') {
         return Some(host.split('%').next()?.parse::<Ipv6Addr>().ok()?.to_canonical());
     }
+
     let octets = host.splitn(4, '.').map(|octet| octet.parse().ok()).collect::<Option<Vec<u8>>>()?;
     <[u8; 4]>::try_from(octets).ok().map(IpAddr::from)
 }
@@ -76,6 +80,7 @@ fn ip_prefix(text: &str, v4_bits: i64, v6_bits: i64) -> Option<String> {
     if !(0..=32).contains(&v4_bits) || !(0..=128).contains(&v6_bits) {
         return None;
     }
+
     Some(match parse_ip(text)? {
         IpAddr::V4(address) => {
             format!("{}/{v4_bits}", address & !Ipv4Addr::from_bits(u32::MAX.unbounded_shr(v4_bits as u32)))

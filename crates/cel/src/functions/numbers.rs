@@ -40,6 +40,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             number => convert(function, number),
         },
     };
+
     result.ok_or(NoValue::Overflow).map(Some)
 }
 
@@ -57,6 +58,7 @@ pub(super) fn power<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Ou
         Function::Log10 => libm::log10(number),
         _ => libm::log(number),
     };
+
     // The infinite results of `log(0)` and `pow(0, -1)` are undefined, like a division by zero.
     let may_overflow = matches!(function, Function::Power | Function::Exp) && number != 0.0;
     match Scalar::float(result) {
@@ -86,6 +88,7 @@ fn round(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
                 Function::Round => rest * 2 >= DECIMAL_ONE,
                 _ => unscaled < 0 && rest > 0,
             };
+
             Decimal::from_unscaled((below + i128::from(rounds_up)) * DECIMAL_ONE).map(Scalar::Decimal)
         }
         _ => None,
@@ -98,6 +101,7 @@ fn parse_number(function: Function, text: &str) -> Outcome<Option<Scalar<'static
         Function::FloatOfText => text.parse().ok().and_then(Scalar::float),
         _ => text.parse().ok().map(Scalar::Decimal),
     };
+
     let is_out_of_range = || text.parse::<f64>().is_ok_and(|number| number.abs() >= i64::MAX as f64);
     if number.is_none() && is_out_of_range() { Err(NoValue::Overflow) } else { Ok(number) }
 }

@@ -16,6 +16,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Scalar::Bool(boolean) if function == Function::BoolOfBool => return Ok(Some(Scalar::Bool(boolean))),
         other => return Ok(Some(Scalar::Text(to_cel_string(&other).into()))),
     };
+
     let boolean = |boolean: bool| Ok(Some(Scalar::Bool(boolean)));
     let result = match function {
         Function::Characters => return Ok(Some(Scalar::Integer(text.chars().count() as i64))),
@@ -65,6 +66,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Function::Between => substring(&text, arguments.integer(1)?, Some(arguments.integer(2)?)),
         _ => Some(text),
     };
+
     Ok(result.map(Scalar::Text))
 }
 
@@ -78,6 +80,7 @@ fn substring<'a>(text: &str, from: i64, to: Option<i64>) -> Option<Cow<'a, str>>
         _ if to.is_none() => text.len(),
         count => offsets.nth(count - 1)?,
     };
+
     Some(text[start..end].to_owned().into())
 }
 

@@ -32,6 +32,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
     if function == Function::SecondsOfTime {
         return Ok(Some(Scalar::Integer(micros.div_euclid(MICROS_PER_SECOND))));
     }
+
     let offset_us = match arguments.nodes.len() {
         1 => 0,
         _ => match arguments.resource(1) {
@@ -39,6 +40,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             _ => return Ok(None),
         },
     };
+
     Ok(micros.checked_add(offset_us).map(|local_us| Scalar::Integer(component(function, local_us))))
 }
 

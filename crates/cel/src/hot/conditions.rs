@@ -69,6 +69,7 @@ impl Conditions {
             if parts.into_iter().any(|part| matches!(code.node(part), Node::Aggregate(_))) {
                 break;
             }
+
             let mut conjuncts = Vec::new();
             let mut pending = vec![condition];
             while let Some(node) = pending.pop() {
@@ -86,9 +87,11 @@ impl Conditions {
                     });
                 }
             }
+
             may_narrow &= matches!(conjuncts[..], [Conjunct::Row(node)] if !may_overflow(code, vec![node]));
             filters.push(conjuncts);
         }
+
         Conditions { filters }
     }
 
@@ -106,6 +109,7 @@ impl Conditions {
                 }
                 _ => scope.integer(operand)?,
             };
+
             match operator {
                 Operator::Less => range.until_us = range.until_us.min(time_us.saturating_sub(1)),
                 Operator::LessOrEqual => range.until_us = range.until_us.min(time_us),
@@ -113,6 +117,7 @@ impl Conditions {
                 _ => range.after_us = range.after_us.max(time_us.saturating_sub(1)),
             }
         }
+
         Ok(range)
     }
 
@@ -126,11 +131,13 @@ impl Conditions {
                 Conjunct::Row(node) => Some((*node, is_whole)),
                 _ => None,
             }));
+
             // This filter can fail before a later one excludes the row.
             if !is_whole {
                 break;
             }
         }
+
         found
     }
 }
@@ -152,6 +159,7 @@ impl Comparison {
                 } else {
                     (right, operator.mirrored(), left)
                 };
+
                 let comparison = Comparison { value, operator, operand, accepts_null: false, bypass: None };
                 (is_event(operand) && code.kind(value) == code.kind(operand)).then_some(comparison)
             }
@@ -175,6 +183,7 @@ impl Comparison {
             code.kind(node) == Kind::Time
                 && matches!(*code.node(node), Node::Column { level: 0, location, .. } if location == time)
         };
+
         match *code.node(self.value) {
             _ if self.bypass.is_some() || matches!(self.operator, Operator::Equal | Operator::NotEqual) => {
                 None

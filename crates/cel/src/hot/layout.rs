@@ -112,6 +112,7 @@ impl Layout {
         signatures: &mut Signatures<'_>,
     ) -> Option<Layout> {
         use Reducer::*;
+
         let Aggregate { element, reducer, .. } = *aggregate;
         let mut pivots = Vec::new();
         for conjunct in conditions.conjuncts() {
@@ -121,12 +122,14 @@ impl Layout {
                 _ => {}
             }
         }
+
         if conditions.filters.len() < aggregate.steps.len()
             || element.is_some_and(|element| signatures.of_node(element).is_none())
             || pivots.len() > 1 && !pivots.iter().all(|it| it.is_plain() && it.value == pivots[0].value)
         {
             return None;
         }
+
         let is_string = element.is_some_and(|it| matches!(code.kind(it), Kind::Text | Kind::Binary));
         let is_sorted = pivots.iter().all(|pivot| Some(pivot.value) == element);
         let is_distinct = aggregate.is_distinct && !matches!(reducer, Exists | Least | Greatest | Newest);
@@ -144,6 +147,7 @@ impl Layout {
             }
             _ => return None,
         };
+
         let deduplication = match pivots[..] {
             _ if !is_distinct || is_sorted => None,
             [pivot] if pivot.is_plain() => Some(pivot.operator),
@@ -185,10 +189,12 @@ impl Layout {
                     _ => {}
                 }
             }
+
             if !is_known {
                 return Ok(false);
             }
         }
+
         pivot.extend(pivot.is_empty().then_some(ALWAYS));
         let Some(element) = aggregate.element else { return Ok(true) };
         match (self.payload, optional(scope, element)?) {
@@ -203,6 +209,7 @@ impl Layout {
             }
             (Payload::Empty | Payload::Time { .. }, _) => {}
         }
+
         Ok(true)
     }
 }
@@ -213,6 +220,7 @@ fn pivot_ranges(operator: Operator, operand: &Scalar<'_>) -> Ranges {
     push_ordered(operand, &mut start);
     let end = [&start[..], &[1]].concat();
     let always = (vec![ALWAYS], vec![ALWAYS + 1]);
+
     match operator {
         Operator::Equal => vec![(start, end), always],
         Operator::NotEqual => vec![(vec![VALUE], start), (end, always.1)],
@@ -254,9 +262,11 @@ impl Selection {
             };
             failure = failure.max(outcome.err());
         }
+
         for bound in ranges.iter_mut().flat_map(|(from, to)| [from, to]) {
             bound.splice(..0, group.iter().copied());
         }
+
         match failure {
             None => Selection::Ranges(ranges),
             Some(NoValue::Event) => Selection::Unsatisfiable,

@@ -121,6 +121,7 @@ impl Query {
             Conjunct::Time(operator, bound) => signature((operator, signatures.of_node(bound).ok_or(bound))),
             Conjunct::Event(_) | Conjunct::Other => 0,
         };
+
         let filters = conditions.filters.iter().map(|it| it.iter().map(&mut of_conjunct).collect::<Vec<_>>());
         let candidates_id = signature((&aggregate.windows, Vec::from_iter(filters)));
         let values_id =
@@ -143,8 +144,10 @@ impl Query {
                     _ => {}
                 }
             }
+
             Ok(true)
         };
+
         self.prefilter.is_empty() || with_row(&self.code, self.aggregate(), row, passes) != Ok(false)
     }
 
@@ -186,6 +189,7 @@ impl Query {
         let range = narrowed.unwrap_or(state.range());
         let is_rounded = aggregate.is_rounded(scope.code);
         let mut is_unsatisfiable = false;
+
         if let (Some(layout), Some(timeline), Some(_)) = (&self.layout, timeline, narrowed) {
             if !timeline.has_summary(&[self.values_id]) {
                 let mut probe = AggregateState::new(aggregate, scope)?;
@@ -198,6 +202,7 @@ impl Query {
                     return probe.finish();
                 }
             }
+
             let selection = Selection::new(&self.conditions, scope);
             let read = |values: &mut Values, rows| match &selection {
                 _ if values.irregular_rows > 0 || is_rounded && rows <= FLOATING_ROWS_MAX => None,
@@ -207,6 +212,7 @@ impl Query {
                     None
                 }
             };
+
             match summarize(timeline, self.values_id, range, || Values::new(self.clone()), read).flatten() {
                 // Only the store knows the order of rows with equal timestamps.
                 Some(Ok(Scalar::Time(until_us))) if matches!(layout.payload, Payload::Time { .. }) => {
@@ -217,9 +223,11 @@ impl Query {
                 None => {}
             }
         }
+
         if is_rounded && !self.prefilter.is_empty() && self.has_more_than(scope, range, FLOATING_ROWS_MAX) {
             state.mark_long();
         }
+
         let limit = if self.layout.is_some() { usize::MAX } else { scope.code.scan_limit() };
         let mut scan = LimitedScan::new(aggregate, state, limit);
         self.visit_candidates(scope, timeline, range, |row| {
@@ -249,11 +257,13 @@ impl Query {
                     candidate_us = time_us;
                     return visit(row);
                 }
+
                 gap += 1;
                 // Resuming at the timestamp of a visited candidate would visit it again.
                 resume_us = timeline.filter(|_| gap > gap_max && time_us < candidate_us).map(|_| time_us);
                 resume_us.is_none()
             });
+
             if let Some((rows, until_us)) = timeline.zip(resume_us) {
                 let create = || Candidates::new(self.clone());
                 match summarize(rows, self.candidates_id, range, create, |it, _| it.latest(until_us)) {

@@ -97,6 +97,7 @@ fn insert<T>(entries: &mut Entries<T>, index: usize, entry: (Box<[u8]>, T)) -> O
     if entries.len() == entries.capacity() {
         entries.reserve_exact(SPARE_ENTRIES);
     }
+
     entries.insert(index, entry);
     let upper = (entries.len() > FANOUT).then(|| entries.split_off(FANOUT / 2))?;
     entries.shrink_to_fit();
@@ -158,6 +159,7 @@ impl Node {
                 if children[index].1.first_key().is_none() {
                     *bytes -= NODE_BYTES + remove(children, index);
                 }
+
                 insert(children, index + 1, sibling?.into_child(bytes)).map(Children::Branch).map(Node::new)
             }
         }
@@ -178,6 +180,7 @@ impl Node {
             rank -= if is_found { 0 } else { count };
             is_found
         };
+
         match &mut self.children {
             Children::Leaf(entries) => {
                 entries.iter().find(|(_, copies)| contains_rank(mode.weight(*copies))).map(|entry| &*entry.0)
@@ -214,6 +217,7 @@ impl Children {
                         child.children.add_range(from, to, mode, total);
                         continue;
                     }
+
                     let whole = child.statistics(mode);
                     total.count += whole.count;
                     if let Some(extremes) = whole.extremes {
@@ -293,6 +297,7 @@ mod tests {
             } else if step > 5_000 {
                 break;
             }
+
             let [start, end] = [from, to].map(|bound| list.partition_point(|other| *other < bound));
             let inside = list.get(start..end).unwrap_or_default();
             let mut total = Statistics::default();
@@ -302,6 +307,7 @@ mod tests {
             assert_eq!(set.rank(&key(to)), end as i64);
             assert_eq!(set.select(end as i64).map(last_number), list.get(end).copied());
         }
+
         assert_eq!(set.bytes(), NODE_BYTES);
     }
 }

@@ -45,6 +45,7 @@ fn representative(duplicates: &mut Multiset, prefix: &[u8], operator: Operator) 
         Operator::Less | Operator::LessOrEqual => start,
         _ => end - 1,
     };
+
     Some(duplicates.select(rank)?[prefix.len()..].to_vec())
 }
 
@@ -56,6 +57,7 @@ impl Summary for Values {
         let aggregate = query.aggregate();
         let is_selectable =
             with_row(&query.code, aggregate, row, |it| layout.encode(aggregate, &query.conditions, it, key));
+
         match (is_selectable, layout.deduplication) {
             (Err(_), _) => self.irregular_rows += sign,
             (Ok(false), _) => {}
@@ -65,6 +67,7 @@ impl Summary for Values {
                 let prefix = [group, payload].concat();
                 let before = representative(&mut self.duplicates, &prefix, operator);
                 self.duplicates.change(&[&prefix, pivot].concat(), sign);
+
                 let after = representative(&mut self.duplicates, &prefix, operator);
                 for (pivot, sign) in after.zip(Some(1)).into_iter().chain(before.zip(Some(-1))) {
                     self.keys.change(&[group, &pivot, payload].concat(), sign);
@@ -92,9 +95,11 @@ impl Values {
         let payload = layout_of(query).payload;
         let kind = aggregate.element.map_or(Kind::Integer, |element| query.code.kind(element));
         let mut total = Statistics::default();
+
         for (from, to) in ranges.iter() {
             self.keys.add_range(from, to, &mut total);
         }
+
         let Statistics { count, extremes, moments } = total;
         let is_least = matches!(aggregate.reducer, Reducer::Least | Reducer::Oldest | Reducer::OfOldestRow);
         match (aggregate.reducer, payload) {

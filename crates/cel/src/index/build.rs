@@ -61,12 +61,14 @@ impl Index {
                     residuals.push((condition, is_negated));
                     continue;
                 };
+
                 let index = *feature_indexes.entry(constant.value).or_insert_with(|| {
                     by_value.push((constant.value, Vec::new()));
                     by_value.len() - 1
                 });
                 by_value[index].1.push((number as u32, constant));
             }
+
             cases.push(Case { condition, residuals: (first, residuals.len() as u32) });
         }
         let features = by_value.into_iter().map(|(value, constants)| feature(code, value, constants, words));
@@ -87,12 +89,14 @@ fn feature(code: &Code, value: NodeId, comparisons: Vec<(u32, Constant)>, words:
     for (case, constant) in comparisons {
         cases[case as usize / 64] |= 1 << (case % 64);
         let segments = segments(&constants, &constant);
+
         // The comparisons of one case are adjacent.
         match allowed.last_mut().filter(|(other, _)| *other == case) {
             Some((_, both)) => *both = intersect_ranges(both, &segments),
             None => allowed.push((case, segments)),
         }
     }
+
     let mut changes = Vec::with_capacity(2 * allowed.len());
     for (case, segments) in allowed {
         for (from, to) in segments {
@@ -100,6 +104,7 @@ fn feature(code: &Code, value: NodeId, comparisons: Vec<(u32, Constant)>, words:
             changes.push(Change { segment: to, case, is_allowed: false });
         }
     }
+
     // Removals sort first, so a case stays allowed where one of its ranges ends and another begins.
     changes.sort_by_key(|change| (change.segment, change.case, change.is_allowed));
     Feature::new(code, value, constants, cases, changes)
@@ -119,11 +124,13 @@ fn constants(comparisons: &[(u32, Constant)]) -> Constants {
             },
         }
     }
+
     if !texts.is_empty() {
         texts.sort_unstable();
         texts.dedup();
         return Constants::Texts(texts);
     }
+
     numbers.sort_unstable();
     numbers.dedup();
     Constants::Numbers(numbers)
@@ -151,5 +158,6 @@ fn segments(constants: &Constants, constant: &Constant) -> Segments {
         // Type checking ensures that a value is never compared with both numbers and strings.
         _ => return Vec::new(),
     };
+
     if constant.operator == Operator::Equal { vec![equal] } else { vec![(0, equal.0), (equal.1, count)] }
 }

@@ -79,11 +79,13 @@ impl Keys {
             Constants::Numbers(keys) => keys,
             Constants::Texts(texts) => return Keys::Texts(texts),
         };
+
         // Lookups clamp values to `i64`, so keys must lie strictly inside that range.
         let is_small = |key: &i128| i128::from(i64::MIN) < *key && *key < i128::from(i64::MAX);
         if !keys.iter().all(is_small) {
             return Keys::Large(keys);
         }
+
         let keys = Thresholds::new(keys.into_iter().map(|key| key as i64).collect());
         match (code.node(value), code.kind(value)) {
             (Node::Observed(query), Kind::Integer) if has_all_sets => Keys::Observed(*query, keys),
@@ -136,6 +138,7 @@ impl Feature {
         let mut segments = Vec::new();
         let mut saved = 0;
         let mut next = 0;
+
         for segment in 0..count as u32 {
             while let Some(change) = changes.get(next).filter(|change| change.segment <= segment) {
                 let word = change.case as usize / 64;
@@ -143,6 +146,7 @@ impl Feature {
                 allowed[word] = if change.is_allowed { allowed[word] | bit } else { allowed[word] & !bit };
                 next += 1;
             }
+
             if has_all_sets || segment == 0 || next - saved > changes_max {
                 sets.extend_from_slice(&allowed);
                 saved = next;
@@ -152,6 +156,7 @@ impl Feature {
                 segments.push(Segment { set, changes: (saved as u32, next as u32) });
             }
         }
+
         let kind = code.kind(value);
         let keys = Keys::new(code, value, constants, has_all_sets);
         Feature { value, kind, keys, cases, sets: AlignedWords::new(&sets), segments, changes }
@@ -178,6 +183,7 @@ impl Feature {
             },
             _ => return None,
         };
+
         self.sets.starting_at(keys.rank(number).wrapping_mul(WORDS)).first_chunk()
     }
 
@@ -192,6 +198,7 @@ impl Feature {
                     Kind::Float => float_key(scope.float(self.value)?),
                     _ => scope.integer(self.value)?,
                 };
+
                 Ok(keys.rank(key))
             }
             Keys::Large(keys) => {
@@ -215,6 +222,7 @@ impl Feature {
         if !self.segments.is_empty() {
             return self.restrict_by_changes(segment, cases);
         }
+
         let set = &self.sets.starting_at(segment * cases.len())[..cases.len()];
         for (cases, allowed) in cases.iter_mut().zip(set) {
             *cases &= allowed;
@@ -227,6 +235,7 @@ impl Feature {
         let Segment { set, changes: (from, to) } = self.segments[segment];
         let set = self.sets.starting_at(set as usize * cases.len());
         let changes = &self.changes[from as usize..to as usize];
+
         // Save the bits of the changed cases. Intersecting with the stored bitset may clear a bit that one of
         // the changes then has to restore.
         let mut saved = 0_u32;
@@ -234,9 +243,11 @@ impl Feature {
             let is_in = cases[change.case as usize / 64] >> (change.case % 64) & 1;
             saved |= (is_in as u32) << index;
         }
+
         for (cases, allowed) in cases.iter_mut().zip(set) {
             *cases &= allowed;
         }
+
         for (index, change) in changes.iter().enumerate() {
             let word = change.case as usize / 64;
             let bit = change.case % 64;

@@ -36,6 +36,7 @@ fn words_for(cases: usize) -> usize {
 #[inline(always)]
 fn visit_set_bits(words: &[u64], mut visit: impl FnMut(&mut [u32])) {
     const CAPACITY: usize = 128;
+
     let mut indexes = [0; CAPACITY];
     let mut count = 0_usize;
     for (word, mut bits) in words.iter().copied().enumerate() {
@@ -44,15 +45,18 @@ fn visit_set_bits(words: &[u64], mut visit: impl FnMut(&mut [u32])) {
             count = count.wrapping_add(usize::from(*bits != 0));
             *bits &= bits.wrapping_sub(1);
         };
+
         take(&mut bits);
         take(&mut bits);
         while bits != 0 {
             take(&mut bits);
         }
+
         if count >= CAPACITY / 2 {
             visit(&mut indexes[..std::mem::take(&mut count)]);
         }
     }
+
     visit(&mut indexes[..count]);
 }
 
@@ -120,6 +124,7 @@ impl Index {
                 None => results.unknown.push(*condition),
             }
         }
+
         match self.all_cases.len() {
             0 => {}
             2 => self.evaluate_in_registers::<2>(scope, &mut results),
@@ -127,6 +132,7 @@ impl Index {
             16 => self.evaluate_in_registers::<16>(scope, &mut results),
             _ => self.evaluate_cases(scope, &self.features, &mut self.all_cases.clone(), &mut results),
         }
+
         results
     }
 
@@ -140,6 +146,7 @@ impl Index {
             possible = std::array::from_fn(|word| possible[word] & set[word]);
             rest = tail;
         }
+
         // Most events match no rule and stop here. Pass a copy so that the bitset can stay in registers.
         if possible.iter().fold(0, |any, word| any | word) != 0 {
             self.evaluate_cases(scope, rest, &mut { possible }, results);
@@ -162,6 +169,7 @@ impl Index {
                 None => missing.push(feature),
             }
         }
+
         if missing.is_empty() {
             self.evaluate_candidates(scope, possible, true, results);
         } else {
@@ -169,12 +177,15 @@ impl Index {
             for feature in missing.iter() {
                 feature.exclude(&mut certain);
             }
+
             self.evaluate_candidates(scope, &certain, true, results);
             for (possible, certain) in possible.iter_mut().zip(&certain) {
                 *possible &= !certain;
             }
+
             self.evaluate_candidates(scope, possible, false, results);
         }
+
         debug_assert!(results.matched.is_sorted());
         if !results.unknown.is_empty() {
             results.normalize_unknown();
@@ -205,6 +216,7 @@ impl Index {
                     count += 1;
                 }
             }
+
             results.matched.extend(numbers[..count].iter().copied());
         });
     }
@@ -222,6 +234,7 @@ impl Index {
         if results.holds(case.condition) {
             return false;
         }
+
         let holds = self.evaluate_residuals(scope, case, results).filter(|holds| is_certain || !holds);
         results.unknown.extend(holds.is_none().then_some(case.condition));
         holds == Some(true)
@@ -237,6 +250,7 @@ impl Index {
                 None => result = None,
             }
         }
+
         result
     }
 }

@@ -41,6 +41,7 @@ impl Thresholds {
             end += sorted[below..].iter().take_while(|it| it.abs_diff(lowest) >> shift == number).count();
             Bucket { below: below as u32, within: (end - below) as u32, next: sorted[below] }
         };
+
         let first = Bucket { below: 0, within: 0, next: lowest };
         let last = Bucket { below: sorted.len() as u32 - 1, within: 1, next: highest };
         let buckets = [first].into_iter().chain((0..=span >> shift).map(bucket)).chain([last]).collect();
@@ -57,6 +58,7 @@ impl Thresholds {
         if bucket.within <= 1 {
             return below + usize::from(bucket.next <= value);
         }
+
         below + self.sorted[below..][..bucket.within as usize].partition_point(|other| *other <= value)
     }
 }

@@ -42,6 +42,7 @@ impl Case {
             Err(_) if self.eval_error.is_some() => return Outcome::Same,
             Err(error) => return Outcome::Unsupported(error_category(&error.to_string())),
         };
+
         let program = compiler.finish();
         let event = policy.event(&[]);
         let world = policy.world();
@@ -54,6 +55,7 @@ impl Case {
         };
         let value = value.map_or("unknown".to_owned(), |value| format!("{value:?}"));
         let expected = expected.map_or("an error".to_owned(), Json::to_string);
+
         if is_same { Outcome::Same } else { Outcome::Different(format!("{value}, not {expected}")) }
     }
 }
@@ -75,6 +77,7 @@ fn is_same(value: &Value, expected: Option<&Json>) -> bool {
         // The expected value defaults to true.
         None => ("boolValue", &Json::Bool(true)),
     };
+
     let text = expected.as_str().map_or_else(|| expected.to_string(), str::to_owned);
     match (value, kind) {
         (Value::Varchar(value), "stringValue") => *value == text,
@@ -119,6 +122,7 @@ fn cel_conformance_suite() {
     let mut same = 0;
     let mut different = String::new();
     let mut unsupported: BTreeMap<String, usize> = BTreeMap::new();
+
     for case in cases.iter().filter(|case| !case.check_only) {
         match case.outcome() {
             Outcome::Same => same += 1,
@@ -133,6 +137,7 @@ fn cel_conformance_suite() {
             }
         }
     }
+
     let mut unsupported: Vec<_> = unsupported.into_iter().collect();
     unsupported.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let unsupported: String =

@@ -93,6 +93,7 @@ fn oversized_and_deeply_nested_input_is_rejected() {
     ] {
         assert!(policy.compiler().condition(&text).is_err(), "{:.60}", text);
     }
+
     // A long, flat chain of conditions must still compile.
     let many = vec!["amount > 5"; 1000].join(" || ");
     policy.compiler().condition(&many).unwrap();
@@ -103,6 +104,7 @@ fn exponential_definitions_are_rejected() {
     let policy = policy();
     let mut compiler = policy.compiler();
     compiler.define("a0", "amount + 1").unwrap();
+
     let error = (1..100).find_map(|n| {
         let text = format!("a{0} * a{0}", n - 1);
         compiler.define(&format!("a{n}"), &text).err()

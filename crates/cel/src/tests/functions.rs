@@ -71,11 +71,13 @@ fn functions_return_expected_values() {
         ("country", Value::from("AT")),
         ("merchant", Value::from("Shop")),
     ];
+
     for text in TRUE_EXPRESSIONS.lines().filter(|line| !line.is_empty()) {
         for part in text.split(" && ") {
             assert_eq!(truth(part, &event, &[]), Truth::Yes, "{part}");
         }
     }
+
     for signature in SIGNATURES {
         assert!(TRUE_EXPRESSIONS.contains(&format!("{}(", signature.name)), "{} has no test", signature.name);
     }

@@ -91,6 +91,7 @@ impl Fixture {
         for text in chains.iter().map(|chain| format!("key.sales{}", chain.as_ref())) {
             compiler.value(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
         }
+
         compiler.finish()
     }
 
@@ -104,6 +105,7 @@ impl Fixture {
             ("card", Value::Varchar(random.random_range(0..70).to_string().replace('0', "\0"))),
             ("label", Value::from(*["ok", "ok", "bad", ""].choose(random).unwrap())),
         ];
+
         sale.retain(|_| random.random_ratio(9, 10));
         sale
     }
@@ -114,6 +116,7 @@ impl Fixture {
             ("owner", Value::BigInt(partition as i64)),
             ("at", Value::Timestamp(NOW + second * SECOND)),
         ]);
+
         let row = self.policy.row("sales", &sale);
         self.stores[partition].insert(self.policy.table("sales"), row.as_ref()).unwrap();
         self.rows.push((partition, row));
@@ -159,10 +162,12 @@ impl Fixture {
         let observe =
             |inputs: &Inputs<'_>| (program.observe(event, at_us, inputs).values, inputs.visited.get());
         let [(found, visited), (uncached, _)] = [true, false].map(|cache| self.with_inputs(cache, observe));
+
         for (query, node) in code.queries.iter().enumerate() {
             let Node::Aggregate(index) = *code.node(*node) else { unreachable!() };
             let text = program.source_text(code.info(*node).origin);
             assert_eq!(found[query], uncached[query], "{text} at {second} for {sale:?}");
+
             let expected: Observed = self.with_inputs(false, |inputs| {
                 let scope = Scope::new(code, event, at_us, &found, &inputs);
                 let mut state = AggregateState::new(&code.aggregates[index as usize], &scope).unwrap();
@@ -173,6 +178,7 @@ impl Fixture {
                 assert_eq!(found[query], expected, "{text} at {second} for {sale:?}");
             }
         }
+
         (found, visited)
     }
 }
@@ -258,18 +264,22 @@ fn hot_keys_match_a_plain_scan_under_random_changes() {
                 format!("{}{filters}{reducer}", WINDOWS.choose(random).unwrap())
             })
             .collect();
+
         let program = fixture.program(&chains, [10_000, 150][seed as usize % 2]);
         for row in -270..0 {
             fixture.insert_random(row / 2);
         }
+
         for now in -12..12 {
             let marks: Vec<_> = fixture.stores.iter().map(Store::mark).collect();
             let rows = fixture.rows.clone();
             let relabeled = fixture.delete(random.random_range(0..rows.len()));
             fixture.delete(0);
+
             for second in [now, now, relabeled, now - random.random_range(0..150)] {
                 fixture.insert_random(second);
             }
+
             let sale = fixture.random_sale();
             fixture.observe(&program, now - [0, 0, 0, 1, 5, -3, 60].choose(random).unwrap(), &sale);
             if random.random_ratio(1, 4) {
@@ -313,12 +323,14 @@ fn a_hot_key_is_scanned_only_once() {
         ".filter(p, p.label == 'bad').exists(p, p.cents + cents < 0)",
         ".filter(p, p.label == 'bad').recent(2).size()",
     ];
+
     for partitions in [1, 3] {
         let mut fixture = Fixture::new(partitions, 0);
         let program = fixture.program(&chains, 100);
         for second in 0..1000 {
             fixture.insert(second, numbered_sale(second));
         }
+
         for second in [1000, 1003, 1001] {
             let (found, visited) = fixture.observe(&program, second, &numbered_sale(second));
             assert!(!found.contains(&Observed::ScanLimit));
@@ -335,6 +347,7 @@ fn statistics_of_long_windows_are_accurate() {
     for second in 0..1000 {
         fixture.insert(second, numbered_sale(second));
     }
+
     let deviation = (1000.0 * 1001.0 / 12.0_f64).sqrt();
     for (chain, expected) in [
         (".stddev(p, p.cents - 9000000000000000000)", deviation),
@@ -359,11 +372,13 @@ fn the_scan_limit_is_exact_and_ignores_the_order_of_ties() {
         for number in 0..rows {
             fixture.insert(number * seconds, numbered_sale(number));
         }
+
         let observe =
             |chain| fixture.observe(&fixture.program(&[chain], 200), rows, &numbered_sale(rows - 1));
         let (found, visited) = observe(".sum(p, p.cents + cents)");
         assert_eq!(found[0] == Observed::ScanLimit, rows > 200);
         assert!(visited < 400, "{visited} rows");
+
         let (found, _) = observe(".exists(p, p.cents == cents || p.card == card)");
         assert_eq!(
             found[0],
@@ -382,6 +397,7 @@ fn nested_scans_share_a_larger_limit() {
         for number in 0..rows {
             fixture.insert(number, numbered_sale(number));
         }
+
         let program = fixture.program(&[".exists(a, key.sales.exists(b, a.cents + b.cents < 0))"], 200);
         assert_eq!(fixture.observe(&program, rows, &Sale::new()).0, [expected]);
     }
@@ -404,11 +420,13 @@ impl Summary for Probe {
 #[test]
 fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
     const BYTES: u64 = 1 << 24;
+
     let mut fixture = Fixture::new(2, 0);
     let changes = Arc::new(AtomicUsize::new(0));
     for second in 0..1000 {
         fixture.insert(second, Sale::new());
     }
+
     let slide = |fixture: &Fixture, second: i64| {
         let span = (NOW + (second - 50) * SECOND, NOW + second * SECOND);
         let create = || Probe(changes.clone(), BYTES as usize);
@@ -416,13 +434,17 @@ fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
         assert_eq!(rows, 50);
         Some(changes.swap(0, Relaxed))
     };
+
     let work = [900, 901, 901, 898, 100, 899, 100, 100, 100, 100].map(|second| slide(&fixture, second));
     assert_eq!(work, [Some(50), Some(2), Some(0), Some(6), None, Some(2), None, None, None, Some(50)]);
+
     let bytes = |it: &Fixture| it.stores[0].memory()[usize::from(it.policy.table("sales"))].index_bytes;
     assert!(bytes(&fixture) > BYTES);
+
     for second in 1000..30_000 {
         fixture.insert(second, Sale::new());
     }
+
     assert!(bytes(&fixture) < BYTES);
     assert_eq!(slide(&fixture, 100), Some(50));
 }

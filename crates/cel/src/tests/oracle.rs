@@ -39,6 +39,7 @@ impl Generator {
                 ["i", "j", "i", "j", "0", "1", "2", "7", "(-3)", "9223372036854775807", "0x1F", "-i"];
             return self.one_of(&leaves);
         }
+
         let depth = depth - 1;
         match self.0.random_range(0..15) {
             0..5 => {
@@ -69,6 +70,7 @@ impl Generator {
         if depth == 0 {
             return self.one_of(&["x", "y", "double(0.1)", "double(2.5)", "double(-7)", "double(\"1e3\")"]);
         }
+
         let depth = depth - 1;
         match self.0.random_range(0..9) {
             0..3 => {
@@ -103,6 +105,7 @@ impl Generator {
                 r"r'\a'",
             ]);
         }
+
         let depth = depth - 1;
         match self.0.random_range(0..9) {
             0 | 1 => format!("({} + {})", self.text(depth), self.text(depth)),
@@ -134,6 +137,7 @@ impl Generator {
                 _ => self.one_of(&["i in [1, 2, -3]", "s in ['a', \"é\", '']", "j in [0]", "!(t in ['a'])"]),
             };
         }
+
         let depth = depth - 1;
         match self.0.random_range(0..14) {
             0..6 => {
@@ -227,12 +231,15 @@ impl Event {
         for (name, number) in [("i", self.i), ("j", self.j)] {
             context.add_variable(name, number).unwrap();
         }
+
         for (name, number) in [("x", self.x), ("y", self.y)] {
             context.add_variable(name, number).unwrap();
         }
+
         for (name, text) in [("s", self.s), ("t", self.t)] {
             context.add_variable(name, text).unwrap();
         }
+
         context.add_variable("user", BTreeMap::from([("events", earlier)])).unwrap();
         context
     }
@@ -253,10 +260,12 @@ fn random_expressions_match_cel_crate() {
     const EXPRESSIONS: usize = 150;
     const ROUNDS: u64 = 20;
     const EVENTS: usize = 12;
+
     let policy = Policy::new(DDL, "events", &[]).entity("user", None, &[("events", "events", "at")]);
     let mut env = Env::stdlib();
     env.add_extension(extensions::strings).unwrap();
     env.add_extension(extensions::math).unwrap();
+
     let env = Arc::new(env);
     let mut values = 0;
     let mut errors = 0;
@@ -272,25 +281,30 @@ fn random_expressions_match_cel_crate() {
                     2 => generator.text(depth),
                     _ => generator.boolean(depth),
                 };
+
                 let id = compiler.value(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
                 let condition = (number % 5 > 2).then(|| compiler.condition(&text).unwrap());
                 let expected = env.compile(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
                 (text, id, condition, expected)
             })
             .collect();
+
         let program = compiler.finish();
         for _ in 0..EVENTS {
             let event = Event::new(&mut generator.0);
             let earlier: Vec<Event> =
                 (0..generator.0.random_range(0..4)).map(|_| Event::new(&mut generator.0)).collect();
             let mut world: World = policy.world();
+
             for (at, earlier) in (NOW - SECOND..).zip(&earlier) {
                 world.add(0, 0, at, policy.row("events", &earlier.columns(at)));
             }
+
             let context = event.context(&env, &earlier);
             let fields = policy.event(&event.columns(NOW));
             let seen = program.observe(&fields, NOW, &world);
             let results = program.evaluate(&fields, NOW, &seen);
+
             for (text, id, condition, expected) in &expressions {
                 let found = program.value(*id, &fields, NOW, &seen);
                 let expected = expected.execute(&context);
@@ -302,6 +316,7 @@ fn random_expressions_match_cel_crate() {
                     is_same,
                     "{text} is {found:?}, expected {expected:?}, for {event:?} after {earlier:?}"
                 );
+
                 if let Some(condition) = condition {
                     let boolean = match &expected {
                         Ok(cel::Value::Bool(true)) => Truth::Yes,
@@ -310,9 +325,11 @@ fn random_expressions_match_cel_crate() {
                     };
                     assert_eq!(results.holds(*condition), boolean, "{text} of {event:?} after {earlier:?}");
                 }
+
                 if expected.is_ok() { values += 1 } else { errors += 1 }
             }
         }
     }
+
     assert!(values > 10_000 && errors > 1_000, "{values} values, {errors} errors");
 }

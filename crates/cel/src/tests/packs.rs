@@ -22,6 +22,7 @@ pub(super) fn transit() -> (Policy, Rules) {
         None,
         &[("taps", "card_events", "date_time")],
     );
+
     let rules =
         [("double_tap", DOUBLE_TAP), ("many_stations", MANY_STATIONS), ("many_entries", MANY_ENTRIES)];
     let rules = Rules::new(&policy, &[("entries", ENTRIES)], &rules);
@@ -38,6 +39,7 @@ fn transit_rules_match_reference_model() {
         let mut taps: Vec<(i64, i16, i8)> = Vec::new();
         let mut clock = NOW;
         let stations = *[3, 8].choose(&mut random).unwrap();
+
         for _ in 0..40 {
             clock += *[0, SECOND / 2, SECOND, 200 * SECOND, 300 * SECOND, 360 * SECOND]
                 .choose(&mut random)
@@ -79,6 +81,7 @@ fn transit_rules_match_reference_model() {
             world.add(0, 0, at, row);
         }
     }
+
     assert!(seen.iter().all(|count| *count > 50), "{seen:?}");
 }
 
@@ -108,6 +111,7 @@ fn reason_templates_render_aggregates() {
     let (policy, _) = transit();
     let mut compiler = policy.compiler();
     compiler.define("entries", ENTRIES).unwrap();
+
     let reasons = [
         "Entries at {entries.within('1h').map(tap, tap.station_id).distinct().size()} stations in an hour",
         "{entries.within('1h').size()} entries in an hour",
@@ -115,6 +119,7 @@ fn reason_templates_render_aggregates() {
     let reasons = reasons.map(|reason| compiler.template(reason).unwrap());
     let program = compiler.finish();
     let mut world = policy.world();
+
     for (ago, station) in [(HOUR, 1), (HOUR - 1, 2), (5, 3), (0, 3)] {
         let at = Value::Timestamp(NOW - ago);
         let columns = [
@@ -124,6 +129,7 @@ fn reason_templates_render_aggregates() {
         ];
         world.add(0, 0, NOW - ago, policy.row("card_events", &columns));
     }
+
     let seen = program.observe(&policy.event(&[]), NOW, &world);
     let texts = reasons.map(|reason| program.text(reason, &[], NOW, &seen));
     assert_eq!(texts, ["Entries at 2 stations in an hour", "3 entries in an hour"]);
@@ -137,6 +143,7 @@ fn payment_rules_match_counter_model() {
         None,
         &[("payments", "risk_assessments", "created_at")],
     );
+
     let rules = Rules::new(&policy, &[], &ASSESS);
     let mut random = SmallRng::seed_from_u64(2);
     let mut worlds: Vec<World> = (0..4).map(|_| policy.world()).collect();
@@ -144,6 +151,7 @@ fn payment_rules_match_counter_model() {
         let listed = [vec!["u3"], vec!["m7"], vec!["XX", "YY"]];
         world.lists = listed.map(|list| list.into_iter().map(Value::from).collect()).to_vec();
     }
+
     // The payment count and total for each user and calendar period.
     let mut counters: std::collections::BTreeMap<(usize, i64, i64), (u32, i64)> = Default::default();
     let mut at = NOW;
@@ -197,6 +205,7 @@ fn payment_rules_match_counter_model() {
             policy.row("risk_assessments", &[("created_at", Value::Timestamp(at)), ("amount", decimal)]);
         worlds[user].add(0, 0, at, row);
     }
+
     assert_eq!(hit.len(), ASSESS.len(), "every rule must match at least once");
 }
 
@@ -206,6 +215,7 @@ fn score_formula_scales_and_caps_points() {
     let mut compiler = policy.compiler();
     let score = compiler.value("math.least(points * 4 / 5, 100)").unwrap();
     let program = compiler.finish();
+
     for (points, expected) in [(0, 0), (15, 12), (99, 79), (126, 100), (500, 100)] {
         let value = program.value(score, &[Value::Integer(points)], NOW, &Default::default());
         assert_eq!(value, Ok(Value::BigInt(expected)));
@@ -247,6 +257,7 @@ fn card_rules_match_reference_model() {
             (payment.0 <= at - 7 * DAY).then_some(if payment.4 { "fraud" } else { "genuine" })
         };
         let mut world = policy.world();
+
         for payment in payments.iter().rev().take(400).rev() {
             let row = || {
                 policy.row(
@@ -258,12 +269,14 @@ fn card_rules_match_reference_model() {
                     ],
                 )
             };
+
             for entity in [(0, payment.1 == customer), (1, payment.2 == terminal)] {
                 if entity.1 {
                     world.add(entity.0, 0, payment.0, row());
                 }
             }
         }
+
         let own = payments.iter().filter(|p| p.1 == customer && at - 30 * DAY < p.0);
         let (count, sum) = own.fold((0, 0), |(count, sum), p| (count + 1, sum + p.3));
         let labels = payments.iter().filter(|p| p.2 == terminal && at - 14 * DAY < p.0).filter_map(label);
@@ -276,9 +289,11 @@ fn card_rules_match_reference_model() {
             names.into_iter().zip(expected).filter(|(_, hits)| *hits).map(|(name, _)| name).collect();
         let hits = rules.hits(&policy.event(&[("cents", Value::Integer(cents))]), at, &world);
         assert_eq!(hits, expected);
+
         for (name, seen) in names.iter().zip(&mut seen) {
             *seen += i32::from(hits.contains(name));
         }
+
         payments.push((at, customer, terminal, cents, random.random_ratio(2, 5)));
     }
     assert!(seen.iter().all(|count| *count > 50), "{seen:?}");
@@ -313,6 +328,7 @@ fn bonuses_are_granted_once() {
         );
         world.add(entity, 0, NOW - age, row);
     };
+
     let event =
         policy.event(&[("bonus", "welcome".into()), ("device_id", "d".into()), ("card_token", "c".into())]);
     let check = |fill: &dyn Fn(&mut World), expected: &[&str]| {
@@ -320,6 +336,7 @@ fn bonuses_are_granted_once() {
         fill(&mut world);
         assert_eq!(rules.hits(&event, NOW, &world), expected);
     };
+
     check(&|_| {}, &[]);
     check(&|world| granted(world, 0, 1, 80 * DAY, "welcome"), &["had_it"]);
     check(&|world| granted(world, 0, 1, 90 * DAY, "welcome"), &[]);
@@ -343,14 +360,18 @@ fn nested_scan_detects_claim_without_bet() {
             let row = policy.row("claims", &[("at", at), ("action", "GRANT".into())]);
             world.add(0, 0, NOW - age, row);
         }
+
         for age in bets {
             world.add(0, 1, NOW - age, policy.row("bets", &[("at", Value::Timestamp(NOW - age))]));
         }
+
         let expected: &[&str] = if hits { &["claim_and_run"] } else { &[] };
         assert_eq!(rules.hits(&policy.event(&[]), NOW, &world), expected, "{claims:?} {bets:?}");
     };
+
     check(&[60 * SECOND], &[], true);
     check(&[60 * SECOND], &[50 * SECOND], false);
+
     // `since` excludes a bet at exactly the time of the claim.
     check(&[60 * SECOND], &[60 * SECOND, 70 * SECOND], true);
     check(&[60 * SECOND, 10 * SECOND], &[50 * SECOND], true);
@@ -371,17 +392,21 @@ fn transactions_of_tagged_accounts_are_blocked() {
     let reason = compiler.template("The account has risk level {account.risk_level}, the amount is {amount}");
     let reason = reason.unwrap();
     let program = compiler.finish();
+
     for level in [None, Some(1), Some(2), Some(3)] {
         for amount in [1, 4999, 5000, 5001, 10_000, 10_001, 12_000] {
             let mut world = policy.world();
             world.entities[0].row =
                 level.map(|level| policy.row("risk_tags", &[("risk_level", Value::TinyInt(level))]));
+
             let event = policy.event(&[("amount", Value::Decimal(Decimal::from_integer(amount)))]);
             let seen = program.observe(&event, NOW, &world);
             let blocks = level >= Some(2) && amount > 5000;
             assert_eq!(program.holds(rule, &event, NOW, &seen) == crate::Truth::Yes, blocks);
+
             let expected = if amount > 10_000 { "high" } else { "medium" };
             assert_eq!(program.value(severity, &event, NOW, &seen), Ok(expected.into()));
+
             let level = level.unwrap_or(1);
             let expected = format!("The account has risk level {level}, the amount is {amount}");
             assert_eq!(program.text(reason, &event, NOW, &seen), expected);
@@ -412,8 +437,10 @@ fn risk_level_rules_use_90_day_window() {
             );
             world.add(0, 0, at, row);
         }
+
         assert_eq!(rules.hits(&policy.event(&[]), NOW, &world), expected);
     };
+
     check(&[], &[]);
     check(&[1, 2, 89].map(|day| (day, "BLOCK", None)), &["often_blocked"]);
     check(&[1, 2, 90].map(|day| (day, "BLOCK", None)), &[]);

@@ -32,6 +32,7 @@ fn condition(random: &mut SmallRng, depth: u32) -> String {
     if depth == 0 {
         return comparison(random);
     }
+
     let mut part = || condition(random, depth - 1);
     let left = part();
     let right = part();
@@ -60,6 +61,7 @@ fn index_matches_individual_evaluation() {
     let policy = policy();
     let mut random = SmallRng::seed_from_u64(5);
     let mut seen = [0; 3];
+
     // The larger counts exercise delta-encoded segments.
     for count in [1, 3, 20, 70, 200, 2000] {
         let mut compiler = policy.compiler();
@@ -69,6 +71,7 @@ fn index_matches_individual_evaluation() {
                 condition(&mut random, depth)
             })
             .collect();
+
         let ids: Vec<ExpressionId> = texts.iter().map(|text| compiler.condition(text).unwrap()).collect();
         let program = compiler.finish();
         for _ in 0..60 {
@@ -76,20 +79,25 @@ fn index_matches_individual_evaluation() {
             let mut world = policy.world();
             world.lists[0] = vec![Value::from(*["shop", "other"].choose(&mut random).unwrap())];
             world.entities[0].is_unknown = random.random_ratio(1, 6);
+
             let observations = program.observe(&event, NOW, &world);
             let results = program.evaluate(&event, NOW, &observations);
             let mut hits = results.hits();
             for (text, id) in texts.iter().zip(&ids) {
                 let expected = program.holds(*id, &event, NOW, &observations);
                 assert_eq!(results.holds(*id), expected, "{text} of {event:?}");
+
                 if expected == Truth::Yes {
                     assert_eq!(hits.next(), Some(*id));
                 }
+
                 seen[expected as usize] += 1;
             }
+
             assert_eq!(hits.next(), None);
         }
     }
+
     assert!(seen.iter().all(|count| *count > 5000), "{seen:?}");
 }
 
@@ -208,6 +216,7 @@ fn aggregates_match_naive_model() {
             }
         }
     }
+
     let program = compiler.finish();
     let event = policy.event(&[("cents", Value::Integer(3))]);
     let mut random = SmallRng::seed_from_u64(6);
@@ -225,6 +234,7 @@ fn aggregates_match_naive_model() {
                     cents: random.random_ratio(5, 6).then(|| random.random_range(-2..8)),
                     country: *[None, Some(""), Some("AT"), Some("DE")].choose(&mut random).unwrap(),
                 };
+
                 let row = policy.row(
                     "payments",
                     &[
@@ -233,10 +243,12 @@ fn aggregates_match_naive_model() {
                         ("country", Value::from(payment.country)),
                     ],
                 );
+
                 world.add(0, 0, at, row);
                 let index = payments.partition_point(|other: &Payment| other.at > at);
                 payments.insert(index, payment);
             }
+
             let now = at - random.random_range(0..3) * SECOND;
             let seen = program.observe(&event, now, &world);
             for (text, id, window, filter, reducer) in &expressions {
@@ -260,6 +272,7 @@ fn precondition_allows_for_single_row_overflow() {
         at,
         policy.row("payments", &[("at", Value::Timestamp(at)), ("cents", Value::Integer(9))]),
     );
+
     for (filter, may_match) in [("p.cents > 0", false), ("p.cents * 4000000000000000000 > 0", true)] {
         let mut compiler = policy.compiler();
         compiler
@@ -276,27 +289,32 @@ fn precondition_has_no_false_negatives() {
     let mut random = SmallRng::seed_from_u64(7);
     let mut skipped = 0;
     let mut hit = 0;
+
     for _ in 0..600 {
         let mut count = || {
             let window = WINDOWS.choose(&mut random).unwrap().0;
             let filter = FILTERS[..3].choose(&mut random).unwrap().0;
             let reducer = REDUCERS[..3].choose(&mut random).unwrap().0;
             let operator = [">=", ">=", ">", ">", "==", "!=", "<"].choose(&mut random).unwrap();
+
             match random.random_range(0..7) {
                 5 => format!("account.payments{window}.exists(p, p.cents > 2)"),
                 6 => format!("account.payments{window}.all(p, p.cents > 2)"),
                 rows => format!("account.payments{window}{filter}{reducer} {operator} {rows}"),
             }
         };
+
         let texts = [count(), format!("{} && ({} || !({}))", count(), count(), count())];
         let mut compiler = policy.compiler();
         texts.iter().for_each(|text| _ = compiler.condition(text).unwrap());
+
         let program = compiler.finish();
         let mut world = policy.world();
         for _ in 0..10 {
             let hits = program.evaluate(&event, NOW, &program.observe(&event, NOW, &world)).hits().count();
             let may_match = program.may_match(NOW, &world);
             assert!(may_match || hits == 0, "{texts:?} of {world:?}");
+
             skipped = skipped + usize::from(!may_match);
             hit = hit + hits;
             let edge = [-HOUR, -SECOND, 0, SECOND, HOUR].choose(&mut random).unwrap();
@@ -306,6 +324,7 @@ fn precondition_has_no_false_negatives() {
             world.add(0, 0, at, policy.row("payments", &row));
         }
     }
+
     assert!(skipped > 200 && hit > 200, "{skipped} skipped, {hit} matches");
 }
 
@@ -318,6 +337,7 @@ fn explained_values_match_standalone_evaluation() {
     let conditions = Vec::from_iter(conditions.map(|text| compiler.condition(&text).unwrap()));
     let program = compiler.finish();
     let mut world = policy.world();
+
     for cents in [5, 1, 5, 7] {
         let seen = program.observe(&event, NOW, &world);
         for part in conditions.iter().flat_map(|id| program.explain(*id, &event, NOW, &seen)) {
@@ -333,6 +353,7 @@ fn explained_values_match_standalone_evaluation() {
                 );
             }
         }
+
         let row = [("at", Value::Timestamp(NOW - SECOND)), ("cents", Value::Integer(cents))];
         world.add(0, 0, NOW - SECOND, policy.row("payments", &row));
     }

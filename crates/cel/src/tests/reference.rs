@@ -47,6 +47,7 @@ impl Example {
             let (_, rest) = page.split_once(&format!("`{name}`:")).expect("the page introduces the file");
             (name.to_string(), block(rest, "csv").to_string())
         };
+
         policy.files = vec![file("hops.csv"), file("countries.csv")];
         let policy = policy.entity("account", Some("accounts"), &[("payments", "payments", "at")]);
         let value = |table: &str, (name, cell): (&&'_ str, &&str)| {
@@ -55,20 +56,24 @@ impl Example {
             let text = if cell.is_empty() { Value::Null } else { Value::from(*cell) };
             convert(&text, wanted).expect("the cell matches the column type")
         };
+
         let mut payments = table(page, "at");
         let last = payments.pop().expect("the last payment is the event");
         let event: Vec<_> = last.iter().map(|cell| (*cell.0, value("payments", cell))).collect();
         let mut world = policy.world();
+
         for payment in &payments {
             let row: Vec<_> = payment.iter().map(|cell| (*cell.0, value("payments", cell))).collect();
             let at = parse_timestamp(payment["at"]).expect("valid timestamp");
             world.add(0, 0, at, policy.row("payments", &row));
         }
+
         let others = table(page, "account.opened_at").remove(0);
         let columns = others.iter().filter_map(|(name, cell)| Some((name.strip_prefix("account.")?, *cell)));
         let row: Vec<_> = columns.map(|(name, cell)| (name, value("accounts", (&name, &cell)))).collect();
         world.entities[0].row = Some(policy.row("accounts", &row));
         world.lists[0] = vec![Value::from(others["lists.blocked"])];
+
         let at_us = parse_timestamp(last["at"]).expect("valid timestamp");
         Example { event: policy.event(&event), policy, world, at_us }
     }
@@ -80,6 +85,7 @@ impl Example {
         let shown = compiler.template(&format!("{{{text}}}")).expect("valid template");
         let program = compiler.finish();
         let seen = program.observe(&self.event, self.at_us, &self.world);
+
         match program.value(id, &self.event, self.at_us, &seen) {
             Err(_) => "unknown".to_owned(),
             Ok(Value::Varchar(text)) => format!("{text:?}"),
@@ -108,6 +114,7 @@ fn reference_examples_have_documented_values() {
             if position == 0 { ("", part) } else { part.split_once("```").expect("closing fence") };
         let block = format!("```js\n{block}```");
         let width = examples(&block).map(|(text, _)| text.chars().count()).max().unwrap_or(0);
+
         if position > 0 {
             page.push_str("```js\n");
             for (text, remark) in examples(&block) {
@@ -116,8 +123,10 @@ fn reference_examples_have_documented_values() {
             }
             page.push_str("```");
         }
+
         page.push_str(rest);
     }
+
     expect_file!["../../../../docs/reference/rule-language.md"].assert_eq(&page);
 }
 

@@ -29,6 +29,7 @@ fn world(policy: &Policy, payments: &[(i64, Option<i32>, Option<&str>)]) -> Worl
         );
         world.add(0, 0, at, row);
     }
+
     world
 }
 
@@ -80,6 +81,7 @@ fn missing_values_follow_three_valued_logic() {
         let event = [("country", Value::from("AT")), ("merchant", Value::from(""))];
         assert_eq!(truth(text, &event, &[]), expected, "{text}");
     }
+
     let missing_part = |text: &str| value(text, &[], &[]).expect_err(text);
     assert_eq!(missing_part("5 + cents * 2"), "cents");
     assert_eq!(missing_part("account.payments.last().cents + 1"), "account.payments.last().cents");
@@ -101,21 +103,25 @@ fn rows_with_missing_values_are_skipped() {
     ] {
         assert_eq!(value(text, &[], &payments), Ok(Value::BigInt(expected)), "{text}");
     }
+
     let check = |text: &str, expected| assert_eq!(truth(text, &[], &payments), expected, "{text}");
     check("account.payments.exists(p, p.country == \"XX\")", Truth::No);
     check("account.payments.all(p, p.cents > 5)", Truth::No);
     check("account.payments.filter(p, given(p.cents)).all(p, p.cents > 5)", Truth::Yes);
     check("account.payments.exists_one(p, p.country == \"AT\")", Truth::Yes);
+
     // A missing event value makes the result unknown, unless a row determines it regardless.
     check("account.payments.exists(p, p.country == country)", Truth::Unknown);
     check("account.payments.exists(p, p.country == country || p.cents == 10)", Truth::Yes);
     check("account.payments.filter(p, p.country == country).size() == 0", Truth::Unknown);
     check("account.payments.within(\"1s\").exists(p, p.country == country)", Truth::No);
+
     for condition in ["p.country.startsWith(p.country + country)", "p.country.endsWith(country)"] {
         let text = format!("account.payments.exists(p, {condition})");
         assert_eq!(truth(&text, &[], &payments[2..]), Truth::Unknown, "{text}");
         assert_eq!(truth(&text, &[("country", "AT".into())], &payments[2..]), Truth::No, "{text}");
     }
+
     assert_eq!(value("account.payments.last().country", &[], &payments[..2]), Ok("DE".into()));
     assert!(value("account.payments.last().country", &[], &payments).is_err());
 }
@@ -164,6 +170,7 @@ fn windows() {
         let program = compiler.finish();
         let mut world = world(&policy, &payments);
         let opened = [("opened_at", Value::Timestamp(NOW - 1800 * SECOND))];
+
         world.entities[0].row = Some(policy.row("accounts", &opened));
         let seen = program.observe(&policy.event(&[]), NOW, &world);
         assert_eq!(program.value(id, &[], NOW, &seen), Ok(Value::BigInt(expected)), "{window}");
@@ -177,6 +184,7 @@ fn mixed_numeric_types() {
         ("amount", Value::Decimal(Decimal::new(25, 1))),
         ("rate", Value::Float(0.1)),
     ];
+
     for text in [
         "amount * 2 == cents",
         "amount == 2.5",
@@ -219,9 +227,11 @@ fn missing_entity_key_makes_reads_unknown() {
         "!given(account) || account.level == 1",
     ]
     .map(|text| compiler.condition(text).unwrap());
+
     let program: Program = compiler.finish();
     let mut world = policy.world();
     world.entities[0].is_unknown = true;
+
     let event = policy.event(&[]);
     let seen = program.observe(&event, NOW, &world);
     let found = ids.map(|id| program.holds(id, &event, NOW, &seen));
@@ -234,6 +244,7 @@ fn explanation_lists_parts_and_inputs() {
     let mut compiler = policy.compiler();
     compiler.define("past", "account.payments.within(\"1h\")").unwrap();
     compiler.define("busy", "past.size() > 1").unwrap();
+
     let text = "busy && (cents * past.size() > 3 * past.map(p, p.cents).sum() || merchant in lists.blocked)";
     let id = compiler.condition(text).unwrap();
     let reason =

@@ -55,12 +55,14 @@ fn coalesce_replaces_undefined_values_but_not_overflows() {
     {
         assert_true(&format!("coalesce({undefined}, 7) == 7"));
     }
+
     let policy = policy();
     let mut world = policy.world();
     for cents in [2, -2] {
         let row = [("at", Value::Timestamp(NOW)), ("cents", Value::Integer(cents))];
         world.add(0, 0, NOW, policy.row("payments", &row));
     }
+
     for text in [
         "math.exp(1000)",
         "math.pow(-10, 999)",
@@ -81,6 +83,7 @@ fn function_names_remain_valid_variable_names() {
     for name in ["hash", "bucket", "lookup", "coalesce", "median", "lower"] {
         compiler.define(name, "cents").unwrap();
     }
+
     compiler.condition("hash(hash) + coalesce(coalesce, lookup) > bucket + median + lower").unwrap();
 }
 

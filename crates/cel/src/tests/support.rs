@@ -85,6 +85,7 @@ impl Policy {
             column_type: column.column_type,
             nullable: column.nullable,
         });
+
         let variables = variables.collect();
         Policy {
             catalog,
@@ -115,6 +116,7 @@ impl Policy {
             table: find(table),
             time: self.catalog.table(find(table)).column(time).unwrap(),
         });
+
         let row = row.map(find);
         let histories = histories.collect();
         self.entities.push(Entity { name: name.to_owned(), row, histories, ledgers: Vec::new() });
@@ -136,6 +138,7 @@ impl Policy {
             histories: vec![Vec::new(); entity.histories.len()],
             ..EntityData::default()
         };
+
         World {
             entities: self.entities.iter().map(empty_entity).collect(),
             lists: vec![Vec::new(); self.lists.len()],
@@ -158,6 +161,7 @@ impl Policy {
             };
             given.map_or_else(default_or_zero, |(_, value)| value.clone())
         });
+
         let mut row = RowBuf::default();
         record::encode_row(table, &values.collect::<Vec<_>>(), NOW, &mut row.fixed, &mut row.tail).unwrap();
         row
@@ -175,6 +179,7 @@ impl Policy {
 
 fn zero_value(column_type: tollgate_schema::types::Type) -> Value {
     use tollgate_schema::types::Type;
+
     match column_type {
         Type::Varchar { .. } => Value::from(""),
         Type::Varbinary { .. } => Value::Varbinary(Vec::new()),
@@ -194,6 +199,7 @@ impl Rules {
         for (name, text) in lets {
             compiler.define(name, text).unwrap_or_else(|error| panic!("{text}: {error}"));
         }
+
         let rules = rules.iter().map(|(name, text)| {
             let id = compiler.condition(text).unwrap_or_else(|error| panic!("{text}: {error}"));
             (name.to_string(), id)
@@ -209,6 +215,7 @@ impl Rules {
         let mut bytes = Vec::new();
         seen.encode(&mut bytes);
         assert_eq!(Observations::decode(&self.program, &bytes).as_ref(), Ok(&seen));
+
         let holds = |id: ExpressionId| self.program.holds(id, event, at_us, &seen) == Truth::Yes;
         self.rules.iter().filter(|(_, id)| holds(*id)).map(|(name, _)| name.as_str()).collect()
     }

@@ -49,12 +49,14 @@ pub(super) fn detect_separator(beginning: &[u8], columns: &[DeclaredField]) -> u
         let named = first.iter().filter(|field| position(columns, field).is_some()).count();
         (named, first.len() == columns.len(), first.len() > 1)
     };
+
     let mut best = SEPARATORS[0].0;
     for (separator, _) in SEPARATORS {
         if score(separator) > score(best) {
             best = separator;
         }
     }
+
     best
 }
 
@@ -81,6 +83,7 @@ impl ColumnMap {
         if let Some(unknown) = named.iter().position(Option::is_none) {
             bail!(unknown_column(table, first[unknown].trim(), header));
         }
+
         let origin = |(column, declared): (usize, &DeclaredField)| -> Result<(DeclaredField, Origin)> {
             let mut fields = (0..named.len()).filter(|&field| named[field] == Some(column));
             let field = fields.next();
@@ -88,6 +91,7 @@ impl ColumnMap {
             let origin = field.map_or_else(|| Origin::Default(default_of(declared, now_us)), Origin::Field);
             Ok((declared.clone(), origin))
         };
+
         let origins = columns.iter().enumerate().map(origin).collect::<Result<_>>()?;
         Ok((ColumnMap { columns: origins, fields: named.len() }, true))
     }
@@ -110,6 +114,7 @@ impl ColumnMap {
         if record.len() != self.fields {
             bail!("{} fields, {} expected", record.len(), self.fields);
         }
+
         let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
             Origin::Field(field) => match &record[*field] {
@@ -117,6 +122,7 @@ impl ColumnMap {
                 text => parse_field(declared, text),
             },
         };
+
         self.columns.iter().map(value).collect()
     }
 
@@ -169,6 +175,7 @@ fn unknown_column(table: &DeclaredTable, name: &str, header: Header) -> String {
     };
     let header_hint =
         if header == Header::Auto { " (use --header no if the first line is data)" } else { "" };
+
     format!("header field {name:?} is not a column of {}{hint}{header_hint}", table.name)
 }
 
@@ -185,6 +192,7 @@ mod tests {
             has_postgres_input: false,
             is_time_of_day: false,
         };
+
         let columns = vec![
             column("STATION_ID", Type::SmallInt, None),
             column("NAME", Type::Varchar { max: 9, in_bytes: true }, None),
@@ -249,16 +257,19 @@ mod tests {
         let (map, _) = map(&["name", "station_id"], Header::Auto).unwrap();
         assert_eq!(map.missing(), ["FARE", "SINCE"]);
         assert_eq!((map.name_of(0), map.name_of(5)), ("NAME".to_string(), "field 6".to_string()));
+
         let name = Value::Varchar("Alewife".to_string());
         let alewife = [Value::SmallInt(1), name, Value::SmallInt(250), Value::Timestamp(7)];
         assert_eq!(map.values(&record(&["Alewife", "1"])).unwrap(), alewife);
         assert_eq!(map.values(&record(&["", "1"])).unwrap()[1], Value::Null);
         assert_eq!(map.values(&record(&["\\N", "1"])).unwrap()[1], Value::Null);
+
         for (fields, reason) in
             [(&["Alewife"][..], "1 fields, 2 expected"), (&["Alewife", "1", "2"], "3 fields, 2 expected")]
         {
             assert_eq!(map.values(&record(fields)).unwrap_err().to_string(), reason);
         }
+
         for (fields, prefix) in [(["Alewife", "x"], "STATION_ID: "), (["Massachusetts", "1"], "NAME: ")] {
             let reason = map.values(&record(&fields)).unwrap_err().to_string();
             assert!(reason.starts_with(prefix), "{reason}");

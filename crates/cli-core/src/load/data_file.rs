@@ -53,6 +53,7 @@ impl DataFile {
             let rows = Rows::Parquet(Box::new(reader));
             return Ok(DataFile { headers, types: Some(types), rows, current, read_bytes, total_bytes });
         }
+
         let source = Source::open(path)?;
         let read_bytes = source.read_bytes.clone();
         let total_bytes = source.total_bytes;
@@ -66,6 +67,7 @@ impl DataFile {
             Some(Record { malformed: Some((_, reason)), .. }) => bail!("{name}: invalid header: {reason}"),
             Some(header) => header.fields.iter().map(|name| name.trim().to_string()).collect(),
         };
+
         Ok(DataFile { headers, types: None, rows: Rows::Csv(records), current, read_bytes, total_bytes })
     }
 
@@ -80,6 +82,7 @@ impl DataFile {
             Rows::Parquet(reader) => reader,
         };
         let Some(row) = reader.next().transpose()? else { return Ok(false) };
+
         self.current.line += 1;
         self.current.fields.clear();
         let mut text = String::with_capacity(32);
@@ -95,6 +98,7 @@ impl DataFile {
             }
             self.current.fields.push_field(&text);
         }
+
         let fraction = self.current.line as f64 / reader.row_count() as f64;
         self.read_bytes.store((fraction * self.total_bytes.unwrap_or(0) as f64) as u64, Ordering::Relaxed);
         Ok(true)
@@ -110,6 +114,7 @@ impl DataFile {
                 break;
             }
         }
+
         Ok(malformed)
     }
 

@@ -131,6 +131,7 @@ impl Load {
             !load.server.has_options(),
             "\\import uses the shell's node; run `tollgate load` for another node"
         );
+
         Ok(Load { server: server.clone(), ..load })
     }
 
@@ -145,6 +146,7 @@ impl Load {
         let mut connection = self.server.connect()?;
         let table = catalog::table(&mut connection, &self.table)?;
         let procedure = format!("{}.{}", table.name, if self.upsert { "upsert" } else { "insert" });
+
         // Fail early: views have no such procedures, and upsert requires a primary key.
         catalog::procedure(&mut connection, &procedure)?;
         let (input, mut progress) = self.open(&table)?;
@@ -152,15 +154,18 @@ impl Load {
         let is_input =
             rejects.canonicalize().is_ok_and(|path| self.file.canonicalize().is_ok_and(|f| f == path));
         ensure!(!is_input, "--rejects must not be the input file");
+
         let outcome = Outcome { loaded: 0, rejects: Rejects::new(rejects), unavailable: None };
         let outcome = Arc::new(Mutex::new(outcome));
         let send_result =
             self.send_rows(connection.server(), input, &procedure, &outcome, stop, &mut progress);
         progress.end();
+
         let outcome = &mut *outcome.lock();
         outcome.rejects.finish()?;
         print_line(&summary(&table.name, outcome, started.elapsed().as_secs_f64()))?;
         send_result?;
+
         let succeeded = outcome.rejects.count == 0 && !stop.is_stopped();
         Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
@@ -173,6 +178,7 @@ impl Load {
             let progress = input.progress();
             return Ok((Box::new(input.rows(self.skip)), progress));
         }
+
         let source = Source::open(&self.file)?;
         let progress = Progress::new(source.read_bytes.clone(), source.total_bytes);
         let (first_line, rest) = read_first_line(source.skip_lines(self.skip)?)?;
@@ -181,6 +187,7 @@ impl Load {
             report_separator(found);
             found
         });
+
         let mut records = Records::new(io::Cursor::new(first_line).chain(rest), separator);
         let mut map = None;
         let rows = std::iter::from_fn(move || self.next_csv_row(&mut records, table, &mut map).transpose());
@@ -203,18 +210,22 @@ impl Load {
                     let (found, is_header) =
                         ColumnMap::new(table, &record.fields, self.header, clock::wall_us())?;
                     self.check_upsert_columns(&found)?;
+
                     let found = map.insert(found);
                     if is_header {
                         continue;
                     }
+
                     found
                 }
             };
+
             let malformed =
                 record.malformed.map(|(field, reason)| anyhow!("{}: {reason}", map.name_of(field)));
             let values = malformed.map_or_else(|| map.values(&record.fields), Err);
             return Ok(Some(InputRow { line: self.skip + record.line, record: record.fields, values }));
         }
+
         Ok(None)
     }
 
@@ -235,11 +246,13 @@ impl Load {
             if stop.is_stopped() {
                 break Ok(());
             }
+
             let InputRow { line, record, values } = match input.next() {
                 Some(Ok(row)) => row,
                 Some(Err(error)) => break Err(error),
                 None => break Ok(()),
             };
+
             match values {
                 Ok(values) => {
                     pipeline.call(procedure, Row { line, record }, clock::now(), |params| {
@@ -250,6 +263,7 @@ impl Load {
                 }
                 Err(error) => outcome.lock().rejects.add(line, &error.to_string(), &record),
             }
+
             rows += 1;
             if rows.is_multiple_of(CHECK_INTERVAL_ROWS) {
                 let outcome = outcome.lock();
@@ -259,6 +273,7 @@ impl Load {
                 }
             }
         };
+
         pipeline.finish(DRAIN_TIMEOUT)?;
         read
     }
@@ -272,6 +287,7 @@ impl Load {
              rows; add them to the file, or omit --upsert",
             missing.join(", ")
         );
+
         Ok(())
     }
 
@@ -312,14 +328,17 @@ fn read_first_line<R: BufRead>(mut file: R) -> Result<(Vec<u8>, R)> {
             break;
         }
     }
+
     let is_utf_16 = first_line.starts_with(&[0xff, 0xfe]) || first_line.starts_with(&[0xfe, 0xff]);
     ensure!(
         !is_utf_16,
         "the file is UTF-16; save it as UTF-8, or convert it with `iconv -f utf-16 -t utf-8`"
     );
+
     if first_line.starts_with("\u{feff}".as_bytes()) {
         first_line.drain(.."\u{feff}".len());
     }
+
     Ok((first_line, file))
 }
 
@@ -368,12 +387,14 @@ fn summary(table: &str, outcome: &Outcome, seconds: f64) -> String {
         grouped(per_second),
         grouped(outcome.rejects.count)
     );
+
     if outcome.rejects.count > 0 {
         text.push_str(&format!("; see {}", outcome.rejects.path().display()));
         for reason in outcome.rejects.reasons() {
             text.push_str(&format!("\n  {}", sanitized(&reason)));
         }
     }
+
     text
 }
 
@@ -401,6 +422,7 @@ pub fn rows_of_csv(columns: &[DeclaredField], file: &[u8]) -> Result<Vec<Vec<Val
     let mut records = Records::new(io::Cursor::new(first_line).chain(rest), separator);
     let mut map = None;
     let mut rows = Vec::new();
+
     while let Some(record) = records.next_record()? {
         let map = match &map {
             Some(map) => map,
@@ -410,14 +432,17 @@ pub fn rows_of_csv(columns: &[DeclaredField], file: &[u8]) -> Result<Vec<Vec<Val
                 if is_header {
                     continue;
                 }
+
                 found
             }
         };
+
         match record.malformed {
             Some((_, reason)) => bail!(reason),
             None => rows.push(map.values(&record.fields)?),
         }
     }
+
     Ok(rows)
 }
 

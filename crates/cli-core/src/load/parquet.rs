@@ -43,6 +43,7 @@ impl ParquetInput {
         let reader = ParquetReader::open(file).with_context(|| path.display().to_string())?;
         let mut names: Vec<&str> = reader.columns().iter().map(|(name, _)| name.as_str()).collect();
         let is_declared = |name| table.columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
+
         while names.pop_if(|name| name.starts_with(METADATA_PREFIX) && !is_declared(*name)).is_some() {}
         let width = names.len();
         let (map, _) = ColumnMap::new(table, &names.into(), Header::Yes, clock::wall_us())?;
@@ -58,6 +59,7 @@ impl ParquetInput {
         let ParquetInput { reader, map, width, total_bytes, read_bytes } = self;
         let bytes_per_row = total_bytes as f64 / reader.row_count().max(1) as f64;
         let rows = reader.zip(1_u64..).filter(move |(row, line)| *line > skip || row.is_err());
+
         rows.map(move |(row, line)| {
             let row = row.with_context(|| format!("row {line} and later rows were not loaded"))?;
             read_bytes.store((line as f64 * bytes_per_row) as u64, Ordering::Relaxed);

@@ -57,6 +57,7 @@ impl Rejects {
         let listed: u64 = reasons.iter().map(|reason| reason.count).sum();
         let others =
             (listed < self.count).then(|| format!("{} for other reasons", grouped(self.count - listed)));
+
         reasons.into_iter().map(text).chain(others).collect()
     }
 
@@ -68,6 +69,7 @@ impl Rejects {
         } else if self.reasons.len() < REASONS_MAX {
             self.reasons.push(Reason { text: reason.to_string(), line, count: 1 });
         }
+
         if self.write_error.is_none()
             && let Err(error) = self.write(line, reason, record)
         {
@@ -84,6 +86,7 @@ impl Rejects {
                 self.writer.insert(csv::WriterBuilder::new().flexible(true).from_writer(file))
             }
         };
+
         let line = line.to_string();
         writer.write_record([line.as_str(), reason].into_iter().chain(record.iter()))?;
         Ok(())
@@ -112,6 +115,7 @@ mod tests {
         let mut rejects = Rejects::new(path.clone());
         rejects.finish().unwrap();
         assert!(!path.exists(), "the file should not exist without failures");
+
         rejects.add(3, "bad, very", &StringRecord::from(vec!["a\"b", "c"]));
         rejects.add(9, "bad, very", &StringRecord::from(vec!["d"]));
         rejects.finish().unwrap();
@@ -119,11 +123,14 @@ mod tests {
             std::fs::read_to_string(&path).unwrap(),
             "3,\"bad, very\",\"a\"\"b\",c\n9,\"bad, very\",d\n"
         );
+
         rejects.add(1, "worse", &StringRecord::new());
         assert_eq!(rejects.reasons(), ["line 1: worse", "line 3 and 1 more: bad, very"]);
+
         for line in 0..20 {
             rejects.add(line + 10, &line.to_string(), &StringRecord::new());
         }
+
         assert_eq!(rejects.reasons().last().unwrap(), "12 for other reasons");
     }
 

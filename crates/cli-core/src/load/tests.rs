@@ -31,6 +31,7 @@ fn stations() -> Stations {
     let mut schema = tollgate_schema::catalog::Catalog::default();
     let text = "CREATE TABLE stations (station_id SMALLINT NOT NULL PRIMARY KEY, name VARCHAR(9),
                 fare SMALLINT DEFAULT 250 NOT NULL);";
+
     ddl::extend(&mut schema, text).unwrap();
     let procedures = ["STATIONS.insert", "STATIONS.upsert"].map(|name| ProcedureInfo {
         name: name.to_string(),
@@ -38,6 +39,7 @@ fn stations() -> Stations {
         routing: Routing::Everywhere,
         params: Vec::new(),
     });
+
     let address = testing::serve_many(2, move |call, out| {
         if call.name == "@SystemCatalog" {
             let selector = catalog::Selector::read(call.params).unwrap();
@@ -45,11 +47,14 @@ fn stations() -> Stations {
             response::write_success(out, call.handle, answer.tables());
             return true;
         }
+
         assert_eq!(call.name, "STATIONS.insert");
+
         let params = ParamReader::new(call.params).unwrap();
         let row: Vec<Value> =
             params.map(|p: Result<RawParam<'_>, _>| p.unwrap().to_value().unwrap()).collect();
         let id = row[0].as_integer().unwrap();
+
         match inserted.lock().entry(id) {
             Entry::Vacant(slot) => {
                 slot.insert(row);
@@ -59,8 +64,10 @@ fn stations() -> Stations {
                 response::write_failure(out, call.handle, Status::GracefulFailure, "there is such a station");
             }
         }
+
         true
     });
+
     Stations { rows, address }
 }
 
@@ -69,6 +76,7 @@ fn load(stations: &Stations, text: &str, change: impl FnOnce(&mut Load)) -> (Res
     let temporary = tempfile::tempdir().unwrap();
     let file = temporary.path().join("some.csv");
     std::fs::write(&file, text).unwrap();
+
     let rejects = temporary.path().join("rejects.csv");
     let mut load = Load {
         table: "stations".to_string(),
@@ -82,6 +90,7 @@ fn load(stations: &Stations, text: &str, change: impl FnOnce(&mut Load)) -> (Res
         upsert: false,
         window: 8,
     };
+
     change(&mut load);
     let loaded = load.load(&StopSignal::default()).map(|code| code == ExitCode::SUCCESS);
     (loaded, read(&rejects))
@@ -96,6 +105,7 @@ fn rows_with_a_header() {
     let stations = stations();
     let (loaded, rejects) = load(&stations, "name,station_id\nAlewife,1\n\"Davis, Sq\",2\n", |_| ());
     assert_eq!((loaded.unwrap(), rejects), (true, None));
+
     let rows = stations.rows.lock();
     let davis = [Value::SmallInt(2), Value::Varchar("Davis, Sq".to_string()), Value::SmallInt(250)];
     assert_eq!((rows.len(), &rows[&2][..]), (2, &davis[..]));
@@ -107,8 +117,10 @@ fn failed_rows_are_reported_and_others_are_loaded() {
     let text = "# stations\n1,Alewife,250\nx,Davis,250\n1,Again,250\n3,\"two\nlines\",250\n4,Porter,250\n5\n6,Kendall,\n";
     let (loaded, rejects) = load(&stations, text, |load| load.skip = 1);
     assert!(!loaded.unwrap(), "failed rows should cause a nonzero exit code");
+
     let rows = stations.rows.lock();
     assert_eq!(rows.keys().copied().collect::<Vec<_>>(), [1, 3, 4, 6]);
+
     let rejects = rejects.expect("the rejects file should exist");
     let mut lines: Vec<&str> = rejects.lines().collect();
     lines.sort_unstable();
@@ -123,9 +135,11 @@ fn max_errors_stops_load() {
     let stations = stations();
     let mut text = "x,y,z\n".repeat(600);
     text.push_str("1,Alewife,250\n");
+
     let (loaded, rejects) = load(&stations, &text, |load| load.max_errors = 2);
     let error = loaded.unwrap_err().to_string();
     assert_eq!(error, "more than 2 rows failed (--max-errors); stopped after line 256");
+
     let rejected = rejects.expect("the rejects file should exist").lines().count();
     assert!((3..600).contains(&rejected), "{rejected}");
     assert!(stations.rows.lock().is_empty());
@@ -151,6 +165,7 @@ fn accepts_common_csv_dialects() {
         let alewife = [Value::SmallInt(1), Value::Varchar("Alewife".to_string()), Value::SmallInt(250)];
         assert_eq!(stations.rows.lock()[&1], alewife, "{text:?}");
     }
+
     let (loaded, _) = load(&stations(), "1:Alewife:250\n", |load| load.separator = Some(b':'));
     assert!(loaded.unwrap());
 }

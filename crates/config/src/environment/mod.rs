@@ -56,6 +56,7 @@ impl Environment {
             if OTHER_VARIABLES.split(' ').any(|other| other == words) || is_service_link(&name, &text) {
                 continue;
             }
+
             // Scripts use short names such as TOLLGATE_HTTP for their own purposes.
             let is_table = text.trim_start().starts_with('{');
             match resolve(&[], words).filter(|path| is_table || !matches!(Shape::at(path), Shape::Section(_)))
@@ -64,6 +65,7 @@ impl Environment {
                 None => environment.warnings.push(unknown_variable(words)),
             }
         }
+
         environment.variables.sort_by(|a, b| (&a.path, &a.name).cmp(&(&b.path, &b.name)));
         environment
     }
@@ -84,6 +86,7 @@ fn resolve(path: &[Step], words: &str) -> Option<Vec<Step>> {
         "" => Some(child(path, step)),
         rest => resolve(&child(path, step), rest.strip_prefix('_')?),
     };
+
     match Shape::at(path) {
         Shape::Section(fields) => {
             fields.iter().filter_map(|field| descend(Step::Field(field))).min_by_key(Vec::len)
@@ -100,6 +103,7 @@ fn entry_key(path: &[Step], words: &str) -> String {
     if words.contains(char::is_lowercase) {
         return words.to_string();
     }
+
     let separator = match path.last() {
         Some(Step::Field("properties" | "settings")) => ".",
         Some(Step::Field("headers")) => "-",
@@ -133,6 +137,7 @@ fn unknown_variable(words: &str) -> String {
         words.sort_unstable();
         words
     }
+
     let index = words.split('_').find_map(|word| word.parse().ok()).unwrap_or(0);
     let names: Vec<_> = shape::keys(&[], index).iter().map(|path| spelling(&dotted(path))).collect();
     let known = || names.iter().map(String::as_str).chain(OTHER_VARIABLES.split(' '));
@@ -144,6 +149,7 @@ fn unknown_variable(words: &str) -> String {
         Some(name) => format!("did you mean {VARIABLE_PREFIX}{name}?"),
         None => "see docs/reference/configuration.md".to_string(),
     };
+
     format!("unknown environment variable {VARIABLE_PREFIX}{words} is ignored; {advice}")
 }
 
@@ -162,17 +168,20 @@ impl Variable {
             let step = existing_entry(slot.get_ref(), step).unwrap_or_else(|| step.clone());
             let parent = dotted(&path);
             path.push(step.clone());
+
             let empty = match Shape::at(&path) {
                 Shape::List => DeValue::Array(DeArray::new()),
                 _ => DeValue::Table(DeTable::new()),
             };
             let empty = Spanned::new(span.clone(), empty);
+
             slot = match (slot.get_mut(), &step) {
                 (DeValue::Array(items), Step::Index(index)) => {
                     let count = items.len();
                     if *index == count {
                         items.push(empty);
                     }
+
                     let gap = || {
                         format!("{parent} has no element {count}; number the elements from 0 without gaps")
                     };
@@ -186,6 +195,7 @@ impl Variable {
                 }
             };
         }
+
         *slot = with_span(parse_value(&path, text)?, span);
         Ok(Override { key: dotted(&path), variable: self.name.clone() })
     }
@@ -218,10 +228,12 @@ fn parse_value<'a>(path: &[Step], text: &'a str) -> Result<DeValue<'a>, &'static
             if trimmed.starts_with('[') && (trimmed.ends_with(']') || !trimmed.contains("]:")) {
                 return literal().ok_or("invalid TOML array; write [\"a\", \"b\"] or [{ key = \"value\" }]");
             }
+
             let element = child(path, Step::Index(0));
             if !trimmed.is_empty() && matches!(Shape::at(&element), Shape::Section(_)) {
                 return Err("expected a TOML array of tables, such as [{ name = \"a\" }]");
             }
+
             let items = trimmed.split(',').map(str::trim).filter(|item| !item.is_empty());
             let items = items.map(|item| parse_value(&element, item).map(|value| Spanned::new(0..0, value)));
             items.collect::<Result<_, _>>().map(DeValue::Array)
@@ -246,6 +258,7 @@ fn with_span<'a>(value: DeValue<'a>, span: &Range<usize>) -> Spanned<DeValue<'a>
         ),
         scalar => scalar,
     };
+
     Spanned::new(span.clone(), value)
 }
 
@@ -257,6 +270,7 @@ pub(crate) fn mentioned<'a>(overrides: &'a [Override], message: &str) -> Vec<&'a
         let matched = names.clone().take_while(|name| words.contains(name)).count();
         if matched == names.count() { usize::MAX } else { matched }
     };
+
     let best = overrides.iter().map(score).max().filter(|best| *best > 0);
     overrides.iter().filter(|item| Some(score(item)) == best).map(|item| item.variable.as_str()).collect()
 }

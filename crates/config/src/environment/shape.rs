@@ -61,6 +61,7 @@ impl Probe<'_> {
             self.found.set(shape);
             return Err(Error::custom("end of the path"));
         };
+
         let inner = Probe { path, ..self };
         let key = match step {
             Step::Index(_) => return visitor.visit_seq(SeqDeserializer::new(once(inner))),

@@ -27,6 +27,7 @@ fn every_key_can_be_overridden() {
     let keys = shape::keys(&[], 0);
     let defaults = settings(&[]).unwrap();
     assert!(keys.len() > 100);
+
     for path in keys {
         let name = spelling(&dotted(&path));
         assert_eq!(resolve(&[], &name), Some(path), "{name} is ambiguous");
@@ -49,6 +50,7 @@ fn values_take_the_type_of_their_key() {
         "USERS_1_ROLES=a,b",
         "USERS_1_NAME=true",
     ];
+
     let config = load(file, &assignments).unwrap();
     assert_eq!((config.partitions, config.executors, config.four_eyes), (8, 1, true));
     assert_eq!((config.packs.len(), config.schema.len(), config.limits.memory_bytes), (0, 1, 2_000_000_000));
@@ -75,6 +77,7 @@ fn map_entries_are_added_or_replaced() {
         "SECURITY_GROUPS_RISK_TEAM=a,b",
         "TRACES_HEADERS_X_API_KEY=k",
     ];
+
     let config = load("security.groups = { Risk-Team = ['x'], other = ['y'] }", &assignments).unwrap();
     assert_eq!(Vec::from_iter(config.export[0].properties.keys()), ["log_level", "sasl.password"]);
     assert_eq!(config.procedures.time_limits_ms["MonthlyReport"].0, 60_000);
@@ -109,8 +112,10 @@ fn errors_name_the_variable_without_revealing_secrets() {
             "{error}"
         );
     }
+
     let in_file = load("[limits]\nconnections = 'x'", &["LIMITS_STREAM_ROWS=1"]).unwrap_err();
     assert!(in_file.starts_with("a.toml: line 2: "), "{in_file}");
+
     let binary = Environment::new([("TOLLGATE_DATA_DIR".into(), OsString::from_vec(vec![0xff]))]);
     assert_eq!(parse("", "", &binary).unwrap_err(), "TOLLGATE_DATA_DIR: the value is not valid UTF-8");
 }
@@ -128,6 +133,7 @@ fn unknown_variables_get_a_suggestion() {
         let warnings = load("", &[&format!("{name}=1")]).unwrap().warnings;
         assert!(warnings[0].ends_with(&format!("did you mean TOLLGATE_{suggestion}?")), "{warnings:?}");
     }
+
     let error = load("", &["TLS_KEY=k", "TLS_CERTIFICAT=c"]).unwrap_err();
     assert!(error.contains("did you mean TOLLGATE_TLS_CERTIFICATE?"), "{error}");
 }
@@ -145,6 +151,7 @@ fn service_links_and_client_variables_are_ignored() {
         "KEY_FILE=k",
         "USER=ann",
     ];
+
     let config = load("", &assignments).unwrap();
     assert!(config.warnings.is_empty() && config.overrides.is_empty(), "{config:?}");
 }

@@ -52,6 +52,7 @@ impl Engine {
         if connection.references > 0 {
             return;
         }
+
         let mut connection = self.connections.remove(&address).expect("it was just found");
         while let Some(mut submission) = connection.waiting.pop_front() {
             if !self.queue_phase(&mut connection, &mut submission) {
@@ -60,6 +61,7 @@ impl Engine {
             }
             self.queued_bytes -= waiting_bytes(&submission);
         }
+
         if connection.references > 0 {
             self.connections.insert(address, connection);
         }

@@ -60,6 +60,7 @@ impl Engine {
         let batch = &submission.batch;
         let footprints = &mut submission.footprints;
         let long = self.long_partitions();
+
         // The partitions whose `Slot::tail` is valid.
         let mut cached = PartitionSet::EMPTY;
         for (index, call) in batch.calls.iter().enumerate().skip(submission.next) {
@@ -68,6 +69,7 @@ impl Engine {
                 submission.next = index;
                 return false;
             }
+
             connection.phase = phase;
             let footprint = phase.and_then(|_| footprints.pop_front()).map(|(_, footprint)| footprint);
             let (partitions, slot) = match (&footprint, call.target) {
@@ -81,14 +83,17 @@ impl Engine {
                     continue;
                 }
             };
+
             if partitions.intersects(long) {
                 if self.admit_delayed(batch, call, partitions) {
                     let id = self.entry_for(partitions, footprint, epoch);
                     self.add_call(connection, id, &Arc::new(single_call_batch(batch, call)), 0, true);
                 }
+
                 cached = cached.difference(partitions);
                 continue;
             }
+
             let tail = slot.filter(|_| cached.intersects(partitions)).and_then(|slot| self.slots[slot].tail);
             let id = tail.unwrap_or_else(|| self.entry_for(partitions, footprint, epoch));
             let is_full = self.add_call(connection, id, batch, index, needs_executor);
@@ -100,6 +105,7 @@ impl Engine {
                 None => cached = cached.difference(partitions),
             }
         }
+
         true
     }
 
@@ -114,6 +120,7 @@ impl Engine {
             reject(batch, call, "nothing was done: the partition is busy with a long call; please try again");
             return false;
         }
+
         *delayed_bytes += queued_bytes(call);
         true
     }
@@ -133,11 +140,13 @@ impl Engine {
             work.leader_epoch = epoch;
             return id;
         }
+
         let has_space = |work: &Work| {
             work.visitor.is_none() && work.leader_epoch == epoch && work.weight < limits::JOB_CALLS_MAX
         };
         let tail = self.queue.tail(partitions).filter(|id| has_space(&self.queue.entry(*id).work));
         let id = tail.unwrap_or_else(|| self.queue.push_exclusive(partitions));
+
         self.queue.entry(id).work.leader_epoch = epoch;
         id
     }
@@ -159,6 +168,7 @@ impl Engine {
             connection.references += 1;
             work.needs_executor |= needs_executor;
         }
+
         work.calls.push((work.batches.len() as u32 - 1, index as u32));
         let weight = 1 + call.parameters.len() / limits::BYTES_PER_WEIGHT;
         let bytes = queued_bytes(call);
@@ -166,6 +176,7 @@ impl Engine {
         work.bytes = work.bytes + bytes;
         self.waiting_weight = self.waiting_weight + weight;
         self.queued_bytes = self.queued_bytes + bytes;
+
         work.weight >= limits::JOB_CALLS_MAX
     }
 
@@ -176,6 +187,7 @@ impl Engine {
         } else {
             self.queue.push_unordered(partitions)
         };
+
         let work = &mut self.queue.entry(id).work;
         work.visitor = Some(visitor);
         work.needs_executor = needs_executor;
@@ -227,10 +239,12 @@ impl Engine {
         if !self.pipeline.open_captures.is_empty() {
             return false;
         }
+
         let can_run = |entry: &Entry<Work>| is_executor || !entry.work.needs_executor;
         let can_share = |it: &Entry<Work>| !it.is_long && !it.work.is_keyed && it.work.visitor.is_none();
         let mut next = self.queue.find(can_run);
         let mut weight = 0;
+
         while let Some(id) = next.take() {
             self.queue.start(id, &mut self.started);
             let entry = self.queue.entry(id);
@@ -241,18 +255,21 @@ impl Engine {
                 next = self.queue.find(|it| can_run(it) && can_share(it) && it.work.weight < JOB_WEIGHT_MIN);
             }
         }
+
         for id in self.started.drain(..) {
             let entry = self.queue.entry(id);
             self.waiting_weight -= entry.work.weight;
             job.held = job.held.union(entry.locks);
             job.assignments.push(Assignment { id, locks: entry.locks, work: take(&mut entry.work) });
         }
+
         for index in job.held.iter().map(usize::from) {
             let slot = &mut self.slots[index];
             let mut partition = slot.partition.take().expect("unlocked partitions are present");
             partition.receive(&mut slot.events, self.pipeline.committed, self.leader_epoch);
             job.partitions[index] = Some(partition);
         }
+
         job.leader_epoch = self.leader_epoch;
         job.round_bytes = self.pipeline.open_bytes;
         !job.assignments.is_empty()
@@ -274,10 +291,12 @@ impl Engine {
             if partition.store().is_tiered() {
                 self.tiered.insert(id);
             }
+
             let slot = &mut self.slots[usize::from(id)];
             slot.partition = Some(partition);
             slot.delayed_bytes = 0;
         }
+
         if is_current {
             self.unready = self.unready.difference(held);
             self.pipeline.add_replies(held, &mut job.replies, &mut job.receipts);
@@ -285,12 +304,15 @@ impl Engine {
             self.pipeline.batcher.add(take(&mut job.replies).not_applied(DEPOSED));
             job.receipts.clear();
         }
+
         job.counters.drain_into(&mut self.counters);
         if let Some(tracker) = job.suspended.take() {
             job.running = tracker;
         }
+
         self.queue.unlock(held);
         assert_eq!(job.assignments.len(), job.progress.len(), "the job has not run");
+
         for (assignment, (done, restart)) in job.assignments.drain(..).zip(job.progress.drain(..)) {
             let Assignment { id, mut work, .. } = assignment;
             work.done += done;
@@ -307,10 +329,12 @@ impl Engine {
         for batch in batches.drain(..) {
             self.release_batch(&batch);
         }
+
         if calls.capacity() <= RETAINED_CALLS_MAX {
             calls.clear();
             self.queue.entry(id).work = Work { batches, calls, ..Work::default() };
         }
+
         self.queue.remove(id);
     }
 
@@ -320,6 +344,7 @@ impl Engine {
         let entry = self.queue.entry(id);
         entry.work = work;
         entry.is_long = matches!(restart, Some(Restart::Long));
+
         let work = &mut entry.work;
         match restart {
             Some(Restart::After(reads)) => {
@@ -337,6 +362,7 @@ impl Engine {
             }
             Some(Restart::Long) | None => {}
         }
+
         self.queue.resume(id);
     }
 

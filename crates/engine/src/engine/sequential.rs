@@ -38,12 +38,15 @@ impl Engine {
                 call.load();
                 self.resume(call);
             }
+
             if !self.assign(&mut job, true) {
                 break;
             }
+
             job.run(now_us).expect("committed entries are valid");
             self.finish(&mut job);
         }
+
         self.spare_job = Some(job);
     }
 
@@ -83,6 +86,7 @@ impl Engine {
             Target::All => self.all_partitions(),
         };
         let publish = publish.clone();
+
         self.visit(Visit::new(partitions, move |partition| partition.freeze(freshness, publish.clone())));
         self.run_queued(self.partitions().map(Partition::last_timestamp_us).max().unwrap_or(0));
         self.flush(log, true);

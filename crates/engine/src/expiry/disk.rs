@@ -70,12 +70,14 @@ impl DiskExpiry {
             let pass = |is_slow| move |lag_us| Pass { lag_us, is_slow, ..Pass::default() };
             self.passes.extend(usual.into_iter().map(pass(false)).chain(shortest.map(pass(true))));
         }
+
         let mut expired = Vec::new();
         for pass in self.passes.iter_mut().filter(|pass| search.is_first || pass.catch_up_rows > 0) {
             if expired.len() < rows_max {
                 expired.extend(pass.step(search, rows_max - expired.len()));
             }
         }
+
         expired
     }
 }
@@ -88,6 +90,7 @@ impl Pass {
         let before = cutoff.saturating_sub(self.lag_us);
         let (mut rows, has_more) = store.sweep_disk(table, &mut self.cursor, before, step.min(rows_max));
         let has_live_rows = !rows.is_empty();
+
         rows.retain(|row| {
             let expiry_us = retention.map_or(i64::MIN, |it| it.earliest_expiry_us(row.as_ref(), cutoff));
             if expiry_us >= cutoff {
@@ -96,6 +99,7 @@ impl Pass {
                 skipped.expiry_us = skipped.expiry_us.min(expiry_us);
                 skipped.revisit_us += REVISIT_US_PER_ROW;
             }
+
             expiry_us < cutoff
         });
         self.catch_up_rows = if has_more && !(self.is_slow && has_live_rows && rows.is_empty()) {
@@ -107,6 +111,7 @@ impl Pass {
             self.cursor = due.cursor;
             self.catch_up_rows = STEP_ROWS;
         }
+
         rows
     }
 }

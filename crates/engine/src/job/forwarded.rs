@@ -18,6 +18,7 @@ impl Job {
         if !forwarded.channel.is_open_in(self.leader_epoch) {
             return Ok(reject(batch, call, NOT_LEADER));
         }
+
         let reply_start = self.replies.bytes.len();
         let failures_before = self.replies.failure_count();
         let bytes_before = self.round_bytes;
@@ -26,6 +27,7 @@ impl Job {
         if !has_written && (registered.procedure.read_only || forwarded.write_failure.is_none()) {
             return Ok(outcome);
         }
+
         let mut reply = &self.replies.bytes[reply_start..];
         let mut failure_frame = Vec::new();
         if let Some((failed, write)) = self.replies.failure(failures_before).zip(forwarded.write_failure)
@@ -37,6 +39,7 @@ impl Job {
             write(&mut failure_frame, vec![failed.clone()]);
             reply = &failure_frame;
         }
+
         if !reply.is_empty() {
             let (id, step) = (forwarded.identify)(call.handle);
             let start = self.receipts.len();
@@ -46,6 +49,7 @@ impl Job {
                 self.partition(request.home()).record_transaction();
             }
         }
+
         Ok(outcome)
     }
 }

@@ -42,6 +42,7 @@ impl Job {
         if batch.shortage.is_some() && find(Admission::New).is_some() {
             return Err(Abort::Write(WriteError::NoSpace).into());
         }
+
         let records = records.filter(|record| shares[share_of(record.partition)].0 == Admission::New);
         let mut prefetcher = Prefetcher::new(records.clone().map(|record| match record.call {
             IngestCall::Parameters(parameters) => UpcomingCall::in_partition(registered, home[0], parameters),
@@ -49,16 +50,19 @@ impl Job {
         }));
         let mut letters: Vec<Vec<DeadLetter<'_>>> = owners.iter().map(|_| Vec::new()).collect();
         let mut narrow = Scope::default();
+
         for record in records {
             prefetcher.advance(&self.partitions[..]);
             letters[share_of(record.partition)].extend(self.run_record(request, record, &mut narrow)?);
         }
+
         check_effect_bytes(self.effect_bytes(scope))?;
         for ((id, share), letters) in owners.iter().zip(&mut shares).zip(&letters) {
             if let (Admission::New, base_offset) = share {
                 *base_offset = self.partition(*id).finish_share(&header, letters, now_us)?;
             }
         }
+
         write_reply(&mut self.replies.bytes, call, shares[share_of(header.home)]);
         Ok(())
     }
@@ -77,8 +81,10 @@ impl Job {
                 return Ok(Some(DeadLetter { record, reason: reason.to_string() }));
             }
         };
+
         let registered = request.registered;
         let mut attempt = None;
+
         // Try the record's footprint first, so that its cost does not depend on the partition count.
         if request.call.target == Target::All
             && let Some(footprint) = submission::footprint(&registered.procedure, &self.ring, parameters)
@@ -86,6 +92,7 @@ impl Job {
             narrow.assign(footprint.partitions);
             attempt = Some(self.try_record(&Request { scope: narrow, ..*request }, parameters));
         }
+
         let attempt = attempt.filter(|result| !matches!(result, Err(Rollback::Restart(Restart::With(_)))));
         let (letter, outcome) = match attempt.unwrap_or_else(|| self.try_record(request, parameters)) {
             Ok(decision) => (None, CallOutcome::Committed(decision)),
@@ -99,6 +106,7 @@ impl Job {
                 (Some(letter), outcome)
             }
         };
+
         self.counters.count(registered.id, outcome);
         Ok(letter)
     }
@@ -108,10 +116,12 @@ impl Job {
         let first = self.savepoints.len();
         let replies_end = self.replies.bytes.len();
         self.push_savepoints(request.scope);
+
         let outcome = self.execute(request, parameters);
         if outcome.is_err() {
             self.roll_back(request.scope, first);
         }
+
         self.savepoints.truncate(first);
         // Producers do not receive result tables.
         self.replies.bytes.truncate(replies_end);

@@ -51,11 +51,13 @@ impl Job {
         {
             return Ok(outcome);
         }
+
         let start = self.replies.bytes.len();
         let bytes_before = self.effect_bytes(scope);
         let lists = self.publish_lists(scope);
         self.savepoints.clear();
         self.push_savepoints(scope);
+
         let outcome = match call.payload_kind {
             PayloadKind::Parameters => self.run_procedure(request, session),
             PayloadKind::Ingest => self.run_ingest_batch(request).map(|()| Decision::default()),
@@ -67,6 +69,7 @@ impl Job {
                 return self.fail(request, rollback);
             }
         };
+
         self.replies.close_frame(&batch.sink, batch.received_us);
         // Reads in every partition must wait for a change to the lists to commit, so each gets a block.
         let changed_lists =
@@ -78,10 +81,12 @@ impl Job {
                 partition.record_transaction();
             }
         }
+
         // Log the timestamp of a call on all partitions even if it wrote nothing.
         if call.target == Target::All && self.is_all(scope) {
             self.partition(0).record_transaction();
         }
+
         self.round_bytes += self.effect_bytes(scope) - bytes_before;
         Ok(CallOutcome::Committed(decision))
     }
@@ -99,6 +104,7 @@ impl Job {
         if let (FailureKind::NoSpace, Some(shortage)) = (failure.kind, &request.batch.shortage) {
             failure = Failure::no_space(shortage);
         }
+
         let outcome = CallOutcome::from_failure(&failure);
         self.replies.fail(request.batch, request.call, failure);
         Ok(outcome)
@@ -149,10 +155,12 @@ impl Job {
         let (tables, text, decision) = self.execute(request, parameters)?;
         let bytes = &mut self.replies.bytes;
         let handle = request.call.handle;
+
         match text {
             None => response::end_success(bytes, start, handle, tables),
             Some(text) => response::end_success_with_text(bytes, start, handle, tables, &text),
         }
+
         let reply = &self.replies.bytes[start..];
         // Small pipelined calls can have very large replies.
         if reply.len() > limits::UNRESERVED_REPLY_BYTES_MAX {
@@ -162,15 +170,18 @@ impl Job {
                 .reserve_reply(reply.len())
                 .map_err(|error| Abort::Statement(error.to_string()))?;
         }
+
         if let Some((home, key)) = session.filter(|_| !PlantedBug::DuplicateExecution.is_planted()) {
             let home = self.partitions[usize::from(home)].as_mut().expect("the partition is in scope");
             let procedure = request.registered.procedure.name.as_str();
             let rows_max = home.sessions_max;
             let call = CommittedCall { procedure, key, parameters, timestamp_us: home.last_timestamp_us() };
+
             idempotency::store_reply(home.store_mut(), call, reply, rows_max).map_err(|error| {
                 Abort::Row(format!("cannot store the reply for the idempotency key: {error}"))
             })?;
         }
+
         Ok(decision)
     }
 
@@ -199,8 +210,10 @@ impl Job {
             store.guard_tokens(registered.token_columns.as_ref());
             store.allow_only_deletes(batch.allows_only_deletes(registered));
         };
+
         let mut results = Results::new(&mut self.replies.bytes);
         let running = &*self.running;
+
         // A panic in one procedure must not take down the partition.
         let (outcome, decision) = match (&registered.procedure.code, request.call.target) {
             (Code::Single(code), Target::Partition(id)) => {
@@ -213,12 +226,14 @@ impl Job {
                     .with_policy(registered.rule_evaluator());
                 let mut outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
                 let decision = tx.decision();
+
                 if registered.procedure.read_only
                     && store.mark() != savepoint
                     && matches!(outcome, Ok(Ok(())))
                 {
                     outcome = Ok(Err(Abort::Internal("a read-only procedure attempted a write".to_string())));
                 }
+
                 (outcome, decision)
             }
             (Code::Multi(code), Target::All) => {
@@ -227,6 +242,7 @@ impl Job {
                 for store in stores.iter_mut() {
                     guard(store, write_scope);
                 }
+
                 let mut tx = MultiTx::new(stores, &self.ring, &registered.tables, time_us, time_us as u64)
                     .holding(scope.set)
                     .interrupted_by(&running.interrupt, running.begin(None, registered.id));
@@ -234,17 +250,20 @@ impl Job {
             }
             _ => unreachable!("the router derives a call's target from its procedure"),
         };
+
         running.finish();
         let tables = results.tables();
         let mut violation = None;
         let mut has_copy_changes = false;
         let text = results.app_status_text;
+
         for &id in &scope.ids {
             let store = self.partition(id).store_mut();
             violation = violation.or(store.unguard());
             has_copy_changes |= store.has_copy_changes();
             store.release_pins();
         }
+
         match violation {
             // Report `NoSpace` even if the procedure returned a different error, so that the client knows
             // that a retry can succeed.
@@ -256,10 +275,12 @@ impl Job {
             }
             _ => outcome.map_err(|panic| self.rollback_from_panic(request, &*panic))??,
         }
+
         violation.map_or(Ok(()), |error| Err(Abort::Write(error)))?;
         if has_copy_changes {
             self.deliver_copies(request)?;
         }
+
         check_effect_bytes(self.effect_bytes(scope))?;
         Ok((tables, text, decision))
     }
@@ -362,9 +383,11 @@ fn stores<'a>(partitions: &'a mut [Option<Box<Partition>>], scope: &Scope) -> Ve
 #[inline]
 pub(super) fn check_effect_bytes(bytes: usize) -> Result<(), Abort> {
     const MIB: usize = limits::CALL_EFFECT_BYTES_MAX >> 20;
+
     if bytes <= limits::CALL_EFFECT_BYTES_MAX {
         return Ok(());
     }
+
     Err(Abort::user(format!(
         "the call changes more than {MIB} MiB across all partitions; split it into smaller calls"
     )))

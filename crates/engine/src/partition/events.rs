@@ -37,6 +37,7 @@ impl Partition {
         if block.effects.is_empty() && self.store.effect_bytes() > limits::ROUND_CUT_BYTES {
             block.effects = self.store.take_effects();
         }
+
         self.store.drain_effects_into(&mut block.effects);
         self.drained = self.store.mark();
         block.needs_digest |= take(&mut self.needs_digest);
@@ -44,6 +45,7 @@ impl Partition {
         block.timestamp_us = self.last_timestamp_us;
         block.end = Some(self.drained);
         self.begin_block();
+
         self.take_watermark_advance()
     }
 
@@ -79,6 +81,7 @@ impl Partition {
                 PartitionEvent::Snapshot(state) => self.install(*state),
             }
         }
+
         self.events.0 = events;
         self.applied = later(self.applied, committed);
         Ok(())
@@ -94,6 +97,7 @@ impl Partition {
                 watermarks.roll_back();
             }
         }
+
         self.drained = self.committed;
         self.transactions = 0;
         self.needs_digest = false;
@@ -123,12 +127,14 @@ impl Partition {
         if catalog != expected {
             return Err(FatalError::Catalog { partition, index, found: catalog, expected });
         }
+
         DiskError::catch(|| self.store.apply(&effects))
             .map_err(|error| FatalError::Disk { partition, index, error })?
             .map_err(|error| FatalError::Effects { partition, index, error })?;
         self.last_timestamp_us = self.last_timestamp_us.max(timestamp_us);
         self.committed = self.store.mark();
         self.drained = self.store.mark();
+
         // Drop the tables that a schema change replaced, because only the leader collects them later.
         drop(self.store.take_replaced());
         self.begin_block();
@@ -138,6 +144,7 @@ impl Partition {
                 watermarks.publish(&advance);
             }
         }
+
         Ok(())
     }
 
@@ -150,6 +157,7 @@ impl Partition {
         if state.position.index <= self.applied.index {
             return;
         }
+
         let watermarks = self.watermarks.take();
         let digest_publisher = self.digest_publisher.take();
         let sessions_max = self.sessions_max;

@@ -46,6 +46,7 @@ impl<'a> DeadLetter<'a> {
             record.value = None;
             record.headers = &[];
         }
+
         let failure = Failure::from_abort(abort, catalog);
         // For a policy, name the event field. Its producers are not aware of procedure parameters or VoltDB
         // error formats.
@@ -57,6 +58,7 @@ impl<'a> DeadLetter<'a> {
             (Some(_), None) => failure.to_string(),
             (None, _) => failure.voltdb_text(),
         };
+
         (DeadLetter { record, reason }, CallOutcome::from_failure(&failure))
     }
 }
@@ -107,6 +109,7 @@ impl Partition {
         if let Some(dead_letters) = header.dead_letters {
             write_dead_letters(&mut tx, header, (dead_letters, i32::from(self.id)), letters)?;
         }
+
         Ok(base_offset)
     }
 }
@@ -131,11 +134,13 @@ fn write_dead_letters(
         headers.push(("tollgate.topic", Some(header.topic_name.as_bytes())));
         headers.push(("tollgate.partition", Some(part.as_bytes())));
         headers.push(("tollgate.record", Some(delta.as_bytes())));
+
         let IngestRecord { timestamp_ms, key, value, .. } = *record;
         // A timestamp in the future would block retention for all later dead letters.
         let timestamp_ms = timestamp_ms.min(tx.now_us() / 1000);
         writer.push(&NewRecord { timestamp_ms, key, value, headers: &headers });
         max_time_ms = max_time_ms.max(timestamp_ms);
+
         if writer.bytes() >= DEAD_LETTER_BATCH_BYTES || number + 1 == letters.len() {
             let full = std::mem::take(&mut writer);
             let count = full.count();
@@ -145,5 +150,6 @@ fn write_dead_letters(
             max_time_ms = i64::MIN;
         }
     }
+
     Ok(())
 }

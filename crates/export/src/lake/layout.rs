@@ -74,6 +74,7 @@ impl StreamFiles {
             let (first, last) = name.strip_prefix(&self.prefix)?.strip_suffix(".parquet")?.split_once('-')?;
             Some((first.parse::<i64>().ok()?, last.parse::<i64>().ok()?))
         };
+
         offsets().is_some_and(|(first, last)| {
             (first, last) != (claim.from, claim.to - 1) && first < claim.to && claim.from <= last
         })

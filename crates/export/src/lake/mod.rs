@@ -40,5 +40,6 @@ pub(crate) fn check(export: &ExportConfig, catalog: &Catalog) -> Result<()> {
             );
         }
     }
+
     Ok(())
 }

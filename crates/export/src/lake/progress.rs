@@ -83,6 +83,7 @@ pub(super) fn next_file(
     if !is_full && now_us.saturating_sub(time_us) < wait_us {
         return None;
     }
+
     let day = time_us.div_euclid(MICROS_PER_DAY);
     let more = rows.take_while(|(_, time_us)| time_us.div_euclid(MICROS_PER_DAY) == day).count();
     Some(FileClaim { from: from as i64, to: from as i64 + 1 + more as i64, time_us })

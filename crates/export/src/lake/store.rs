@@ -39,6 +39,7 @@ impl FileStore {
                     make_directory(&unfinished)?;
                     fs::read_dir(&unfinished)?.try_for_each(|entry| fs::remove_file(entry?.path()))
                 };
+
                 clear().with_context(|| format!("cannot write to {}", root.display()))?;
                 Ok(FileStore::Directory { root, unfinished })
             }
@@ -74,6 +75,7 @@ impl FileStore {
                         entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
                     }),
                 };
+
                 names.with_context(|| format!("cannot list {}", path.display()))
             }
         }
@@ -129,9 +131,11 @@ fn publish(temporary: &Path, path: &Path) -> io::Result<bool> {
         // Some file systems do not support hard links.
         Err(_) => fs::rename(temporary, path).map(|()| true)?,
     };
+
     // Sync the date, table and root directories, each of which may have a new entry.
     for directory in path.ancestors().skip(1).take(3) {
         File::open(directory)?.sync_all()?;
     }
+
     Ok(is_new)
 }

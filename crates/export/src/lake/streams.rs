@@ -71,9 +71,11 @@ impl StreamExport {
                     }
                 }
             }
+
             if !has_failed {
                 backoff.succeeded();
             }
+
             let wait_ms = match (has_written, has_failed) {
                 (true, _) => 0,
                 (false, true) => backoff.failed(),
@@ -109,6 +111,7 @@ impl PartitionFiles {
                     ensure_open(store, export, stop)?;
                     let slice = self.read(export, caller, position)?;
                     self.stats.mark_running();
+
                     let rows = slice.rows().map(|(offset, time_us, _)| (offset, time_us));
                     match next_file(rows, slice.bounds().1, clock::wall_us(), export.every_us()) {
                         Some(wanted) => progress.on_rows(wanted),
@@ -128,6 +131,7 @@ impl PartitionFiles {
                         ));
                         return Ok(false);
                     }
+
                     progress.on_success();
                 }
                 Step::Write(claim) => {
@@ -144,6 +148,7 @@ impl PartitionFiles {
                 }
             }
         };
+
         self.progress = Some(progress);
         Ok(is_written)
     }
@@ -168,6 +173,7 @@ impl PartitionFiles {
         if from == 0 {
             self.stats.acknowledged.fetch_max(first, Relaxed);
         }
+
         Ok(slice)
     }
 
@@ -186,11 +192,13 @@ impl PartitionFiles {
             Field::new(OFFSET_COLUMN, FieldType::BigInt),
             Field::new(TIME_COLUMN, FieldType::Timestamp),
         ]);
+
         let path = self.files.path(claim);
         let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, store.create(&path)?)?;
         let mut next = claim.from as u64;
         let to = claim.to as u64;
         let mut rows = 0;
+
         while next < to {
             let slice = self.read(export, caller, next)?;
             let (first, end) = slice.bounds();
@@ -199,6 +207,7 @@ impl PartitionFiles {
                 "the claim ends at offset {to}, beyond the committed end offset {end}"
             );
             next = next.max(first);
+
             for (offset, time_us, row) in slice.rows().take_while(|(offset, ..)| *offset < to) {
                 let partition = Value::Integer(self.stats.partition.into());
                 let metadata = [partition, Value::BigInt(offset as i64), Value::Timestamp(time_us)];
@@ -207,6 +216,7 @@ impl PartitionFiles {
                 rows = rows + 1;
             }
         }
+
         let is_new = match rows {
             0 => !store.names(&path.directory)?.contains(&path.name),
             _ => writer.finish()?.publish()?,
@@ -218,6 +228,7 @@ impl PartitionFiles {
         if rows > 0 {
             self.stats.record_file(&path.to_string(), rows);
         }
+
         Ok(())
     }
 }

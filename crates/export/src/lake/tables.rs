@@ -44,6 +44,7 @@ impl TableExport {
         let period_us = self.export.tables_every_us();
         let mut backoff = Backoff::default();
         let mut last_us = None;
+
         while !stop.is_stopped() {
             let now_us = clock::wall_us();
             let Some(start_us) = next_table_export(last_us, now_us, period_us) else {
@@ -51,6 +52,7 @@ impl TableExport {
                 stop.wait_until(clock::now() + Duration::from_micros(wait_us as u64));
                 continue;
             };
+
             match DiskError::catch(|| self.write_period(start_us, stop)).unwrap_or_else(|it| Err(it.into())) {
                 Ok(()) => {
                     last_us = Some(start_us);
@@ -74,12 +76,14 @@ impl TableExport {
         let positions = self.caller.call(0, &ExportList {})?;
         let store = FileStore::open(&self.export, "tables", stop)?;
         let mut snapshot = None;
+
         for stats in &self.tables {
             let last = positions.iter().find(|last| last.export == name && last.stream == stats.stream_name);
             if last.is_some_and(|last| last.next_offset >= start_us) {
                 stats.mark_running();
                 continue;
             }
+
             let snapshot = match &mut snapshot {
                 Some(snapshot) => snapshot,
                 None => {
@@ -90,6 +94,7 @@ impl TableExport {
                     })
                 }
             };
+
             let path = layout::table_file(&stats.stream_name, start_us);
             let Some(rows) = write(&stats.stream_name, snapshot, store.create(&path)?, stop)? else { break };
             let export = name.clone();
@@ -97,6 +102,7 @@ impl TableExport {
             self.caller.call(0, &ExportCommit { export, stream, next_offset: start_us })?;
             stats.record_file(&path.to_string(), rows);
         }
+
         Ok(())
     }
 }
@@ -117,6 +123,7 @@ fn write(
     let views = if catalog.is_replicated(id) { &snapshot.views[..1] } else { &snapshot.views };
     let time = [Value::Timestamp(snapshot.time_us)];
     let mut rows = 0_u64;
+
     for row in views.iter().flat_map(|view| view.rows.stream_rows(id)) {
         if rows.is_multiple_of(4096) && stop.is_stopped() {
             return Ok(None);
@@ -124,6 +131,7 @@ fn write(
         writer.push_stored(&columns, row.row(), &time)?;
         rows += 1;
     }
+
     writer.finish()?.publish()?;
     Ok(Some(rows))
 }

@@ -52,6 +52,7 @@ impl World {
             Step::Confirm(claim) if claim.to >= self.active.to => self.active = FileClaim::at(claim.to),
             Step::Confirm(_) => {}
         }
+
         progress.on_success();
     }
 
@@ -63,6 +64,7 @@ impl World {
     fn check(&self) {
         let offsets: Vec<i64> = self.store.values().flat_map(|file| file.from..file.to).collect();
         assert_eq!(offsets, (0..ROWS as i64).collect::<Vec<_>>(), "{:#?}", self.store.keys());
+
         for (path, file) in &self.store {
             let day = time_of(file.to as usize - 1) / MICROS_PER_DAY + 1;
             assert!(path.starts_with(&format!("s/tollgate_date=1970-01-{day:02}/")), "{path}");
@@ -81,6 +83,7 @@ fn rows_are_exported_once_despite_two_crashes() {
                 progress = StreamProgress::new();
             }
         }
+
         world.check();
     }
 }
@@ -93,6 +96,7 @@ fn rows_are_exported_once_despite_deposed_leaders() {
         let mut exports = vec![StreamProgress::new(); 3];
         for step in 0.. {
             assert!(step < 10_000, "seed {seed} does not terminate");
+
             let progress = &mut exports[rng.random_range(0..3)];
             world.take_step(progress);
             if rng.random_ratio(1, 10) {
@@ -102,12 +106,14 @@ fn rows_are_exported_once_despite_deposed_leaders() {
                 break;
             }
         }
+
         // Deposed leaders complete their pending steps late.
         for progress in exports.iter_mut() {
             for _ in 0..4 {
                 world.take_step(progress);
             }
         }
+
         world.check();
     }
 }
@@ -126,6 +132,7 @@ fn tables_are_exported_once_per_period() {
     assert_eq!(next_table_export(Some(200), 299, 100), None);
     assert_eq!(next_table_export(Some(200), 700, 100), Some(700));
     assert_eq!(next_table_export(Some(200), 150, 100), None, "the clock was set back");
+
     let path = layout::table_file("CARDS", MICROS_PER_DAY + 3_600_250_000).to_string();
     assert_eq!(path, "cards/tollgate_date=1970-01-02/19700102T010000.250Z.parquet");
 }
@@ -136,6 +143,7 @@ fn overlap_requires_same_cluster_and_partition() {
     let files = StreamFiles::new("S", 255, 3);
     let name = files.path(&claim(10, 20)).name;
     assert_eq!(name, "00000000000000ff-p003-000000000010-000000000019.parquet");
+
     let overlaps = |from, to| files.overlaps(&name, &claim(from, to));
     assert_eq!([overlaps(10, 15), overlaps(19, 30), overlaps(0, 11)], [true; 3]);
     assert_eq!([overlaps(10, 20), overlaps(20, 30), overlaps(0, 10)], [false; 3]);
@@ -153,16 +161,19 @@ fn directory_store_never_overwrites_and_clears_staging() {
     let store = open();
     let file = FilePath { directory: "s/day".to_string(), name: "a".to_string() };
     assert!(store.names("s/day").unwrap().is_empty());
+
     let write = |content: &[u8]| {
         let mut new = store.create(&file).unwrap();
         new.write_all(content).unwrap();
         new
     };
+
     drop(write(b"abandoned"));
     assert!(write(b"first").publish().unwrap() && !write(b"second").publish().unwrap());
     assert!(store.names(".unfinished/e.streams").unwrap().is_empty());
     assert_eq!(std::fs::read(root.path().join("s/day/a")).unwrap(), b"first");
     assert_eq!(store.names("s/day").unwrap(), ["a"]);
+
     std::fs::write(root.path().join(".unfinished/e.streams/half"), "").unwrap();
     assert!(open().names(".unfinished/e.streams").unwrap().is_empty());
 }

@@ -79,6 +79,7 @@ impl SenderThread {
             threads::leave_inherited_cpu();
             let _ = runtime.block_on(stopped);
         })?;
+
         Ok(Arc::new(thread))
     }
 }
@@ -108,6 +109,7 @@ impl WebhookService {
                 self.0.statuses.lock().clear();
             }
         }
+
         let _stop = StopOnDrop(self);
         loop {
             let listed = self.list().await;
@@ -117,6 +119,7 @@ impl WebhookService {
                 Err(error) if !error.is_temporary() => tracing::error!(%error, "cannot list the webhooks"),
                 _ => {}
             }
+
             tokio::select! {
                 () = self.changed.notified() => {}
                 () = tokio::time::sleep(STATUS_INTERVAL), if !is_idle => {}
@@ -130,6 +133,7 @@ impl WebhookService {
         *self.statuses.lock() = all;
         let mut senders = self.senders.lock();
         senders.retain(|name, sender| names.contains(name) && !sender.task.is_finished());
+
         for name in names.into_iter().filter(|name| !senders.contains_key(name)).collect::<Vec<_>>() {
             let thread =
                 senders.values().next().map_or_else(SenderThread::start, |it| Ok(it.thread.clone()))?;
@@ -137,6 +141,7 @@ impl WebhookService {
             let task = thread.runtime.spawn(Sender::new(self.clone(), name.clone(), control.clone()).run());
             senders.insert(name, RunningSender { task, control, thread });
         }
+
         Ok(())
     }
 
@@ -168,6 +173,7 @@ impl WebhookService {
             service.changed.notify_one();
             saved
         }));
+
         task.await.map_err(|_| AdmissionError::Stopping)?
     }
 

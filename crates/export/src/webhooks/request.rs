@@ -42,6 +42,7 @@ pub fn parse_url(text: &str) -> Result<Url, WebhookUrlError> {
     if text.len() > URL_BYTES_MAX {
         return Err(WebhookUrlError::TooLong);
     }
+
     // Normalizing reveals addresses that are spelled as a single number.
     let normalized = text.parse::<Url>().and_then(|url| url.to_reqwest()?.as_str().parse::<Url>());
     match normalized.map_err(WebhookUrlError::Invalid)? {
@@ -91,6 +92,7 @@ pub(super) async fn send(
         ("webhook-timestamp", &timestamp),
         ("webhook-signature", &signatures.join(" ")),
     ];
+
     let response = client.map_err(no_response)?.post(&headers, body.to_string()).await;
     let response = response.map_err(|error| no_response(error.to_string()))?;
     let message = match response.status {
@@ -98,6 +100,7 @@ pub(super) async fn send(
         status @ 300..400 => format!("HTTP status {status}; redirects are not followed, so update the URL"),
         status => format!("HTTP status {status}"),
     };
+
     let delay = response.headers.get("retry-after").and_then(|value| value.to_str().ok());
     let retry_after_us = delay.map_or(0, |header| retry_after_us(header, clock::system_us()));
     Err(AttemptError { status: Some(response.status), message, retry_after_us })

@@ -62,6 +62,7 @@ impl Pace {
             self.outages = 0;
             return Duration::ZERO;
         };
+
         self.growth = 0;
         self.outages = if delays.len() == errors.len() { self.outages + 1 } else { 0 };
         let backoff = Duration::from_millis(250 << self.outages.min(10)).min(PAUSE_MAX);
@@ -108,19 +109,23 @@ impl Sender {
         });
         let mut verdict = pin!(verdicts.advanced());
         let mut finding = pin!(findings.advanced());
+
         verdict.as_mut().enable();
         finding.as_mut().enable();
         drop(control.rescheduling.lock().await);
+
         let fetch = WebhookFetch { name: self.name.clone(), limit: self.pace.window() };
         let Some(batch) = service.call(fetch).await? else {
             control.changed.notified().await;
             return Ok(());
         };
+
         if !batch.messages.is_empty() || batch.has_expired {
             let pause = self.deliver(batch).await?;
             let _ = timeout(pause, control.changed.notified()).await;
             return Ok(());
         }
+
         let until_due = |due_us: i64| Duration::from_micros((due_us - clock::wall_us()).max(0) as u64);
         let wants = |event| batch.has_capacity && batch.webhook.events.contains(&event);
         tokio::select! {
@@ -129,6 +134,7 @@ impl Sender {
             () = control.changed.notified() => {}
             () = sleep(batch.next_retry_us.map_or(PAUSE_MAX, until_due).min(PAUSE_MAX)) => {}
         }
+
         Ok(())
     }
 
@@ -144,6 +150,7 @@ impl Sender {
         } else {
             self.logged_error = None;
         }
+
         let record = WebhookRecord { webhook, attempts };
         // While the node rejects writes, starting over would send the same batch again and again.
         let dropped = loop {
@@ -155,6 +162,7 @@ impl Sender {
         if dropped > 0 {
             tracing::error!(webhook = self.name, dropped, "webhook messages expired before their delivery");
         }
+
         Ok(pause)
     }
 
@@ -162,6 +170,7 @@ impl Sender {
         let cached = self.client.take().filter(|(url, _)| *url == webhook.url);
         let client = cached.map_or_else(|| request::connect(&webhook.url), |(_, client)| Ok(client));
         self.client = client.clone().ok().map(|client| (webhook.url.clone(), client));
+
         let requests = messages.into_iter().enumerate().map(|(position, message)| {
             let client = client.clone();
             let webhook = webhook.clone();
@@ -170,11 +179,13 @@ impl Sender {
                 (position, clock::now(), Attempt { message, error })
             }
         });
+
         let requests = tokio::task::JoinSet::from_iter(requests);
         let mut attempts = requests.join_all().await;
         if let [(_, first, _), .., (_, last, _)] = attempts[..] {
             self.pace.observe(last - first);
         }
+
         attempts.sort_by_key(|(position, ..)| *position);
         attempts.into_iter().map(|(.., attempt)| attempt).collect()
     }
@@ -191,10 +202,13 @@ mod tests {
         for _ in 0..9 {
             assert!(pace.after(&[None; 64]).is_zero());
         }
+
         assert!(pace.after(&[Some(&error(Some(500), 0)), Some(&error(Some(400), 0))]).is_zero());
         assert_eq!(pace.window(), WINDOW_MAX);
+
         pace.observe(2 * SPREAD_MAX);
         assert_eq!((pace.after(&[None; 64]), pace.window()), (Duration::ZERO, WINDOW_MAX / 2));
+
         let pauses = [(); 8].map(|()| pace.after(&[Some(&error(None, 0))]).as_secs());
         assert_eq!((pauses, pace.window()), ([0, 1, 2, 4, 8, 16, 30, 30], WINDOW_MIN));
         assert_eq!(pace.after(&[None, Some(&error(Some(429), 90_000_000))]).as_secs(), 90);

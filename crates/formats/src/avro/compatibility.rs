@@ -61,6 +61,7 @@ impl<'s> Check<'s> {
         if self.steps > STEPS_MAX {
             return;
         }
+
         if self.depth > DEPTH_MAX {
             return self.add(
                 "TOO_COMPLEX",
@@ -68,6 +69,7 @@ impl<'s> Check<'s> {
                 format!("The types at path '{path}' are nested too deeply to compare"),
             );
         }
+
         self.depth += 1;
         self.resolve(underlying(self.reader.resolve(reader)), underlying(self.writer.resolve(writer)), path);
         self.depth -= 1;
@@ -114,6 +116,7 @@ impl<'s> Check<'s> {
             let seen_before = self.seen_order.len();
             self.found.truncate(found_before);
             self.node(branch, writer, path);
+
             let is_match = self.found.len() == found_before;
             if !is_match {
                 // Visited pairs are assumed to be compatible, so forget those from a failed attempt.
@@ -121,8 +124,10 @@ impl<'s> Check<'s> {
                     self.seen.remove(&pair);
                 }
             }
+
             is_match
         });
+
         self.found.truncate(found_before);
         if !is_match {
             let in_writer = kind_name(writer);
@@ -138,6 +143,7 @@ impl<'s> Check<'s> {
         if !self.seen.insert((reader_name, writer_name)) {
             return;
         }
+
         self.seen_order.push((reader_name, writer_name));
         let annotations = self.reader.annotations(names.0);
         self.steps += annotations.aliases.len();
@@ -149,12 +155,14 @@ impl<'s> Check<'s> {
             self.add("NAME_MISMATCH", path, description);
             return;
         }
+
         match (reader, writer) {
             (Node::Record(in_reader), Node::Record(in_writer)) => {
                 self.steps += in_writer.fields.len()
                     + annotations.fields.iter().map(|field| 1 + field.aliases.len()).sum::<usize>();
                 let in_writer: BTreeMap<&str, _> =
                     in_writer.fields.iter().map(|field| (field.name.as_str(), field)).collect();
+
                 for (number, (field, annotations)) in
                     in_reader.fields.iter().zip(&annotations.fields).enumerate()
                 {
@@ -178,8 +186,10 @@ impl<'s> Check<'s> {
                 let in_reader = &reader.symbols;
                 let in_writer = &writer.symbols;
                 self.steps += in_reader.len() + in_writer.len();
+
                 let in_reader: BTreeSet<&String> = in_reader.iter().collect();
                 let missing = in_writer.iter().filter(|symbol| !in_reader.contains(symbol));
+
                 // Limit the size of the error message.
                 let missing: Vec<_> = missing.take(20).map(|symbol| format!("{symbol:.100}")).collect();
                 if reader.default.is_none() && !missing.is_empty() {

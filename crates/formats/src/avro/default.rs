@@ -26,6 +26,7 @@ pub(crate) fn check_defaults(schema: &Schema) -> Result<(), String> {
             }
         }
     }
+
     Ok(())
 }
 

@@ -50,18 +50,21 @@ impl Normalizer {
             Some(inner) => return self.schema(inner, namespace),
             None => return Json::Object(object),
         };
+
         let part = match kind.as_str() {
             "record" | "error" | "enum" | "fixed" => return self.named(kind, object, namespace),
             "array" => "items",
             "map" => "values",
             _ => "",
         };
+
         let inner = object.remove(part).map(|inner| self.schema(inner, namespace));
         object.retain(|name, _| !RESERVED.contains(&name.as_str()));
         let kind = self.reference(kind, namespace);
         if object.is_empty() && inner.is_none() {
             return Json::String(kind);
         }
+
         object.extend(inner.map(|inner| (part.to_owned(), inner)));
         object.insert("type".to_owned(), Json::String(kind));
         Json::Object(object)
@@ -74,26 +77,31 @@ impl Normalizer {
         let name = qualify(object.get("name").and_then(Json::as_str).unwrap_or_default(), declared);
         let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace).to_owned();
         self.defined.insert(name.clone());
+
         let fields = match object.remove("fields") {
             Some(Json::Array(fields)) if kind != "enum" && kind != "fixed" => {
                 Some(fields.into_iter().map(|field| self.field(field, &namespace)).collect())
             }
             _ => None,
         };
+
         let kind_attribute = match kind.as_str() {
             "enum" => "symbols",
             "fixed" => "size",
             _ => "",
         };
+
         object.retain(|name, _| {
             ["aliases", "doc", kind_attribute].contains(&name.as_str()) || !is_reserved(name)
         });
         remove_empty_attributes(&mut object);
+
         if let Some(Json::Array(aliases)) = object.get_mut("aliases") {
             for alias in aliases {
                 *alias = Json::String(qualify(alias.as_str().unwrap_or_default(), &namespace));
             }
         }
+
         object.extend(fields.map(|fields| ("fields".to_owned(), Json::Array(fields))));
         object.insert("name".to_owned(), Json::String(name));
         object.insert("type".to_owned(), Json::String(kind));
@@ -105,6 +113,7 @@ impl Normalizer {
         if let Some(schema) = field.remove("type") {
             field.insert("type".to_owned(), self.schema(schema, namespace));
         }
+
         remove_empty_attributes(&mut field);
         let order = field.get("order").and_then(Json::as_str).map(str::to_ascii_lowercase);
         match order.as_deref() {
@@ -112,6 +121,7 @@ impl Normalizer {
             Some(order) => drop(field.insert("order".to_owned(), order.into())),
             None => {}
         }
+
         Json::Object(field)
     }
 }
@@ -172,16 +182,19 @@ mod tests {
             &base,
             &ride(stop(json!({ "name": "metro.stop", "namespace": "what it means is in the name" }))),
         );
+
         let mut full = base.clone();
         full["name"] = "metro.ride".into();
         full.as_object_mut().unwrap().remove("namespace");
         assert_same(&base, &full);
+
         full["fields"][1]["type"][1] = "metro.stop".into();
         assert_same(&base, &full);
         assert_different(
             &base,
             &ride(stop(json!({ "name": "stop", "namespace": "metro", "doc": "a gate" }))),
         );
+
         let mut elsewhere = base.clone();
         elsewhere["namespace"] = "tram".into();
         assert_different(&base, &elsewhere);
@@ -192,12 +205,14 @@ mod tests {
         assert_same(&json!({ "type": "int" }), &json!("int"));
         assert_same(&json!({ "type": { "type": "int" } }), &json!("int"));
         assert_same(&json!({ "type": "int", "name": "n", "doc": "of no use here" }), &json!("int"));
+
         let field = |field: Json| json!({ "type": "record", "name": "r", "fields": [field] });
         let bare = field(json!({ "name": "a", "type": "int" }));
         assert_same(
             &bare,
             &field(json!({ "name": "a", "type": { "type": "int" }, "order": "ascending", "aliases": [] })),
         );
+
         let aliases = |alias: &str| stop(json!({ "namespace": "metro", "aliases": [alias] }));
         assert_same(&aliases("halt"), &aliases("metro.halt"));
     }
@@ -217,12 +232,16 @@ mod tests {
             more[name] = value;
             assert_different(&record(&bare), &record(&more));
         }
+
         assert_different(&json!({ "type": "long", "logicalType": "timestamp-micros" }), &json!("long"));
+
         let symbols = |symbols: Json| json!({ "type": "enum", "name": "e", "symbols": symbols });
         assert_different(&symbols(json!(["A", "B"])), &symbols(json!(["B", "A"])));
+
         let mut with_default = symbols(json!(["A"]));
         with_default["default"] = "A".into();
         assert_different(&symbols(json!(["A"])), &with_default);
+
         let fixed = |size: u32| json!({ "type": "fixed", "name": "f", "size": size });
         assert_different(&fixed(1), &fixed(2));
     }

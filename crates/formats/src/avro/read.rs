@@ -59,6 +59,7 @@ impl Reader {
                 top_level.push(selection.find_renamed(Position::ROOT, &field.name, &annotations.aliases));
             }
         }
+
         Reader { schema, selection, top_level }
     }
 
@@ -90,6 +91,7 @@ impl Reader {
             values_left: Cell::new(VALUES_BASE + VALUES_PER_BYTE * data.len()),
             error_path: RefCell::default(),
         });
+
         CURRENT.set(Some(decoding.clone()));
         match (self.schema.datum_reader().read_deser(&mut &*decoding), decoding.unread().len()) {
             (Ok(Record(selected)), 0) => Ok(selected),
@@ -132,6 +134,7 @@ impl Decoding {
                 "the record has too many empty values; the limit is {VALUES_PER_BYTE} per byte"
             ))
         })?;
+
         self.values_left.set(left);
         Ok(())
     }
@@ -215,6 +218,7 @@ impl Datum<'_> {
         if let Some(planned) = reader.top_level.get(index).filter(|_| parent == Position::ROOT) {
             return Ok(*planned);
         }
+
         let aliases = &reader.schema.annotations(&record.name).fields[index].aliases;
         self.decoding.charge(aliases.len() + record.name.as_ref().len() / NAME_BYTES_PER_VALUE)?;
         Ok(reader.selection.find_renamed(parent, &record.fields[index].name, aliases))
@@ -231,6 +235,7 @@ impl Datum<'_> {
             }
             _ => {}
         }
+
         Ok(())
     }
 }
@@ -244,6 +249,7 @@ impl<'de> DeserializeSeed<'de> for Datum<'_> {
             self.decoding.charge(name.as_ref().len() / NAME_BYTES_PER_VALUE)?;
             self.node = self.decoding.reader.schema.resolve(self.node);
         }
+
         self.decoding.check_length(self.node)?;
         match self.node {
             // Only as an enum does a union reveal its branch.
@@ -277,6 +283,7 @@ impl<'de> Visitor<'de> for Datum<'_> {
                 Node::TimestampNanos | Node::LocalTimestampNanos => Some(written.div_euclid(1000)),
                 _ => return Ok(Item::Integer(written)),
             };
+
             Ok(Item::Timestamp { written, micros })
         })
     }
@@ -319,6 +326,7 @@ impl<'de> Visitor<'de> for Datum<'_> {
         while access.next_element_seed(self.child(&array.items, None))?.is_some() {
             is_empty = false;
         }
+
         self.store(|_| Ok(Item::Array { is_empty }))
     }
 
@@ -344,6 +352,7 @@ impl<'de> Visitor<'de> for Datum<'_> {
             }
             _ => return Err(A::Error::custom("unexpected map")),
         }
+
         self.store(|_| Ok(Item::Object { is_empty }))
     }
 }
@@ -377,6 +386,7 @@ impl<'de> Deserialize<'de> for Branch {
                 Ok(Branch(index as usize))
             }
         }
+
         deserializer.deserialize_identifier(Index)
     }
 }

@@ -67,6 +67,7 @@ impl Schema {
         for text in source.references.iter().map(|(_, text)| text).chain([&source.text]) {
             fields.push(field(&format!("f{}", fields.len()), reducer.reduce(&parse_json(text)?, "")?));
         }
+
         let mut all = json!({ "type": "record", "name": "documents" });
         all["fields"] = fields.into();
         let describe = |error: apache_avro::Error| error.to_string().replace(NO_NAMESPACE, "");
@@ -79,6 +80,7 @@ impl Schema {
                 GenericDatumReader::builder(root).resolved_writer_schemata(names.clone()).build()
             },
         );
+
         Ok(Schema {
             resolved: resolved.map_err(describe)?,
             annotations: reducer.types,
@@ -180,6 +182,7 @@ impl Reducer {
             Json::Object(object) => object,
             _ => return Err(format!("expected a string, array or object, found {json}")),
         };
+
         let kind = attribute(json, "type")?;
         let mut reduced = match kind.as_str().unwrap_or_default() {
             "record" | "error" => return self.record(json, namespace),
@@ -187,11 +190,13 @@ impl Reducer {
                 let symbols = strings(json, "symbols")?;
                 attribute(json, "symbols")?;
                 self.charge(symbols.len() * self.depth.max(1))?;
+
                 let name = self.define(json, namespace)?;
                 let mut reduced = json!({ "name": library_name(&name), "symbols": symbols });
                 if let Some(default) = json["default"].as_str() {
                     reduced["default"] = default.into();
                 }
+
                 reduced
             }
             "fixed" => {
@@ -205,6 +210,7 @@ impl Reducer {
             name if PRIMITIVES.contains(&name) => logical_type(object),
             _ => return self.reduce(kind, namespace),
         };
+
         reduced["type"] = kind.clone();
         Ok(reduced)
     }
@@ -223,15 +229,18 @@ impl Reducer {
             json["fields"].as_array().ok_or_else(|| format!("{name}: missing attribute \"fields\""))?;
         let mut fields = Vec::new();
         let mut annotations = Vec::new();
+
         self.depth += 1;
         for json in declared {
             let field_name = json["name"].as_str().ok_or_else(|| format!("{name}: a field has no name"))?;
             check_limit("the length of a field name", field_name.len(), NAME_BYTES_MAX)?;
             let reduced = attribute(json, "type").and_then(|kind| self.reduce(kind, namespace_of(&name)));
             fields.push(field(field_name, reduced.map_err(|reason| format!("{field_name}: {reason}"))?));
+
             let default = json.get("default").cloned();
             annotations.push(FieldAnnotations { aliases: strings(json, "aliases")?, default });
         }
+
         self.depth -= 1;
         let mut reduced = json!({ "type": "record", "name": library_name(&name) });
         reduced["fields"] = fields.into();
@@ -247,9 +256,11 @@ impl Reducer {
         if name.starts_with('.') || name.starts_with(NO_NAMESPACE) || PRIMITIVES.contains(&name.as_str()) {
             return Err(format!("invalid type name {name:?}"));
         }
+
         let aliases = strings(json, "aliases")?;
         check_limit("the number of aliases", aliases.len(), ALIASES_MAX)?;
         self.charge((1 + aliases.len()) * name.len() / 16)?;
+
         let aliases = aliases.iter().map(|alias| qualify(alias, namespace_of(&name))).collect();
         match self.types.insert(name.clone(), Annotations { aliases, fields: Vec::new() }) {
             Some(_) => Err(format!("{name} is defined twice")),

@@ -34,6 +34,7 @@ fn rows_round_trip() {
     let options = options(&[("topic.format", "avro"), ("config.avro.namespace", "com.example")]);
     let mut encoder = Encoder::new(&table, &[], &options).unwrap();
     encoder.set_value_schema_id(ID);
+
     let mut decoder = Decoder::new(&parameters_of(&table), &options).unwrap();
     let mut random = SmallRng::seed_from_u64(31);
     for round in 0..3_000 {
@@ -41,10 +42,12 @@ fn rows_round_trip() {
         let mut message = Vec::new();
         encoder.value(row(&table, &values).as_ref(), &mut message);
         assert_eq!(message[..5], [0, 0, 1, 0x11, 0x70]);
+
         if round == 0 {
             assert_eq!(decoded(&decoder, None, Some(&message)), Err(DecodeError::UnknownSchema { id: ID }));
             add_schema(&mut decoder, ID, encoder.value_schema().unwrap());
         }
+
         assert_eq!(decoded(&decoder, None, Some(&message)).unwrap(), values);
     }
 }
@@ -59,12 +62,15 @@ fn generates_schema_for_stream() {
     let expected = r#"{"type":"record","name":"TRIPS","fields":[{"name":"A","type":["null","string"],"default":null},{"name":"B","type":"int"},{"name":"C","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
     assert_eq!(encoder.value_schema(), Some(expected));
     assert!(parse(expected).is_ok());
+
     let expected = r#"{"type":"record","name":"TRIPS_KEY","fields":[{"name":"B","type":"int"},{"name":"A","type":["null","string"],"default":null}]}"#;
     assert_eq!(encoder.key_schema(), Some(expected));
+
     let row = row(&table, &[Value::Null, Value::Integer(-1), Value::Timestamp(-1)]);
     let mut value = Vec::new();
     encoder.value(row.as_ref(), &mut value);
     assert_eq!(value, [0, 0, 0, 0, 0, 0, 1, 1], "negative timestamps must round down");
+
     let mut key = Vec::new();
     assert!(encoder.key(row.as_ref(), &mut key));
     assert_eq!(key, [0, 0, 0, 0, 0, 1, 0]);
@@ -76,6 +82,7 @@ fn check(field_type: &str, bytes: &[u8], target: Type, expected: Result<Value, &
     let mut decoder = Decoder::new(&[parameter("p", target)], &options(&[("topic.format", "avro")])).unwrap();
     let schema = format!(r#"{{"type":"record","name":"r","fields":[{{"name":"P","type":{field_type}}}]}}"#);
     add_schema(&mut decoder, 1, &schema);
+
     let message = [&[0, 0, 0, 0, 1], bytes].concat();
     let read = decoded(&decoder, None, Some(&message)).map(|mut values| values.remove(0));
     assert_eq!(read.map_err(|error| error.to_string()), expected.map_err(str::to_owned), "{field_type}");
@@ -107,6 +114,7 @@ fn converts_avro_types_to_parameter_types() {
         VARCHAR_DEFAULT,
         Ok(Value::Varchar("B".to_owned())),
     );
+
     let price = r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#;
     check(price, &[4, 0xff, 0x38], Type::Decimal, Ok(Value::Decimal(Decimal(-2_000_000_000_000))));
     let fine = r#"{"type":"fixed","name":"f","size":2,"logicalType":"decimal","precision":14,"scale":13}"#;
@@ -138,6 +146,7 @@ fn invalid_records_report_errors() {
     check("[\"null\",\"int\"]", &[4], Type::Integer, Err("value: field P: Union index 2 out of bounds: 2"));
     check("\"boolean\"", &[2], Type::TinyInt, Err("value: field P: 2 is not a valid boolean"));
     check("\"int\"", &[2, 0], Type::Integer, Err("value: 1 unexpected bytes after the record"));
+
     check(
         r#"{"type":"array","items":"int"}"#,
         &[0],
@@ -160,6 +169,7 @@ fn fields_are_found_by_name() {
     add_schema(&mut decoder, 2, &schema(r#"{"name":"A","type":"int"}"#));
     add_schema(&mut decoder, 3, &schema(r#"{"name":"b","type":"int"}"#));
     add_schema(&mut decoder, 4, &schema(r#"{"name":"a","type":"int"},{"name":"A","type":"int"}"#));
+
     let check = |message: &[u8], expected: Result<Vec<Value>, &str>| {
         let read = decoded(&decoder, None, Some(message)).map_err(|error| error.to_string());
         assert_eq!(read, expected.map_err(str::to_owned));
@@ -209,6 +219,7 @@ fn compatibility_follows_schema_resolution() {
             "{reader} from {writer}"
         );
     };
+
     let a = r#"{"name":"a","type":"int"}"#;
     let with_default = r#"{"name":"a","type":"int"},{"name":"b","type":["null","string"],"default":null}"#;
     let without = r#"{"name":"a","type":"int"},{"name":"b","type":"string"}"#;
@@ -222,10 +233,12 @@ fn compatibility_follows_schema_resolution() {
     check(a, r#"{"name":"a","type":"long"}"#, &["TYPE_MISMATCH"]);
     check(r#"{"name":"z","aliases":["a"],"type":"double"}"#, a, &[]);
     check(r#"{"name":"a","type":["null","string"]}"#, a, &["MISSING_UNION_BRANCH"]);
+
     let symbols =
         |list: &str| format!(r#"{{"name":"e","type":{{"type":"enum","name":"E","symbols":[{list}]}}}}"#);
     check(&symbols(r#""A""#), &symbols(r#""A","B""#), &["MISSING_ENUM_SYMBOLS"]);
     check(&symbols(r#""A","B""#), &symbols(r#""A""#), &[]);
+
     let node = r#"{"name":"next","type":["null","r"],"default":null}"#;
     check(node, node, &[]);
     let stop = r#"{"type":"record","name":"stop","fields":[]}"#;
@@ -246,6 +259,7 @@ fn mutated_records_and_schemas() {
     let encoder = Encoder::new(&table, &[], &options).unwrap();
     let schema = encoder.value_schema().unwrap().to_owned();
     let mut decoder = Decoder::new(&parameters_of(&table), &options).unwrap();
+
     add_schema(&mut decoder, 0, &schema);
     let mut random = SmallRng::seed_from_u64(32);
     for _ in 0..1_000 {
@@ -259,10 +273,12 @@ fn mutated_records_and_schemas() {
                 *byte = random.random();
             }
         }
+
         let _ = decoded(&decoder, None, Some(&message));
         let mut text = schema.clone().into_bytes();
         let at = random.random_range(0..text.len());
         text[at] = b"\"{}[]:,xn0"[random.random_range(0..10)];
+
         let _ = crate::fuzz::schema(SchemaType::Avro, &text);
     }
 }
@@ -277,6 +293,7 @@ fn comparison_of_complex_schemas_terminates() {
             r#"{{"name":"f0","type":{}}}"#,
             record("R0", &format!(r#"{{"name":"x","type":"{bottom}"}}"#))
         );
+
         for number in 1..3_000 {
             let inner = format!(r#"{{"name":"x","type":"R{}"}}"#, number - 1);
             fields += &format!(r#",{{"name":"f{number}","type":{}}}"#, record(&format!("R{number}"), &inner));
@@ -287,6 +304,7 @@ fn comparison_of_complex_schemas_terminates() {
         incompatibilities(&chain("int"), &chain("int")).is_empty(),
         "visited types must not add to the depth"
     );
+
     let pyramid = |bottom: &str| {
         let mut fields = String::new();
         for number in 0..60 {
@@ -297,6 +315,7 @@ fn comparison_of_complex_schemas_terminates() {
                 };
                 record(&format!("{side}.R{number}"), &format!(r#"{{"name":"x","type":{x}}}"#))
             };
+
             // Types must be defined before use, so the deepest level comes first.
             fields += &format!(
                 r#"{{"name":"f{number}","default":null,"type":["null",{},{}]}},"#,
@@ -304,6 +323,7 @@ fn comparison_of_complex_schemas_terminates() {
                 of_level("b")
             );
         }
+
         parse(&record("top", fields.trim_end_matches(','))).unwrap()
     };
     assert!(!incompatibilities(&pyramid("string"), &pyramid("int")).is_empty());
@@ -317,6 +337,7 @@ fn comparisons_of_one_request_share_a_work_limit() {
         parse(&serde_json::json!({ "type": "enum", "name": "e", "symbols": symbols }).to_string()).unwrap();
     let mut work = Comparisons::default();
     assert!(work.incompatibilities(&schema, &schema).is_empty());
+
     let first = (0..1000).find_map(|_| work.incompatibilities(&schema, &schema).pop());
     assert_eq!(first.map(|found| found.kind), Some("TOO_COMPLEX"));
 }
@@ -327,6 +348,7 @@ fn decimals_are_written_in_their_shortest_form() {
     let encoder = Encoder::new(&table, &[], &options(&[("topic.format", "avro")])).unwrap();
     let cases: [(i128, &[u8]); 5] =
         [(0, &[2, 0]), (127, &[2, 127]), (128, &[4, 0, 128]), (-128, &[2, 128]), (-129, &[4, 255, 127])];
+
     for (unscaled, expected) in cases {
         let mut value = Vec::new();
         encoder.value(row(&table, &[Value::Decimal(Decimal(unscaled))]).as_ref(), &mut value);
@@ -349,6 +371,7 @@ fn converts_wide_decimals_and_uuids() {
         Type::Decimal,
         Err("parameter p (position 0): value is out of range for DECIMAL"),
     );
+
     let too_fine = "value: field P: a decimal has 1 bytes and scale 9999; the limits are 512 and 1000";
     check(&wide(9999), &[2, 1], Type::Decimal, Err(too_fine));
     check(
@@ -357,6 +380,7 @@ fn converts_wide_decimals_and_uuids() {
         Type::Integer,
         Ok(Value::Integer(700)),
     );
+
     let uuid = r#"{"type":"fixed","name":"u","size":16,"logicalType":"uuid"}"#;
     check(uuid, &[0xab; 16], VARCHAR_DEFAULT, Ok("abababab-abab-abab-abab-abababababab".into()));
 }
@@ -365,6 +389,7 @@ fn converts_wide_decimals_and_uuids() {
 fn nested_and_referenced_fields_are_selected_by_path() {
     let parameters = ["device_os", "device_id", "extras_k"].map(|name| parameter(name, Type::Integer));
     let mut decoder = Decoder::new(&parameters, &options(&[("topic.format", "avro")])).unwrap();
+
     // The library alone rejects this type's kind, its `doc` and its use from another namespace.
     let device = r#"{"type":"error","name":"Device","doc":null,"fields":[
         {"name":"OS","type":"int"},{"name":"id","type":"int"}]}"#;
@@ -372,6 +397,7 @@ fn nested_and_referenced_fields_are_selected_by_path() {
         {"name":"device","type":["null","Device"]},{"name":"unused","type":{"type":"array","items":"Device"}},
         {"name":"device_id","type":"int"},{"name":"extras","type":{"type":"map","values":"int"}}]}]"#;
     let mut source = SchemaSource::new(SchemaType::Avro, event);
+
     source.references.push(("Device".to_owned(), device.to_owned()));
     decoder.add_schema(0, decoder.prepare_schema(&source));
     let read = |data: &[u8]| {
@@ -392,6 +418,7 @@ fn renamed_fields_match_by_alias_unless_another_field_has_the_name() {
         {"name":"client","aliases":["device"],"type":{"type":"record","name":"Client","fields":[
             {"name":"system","aliases":["os"],"type":"int"}]}},
         {"name":"old_id","aliases":["id"],"type":"int"},{"name":"id","type":"int"}]}"#;
+
     add_schema(&mut decoder, 0, event);
     let values = decoded(&decoder, None, Some(&[0, 0, 0, 0, 0, 2, 4, 6, 8]));
     assert_eq!(values.unwrap(), [1, 2, 4].map(Value::Integer));
@@ -404,11 +431,13 @@ fn hostile_records_are_rejected_with_bounded_work() {
     };
     let billion = [0x80, 0xa8, 0xd6, 0xb9, 0x07];
     let empty = "P: the record has too many empty values; the limit is 8 per byte";
+
     rejected(r#"{"type":"array","items":"null"}"#, &billion, empty);
     let truncated = "P: unexpected end of input: need 1000000000 bytes, found 0";
     rejected(r#""bytes""#, &billion, truncated);
     rejected(r#"{"type":"map","values":"int"}"#, &[&[2][..], &billion].concat(), truncated);
     rejected(r#"{"type":"fixed","name":"f","size":1000000000}"#, &[], truncated);
+
     let deep = "P.P.P.P.P.P.P.P: values are nested more than 128 levels deep";
     rejected(r#""r""#, &[], deep);
     rejected(r#"["null","r"]"#, &[2; 10_000], deep);
@@ -421,6 +450,7 @@ fn eviction_counts_references_and_spares_clones() {
     let text = r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int"}]}"#;
     let references = vec![("r".to_owned(), format!("{text:20000}"))];
     let source = SchemaSource { references, ..SchemaSource::new(SchemaType::Avro, r#""r""#) };
+
     decoder.add_schema(0, decoder.prepare_schema(&source));
     decoder.evict_schemas(21_000);
     let in_use = decoder.clone();
@@ -442,6 +472,7 @@ fn booleans_and_uuids_round_trip_in_every_format() {
         if let Some(schema) = encoder.value_schema() {
             add_schema(&mut decoder, 0, schema);
         }
+
         let mut message = Vec::new();
         encoder.value(row(&table, &values).as_ref(), &mut message);
         assert!(message.starts_with(start.as_bytes()), "{format}: {message:?}");

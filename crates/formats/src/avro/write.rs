@@ -52,6 +52,7 @@ impl AvroWriter {
         {
             return Err(FormatError::Schema(format!("{invalid:?} is not a valid Avro name")));
         }
+
         let namespace =
             options.namespace.as_ref().map_or_else(String::new, |text| format!("\"namespace\":\"{text}\","));
         let fields: Vec<String> = columns.iter().map(|column| field(column, options.timestamp)).collect();
@@ -61,6 +62,7 @@ impl AvroWriter {
             columns.iter().map(|column| Schema::parse_str(&field_type(column, options.timestamp)));
         let field_types =
             field_types.collect::<Result<_, _>>().map_err(|error| FormatError::Schema(error.to_string()))?;
+
         Ok(AvroWriter { schema, field_types, schema_id: 0, timestamp: options.timestamp })
     }
 
@@ -84,6 +86,7 @@ impl AvroWriter {
                 }
                 (cell, _) => cell,
             };
+
             let datum = Datum { cell, column_type: column.column_type, in_union: column.nullable };
             let written = write_avro_datum_ref(field_type, &names, &datum, out);
             debug_assert!(written.is_ok(), "a cell has the type of its column: {written:?}");

@@ -156,6 +156,7 @@ impl ColumnBuilder {
             }
             _ => return None,
         }
+
         Some(())
     }
 

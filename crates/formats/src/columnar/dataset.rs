@@ -46,6 +46,7 @@ impl<'f> RowGroup<'f> {
             }
             column.push(cell).ok_or_else(|| mismatch(field, cell_of(value)))?;
         }
+
         self.rows += 1;
         Ok(())
     }
@@ -68,6 +69,7 @@ impl<W: Write + Send> DatasetWriter<W> {
             .set_compression(Compression::SNAPPY)
             .set_statistics_enabled(EnabledStatistics::None)
             .set_dictionary_enabled(false);
+
         for field in fields {
             let path = ColumnPath::from(field.name.as_str());
             properties = match field.field_type {
@@ -81,6 +83,7 @@ impl<W: Write + Send> DatasetWriter<W> {
                 _ => properties,
             };
         }
+
         let options = ArrowWriterOptions::new().with_properties(properties.build());
         let options = options.with_skip_arrow_metadata(true);
         let schema = schema_of(fields);

@@ -30,6 +30,7 @@ pub(super) fn require(condition: bool, problem: &str) -> Result<()> {
 pub(super) fn catch_corruption<T>(read: impl FnOnce() -> Result<T>) -> Result<T> {
     thread_local!(static IS_READING: Cell<bool> = const { Cell::new(false) });
     static HOOK: Once = Once::new();
+
     HOOK.call_once(|| {
         let print = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
@@ -39,6 +40,7 @@ pub(super) fn catch_corruption<T>(read: impl FnOnce() -> Result<T>) -> Result<T>
         }));
     });
     IS_READING.set(true);
+
     let outcome = panic::catch_unwind(AssertUnwindSafe(read));
     IS_READING.set(false);
     Err(ColumnarError::Corrupt(match outcome {
@@ -56,6 +58,7 @@ pub(super) fn check_footer(source: &impl ChunkReader) -> Result<()> {
     let tail = source.get_bytes(end, 8)?;
     let length = u64::from(u32::from_le_bytes([tail[0], tail[1], tail[2], tail[3]]));
     require(tail.ends_with(b"PAR1") && length <= end, "the footer is missing or encrypted")?;
+
     // This holds the number of children yet to be scanned for each enclosing group.
     let mut groups = Vec::<u64>::new();
     let mut is_valid = true;
@@ -76,6 +79,7 @@ pub(super) fn check_footer(source: &impl ChunkReader) -> Result<()> {
             _ => {}
         }
     })?;
+
     require(is_valid, "the schema is incomplete or nested too deeply")
 }
 
@@ -89,15 +93,19 @@ pub(super) fn check_pages(source: &impl ChunkReader, metadata: &ParquetMetaData)
             let (start, length) = column.byte_range();
             require(length <= unclaimed, "the columns are larger than the file")?;
             unclaimed -= length;
+
             let mut pages = source.get_read(start)?.take(length);
             let mut rows = 0;
             while pages.limit() > 0 {
                 rows += check_page(&mut pages, column.compression())?;
             }
+
             require(rows == expected, "the pages do not match the row count")?;
         }
+
         total += expected;
     }
+
     let expected = metadata.file_metadata().num_rows().cast_unsigned();
     require(total == expected, "the row groups do not match the row count").map(|()| total)
 }
@@ -109,6 +117,7 @@ fn check_page(input: &mut dyn Read, mut codec: Compression) -> Result<u64> {
     let mut level_bytes = 0;
     let mut rows = 0;
     let mut entries = 0;
+
     scan(input, STRUCT, &mut Vec::new(), &mut |path, number| match path {
         [2] => bytes = number,
         [3] => stored_bytes = number,
@@ -120,10 +129,12 @@ fn check_page(input: &mut dyn Read, mut codec: Compression) -> Result<u64> {
         _ => {}
     })?;
     require(bytes <= PAGE_BYTES_MAX, "a page is larger than 512 MiB; write the file with smaller pages")?;
+
     let is_valid = entries <= bytes + 1
         && i32::try_from(rows).is_ok()
         && (codec != Compression::UNCOMPRESSED || bytes <= stored_bytes);
     require(is_valid, "a page header has inconsistent sizes")?;
+
     let mut page = input.take(stored_bytes);
     skip(&mut page, level_bytes)?;
     let expanded = match codec {
@@ -131,6 +142,7 @@ fn check_page(input: &mut dyn Read, mut codec: Compression) -> Result<u64> {
         Compression::BROTLI(_) => skip(&mut brotli::Decompressor::new(&mut page, 4096), bytes + 1),
         _ => Ok(0),
     };
+
     // Decompression errors are left to the reader, which verifies the checksum first.
     require(expanded.unwrap_or(0) <= bytes, "a page expands beyond its declared size")?;
     skip(&mut page, stored_bytes)?;
@@ -162,6 +174,7 @@ fn scan(
             let header = byte(input)?;
             let length = if header >> 4 == 15 { varint(input)? } else { u64::from(header >> 4) };
             path.push(0);
+
             // A boolean in a list occupies a byte, so every element consumes input.
             (0..length).try_for_each(|_| scan(input, (header & 15).max(3), path, visit))?;
             path.pop();
@@ -180,6 +193,7 @@ fn scan(
         }
         _ => return Err(ColumnarError::Corrupt(format!("unexpected Thrift type {kind}"))),
     }
+
     Ok(())
 }
 
@@ -202,5 +216,6 @@ fn varint(input: &mut dyn Read) -> Result<u64> {
             return Ok(number);
         }
     }
+
     Err(ColumnarError::Corrupt("an integer has more than 64 bits".to_string()))
 }

@@ -64,6 +64,7 @@ impl ParquetReader {
             let mut columns = Vec::new();
             let mut converters = Vec::new();
             let mut row_bytes = 0;
+
             for (field, stored) in
                 schema.fields().iter().zip(metadata.parquet_schema().root_schema().get_fields())
             {
@@ -71,11 +72,13 @@ impl ParquetReader {
                     .map_err(|reason| column_error(field.name(), reason))?;
                 columns.push((field.name().clone(), column_type));
                 converters.push(convert);
+
                 row_bytes += match field.data_type() {
                     DataType::FixedSizeBinary(bytes) => bytes.unsigned_abs() as usize,
                     _ => size_of::<i256>(),
                 };
             }
+
             require(row_bytes > 0, "the file has no columns")?;
             require(row_bytes <= BATCH_BYTES, "a row is larger than 32 MiB")?;
             let row_count = check_pages(&source, metadata.metadata())?;
@@ -84,6 +87,7 @@ impl ParquetReader {
                 .with_batch_size(BATCH_ROWS.min(BATCH_BYTES / row_bytes))
                 .build()?;
             let batch = RecordBatch::new_empty(schema);
+
             Ok(Self {
                 batches,
                 columns,
@@ -119,9 +123,11 @@ impl ParquetReader {
                 require(self.rows_read == self.row_count, "the pages do not match the row count")?;
                 return Ok(None);
             };
+
             self.batch = batch?;
             self.index = 0;
         }
+
         let mut row = Vec::with_capacity(self.columns.len());
         for ((array, convert), (name, _)) in
             self.batch.columns().iter().zip(&self.converters).zip(&self.columns)
@@ -129,6 +135,7 @@ impl ParquetReader {
             let value = if array.is_null(self.index) { Ok(Value::Null) } else { convert(array, self.index) };
             row.push(value.map_err(|reason| column_error(name, reason))?);
         }
+
         self.index += 1;
         self.rows_read += 1;
         Ok(Some(row))
@@ -142,6 +149,7 @@ impl Iterator for ParquetReader {
         if self.has_failed {
             return None;
         }
+
         let row = catch_corruption(|| self.next_row());
         self.has_failed = row.is_err();
         row.transpose()
@@ -164,6 +172,7 @@ fn with_decoded_types(metadata: &ArrowReaderMetadata) -> Result<ArrowReaderMetad
             let reason = "nested columns are not supported; flatten the column or encode it as JSON";
             return Err(column_error(stored.name(), reason));
         };
+
         let data_type = match (field.data_type(), stored.get_physical_type()) {
             // Views avoid copying a dictionary entry for every row.
             (DataType::Utf8, _) => DataType::Utf8View,
@@ -179,6 +188,7 @@ fn with_decoded_types(metadata: &ArrowReaderMetadata) -> Result<ArrowReaderMetad
         };
         fields.push(field.as_ref().clone().with_data_type(data_type));
     }
+
     let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
     Ok(ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)?)
 }
@@ -188,6 +198,7 @@ fn with_decoded_types(metadata: &ArrowReaderMetadata) -> Result<ArrowReaderMetad
 fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Converter), &'static str> {
     const TEXT: Type = Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true };
     const BINARY: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
+
     Ok(match data_type {
         DataType::Null => (TEXT, |_, _| Ok(Value::Null)),
         DataType::Boolean => (Type::Boolean, |array, at| Ok(array.as_boolean().value(at).into())),
@@ -264,6 +275,7 @@ fn decimal(digits: i256, scale: i8) -> Converted {
             Some(digits / factor + digits % factor / (factor / i256::from_i128(2)))
         }
     });
+
     let value = unscaled.and_then(i256::to_i128).and_then(Decimal::from_unscaled).map(Value::Decimal);
     value.ok_or("value is out of range for DECIMAL, which allows 26 digits before the point")
 }

@@ -46,6 +46,7 @@ pub fn write_result_set<W: Write + Send>(
         scales[position] = decimal_scale(result, position);
         Field::new(&column.name, FieldType::ScaledDecimal(scales[position]))
     });
+
     let mut writer = ColumnarWriter::new(format, fields, out)?;
     for row in &result.rows {
         writer.check_width(row.len())?;
@@ -63,6 +64,7 @@ pub fn write_result_set<W: Write + Send>(
                             || Numeric::new(digits.0, scales[position] as u16) == *number
                     };
                     let digits = unscaled(number, scales[position]).filter(is_precise);
+
                     Cell::Decimal(digits.ok_or_else(|| ColumnarError::Column {
                         name: column.name.clone(),
                         reason: "the values need more than 38 digits; round them or cast to float".into(),
@@ -81,8 +83,10 @@ pub fn write_result_set<W: Write + Send>(
             };
             writer.push(position, cell)?;
         }
+
         writer.end_row()?;
     }
+
     writer.finish()
 }
 

@@ -33,6 +33,7 @@ fn every_type() -> (Vec<Field>, Vec<Vec<Value>>) {
         (FieldType::Text, ["".into(), "Zürich".into()]),
         (FieldType::Binary, [Vec::<u8>::new().into(), vec![0_u8, 255].into()]),
     ];
+
     let row = |at: usize| columns.iter().map(|(_, values)| values[at].clone()).collect();
     let fields = columns.iter().map(|(field_type, _)| Field::new(format!("{field_type:?}"), *field_type));
     (fields.collect(), vec![row(0), vec![Value::Null; columns.len()], row(1)])
@@ -75,6 +76,7 @@ fn corrupt_file_is_rejected() {
     let whole = file(&fields, &rows).unwrap();
     let error = rows_of(whole.slice(..whole.len() - 1)).unwrap_err().to_string();
     assert!(error.starts_with("invalid or corrupt Parquet file"), "{error}");
+
     let is_rejected = |at: &usize| {
         let mut corrupt = whole.to_vec();
         corrupt[*at] ^= 0x15;
@@ -116,6 +118,7 @@ fn foreign_types_are_converted_or_rejected() {
         (Arc::new(NullArray::new(1)), Ok(Value::Null)),
         (Arc::new(Time32MillisecondArray::from(vec![1])), Err("column c: unsupported Parquet type")),
     ];
+
     for (array, expected) in cases {
         let rows = rows_of(foreign_file(array, Compression::LZ4_RAW).into());
         match expected {
@@ -135,6 +138,7 @@ fn hostile_sizes_are_rejected_before_decoding() {
     };
     let deep =
         [b"\x29\xfc\x80\x80\x01", &b"\x35\x00\x18\x01a\x15\x02\x00".repeat(1 << 14)[..], b"\0"].concat();
+
     for (file, expected) in [
         (footer(b"\x49\xfc\xff\xff\xff\xff\x07\x00"), "truncated"),
         (footer(b"\x29\x1c\x48\x01a\x15\xfe\xff\xff\xff\x0f\x00\x00"), "schema is incomplete"),

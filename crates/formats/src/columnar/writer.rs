@@ -78,6 +78,7 @@ impl<W: Write + Send> ColumnarWriter<W> {
                 Output::Parquet(Box::new(ArrowWriter::try_new_with_options(out, schema.clone(), options)?))
             }
         };
+
         let widths = schema.fields().iter().map(|field| field.data_type().primitive_width().unwrap_or(4));
         let batch_rows = BATCH_ROWS.min(BATCH_BYTES / widths.sum::<usize>().max(1));
         let columns = fields.iter().map(|field| ColumnBuilder::new(field.field_type)).collect();
@@ -106,9 +107,11 @@ impl<W: Write + Send> ColumnarWriter<W> {
         for (position, column) in columns.0.iter().enumerate() {
             self.push(position, cells.read(column))?;
         }
+
         for (position, value) in extra.iter().enumerate() {
             self.push(columns.0.len() + position, cell_of(value))?;
         }
+
         self.end_row()
     }
 
@@ -117,6 +120,7 @@ impl<W: Write + Send> ColumnarWriter<W> {
         if self.rows > 0 {
             self.write_batch()?;
         }
+
         let mut out = match self.output {
             Output::Arrow(stream) => stream.into_inner()?,
             Output::Parquet(file) => file.into_inner()?,
@@ -153,6 +157,7 @@ impl<W: Write + Send> ColumnarWriter<W> {
             // Flushing ends the row group, which would otherwise accumulate in memory.
             Output::Parquet(file) => file.write(&batch).and_then(|()| file.flush())?,
         }
+
         self.rows = 0;
         self.variable_bytes = 0;
         Ok(())
@@ -204,8 +209,10 @@ fn with_distinct_names(fields: impl IntoIterator<Item = Field>) -> Vec<Field> {
             *number += 1;
             name = format!("{stem}_{number}");
         }
+
         taken.insert(name.to_lowercase(), 1);
         Field { name, ..field }
     };
+
     fields.into_iter().map(distinct).collect()
 }

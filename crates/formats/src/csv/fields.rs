@@ -218,6 +218,7 @@ mod tests {
                 }
             }
         }
+
         unreachable!("the last piece ends the record")
     }
 

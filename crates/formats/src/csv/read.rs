@@ -41,6 +41,7 @@ impl CsvReader {
                 if fields[number..].iter().all(|field| field.target.omittable) {
                     return Ok(());
                 }
+
                 let name = field.name.clone();
                 let position = field.position;
                 return Err(DecodeError::Missing { name, position, got: number });
@@ -74,11 +75,13 @@ impl CsvReader {
             if self.is_null(&field.text) {
                 return target.null(writer);
             }
+
             let is_text = matches!(target.parameter_type, Type::Varchar { .. });
             if self.options.strict_quotes && is_text {
                 return Err(format!("{:?} is not quoted (config.csv.strictQuotes)", excerpt(&field.text)));
             }
         }
+
         target.text(&field.text, writer)
     }
 

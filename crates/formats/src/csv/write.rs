@@ -36,6 +36,7 @@ impl CsvWriter {
             if position > 0 {
                 out.push(self.options.separator);
             }
+
             match cells.read(column) {
                 Cell::Null => out.extend_from_slice(&self.null),
                 Cell::Text(bytes) if self.options.quote_all || self.needs_quotes(bytes) => {
@@ -92,6 +93,7 @@ impl CsvWriter {
             let (blocks, _) = text.as_chunks::<BLOCK>();
             return blocks.iter().any(|block| self.is_special_in(block)) || self.is_special_in(last);
         }
+
         let mut block = [0; BLOCK];
         if let (Some(first), Some(last)) = (text.first_chunk::<8>(), text.last_chunk::<8>()) {
             block[..8].copy_from_slice(first);
@@ -99,6 +101,7 @@ impl CsvWriter {
         } else {
             return text.iter().any(|byte| self.special.iter().any(|special| special[0] == *byte));
         }
+
         self.is_special_in(&block)
     }
 
@@ -121,6 +124,7 @@ impl CsvWriter {
             }
             out.push(byte);
         }
+
         out.push(quote);
     }
 }
@@ -150,6 +154,7 @@ mod tests {
         for length in 0..70 {
             let plain = vec![b'x'; length];
             assert!(!writer.has_special(&plain));
+
             for position in 0..length {
                 for byte in 0..=255 {
                     let mut text = plain.clone();

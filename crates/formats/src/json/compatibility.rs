@@ -61,11 +61,13 @@ pub(crate) fn incompatibilities(
         if reader.root == writer.root && reader.references == writer.references {
             return Ok(());
         }
+
         let proof = checker.child("", &reader.root, vec![&writer.root]);
         *total_steps += checker.steps.min(STEPS_MAX) / STEPS_PER_TOTAL_STEP;
         checker.spend(0)?;
         proof.map_err(|problem| format!("${problem}"))
     };
+
     compare().err().into_iter().collect()
 }
 
@@ -122,15 +124,18 @@ impl<'a> Checker<'a> {
         if reader.is_null() || !self.assumed.insert(key.clone()) {
             return Ok(());
         }
+
         let mark = self.trail.len();
         let is_open = writers.iter().all(|schema| schema.is_null());
         self.trail.push(key);
+
         let written =
             self.narrow(Written { schemas: Vec::new(), unions: Vec::new(), types: ANY }, writers)?;
         self.check(reader, &written).map_err(|problem| {
             for key in self.trail.drain(mark..) {
                 self.assumed.remove(&key);
             }
+
             if is_open {
                 format!("{path}: the reader restricts a value that the writer's schema leaves open")
             } else {
@@ -146,15 +151,18 @@ impl<'a> Checker<'a> {
             if written.schemas.iter().any(|known| ptr::eq(*known, schema)) {
                 continue;
             }
+
             written.schemas.push(schema);
             written.types &= if *schema == false { 0 } else { type_mask(&schema["type"]).unwrap_or(ANY) };
             if let Some(values) = constants(schema) {
                 written.types &= values.iter().fold(0, |types, value| types | type_of(value));
             }
+
             let unions = [list(&schema["anyOf"]), list(&schema["oneOf"])];
             written.unions.extend(unions.into_iter().filter(|cases| !cases.is_empty()));
             pending.extend(list(&schema["allOf"]).iter().chain(self.target(schema)));
         }
+
         Ok(written)
     }
 
@@ -164,10 +172,12 @@ impl<'a> Checker<'a> {
         if written.types == 0 || written.schemas.iter().any(|schema| self.is_same(reader, schema)) {
             return Ok(());
         }
+
         require(*reader != false, "the writer allows this value, but the reader does not")?;
         self.depth += 1;
         let mut proof = entries(reader).try_for_each(|(keyword, _)| self.keyword(keyword, reader, written));
         let mut rest = written.clone();
+
         if proof.is_err()
             && let Some(cases) = rest.unions.pop()
         {
@@ -176,6 +186,7 @@ impl<'a> Checker<'a> {
                 self.check(reader, &case)
             });
         }
+
         self.depth -= 1;
         proof
     }
@@ -188,6 +199,7 @@ impl<'a> Checker<'a> {
             if self.steps > STEPS_MAX || self.spend(cost(left) + cost(right)).is_err() {
                 return false;
             }
+
             match (left, right) {
                 (Value::Array(left), Value::Array(right)) if left.len() == right.len() => {
                     pending.extend(left.iter().zip(right))
@@ -199,6 +211,7 @@ impl<'a> Checker<'a> {
                     if relevant(left).count() != relevant(right).count() {
                         return false;
                     }
+
                     for (key, value) in relevant(left) {
                         match right.get(key) {
                             Some(other) if !matches!(key, "$dynamicRef" | "$recursiveRef") => {
@@ -207,6 +220,7 @@ impl<'a> Checker<'a> {
                             _ => return false,
                         }
                     }
+
                     let targets = self.target(left).zip(self.target(right));
                     pending.extend(targets.filter(|&(a, b)| followed.insert([a, b].map(ptr::from_ref))));
                 }
@@ -214,6 +228,7 @@ impl<'a> Checker<'a> {
                 _ => return false,
             }
         }
+
         true
     }
 
@@ -277,6 +292,7 @@ impl<'a> Checker<'a> {
             "unevaluatedProperties" | "unevaluatedItems" | "$dynamicRef" | "$recursiveRef" => *value == true,
             _ => true,
         };
+
         if holds {
             Ok(())
         } else {
@@ -288,6 +304,7 @@ impl<'a> Checker<'a> {
         if self.is_unchanged(&[keyword], reader, written) {
             return Ok(());
         }
+
         let is_exclusive = keyword == "oneOf";
         let has = |keyword| written.values(keyword).next().is_some();
         require(!is_exclusive || has("oneOf") || !has("anyOf"), "the reader replaces 'anyOf' with 'oneOf'")?;
@@ -296,16 +313,19 @@ impl<'a> Checker<'a> {
             let case = Written { schemas: written.schemas.clone(), unions: Vec::new(), types };
             let alternatives = list(&reader[keyword]);
             self.spend(alternatives.len())?;
+
             let mut accepting = alternatives.iter().filter(|other| self.check(other, &case).is_ok());
             require(
                 accepting.next().is_some(),
                 "none of the reader's alternatives accepts all written values",
             )?;
+
             require(
                 !is_exclusive || accepting.next().is_none(),
                 "the reader's 'oneOf' alternatives overlap",
             )?;
         }
+
         Ok(())
     }
 
@@ -316,6 +336,7 @@ impl<'a> Checker<'a> {
                 self.child(&format!(".{name:.80}"), schema, writers.clone())?;
             }
         }
+
         // The remaining properties are not named in either schema.
         let patterns = &reader["patternProperties"];
         let rules = entries(patterns).map(|(pattern, schema)| (Some(pattern), schema));
@@ -336,8 +357,10 @@ impl<'a> Checker<'a> {
                     break;
                 }
             }
+
             proof?;
         }
+
         Ok(())
     }
 
@@ -351,10 +374,12 @@ impl<'a> Checker<'a> {
             for (pattern, schema) in entries(&object["patternProperties"]) {
                 schemas.extend(self.matches(pattern, name)?.then_some(schema));
             }
+
             if schemas.len() == start {
                 schemas.push(&object["additionalProperties"]);
             }
         }
+
         Ok(schemas)
     }
 
@@ -363,6 +388,7 @@ impl<'a> Checker<'a> {
         let key = (pattern, !name.is_ascii() || !pattern.is_ascii() || pattern.contains("\\p"));
         let compilation = if self.patterns.contains_key(&key) { 0 } else { 10_000 + 1000 * pattern.len() };
         self.spend(compilation + text_cost(pattern) + 8 * name.len())?;
+
         let regex = self.patterns.entry(key).or_insert_with(|| {
             RegexBuilder::new(pattern)
                 .unicode(key.1)
@@ -372,6 +398,7 @@ impl<'a> Checker<'a> {
                 .build()
                 .ok()
         });
+
         let regex = regex.as_ref().ok_or_else(|| format!(": pattern '{pattern:.80}' is not supported"))?;
         Ok(regex.is_match(name.as_bytes()))
     }
@@ -383,6 +410,7 @@ impl<'a> Checker<'a> {
             self.spend(text_cost(name))?;
             present.insert(name);
         }
+
         for name in list(names).iter().filter_map(Value::as_str) {
             self.spend(text_cost(name))?;
             if !present.contains(name) && properties[name].get("default").is_none() {
@@ -391,6 +419,7 @@ impl<'a> Checker<'a> {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -406,6 +435,7 @@ impl<'a> Checker<'a> {
                 self.check(rule, &written)?;
             }
         }
+
         Ok(())
     }
 
@@ -418,6 +448,7 @@ impl<'a> Checker<'a> {
         let read = layout(reader);
         let writers: Vec<_> = written.schemas.iter().copied().map(layout).collect();
         let length = writers.iter().fold(read.0.len(), |length, (prefix, _)| length.max(prefix.len()));
+
         (0..=length).try_for_each(|at| {
             let item = |&(prefix, rest): &(&'a [Value], &'a Value)| prefix.get(at).unwrap_or(rest);
             let path = if at < length { format!("[{at}]") } else { "[*]".to_string() };
@@ -477,6 +508,7 @@ fn type_mask(value: &Value) -> Option<u8> {
             "object" => OBJECT,
             _ => return None,
         };
+
         Some(mask | types)
     })
 }
@@ -525,6 +557,7 @@ fn is_within<'a>(keywords: [&str; 2], tighter: Ordering, reader: &'a Value, writ
             .into_iter()
             .filter(|(limit, _)| limit.is_number())
     };
+
     bounds(reader).all(|(limit, must_exclude)| {
         written.schemas.iter().copied().flat_map(bounds).any(|(other, excludes)| {
             match compare(other, limit) {

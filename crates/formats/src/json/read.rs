@@ -45,12 +45,14 @@ impl JsonReader {
             is_object: true,
             error: None,
         };
+
         record.read(text, Position::ROOT).map_err(|error| {
             record
                 .error
                 .take()
                 .unwrap_or_else(|| malformed(format!("expected a JSON object or array: {error}")))
         })?;
+
         for (index, field) in fields.iter().enumerate() {
             match record.values.get(index).map_err(|_| field.duplicate())? {
                 Some(raw) => put(raw, field.target, writer).map_err(|reason| field.error(reason))?,
@@ -64,6 +66,7 @@ impl JsonReader {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -105,6 +108,7 @@ impl<'a> Record<'a> {
             self.store(self.count, 1, value);
             return Ok(());
         }
+
         match self.selection.find(parent, name) {
             // The length of the parameter names bounds the recursion.
             Some(position) if value.starts_with('{') && self.selection.has_children(position) => {
@@ -122,6 +126,7 @@ impl<'a> Record<'a> {
                 return Err(self.fail(error));
             }
         }
+
         Ok(())
     }
 }
@@ -156,6 +161,7 @@ impl<'a> Visitor<'a> for Members<'_, 'a> {
             }
             record.store(record.count, 1, value.get());
         }
+
         Ok(())
     }
 }

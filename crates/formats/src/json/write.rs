@@ -28,6 +28,7 @@ impl JsonWriter {
         if columns.is_empty() {
             out.push(b'{');
         }
+
         for (prefix, column) in self.prefixes.iter().zip(columns) {
             out.extend_from_slice(prefix);
             put_cell(cells.read(column), out);

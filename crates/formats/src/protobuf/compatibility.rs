@@ -16,6 +16,7 @@ pub(crate) fn incompatibilities(reader: &FileDescriptor, writer: &FileDescriptor
     if read != written {
         return vec![format!("the reader's package '{read}' differs from the writer's package '{written}'")];
     }
+
     let mut problems = Vec::new();
     let mut visited = BTreeSet::new();
     let mut pending: VecDeque<_> = writer.messages().collect();
@@ -26,12 +27,15 @@ pub(crate) fn incompatibilities(reader: &FileDescriptor, writer: &FileDescriptor
         if written.is_map_entry() || !visited.insert(name.to_string()) {
             continue;
         }
+
         match reader.parent_pool().get_message_by_name(name) {
             Some(read) => compare_fields(&read, &written, &mut pending, &mut problems),
             None => problems.push(format!("message {name} is missing from the reader's schema")),
         }
+
         pending.extend(written.child_messages());
     }
+
     problems
 }
 
@@ -47,11 +51,13 @@ fn compare_fields(
             problems.push(format!("field {} (number {}) {problem}", field.full_name(), field.number()));
         }
     };
+
     for read in reader.fields().filter(FieldDescriptor::is_required) {
         if !writer.get_field(read.number()).is_some_and(|written| written.is_required()) {
             report(&read, "is required by the reader but not by the writer");
         }
     }
+
     let oneofs: BTreeSet<_> = reader.descriptor_proto().oneof_decl.iter().map(|oneof| oneof.name()).collect();
     // This maps each of the reader's oneofs to the writer's oneof that its first field belongs to.
     let mut origins = BTreeMap::new();
@@ -63,24 +69,28 @@ fn compare_fields(
         {
             report(&written, "is missing from the reader's oneof");
         }
+
         let Some(read) = read else {
             if written.is_required() {
                 report(&written, "is required by the writer but missing from the reader's schema");
             }
             continue;
         };
+
         let origin = written.field_descriptor_proto().oneof_index;
         if let Some(target) = read.field_descriptor_proto().oneof_index
             && origins.insert(target, origin).is_some_and(|other| origin.is_none() || other != origin)
         {
             report(&read, "shares the reader's oneof with a field that the writer can also set");
         }
+
         if encoding(&read) != encoding(&written) {
             let new = read.kind();
             let old = written.kind();
             report(&read, &format!("has type {new:?} in the reader's schema and {old:?} in the writer's"));
             continue;
         }
+
         match written.kind() {
             Kind::Message(entry) if entry.is_map_entry() => {
                 pending.extend(entry.fields().filter_map(|field| field.kind().as_message().cloned()));
@@ -113,6 +123,7 @@ fn encoding(field: &FieldDescriptor) -> (bool, Vec<String>) {
         Kind::Double => "double".into(),
         Kind::Message(message) => format!(".{}", message.full_name()),
     };
+
     let families = match field.kind() {
         // The name of a map's entry type derives from the field name, which may change.
         Kind::Message(entry) if entry.is_map_entry() => {
@@ -120,6 +131,7 @@ fn encoding(field: &FieldDescriptor) -> (bool, Vec<String>) {
         }
         kind => vec![family(kind)],
     };
+
     (field.is_group(), families)
 }
 
@@ -162,6 +174,7 @@ mod tests {
             2 | optional bool a=1; | required bool a=1; | required by the reader
             2 | | required bool a=1; | required by the reader
             2 | required bool a=1; | | required by the writer";
+
         for case in cases.lines() {
             let parts: Vec<_> = case.split('|').map(str::trim).collect();
             let file = |body| compile(&[&format!("syntax = 'proto{}'; message M {{ {body} }}", parts[0])]);

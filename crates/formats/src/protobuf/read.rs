@@ -97,10 +97,12 @@ impl Reader {
         let mut message =
             file.file_descriptor_proto().message_type.get(if count == 0 { 0 } else { next()? })?;
         let mut name = format!("{}.{}", file.package_name(), message.name());
+
         for _ in 1..count {
             message = message.nested_type.get(next()?)?;
             name.extend([".", message.name()]);
         }
+
         file.parent_pool()
             .get_message_by_name(name.trim_start_matches('.'))
             .filter(|found| !found.is_map_entry())
@@ -112,6 +114,7 @@ impl Reader {
         if let Some(plan) = plans.get(message.full_name()) {
             return plan.clone();
         }
+
         let mut plan = Plan::default();
         let is_wrapper = position.depth > 0 && is_wrapper(message);
         for field in message.fields() {
@@ -121,12 +124,15 @@ impl Reader {
                 plan.ambiguous = Some(field.name().to_owned());
                 break;
             }
+
             let oneof = field.containing_oneof();
             for alternative in oneof.iter().flat_map(|oneof| oneof.fields()).chain([field.clone()]) {
                 plan.indexes.entry(alternative.number()).or_insert(plan.fields.len());
             }
+
             plan.fields.push((field, found));
         }
+
         plans.entry(message.full_name().to_owned()).or_insert(Arc::new(plan)).clone()
     }
 
@@ -142,6 +148,7 @@ impl Reader {
         if let Some(name) = &plan.ambiguous {
             return Err(format!("the name {name} differs from that of another field only in case").into());
         }
+
         // For each field or oneof, the latest field number and the part of `data` that has its occurrences.
         let mut spans = vec![(0, 0..0); plan.fields.len()];
         let mut rest = data;
@@ -153,6 +160,7 @@ impl Reader {
                 spans[index] = (number, start..data.len() - rest.len());
             }
         }
+
         for (field, position) in &plan.fields {
             let (number, span) = spans[plan.indexes[&field.number()]].clone();
             let data = if number == field.number() { &data[span] } else { &[] };
@@ -162,11 +170,13 @@ impl Reader {
             {
                 continue;
             }
+
             self.field(field, data, *position, out).map_err(|mut failure| {
                 failure.names.push(field.name().to_owned());
                 failure
             })?;
         }
+
         Ok(())
     }
 
@@ -189,9 +199,11 @@ impl Reader {
                         Item::Boolean(value) => value.to_string(),
                         _ => return Ok(()),
                     };
+
                     let found = self.selection.find(position, &name);
                     found.map_or(Ok(()), |position| self.field(&value, data, position, out))
                 })?;
+
                 Item::Object { is_empty: data.is_empty() }
             }
             _ if field.is_list() => Item::Array { is_empty: data.is_empty() },
@@ -210,6 +222,7 @@ impl Reader {
                 if position.slot.is_none() || is_wrapper(&message) {
                     return Ok(());
                 }
+
                 message_value(&message, &merged)?
             }
             _ => scalar(field, data)?,
@@ -217,6 +230,7 @@ impl Reader {
         if let Some(slot) = position.slot {
             out.set(slot, position.depth, item);
         }
+
         Ok(())
     }
 }
@@ -250,6 +264,7 @@ fn take_field<'a>(data: &mut &'a [u8]) -> Result<Occurrence<'a>, Failure> {
     let (number, wire_type) = decode_key(data)?;
     let value = *data;
     skip_field(wire_type, number, data, DecodeContext::default())?;
+
     let consumed = |from: &'a [u8]| &from[..from.len() - data.len()];
     Ok(Occurrence { number, wire_type, encoded: consumed(encoded), value: consumed(value) })
 }
@@ -266,21 +281,25 @@ fn for_each_occurrence<'a>(
             visit(occurrence)?;
         }
     }
+
     Ok(())
 }
 
 /// Decodes the last occurrence of a scalar field in `data`, or returns the field's default.
 fn scalar(field: &FieldDescriptor, data: &[u8]) -> Result<Item, Failure> {
     const NOT_SCALAR: &str = "expected a scalar type";
+
     let kind = field.kind();
     let mut last = &data[..0];
     if field.is_list() || kind.as_message().is_some() {
         return Err(NOT_SCALAR.into());
     }
+
     for_each_occurrence(field, data, |occurrence| {
         last = occurrence.encoded;
         Ok(())
     })?;
+
     let message = DynamicMessage::decode(field.parent_message().clone(), last)?;
     Ok(match (message.get_field(field).into_owned(), kind) {
         (Value::Bool(value), _) => Item::Boolean(value),
@@ -323,6 +342,7 @@ fn message_value(message: &MessageDescriptor, data: &[u8]) -> Result<Item, Failu
     };
     let instant =
         |micros: Option<i64>| micros.map(|written| Item::Timestamp { written, micros }).ok_or_else(invalid);
+
     match message.full_name() {
         "google.protobuf.Timestamp" => instant(billionths("seconds")?.div_euclid(1000).try_into().ok()),
         "google.protobuf.Duration" => Ok(Item::decimal(&billionths("seconds")?.to_be_bytes(), 9)?),

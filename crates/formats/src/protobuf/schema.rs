@@ -44,6 +44,7 @@ impl Schema {
         for (name, text) in references.chain([(ROOT_NAME, &source.text)]) {
             files.insert(name.to_owned(), load(name, text, &mut elements)?);
         }
+
         check_public_imports(&files)?;
         let mut compiler = Compiler::with_file_resolver(Files(files));
         compiler.open_file(ROOT_NAME).map_err(|error| error.to_string())?;
@@ -74,6 +75,7 @@ fn load(name: &str, text: &str, elements: &mut usize) -> Result<File, String> {
             FileDescriptorProto { source_code_info: None, ..file.into() }.encode_to_vec()
         }
     };
+
     let invalid = |error| format!("expected .proto text or a base64-encoded file descriptor: {error}");
     let mut file =
         DynamicMessage::decode(FileDescriptorProto::default().descriptor(), &encoded[..]).map_err(invalid)?;
@@ -98,10 +100,12 @@ fn check_copied_text(text: &str) -> Result<(), String> {
         let string = r#""(\\.|[^"\\])*"?|'(\\.|[^'\\])*'?"#;
         Regex::new(&format!("(?s){comment}|{string}|[[:word:]]+|[[:punct:]]")).expect("the pattern is valid")
     });
+
     let tokens = TOKEN.find_iter(text).map(|token| token.as_str());
     let mut previous = "";
     let mut name_bytes = 0;
     let mut ranges = 0;
+
     for token in tokens.filter(|token| !token.starts_with(['/', '#'])) {
         let is_word = token.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
         name_bytes = match token {
@@ -113,6 +117,7 @@ fn check_copied_text(text: &str) -> Result<(), String> {
         if name_bytes > NAME_BYTES_MAX {
             return Err(format!("the length of a full name exceeds the maximum of {NAME_BYTES_MAX}"));
         }
+
         ranges = match token {
             "extensions" => 1,
             "," if ranges > 0 => ranges + 1,
@@ -124,6 +129,7 @@ fn check_copied_text(text: &str) -> Result<(), String> {
         };
         previous = token;
     }
+
     Ok(())
 }
 
@@ -138,9 +144,11 @@ fn check_public_imports(files: &BTreeMap<String, File>) -> Result<(), String> {
         if visits > IMPORT_VISITS_MAX {
             return Err("the public imports are cyclic or too complex; import the files directly".into());
         }
+
         pending
             .extend(file.public_dependency.iter().filter_map(|&index| file.dependency.get(index as usize)));
     }
+
     Ok(())
 }
 
@@ -151,6 +159,7 @@ fn check_limits(element: &DynamicMessage, mut name_bytes: usize, elements: &mut 
     let mut ranges = 0;
     let mut option_messages = 0;
     let mut reference_bytes = 0;
+
     for (field, value) in element.fields() {
         match (field.name(), value) {
             ("name" | "package", Value::String(name)) => name_bytes += name.len() + 1,
@@ -172,6 +181,7 @@ fn check_limits(element: &DynamicMessage, mut name_bytes: usize, elements: &mut 
             _ => {}
         }
     }
+
     *elements += 1 + ranges * (fields + numbers);
     for (quantity, count, max) in [
         ("the length of a full name", name_bytes.max(reference_bytes), NAME_BYTES_MAX),
@@ -183,6 +193,7 @@ fn check_limits(element: &DynamicMessage, mut name_bytes: usize, elements: &mut 
             return Err(format!("{quantity} is {count}; the maximum is {max}"));
         }
     }
+
     let values =
         element.fields().flat_map(|(_, value)| value.as_list().unwrap_or(std::slice::from_ref(value)));
     values.filter_map(Value::as_message).try_for_each(|child| check_limits(child, name_bytes, elements))

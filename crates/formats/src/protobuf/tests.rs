@@ -47,12 +47,14 @@ fn selects_and_converts_fields() {
         let data: Vec<_> = [0].into_iter().chain(texts.split('|').flat_map(encode)).collect();
         assert_eq!(read(&data, name, target), Ok(expected), "{name} in {texts}");
     };
+
     check("parts { id: 1 }", "id", Type::Integer, Value::Integer(0));
     check("id: 1 | tip: 3 | id: 2", "ID", Type::Integer, Value::Integer(2));
     check("id: 18446744073709551615", "id", VARCHAR_DEFAULT, "18446744073709551615".into());
     for absent in ["tip", "device_id", "user", "fee"] {
         check("user: 1 | guest: 2", absent, Type::Integer, Value::Null);
     }
+
     check("device { os: 'x' } | device { id: 1 }", "device_os", VARCHAR_DEFAULT, "x".into());
     check("kind: CASH", "kind", VARCHAR_DEFAULT, "CASH".into());
     check("kind: CASH", "kind", Type::Integer, Value::Integer(3));
@@ -115,6 +117,7 @@ fn hostile_schemas_are_rejected() {
     check("AAAA", "expected .proto text or a base64-encoded file descriptor");
     check(&"message M {".repeat(1_000), "recursion limit");
     check(&format!("package {}a;", "a.".repeat(1_000)), "the length of a full name");
+
     // These are incomplete, so only a check that precedes the parser can report the expected error.
     check(&format!("extend {}a {{", "a /* ; */ . // '\n".repeat(300)), "the length of a full name");
     check("option a = '\\'/*'; message M { extensions 1, /**/ 2 to 3 [", "extension ranges share options");
@@ -138,6 +141,7 @@ fn paths_through_public_imports_are_limited() {
         let references = (0..count).map(|index| (index.to_string(), imports(index))).collect();
         SchemaSource { references, ..source(&imports(count)) }.file_descriptor()
     };
+
     compile(8).unwrap();
     assert!(compile(20).unwrap_err().to_string().contains("public imports"));
 }

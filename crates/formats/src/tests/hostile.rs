@@ -32,10 +32,12 @@ fn mutated_messages() {
         let encoder = Encoder::new(&table, &[], &options).unwrap();
         let decoder = Decoder::new(&parameters_of(&table), &options).unwrap();
         let mut rejected = 0;
+
         for _ in 0..ROUNDS {
             let mut message = Vec::new();
             encoder.value(row(&table, &any_row(&mut random, &table)).as_ref(), &mut message);
             mutate(&mut random, &mut message);
+
             let _ = target(&message);
             if let Err(error) = decoded(&decoder, None, Some(&message)) {
                 rejected += 1;
@@ -46,6 +48,7 @@ fn mutated_messages() {
                 assert!(text.len() < 400, "{text}");
             }
         }
+
         assert!(rejected > ROUNDS / 10, "{format:?}: {rejected}");
     }
 }
@@ -58,6 +61,7 @@ fn random_bytes() {
         let _ = fuzz::csv(&message);
         let _ = fuzz::json(&message);
     }
+
     let _ = fuzz::json(&b"[".repeat(100_000));
     let _ = fuzz::json(&b"{\"a\":".repeat(100_000));
     let _ = fuzz::csv(&b"\"".repeat(100_001));
@@ -71,6 +75,7 @@ fn naive_split(text: &str, csv: &CsvOptions) -> Option<Vec<String>> {
     let mut quoted = false;
     let mut was_quoted = false;
     let mut characters = text.chars().peekable();
+
     while let Some(c) = characters.next() {
         if quoted {
             if c != char::from(csv.quote) || characters.next_if_eq(&c).is_some() {
@@ -90,6 +95,7 @@ fn naive_split(text: &str, csv: &CsvOptions) -> Option<Vec<String>> {
             field.push(c);
         }
     }
+
     fields.push(field);
     (!quoted).then_some(fields)
 }
@@ -101,6 +107,7 @@ fn csv_splitting_matches_reference_implementation() {
     let words = Type::Varchar { max: 50, in_bytes: false };
     let mut random = SmallRng::seed_from_u64(23);
     let mut accepted = 0;
+
     for _ in 0..20 * ROUNDS {
         let text: String = (0..random.random_range(0..9))
             .map(|_| ['a', ',', '"', ' ', '\n'][random.random_range(0..5)])
@@ -112,8 +119,10 @@ fn csv_splitting_matches_reference_implementation() {
         let read = decoded(&Decoder::new(&parameters, &options).unwrap(), None, Some(text.as_bytes()));
         let expected: Option<Vec<_>> =
             expected.map(|fields| fields.into_iter().map(Value::Varchar).collect());
+
         accepted += usize::from(expected.is_some());
         assert_eq!(read.as_ref().ok(), expected.as_ref(), "{text:?}: {read:?}");
     }
+
     assert!(accepted > ROUNDS);
 }

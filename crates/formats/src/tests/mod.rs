@@ -58,10 +58,12 @@ pub(crate) fn decoded(
     let mut out = vec![7];
     let result = decoder.decode(key, value, &mut out);
     assert_eq!(out[0], 7);
+
     if let Err(error) = result {
         assert_eq!(out.len(), 1, "the output must be unchanged on error");
         return Err(error);
     }
+
     Ok(values_of(&out[1..]))
 }
 
@@ -102,6 +104,7 @@ fn any_text(random: &mut SmallRng) -> String {
         "{",
         "]",
     ];
+
     (0..random.random_range(0..6)).map(|_| PIECES[random.random_range(0..PIECES.len())]).collect()
 }
 

@@ -49,15 +49,18 @@ fn trains() {
     fn check(value: &str, expected: Result<&[Value], &str>) {
         super::published::check(&train_parameters(), &[], value, expected);
     }
+
     let expected = train("2024-05-06 17:08:09.123456");
     check("3,17,1,2024-05-06 17:08:09.123456", Ok(&expected));
     check(" 3, 17 ,1,  2024-05-06 17:08:09.123456 \r\n", Ok(&expected));
     check("\"3\",\"17\", \"1\" ,\"2024-05-06 17:08:09.123456\"\n", Ok(&expected));
     check("3,17,1,1715015289123456", Ok(&expected));
+
     // The reference producer uses the 12-hour pattern `hh`, so 17:08 arrives as 05:08.
     check("3,17,1,2024-05-06 05:08:09.123456", Ok(&train("2024-05-06 05:08:09.123456")));
     check("3,17,1,2024-05-06 12:08:09.1", Ok(&train("2024-05-06 12:08:09.100000")));
     check("3,17,1,2024-05-06 12:08:09", Ok(&train("2024-05-06 12:08:09")));
+
     let mut without_activity = expected.clone();
     without_activity[2] = Value::Null;
     check("3,17,,2024-05-06 17:08:09.123456", Ok(&without_activity));
@@ -107,21 +110,25 @@ fn encodes_rows_as_csv_and_json() {
         Value::Decimal(Decimal(2_500_000_000_000)),
         Value::Varbinary(vec![0xAB, 1]),
     ];
+
     let check = |properties: &[(&str, &str)], expected: &str| {
         let encoder = Encoder::new(&table, &[0], &options(properties)).unwrap();
         let row = row(&table, &values);
         let mut value = Vec::new();
         encoder.value(row.as_ref(), &mut value);
         assert_eq!(String::from_utf8(value).unwrap(), expected);
+
         let mut key = Vec::new();
         assert!(encoder.key(row.as_ref(), &mut key));
         assert_eq!(key, b"7_1");
     };
+
     check(&[], r#"7_1,7,,2024-05-06 17:08:09.123456,"said ""hi"", left",2.500000000000,AB01"#);
     check(
         &[("config.csv.quoteAll", "true"), ("config.csv.null", "NULL"), ("config.csv.escape", "\\")],
         r#""7_1","7",NULL,"2024-05-06 17:08:09.123456","said \"hi\", left","2.500000000000","AB01""#,
     );
+
     check(
         &[("topic.format", "json")],
         r#"{"TRIP_ID":"7_1","CARD_ID":7,"ENTRY_STATION":null,"ENTRY_TIME":"2024-05-06 17:08:09.123456","NOTE":"said \"hi\", left","FARE":2.500000000000,"RAW":"AB01"}"#,
@@ -150,6 +157,7 @@ fn invalid_csv_reports_errors() {
         "1,2,3\n4,5,6",
         "parameter station_id (position 2): unquoted line break; a message must contain exactly one record",
     );
+
     let check =
         |value: &str, expected| super::published::check(&train_parameters(), &[], value, Err(expected));
     check(
@@ -157,6 +165,7 @@ fn invalid_csv_reports_errors() {
         "parameter time (position 3): cannot convert 'today' to TIMESTAMP: expected YYYY-MM-DD[ \
          hh:mm:ss[.ffffff]]",
     );
+
     check(
         "1,2,3,2024-02-30 01:00:00",
         "parameter time (position 3): cannot convert '2024-02-30 01:00:00' to TIMESTAMP: expected \
@@ -213,11 +222,13 @@ fn keys_and_tombstones() {
         let read = decoded(&decoder, key.map(str::as_bytes), value.map(str::as_bytes));
         assert_eq!(read.map_err(|error| error.to_string()), expected);
     };
+
     let parameters = recharge_parameters();
     let with_key = [("producer.parameters.includeKey", "true")];
     let json = [with_key[0], ("topic.format", "json")];
     let err = |text: &str| Err(text.to_owned());
     let expected = || Ok([1, 2, 3].map(Value::Integer).to_vec());
+
     check(&parameters, &[], Some("other"), Some("1,2,3"), expected());
     check(&parameters, &with_key, Some("1"), Some("2,3"), expected());
     check(&parameters, &json, Some("1"), Some(r#"{"amount":2,"station_id":3}"#), expected());
@@ -264,6 +275,7 @@ fn nested_json_members_are_selected_by_path() {
     let expected = Ok(vec![Value::Integer(1), Value::Integer(2)]);
     assert_eq!(read(r#"{"A":{"b":{"c":1},"d":9},"a_d":2}"#), expected);
     assert!(read(r#"{"a":{"b_c":1},"a_b":{"c":1},"a_d":2}"#).unwrap_err().contains("more than once"));
+
     let evolved = r#"{"a":{"b_c":1,"d":2,"e":[{}]}}"#;
     assert_eq!(read(evolved).unwrap_err(), "value: unknown parameter \"e\"");
     assert_eq!(read(&format!("\0\0\0\0\x07{evolved}")), expected);

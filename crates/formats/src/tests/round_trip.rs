@@ -11,10 +11,12 @@ fn check(options: &Options, seed: u64) {
     let encoder = Encoder::new(&table, &[], options).unwrap();
     let decoder = Decoder::new(&parameters_of(&table), options).unwrap();
     let mut random = SmallRng::seed_from_u64(seed);
+
     for _ in 0..ROWS {
         let values = any_row(&mut random, &table);
         let mut message = Vec::new();
         encoder.value(row(&table, &values).as_ref(), &mut message);
+
         let text = String::from_utf8_lossy(&message).into_owned();
         let read = decoded(&decoder, None, Some(&message)).unwrap_or_else(|error| panic!("{error}: {text}"));
         assert_eq!(read, values, "{text}");
@@ -38,14 +40,17 @@ fn csv_with_random_options() {
             ("config.csv.strictQuotes", pick(&["true", "false"])),
             ("config.csv.ignoreLeadingWhitespace", pick(&["true", "false"])),
         ];
+
         match pick(&["", "\\N", "0", "a"]) {
             "" => {}
             null => properties.push(("config.csv.null", null)),
         }
+
         match pick(&["", "\\", "\"", "`"]) {
             "" => {}
             escape => properties.push(("config.csv.escape", escape)),
         }
+
         check(&options(&properties), 100 + seed);
     }
 }
@@ -64,6 +69,7 @@ fn csv_output_is_readable_by_csv_crate() {
         let values = any_row(&mut random, &table);
         let mut message = Vec::new();
         encoder.value(row(&table, &values).as_ref(), &mut message);
+
         let mut reader = ::csv::ReaderBuilder::new().has_headers(false).from_reader(&message[..]);
         let record = reader.records().next().unwrap().unwrap();
         let expected: Vec<String> = values
@@ -84,8 +90,10 @@ fn json_output_is_readable_by_serde_json() {
         let values = any_row(&mut random, &table);
         let mut message = Vec::new();
         encoder.value(row(&table, &values).as_ref(), &mut message);
+
         let object: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(&message).unwrap();
         assert_eq!(object.len(), values.len());
+
         for (column, value) in table.columns.iter().zip(&values) {
             let member = &object[&column.name];
             match value {
@@ -120,14 +128,17 @@ fn single_column_key_round_trips_as_first_parameter() {
     });
     let decoder = Decoder::new(&parameters, &options).unwrap();
     let mut random = SmallRng::seed_from_u64(16);
+
     for _ in 0..ROWS {
         let values = any_row(&mut random, &table);
         let row = row(&table, &values);
         let mut key = Vec::new();
         let mut value = Vec::new();
         assert!(encoder.key(row.as_ref(), &mut key));
+
         encoder.value(row.as_ref(), &mut value);
         assert_eq!(key, values[whole].to_string().as_bytes());
+
         let expected = ["whole", "moment", "big"].map(|name| values[table.column(name).unwrap()].clone());
         assert_eq!(decoded(&decoder, Some(&key), Some(&value)).unwrap(), expected);
     }
@@ -146,6 +157,7 @@ fn keys() {
         assert_eq!(has_key.then_some(key), expected);
         assert!(has_key || key.is_empty());
     };
+
     check(&[], &[], None);
     check(&[0], &[], Some("1"));
     check(&[1], &[("topic.format", "json")], Some("x,y"));
@@ -160,6 +172,7 @@ fn hidden_columns_are_not_encoded() {
     let mut table =
         table("CREATE STREAM s PARTITION ON COLUMN a (a INTEGER NOT NULL, b VARCHAR(9), c BIGINT);");
     table.columns[2].hidden = true;
+
     let row = row(&table, &[Value::Integer(1), Value::Varchar("x".to_owned()), Value::BigInt(5)]);
     for (format, expected) in [("csv", "1,x"), ("json", "{\"A\":1,\"B\":\"x\"}")] {
         let encoder = Encoder::new(&table, &[0], &options(&[("topic.format", format)])).unwrap();
@@ -167,6 +180,7 @@ fn hidden_columns_are_not_encoded() {
         encoder.value(row.as_ref(), &mut value);
         assert_eq!(String::from_utf8(value).unwrap(), expected);
     }
+
     let result = Encoder::new(&table, &[0], &options(&[("consumer.values", "a,c")]));
     assert_eq!(result.unwrap_err().to_string(), "property consumer.values: S has no column c");
 }

@@ -51,6 +51,7 @@ pub fn station_names(path: &Path) -> Result<BTreeSet<String>> {
     let mut names = BTreeSet::new();
     let mut next = || records.next_record().with_context(|| path.display().to_string());
     let _header = next()?;
+
     while let Some(record) = next()? {
         if let Some((0, reason)) = &record.malformed {
             bail!("{}, line {}: {reason}", path.display(), record.line);
@@ -59,7 +60,9 @@ pub fn station_names(path: &Path) -> Result<BTreeSet<String>> {
             names.insert(name.to_string());
         }
     }
+
     ensure!(!names.is_empty(), "{} contains no stations", path.display());
+
     let max = crate::replay::locations::NAMES_MAX;
     ensure!(names.len() <= max, "{} contains more than {max} stations", path.display());
     Ok(names)
@@ -78,6 +81,7 @@ mod tests {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         let text: String = (0..20_000).map(|n| format!("Sun,{n},x'\"y\n")).collect();
         encoder.write_all(text.as_bytes()).unwrap();
+
         let compressed = encoder.finish().unwrap();
         let lines = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
@@ -87,9 +91,11 @@ mod tests {
                 assert_eq!((line, &fields[0]), (lines, "Sun"));
                 Ok(true)
             });
+
             (lines, truncated.unwrap().is_some())
         };
         assert_eq!(lines(&compressed), (20_000, false));
+
         let (read, truncated) = lines(&compressed[..compressed.len() / 2]);
         assert!(truncated && read > 1_000 && read < 20_000, "{read} lines");
     }
@@ -99,8 +105,10 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("stations.csv");
         std::fs::write(&path, "Station,Zone\nAbbey Road,\"3\"\n\"Bank, City\",1\n").unwrap();
+
         let names = station_names(&path).unwrap();
         assert_eq!(names, ["Abbey Road", "Bank, City"].map(String::from).into());
+
         std::fs::write(&path, "Station,Zone\n").unwrap();
         assert!(station_names(&path).unwrap_err().to_string().contains("contains no stations"));
     }

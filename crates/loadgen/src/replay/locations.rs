@@ -48,6 +48,7 @@ impl Locations {
             names: (STATION_IDS_AFTER + 1..).zip(known.unwrap_or(stations).iter().cloned()).collect(),
             ..Locations::default()
         };
+
         let words: Vec<(String, i16)> =
             locations.names.iter().map(|(id, name)| (normalize(name), *id)).collect();
         for name in stations {
@@ -56,8 +57,10 @@ impl Locations {
             if known != name {
                 locations.inexact_matches.push((name.clone(), known.clone()));
             }
+
             locations.stations.insert(name.clone(), id);
         }
+
         locations
     }
 
@@ -77,6 +80,7 @@ impl Locations {
             name: truncate_name(name.clone()),
             fare_cents: STATION_FARE_CENTS,
         };
+
         let bus = |(route, id): (&String, &i16)| NewStation {
             id: *id,
             name: truncate_name(format!("Bus {route}")),
@@ -112,11 +116,13 @@ fn find(name: &str, known: &[(String, i16)]) -> Option<i16> {
     if let Some((_, id)) = known.iter().find(|(words, _)| words == name) {
         return Some(*id);
     }
+
     let is_prefix = |words: &str| name.strip_prefix(words).is_some_and(|rest| rest.starts_with(' '));
     let longest = known.iter().filter(|(words, _)| is_prefix(words)).max_by_key(|(words, _)| words.len());
     if let Some((_, id)) = longest {
         return Some(*id);
     }
+
     unique_match(known, |words| words.starts_with(name))
         .or_else(|| unique_match(known, |words| abbreviates(name, words)))
 }
@@ -160,6 +166,7 @@ mod tests {
         assert_eq!(ids, [Some(1001), Some(1002), Some(10_001), Some(10_002)]);
         assert_eq!(locations.id(Location::Station("25")), None);
         assert!(locations.inexact_matches.is_empty());
+
         let stations: Vec<_> = locations.new_stations().map(|s| (s.id, s.name, s.fare_cents)).collect();
         assert_eq!(stations[0], (1001, "Angel".to_string(), 250));
         assert_eq!(stations[3], (10_002, "Bus N15".to_string(), 100));
@@ -179,6 +186,7 @@ mod tests {
             "Heathrow Terminal 4",
             "Heathrow Terminal 5",
         ]);
+
         let tapped = names(&[
             "Canary Wharf DLR",
             "High Street Kens",
@@ -190,6 +198,7 @@ mod tests {
             "Heathrow Term 5",
             "Moon",
         ]);
+
         let locations = Locations::new(&tapped, &names(&[]), Some(&known));
         let station = |name| locations.id(Location::Station(name)).map(|id| locations.names[&id].as_str());
         assert_eq!(station("Canary Wharf DLR"), Some("Canary Wharf"));

@@ -25,6 +25,7 @@ pub fn stations(server: &ServerAddress, locations: &Locations) -> Result<()> {
             params.put_i16(station.id).put_str(&station.name).put_i16(station.fare_cents).put_i32(0);
         })?;
     }
+
     pipeline.finish(DRAIN_TIMEOUT)?;
     let tally = tally.lock();
     let reason = tally.failures.reasons.keys().next();
@@ -47,6 +48,7 @@ pub fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_us: i64
             params.put_null().put_null().put_null().put_i8(0);
         })?;
     }
+
     pipeline.finish(DRAIN_TIMEOUT)?;
     let tally = tally.lock();
     let reason = tally.failures.reasons.keys().next();
@@ -68,5 +70,6 @@ fn open(
             counted.lock().add(&reply);
         }
     })?;
+
     Ok((tally, pipeline))
 }

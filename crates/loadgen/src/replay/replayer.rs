@@ -77,6 +77,7 @@ impl Replayer {
                 tallies.exits.lock().add(&reply);
             }
         };
+
         Ok(Replayer {
             pipeline: Pipeline::open(server, window, on_reply)?,
             locations,
@@ -101,6 +102,7 @@ impl Replayer {
             if line.is_multiple_of(PROGRESS_EVERY) {
                 bar.set_position(line);
             }
+
             // The initial scan has already counted the malformed lines.
             if let Ok(tap) = tap::read(fields) {
                 self.enqueue(&tap, stop)?;
@@ -109,6 +111,7 @@ impl Replayer {
         })?;
         self.send_waiting(stop)?;
         bar.finish_and_clear();
+
         Ok(())
     }
 
@@ -118,10 +121,12 @@ impl Replayer {
             *self.unknown.by_name.entry(name.to_string()).or_default() += 1;
             return Ok(());
         };
+
         if tap.minute != self.minute || (self.speed.is_none() && self.waiting.len() >= BATCH_SIZE) {
             self.send_waiting(stop)?;
             self.minute = tap.minute;
         }
+
         self.waiting.push(Call { card_id: tap.card_id, station_id, direction: tap.direction });
         Ok(())
     }
@@ -137,15 +142,18 @@ impl Replayer {
                     return Ok(());
                 }
             }
+
             let (procedure, code) = match call.direction {
                 Direction::Entry => ("ValidateEntry", 1),
                 Direction::Exit => ("ProcessExit", -1),
             };
+
             self.pipeline.call(procedure, call.direction, due, |params| {
                 params.put_i32(call.card_id).put_i64(date_time_ms).put_i32(i32::from(call.station_id));
                 params.put_i8(code).put_i32(0);
             })?;
         }
+
         self.waiting = calls;
         self.waiting.clear();
         self.pipeline.flush()

@@ -39,16 +39,19 @@ impl Survey {
                 return Ok(None);
             }
         };
+
         let (names, name) = match tap.location {
             Location::Station(name) => (&mut self.stations, name),
             Location::BusRoute(name) => (&mut self.bus_routes, name),
         };
+
         if !names.contains(name) {
             if names.len() == NAMES_MAX {
                 return Err(TooManyNames);
             }
             names.insert(name.to_string());
         }
+
         let ticket = self.tickets.entry(tap.card_id).or_default();
         *ticket = ticket.or(tap.ticket);
         Ok(Some(tap))
@@ -79,10 +82,12 @@ mod tests {
             "Sun,05:5",
             "Sun,05",
         ];
+
         for (number, line) in (1..).zip(lines) {
             let fields = StringRecord::from(line.split(',').collect::<Vec<_>>());
             survey.add(number, &fields).unwrap();
         }
+
         assert_eq!(survey.lines, 6);
         assert_eq!(survey.stations, ["Heathrow Term 5", "Osterley"].map(String::from).into());
         assert_eq!(survey.bus_routes, ["N15".to_string()].into());
@@ -97,9 +102,11 @@ mod tests {
             let name = format!("Station {n}");
             StringRecord::from(vec!["Sun", "05:23", "BEGINTRIP", "5", "HEX", &name])
         };
+
         for n in 0..NAMES_MAX {
             survey.add(1, &fields(n)).unwrap();
         }
+
         assert!(survey.add(1, &fields(0)).is_ok(), "a repeated name does not count");
         assert_eq!(survey.add(1, &fields(NAMES_MAX)), Err(TooManyNames));
     }

@@ -71,6 +71,7 @@ pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
     let (Some(day), Some(time), Some(event), Some(card)) = (day, time, event, card) else {
         return Err(LineError::Truncated);
     };
+
     let (expected, direction, location_index, ticket_index) = match event {
         "BEGINTRIP" => (6, Direction::Entry, 5, None),
         "ENDTRIP" => (12, Direction::Exit, 5, Some(7)),
@@ -84,6 +85,7 @@ pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
     if fields.len() > expected {
         return Err(LineError::TooLong);
     }
+
     let day = DAYS.iter().zip(0u32..).find(|(name, _)| **name == day).ok_or(LineError::Day)?.1;
     let name =
         Some(fields[location_index].trim()).filter(|name| !name.is_empty()).ok_or(LineError::Location)?;
@@ -94,6 +96,7 @@ pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
         Some("TKT") => Some(Ticket::Season),
         Some(_) => return Err(LineError::Ticket),
     };
+
     Ok(TflTap {
         minute: day * 24 * 60 + minute_of_day(time).ok_or(LineError::Time)?,
         card_id: card.parse().ok().filter(|id| *id > 0).ok_or(LineError::Card)?,
@@ -142,6 +145,7 @@ mod tests {
                 ticket: None,
             }),
         );
+
         check(
             "Sat,00:00,ENDTRIP,8,HEX,Osterley,-------,PPY,N,110,110,PAYG",
             Ok(TflTap {

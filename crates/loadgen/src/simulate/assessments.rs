@@ -22,6 +22,7 @@ impl Assessment {
             return serde_json::from_slice(&response.body)
                 .map_err(|error| anyhow!("the response is not a valid decision: {error}"));
         }
+
         let message = response.error().map_or("no reason given".to_string(), |error| error.message);
         bail!("{}: {message}", response.status)
     }
@@ -74,6 +75,7 @@ impl AssessmentTally {
             count: *count,
             score: *score,
         });
+
         let mut verdicts: Vec<Verdict> = verdicts.collect();
         verdicts.sort_by_key(|verdict| verdict.score);
         verdicts
@@ -101,6 +103,7 @@ mod tests {
                 r#"{{"risk_score": {score}, "risk_level": "{level}", "decision": "{action}", "more": 1}}"#
             )
         };
+
         let refused = r#"{"error": {"code": "invalid_parameter", "message": "must be greater than 0"}}"#;
         for outcome in [
             parse(200, &body(80, "HIGH", "REJECT")),
@@ -112,6 +115,7 @@ mod tests {
         ] {
             tally.add(outcome, Duration::from_millis(1));
         }
+
         let verdicts = tally.verdicts();
         let verdicts: Vec<_> =
             verdicts.iter().map(|v| (v.level.as_str(), v.action.as_str(), v.count)).collect();

@@ -76,6 +76,7 @@ mod tests {
             assert_eq!(recharge.amount_cents % 1000, 0);
             seen[recharge.amount_cents as usize / 1000] += 1;
         }
+
         assert_eq!(seen[..2], [0, 0]);
         assert!(seen[2..].iter().all(|&count| count > 300), "{seen:?}");
     }

@@ -50,15 +50,18 @@ mod tests {
         let mut random = SmallRng::seed_from_u64(1);
         let mut drawn = [0u32; STATIONS.len()];
         const DRAWS: u32 = 200_000;
+
         for _ in 0..DRAWS {
             drawn[choice.draw(&mut random).id as usize - 1] += 1;
         }
+
         let total: i32 = STATIONS.iter().map(|s| s.weight).sum();
         for (station, count) in STATIONS.iter().zip(drawn) {
             let expected = f64::from(station.weight) / f64::from(total) * f64::from(DRAWS);
             let deviation = (f64::from(count) / expected - 1.0).abs();
             assert!(deviation < 0.1, "{} drawn {count} times, {expected:.0} expected", station.name);
         }
+
         assert!((0..1000).all(|_| choice.draw_other(4, &mut random).id != 4));
     }
 }

@@ -111,12 +111,14 @@ impl Payments {
             drawn if drawn < BURSTY_PER_MILLE + BLOCKED_PER_MILLE + FRAUD_PER_MILLE => Customer::Fraudster,
             _ => Customer::Honest,
         };
+
         let transaction_id = self.next_id();
         let user = match customer {
             Customer::Bursty => self.bursty_user(),
             Customer::Blocked => self.random.random_range(1..=BLOCKED),
             _ => self.random.random_range(BLOCKED + 1..=USERS),
         };
+
         let random = &mut self.random;
         let is_fraudster = matches!(customer, Customer::Fraudster);
         let device_info = Device {
@@ -124,9 +126,11 @@ impl Payments {
             is_emulator: random.random_bool(if is_fraudster { 0.8 } else { 0.002 }),
             is_rooted: random.random_bool(if is_fraudster { 0.6 } else { 0.02 }),
         };
+
         let is_risky = random.random_bool(if is_fraudster { 0.7 } else { 0.003 });
         let countries = if is_risky { &RISKY_COUNTRIES[..] } else { &COUNTRIES };
         let country = countries.choose(random).expect("the list is not empty");
+
         Payment {
             transaction_id,
             user_id: format!("u{user}"),
@@ -145,6 +149,7 @@ impl Payments {
             let user = self.random.random_range(BLOCKED + 1..=USERS);
             *burst = Burst { user, left: self.random.random_range(10..30) };
         }
+
         burst.left -= 1;
         burst.user
     }
@@ -167,6 +172,7 @@ impl Payments {
 pub(crate) fn past_month() -> impl Iterator<Item = PastTransaction> {
     const PAYMENTS: i64 = 10_000;
     const MONTH_US: i64 = 30 * 86_400_000_000;
+
     let mut random = SmallRng::seed_from_u64(0);
     (1..=PAYMENTS).map(move |number| {
         let is_fraud = random.random_bool(0.01);
@@ -174,6 +180,7 @@ pub(crate) fn past_month() -> impl Iterator<Item = PastTransaction> {
         if is_fraud && random.random_bool(0.75) {
             account = account.next_multiple_of(TAGGED_EVERY);
         }
+
         PastTransaction {
             transaction_id: format!("past-{number}"),
             account_id: account_id(account),
@@ -228,6 +235,7 @@ mod tests {
             all.iter().filter(|payment| predicate(payment)).count() as f64 / all.len() as f64
         };
         assert!(share(&|payment| payment.transaction_amount < 1000.0) > 0.95);
+
         let blocked: BTreeSet<String> = blocked_users().collect();
         let is_risky =
             |payment: &Payment| payment.location_info.as_ref().is_some_and(|at| at.country == "XX");
@@ -238,14 +246,17 @@ mod tests {
             &|payment| payment.device_info.device_id.is_none(),
             &is_risky,
         ];
+
         for (number, signal) in signals.into_iter().enumerate() {
             let share = share(signal);
             assert!(share > 0.0 && share < 0.05, "signal {number}: {share}");
         }
+
         let mut per_user: BTreeMap<&str, u32> = BTreeMap::new();
         for payment in all.iter() {
             *per_user.entry(&payment.user_id).or_default() += 1;
         }
+
         assert!(per_user.values().any(|count| *count > 10), "expected a burst from one user");
         assert!(all.iter().all(|payment| payment.transaction_amount > 0.0));
     }
@@ -258,6 +269,7 @@ mod tests {
         };
         assert_eq!(ids(1), ids(1));
         assert_ne!(ids(1), ids(2));
+
         let distinct: BTreeSet<String> = ids(1).into_iter().map(|payment| payment.transaction_id).collect();
         assert_eq!(distinct.len(), 100);
     }
@@ -266,6 +278,7 @@ mod tests {
     fn some_accounts_are_tagged() {
         let tags: Vec<(String, i8)> = risk_tags().collect();
         assert_eq!((tags.len(), &tags[4]), (1_001, &("account50".to_string(), 3)));
+
         let mut payments = payments(3);
         let transaction = payments.transaction(1_500_000);
         let json = serde_json::to_value(&transaction).expect("JSON");

@@ -55,6 +55,7 @@ impl Riders {
         if leaves_us > now_us {
             return None;
         }
+
         let Reverse((leaves_us, card_id, station_id)) = self.leaving.pop()?;
         Some((Tap { card_id, station_id }, leaves_us))
     }
@@ -81,18 +82,23 @@ mod tests {
                 riders.entered(tap, now_us);
             }
         }
+
         assert_eq!(riders.exit(RIDE_US.start - 1), None);
+
         let mut last_us = 0;
         while let Some(next_us) = riders.next_exit_us() {
             assert_eq!(riders.exit(next_us - 1), None);
+
             let (tap, leaves_us) = riders.exit(next_us).expect("the exit is due");
             assert_eq!(leaves_us, next_us);
             assert!(next_us >= last_us, "in order");
+
             last_us = next_us;
             let (station_id, entered_us) = inside.remove(&tap.card_id).expect("each exit has an entry");
             assert_ne!(tap.station_id, station_id);
             assert!(RIDE_US.contains(&(leaves_us - entered_us)));
         }
+
         assert!(inside.is_empty());
     }
 
@@ -103,6 +109,7 @@ mod tests {
         for _ in 0..10_000 {
             taps[riders.entry().card_id as usize] += 1;
         }
+
         assert_eq!(taps[0], 0);
         assert!(taps[1..].iter().all(|count| (900..1100).contains(count)), "{taps:?}");
     }

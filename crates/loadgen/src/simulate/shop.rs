@@ -70,17 +70,21 @@ impl Shop {
         let outage = end_us - 5 * DAY_US..end_us - 4 * DAY_US;
         let mut history = Vec::new();
         let mut at_us = period.start;
+
         while at_us < end_us {
             at_us += self.interval_us(at_us);
             let mut checkout = self.ordinary();
             if outage.contains(&at_us) && self.random.random_bool(0.4) {
                 checkout.device_id = None;
             }
+
             history.push((at_us, checkout));
         }
+
         for _ in 0..days * TAKEOVERS_PER_DAY {
             history.push((self.random.random_range(period.clone()), self.takeover()));
         }
+
         let retries = period.clone().step_by(7 * HOUR_US as usize).zip(BLOCKED.into_iter().cycle());
         history.extend(retries.map(|(at_us, customer)| (at_us, self.fraud_by(customer))));
         history.extend(self.ring(end_us));
@@ -106,6 +110,7 @@ impl Shop {
         if self.random.random_bool(0.05) {
             checkout.device_id = self.random.random_bool(0.8).then(|| self.id("dev"));
         }
+
         checkout
     }
 
@@ -150,9 +155,11 @@ impl Shop {
                 merchant: self.choose(&MERCHANTS[6..]),
                 ..self.fraud_by(RING + 1 + number % RING_ACCOUNTS)
             };
+
             let age_us = (2 * i64::from(number) + 1) * HOUR_US + self.random.random_range(0..HOUR_US);
             (end_us - age_us, checkout)
         });
+
         purchases.collect()
     }
 
@@ -168,6 +175,7 @@ impl Shop {
             };
             (start_us + self.random.random_range(HOUR_US / 10..HOUR_US * 9 / 10), checkout)
         });
+
         probes.collect()
     }
 
@@ -192,6 +200,7 @@ mod tests {
             let history = Shop::new(0).history(2, end_us);
             let ring = history.iter().filter(|(_, it)| it.device_id.as_deref() == Some("dev_7000"));
             assert_eq!(BTreeSet::from_iter(ring.map(|(_, it)| &it.account_id)).len(), 6);
+
             let probes = history.iter().filter(|(at_us, it)| it.cents < 300 && at_us % DAY_US / HOUR_US == 2);
             assert_eq!(probes.count(), ATTACK_CHECKOUTS as usize);
         }

@@ -47,6 +47,7 @@ impl Outcome {
         if response.status != Status::Success {
             bail!(reason_of(response));
         }
+
         let read = || {
             let table = response.tables.iter().next()?.ok()?;
             let mut row = table.rows().next()?.ok()?;
@@ -56,6 +57,7 @@ impl Outcome {
                 _ => None,
             }
         };
+
         read().context("the response is not a valid decision")
     }
 
@@ -129,6 +131,7 @@ impl CallTally {
             Some(response) => reason_of(response),
             None => LOST.to_string(),
         };
+
         self.failures.add(&reason);
         false
     }
@@ -153,6 +156,7 @@ impl TapTally {
             Some(response) => Outcome::from_response(response),
             None => Err(anyhow!(LOST)),
         };
+
         match outcome {
             Ok(outcome) => {
                 self.outcomes[outcome as usize] += 1;
@@ -202,6 +206,7 @@ mod tests {
         header.one_row(&mut bytes, |row| {
             row.put_i8(accepted).put_str(message);
         });
+
         let response = Response::success(1, Tables { count: 1, bytes: &bytes });
         tally.add(&Reply { response: Some(response), latency: Duration::from_millis(1) })
     }
@@ -221,6 +226,7 @@ mod tests {
         ] {
             assert_eq!(reply_with(&mut tally, accepted, message), expected, "{message}");
         }
+
         assert_eq!((tally.decisions(), tally.rejected(), tally.failures.count), (7, 4, 1));
         assert_eq!(tally.take_interval().summary().count, 8);
         assert_eq!(tally.take_interval().summary().count, 0);
@@ -234,11 +240,14 @@ mod tests {
         let response = Response::failure(1, Status::UserAbort, text);
         tally.add(&Reply { response: Some(response), latency: Duration::ZERO });
         tally.add(&Reply { response: None, latency: Duration::ZERO });
+
         let reasons: Vec<_> = tally.failures.reasons.iter().map(|(r, n)| (r.as_str(), *n)).collect();
         assert_eq!(reasons, [("USER_ABORT: no station 99", 1), (LOST, 1)]);
+
         for n in 0..100 {
             tally.failures.add(&format!("reason {n}"));
         }
+
         assert_eq!((tally.failures.count, tally.failures.reasons.len()), (102, REASONS_MAX));
         assert_eq!(tally.failures.others(), 102 - REASONS_MAX as u64);
     }

@@ -68,6 +68,7 @@ impl Train {
             activity: self.next,
             time_us: self.next_us,
         };
+
         match self.next {
             Activity::Arrival => {
                 self.next = Activity::Departure;
@@ -79,11 +80,13 @@ impl Train {
                 } else if self.station == STATIONS.len() - 1 {
                     self.outbound = false;
                 }
+
                 self.station = if self.outbound { self.station + 1 } else { self.station - 1 };
                 self.next = Activity::Arrival;
                 self.next_us += station.run_us;
             }
         }
+
         event
     }
 }
@@ -115,6 +118,7 @@ mod tests {
                 let after = pair[1];
                 let station = &STATIONS[before.station_id as usize - 1];
                 let apart_us = after.time_us - before.time_us;
+
                 match before.activity {
                     Activity::Arrival => {
                         assert_eq!(after.activity, Activity::Departure);
@@ -127,13 +131,16 @@ mod tests {
                     }
                 }
             }
+
             let visited = |id| train_events.iter().any(|event| event.station_id == id);
             assert!((1..=STATIONS.len() as i32).all(visited), "train {train_id} must visit every station");
+
             let stops: Vec<i32> = train_events
                 .iter()
                 .filter(|e| e.activity == Activity::Arrival)
                 .map(|e| e.station_id)
                 .collect();
+
             let turns = stops.windows(3).filter(|w| w[0] == w[2]).map(|w| w[1]);
             assert!(turns.clone().all(|id| id == 1 || id == 17), "trains reverse only at the ends");
             assert!(turns.count() >= 2);

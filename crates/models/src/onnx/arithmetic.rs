@@ -37,6 +37,7 @@ fn unary(kind: &str, element: Type) -> Option<(Unary, Type)> {
         "IsNaN" => return Some((|number| number.is_nan().into(), Type::Bool)),
         _ => return None,
     };
+
     Some((function, element))
 }
 
@@ -96,17 +97,20 @@ impl Translator<'_> {
         if let Some((function, element)) = unary(operator.kind, first.element) {
             return Tensor::new(element, first.shape, self.model.map(&first.values, function)?);
         }
+
         if let Some((function, element)) = binary(operator.kind, first.element) {
             require!(
                 operator.has_input(1) || matches!(operator.kind, "Sum" | "Max" | "Min"),
                 "missing input"
             );
+
             for position in 1..operator.inputs.len() {
                 let next = self.input(operator, position)?;
                 first = self.zip(&first, &next, function)?;
             }
             return Ok(Tensor { element, ..first });
         }
+
         match operator.kind {
             "Cast" => self.cast(first, Type::new(operator.integer("to", 0))?),
             "LeakyRelu" => {
@@ -123,6 +127,7 @@ impl Translator<'_> {
                     };
                     first = self.zip(&first, &bound, function)?;
                 }
+
                 Ok(first)
             }
             "Where" => {
@@ -140,6 +145,7 @@ impl Translator<'_> {
                 for position in 1..sums.len() {
                     sums[position] = self.model.binary(sums[position - 1], sums[position], f64::add)?;
                 }
+
                 Tensor::new(first.element, first.shape, sums)
             }
             "MatMul" | "Gemm" => self.matrix_product(operator, first),
@@ -158,6 +164,7 @@ impl Translator<'_> {
         let shape = tensors.iter().fold(Vec::new(), |shape, tensor| common_shape(&shape, &tensor.shape));
         let count = super::tensor::length(&shape)?;
         self.charge(N * count)?;
+
         let tensors = tensors.iter().map(|tensor| tensor.broadcast(&shape)).collect::<Result<Vec<_>, _>>()?;
         let values =
             (0..count).map(|at| self.model.scalar(step(std::array::from_fn(|it| tensors[it].values[at]))));
@@ -187,6 +194,7 @@ impl Translator<'_> {
             (_, Type::Bool) => |number| f64::from(number != 0.0),
             (_, Type::Int32 | Type::Int64) => f64::trunc,
         };
+
         Tensor::new(element, tensor.shape, self.model.map(&tensor.values, function)?)
     }
 
@@ -197,6 +205,7 @@ impl Translator<'_> {
         } else {
             (self.parameter(operator, 1, "axes")?, tensor.element)
         };
+
         let axes = axes.iter().map(|axis| tensor.axis(*axis)).collect::<Result<Vec<_>, _>>()?;
         let reduces_all = axes.is_empty() && operator.integer("noop_with_empty_axes", 0) == 0;
         let (reduced, others): (Vec<_>, Vec<_>) =
@@ -207,6 +216,7 @@ impl Translator<'_> {
             rows.map(|row| reduce(&mut self.model, operator.kind, row)).collect::<Result<Vec<_>, _>>()?;
         let reduced_size = (operator.integer("keepdims", 1) != 0).then_some(1);
         let size = |axis| if others.contains(&axis) { Some(tensor.shape[axis]) } else { reduced_size };
+
         Tensor::new(element, (0..tensor.shape.len()).filter_map(size).collect(), values)
     }
 
@@ -217,18 +227,22 @@ impl Translator<'_> {
         if right.shape.len() > 1 && operator.integer("transB", 0) == 0 {
             right = right.transpose(&[1, 0])?;
         }
+
         let (width, rows) = left.shape.split_last().ok_or("input is a scalar")?;
         let columns = right.shape.strip_suffix(&[*width]);
         let columns = columns.ok_or_else(|| format!("weights must be a matrix for {width} inputs"))?;
         let mut values = Vec::new();
+
         for row in left.values.chunks(*width) {
             values.extend(self.model.push(Step::Dense(row.to_vec(), right.constants()?))?);
         }
+
         let product = Tensor::new(left.element, [rows, columns].concat(), values)?;
         let product = self.scale(product, operator.float("alpha", 1.0))?;
         if !operator.has_input(2) {
             return Ok(product);
         }
+
         let bias = self.input(operator, 2)?;
         let bias = self.scale(bias, operator.float("beta", 1.0))?;
         self.zip(&product, &bias, f64::add)

@@ -77,9 +77,11 @@ impl<'a> Graph<'a> {
         let list = |what, tag| collect(what, OPERATORS_MAX, graph.fields(tag).map(Message::new));
         let mut constants = BTreeMap::new();
         let mut inputs = Vec::new();
+
         for constant in list("constants", tag::GRAPH_INITIALIZER)? {
             constants.insert(constant.text(tag::TENSOR_NAME)?, constant);
         }
+
         for input in list("inputs", tag::GRAPH_INPUT)? {
             let name = input.text(tag::VALUE_NAME)?;
             if !constants.contains_key(name) {
@@ -88,11 +90,13 @@ impl<'a> Graph<'a> {
                 );
             }
         }
+
         let nodes = list("operators", tag::GRAPH_NODE)?;
         let output = list("outputs", tag::GRAPH_OUTPUT)?.last().ok_or(CORRUPT)?.text(tag::VALUE_NAME)?;
         let mut needed = BTreeSet::from([output]);
         let mut operators = Vec::new();
         let mut edges = 0;
+
         for node in nodes.into_iter().rev() {
             let inputs = names(node, tag::NODE_INPUT)?;
             let outputs = names(node, tag::NODE_OUTPUT)?;
@@ -103,6 +107,7 @@ impl<'a> Graph<'a> {
                 operators.push(node);
             }
         }
+
         operators.reverse();
         Ok(Graph { inputs, output, constants, operators, needed })
     }
@@ -122,6 +127,7 @@ impl<'a> GraphInput<'a> {
             [_, width @ 1..=INPUTS_MAX] => vec![1, width],
             _ => return Err(format!("convert the model with the shape [None, n], for n up to {INPUTS_MAX}")),
         };
+
         Ok(GraphInput {
             name,
             element: Type::new(tensor.integer(tag::TYPE_ELEMENT))?,
@@ -160,6 +166,7 @@ pub(super) fn constant(tensor: Message<'_>, model: &mut Model) -> Result<Tensor,
         Type::Int32 | Type::Bool => tensor.integers(tag::TENSOR_INT32S).map(to_floats),
         Type::Text => strings(tensor, tag::TENSOR_STRINGS, model),
     }?;
+
     let shape = to_shape(&tensor.integers(tag::TENSOR_DIMS)?)?;
     require!(length(&shape)? == numbers.len(), "constant is incomplete; export without external data");
     Tensor::list(element, &numbers).reshape(shape)
@@ -179,6 +186,7 @@ impl<'a> Operator<'a> {
             let attribute = Message::new(bytes)?;
             Ok((attribute.text(tag::ATTRIBUTE_NAME)?, attribute))
         });
+
         Ok(Operator {
             kind: node.text(tag::NODE_OP_TYPE)?,
             domain: node.text(tag::NODE_DOMAIN)?,
@@ -248,6 +256,7 @@ impl<'a> Operator<'a> {
                 return Ok(Tensor::list(element, &numbers));
             }
         }
+
         Err(format!("attribute {prefix} is missing"))
     }
 }

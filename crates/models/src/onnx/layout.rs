@@ -18,6 +18,7 @@ impl Translator<'_> {
         let resolved = |axes: Vec<i64>, rank| {
             axes.iter().map(|axis| resolve(*axis, rank)).collect::<Result<Vec<_>, _>>()
         };
+
         match operator.kind {
             "Identity" => Ok(first),
             "Shape" if !operator.has("start") && !operator.has("end") => {
@@ -52,6 +53,7 @@ impl Translator<'_> {
                 let rank = rank + axes.len();
                 let mut sizes = shape.iter().copied();
                 let axes = resolved(axes, rank)?;
+
                 first.reshape(
                     (0..rank)
                         .filter_map(|axis| if axes.contains(&axis) { Some(1) } else { sizes.next() })
@@ -84,6 +86,7 @@ impl Translator<'_> {
         let inner = &first.shape[axis + 1..];
         let mut parts = Vec::new();
         let mut size = 0;
+
         for position in 0..operator.inputs.len() {
             let Tensor { shape, values, .. } = self.input(operator, position)?;
             require!(
@@ -94,11 +97,13 @@ impl Translator<'_> {
             parts.push((values, length(&shape[axis..])?));
             size += shape[axis];
         }
+
         let shape = [outer, &[size], inner].concat();
         let mut values = Vec::with_capacity(length(&shape)?);
         for block in 0..length(outer)? {
             values.extend(parts.iter().flat_map(|(part, width)| &part[block * width..][..*width]));
         }
+
         Tensor::new(first.element, shape, values)
     }
 
@@ -107,12 +112,14 @@ impl Translator<'_> {
         let ends = self.parameter(operator, 2, "ends")?;
         let axes = self.parameter(operator, 3, "axes")?;
         require!(self.parameter(operator, 4, "steps")?.iter().all(|step| *step == 1), "steps must be 1");
+
         for (position, (start, end)) in starts.into_iter().zip(ends).enumerate() {
             let axis = tensor.axis(axes.get(position).copied().unwrap_or(position as i64))?;
             let size = tensor.shape[axis] as i64;
             let clamp = |index: i64| (if index < 0 { index + size } else { index }).clamp(0, size) as usize;
             tensor = tensor.take(axis, &Vec::from_iter(clamp(start)..clamp(end)))?;
         }
+
         Ok(tensor)
     }
 }
@@ -125,9 +132,11 @@ fn reshape(tensor: &Tensor, sizes: &[i64]) -> Result<Tensor, String> {
         0 => tensor.shape.get(axis).copied().unwrap_or(1),
         size => size as usize,
     };
+
     let mut shape: Vec<usize> = sizes.iter().enumerate().map(size).collect();
     if let Some(inferred) = sizes.iter().position(|size| *size == -1) {
         shape[inferred] = tensor.values.len() / length(&shape)?;
     }
+
     tensor.reshape(shape)
 }

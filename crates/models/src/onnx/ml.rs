@@ -55,6 +55,7 @@ impl<'a> Translator<'a> {
                     "MAX" => MAX,
                     other => return Err(format!("norm {other:.40} is not supported")),
                 };
+
                 let row = self.single_row(first)?;
                 Tensor::new(row.element, row.shape, self.model.normalize(&row.values, combine)?)
             }
@@ -95,6 +96,7 @@ impl<'a> Translator<'a> {
             Type::Float => operator.float("replaced_value_float", 0.0),
             _ => operator.integer("replaced_value_int64", 0) as f64,
         };
+
         if !marker.is_nan() {
             let marker = Tensor::list(tensor.element, &[marker]);
             tensor = self.zip(
@@ -103,6 +105,7 @@ impl<'a> Translator<'a> {
                 |number, marker| if number == marker { f64::NAN } else { number },
             )?;
         }
+
         self.zip(&tensor, &defaults, or_default)
     }
 
@@ -129,6 +132,7 @@ impl<'a> Translator<'a> {
                 self.model.required.push(code);
             }
         }
+
         let column = input.reshape([&input.shape[..], &[1]].concat())?;
         let flags = self.zip(&column, &Tensor::list(input.element, &categories), |a, b| f64::from(a == b))?;
         Ok(Tensor { element: Type::Float, ..flags })
@@ -138,6 +142,7 @@ impl<'a> Translator<'a> {
         let keys = self.categories(operator, "keys", input)?;
         let values = operator.typed_list("values", &mut self.model)?;
         require!(keys.len() == values.values.len(), "keys and values differ in length");
+
         let default = match values.element {
             _ if operator.has("default_tensor") => {
                 operator.tensor("default_tensor", &mut self.model)?.reshape(vec![1])?.constants()?[0]
@@ -146,6 +151,7 @@ impl<'a> Translator<'a> {
             Type::Float | Type::Double => operator.float("default_float", 0.0),
             _ => operator.integer("default_int64", -1) as f64,
         };
+
         let table = self.model.table(&keys, values.constants()?, default)?;
         self.model.precision = values.element.precision();
         let found = input.values.iter().map(|key| self.model.scalar(Step::Lookup(*key, table.clone())));
@@ -159,6 +165,7 @@ impl<'a> Translator<'a> {
             is_classifier.then(|| operator.typed_list("classlabels", &mut self.model)).transpose()?;
         let targets = operator.integer("n_targets", operator.integer("targets", 1)) as usize;
         let width = labels.as_ref().map_or(targets, |labels| labels.values.len());
+
         require!(!is_classifier || width > 1, "model has one class; train with both kinds of labels");
         let transform = operator.text("post_transform", "NONE")?;
         let element = row.element;
@@ -167,12 +174,14 @@ impl<'a> Translator<'a> {
         } else {
             (self.linear(operator, &row)?, true)
         };
+
         let mut scores = sums.values.to_vec();
         if let (true, &[second]) = (is_classifier, &scores[..]) {
             // The sum is either the margin or the probability of the second class.
             let other = if has_negative || transform != "NONE" { f64::neg } else { |share| 1.0 - share };
             scores.insert(0, self.model.scalar(Step::Unary(second, other))?);
         }
+
         require!(scores.len() == width, "found {} outputs, expected {width}", scores.len());
         let scores = match transform {
             "NONE" => scores,
@@ -180,6 +189,7 @@ impl<'a> Translator<'a> {
             "SOFTMAX" if is_classifier => self.model.softmax(&scores)?,
             _ => return Err(format!("post_transform {transform:.40} is not supported")),
         };
+
         if let (Some(labels), Some(name)) = (labels, operator.outputs.first())
             && self.graph.needed.contains(name)
         {
@@ -187,6 +197,7 @@ impl<'a> Translator<'a> {
             let label = self.gather(&labels, 0, &best)?;
             self.tensors.insert(name, label);
         }
+
         row_of(element, scores)
     }
 
@@ -210,6 +221,7 @@ impl<'a> Translator<'a> {
         if operator.has("nodes_values") {
             row = self.cast(row, Type::Float)?;
         }
+
         let (forest, has_negative) = trees::forest(operator, width, &mut self.model)?;
         self.charge(forest.nodes.len())?;
         let sums = self.model.push(Step::Forest(row.values.to_vec(), forest.into()))?;

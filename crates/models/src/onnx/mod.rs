@@ -27,10 +27,12 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Model, String> {
     let graph = Graph::new(bytes)?;
     let (mut model, slots) =
         Model::new(graph.inputs.iter().map(|input| input.width).sum(), Precision::Double)?;
+
     // A single input has a generic name, such as `X`.
     if graph.inputs.len() > 1 {
         model.name_inputs(&graph.inputs.iter().map(|input| input.name).collect::<Vec<_>>());
     }
+
     let mut tensors = BTreeMap::new();
     let mut start = 0;
     for input in &graph.inputs {
@@ -45,15 +47,18 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Model, String> {
             }
             _ => InputKind::Double,
         };
+
         model.inputs[start..][..input.width].fill(kind);
         tensors.insert(input.name, Tensor::new(input.element, input.shape.clone(), values)?);
         start += input.width;
     }
+
     let mut translator = Translator { model, graph: &graph, tensors, elements: 0 };
     for node in &graph.operators {
         let operator = Operator::new(*node)?;
         translator.operator(&operator).map_err(|error| format!("operator {:.60}: {error}", operator.kind))?;
     }
+
     let scores = translator.tensor(graph.output)?;
     require!(
         scores.element != Type::Text && !scores.values.is_empty(),
@@ -85,6 +90,7 @@ impl<'a> Translator<'a> {
                 _ => return Err(UNSUPPORTED.into()),
             }
         };
+
         self.charge(result.values.len())?;
         // The first output of a classifier is its label.
         let name = operator.outputs.get(usize::from(operator.kind.ends_with("Classifier")));
@@ -107,6 +113,7 @@ impl<'a> Translator<'a> {
             let (name, message) = constant.ok_or_else(|| format!("'{name:.60}' is not defined"))?;
             self.tensors.insert(name, graph::constant(*message, &mut self.model)?);
         }
+
         let tensor = self.tensors[name].clone();
         self.charge(tensor.values.len())?;
         Ok(tensor)
@@ -132,6 +139,7 @@ impl<'a> Translator<'a> {
         } else {
             operator.integers(name)?
         };
+
         require!(list.len() <= tensor::RANK_MAX, "{name} has too many values");
         Ok(list)
     }

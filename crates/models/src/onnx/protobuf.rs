@@ -22,6 +22,7 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
             return Some(value);
         }
     }
+
     None
 }
 
@@ -35,6 +36,7 @@ fn field<'a>(bytes: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
         5 => 4,
         _ => return None,
     };
+
     let (payload, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some((key >> 3, payload))

@@ -38,17 +38,20 @@ impl<'a> Translator<'a> {
                 indices.iter().map(|index| resolve(*index, size)).collect::<Result<Vec<_>, _>>()?;
             return data.take(axis, &positions)?.reshape(shape);
         }
+
         require!(data.stride(axis) == 1, "computed indices must select along the last axis");
         self.model.precision = data.element.precision();
         let from_start = |index, size| if index < 0.0 { index + size } else { index };
         let indices = self.model.map_with(&indices.values, Operand::Constant(size as f64), from_start)?;
         let keys = positions(size);
         let mut values = Vec::new();
+
         for row in data.values.chunks(size) {
             for index in &indices {
                 values.push(find(&mut self.model, &keys, *index, row)?);
             }
         }
+
         Tensor::new(data.element, shape, values)
     }
 
@@ -64,15 +67,18 @@ impl<'a> Translator<'a> {
         let mut ranks = Vec::new();
         let mut values = Vec::new();
         let mut indices = Vec::new();
+
         for (position, value) in row.values.iter().enumerate() {
             let mut ahead = self.model.map_with(&row.values[..position], *value, is_ahead[0])?;
             ahead.extend(self.model.map_with(&row.values[position..], *value, is_ahead[1])?);
             ranks.push(self.model.fold(&ahead, f64::add)?);
         }
+
         for rank in all.get(..count).ok_or("k is out of range")? {
             values.push(find(&mut self.model, &ranks, *rank, &row.values)?);
             indices.push(find(&mut self.model, &ranks, *rank, &all)?);
         }
+
         let mut shape = row.shape.clone();
         shape[axis] = count;
         let indices = Tensor::new(Type::Int64, shape.clone(), indices)?;

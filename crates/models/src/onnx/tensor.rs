@@ -132,6 +132,7 @@ impl Tensor {
             }
             self.values[offset]
         };
+
         let values: Rc<[Operand]> = (0..length(&shape)?).map(value).collect();
         Tensor::new(self.element, shape, values)
     }
@@ -147,6 +148,7 @@ impl Tensor {
             );
             strides.push(if *size == 1 { 0 } else { self.stride(axis) });
         }
+
         self.strided(shape.to_vec(), &strides)
     }
 
@@ -156,6 +158,7 @@ impl Tensor {
             axes.len() == rank && (0..rank).all(|axis| axes.contains(&axis)),
             "invalid permutation of axes"
         );
+
         let (shape, strides): (_, Vec<_>) =
             axes.iter().map(|axis| (self.shape[*axis], self.stride(*axis))).unzip();
         self.strided(shape, &strides)
@@ -166,10 +169,12 @@ impl Tensor {
         let mut shape = self.shape.clone();
         let stride = self.stride(axis);
         shape[axis] = positions.len();
+
         let mut values = Vec::with_capacity(length(&shape)?);
         for block in self.values.chunks((stride * self.shape[axis]).max(1)) {
             values.extend(positions.iter().flat_map(|position| &block[position * stride..][..stride]));
         }
+
         Tensor::new(self.element, shape, values)
     }
 }

@@ -40,8 +40,10 @@ pub(super) fn forest(
             return Err(format!("aggregate_function {other:.40} is not supported; expected SUM or AVERAGE"));
         }
     };
+
     let prefix = if operator.kind.ends_with("Classifier") { "class" } else { "target" };
     let mut leaves = leaves(operator, prefix, &positions, model)?;
+
     // A binary classifier can have leaves for only one class, which are those of the second.
     let is_single = prefix == "class" && width == 2 && leaves.iter().all(|leaf| leaf.1 == leaves[0].1);
     leaves.sort_by_key(|leaf| (leaf.0, leaf.1));
@@ -55,12 +57,14 @@ pub(super) fn forest(
             *node = if let [weight] = *weights { Node::Leaf(weight) } else { Node::VectorLeaf(weights) };
         }
     }
+
     let bases = operator.floats("base_values", model)?;
     let bases = match bases.len() {
         0 => &[0.0],
         2 if is_single => &bases[1..],
         _ => &bases[..],
     };
+
     let mut forest = Forest::new(if is_single { 1 } else { width }, bases)?;
     forest.nodes = nodes;
     forest.roots = roots;
@@ -76,6 +80,7 @@ fn nodes(operator: &Operator<'_>, model: &mut Model) -> Result<(Vec<Node>, Posit
         operator.strings("nodes_modes").count() == count,
         "nodes_values and nodes_modes differ in length"
     );
+
     let list = |name| list(operator, name, count);
     let trees = list("nodes_treeids")?;
     let ids = trees.iter().zip(list("nodes_nodeids")?).zip(0..);
@@ -85,6 +90,7 @@ fn nodes(operator: &Operator<'_>, model: &mut Model) -> Result<(Vec<Node>, Posit
         positions.0.is_sorted_by(|a, b| (a.0, a.1) < (b.0, b.1)),
         "nodes_nodeids contains a duplicate node"
     );
+
     let inputs = list("nodes_featureids")?;
     let if_true = list("nodes_truenodeids")?;
     let if_false = list("nodes_falsenodeids")?;
@@ -100,8 +106,10 @@ fn nodes(operator: &Operator<'_>, model: &mut Model) -> Result<(Vec<Node>, Posit
             b"BRANCH_GT" => (Test::AtMost, true),
             _ => return Err(format!("node {node} has an unsupported mode")),
         };
+
         let yes = positions.get(trees[node], if_true[node])?;
         let no = positions.get(trees[node], if_false[node])?;
+
         // ONNX Runtime treats a missing input as unequal to every threshold.
         let is_true = mode == b"BRANCH_NEQ" || missing_is_true.get(node) == Some(&1);
         Ok(Node::Branch(Branch {
@@ -112,6 +120,7 @@ fn nodes(operator: &Operator<'_>, model: &mut Model) -> Result<(Vec<Node>, Posit
             missing_passes: is_true != is_negated,
         }))
     };
+
     Ok((operator.strings("nodes_modes").enumerate().map(node).collect::<Result<_, _>>()?, positions))
 }
 
@@ -131,5 +140,6 @@ fn leaves(
     let leaf = |at: usize| {
         Ok((positions.get(trees[at], nodes[at])?, outputs[at].try_into().unwrap_or(u32::MAX), weights[at]))
     };
+
     (0..weights.len()).map(leaf).collect()
 }

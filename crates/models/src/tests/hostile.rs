@@ -18,6 +18,7 @@ fn unsupported_models_are_rejected_with_reason() {
     ] {
         assert_rejected(file, fixture(file), expected);
     }
+
     assert_rejected("a.json", text("zoo/xgb_categories.json").replace("[66,82", "[-61,-76"), "non-ASCII");
     assert_rejected("a.cbm", "CBM1", "format=\"onnx\"");
     assert_rejected("a.txt", &text("zoo/lgb_zero.txt")[..900], "truncated");
@@ -43,6 +44,7 @@ fn invalid_trees_are_rejected() {
         ("objective/name".into(), "reg:other".into(), "objective reg:other"),
         ("gradient_booster/name".into(), "dart".into(), "weight_drop"),
     ];
+
     for (path, value, expected) in cases {
         let mut model: serde_json::Value = text("xgboost_classifier.json").parse().unwrap();
         *model.pointer_mut(&format!("/learner/{path}")).unwrap() = value;
@@ -63,6 +65,7 @@ fn chain(operators: &[&str]) -> Vec<u8> {
     for kind in operators {
         graph.extend(field(1, [field(1, "x").repeat(2), field(2, "x"), field(4, kind)].concat()));
     }
+
     field(7, [graph, field(12, field(1, "x"))].concat())
 }
 
@@ -71,6 +74,7 @@ fn amplification_is_rejected() {
     assert_rejected("a.onnx", chain(&["Concat"; 40]), "8000000 elements");
     assert_rejected("a.onnx", chain(&[&["Concat"; 18][..], &["Abs"]].concat()), "250000 operations");
     assert_rejected("a.onnx", field(7, [10, 0].repeat(100_001)), "100000 operators");
+
     let trees = format!("\"trees\":[{}", "{},".repeat(100_001));
     assert_rejected("a.json", text("xgboost_named.json").replace("\"trees\":[", &trees), "100000 elements");
     assert_rejected("a.ubj", b"{i\x01a[$Z#L\x7f\0\0\0\0\0\0\0", "UBJSON");
@@ -109,6 +113,7 @@ fn mutated_files_never_panic() {
             for _ in 0..random.random_range(1..3) {
                 mutate(&mut bytes, &mut random);
             }
+
             let Ok(scorer) = read(&file, &bytes).map(scorer) else { continue };
             accepted += 1;
             let row: Vec<_> =
@@ -116,6 +121,7 @@ fn mutated_files_never_panic() {
             scorer.contributions(&row);
             scorer.score(row);
         }
+
         assert!((1..mutants).contains(&accepted), "{file}: {accepted} were accepted");
     }
 }

@@ -56,6 +56,7 @@ fn scores_match_libraries_and_are_deterministic() {
             hash.update(&score.map_or(i128::MIN, |score| i128::from(score) * 1_000_000).to_le_bytes());
         }
     }
+
     // Update this hash only when the fixtures change. Replayed events must get their original scores.
     expect_test::expect!["f7e19dc8978c570e6ea4898925eae7256ccb6a805d1742f338fe961fcf3f53e2"]
         .assert_eq(&hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>());

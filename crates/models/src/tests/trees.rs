@@ -21,6 +21,7 @@ fn ensemble(nodes: Vec<Node>, roots: Vec<usize>) -> Scorer {
     forest.covers = vec![1.0; nodes.len()];
     forest.nodes = nodes;
     forest.roots = roots;
+
     let sums = model.push(Step::Forest(row, forest.into())).unwrap();
     scorer(model.finish(sums, Link::Identity).unwrap())
 }

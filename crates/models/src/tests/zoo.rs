@@ -30,6 +30,7 @@ fn scores_match_the_training_library() {
         let scorer = Scorer { missing, ..scorer(read(file, &fixture(file))?) };
         samples(file, &scorer).verify(scorer)
     };
+
     let files = zoo();
     // The samples check must detect the models that their converter changes.
     let failures = files.iter().filter_map(|file| match (check(file), file.contains("inexact_")) {
@@ -37,6 +38,7 @@ fn scores_match_the_training_library() {
         (Err(error), true) if error.to_string().contains("rows differ") => None,
         (result, _) => Some(format!("{file}: {:?}\n", result.err())),
     });
+
     let failures: String = failures.collect();
     assert!(files.len() > 20 && failures.is_empty(), "{} models:\n{failures}", files.len());
 }
@@ -57,6 +59,7 @@ fn tree_shap_matches_the_training_library() {
             compared += 1;
         }
     }
+
     assert!(compared >= 80);
 }
 
@@ -82,6 +85,7 @@ fn one_hot_columns_are_attributed_to_their_input() {
         let found = scorer.contributions(&row).unwrap();
         assert!(found.method == "tree_path" && found.values[5] * sign > 0.0, "{merchant}: {found:?}");
     }
+
     // The forest of a stacked model accounts for only a part of the score.
     assert!(load("zoo/stacking.onnx").contributions(&[1.0; 4]).is_none());
 }
@@ -120,6 +124,7 @@ fn invalid_samples_and_classes_are_rejected() {
         let error = Samples::parse(text, &scorer.model).and_then(|it| it.verify(scorer.clone())).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
+
     for class in [None, Some(3)] {
         assert!(
             Scorer::new(scorer.model.clone(), class, None).unwrap_err().to_string().contains("from 0 to 2")

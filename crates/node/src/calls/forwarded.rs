@@ -77,6 +77,7 @@ impl Request {
                 }
                 None => self.calls.fetch_add(1, Ordering::Relaxed),
             };
+
             // Schema changes cannot be matched by their parameter, which is only a process-local task number.
             let is_comparable = procedure.name != RunShortTaskEverywhere::NAME;
             if is_comparable && let Some(mut reply) = self.unclaimed.lock().remove(&step) {
@@ -89,6 +90,7 @@ impl Request {
                 batch.calls.push(call);
             }
         }
+
         let id = self.id;
         let channel = self.channel.clone();
         let write_failure = self.write_failure;

@@ -34,6 +34,7 @@ impl Latency {
             let histogram = Histogram::new_with_bounds(1, LATENCY_MAX_US, 3);
             histogram.expect("the histogram bounds are valid")
         };
+
         Latency(Mutex::new(Inner {
             total: histogram(),
             sum_us: 0,
@@ -97,10 +98,12 @@ mod tests {
         latency.record(&[Arrival { received_us: 0, calls: 1 }, Arrival { received_us: 20, calls: 1 }], 50);
         let first = latency.last_interval(1_500);
         assert_eq!((first.end_ms, first.length_ms, first.histogram.len()), (1_500, 500, 2));
+
         latency.end_interval(6_000);
         latency.record(&[Arrival::one(30)], 100);
         let ended = latency.last_interval(6_500);
         assert_eq!((ended.end_ms, ended.length_ms, ended.histogram.len()), (6_000, 5_000, 2));
+
         latency.end_interval(11_000);
         assert_eq!(latency.last_interval(11_001).histogram.len(), 1);
         assert_eq!((latency.total().len(), latency.sum_us()), (3, 150));

@@ -30,6 +30,7 @@ async fn read(router: &CallRouter, sha256: &str) -> Result<Vec<u8>, CallError> {
             None => break,
         }
     }
+
     Ok(bytes)
 }
 
@@ -42,19 +43,23 @@ pub async fn load(router: &CallRouter, pack: &PackDef) -> Result<ModelSet, Schem
         let reason = format!("pack {} references {count} model files; the limit is {limit}", pack.name);
         return Err(SchemaRejection::User(reason));
     }
+
     let models = ModelSet::of([pack]);
     if models.unloaded().next().is_none() {
         return Ok(models);
     }
+
     let mut recent = RECENT.lock().await;
     let hashes = Vec::from_iter(models.unloaded().map(|file| file.hash.clone()));
     if !hashes.is_empty() {
         recent.push_front(models.clone());
         recent.truncate(limits::RECENT_MODEL_SETS_MAX);
     }
+
     for hash in hashes {
         let bytes = read(router, &hash).await?;
         let models = models.clone();
+
         // The thread owns the lock, because it continues if the request is canceled.
         recent = run_in_background(move || {
             models.unloaded().filter(|file| file.hash == hash).for_each(|file| file.load(&bytes));
@@ -62,6 +67,7 @@ pub async fn load(router: &CallRouter, pack: &PackDef) -> Result<ModelSet, Schem
         })
         .await?;
     }
+
     Ok(models)
 }
 
@@ -84,6 +90,7 @@ async fn verify_if_complete(router: &CallRouter, model: StoredModel) -> Result<S
     if model.is_verified || model.missing_bytes() > 0 {
         return Ok(model);
     }
+
     let lock = RECENT.lock().await;
     let bytes = read(router, &model.sha256).await?;
     let sha256 = run_in_background(move || (model_store::hash(&bytes), lock).0).await?;
@@ -96,6 +103,7 @@ async fn verify_if_complete(router: &CallRouter, model: StoredModel) -> Result<S
         let failure = Failure::new(FailureKind::Aborted, reason);
         return Err(CallError::Failed(failure).into());
     }
+
     Ok(call_on_executor(router, Some(0), ModelVerified { sha256, used_us: model.used_us }).await?)
 }
 
@@ -119,11 +127,13 @@ pub async fn remove_expired(router: &CallRouter, now_us: i64) -> Result<(), Call
     for partition in 0..router.ring().partitions() {
         oldest.extend(call_on_executor(router, Some(partition), OldestDecision {}).await?);
     }
+
     for model in list(router).await? {
         if model.is_expired(router.registry().catalog(), oldest.iter().min().copied(), now_us) {
             remove(router, &model).await?;
             tracing::info!(sha256 = model.sha256, bytes = model.bytes, "removed an unused model file");
         }
     }
+
     Ok(())
 }

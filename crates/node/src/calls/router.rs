@@ -96,6 +96,7 @@ impl CallRouter {
         if let Some(key) = &token_key {
             registry.get().set_token_key(key);
         }
+
         CallRouter {
             registry,
             ring,
@@ -145,6 +146,7 @@ impl CallRouter {
         if let Some(reason) = registry.unavailable_reason(name) {
             return AdmissionError::DeclaredOnly(reason);
         }
+
         // The client controls the length of the name, so truncate it.
         let shown = name.chars().take(NAME_CHARS_SHOWN).collect();
         AdmissionError::UnknownProcedure { name: shown, hint: registry.did_you_mean(name) }
@@ -316,9 +318,11 @@ impl CallRouter {
         for _ in 0..position {
             reader.next_param()?;
         }
+
         let Some(raw) = reader.next_param()? else {
             return Err(ParameterError::count(&procedure.name, procedure.parameters.len(), reader.total()));
         };
+
         let raw =
             if raw == RawParam::Omitted { resolve_omitted(procedure, position, parameters)? } else { raw };
         partition_of(&self.ring, key.column_type, &raw)
@@ -333,6 +337,7 @@ impl CallRouter {
         {
             Box::pin(self.backpressure.admit_write()).await;
         }
+
         let permit =
             self.executors.mailbox().permits.acquire().await.map_err(|_| AdmissionError::Stopping)?;
         if let Some(request) = super::forwarded::current() {
@@ -341,6 +346,7 @@ impl CallRouter {
                 return Ok(());
             }
         }
+
         permit.forget();
         let mut calls = Submission::new(batch, &self.registry.get(), &self.ring, self.executors.is_tiered());
         calls.needs_executor |= run_on != RunOn::NetThread;

@@ -150,14 +150,17 @@ impl SchemaChanges {
             change.delete_records(input, |topic| {
                 [topic, &dead_letters_of(topic)].map(|name| number_of(&declared_id(name)))
             });
+
             if four_eyes && change.changes_packs() {
                 let reason =
                     "DDL cannot change rules while four-eyes approval is required; deploy the pack instead";
                 return Err(SchemaRejection::User(reason.to_string()));
             }
+
             inspect(registry.catalog(), change.after())?;
             Ok((change, warnings.iter().map(ToString::to_string).collect()))
         };
+
         self.apply_plan(plan).await
     }
 
@@ -177,10 +180,12 @@ impl SchemaChanges {
                     .map(|_| after.packs)
                     .unwrap_or_default()
             });
+
             for pack in packs.await? {
                 loaded.push(models::load(&self.router, &pack).await?);
             }
         }
+
         Ok(loaded)
     }
 
@@ -221,21 +226,25 @@ impl SchemaChanges {
             board: self.board.clone(),
             partitions: self.router.ring().partitions(),
         };
+
         let plan = move || planner.plan(build_change).map(|plan| (plan, planner));
         let (Plan { mut change, next, is_prepared, warnings }, planner) = run_in_background(plan).await??;
         let registry = self.router.registry();
         let mut rows_left = 0;
         let hold = LongestHold::default();
+
         if change.needs_snapshots() {
             (rows_left, change) = self.catch_up(planner, change, &hold).await?;
         } else if is_prepared {
             self.run_steps(&hold, |partition| change.track_writes(partition)).await?;
             rows_left = self.copy_pending_rows(&change, &hold).await?;
         }
+
         // If another node led in the meantime, the prepared tables may lack its writes.
         if self.replication.leadership().leader_epoch != leader_epoch {
             return Err(CallError::from(AdmissionError::NoLeader(0)).into());
         }
+
         let deployments = change.deployments().to_vec();
         let planned = clock::now();
         self.router.shared_registry().prepare(next);
@@ -248,6 +257,7 @@ impl SchemaChanges {
             rows_left,
             "schema changed"
         );
+
         for entry in deployments {
             tracing::info!(
                 kind = entry.kind.name(),
@@ -257,11 +267,13 @@ impl SchemaChanges {
                 "rules changed"
             );
         }
+
         if is_prepared {
             // The change is already committed. This call only frees the old rows earlier, so errors are
             // ignored.
             let _ = self.confirm().await;
         }
+
         let outdated = self.previous_registry.lock().replace(registry);
         let registry = self.router.registry();
         run_in_background(move || {
@@ -271,6 +283,7 @@ impl SchemaChanges {
             drop(outdated);
         })
         .await?;
+
         Ok(warnings)
     }
 
@@ -290,6 +303,7 @@ impl SchemaChanges {
         let last_views = move || planner.copy_round(&mut change, &mut || ()).map(|rows| (rows, change));
         let (rows_by_views, change) = on_thread(last_views).await??;
         let rows_left = self.copy_pending_rows(&change, hold).await?;
+
         Ok((rows_left + if follows_all { 0 } else { rows_by_views }, change))
     }
 
@@ -303,6 +317,7 @@ impl SchemaChanges {
         let mut fewest = usize::MAX;
         let mut stalled_steps = 0;
         let mut has_calls = self.board.watch_calls();
+
         loop {
             let started = clock::now();
             let step = |partition| {
@@ -310,17 +325,20 @@ impl SchemaChanges {
                 let rows = RowCounts { written: backlogs[index].step, unlisted: unlisted_steps[index] };
                 change.apply_tracked_writes(partition, rows)
             };
+
             let results = self.run_steps(hold, step).await?;
             let [written, unlisted]: [Vec<usize>; 2] =
                 [0, 1].map(|column| results.iter().map(|result| result[column] as usize).collect());
             for (backlog, &left) in backlogs.iter_mut().zip(&written) {
                 backlog.after_step(left);
             }
+
             let left = written.iter().chain(&unlisted).sum();
             (fewest, stalled_steps) = if left < fewest { (left, 0) } else { (fewest, stalled_steps + 1) };
             if left <= ROWS_PER_STEP || stalled_steps == STALLED_STEPS_MAX {
                 return Ok(left);
             }
+
             unlisted_steps.fill(ROWS_PER_STEP);
             if let Some(next_partition) = unlisted.iter().position(|&rows| rows > 0).filter(|_| has_calls()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -341,11 +359,13 @@ impl SchemaChanges {
         let registry = self.router.registry();
         let mut calls = SystemCalls::new(&self.router);
         let mut steps = Vec::new();
+
         for partition in 0..self.router.ring().partitions() {
             let ticket = registry.tasks().put(hold.measure(step(partition)));
             steps
                 .push((calls.add(Some(partition), &RunTaskInPartition { number: ticket.number() })?, ticket));
         }
+
         // Steps do not wait for the log, so running them back to back on the network thread would starve the
         // sockets.
         tokio::task::yield_now().await;
@@ -361,6 +381,7 @@ impl SchemaChanges {
     pub async fn apply_startup_schemas(&self, given_us: Option<i64>) -> Result<Arc<Catalog>, CallError> {
         let registry = self.router.registry();
         let before = Arc::default();
+
         // A node must be able to become leader even while it rejects writes.
         Self::run(
             SystemCalls::essential(&self.router),
@@ -374,11 +395,13 @@ impl SchemaChanges {
             },
         )
         .await?;
+
         let (before, catalog) = (before.lock().clone(), self.router.registry().catalog().clone());
         let is_known = |name: &str| before.tables.is_empty() || before.find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_known(&table.name)) {
             tracing::info!("created {} {} from the startup schema", table.kind_word(), table.name);
         }
+
         // This delays calls at every failover, so skip hashing unchanged packs.
         for pack in catalog.packs.iter().filter(|pack| !before.packs.contains(pack)) {
             let ruleset = tollgate_rules::ruleset(pack);
@@ -386,6 +409,7 @@ impl SchemaChanges {
             tollgate_rules::rollback_warnings(&catalog, &pack.name)
                 .iter()
                 .for_each(|warning| tracing::warn!("{warning}"));
+
             if let Some(previous) =
                 previous.map(tollgate_rules::ruleset).filter(|previous| *previous != ruleset)
             {
@@ -395,6 +419,7 @@ impl SchemaChanges {
                 );
             }
         }
+
         if before.packs != catalog.packs {
             let previous = CompiledCatalog::from(before.clone()).policies();
             let now = self.router.registry();
@@ -402,6 +427,7 @@ impl SchemaChanges {
                 .iter()
                 .for_each(|warning| tracing::warn!("{warning}"));
         }
+
         ddl::change_warnings(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
         let is_declared = |name: &str| registry.declared().find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_declared(&table.name)) {
@@ -409,6 +435,7 @@ impl SchemaChanges {
             let name = &table.name;
             tracing::info!("{kind} {name} exists in the database but is not declared in any startup schema");
         }
+
         Ok(before)
     }
 
@@ -420,6 +447,7 @@ impl SchemaChanges {
         let ticket = registry.tasks().put(task);
         let call = RunShortTaskEverywhere { number: ticket.number() };
         let outcome = calls.run_with(None, call).await;
+
         // The task may own entire tables, so drop it in the background.
         let task = ticket.task();
         drop(ticket);
@@ -449,6 +477,7 @@ async fn on_thread<T: Send + 'static>(
         // The caller may have been canceled.
         let _ = reply.send(work());
     };
+
     let thread = std::thread::Builder::new().name("schema".to_string()).spawn(work);
     thread.map_err(|error| SchemaRejection::User(format!("cannot spawn a thread: {error}")))?;
     done.await.map_err(|_| internal_error())
@@ -497,6 +526,7 @@ impl Planner {
             .map_err(|error| SchemaRejection::User(format!("{error:#}")))?;
         disk_tier::check_schema_change(&self.executors, &self.board, next.catalog())
             .map_err(|error| SchemaRejection::User(error.to_string()))?;
+
         let is_prepared = change.begin_preparation(self.partitions);
         if is_prepared || next.catalog().tables.len() > self.registry.catalog().tables.len() {
             require_space(&self.router)?;
@@ -504,6 +534,7 @@ impl Planner {
         if change.needs_snapshots() {
             self.prepare(&mut change)?;
         }
+
         Ok(Plan { change, next, is_prepared, warnings })
     }
 
@@ -556,6 +587,7 @@ impl Planner {
         let view = view.map_err(|error| {
             CallError::Failed(Failure::new(FailureKind::Unavailable, format!("{error}; please try again")))
         })?;
+
         tollgate_storage::tier::DiskError::catch(|| change.prepare(partition, view.rows, pause))
             .map_err(|error| CallError::Failed(Failure::new(FailureKind::Unavailable, error.to_string())))?
             .map_err(SchemaRejection::Change)
@@ -660,6 +692,7 @@ impl Task for StartupTask {
         if self.given_us.is_none() && self.registry.check(&stores[0].catalog().clone().into()).is_ok() {
             return Ok(vec![0]);
         }
+
         let given_us = self.given_us.unwrap_or(CONFIGURED_AT_START);
         let change = SchemaChange::by_schemas(&self.registry, stores[0], given_us, clock::wall_us());
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
@@ -671,9 +704,11 @@ impl Task for StartupTask {
                 (stores, &self.ring),
                 clock::wall_us(),
             )?;
+
             for warning in skipped.iter() {
                 tracing::warn!("{warning}");
             }
+
             for pack in change.retained_packs() {
                 tracing::warn!(
                     "pack {pack} was not updated because this node's files are older than the deployed \
@@ -681,6 +716,7 @@ impl Task for StartupTask {
                 );
             }
         }
+
         Ok(vec![0])
     }
 }

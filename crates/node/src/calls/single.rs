@@ -67,6 +67,7 @@ impl SingleCall<'_> {
         if router.is_stopping() {
             return Err(AdmissionError::Stopping);
         }
+
         let mut bytes = self.parameters;
         let target = router.target(self.procedure, &bytes, self.destination)?;
         let parameters = 0..bytes.len() as u32;
@@ -83,12 +84,14 @@ impl SingleCall<'_> {
             parameters,
             idempotency_key: identity,
         };
+
         let (sender, reply) = oneshot::channel();
         let sink = Sink {
             sender: Mutex::new(Some(sender)),
             is_repeated: AtomicBool::new(false),
             latency: latency.clone(),
         };
+
         let received_us = clock::stopwatch_us();
         let batch = Batch {
             sink: Arc::new(sink),
@@ -97,6 +100,7 @@ impl SingleCall<'_> {
             calls: vec![call],
             shortage: router.shortage(),
         };
+
         router.submit(batch, RunOn::NetThread).await?;
         Ok(Pending(reply))
     }
@@ -122,12 +126,14 @@ impl ReplySink for Sink {
             matches!(arrivals, [Arrival { calls: 1, .. }]),
             "expected exactly one call, got {arrivals:?}"
         );
+
         self.latency.record(arrivals, clock::stopwatch_us());
         if let Some(sender) = self.sender.lock().take() {
             let reply = match failed.pop() {
                 Some((_, failure)) => Err(failure),
                 None => Ok(Reply { frame, is_repeated: self.is_repeated.load(Ordering::Acquire) }),
             };
+
             // The caller may have been canceled.
             let _ = sender.send(reply);
         }

@@ -58,6 +58,7 @@ impl Slots {
         if before >= limits::QUERIES_WAITING_MAX {
             return Err(SlotError::Busy);
         }
+
         let _permit = self.running.acquire().await.map_err(|_| SlotError::Busy)?;
         let done = tokio::task::spawn_blocking(move || {
             let _taken = taken;
@@ -76,6 +77,7 @@ pub fn run_at_low_priority<R: Send>(work: impl FnOnce() -> R + Send) -> Result<R
             threads::lower_priority();
             work()
         });
+
         Ok(thread
             .map_err(|_| SlotError::Busy)?
             .join()

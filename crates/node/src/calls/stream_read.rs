@@ -36,12 +36,14 @@ pub fn start(executors: &Executors, range: SliceRange, run_on: RunOn) -> Result<
     if partition >= executors.partitions() {
         return Err(AdmissionError::NoLeader(partition));
     }
+
     let read = Visit::once(partition, move |it| {
         let is_readable = it.is_serving() && it.store().catalog().table(stream).is_stream();
         let end = it.high_watermarks().filter(|_| is_readable).map(|ends| ends.end(stream, partition));
         // The reader may have been canceled.
         let _ = reply.send(end.map(|end| it.store().stream_slice(stream, from, end, bytes)));
     });
+
     // This reads only committed rows, so it need not wait for queued calls.
     let visit = Visit { is_ordered: false, needs_executor: false, weight: 0, ..read };
     executors.put(Input::Visit(visit), run_on)?;

@@ -83,6 +83,7 @@ impl<'a> SystemCalls<'a> {
         if !self.essential {
             router.admit_id(procedure)?;
         }
+
         let target = match (call.key(), partition) {
             (Some(key), _) => Target::Partition(router.ring().partition_of_bytes(key.as_bytes())),
             (None, Some(partition)) => Target::Partition(partition),
@@ -92,6 +93,7 @@ impl<'a> SystemCalls<'a> {
                 Target::All
             }
         };
+
         let start = self.bytes.len();
         call.write(&mut self.bytes);
         Ok(self.put(procedure, target, PayloadKind::Parameters, start))
@@ -138,11 +140,13 @@ impl<'a> SystemCalls<'a> {
         if router.is_stopping() {
             return Err(AdmissionError::Stopping);
         }
+
         let (sender, results) = oneshot::channel();
         if self.calls.is_empty() {
             let _ = sender.send(CallResults(Vec::new()));
             return Ok(Pending { results, waited: Duration::ZERO });
         }
+
         let empty_results = (0..self.calls.len()).map(|_| None).collect();
         let collected =
             CollectedReplies { results: empty_results, remaining: self.calls.len(), sender: Some(sender) };
@@ -151,6 +155,7 @@ impl<'a> SystemCalls<'a> {
         let before = clock::now();
         let bytes = Bytes::from(self.bytes);
         let shortage = router.shortage().filter(|_| !self.essential);
+
         router.submit(Batch { sink, received_us, bytes, calls: self.calls, shortage }, run_on).await?;
         Ok(Pending { results, waited: before.elapsed() })
     }
@@ -274,6 +279,7 @@ impl ReplySink for ReplyCollector {
         for (handle, failure) in failed {
             collected.put(handle, Err(failure));
         }
+
         let mut rest = &frames[..];
         let mut sole_handle = None;
         while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
@@ -284,11 +290,14 @@ impl ReplySink for ReplyCollector {
             } else {
                 collected.put(handle, Ok(rest[..rest.len() - after.len()].to_vec()));
             }
+
             rest = after;
         }
+
         if let Some(handle) = sole_handle {
             collected.put(handle, Ok(frames));
         }
+
         if collected.remaining == 0
             && let Some(sender) = collected.sender.take()
         {

@@ -76,6 +76,7 @@ impl From<Failure> for SystemError {
             FailureKind::Internal => Status::UnexpectedFailure,
             FailureKind::Unavailable | FailureKind::NoSpace => Status::ServerUnavailable,
         };
+
         SystemError { status, text: failure.voltdb_text() }
     }
 }
@@ -94,6 +95,7 @@ impl From<&AdmissionError> for SystemError {
             | AdmissionError::Busy
             | AdmissionError::Stopping => Status::ServerUnavailable,
         };
+
         SystemError { status, text: refusal.to_string() }
     }
 }

@@ -47,12 +47,14 @@ impl Admission {
         let number = self.arrivals;
         let (evict, evicted) = oneshot::channel();
         let mut slots = self.slots.lock();
+
         slots.entry(address).or_default().insert(number, evict);
         if slots.values().map(BTreeMap::len).sum::<usize>() > limits::PEER_HANDSHAKES_MAX {
             let busiest =
                 slots.values_mut().max_by_key(|held| (held.len(), Reverse(held.keys().next().copied())));
             busiest.and_then(BTreeMap::pop_first);
         }
+
         Slot { slots: self.slots.clone(), address, number, evicted, handshakes: self.handshakes.clone() }
     }
 }
@@ -100,9 +102,11 @@ mod tests {
         let mut slots = vec![admission.admit([10, 0, 0, 1].into())];
         let count = limits::PEER_HANDSHAKES_MAX as u16 + 2;
         slots.extend((0..count).map(|host| admission.admit([0x2001, 0, 0, 0, 0, 0, 0, host].into())));
+
         let evicted =
             (0..slots.len()).filter(|&at| slots[at].evicted.try_recv() == Err(TryRecvError::Closed));
         assert_eq!(Vec::from_iter(evicted), [1, 2, 3]);
+
         drop(slots);
         assert!(admission.slots.lock().is_empty());
     }

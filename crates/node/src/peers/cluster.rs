@@ -105,10 +105,12 @@ impl Cluster {
         let mut roster = Roster::read(&config.data_dir)?;
         let connector = Connector::new(&config.cluster.tls)?;
         roster.register_local(&mut own);
+
         let (id, epoch) =
             identity.map(|own| (OnceLock::from(own.cluster), OnceLock::from(own.epoch))).unwrap_or_default();
         let roster = Mutex::new(roster);
         let (admission, is_drained, is_stopping, superseded_by) = Default::default();
+
         Ok(Cluster {
             forwarding: Forwarding::new((config.cluster.listen.ip(), own.peers.port).into()),
             replication,
@@ -143,6 +145,7 @@ impl Cluster {
                 .collect(),
             others: members.into_iter().skip(1).map(|(_, profile)| profile).collect(),
         };
+
         Greeting::new(purpose, self.id.get().map(introduction)).with_lineage(self.lineage())
     }
 
@@ -155,6 +158,7 @@ impl Cluster {
         if *self.is_stopping.borrow() {
             return Err(NoRoute::Stopping);
         }
+
         loop {
             let admission = self.admission.read().await;
             let vacant_since = match self.replication.leadership() {
@@ -162,9 +166,11 @@ impl Cluster {
                 Leadership { remote_leader: Some(leader), .. } => return Ok(Route::Leader(leader)),
                 Leadership { vacant_since, .. } => vacant_since,
             };
+
             drop(admission);
             let has_leader =
                 self.replication.wait_for(|state| state.is_serving || state.remote_leader.is_some());
+
             timeout_at((vacant_since + LEADER_WAIT_MAX).into(), has_leader)
                 .await
                 .map_err(|_| NoRoute::NoLeader)?;
@@ -227,12 +233,15 @@ impl Cluster {
                 copied = tokio::io::copy(&mut from_client, &mut to_leader) => copied.map(drop)?,
             }
             to_leader.shutdown().await?;
+
             discard_rest(&mut from_client).await
         };
+
         let responses = async {
             tokio::io::copy(&mut from_leader, &mut to_client).await?;
             to_client.shutdown().await
         };
+
         tokio::select! {
             passed = async { tokio::try_join!(requests, responses) } => passed.map(drop),
             () = self.wait_until_lost(leader) => Ok(()),
@@ -261,10 +270,12 @@ impl Cluster {
             )
             .await?
         };
+
         let outcome = tokio::select! {
             outcome = connect => outcome,
             () = self.wait_until_replaced(leader) => return Ok(None),
         };
+
         match outcome {
             Ok(_) if clock::now() >= deadline => {
                 Err(NoRoute::Unreachable(format!("{address} did not accept the connection in time")))
@@ -299,6 +310,7 @@ impl Cluster {
                 link.receive_long_json(limits::PEER_RESPONSE_BYTES_MAX).await
             })
         };
+
         let responses = others.map(query).collect::<JoinSet<_>>().join_all().await;
         responses.into_iter().flatten().flatten().collect()
     }
@@ -341,6 +353,7 @@ impl Cluster {
         loop {
             self.wait_until_replaced(leader).await;
             let deadline = clock::now() + LEADER_WAIT_MAX;
+
             // The leader may only have seemed silent because this node stalled, so wait for its next
             // heartbeat.
             sleep(4 * TICK).await;
@@ -363,6 +376,7 @@ impl Cluster {
         let successor = self.replication.read(|consensus| consensus.successor(target))?;
         self.quiesce(leader_epoch).await;
         self.replication.change(|consensus| consensus.hand_over(successor));
+
         match self.route().await {
             Ok(Route::Leader(_)) => Ok(()),
             Ok(Route::Here(_)) | Err(_) => Err(MembershipError::NoSuccessor),
@@ -385,6 +399,7 @@ impl Cluster {
             drop(self.admission.write().await);
             self.executors.wait_for(Engine::is_settled).await
         };
+
         // Calls that are still in flight after the timeout later report whether they were applied.
         let _ = timeout(QUIESCE_TIMEOUT, quiesce).await;
     }
@@ -399,10 +414,12 @@ impl Cluster {
             // A newly elected leader must finish taking over before it can transfer leadership.
             drop(self.route().await);
         }
+
         match self.hand_over(None).await {
             Ok(()) | Err(MembershipError::NotLeader) => {}
             Err(error) => return Err(error),
         }
+
         self.replication.change(Consensus::drain);
         self.is_drained.send_replace(true);
         Ok(())
@@ -449,6 +466,7 @@ impl Cluster {
         if needs_leader && !view().members.iter().any(|node| node.role == Role::Leader) {
             return false;
         }
+
         let target =
             view().members.iter().filter(|node| node.is_alive).map(|node| node.committed_index).max();
         let caught_up = async {
@@ -456,6 +474,7 @@ impl Cluster {
                 sleep(TICK).await;
             }
         };
+
         timeout(LEADER_WAIT_MAX, caught_up).await.is_ok()
     }
 
@@ -503,6 +522,7 @@ impl Cluster {
         let alive = || voters().filter(|view| view.is_alive);
         let agrees = |profile: &Profile| profile.config_checksum == self.own.config_checksum;
         let all_agree = alive().all(|view| roster.get(view.member).is_some_and(agrees));
+
         (all_agree && alive().count() > voters().count() / 2).then_some(proposal)
     }
 
@@ -551,6 +571,7 @@ impl Cluster {
             let (length, unit) =
                 units.into_iter().find(|(length, _)| seconds >= *length).unwrap_or((1.0, "s"));
             let count = seconds / length;
+
             format!(
                 "the clock of {name} is ahead of this node's by about {count:.0}{unit}; synchronize the \
                  clocks"
@@ -578,6 +599,7 @@ impl Cluster {
                 view,
             }
         };
+
         ClusterReport {
             id: self.id.get().map(|id| format!("{id:016x}")),
             term: view.term,

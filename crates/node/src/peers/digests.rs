@@ -32,6 +32,7 @@ pub fn start(replication: Replication, executors: Executors, interval: Duration)
             }
         }
     })?;
+
     // Drop snapshots while the thread is busy, so a node that is catching up skips old comparisons.
     Ok(Arc::new(move |view| drop(sender.try_send(view))))
 }

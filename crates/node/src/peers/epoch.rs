@@ -43,6 +43,7 @@ impl Lineage {
              cluster.seeds",
             seed.name
         );
+
         Ok(())
     }
 }
@@ -87,6 +88,7 @@ impl Cluster {
             notices
                 .spawn(async move { cluster.connector.connect(&profile.peers.to_string(), &greeting).await });
         }
+
         // The connections stay open until the process exits.
         let _links = notices.join_all().await;
         let error = fenced.await.unwrap_or_else(anyhow::Error::from);
@@ -103,6 +105,7 @@ impl Cluster {
         if let Some(seed) = seed.filter(|_| is_separate && self.roster.lock().all().count() == 1) {
             guarded("peers", || self.lineage().ensure_may_serve_alone(seed));
         }
+
         is_separate
     }
 }

@@ -102,6 +102,7 @@ impl Cluster {
             if last_leader.replace(leader).is_some_and(|last| last != leader) {
                 since = clock::now();
             }
+
             let open = Command::Open { service, receipts: STANDARD.encode(receipts) };
             if let Some((stream, id)) = self.command::<ChannelId>(leader, identity, open, since).await?
                 && let Some(crash_watch) = self.crash_watch(leader, id.term, since).await?
@@ -124,18 +125,22 @@ impl Cluster {
                 if barrier.is_some_and(|index| self.replication.receipts().position().index >= index) {
                     return Some(CloseReason::Disconnected);
                 }
+
                 let leader = self.current_leader().await.ok()?;
                 if barrier.is_none() && self.replication.read(Consensus::term) == id.term {
                     let fenced = self.command::<u64>(leader, None, Command::Fence(id.number), clock::now());
                     barrier = fenced.await.ok()?.map(|(_, index)| index);
                 }
+
                 sleep(POLL_INTERVAL).await;
             }
+
             Some(match crash::has_crashed(crash_watch) {
                 Some(true) => CloseReason::Crashed,
                 _ => CloseReason::Replaced { last_heard: since.checked_sub(silence).unwrap_or(since) },
             })
         };
+
         timeout(Duration::from_millis(limits::RECEIPTS_WAIT_MAX_MS), close_reason).await.ok()?
     }
 
@@ -161,6 +166,7 @@ impl Cluster {
             let socket = socket.map_err(|error| NoRoute::Unreachable(error.to_string()))?;
             *watch = Some((leader, term, Arc::new(socket.into())));
         }
+
         Ok(watch.as_ref().map(|(.., socket)| socket.clone()))
     }
 
@@ -175,12 +181,14 @@ impl Cluster {
         let Some(stream) = self.connect(leader, Service::Forwarding, identity.cloned(), since).await? else {
             return Ok(None);
         };
+
         let exchange = async {
             let mut link = Link::new(stream);
             link.send_json(&command).await?;
             let response = link.receive_json().await?;
             io::Result::Ok((link.into_stream()?, response))
         };
+
         let result = tokio::select! {
             result = timeout(GREETING_TIMEOUT, exchange) => result.ok().and_then(Result::ok),
             () = self.wait_until_replaced(leader) => None,
@@ -188,6 +196,7 @@ impl Cluster {
         if result.is_none() {
             self.back_off(leader).await;
         }
+
         Ok(result)
     }
 }
@@ -211,6 +220,7 @@ impl Cluster {
                     leader_epoch.ok_or_else(|| io::Error::other("this node is not the leader"))?;
                 let channel =
                     Arc::new(Channel::new(leader_epoch, &STANDARD.decode(receipts).map_err(link::invalid)?));
+
                 link.send_json(&ChannelId { number: self.register(&channel), term }).await?;
                 return Ok(Some((link.into_stream()?, service, channel)));
             }
@@ -220,6 +230,7 @@ impl Cluster {
                 for channel in channel.iter() {
                     channel.close();
                 }
+
                 barrier.await?;
                 link.send_json(&self.replication.receipts().position().index).await?;
             }
@@ -229,10 +240,12 @@ impl Cluster {
                 let socket = stream.socket().as_fd().try_clone_to_owned()?;
                 let _registration = crash::register(socket.as_fd()).ok_or(io::ErrorKind::QuotaExceeded)?;
                 let mut link = Link::new(stream);
+
                 link.send_json(&true).await?;
                 link.into_stream()?.read_u8().await?;
             }
         }
+
         Ok(None)
     }
 

@@ -31,12 +31,14 @@ pub fn init_cluster(config: &Config) -> Result<()> {
         config.cluster.is_enabled(),
         "cluster.name is not set; see docs/operations/cluster.md for how to configure a node"
     );
+
     let directory = &config.data_dir;
     ensure!(
         MemberIdentity::read(directory)?.is_none(),
         "{} already belongs to a cluster",
         directory.display()
     );
+
     let seeds = query_seeds(config)?;
     let own = stored_lineage(config)?;
     for seed in &seeds.members {
@@ -47,12 +49,14 @@ pub fn init_cluster(config: &Config) -> Result<()> {
                  to join it"
             )
         };
+
         ensure!(
             seed.is_leaderless && seed.cluster_start_ms == own.database_ms,
             "seed {name} already belongs to a cluster, which may still be serving. To join it, start this \
              node with an empty data directory. To replace it with this node's data, stop its nodes first"
         );
     }
+
     let is_standalone = |seed: &&Lineage| seed.epoch.is_none() && seed.name != config.cluster.name;
     if let Some(Lineage { name, .. }) = seeds.lineages.iter().find(is_standalone) {
         bail!(
@@ -60,6 +64,7 @@ pub fn init_cluster(config: &Config) -> Result<()> {
              stop it first"
         );
     }
+
     let mut epoch = 0;
     if own.is_some() {
         let known = seeds
@@ -67,10 +72,12 @@ pub fn init_cluster(config: &Config) -> Result<()> {
             .iter()
             .filter_map(|seed| seed.epoch)
             .fold(directory::origin(directory)?.1, u64::max);
+
         // Use at least the wall-clock time, so that the new epoch also exceeds earlier epochs that are
         // unknown to the backup and the reachable seeds.
         epoch = known.saturating_add(1).max(clock::wall_us().try_into().unwrap_or(0));
     }
+
     // TOML integers are signed, so the ID has only 63 bits.
     let cluster = clock::entropy() >> 1 | 1;
     let name = config.cluster.name.clone();
@@ -82,6 +89,7 @@ fn stored_lineage(config: &Config) -> Result<Option<Lineage>> {
     if !directory::has_served(&config.data_dir) {
         return Ok(None);
     }
+
     let (database_ms, _) = directory::origin(&config.data_dir)?;
     let epoch = MemberIdentity::read(&config.data_dir)?.map(|identity| identity.epoch);
     Ok(Some(Lineage { name: config.cluster.name.clone(), database_ms, epoch }))
@@ -101,6 +109,7 @@ fn check_seeds_if_alone(config: &Config) -> Result<()> {
             own.ensure_may_serve_alone(&seed)?;
         }
     }
+
     Ok(())
 }
 
@@ -120,11 +129,13 @@ pub fn wait_for_cluster(
     if directory::awaits_init(config) {
         tracing::warn!("{}", directory::AWAITS_INIT);
     }
+
     while directory::awaits_init(config) {
         if stop.wait_until(clock::now() + POLL_INTERVAL) {
             return Ok(None);
         }
     }
+
     check_seeds_if_alone(config)?;
     while config.cluster.is_enabled()
         && !directory::has_served(directory)
@@ -154,14 +165,17 @@ pub fn wait_for_cluster(
                 } else {
                     "run `tollgate cluster init` on one node to create it"
                 };
+
                 tracing::info!("waiting for a cluster to join; {advice}{responses}");
                 last_logged = Some(responses);
             }
         }
+
         if stop.wait_until(clock::now() + POLL_INTERVAL) {
             return Ok(None);
         }
     }
+
     Ok(Some(0))
 }
 
@@ -173,12 +187,14 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
         seed.profile.name,
         differences.join(", ")
     );
+
     // The member ID is also the Kafka broker ID and the VoltDB host ID, so it must fit in 31 bits.
     let member = FOUNDER + 1 + clock::entropy() % (i32::MAX as u64 - FOUNDER);
     tracing::info!(member, "joining the cluster of {}", seed.profile.name);
     if !directory::is_database(&config.data_dir) {
         directory::create(&config.data_dir)?;
     }
+
     directory::record_compiled_schemas(&config.data_dir, !registry.lacks_compiled_schemas())?;
     let name = config.cluster.name.clone();
     let cluster_start_ms = Some(seed.cluster_start_ms);
@@ -213,5 +229,6 @@ fn query_seeds(config: &Config) -> Result<SeedResponses> {
             Err(error) => responses.text += &format!("; {seed}: {error}"),
         }
     }
+
     Ok(responses)
 }

@@ -89,6 +89,7 @@ impl Connector {
                 tls::server_config(&certificate, &key, ClientCertificates::Required { authorities: &ca })?;
             Ok((server.into(), tls::mutual_client_config(&ca, &certificate, &key)?.into()))
         };
+
         config
             .is_enabled()
             .then(|| Reloadable::new(files, load))
@@ -246,12 +247,14 @@ impl Link {
             if let Some(message) = self.buffered(bytes_max)? {
                 return Ok(message);
             }
+
             // Retained log entries keep this allocation alive, so fill it before allocating another.
             if self.buffer.capacity() == self.buffer.len() {
                 // An unauthenticated peer gets memory only in proportion to what it has sent.
                 let step = if bytes_max > limits::PEER_GREETING_BYTES_MAX { READ_BYTES } else { 4 << 10 };
                 self.buffer.reserve(step.max(self.buffer.len()));
             }
+
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -265,6 +268,7 @@ impl Link {
         if length > bytes_max {
             return Err(invalid(NOT_A_PEER));
         }
+
         Ok((length <= rest.len()).then(|| {
             self.buffer.advance(4);
             self.buffer.split_to(length).freeze()

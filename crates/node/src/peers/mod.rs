@@ -38,13 +38,16 @@ pub fn read_first_message(message: &[u8]) -> Result<String, serde_json::Error> {
     if let Ok(opening) = serde_json::from_slice::<relay::Opening>(message) {
         return Ok(format!("{:?}", opening.service));
     }
+
     let link::Greeting { purpose, sender, .. } = serde_json::from_slice(message)?;
     let Some(link::Introduction { mut profile, others, .. }) = sender else {
         return Ok(format!("{purpose:?}"));
     };
+
     let mut roster = roster::Roster::default();
     roster.learn(profile.clone(), others);
     roster.register_local(&mut profile);
+
     let differences = roster.all().flat_map(|other| other.settings.differences(&profile.settings));
     Ok(format!("{purpose:?} at {}, {} differences", profile.peers, differences.count()))
 }

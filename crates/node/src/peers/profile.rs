@@ -72,6 +72,7 @@ impl Profile {
         };
         let advertised =
             config.kafka.advertised_parts().map(|(host, port)| Endpoint { host: host.to_string(), port });
+
         Profile {
             member,
             name: config.cluster.name.clone(),
@@ -117,6 +118,7 @@ impl DataSettings {
                 tables,
             )
         });
+
         let users: Vec<_> = config.users.iter().map(|user| (&user.name, &user.roles)).collect();
         let token_key = settings::token_key(config).ok().flatten().map(|key| key.fingerprint());
         let parts = [
@@ -131,6 +133,7 @@ impl DataSettings {
             ("[[users]]", format!("{users:?} {:?}", config.kafka.sasl)),
             ("security.groups", format!("{:?}", config.security.groups)),
         ];
+
         let checksums = parts.map(|(name, text)| (name.to_string(), crc32c::crc32c(text.as_bytes())));
         DataSettings { retention: settings::retention(config), checksums: checksums.into() }
     }

@@ -89,6 +89,7 @@ pub(super) async fn accept(
     let address = socket.peer_addr()?;
     socket.set_nodelay(true)?;
     socket2::SockRef::from(&socket).set_keepalive(true)?;
+
     let accept = async {
         socket.read_exact(&mut [0; RELAY_MAGIC.len()]).await?;
         let mut link = connector.as_server(socket).await?;
@@ -96,6 +97,7 @@ pub(super) async fn accept(
         if Some(opening.cluster) != cluster {
             return Err(link::invalid("peer belongs to a different cluster"));
         }
+
         link.send_json(&true).await?;
         Ok((
             link.into_stream()?,
@@ -103,5 +105,6 @@ pub(super) async fn accept(
             opening.voucher.unwrap_or(ClientIdentity { address, user: None, user_id: None }),
         ))
     };
+
     timeout(GREETING_TIMEOUT, accept).await?
 }

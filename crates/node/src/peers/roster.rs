@@ -80,6 +80,7 @@ impl Roster {
         let is_match = |other: &&Profile| {
             other.schemas_edition == node.schemas_edition && other.settings.has_same_schemas(&node.settings)
         };
+
         self.all()
             .filter(is_match)
             .map(|profile| profile.schemas_given_us)
@@ -149,13 +150,16 @@ mod tests {
         for member in 1..=3 {
             start(&mut roster, member, 7, 1);
         }
+
         let mut third_roster = roster.clone();
         for member in [1, 2] {
             start(&mut roster, member, 8, 10);
         }
+
         start(&mut third_roster, 3, 9, 30);
         roster.learn(third_roster.get(3).expect("the node's own profile").clone(), Vec::new());
         assert_eq!(newest_given_ms(&roster), Some(10), "the offline node's files may be outdated");
+
         start(&mut roster, 1, 9, 40);
         assert_eq!(newest_given_ms(&roster), Some(30));
     }

@@ -96,6 +96,7 @@ impl SendQueue {
         if let Poll::Ready(Err(_)) = outcome {
             *guard = None;
         }
+
         matches!(outcome, Poll::Ready(Ok(())))
     }
 
@@ -109,15 +110,18 @@ impl SendQueue {
             {
                 link::put_message(bytes, |out| frame.encode(out));
             }
+
             if bytes.is_empty() {
                 return Poll::Ready(Ok(()));
             }
+
             while *written < bytes.len() {
                 match ready!(Pin::new(&mut *socket).poll_write(context, &bytes[*written..]))? {
                     0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
                     taken => *written += taken,
                 }
             }
+
             ready!(Pin::new(&mut *socket).poll_flush(context))?;
             *written = 0;
             bytes.clear();
@@ -175,14 +179,17 @@ mod tests {
         let queue = SendQueue::default();
         let (near, mut far) = duplex(1_000);
         send(&queue, frame(0, 1));
+
         let mut task = pin!(queue.serve(Box::new(near)));
         assert!(poll_once(task.as_mut()).is_pending());
+
         send(&queue, frame(0, 2));
         assert_eq!(
             poll_once(pin!(receive(&mut far))),
             Poll::Ready(frame(0, 2)),
             "frame 1 predates the connection"
         );
+
         drop(far);
         send(&queue, frame(0, 3));
         assert!(matches!(poll_once(task), Poll::Ready(Err(_))));
@@ -191,19 +198,23 @@ mod tests {
     #[tokio::test]
     async fn concurrent_frames_arrive_intact_and_in_order() {
         const FRAMES_PER_THREAD: u64 = 300;
+
         for buffer_bytes in [1, 70, 500, 1 << 20] {
             let queue = Arc::new(SendQueue::default());
             let (near, mut far) = duplex(buffer_bytes);
             let served = queue.clone();
             tokio::spawn(async move { served.serve(Box::new(near)).await });
+
             while queue.frames.lock().is_none() {
                 tokio::task::yield_now().await;
             }
+
             for (sender, queue) in (0..3).zip(std::iter::repeat(queue)) {
                 std::thread::spawn(move || {
                     (0..FRAMES_PER_THREAD).for_each(|index| send(&queue, frame(sender, index)))
                 });
             }
+
             let mut next = [0; 3];
             while next != [FRAMES_PER_THREAD; 3] {
                 let frame = tokio::time::timeout(std::time::Duration::from_secs(60), receive(&mut far));

@@ -108,6 +108,7 @@ impl Ticket {
                 return Ok(());
             }
         };
+
         Err(self.give_up(format_args!(
             "not applied: {cause}. It was not resubmitted, because it may be the cause; see that node's log"
         )))

@@ -64,10 +64,12 @@ impl Transfers {
             let leases: Vec<_> = data_files.iter().map(|file| snapshots.tier.files.lease(file.id)).collect();
             Ok((FileOffer { name, bytes: file.len()? }, file, data_files, leases))
         };
+
         let (offer, file, data_files, _leases) = spawn_blocking(open).await??;
         link.send_json(&offer).await?;
         let from: u64 = timeout(RECEIVE_TIMEOUT, link.receive_json()).await??;
         self.send_range(file, from..offer.bytes, &mut link).await?;
+
         // There is no timeout, because the receiver verifies the files that it has. TCP keepalive detects a
         // dead peer.
         while !data_files.is_empty()
@@ -78,6 +80,7 @@ impl Transfers {
             let file = spawn_blocking(move || files.disk.open(&files.path(partition.into(), id))).await??;
             self.send_range(file, 0..wanted.bytes, &mut link).await?;
         }
+
         Ok(())
     }
 
@@ -93,10 +96,12 @@ impl Transfers {
                 let start = message.len() - bytes;
                 file.read_at(offset, &mut message[start..]).map(|()| message)
             };
+
             link.send(&spawn_blocking(read).await??).await?;
             let due_us = ((offset - from) * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
             sleep_until((started + Duration::from_micros(due_us)).into()).await;
         }
+
         Ok(())
     }
 
@@ -116,6 +121,7 @@ impl Transfers {
     ) -> Result<Download> {
         let FileOffer { name, bytes } = timeout(RECEIVE_TIMEOUT, link.receive_json()).await??;
         ensure!(snapshot::parse_file_name(&name).is_some(), "invalid snapshot file name {name:?}");
+
         // Files with the same name on different members hold the same rows but different bytes, so resume
         // only from the same member.
         let name = format!("{name}.{}{PART_SUFFIX}", offer.member);
@@ -123,6 +129,7 @@ impl Transfers {
         let path = self.snapshots.path.join(&name);
         let (file, offset) =
             spawn_blocking(move || open_part(&snapshots, &name, in_use.as_deref())).await??;
+
         tracing::info!(partition, bytes, from = offset, "fetching a snapshot");
         link.send_json(&offset).await?;
         receive_range(file.clone(), offset..bytes, &mut link).await?;
@@ -132,6 +139,7 @@ impl Transfers {
             spawn_blocking(move || disk.remove(&path)).await??;
             return Err(error);
         }
+
         Ok(Download { partition, path })
     }
 
@@ -146,12 +154,14 @@ impl Transfers {
         if listed.is_empty() {
             return Ok(());
         }
+
         let tier = &self.snapshots.tier;
         tier.expect_files(partition, &listed);
         let mut fetched = 0;
         for &file in &listed {
             fetched += usize::from(self.receive_data_file(partition, file, link).await?);
         }
+
         let files = tier.files.clone();
         spawn_blocking(move || files.disk.sync_dir(&files.directory)).await??;
         tracing::info!(partition, fetched, reused = listed.len() - fetched, "received data files");
@@ -169,6 +179,7 @@ impl Transfers {
         let verify = || {
             let disk = self.snapshots.disk.clone();
             let path = path.clone();
+
             // An earlier process may have written the file without syncing it.
             spawn_blocking(move || {
                 disk_tier::verify_file(&*disk, &path, file).and_then(|()| disk.open(&path)?.sync())
@@ -177,6 +188,7 @@ impl Transfers {
         if verify().await?.is_ok() {
             return Ok(false);
         }
+
         // A name identifies its content, so a partial or corrupt copy can be overwritten in place.
         let tier = self.snapshots.tier.clone();
         let target = path.clone();
@@ -189,6 +201,7 @@ impl Transfers {
             };
             copy.set_len(file.bytes).map(|()| copy)
         };
+
         let copy = spawn_blocking(open).await??;
         link.send_json(&file.id).await?;
         receive_range(copy, 0..file.bytes, link).await?;
@@ -206,6 +219,7 @@ impl Transfers {
             let disk = self.snapshots.disk.clone();
             spawn_blocking(move || disk.remove(&path)).await??;
         }
+
         adopted
     }
 
@@ -227,10 +241,12 @@ async fn receive_range(file: Arc<dyn DiskFile>, range: Range<u64>, link: &mut Li
         let file = file.clone();
         let chunk = timeout(RECEIVE_TIMEOUT, link.receive(CHUNK_BYTES as usize)).await??;
         let end = offset + chunk.len() as u64;
+
         // A single large sync at the end would stall WAL writes.
         spawn_blocking(move || file.write_at(offset, &chunk).and_then(|()| file.sync())).await??;
         offset = end;
     }
+
     Ok(spawn_blocking(move || file.sync()).await??)
 }
 
@@ -246,6 +262,7 @@ fn open_part(
     for other in others.map(|other| path.join(other)).filter(|other| Some(other.as_path()) != in_use) {
         disk.remove(&other)?;
     }
+
     let file = disk.open(&path.join(name)).or_else(|_| disk.create(&path.join(name)))?;
     let bytes = file.len()?;
     Ok((file, bytes))

@@ -106,6 +106,7 @@ impl PeersThread {
             snapshot_requests,
             retention,
         } = parts;
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = runtime.block_on(async { socket.listen(listeners::BACKLOG) });
         let listener =
@@ -125,6 +126,7 @@ impl PeersThread {
             send_queues,
             senders: Mutex::default(),
         });
+
         let admission = Admission::start()?;
         let (stop, stopped) = oneshot::channel();
         let thread = spawn("peers", move || {
@@ -136,11 +138,14 @@ impl PeersThread {
                 tokio::spawn(transport.clone().greet_seeds());
                 tokio::spawn(transport.clone().tick());
                 tokio::spawn(transport.clone().handle_offers(offers));
+
                 let _ = stopped.await;
             });
             runtime.shutdown_background();
+
             Ok(())
         })?;
+
         Ok(PeersThread { stop, thread })
     }
 
@@ -160,6 +165,7 @@ impl Transport {
                 consensus.set_applying(replication.backlog_bytes() >= limits::FOLLOWER_BACKLOG_BYTES);
                 consensus.tick_ahead()
             });
+
             // Skip the ticks missed during a process pause. Otherwise peers would time out before their
             // queued frames are read.
             due = due.max(clock::now() - TICK_LATE_MAX) + TICK * ticks as u32;
@@ -192,6 +198,7 @@ impl Transport {
                 send_queues.into_iter().zip([true, false]).map(send).collect()
             });
         }
+
         *self.retention.write() = self.cluster.retention();
     }
 
@@ -211,12 +218,14 @@ impl Transport {
         let address = address.ok_or(ErrorKind::NotFound)?;
         let (link, greeting) =
             self.cluster.connector.connect(&address, &self.cluster.greeting(purpose)).await?;
+
         if self.identify_peer(greeting) != Some(member) {
             return Err(io::Error::new(
                 ErrorKind::ConnectionRefused,
                 "a node with a different data directory is listening at this address",
             ));
         }
+
         Ok(link)
     }
 
@@ -241,6 +250,7 @@ impl Transport {
                     }
                 }
             }
+
             sleep_until(next_attempt.into()).await;
         }
     }
@@ -254,6 +264,7 @@ impl Transport {
                 sleep(REDIAL_AFTER).await;
                 continue;
             };
+
             let transport = self.clone();
             let slot = admission.admit(from.ip());
             tokio::spawn(async move {
@@ -274,11 +285,13 @@ impl Transport {
                 .ok()
                 .context("the network thread is busy");
         }
+
         let cluster = self.cluster.clone();
         let greet =
             async move { cluster.connector.accept(stream, &cluster.greeting(Purpose::Nothing)).await };
         let (link, greeting) = slot.authenticate(greet).await?;
         let _connection = self.connections.try_acquire()?;
+
         match (greeting.purpose, self.identify_peer(greeting)) {
             (Purpose::Frames, Some(member)) => self.receive_frames(member, link).await,
             (Purpose::Snapshot(partition), Some(_)) => self.transfers.send(partition, link).await,
@@ -294,21 +307,26 @@ impl Transport {
             while let Some(next) = link.buffered(limits::PEER_FRAME_BYTES_MAX)? {
                 frames.push(Frame::decode(&next)?);
             }
+
             if frames[0].is_bulk() {
                 self.backpressure.admit_write().await;
             }
+
             while frames[0].is_bulk() && self.is_backlog_full() {
                 sleep(Duration::from_millis(1)).await;
             }
+
             // A superseded member must not help to commit anything while it notifies the others.
             anyhow::ensure!(self.cluster.superseded_by.get().is_none(), "this node is superseded");
             let receive = |consensus: &mut Consensus| {
                 frames.drain(..).try_for_each(|frame| consensus.receive(member, frame))
             };
             guarded("peers", || self.cluster.replication.change(receive));
+
             // A busy connection must not starve ticks and heartbeats.
             tokio::task::yield_now().await;
         }
+
         Ok(())
     }
 
@@ -334,6 +352,7 @@ impl Transport {
             None => Ok(()),
         };
         let mut last: Option<Download> = None;
+
         for partition in self.transfers.partitions_behind(offer.index).await? {
             let in_use = last.as_ref().map(|last| last.path.clone());
             let receive = async {
@@ -343,6 +362,7 @@ impl Transport {
             let (adopted, next) = tokio::join!(adopt(last), receive);
             last = Some(adopted.and(next)?);
         }
+
         adopt(last).await
     }
 
@@ -370,8 +390,10 @@ impl Transport {
                      data directory, or correct cluster.seeds"
                 ));
             }
+
             self.identify_peer(greeting);
         }
+
         self.cluster.warn("seeds", warning.as_deref());
     }
 
@@ -383,12 +405,14 @@ impl Transport {
             let nodes = self.cluster.replication.read(Consensus::view).members;
             self.prune_absent_nodes(&nodes, &mut absent_passes);
             passes_as_outsider = if nodes[0].role == Role::Outsider { passes_as_outsider + 1 } else { 0 };
+
             // A single observation may be a transient state during a leader change.
             if passes_as_outsider == 2 {
                 tracing::error!(
                     "this node was removed from the cluster; stop it and empty its data directory"
                 );
             }
+
             *self.retention.write() = self.cluster.retention();
             let roster = self.cluster.roster.lock().clone();
             if roster != written || self.cluster.id.get().is_none() {
@@ -402,6 +426,7 @@ impl Transport {
                     _ => written = roster,
                 }
             }
+
             sleep(MAINTENANCE_INTERVAL).await;
         }
     }
@@ -431,6 +456,7 @@ impl Transport {
             tracing::info!("cluster initialized; other nodes can now join");
             directory::refresh_copy_marker(data_dir)?;
         }
+
         roster.map_or(Ok(()), |roster| roster.write(data_dir))
     }
 
@@ -444,6 +470,7 @@ impl Transport {
             .filter(|&id| nodes[0].is_caught_up && nodes.iter().all(|node| node.member != id));
         *absent_passes =
             absent.map(|member| (member, absent_passes.get(&member).map_or(1, |count| count + 1))).collect();
+
         for (&member, _) in absent_passes.iter().filter(|&(_, &count)| count >= ABSENT_PASSES_MAX) {
             self.senders.lock().remove(&member);
             self.send_queues.0.write().remove(&member);

@@ -62,6 +62,7 @@ mod tests {
                 }
                 balancer.assign()
             };
+
             let long: Vec<_> = (0..12).map(connect).collect();
             for runtime in &balancer.runtimes {
                 assert_eq!(long.iter().filter(|assigned| Arc::ptr_eq(&assigned.0, runtime)).count(), 3);

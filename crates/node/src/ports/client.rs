@@ -53,6 +53,7 @@ impl ServerTls {
         if !config.is_enabled() {
             return Ok(None);
         }
+
         let TlsConfig { certificate, key, client_ca, client_certificates } = config.clone();
         let files = vec![certificate.clone(), key.clone(), client_ca.clone()];
         let load = move || {
@@ -63,6 +64,7 @@ impl ServerTls {
             };
             tls::server_config(&certificate, &key, clients)
         };
+
         Ok(Some(Arc::new(ServerTls(Reloadable::new(files, load).context("[tls]")?))))
     }
 
@@ -111,8 +113,10 @@ pub async fn read_large_frame(
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
+
         Ok(frame)
     };
+
     let timeout = Duration::from_millis(limits::LARGE_FRAME_MAX_MS);
     tokio::time::timeout(timeout, read).await.unwrap_or_else(|_| {
         let message = format!("a request of {length} bytes did not arrive within {timeout:?}");

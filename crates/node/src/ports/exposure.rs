@@ -19,6 +19,7 @@ fn exposed_ports(config: &Config) -> Vec<String> {
         ("kafka", listen.kafka),
         ("postgres", listen.postgres_address()),
     ];
+
     let exposed = ports.iter().filter(|(_, address)| !is_loopback(*address));
     exposed.map(|(key, address)| format!("listen.{key} = \"{address}\"")).collect()
 }
@@ -49,6 +50,7 @@ fn gaps(config: &Config, has_users: bool) -> Vec<&'static str> {
             "anyone who can reach cluster.listen can join the cluster and read all data: set [cluster.tls]",
         ),
     ];
+
     gaps.into_iter().filter_map(|(is_gap, text)| is_gap.then_some(text)).collect()
 }
 
@@ -62,6 +64,7 @@ pub fn check(config: &Config, has_users: bool) -> Result<()> {
     if gaps.is_empty() || config.insecure {
         return Ok(());
     }
+
     bail!(
         "other machines can reach this node ({}), but it is not secured:\n  - {}\nAlternatively, listen \
          on 127.0.0.1. If a firewall restricts access, you can set insecure = true at the top of the \
@@ -78,6 +81,7 @@ pub fn log_exposure(config: &Config, addresses: &Addresses, has_users: bool) {
     for gap in gaps(config, has_users) {
         tracing::warn!("running with insecure = true; {gap} (see docs/operations/security.md)");
     }
+
     let cluster = &config.cluster;
     if has_users && cluster.is_enabled() && !cluster.tls.is_enabled() {
         tracing::warn!("anyone who can reach {} can impersonate any user; set [cluster.tls]", cluster.listen);
@@ -93,6 +97,7 @@ fn describe_ports(config: &Config, addresses: &Addresses, has_users: bool) -> St
         ("Kafka clients", addresses.kafka),
         ("PostgreSQL clients", addresses.postgres),
     ];
+
     let ports = ports.map(|(clients, address)| {
         let scope = if is_loopback(address) { "local access only" } else { "remote access allowed" };
         format!("{clients} at {address}: {scope}, {login}{tls}")
@@ -139,6 +144,7 @@ mod tests {
     fn summary_describes_access_to_each_port() {
         let config = config(&format!("[listen]\nvolt = '0.0.0.0:0'\n{TLS}"));
         let listen = &config.listen;
+
         // Simulate a port assigned by the OS.
         let addresses = Addresses {
             volt: ([0, 0, 0, 0], 1).into(),

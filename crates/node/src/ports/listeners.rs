@@ -43,6 +43,7 @@ impl Listeners {
         if net_core {
             builder.on_thread_start(|| threads::pin_to(CpuSet::Others));
         }
+
         let runtime = builder.enable_all().build()?;
         let (volt, http, kafka, postgres) = {
             let _context = runtime.enter();
@@ -50,6 +51,7 @@ impl Listeners {
             let http = http.listen(BACKLOG).with_context(|| address_in_use(listen.http, "listen.http"))?;
             (bind(listen.volt, "listen.volt")?, http, bind(listen.kafka, "listen.kafka")?, postgres(listen)?)
         };
+
         Ok(Listeners { runtime, volt, http, kafka, postgres })
     }
 
@@ -74,8 +76,10 @@ impl Listeners {
                     () = work(&self.http) => {}
                 }
             });
+
             self
         };
+
         let thread = std::thread::Builder::new().name("recovering".to_string()).spawn(run);
         Ok(RecoveringListeners { stop, thread: thread.context("cannot spawn a thread")? })
     }
@@ -100,13 +104,16 @@ impl RecoveringListeners {
 /// conflict.
 fn postgres(listen: &Listen) -> Result<TcpListener> {
     const KEY: &str = "listen.postgres";
+
     let listen_at =
         |address| bind(address, KEY)?.listen(BACKLOG).with_context(|| address_in_use(address, KEY));
     let address = listen.postgres_address();
+
     listen_at(address).or_else(|error| {
         if listen.postgres.is_some() {
             return Err(error);
         }
+
         tracing::info!(
             "{address} is already in use, so PostgreSQL clients are served on a free port; set {KEY} to \
              choose one"

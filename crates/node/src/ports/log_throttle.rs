@@ -23,6 +23,7 @@ impl ThrottledLog {
         if is_due {
             return Some(self.suppressed.swap(0, Ordering::Relaxed));
         }
+
         self.suppressed.fetch_add(1, Ordering::Relaxed);
         None
     }

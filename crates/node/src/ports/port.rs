@@ -72,11 +72,13 @@ impl Ports {
             inspects_requests: false,
             idle_us: limits::CLIENT_EVICTION_IDLE_MS * 1000,
         };
+
         let http_limits = SlotLimits {
             inspects_requests: true,
             idle_us: limits::HTTP_EVICTION_IDLE_MS * 1000,
             ..slot_limits
         };
+
         let port = |protocol, slot_limits, starts_in_plaintext| {
             let port = Port::new(protocol, slot_limits, tls.clone(), on_tls_failure.clone());
             Arc::new(Port {
@@ -85,6 +87,7 @@ impl Ports {
                 ..port
             })
         };
+
         let volt = port("volt", slot_limits, false);
         let http = port("http", http_limits, false);
         Ports {
@@ -179,6 +182,7 @@ impl Port {
         let reject_permits = Arc::new(Semaphore::new(limits::REJECTING_CONNECTIONS_MAX));
         let slots = Mutex::new(SlotTable::new(slot_limits));
         let refused = Default::default();
+
         Port {
             protocol,
             slots,
@@ -246,10 +250,12 @@ impl Port {
                 }
                 continue;
             };
+
             let port = self.clone();
             let activity = slot.activity.clone();
             let serve = serve.clone();
             let no_tls = reject_messages.no_tls.clone();
+
             // Move the socket to the I/O driver of the thread that serves it.
             let socket = socket.into_std();
             self.spawn(balancer.assign(), peer, &activity, async move {
@@ -258,11 +264,13 @@ impl Port {
                     port.admits_simulators && local_socket::is_own_connection(peer, socket.local_addr()?);
                 socket.set_nodelay(true)?;
                 socket2::SockRef::from(&socket).set_keepalive(true)?;
+
                 let stream = if port.starts_in_plaintext {
                     Stream::Plain(socket)
                 } else {
                     port.tls_handshake(socket, peer, no_tls).await?
                 };
+
                 let user = if is_simulator { Some(client::SIMULATORS.into()) } else { stream.peer_name() };
                 let identity = ClientIdentity { address: peer, user, user_id: None };
                 serve(Client { stream, slot, identity, is_relayed: false, channel: None }).await
@@ -290,6 +298,7 @@ impl Port {
                 Ok(accepted) => return accepted,
                 Err(error) => error,
             };
+
             // The likely cause is running out of file descriptors, which resolves as connections close.
             if let Some(suppressed) = self.accept_error_log.try_acquire(self.now_us()) {
                 let protocol = self.protocol;
@@ -321,6 +330,7 @@ impl Port {
         let Some(tls) = &self.tls else { return Ok(Stream::Plain(socket)) };
         let mut first = [client::HANDSHAKE];
         client::with_handshake_timeout(socket.peek(&mut first)).await?;
+
         let reason = if first == [client::HANDSHAKE] {
             match tls.accept(socket).await {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
@@ -330,6 +340,7 @@ impl Port {
             self.send_rejection(socket, no_tls);
             WITHOUT_TLS.to_string()
         };
+
         Err(self.refuse_tls(peer, &reason))
     }
 
@@ -373,6 +384,7 @@ impl Port {
             io::ErrorKind::OutOfMemory => Some(Reason::Memory),
             _ => None,
         };
+
         match reason {
             Some(reason) => self.refuse(peer, reason, Some(&error.to_string())),
             None => tracing::debug!(protocol = self.protocol, %peer, %error, "connection ended"),
@@ -395,12 +407,14 @@ impl Port {
         if message.is_empty() {
             return;
         }
+
         let Ok(permit) = self.reject_permits.clone().try_acquire_owned() else { return };
         tokio::spawn(async move {
             let _permit = permit;
             let send = async {
                 stream.write_all(&message).await?;
                 stream.shutdown().await?;
+
                 // Closing with unread data resets the connection, and the client could lose the message.
                 let mut rest = [0; 1024];
                 while stream.read(&mut rest).await? > 0 {}
@@ -507,6 +521,7 @@ mod tests {
         let ports = Ports::new(&Config::default(), None, &(Arc::new(|_, _, _: &str| ()) as TlsFailureHook));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+
         // Real clients send data before they read.
         client.write_all(&[0; 3000]).await.unwrap();
         ports.volt.send_rejection(listener.accept().await.unwrap().0, Bytes::from_static(b"no place"));

@@ -150,6 +150,7 @@ impl SlotTable {
         let address_pool = address.map(Pool::Address);
         let mut pools: Vec<Pool> = [Some(Pool::Ordinary), address_pool].into_iter().flatten().collect();
         let mut evicted = None;
+
         if let Some(address_pool) =
             address_pool.filter(|address_pool| self.pool_size(*address_pool) >= limits.per_address)
         {
@@ -160,20 +161,24 @@ impl SlotTable {
                 if address.is_some() && !limits.inspects_requests {
                     return Err(Reason::Full);
                 }
+
                 pools = vec![Pool::Operators];
                 if self.pool_size(Pool::Operators) >= limits.reserved {
                     evicted = self.evict_one(Pool::Operators, 0, now_us);
                 }
             }
         }
+
         self.last_id += 1;
         let id = self.last_id;
         let activity = Arc::<Activity>::default();
         let is_reserved = pools == [Pool::Operators];
         let rank = (Stage::Arriving, now_us, id);
+
         for pool in &pools {
             self.pools.entry(*pool).or_default().insert(rank);
         }
+
         self.occupied
             .insert(id, OccupiedSlot { activity: activity.clone(), peer, accepted_us: now_us, pools, rank });
         Ok(SlotGrant { id, activity, is_reserved, evicted })
@@ -189,6 +194,7 @@ impl SlotTable {
                 self.pools.remove(pool);
             }
         }
+
         Some((occupied.peer, occupied.activity))
     }
 
@@ -204,11 +210,13 @@ impl SlotTable {
             if stage == Stage::Caller && now_us.saturating_sub(since_us) < idle_us {
                 return None;
             }
+
             let occupied = self.occupied.get_mut(&id).expect("every ranked connection holds a slot");
             let (stage, since_us) = occupied.activity.stage(occupied.accepted_us, now_us);
             if (stage, since_us, id) == rank {
                 return self.release(id);
             }
+
             occupied.rank = (stage, since_us, id);
             for pool in &occupied.pools {
                 let order = self.pools.get_mut(pool).expect("the slot is in each of its pools");
@@ -265,9 +273,11 @@ mod tests {
         fixture.call(&caller);
         logged_in.activity.has_logged_in.store(true, Ordering::Relaxed);
         assert_eq!(fixture.connect("10.0.0.5:5").1, Some(3), "the oldest silent connection is evicted");
+
         fixture.call(&later);
         let (newest, evicted) = fixture.connect("10.0.0.6:6");
         assert_eq!(evicted, Some(5));
+
         fixture.call(&newest.expect("a slot"));
         assert_eq!(fixture.connect("10.0.0.7:7").1, Some(2), "the connection without calls is evicted");
         assert_eq!(fixture.table.count(), 4);
@@ -280,6 +290,7 @@ mod tests {
         for caller in callers.iter() {
             fixture.call(caller);
         }
+
         assert_eq!(fixture.connect("10.0.0.3:3").0.err(), Some(Reason::Full));
         fixture.now_us += IDLE_US;
         fixture.call(&callers[0]);
@@ -289,6 +300,7 @@ mod tests {
             Some(Reason::Full),
             "one caller is active and the other has a request in flight"
         );
+
         callers[1].activity.in_flight.store(0, Ordering::Relaxed);
         fixture.call(&callers[1]);
         fixture.now_us += IDLE_US;
@@ -300,15 +312,19 @@ mod tests {
         let mut fixture = Fixture::new(10, 2);
         let callers = ["10.0.0.1:1", "10.0.0.1:2"].map(|peer| fixture.grant(peer));
         assert_eq!(fixture.connect("10.0.0.1:3").1, Some(1), "a connection from the same address is evicted");
+
         fixture.call(&callers[1]);
         let (third, evicted) = fixture.connect("[::ffff:10.0.0.1]:4");
         assert_eq!(evicted, Some(3), "the same address in another form");
+
         fixture.call(&third.expect("a slot"));
         assert_eq!(fixture.connect("10.0.0.1:5").0.err(), Some(Reason::Address));
+
         fixture.grant("10.0.0.2:6");
         for peer in ["[2001:db8::1]:7", "[2001:db8::2]:8"].iter() {
             drop(fixture.grant(peer));
         }
+
         assert_eq!(fixture.connect("[2001:db8::3]:9").1, Some(7), "a /64 is one address");
         for peer in ["127.0.0.1:10", "127.0.0.1:11", "127.0.0.1:12"].iter() {
             drop(fixture.grant(peer));
@@ -320,13 +336,16 @@ mod tests {
         let mut fixture = Fixture::new(1, 1);
         let caller = fixture.grant("10.0.0.1:1");
         fixture.call(&caller);
+
         let operators = ["127.0.0.1:2", "[::1]:3"].map(|peer| fixture.grant(peer));
         for operator in operators.iter() {
             fixture.call(operator);
         }
+
         assert!(operators.iter().all(|operator| operator.is_reserved) && !caller.is_reserved);
         assert_eq!(fixture.connect("127.0.0.1:4").1, Some(2), "the operator idle for longest is evicted");
         assert_eq!(fixture.connect("10.0.0.2:5").0.err(), Some(Reason::Full));
+
         fixture.table.limits.inspects_requests = true;
         assert_eq!(fixture.connect("10.0.0.2:5").1, Some(4), "the connection without requests is evicted");
     }

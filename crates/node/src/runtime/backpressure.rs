@@ -63,6 +63,7 @@ impl Backpressure {
             if allocator::live_bytes() < self.stall_bytes.load(Relaxed) {
                 return;
             }
+
             let from_us = clock::stopwatch_us();
             tokio::time::sleep(POLL_INTERVAL).await;
             let until_us = clock::stopwatch_us();

@@ -77,6 +77,7 @@ impl ClockMonitor {
         let data_dir = data_dir.to_path_buf();
         let status = Mutex::default();
         let monitor = ClockMonitor { data_dir, guard: guard.into(), status, saved: guard.into() };
+
         monitor.observe(data_us);
         monitor.save();
         Arc::new(monitor)
@@ -95,6 +96,7 @@ impl ClockMonitor {
             *self.guard.lock() = ClockGuard::trusting(now);
             guard = self.observe(data_us);
         }
+
         replication.change(|consensus| consensus.set_clock_jumped(guard.jump_us != 0));
         let is_outdated = self.saved.try_lock().is_some_and(|saved| {
             saved.jump_us != guard.jump_us
@@ -121,6 +123,7 @@ impl ClockMonitor {
         let mut guard = self.guard.lock();
         guard.observe(clock::exact_reading());
         clock::set_guard_offset(guard.offset_us);
+
         let ahead_us = Some(data_us.saturating_sub(guard.observed_us)).filter(|&us| us > AHEAD_MAX_US);
         let status = ClockStatus {
             jump_seconds: seconds(guard.jump_us),
@@ -128,12 +131,14 @@ impl ClockMonitor {
         };
         let before = std::mem::replace(&mut *self.status.lock(), status);
         let problem = |status: ClockStatus| (status.jump_seconds, status.transactions_ahead_seconds > 0);
+
         if problem(before) != problem(status) {
             match status.warning() {
                 Some(warning) => tracing::error!("{warning}"),
                 None => tracing::info!("node time agrees with the system clock again, and expiry is running"),
             }
         }
+
         *guard
     }
 

@@ -60,9 +60,11 @@ impl MemberIdentity {
         if !is_database(directory) {
             create(directory)?;
         }
+
         let temporary = directory.join(format!("member-{}", self.member));
         let path = directory.join(MEMBER_IDENTITY);
         write(directory, &temporary, &toml::to_string(self)?)?;
+
         let linked = fs::hard_link(&temporary, &path);
         fs::remove_file(&temporary)?;
         linked.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
@@ -157,6 +159,7 @@ fn ensure_not_copy(directory: &Path) -> Result<()> {
         directory.display(),
         path.display()
     );
+
     refresh_copy_marker(directory)
 }
 
@@ -172,6 +175,7 @@ pub(crate) fn refresh_copy_marker(directory: &Path) -> Result<()> {
         // No directory sync is needed: if a crash undoes the rename, the previous marker is still valid.
         fs::rename(&temporary, &path)
     };
+
     renew().with_context(|| path.display().to_string())
 }
 
@@ -224,6 +228,7 @@ fn is_unused(path: &Path) -> Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
         Err(error) => return Err(error).with_context(|| format!("{}", path.display())),
     };
+
     for entry in entries {
         let name = entry.with_context(|| format!("{}", path.display()))?.file_name();
         if !["lost+found", "lock", "new.tmp"].iter().any(|known| name == *known) {
@@ -246,6 +251,7 @@ impl DataDirectory {
         if !path.try_exists().with_context(name)? {
             return fingerprint.map_or(Ok(()), |first| write(&self.path, &path, first)).with_context(name);
         }
+
         ensure!(
             Some(fs::read_to_string(&path).with_context(name)?.trim()) == fingerprint,
             "token_key_file does not match the key that this data directory was used with; restore the \
@@ -271,6 +277,7 @@ impl DataDirectory {
                  run `tollgate init` or start once with --create",
                 path.display()
             );
+
             create(&path)?;
             tracing::info!("created a new database in {}", path.display());
         }
@@ -413,6 +420,7 @@ fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) 
     if superseded.try_exists()? {
         return Err(superseded_error(&config.data_dir, &fs::read_to_string(superseded).unwrap_or_default()));
     }
+
     ensure!(!awaits_init(config), AWAITS_INIT);
     match member {
         Some(member) if !config.cluster.is_enabled() => bail!(
@@ -478,12 +486,15 @@ mod tests {
         let config = config(temporary.path());
         let first = DataDirectory::open(&config).expect("created");
         begin_log(&first);
+
         let error = open_error(&config);
         assert!(error.contains("in use by another server"), "{error}");
+
         let start = first.cluster_start_ms;
         drop(first);
         let again = DataDirectory::open(&config).expect("reopened");
         assert_eq!((again.cluster_start_ms, again.is_new()), (start, false));
+
         drop(again);
         let error = open_error(&Config { partitions: 7, ..config });
         assert!(error.contains("created with 4 partitions, but the configuration specifies 7"), "{error}");
@@ -509,11 +520,14 @@ mod tests {
         let made = config(temporary.path());
         let usual = Config { create_data_dir: false, ..made.clone() };
         assert!(open_error(&usual).contains("there is no database in"), "missing directory");
+
         fs::create_dir(&usual.data_dir).expect("a mount point");
         assert!(open_error(&usual).contains("there is no database in"), "empty directory");
+
         begin_log(&DataDirectory::open(&made).expect("created"));
         fs::remove_file(usual.data_dir.join("log/0000000000000001.log")).expect("the segment exists");
         assert!(open_error(&made).contains("but no log"), "an empty log/ is rejected even with --create");
+
         fs::remove_file(usual.data_dir.join(IDENTITY)).expect("the identity file exists");
         assert!(open_error(&made).contains("no identity.toml"));
     }
@@ -523,6 +537,7 @@ mod tests {
         let temporary = tempfile::tempdir().expect("a directory");
         let config = config(temporary.path());
         fs::create_dir(&config.data_dir).expect("a directory with default permissions");
+
         let directory = DataDirectory::open(&config).expect("created");
         let mode = fs::metadata(&directory.path).expect("the directory exists").permissions().mode();
         assert_eq!(mode & 0o777, 0o700);

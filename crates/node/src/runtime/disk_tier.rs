@@ -113,6 +113,7 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
         let histories = policy.sources.entities.iter().flat_map(|entity| &entity.histories);
         used.extend(histories.map(|history| history.table).chain([policy.event.table]));
     }
+
     let is_wanted = |id: TableId| used.contains(&id) || catalog.table(id).tiered;
     let is_tiered = |table: &TableDef, id| match (&table.kind, table.name.as_str()) {
         (TableKind::Table(TableOrganization::History { .. }), _) => {
@@ -122,6 +123,7 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
         _ if table.is_internal() && table.tiered => !used.is_empty(),
         _ => table.decision_ids_source().is_some(),
     };
+
     let tables = catalog.tables.iter().zip(0..);
     tables
         .filter(|&(table, id)| is_tiered(table, id) && tier::can_tier(catalog, id))
@@ -139,12 +141,14 @@ pub(crate) fn check_schema_change(
     if stats.files == 0 {
         return Ok(());
     }
+
     let (reply, sizes) = crossbeam::channel::unbounded();
     for id in 0..executors.partitions() {
         let reply = reply.clone();
         let next = next.clone();
         executors.visit(id, move |it: &mut Partition| _ = reply.send(it.store().bytes_to_load(&next)))?;
     }
+
     drop(reply);
     let bytes: u64 = sizes.iter().sum();
     ensure!(
@@ -154,6 +158,7 @@ pub(crate) fn check_schema_change(
         bytes >> 20,
         stats.cache_capacity_bytes >> 20
     );
+
     Ok(())
 }
 
@@ -172,6 +177,7 @@ impl DiskTier {
                 require_free(&directory, shared.floor_bytes())
             }
         };
+
         let engine = LsmEngine::new(files.clone(), limit / BLOCK_CACHE_DIVISOR, check);
         Arc::new(DiskTier { limits, ..DiskTier::new(files, Box::new(engine), limit) })
     }
@@ -234,6 +240,7 @@ impl DiskTier {
         let (mut tables, bytes_min) = selection.unwrap_or_else(|| {
             (tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies()), 0)
         });
+
         tables.retain(|&id| usize::from(id) < catalog.tables.len());
         let options = FlushOptions { tables: &tables, bytes_min, cache: &self.cache };
         self.uncollected.lock().insert(partition.into());
@@ -241,6 +248,7 @@ impl DiskTier {
             self.set_tree(partition, None);
             return Ok(None);
         }
+
         self.files.disk.create_dir(&self.files.directory)?;
         let tree = self.tree(partition).map_or_else(|| self.engine.open(partition.into(), &[]), Ok)?;
         self.set_tree(partition, Some(tree.clone()));
@@ -308,6 +316,7 @@ impl DiskTier {
         if garbage.is_empty() {
             return Ok(());
         }
+
         // A pin that begins after this check finds only the snapshots in `names`.
         let is_pinned =
             File::open(directory).is_ok_and(|lock| matches!(lock.try_lock(), Err(TryLockError::WouldBlock)));
@@ -320,15 +329,18 @@ impl DiskTier {
                 Err(_) => garbage.retain(|&(other, _)| other != partition),
             }
         }
+
         if !garbage.is_empty() {
             // A removed snapshot must not reappear after a crash without its files.
             disk.sync_dir(directory)?;
         }
+
         for (partition, id) in garbage {
             if is_pinned || !self.files.remove_unused(partition, id)? {
                 self.uncollected.lock().insert(partition);
             }
         }
+
         Ok(())
     }
 
@@ -361,6 +373,7 @@ impl DiskTier {
         let cache = self.cache.stats();
         let counters = &self.files.counters;
         let sizes: Vec<_> = self.trees().values().map(|tree| tree.size()).collect();
+
         DiskTierStats {
             bytes: sizes.iter().map(|size| size.bytes).sum(),
             files: sizes.iter().map(|size| size.files).sum(),
@@ -382,6 +395,7 @@ fn require_free(directory: &Path, bytes: u64) -> io::Result<()> {
     if free_bytes >= bytes {
         return Ok(());
     }
+
     let text = format!("writing data files needs {bytes} free bytes, but the disk has only {free_bytes}");
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }

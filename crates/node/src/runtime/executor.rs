@@ -64,15 +64,18 @@ pub fn start(
     let executors = context.executors.clone();
     let net_core = context.net_core;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
+
     // With more jobs than cores, they would preempt each other while they hold their partitions.
     let active_max = executors.count().min(cores.max(2));
     engine.set_parallelism(active_max);
+
     // Each thread in use has its own allocator heap, so the others wait until jobs are stuck.
     let first_reserve = 2 * active_max;
     // Parked calls count toward the engine's queue limit.
     let (read_ahead, parked) = crossbeam::channel::unbounded::<ParkedCall>();
     *executors.0.scheduler.lock() =
         Some(Scheduler::new(engine, log, Arc::new(context), read_ahead, active_max));
+
     let mut handles = Vec::new();
     for number in 0..executors.count() {
         let executors = executors.clone();
@@ -81,12 +84,14 @@ pub fn start(
             if net_core && number > 0 {
                 threads::pin_to(CpuSet::Others);
             }
+
             while executors.mailbox().wait_as_executor(number >= first_reserve) {
                 executors.run_jobs(executors.0.scheduler.lock(), Takes::Any, usize::MAX);
             }
             Ok(())
         })?);
     }
+
     for _ in 0..limits::READ_AHEAD_THREADS {
         let executors = executors.clone();
         let parked = parked.clone();
@@ -98,6 +103,7 @@ pub fn start(
             Ok(())
         })?);
     }
+
     handles.push(spawn("executor-tick", move || {
         executors.run_ticker();
         Ok(())
@@ -118,6 +124,7 @@ impl Executors {
                 Some(guard) => self.run_jobs(guard, Takes::Light, HELPER_JOBS_MAX),
                 None => self.mailbox().wake(RunOn::Owner),
             }
+
             // Without this, a stream of commits could keep the thread from its sockets.
             tokio::task::consume_budget().await;
         }
@@ -143,11 +150,13 @@ impl Executors {
             self.mailbox().close();
             *guard = None;
         }
+
         // Unlock first. A woken thread often preempts its waker, and would then block on this lock.
         drop(guard);
         if needs_executor {
             self.mailbox().wake(RunOn::Owner);
         }
+
         next
     }
 
@@ -155,6 +164,7 @@ impl Executors {
         let mailbox = self.mailbox();
         let tick = Duration::from_millis(limits::EXECUTOR_TICK_MS);
         mailbox.ticker.get_or_init(std::thread::current);
+
         let mut last_tick = clock::now();
         mailbox.wake(RunOn::Owner);
         while !mailbox.is_closed() {
@@ -163,6 +173,7 @@ impl Executors {
                 std::thread::park_timeout(remaining);
                 continue;
             }
+
             last_tick = clock::now();
             let mut guard = self.0.scheduler.lock();
             guard.iter_mut().for_each(Scheduler::tick);
@@ -185,6 +196,7 @@ pub(super) fn maintain(context: &ExecutorContext, partition: &mut Partition, mea
     if context.is_in_cluster && partition.id == 0 && !partition.is_serving() {
         partition.sync_registry(registry);
     }
+
     if measures_memory {
         partition.store_mut().release_memory();
         if let Some(tables) = partition.store_mut().take_replaced() {
@@ -192,6 +204,7 @@ pub(super) fn maintain(context: &ExecutorContext, partition: &mut Partition, mea
             let _ = std::thread::Builder::new().name("drop-tables".into()).spawn(move || drop(tables));
         }
     }
+
     context.board.publish(partition, measures_memory);
 }
 
@@ -205,6 +218,7 @@ pub(super) fn spawn_if_long(context: &Arc<ExecutorContext>, job: Box<Job>) -> Op
         let mut job = receiver.recv()?;
         let started = clock::now();
         job.run(clock::wall_us())?;
+
         let is_short = started.elapsed() <= Duration::from_millis(limits::SHORT_PROCEDURE_MAX_MS);
         context.short_procedures.record(procedure, is_short);
         context.executors.mailbox().put(Input::LongCallFinished(job), RunOn::Owner);
@@ -213,5 +227,6 @@ pub(super) fn spawn_if_long(context: &Arc<ExecutorContext>, job: Box<Job>) -> Op
     if let Err(error) = thread {
         tracing::error!("running a long call inline, which delays other calls: {error:#}");
     }
+
     sender.send(job).err().map(|error| error.0)
 }

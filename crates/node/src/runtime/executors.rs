@@ -150,12 +150,14 @@ impl Executors {
         let freeze = move |partition: &mut Partition| partition.freeze(Freshness::Latest, publish.clone());
         let visit = Visit::new(PartitionSet::all(self.partitions()), freeze);
         self.put(Input::Visit(visit), RunOn::Owner).context("the executor has stopped")?;
+
         let deadline = clock::now() + timeout;
         let count = usize::from(self.partitions());
         let mut frozen: Vec<PositionedSnapshot> = Vec::with_capacity(count);
         while frozen.len() < count {
             frozen.push(views.recv_deadline(deadline).context("not all partitions responded in time")?);
         }
+
         frozen.sort_by_key(|view| view.partition);
         Ok(frozen)
     }
@@ -196,6 +198,7 @@ impl Executors {
             if view.position.index >= copy.index {
                 return Ok(view);
             }
+
             anyhow::ensure!(started.elapsed() < timeout, "partition {partition} did not catch up in time");
             std::thread::park_timeout(Duration::from_millis(1));
         }
@@ -238,6 +241,7 @@ impl Executors {
             if result.await.map_err(|_| ExecutorStopped)? {
                 return Ok(());
             }
+
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }

@@ -62,5 +62,6 @@ pub fn check(data_dir: &Path, last_index: u64) -> Result<()> {
          directory. Otherwise restore a backup, or accept the loss of those entries by removing {}",
         path.display()
     );
+
     Ok(())
 }

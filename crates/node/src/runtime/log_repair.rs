@@ -24,6 +24,7 @@ pub fn open_log(
             let Some(LogError::Corrupt { path: file, offset, reason }) = error.downcast_ref() else {
                 return Err(error);
             };
+
             let plan = plan(&**disk, path, &recovery.snapshots.path, config.database, recovery.partitions);
             let Ok(Some(repair)) = plan else { return Err(error) };
             tracing::warn!(
@@ -33,10 +34,12 @@ pub fn open_log(
                 "discarding corrupt log records that the snapshots cover; no data is lost, but check the disk"
             );
             repair.apply()?;
+
             open()?
         }
         Ok(opened) => opened,
     };
+
     if let Some((file, offset)) = &opened.report.torn {
         tracing::warn!(
             file,
@@ -44,6 +47,7 @@ pub fn open_log(
             "truncated an incomplete write at the end of the log, which is expected after a crash"
         );
     }
+
     let group = opened.take_group(GROUP);
     Ok((opened.writer, group))
 }
@@ -65,6 +69,7 @@ pub fn plan<'a>(
             _ => return Ok(None),
         }
     }
+
     let Some(covered) = positions.iter().min_by_key(|meta| meta.index) else { return Ok(None) };
     Ok(Repair::plan(disk, log, database, GROUP, covered)?)
 }

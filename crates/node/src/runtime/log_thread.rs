@@ -49,6 +49,7 @@ pub fn run(
             Some(deadline) => requests.recv_deadline(deadline),
         };
         let mut waiting = Vec::new();
+
         match first {
             Ok(Request::Append(mut batch)) => {
                 waiting = fill_batch(&mut batch, &requests, commit_delay);
@@ -59,12 +60,14 @@ pub fn run(
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return writer.sync(),
         }
+
         // Check after every batch, because under load the receive above never times out.
         if schedule.is_due(clock::now()) || !waiting.is_empty() {
             writer.sync()?;
             schedule.synced();
             board.log.lock().stats = writer.stats();
         }
+
         for request in waiting {
             // The requester may no longer be waiting.
             match request {
@@ -102,6 +105,7 @@ fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, commit_delay: 
             requests.try_recv().ok()
         }
     };
+
     let mut waiting = Vec::new();
     let mut bytes = batch.data_bytes();
     while bytes < RECORD_BYTES
@@ -115,6 +119,7 @@ fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, commit_delay: 
             request => waiting.push(request),
         }
     }
+
     waiting
 }
 
@@ -129,6 +134,7 @@ fn write_batch(
     writer.append(batch)?;
     let took_us = started.elapsed().as_micros() as u64;
     persisted(batch.ready_number());
+
     let mut log_stats = board.log.lock();
     log_stats.stats = writer.stats();
     log_stats.syncs += 1;
@@ -193,19 +199,24 @@ mod tests {
             requests.send(Request::Append(batch)).expect("the log thread is running");
             replies.recv().expect("a reply");
         };
+
         let blocks_after_crash = || {
             let after = Arc::new(disk.after_crash(CrashRetention::Durable, 1));
             let mut opened = log::open(after, path, config.clone()).expect("the log opens again");
             opened.take_group(0).blocks().count()
         };
+
         append(1);
         assert_eq!(blocks_after_crash(), 0, "no sync was requested");
+
         let (done, synced) = unbounded();
         requests.send(Request::Sync(done)).expect("the log thread is running");
         synced.recv().expect("a reply");
         assert_eq!(blocks_after_crash(), 1);
+
         append(2);
         assert_eq!(blocks_after_crash(), 1, "an append after the sync is not durable");
+
         drop(requests);
         thread.join().expect("no panic").expect("no failure");
         assert_eq!(blocks_after_crash(), 2, "shutdown syncs everything");
@@ -217,6 +228,7 @@ mod tests {
         let part =
             |index| LogBatch { groups: vec![GroupAppend::from_blocks(0, 1, index, vec![Bytes::new()])] };
         let mut batch = part(1);
+
         for (index, delay) in [(2, Duration::ZERO), (3, Duration::from_millis(5))] {
             requests.send(Request::Append(part(index))).expect("the queue is open");
             let started = clock::now();
@@ -224,6 +236,7 @@ mod tests {
             assert!(started.elapsed() >= delay);
             assert_eq!(batch.groups.len() as u64, index);
         }
+
         requests.send(Request::Stop).expect("the queue is open");
         let others = fill_batch(&mut batch, &queue, Duration::from_secs(3600));
         assert!(matches!(others[..], [Request::Stop]), "a stop request ends the delay");
@@ -235,6 +248,7 @@ mod tests {
         let mut schedule = SyncSchedule { interval, deadline: None };
         let start = clock::now();
         assert!(!schedule.is_due(start + Duration::from_secs(9)), "nothing was appended");
+
         schedule.appended(start);
         schedule.appended(start + Duration::from_millis(150));
         assert!(!schedule.is_due(start + Duration::from_millis(199)));
@@ -242,8 +256,10 @@ mod tests {
             schedule.is_due(start + Duration::from_millis(200)),
             "a later append does not move the deadline"
         );
+
         schedule.synced();
         assert!(!schedule.is_due(start + Duration::from_secs(9)), "everything is synced");
+
         schedule.appended(start + Duration::from_secs(1));
         assert!(schedule.is_due(start + Duration::from_millis(1200)));
     }

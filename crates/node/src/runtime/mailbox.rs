@@ -102,6 +102,7 @@ impl Mailbox {
         if self.discard_if_closed() {
             return false;
         }
+
         self.wake(run_on);
         true
     }
@@ -145,6 +146,7 @@ impl Mailbox {
         while !std::mem::take(&mut *is_signaled) && !self.is_closed() {
             signal.wait(&mut is_signaled);
         }
+
         !self.is_closed()
     }
 
@@ -177,6 +179,7 @@ impl Mailbox {
         self.closed.store(true, Ordering::Release);
         self.permits.close();
         self.discard_if_closed();
+
         // Under the lock, every executor either is waiting or has yet to check the flag.
         drop(self.is_signaled.lock());
         self.executors.notify_all();
@@ -209,15 +212,18 @@ mod tests {
                 }
             }
         };
+
         let round_trip = |run_on| {
             let (done, finished) = crossbeam::channel::bounded(1);
             mailbox.put(Input::PublishStats(done), run_on)
                 && finished.recv_timeout(Duration::from_secs(60)).is_ok()
         };
+
         std::thread::scope(|scope| {
             for number in 0..3 {
                 drop(scope.spawn(move || execute(number > 0)));
             }
+
             let produce = |run_on| scope.spawn(move || (0..2000).all(|_| round_trip(run_on)));
             let results = [RunOn::Owner, RunOn::NetThread].map(produce).map(|it| it.join().unwrap());
             mailbox.close();

@@ -32,11 +32,14 @@ impl ProgressMonitor {
                     }
                     sources.push((Component::Network, is_responsive));
                 }
+
                 sources.push((Component::Executor, executors.take_heartbeat()));
                 replication.change(|consensus| consensus.check_progress(&sources));
             }
+
             Ok(())
         })?;
+
         Ok(monitor)
     }
 }

@@ -60,10 +60,12 @@ impl Receipts {
                 collected.has_gap = true;
             }
         }
+
         *position = entry.position;
         if in_flight.is_empty() {
             return;
         }
+
         for receipt in Receipt::read_all(round::receipts(&entry.data)) {
             if let Some(collected) = in_flight.get_mut(&receipt.request) {
                 receipt.write(&mut collected.encoded);
@@ -100,12 +102,15 @@ mod tests {
             receipts.observe(&CommittedEntry { position, data, kind: EntryKind::Block });
             encoded
         };
+
         let own = receipts.subscribe();
         let encoded = commit(5, own.request);
         commit(6, 99);
         assert_eq!(own.collected(), Collected { encoded, has_gap: false });
+
         commit(8, 99);
         assert!(own.collected().has_gap && !receipts.subscribe().collected().has_gap);
+
         drop(own);
         assert!(receipts.0.lock().in_flight.is_empty());
     }

@@ -65,8 +65,10 @@ impl Recovery<'_> {
                 ),
             })?;
             self.replay(&mut partition, log, &blocks, through_index, &mut report)?;
+
             Ok((partition, header.map(|header| header.meta), report))
         };
+
         let work = (0..).zip(blocks_by_partition(log, self.partitions)?);
         let results: Vec<_> = std::thread::scope(|scope| {
             let threads: Vec<_> = work.map(|(id, blocks)| scope.spawn(move || recover(id, blocks))).collect();
@@ -75,6 +77,7 @@ impl Recovery<'_> {
         let mut partitions = Vec::new();
         let mut report = ReplayReport::default();
         let mut bases: Vec<Option<SnapshotMeta>> = Vec::new();
+
         for (id, result) in results.into_iter().enumerate() {
             let (partition, base, partition_report) =
                 result.with_context(|| format!("cannot recover partition {id}"))?;
@@ -84,6 +87,7 @@ impl Recovery<'_> {
             report.log_bytes += partition_report.log_bytes;
             report.snapshots_refused += partition_report.snapshots_refused;
         }
+
         Ok(NodeState { partitions, snapshots: SnapshotFiles::new(self.snapshots.clone(), bases), report })
     }
 
@@ -119,11 +123,13 @@ impl Recovery<'_> {
             report.blocks += 1;
             report.log_bytes += data.len() as u64;
         }
+
         self.progress.add_total(report.log_bytes);
         let position = |index| Position { index, term: log.term_of(index).expect("the log has the entry") };
         let budget = self.snapshots.tier.memory_limit_bytes / 4 / u64::from(self.partitions);
         let mut unchecked_bytes = 0;
         let mut resident_bytes = 0;
+
         for (index, data) in blocks.iter().take_while(|&&(index, _)| index <= through_index) {
             DiskError::catch(|| partition.apply(position(*index), Some(data)))??;
             self.progress.add_applied(data.len() as u64);
@@ -139,9 +145,11 @@ impl Recovery<'_> {
                 }
             }
         }
+
         if through_index > partition.applied_index() {
             partition.apply(position(through_index), None)?;
         }
+
         Ok(())
     }
 }
@@ -169,6 +177,7 @@ pub fn check(log: &RecoveredGroup, blocks: &Blocks, snapshot: Option<&SnapshotHe
     let Some(header) = snapshot.filter(|header| header.meta.members.is_single_member()) else {
         return Ok(());
     };
+
     for &(index, ref data) in blocks.iter().filter(|(index, _)| log.term_of(*index) <= Some(header.meta.term))
     {
         // Replay reports blocks that cannot be decoded.
@@ -183,6 +192,7 @@ pub fn check(log: &RecoveredGroup, blocks: &Blocks, snapshot: Option<&SnapshotHe
             header.meta.index
         );
     }
+
     Ok(())
 }
 

@@ -48,6 +48,7 @@ impl RecoveryProgress {
             tokio::time::sleep(LOG_INTERVAL).await;
             let (applied, total) = self.bytes();
             let percent = (applied * 100).checked_div(total).unwrap_or(0);
+
             tracing::info!(
                 applied_mib = applied >> 20,
                 total_mib = total >> 20,

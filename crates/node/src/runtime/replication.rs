@@ -137,6 +137,7 @@ impl Replication {
         let State { consensus, actions } = &mut *state;
         let has_frames = !actions.frames.is_empty();
         let wake_on = self.dispatch(consensus, actions);
+
         // Unlock first. A woken thread often preempts its waker, and would then block on this lock.
         drop(state);
         if has_frames {
@@ -153,15 +154,18 @@ impl Replication {
         for (to, frame) in actions.frames.drain(..) {
             network.queue(to, frame);
         }
+
         if let Some(offer) = actions.fetch.take() {
             // The receiver is dropped during shutdown.
             let _ = offers.send(offer);
         }
+
         if !actions.appends.is_empty() {
             self.send_to_log(log_thread::Request::Append(LogBatch {
                 groups: std::mem::take(&mut actions.appends),
             }));
         }
+
         for event in &actions.events {
             match event {
                 LogEvent::ReadIndexConfirmed(number) => _ = self.0.read_index_confirmed.send_replace(*number),
@@ -169,9 +173,11 @@ impl Replication {
                 _ => {}
             }
         }
+
         let wake_on = (!actions.events.is_empty()).then(|| {
             let events = self.0.backlog.add(std::mem::take(&mut actions.events));
             executors.mailbox().notifications.push(LogNotification::Log(events));
+
             // A follower's network thread forwards calls, so it must not be delayed by applying a large
             // entry.
             match consensus.leader_epoch() {
@@ -180,6 +186,7 @@ impl Replication {
                 None => RunOn::Owner,
             }
         });
+
         let leader_epoch = consensus.leader_epoch();
         let other = consensus.leader().filter(|leader| leader != member);
         let current = self.leadership();
@@ -188,6 +195,7 @@ impl Replication {
                 *current = Leadership { leader_epoch, remote_leader: other, is_serving: false, ..*current }
             });
         }
+
         wake_on
     }
 
@@ -224,6 +232,7 @@ impl Replication {
             other => return other.is_some(),
         };
         let mut confirmations = self.0.read_index_confirmed.subscribe();
+
         tokio::select! {
             biased;
             _ = self.wait_for(|leadership| leadership.leader_epoch != Some(leader_epoch)) => false,
@@ -288,6 +297,7 @@ pub(super) mod tests {
             election_timeout_ms: 500,
             seed: 1,
         };
+
         let consensus = Consensus::new(single_node, group).unwrap();
         let offers = mpsc::unbounded_channel().0;
         (Replication::new(FOUNDER, consensus, log, executors.clone(), Arc::new(NoNetwork), offers), executors)

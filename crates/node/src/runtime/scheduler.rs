@@ -120,25 +120,31 @@ impl Scheduler {
             self.running[index] = None;
             self.finish(job);
         }
+
         for _ in 0..mailbox.inputs.len() {
             for input in mailbox.inputs.pop() {
                 self.handle_input(input);
             }
         }
+
         if self.permits_to_release > 0 && !self.is_overloaded() {
             mailbox.permits.add_permits(std::mem::take(&mut self.permits_to_release));
         }
+
         let now_us = clock::stopwatch_us();
         let lease = self.next_job(takes, now_us);
+
         // The thread of a quick job will be back soon, so rounds and waiting calls can be left to it.
         let is_quick = |it: &&Running| it.is_small && now_us < it.started_us + limits::BATCHING_DELAY_US;
         let running = self.running.iter().flatten();
         let quick = running.clone().filter(is_quick).count();
         let running = running.count();
         self.flush(quick > 0 || running > 0 && !self.engine.has_open_replies(), now_us);
+
         let shared = &self.context.executors.0;
         shared.is_tiered.store(self.engine.is_tiered(), Relaxed);
         shared.queue_depth.store(self.engine.waiting_weight(), Relaxed);
+
         // Go idle only after memory has been measured since the last change.
         mailbox.set_idle(self.quiet_ticks > MEMORY_TICKS);
         Ok((lease, self.can_start_job(now_us) && self.needs_executor(running, quick)))
@@ -172,17 +178,20 @@ impl Scheduler {
                 }
             }
         }
+
         let lagging = self.engine.take_lagging();
         if !lagging.is_empty() {
             let bytes: usize = batches.iter().map(|batch| batch.bytes).sum();
             // Spread the work over several executors only if each has enough to do.
             let weight = Some(bytes / lagging.len() / BYTES_PER_WEIGHT).filter(|it| *it > QUICK_WEIGHT_MAX);
+
             // The entries count toward the backlog until every partition has applied them.
             for (id, batches) in lagging.iter().zip(std::iter::repeat(Arc::new(batches))) {
                 let visit = Visit::once(id, move |_| drop(batches));
                 self.engine.visit(Visit { is_ordered: false, weight: weight.unwrap_or(0), ..visit });
             }
         }
+
         Ok(())
     }
 
@@ -216,6 +225,7 @@ impl Scheduler {
         self.round_weight += job.weight();
         self.engine.finish(&mut job);
         self.spare_jobs.push(job);
+
         // Cut a full round now, because the effects of several large jobs might not fit in one WAL record.
         self.engine.flush(&mut *self.log, false);
         for call in self.engine.take_parked() {
@@ -236,6 +246,7 @@ impl Scheduler {
         if takes == Takes::Nothing || !self.can_start_job(now_us) {
             return None;
         }
+
         let job = loop {
             let mut job = self.spare_jobs.pop().unwrap_or_else(|| {
                 let job = self.engine.new_job().timed(clock::stopwatch_ns, short_procedures.clone());
@@ -253,6 +264,7 @@ impl Scheduler {
         if job.has_calls() {
             watchdog.wake();
         }
+
         self.weight_since_wakeup += job.weight();
         self.running.resize(self.running.len().max(index + 1), None);
         let is_small = job.has_calls() && job.weight() <= QUICK_WEIGHT_MAX;
@@ -268,6 +280,7 @@ impl Scheduler {
         let delay_us = if is_small { BACKLOG_DELAY_US } else { limits::BATCHING_DELAY_US };
         let is_due = !can_wait || now_us >= opened_us + delay_us;
         let has_capacity = self.engine.rounds_in_flight() < limits::ROUNDS_IN_FLIGHT_MAX;
+
         self.engine.flush(&mut *self.log, is_due && has_capacity);
         self.opened_us = self.engine.has_open_round().then_some(opened_us);
         if self.opened_us.is_none() {
@@ -287,6 +300,7 @@ impl Scheduler {
         if is_needed {
             self.weight_since_wakeup = 0;
         }
+
         is_needed
     }
 
@@ -296,12 +310,15 @@ impl Scheduler {
         self.engine.tick();
         self.quiet_ticks = if self.engine.needs_ticks() { 0 } else { self.quiet_ticks + 1 };
         self.context.board.publish_counters(&self.engine.counters);
+
         let now_us = clock::stopwatch_us();
         if self.running.iter().flatten().all(|job| now_us < job.started_us + PROGRESS_CHECK_MS * 1000) {
             self.context.executors.0.heartbeat.store(true, Relaxed);
         }
+
         let measures_memory = self.ticks.is_multiple_of(MEMORY_TICKS);
         let permit = self.expiry.tick();
+
         // A busy partition skips ticks, but has room for one more visit that measures its memory.
         let visits_max = if self.stopping { 0 } else { 1 + usize::from(measures_memory) };
         for (token, id) in self.maintenance.iter().zip(0..) {

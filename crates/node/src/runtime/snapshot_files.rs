@@ -67,12 +67,14 @@ impl SnapshotDirectory {
                  the disk: {reason}"
             );
         };
+
         let mut below = u64::MAX;
         loop {
             let newest = snapshot::open_latest(&*self.disk, &self.path, u32::from(partition), below)?;
             for invalid in newest.invalid.iter() {
                 skip(invalid);
             }
+
             let Some(snapshot) = newest.snapshot else { return Ok(None) };
             let catalog = self.catalog_of(&snapshot)?;
             match self.verify_new_files(&snapshot.head).and_then(|()| self.load(&snapshot, catalog)) {
@@ -89,6 +91,7 @@ impl SnapshotDirectory {
                 }
                 Err(error) => skip(&format_args!("{error:#}")),
             }
+
             below = snapshot.head.meta.index;
         }
     }
@@ -99,6 +102,7 @@ impl SnapshotDirectory {
         if head.files.is_empty() {
             return Ok(());
         }
+
         let previous = self.newest_below(head.group, head.meta.index)?;
         let shared = previous.and_then(|name| self.tier.files_of(&name).ok()).unwrap_or_default();
         let mut budget = VERIFIED_BYTES_MAX;
@@ -108,6 +112,7 @@ impl SnapshotDirectory {
                 disk_tier::verify_file(&*self.disk, &self.tier.files.path(head.group, file.id), file)?;
             }
         }
+
         Ok(())
     }
 
@@ -123,6 +128,7 @@ impl SnapshotDirectory {
         let store = Store::load_tiered(catalog, sections, view.map(|view| (view, self.tier.cache.clone())));
         let store = store.with_context(|| path.display().to_string())?;
         let SnapshotMeta { index, term, .. } = head.meta;
+
         Ok((PartitionState { store, position: Position { term, index }, timestamp_us: head.state_us }, tree))
     }
 
@@ -135,6 +141,7 @@ impl SnapshotDirectory {
              correct one is mounted",
             snapshot.path.display()
         );
+
         catalog_of(&snapshot.head.manifest)
             .with_context(|| format!("{} was written for an unknown schema", snapshot.path.display()))
     }
@@ -173,12 +180,14 @@ impl SnapshotDirectory {
             manifest: Bytes::from(ddl::render(view.rows.catalog())),
             files,
         };
+
         let mut writer = SnapshotWriter::create(self.disk.clone(), &self.path, &head, pace)?;
         let mut sink = |kind, section: &[u8]| writer.section(kind).and_then(|()| writer.write(section));
         match flush {
             Some(flush) => view.rows.write_flushed(flush, &mut sink)?,
             None => view.rows.write(&mut sink)?,
         }
+
         // Frees the old versions of pages that the executor has modified since the snapshot.
         drop(view.rows);
         Ok(writer.finish()?)
@@ -246,11 +255,13 @@ impl SnapshotFiles {
         if view.position.index <= FOUNDING_INDEX || view.position.index < self.newest_index(view.partition) {
             return Ok(0);
         }
+
         let flush = self.directory.tier.flush(view.partition, &view.rows, pace)?;
         let written = self.directory.write_flushed(view, flush.as_ref(), members, created_us, pace);
         if let Some(flush) = flush {
             install(flush);
         }
+
         let written = written?;
         self.retain(&written.head)?;
         Ok(written.file_bytes)
@@ -266,15 +277,18 @@ impl SnapshotFiles {
             head.group == u32::from(partition) && head.meta.index >= index,
             "the received snapshot does not match the offer"
         );
+
         let (state, tree) = self.directory.load(&snapshot, self.directory.catalog_of(&snapshot)?)?;
         disk.rename(file, &path.join(snapshot::file_name(head.group, head.meta.index)))?;
         disk.sync_dir(path)?;
         self.directory.tier.adopt(partition, tree);
+
         // Only log errors after the rename. Returning one would leave the partition's in-memory state older
         // than its snapshot file.
         if let Err(error) = self.retain(head) {
             tracing::warn!("cannot remove an old snapshot: {error:#}");
         }
+
         Ok(state)
     }
 

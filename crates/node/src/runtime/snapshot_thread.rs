@@ -158,10 +158,12 @@ impl SnapshotThread {
             files.report(consensus);
             consensus.record_scrub(scrub);
         });
+
         let stop = Arc::new(StopSignal::default());
         let tier = files.directory.tier.clone();
         let (compactor, compaction_thread) = compactor::start(tier.clone())?;
         source.backpressure.snapshot_thread.get_or_init(|| sender.clone());
+
         let mut snapshots = Snapshots::new(source, stop.clone(), files, growth, compactor);
         let thread = spawn("snapshot", move || {
             snapshots.run(&requests);
@@ -215,6 +217,7 @@ impl Snapshots {
         let mut next_scrub = clock::now();
         let mut scrub_failures = 0;
         self.balance_memory();
+
         loop {
             let before_bytes = self.appended_bytes();
             match requests.recv_timeout(if spare.is_some() { spares::FILL_EVERY } else { CHECK_INTERVAL }) {
@@ -235,6 +238,7 @@ impl Snapshots {
                     if self.is_due() && self.take().is_err() && !self.stop.is_stopped() {
                         tracing::warn!("the log will keep growing until a snapshot succeeds");
                     }
+
                     self.collect_garbage();
                     self.compact_if_disk_low();
                     if clock::now() >= next_scrub {
@@ -248,6 +252,7 @@ impl Snapshots {
                     }
                 }
             }
+
             spare = self.make_spares(spare, before_bytes, clock::now() + spares::FILL_TIME_SLICE);
         }
     }
@@ -289,9 +294,11 @@ impl Snapshots {
         let started = clock::now();
         let appended_bytes = self.appended_bytes();
         self.balance_memory();
+
         let tier = self.files.directory.tier.clone();
         let before = tier.stats();
         let replaced_bytes = tier.replaced_bytes();
+
         // A thread cannot raise its priority again, so snapshots that are not urgent get their own thread.
         let outcome =
             if self.memory.is_urgent() { self.write_all() } else { at_low_priority(|| self.write_all()) };
@@ -301,10 +308,12 @@ impl Snapshots {
             self.replaced_bytes = [self.replaced_bytes[1], replaced_bytes];
             self.last = Some((bytes, clock::now()));
         }
+
         let flushed_bytes = tier.stats().flushed_bytes - before.flushed_bytes;
         let outcome = outcome.map(|bytes| bytes + flushed_bytes);
         self.collect_garbage();
         self.rebalance_after_snapshot(flushed_bytes > 0);
+
         let mut stats = self.source.board.snapshots.lock();
         stats.running = false;
         match &outcome {
@@ -323,6 +332,7 @@ impl Snapshots {
                 tracing::error!("the snapshot failed: {error:#}");
             }
         }
+
         outcome.map(|bytes| SnapshotReport { bytes, ms: stats.last_ms })
     }
 
@@ -336,6 +346,7 @@ impl Snapshots {
             let view = self.source.executors.freeze(partition, Freshness::Local, READ_SNAPSHOT_TIMEOUT)?;
             bytes += self.write_one(view)?;
         }
+
         // This fails only at shutdown.
         let _ = self.compactor.send(compactor::Request::Check);
         self.source.replication.change(|consensus| self.files.report(consensus));
@@ -364,6 +375,7 @@ impl Snapshots {
             // Delaying a flush under memory pressure would delay writes more than the flush does.
             pace.spend(if is_urgent || source.backpressure.is_active() { 0 } else { bytes })
         };
+
         self.files.write(view, members, clock::wall_us(), &mut step, |flush| {
             if let Err(error) = memory::install(&source.executors, partition, flush) {
                 tracing::debug!(partition, "flushed rows will leave memory later: {error:#}");
@@ -391,6 +403,7 @@ impl Snapshots {
         if self.files.newest_index(partition) != view.position.index {
             return Ok(view);
         }
+
         self.source.executors.advance(partition)?;
         // A follower cannot advance the log, so it rewrites the same snapshot.
         Ok(self.source.executors.freeze(partition, Freshness::Local, READ_SNAPSHOT_TIMEOUT).unwrap_or(view))
@@ -427,6 +440,7 @@ impl<'a> RateLimiter<'a> {
         if self.stop.wait_until(self.started + Duration::from_micros(due_us)) {
             return Err(io::Error::other("the node is shutting down"));
         }
+
         Ok(())
     }
 }
@@ -488,6 +502,7 @@ mod tests {
             backpressure: Arc::default(),
             tiered_tables: Box::new(BTreeSet::new),
         };
+
         let directory = SnapshotDirectory {
             disk: disk.clone(),
             ..SnapshotDirectory::open(DIRECTORY.into(), Default::default(), 0)
@@ -520,6 +535,7 @@ mod tests {
             let before_bytes = snapshots.appended_bytes();
             snapshots.source.board.log.lock().stats.appended_bytes += grown_kib << 10;
             spare = snapshots.make_spares(spare.take(), before_bytes, clock::now() + HOUR);
+
             let log = Path::new("/log");
             let names = disk
                 .list(log)
@@ -547,16 +563,20 @@ mod tests {
                 syncs += 1;
                 done.send(()).expect("the receiver is alive");
             }
+
             syncs
         });
+
         let view = PositionedSnapshot {
             partition: 0,
             position: Position { term: 2, index: 2 },
             timestamp_us: 0,
             rows: Store::new(Arc::new(Catalog::default())).freeze(),
         };
+
         snapshots.write_one(view).expect("a snapshot");
         assert_eq!(disk.list(directory).expect("the directory exists").len(), 1);
+
         drop(snapshots);
         log_thread.join().expect("no panic")
     }
@@ -573,6 +593,7 @@ mod tests {
     fn growth_counts_bytes_since_last_snapshot_started() {
         let mut growth = LogGrowth::new(70);
         assert_eq!(growth.uncovered_bytes(5), 75, "recovered bytes count");
+
         growth.mark_snapshot(20);
         assert_eq!(
             growth.uncovered_bytes(25),

@@ -19,6 +19,7 @@ pub fn guarded<T, E: Display>(name: &str, work: impl FnOnce() -> Result<T, E>) -
         tracing::error!(thread = name, "fatal error, exiting: {error:#}");
         logging::exit(EXIT_FATAL);
     });
+
     std::mem::forget(guard);
     done
 }

@@ -121,6 +121,7 @@ impl Watchdog {
             );
             limits.insert(name.to_ascii_lowercase(), limit(ms));
         }
+
         drop(current);
         let limit = limit(config.time_limit_ms);
         let (watched, stop, has_work, thread) = Default::default();
@@ -167,6 +168,7 @@ impl Watchdog {
                     std::thread::park_timeout(IDLE_CHECK_INTERVAL);
                 }
             }
+
             // Cancel long calls, because executors wait for their partitions before stopping.
             let deadline = clock::now() + INTERRUPT_GRACE;
             while clock::now() < deadline
@@ -175,6 +177,7 @@ impl Watchdog {
                 std::thread::park_timeout(Duration::from_millis(1));
             }
         };
+
         let thread = std::thread::Builder::new().name("watchdog".to_string()).spawn(work);
         let thread = thread.context("cannot spawn the watchdog thread")?;
         Ok(WatchdogThread { watchdog: self.clone(), thread })
@@ -190,6 +193,7 @@ impl Watchdog {
                 *seen = call.map(|call| ObservedCall { call, since: now, escalation: Escalation::Nothing });
                 continue;
             };
+
             let registry = self.registry.get();
             let procedure = &registry.get(found.call.procedure).procedure;
             let limit = self.limit_of(procedure);
@@ -212,11 +216,13 @@ impl Watchdog {
             None => "all partitions that it uses".to_string(),
         };
         let limit = self.limit_of(called).unwrap_or_default();
+
         match notice(escalation, procedure, &scope, limit) {
             Some(notice) if escalation == Escalation::Warn => tracing::warn!(%caller, "{notice}"),
             Some(notice) => tracing::error!(%caller, "{notice}"),
             None => {}
         }
+
         match escalation {
             Escalation::Preempt => running.cancel(call.number, "interrupted to let other calls run"),
             Escalation::Abort => {
@@ -243,6 +249,7 @@ impl Watchdog {
                 any = true;
             }
         }
+
         any
     }
 
@@ -268,6 +275,7 @@ impl Watchdog {
                 cannot_be_ended: escalation == Escalation::ReportStuck,
             })
         });
+
         long.collect()
     }
 }
@@ -343,6 +351,7 @@ mod tests {
             (999, Escalation::Preempt),
             (1010, Escalation::ReportStuck),
         ];
+
         for (running, expected) in on_executor {
             assert_eq!(
                 escalation(ms(running), Some(PREEMPT_AFTER), Some(ms(5000))),
@@ -350,11 +359,13 @@ mod tests {
                 "{running} ms"
             );
         }
+
         let bounded =
             [(999, Escalation::Nothing), (1000, Escalation::Preempt), (2000, Escalation::ReportStuck)];
         for (running, expected) in bounded {
             assert_eq!(escalation(ms(running), Some(BOUNDED_PREEMPT_AFTER), None), expected, "{running} ms");
         }
+
         let alone = [
             (999, Escalation::Nothing),
             (1000, Escalation::Warn),
@@ -362,9 +373,11 @@ mod tests {
             (5000, Escalation::Abort),
             (6000, Escalation::ReportStuck),
         ];
+
         for (running, expected) in alone {
             assert_eq!(escalation(ms(running), None, Some(ms(5000))), expected, "{running} ms");
         }
+
         assert_eq!(escalation(ms(u64::MAX), None, None), Escalation::Warn, "no time limit");
         assert_eq!(escalation(ms(100), None, Some(ms(100))), Escalation::Abort, "a limit below a second");
     }
@@ -403,6 +416,7 @@ mod tests {
         };
         assert_eq!(limit_of("ValidateEntry"), Some(Duration::from_millis(5)));
         assert_eq!(limit_of("RechargeCard"), Some(Duration::from_millis(config.time_limit_ms)));
+
         config.time_limits_ms.insert("ValidateEntri".to_string(), Milliseconds(5));
         let error = Watchdog::new(&config, registry, MemoryPool::new(0)).err().expect("an error").to_string();
         assert!(error.contains("did you mean ValidateEntry?"), "{error}");

@@ -15,6 +15,7 @@ use tollgate_schema::{catalog::RoleDef, suggest::did_you_mean};
 /// The built-in roles, described in `docs/operations/security.md`.
 pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 7] = {
     use Permission::*;
+
     [
         ("admin", &[Admin]),
         ("analyst", &[Rules, Review, SqlRead, StreamRead, Monitor]),
@@ -146,6 +147,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), AccountsError> {
     if is_plain && name.len() <= max && name.starts_with(char::is_alphanumeric) {
         return Ok(());
     }
+
     let reason = format!(
         "a name must start with a letter or digit, contain only letters, digits and - _ . @ +, and be \
              at most {max} bytes long"
@@ -159,6 +161,7 @@ pub(crate) fn check_password(password: &str) -> Result<(), AccountsError> {
     if password.chars().count() >= min && password.len() <= max && !password.contains(char::is_control) {
         return Ok(());
     }
+
     let reason = format!(
         "a password must have at least {min} characters, at most {max} bytes, and no control characters"
     );
@@ -188,6 +191,7 @@ impl Accounts {
                 Some((entry.name.strip_prefix(kind)?.to_string(), serde_json::from_str(&entry.json).ok()))
             })
         }
+
         let users = of_kind(entries, "user/").map(|(name, user)| (name, Arc::new(user.unwrap_or_default())));
         Accounts {
             version,
@@ -222,6 +226,7 @@ impl Accounts {
             let removed = before.keys().filter(|name| !after.contains_key(*name));
             remove.extend(removed.map(|name| format!("{kind}{name}")));
         }
+
         let mut changes = Default::default();
         compare("user/", (&before.users, &self.users), |user| serde_json::json!(**user), &mut changes);
         compare("role/", (&before.roles, &self.roles), |grants| serde_json::json!(grants), &mut changes);
@@ -232,6 +237,7 @@ impl Accounts {
             &mut changes,
         );
         compare("api-key/", (&before.api_keys, &self.api_keys), |key| serde_json::json!(**key), &mut changes);
+
         let addresses = (&before.login_addresses, &self.login_addresses);
         compare("addresses/", addresses, |addresses| serde_json::json!(addresses), &mut changes);
         changes
@@ -315,10 +321,12 @@ impl Accounts {
             let is_valid = identity.user_id == Some(key.id) && !key.is_expired(self.as_of_us);
             return is_valid.then(|| self.privileges_of_roles(key.roles.clone()));
         }
+
         let user = self.users.get(&identity.name);
         if identity.user_id.is_some() && identity.user_id != user.map(|user| user.id) {
             return None;
         }
+
         let roles = match (user, &identity.group_roles) {
             (Some(user), _) if user.disabled => return None,
             (Some(user), None) => user.roles.clone(),
@@ -326,6 +334,7 @@ impl Accounts {
             (None, Some(roles)) if !roles.is_empty() => roles.clone(),
             _ => return None,
         };
+
         Some(self.privileges_of_roles(roles))
     }
 
@@ -341,6 +350,7 @@ impl Accounts {
             Accounts { users: self.users.clone(), roles: self.roles.clone(), ..Accounts::default() };
         let privileges = |name: &String| managed.privileges_of(&managed.identity(name, None));
         let candidates = self.users.iter().filter(|(_, user)| user.verifier.is_some() || user.is_configured);
+
         candidates
             .filter_map(|(name, _)| privileges(name))
             .any(|privileges| privileges.has(Permission::Admin))
@@ -382,6 +392,7 @@ impl Accounts {
             Change::EndSession(key) => drop(next.sessions.remove(&key)),
             Change::AddLoginAddresses(logins) => next.add_login_addresses(logins, now_us),
         }
+
         let count =
             |accounts: &Accounts| accounts.users.len() + accounts.roles.len() + accounts.api_keys.len();
         if count(&next) > count(self).max(limits::ACCOUNTS_MAX) {
@@ -422,6 +433,7 @@ impl Accounts {
         roles.sort();
         roles.dedup();
         check_count("roles", roles.len())?;
+
         let Some(role) = roles.iter().find(|role| self.grants_of(role).is_none()) else { return Ok(roles) };
         let known = self.role_names().take(30).collect::<Vec<_>>().join(", ");
         Err(AccountsError::Invalid("roles", format!("unknown role {role:.80}; available roles: {known}")))
@@ -444,6 +456,7 @@ impl Accounts {
         if verifier.is_some() || disabled {
             self.sessions.retain(|_, session| session.identity.name != name);
         }
+
         let verifier = verifier.or(user.verifier);
         self.users.insert(
             name,
@@ -456,6 +469,7 @@ impl Accounts {
                 is_configured: false,
             }),
         );
+
         Ok(())
     }
 
@@ -464,6 +478,7 @@ impl Accounts {
             let hint = did_you_mean(name, self.users.keys().map(String::as_str));
             return Err(AccountsError::Unknown(format!("unknown user {name:.80}{hint}")));
         }
+
         self.users.remove(name);
         self.login_addresses.remove(name);
         self.sessions.retain(|_, session| session.identity.name != name);
@@ -482,6 +497,7 @@ impl Accounts {
             };
             return Err(AccountsError::Conflict(format!("role {known} {kind}; choose another name")));
         }
+
         grants.sort();
         grants.dedup();
         check_count("grants", grants.len())?;
@@ -499,6 +515,7 @@ impl Accounts {
                 None => AccountsError::Unknown(format!("unknown role {name:.80}")),
             });
         }
+
         let has_role = |roles: &[String]| roles.iter().any(|role| role == name);
         if let Some((user, _)) = self.users.iter().find(|(_, user)| has_role(&user.roles)) {
             Err(AccountsError::Conflict(format!("user {user} has the role {name}; revoke it first")))
@@ -517,6 +534,7 @@ impl Accounts {
         if key.roles.is_empty() {
             return Err(AccountsError::Invalid("roles", "an API key needs at least one role".to_string()));
         }
+
         let key = ApiKey { id: self.version + 1, roles: self.checked_roles(key.roles)?, ..key };
         self.api_keys.insert(name, Arc::new(key));
         Ok(())
@@ -539,11 +557,13 @@ impl Accounts {
             false if self.sessions.len() >= limits::BROWSER_SESSIONS_MAX => self.sessions.iter().collect(),
             false => Vec::new(),
         };
+
         if let Some(oldest) =
             candidates.into_iter().min_by_key(|(_, other)| other.idle_end_us).map(|(key, _)| key.clone())
         {
             self.sessions.remove(&oldest);
         }
+
         self.sessions.insert(key, session);
     }
 }
@@ -571,6 +591,7 @@ mod tests {
             expires_us: Some(10),
             verifier: VERIFIER.clone(),
         };
+
         Change::CreateApiKey("ci".into(), key.into())
     }
 
@@ -616,6 +637,7 @@ mod tests {
             let error = apply_all(changes).err().expect(part).to_string();
             assert!(error.contains(part), "{error}");
         }
+
         assert!(check_password("eleven char").is_err() && check_password("twelve chars").is_ok());
     }
 
@@ -624,6 +646,7 @@ mod tests {
         let accounts = apply_all([user("ann", &["admin"], true), key(&["monitor"])]).unwrap();
         let by_name = accounts.identity("api-key/ci", None);
         assert!(accounts.privileges_of(&by_name).is_none());
+
         let logged_in = Identity { user_id: Some(accounts.api_keys["ci"].id), ..by_name };
         let is_valid =
             |as_of_us| Accounts { as_of_us, ..accounts.clone() }.privileges_of(&logged_in).is_some();
@@ -664,6 +687,7 @@ mod tests {
             vec![Grant::Permission(Permission::Admin), Grant::Call("P".into())],
             0..=2,
         );
+
         prop_oneof![
             3 => (name(), role(), any::<bool>()).prop_map(|(name, role, password)| user(&name, &[&role], password)),
             1 => (name(), any::<Option<bool>>())

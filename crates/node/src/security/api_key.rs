@@ -51,6 +51,7 @@ pub(super) fn check_name(name: &str) -> Result<(), AccountsError> {
     if is_plain && name.len() <= NAME_BYTES_MAX && name.starts_with(char::is_alphanumeric) {
         return Ok(());
     }
+
     let reason = format!(
         "the name of an API key must start with a letter or digit, contain only ASCII letters, digits and \
          - _ ., and be at most {NAME_BYTES_MAX} bytes long"

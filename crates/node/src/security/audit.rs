@@ -97,6 +97,7 @@ impl Audit {
         let client = origin.map(|Origin { protocol, address }| format!("{protocol} {address}"));
         let node = (!self.node.is_empty()).then(|| format!("at {}", self.node));
         let origin = client.into_iter().chain(node).collect::<Vec<_>>().join(" ");
+
         AuditEvent {
             at_us: clock::wall_us(),
             kind: kind.as_str().to_string(),
@@ -120,6 +121,7 @@ impl Audit {
         for subject in parts {
             backlog.push(AuditEvent { subject, ..event.clone() });
         }
+
         self.wakeup.notify_one();
     }
 
@@ -186,6 +188,7 @@ async fn append(security: &Security, events: Vec<AuditEvent>) -> Result<()> {
     let now_us = clock::wall_us();
     let mut logins: Vec<_> = events.iter().filter_map(password_login).collect();
     logins.retain(|(name, address)| accounts.accepts_login_address(name, *address, now_us));
+
     // Logins from all nodes pass through here. Replicating their addresses lets every node, even after a
     // restart, exempt them from a lockout triggered by other addresses.
     if !logins.is_empty()
@@ -193,6 +196,7 @@ async fn append(security: &Security, events: Vec<AuditEvent>) -> Result<()> {
     {
         tracing::debug!(%error, "cannot store login addresses; a later login will retry");
     }
+
     Ok(SystemCalls::essential(&security.router).run_with(Some(0), AuditAppend { events }).await?)
 }
 

@@ -67,6 +67,7 @@ impl Backlog {
             event.origin.clear();
             event.subject = "too many distinct events to list".to_string();
         }
+
         event.subject.shrink_to_fit();
         *distinct += 1;
         self.duplicates.insert(key, 0);
@@ -130,8 +131,10 @@ mod tests {
             ["a", "a", "b", "a"].map(|subject| backlog.push_or_count(Kind::Refusal, event(subject, 5))),
             [true, false, true, false]
         );
+
         backlog.flush_counts(DEDUP_WINDOW_US, false);
         assert_eq!(subjects(&backlog), ["a", "b"]);
+
         backlog.flush_counts(DEDUP_WINDOW_US + 5, false);
         assert_eq!(subjects(&backlog), ["a", "b", "a (2 more within a minute)"]);
         assert!(backlog.push_or_count(Kind::Refusal, event("a", DEDUP_WINDOW_US + 6)));
@@ -143,14 +146,18 @@ mod tests {
         for number in 0..limits::AUDIT_DISTINCT_EVENTS_MAX + 500 {
             backlog.push_or_count(Kind::Refusal, event(&number.to_string(), 0));
         }
+
         backlog.push_or_count(Kind::Refusal, AuditEvent { user_name: "bob".into(), ..event("his own", 0) });
         assert_eq!(subjects(&backlog).pop().unwrap(), "his own");
+
         backlog.flush_counts(1, true);
         assert_eq!(subjects(&backlog).len(), limits::AUDIT_DISTINCT_EVENTS_MAX + 3);
         assert!(subjects(&backlog).pop().unwrap().ends_with("(499 more within a minute)"));
+
         for _ in 0..limits::AUDIT_EVENTS_WAITING_MAX {
             backlog.push(event("a change", 2));
         }
+
         assert_eq!(backlog.confirm(7), (7, limits::AUDIT_DISTINCT_EVENTS_MAX as u64 + 3));
     }
 
@@ -160,8 +167,10 @@ mod tests {
         for number in 0..2 * limits::AUDIT_DISTINCT_EVENTS_MAX {
             backlog.push_or_count(Kind::Change, event(&number.to_string(), 0));
         }
+
         backlog.push_or_count(Kind::Write, event("CARDS.delete", 0));
         assert_eq!(subjects(&backlog).pop().unwrap(), "CARDS.delete");
+
         backlog.flush_counts(DEDUP_WINDOW_US, false);
         assert!(backlog.counted.is_empty() && backlog.duplicates.is_empty() && backlog.distinct.is_empty());
     }

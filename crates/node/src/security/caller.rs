@@ -85,6 +85,7 @@ impl PendingChange {
                 .audit
                 .record(self.caller.event(Kind::Change, format!("{outcome}: {subject}")));
         }
+
         !subjects.is_empty()
     }
 }
@@ -167,6 +168,7 @@ impl Caller {
         if self.generation == self.security.generation() || !self.is_admitted() {
             return false;
         }
+
         let (_, current) = self.security.privileges_of(self.identity());
         Arc::ptr_eq(&current, &self.security.no_privileges)
             || !current.includes(&self.privileges, self.security.router.registry().catalog())
@@ -178,9 +180,11 @@ impl Caller {
         if !self.is_revoked() {
             return Ok(());
         }
+
         self.security.denials.fetch_add(1, Ordering::Relaxed);
         self.audit(Kind::Refusal, "continue a request after a revocation");
         let user = self.name().unwrap_or("anonymous clients");
+
         Err(PermissionDenied(format!(
             "permissions of {user} were revoked while the request was in flight; send it again if it is \
              still allowed"
@@ -236,12 +240,14 @@ impl Caller {
         let (false, Ok(mut reader)) = (self.security.is_auth_disabled(), ParamReader::new(parameters)) else {
             return;
         };
+
         // An optional partition key precedes triples of table name, upsert flag and rows.
         let keys = reader.total() % 3;
         let names = std::iter::from_fn(|| reader.next_param().ok()?).skip(keys).step_by(3);
         let names: BTreeSet<_> =
             names.filter_map(|name| name.as_str().map(str::to_ascii_uppercase)).collect();
         let registry = self.security.router.registry();
+
         for table in registry.catalog().tables.iter().filter(|table| names.contains(&table.name)) {
             self.audit_write(format_args!("bulk load into {}", table.name));
         }
@@ -304,16 +310,19 @@ impl Caller {
         if self.security.is_auth_disabled() {
             return Ok(());
         }
+
         let catalog = registry.catalog();
         let registered = registry.get(id);
         let name = &registered.procedure.name;
         let permission = registered.permission();
+
         if !self.privileges.may_call(catalog, registered) {
             let grant = if name.starts_with('@') { String::new() } else { format!(" or call:{name}") };
             return Err(
                 self.deny(format_args!("call {name}"), format_args!("a role with {permission}{grant}"))
             );
         }
+
         // Like the rows of a default procedure, the features in a dry run's result cannot be masked.
         if registered.dry_run_policy().is_some_and(|policy| has_personal_features(policy, catalog)) {
             if !self.privileges.has(Permission::Personal) {
@@ -322,6 +331,7 @@ impl Caller {
             }
             self.audit_personal_read(name);
         }
+
         match permission {
             _ if registered.is_audited() => self.audit_write(name),
             // The rows of a default procedure go straight to the socket and cannot be masked.
@@ -338,6 +348,7 @@ impl Caller {
             Permission::Admin => self.audit_personal_read(name),
             _ => {}
         }
+
         Ok(())
     }
 
@@ -356,16 +367,19 @@ impl Caller {
         if self.security.is_auth_disabled() {
             return response;
         }
+
         let mut masked = response.clone();
         if !mask(&mut masked) || !self.privileges.has(Permission::Personal) {
             return masked;
         }
+
         match masked["key"].as_str().or(masked["id"].as_str()) {
             Some(name) => {
                 self.audit_personal_read(format_args!("{source} {:.100}", subject::redact(name.to_string())))
             }
             None => self.audit_personal_read(source),
         }
+
         response
     }
 
@@ -381,6 +395,7 @@ impl Caller {
         if !self.privileges.has(Permission::Personal) {
             return Some(mask);
         }
+
         self.audit_personal_read(&catalog.table(table).name);
         None
     }

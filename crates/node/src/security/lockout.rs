@@ -82,6 +82,7 @@ impl LoginAttempts {
             }
             self.by_name.insert(name.to_string(), Counts::default());
         }
+
         let counts = self.by_name.get_mut(name).expect("inserted above");
         if std::mem::replace(&mut counts.changed_us, changed_us) != changed_us {
             counts.unknown_addresses = Count::default();
@@ -89,6 +90,7 @@ impl LoginAttempts {
                 *count = Count::default();
             }
         }
+
         let known = counts.known_addresses.iter().position(|(known, _)| *known == address);
         let known = known.or_else(|| is_known_address.then(|| counts.add_known(address)));
         let count = known.map_or(&mut counts.unknown_addresses, |at| &mut counts.known_addresses[at].1);
@@ -100,10 +102,12 @@ impl LoginAttempts {
             *count = Count { failures: failures + 1, expires_us: now_us + self.lockout_us };
             return AttemptOutcome::WrongPassword;
         }
+
         *count = Count::default();
         if known.is_none() {
             counts.add_known(address);
         }
+
         AttemptOutcome::Accepted
     }
 }
@@ -126,9 +130,11 @@ mod tests {
     fn lockout_exempts_known_addresses() {
         let mut attempts = LoginAttempts::new(3, 100);
         assert_eq!(attempts.evaluate(ann(1, 0), || true), Accepted);
+
         for host in 2..5 {
             assert_eq!(attempts.evaluate(ann(host, 10), || false), WrongPassword);
         }
+
         assert_eq!(
             attempts.evaluate(ann(9, 20), || panic!("the password must not be checked")),
             LockedOut(110)
@@ -157,6 +163,7 @@ mod tests {
         for number in 0..2 * limits::LOGIN_NAMES_MAX {
             attempts.evaluate(Attempt { name: &number.to_string(), changed_us: None, ..ann(1, 0) }, || false);
         }
+
         assert!(attempts.by_name.len() <= limits::LOGIN_NAMES_MAX);
         assert_eq!(attempts.evaluate(ann(1, 1), || true), LockedOut(100));
     }

@@ -105,6 +105,7 @@ impl Security {
         let accounts = self.accounts();
         let privileges = Arc::new(accounts.privileges_of(&identity)?);
         let generation = accounts.generation;
+
         Some(Caller {
             security: self.clone(),
             identity: Some(Arc::new(identity)),
@@ -166,12 +167,14 @@ impl Security {
             });
             return self.admit_api_key(name, key, origin).map_err(|_| LoginError::Credentials);
         }
+
         let user = accounts.users.get(name);
         let is_valid = || match (user.and_then(|user| user.verifier.as_ref()), proof) {
             (None, _) => false,
             (Some(verifier), PasswordProof::Password(hash)) => self.accepts(name, verifier, &hash),
             (Some(_), PasswordProof::Scram { is_valid }) => is_valid,
         };
+
         let name = &name[..name.floor_char_boundary(limits::ACCOUNT_NAME_BYTES_MAX)];
         let attempt = Attempt {
             name,
@@ -180,6 +183,7 @@ impl Security {
             is_known_address: accounts.is_login_address(name, origin.address),
             now_us,
         };
+
         let outcome = self.attempts.lock().evaluate(attempt, is_valid);
         let (reason, error) = match outcome {
             AttemptOutcome::Accepted => match self.caller(accounts.identity(name, None), origin) {
@@ -191,6 +195,7 @@ impl Security {
                 ("locked out", LoginError::LockedOut(Duration::from_micros(end_us.abs_diff(now_us))))
             }
         };
+
         // Do not record an unknown name, which is often a password typed into the wrong field.
         let (name, reason) = if user.is_some() { (name, reason) } else { ("", "unknown user") };
         self.reject_login(name, origin, reason);
@@ -215,6 +220,7 @@ impl Security {
                 changed.await;
             }
         };
+
         let outcome = tokio::time::timeout(2 * REFRESH_EVERY, login).await;
         outcome.unwrap_or_else(|_| self.admit_api_key(&user, None, origin))
     }
@@ -230,6 +236,7 @@ impl Security {
         if verified.is_some_and(|key| key.is_expired(clock::wall_us())) {
             return Err(self.reject_login(user, origin, "the API key has expired; create a new one"));
         }
+
         let identity =
             verified.map(|key| Identity { name: user.to_string(), user_id: Some(key.id), group_roles: None });
         match identity.and_then(|identity| self.caller(identity, origin)) {
@@ -254,10 +261,12 @@ impl Security {
         if verified.get(name).is_some_and(|known| known.ct_eq(&digest).into()) {
             return true;
         }
+
         let is_valid = verifier.accepts(given);
         if is_valid {
             verified.insert(name.to_string(), digest);
         }
+
         is_valid
     }
 
@@ -310,6 +319,7 @@ impl Security {
         let roles: std::collections::BTreeSet<String> = roles.cloned().collect();
         let identity = self.accounts().identity(name, Some(roles.into_iter().collect()));
         let reason = "access requires a group in security.groups or an enabled user without a password";
+
         match self.caller(identity, origin) {
             Some(caller) => Ok(self.audit_login(caller, method)),
             None => {
@@ -334,6 +344,7 @@ impl Security {
         let cookie = format!("{now_us}.{}", random_secret());
         let session = Session { identity, address: caller.origin.address, idle_end_us, end_us };
         let change = Change::BeginSession(session_key(&cookie), session);
+
         self.change(change, Some(caller.event(Kind::Login, "browser session started".to_string()))).await?;
         Ok(cookie)
     }
@@ -353,15 +364,18 @@ impl Security {
         let config = &self.config.security;
         let created_us = cookie.split('.').next().and_then(|time| time.parse::<i64>().ok()).unwrap_or(0);
         let deadline_us = clock::wall_us().min(created_us).saturating_add(SESSION_LAG_MAX_US);
+
         while !self.accounts().sessions.contains_key(&key) && clock::wall_us() < deadline_us {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+
         let now_us = clock::wall_us();
         let session =
             self.accounts().sessions.get(&key).filter(|session| !session.is_expired(now_us)).cloned();
         let session =
             session.ok_or_else(|| self.reject_login("", origin, "the session has ended; log in again"))?;
         let name = session.identity.name.clone();
+
         if config.bind_sessions && session.address != origin.address {
             return Err(self.reject_login(
                 &name,
@@ -369,6 +383,7 @@ impl Security {
                 "the session was started from another address; log in again",
             ));
         }
+
         // To limit writes, extend only after an eighth of the idle timeout has passed. A session may
         // therefore expire slightly early.
         let idle_us = i64::from(config.session_idle_ms) * 1000;
@@ -377,6 +392,7 @@ impl Security {
                 self.change(Change::ExtendSession { key, idle_end_us: now_us + idle_us }, None).await;
             extended.unwrap_or_else(|error| tracing::debug!(%error, "cannot extend a session"));
         }
+
         self.caller(session.identity, origin)
             .ok_or_else(|| self.reject_login(&name, origin, "the user is disabled"))
     }

@@ -194,11 +194,13 @@ impl Security {
             logins_refused: AtomicU64::new(0),
             denials: AtomicU64::new(0),
         };
+
         for user in &security.config.users {
             let verifier =
                 security.verifier_in_file(user).with_context(|| format!("users: {:?}", user.name))?;
             security.file_verifiers.extend(verifier.map(|verifier| (user.name.clone(), verifier)));
         }
+
         Ok(security)
     }
 
@@ -222,6 +224,7 @@ impl Security {
             let id = accounts::CONFIGURED_USER_ID;
             (name.clone(), Arc::new(User { id, roles, verifier, is_configured: true, ..User::default() }))
         };
+
         Accounts::read(version, entries, &self.data_config.get().users.iter().map(user).collect())
     }
 
@@ -234,6 +237,7 @@ impl Security {
         let is_stored = SystemCalls::essential(&self.router).run_with(Some(0), call).await?;
         self.read_changes().await;
         ensure!(is_stored, "the accounts were changed concurrently");
+
         tracing::info!("updated the cluster configuration from the nodes' matching configuration files");
         Ok(())
     }
@@ -252,6 +256,7 @@ impl Security {
         let accounts = self.accounts();
         let named =
             self.config.users.iter().map(|user| &user.roles).chain(self.config.security.groups.values());
+
         for role in named.flatten().filter(|role| accounts.grants_of(role).is_none()) {
             tracing::warn!(
                 "the configuration references unknown role {role}, which grants nothing until you create \
@@ -271,6 +276,7 @@ impl Security {
                  (see `tollgate role list`)"
             );
         }
+
         let has_users =
             !accounts.users.is_empty() || !accounts.api_keys.is_empty() || self.config.has_sign_on();
         self.is_auth_disabled
@@ -296,6 +302,7 @@ impl Security {
             let now_us = clock::wall_us();
             let valid = accounts.api_keys.values().filter(|key| !key.is_expired(accounts.as_of_us));
             let next_us = valid.filter_map(|key| key.expires_us).min();
+
             match next_us {
                 None => changed.await,
                 Some(next_us) if next_us > now_us => {
@@ -389,6 +396,7 @@ impl Security {
             }
             None => self.no_privileges.clone(),
         };
+
         (accounts.generation, privileges)
     }
 
@@ -410,6 +418,7 @@ impl Security {
         let expiry = expires_us.map_or("never".to_string(), tollgate_rules::model::iso);
         let subject = format!("API key {name}: created, roles [{}], expires {expiry}", roles.join(", "));
         let key = ApiKey { id: 0, roles, created_by, created_us: clock::wall_us(), expires_us, verifier };
+
         self.administer(caller, Change::CreateApiKey(name.to_string(), key.clone().into()), subject).await?;
         Ok((key, secret))
     }
@@ -424,6 +433,7 @@ impl Security {
         caller.require_user("change users, roles or API keys")?;
         let guard = self.change_lock.lock().await;
         caller.check_revoked()?;
+
         let parts = subject::split(&subject::redact(subject));
         let mut events = parts.into_iter().map(|part| caller.event(Kind::Change, part));
         self.change_locked(guard, change, events.next()).await?;
@@ -431,6 +441,7 @@ impl Security {
             events.for_each(|event| self.audit.record(event));
             self.audit.flush().await;
         }
+
         Ok(())
     }
 
@@ -476,6 +487,7 @@ impl Security {
                 return Ok(());
             }
         }
+
         Err(CallError::from(AdmissionError::Busy).into())
     }
 
@@ -489,6 +501,7 @@ impl Security {
                 format!("version {} started", env!("CARGO_PKG_VERSION")),
             );
         }
+
         let follow = async {
             loop {
                 self.executors.mailbox().wait_for_activity().await;

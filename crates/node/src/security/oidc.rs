@@ -108,6 +108,7 @@ impl Provider {
         if !config.is_enabled() {
             return Ok(None);
         }
+
         let client = Client::new(Some(&*config.ca).filter(|ca| !ca.as_os_str().is_empty()))?;
         let secret = Password::read(&config.client_secret_file)?;
         Ok(Some(Arc::new(Provider {
@@ -135,6 +136,7 @@ impl Provider {
             ("code_challenge", &derived("", secret)),
             ("code_challenge_method", "S256"),
         ]);
+
         Ok(format!("{endpoint}{}{query}", if endpoint.contains('?') { '&' } else { '?' }))
     }
 
@@ -149,6 +151,7 @@ impl Provider {
         if state != derived("state", secret) {
             return Err(refused("the login was started in another browser"));
         }
+
         let discovery = self.discover().await?;
         let response = self.redeem(&discovery, secret, code).await.map_err(SignOnError::Provider)?;
         let id_token = response["id_token"]
@@ -158,6 +161,7 @@ impl Provider {
         if claims["nonce"] != derived("nonce", secret) {
             return Err(refused("the token belongs to another login"));
         }
+
         self.user_from_claims(&claims)
     }
 
@@ -170,6 +174,7 @@ impl Provider {
             ("code_verifier", secret),
             ("client_id", client_id),
         ]);
+
         let mut request = request("POST", &discovery.token_endpoint)?
             .header("content-type", "application/x-www-form-urlencoded")
             .body(body);
@@ -179,6 +184,7 @@ impl Provider {
             request =
                 request.header("authorization", &format!("Basic {}", STANDARD.encode(escaped.join(":"))));
         }
+
         // The provider responds with 400 if the code was already used (RFC 6749, section 5.2).
         self.fetch_json(request, &[200, 400]).await
     }
@@ -196,6 +202,7 @@ impl Provider {
             // The provider may have a new key.
             claims = token::verify(token, &self.rediscover().await?.keys, expected);
         }
+
         claims.map_err(|error| SignOnError::Refused(error.to_string()))
     }
 
@@ -206,12 +213,14 @@ impl Provider {
         if user_claim == "email" && !is_verified {
             return Err(SignOnError::Refused("the provider has not verified the user's email".to_string()));
         }
+
         let invalid = |claim: &str, setting: &str| {
             SignOnError::Refused(format!(
                 "{}; check security.oidc.{setting}",
                 TokenError::Claim(claim.into())
             ))
         };
+
         let name = claims[user_claim].as_str().ok_or_else(|| invalid(user_claim, "user_claim"))?.to_string();
         let groups = match &claims[groups_claim] {
             Json::Null => Vec::new(),
@@ -226,11 +235,13 @@ impl Provider {
         if let Ok(fresh) = self.cache.borrow().get(KEYS_AGE_MAX) {
             return Ok(fresh);
         }
+
         let wait = match &*self.cache.borrow() {
             cache if cache.get(STALE_KEYS_AGE_MAX).is_err() => Duration::MAX,
             Cache { refreshing_since: Some(since), .. } => REFRESH_WAIT_MAX.saturating_sub(since.elapsed()),
             _ => REFRESH_WAIT_MAX,
         };
+
         let _ = timeout(wait, self.rediscover()).await;
         self.cache.borrow().get(STALE_KEYS_AGE_MAX)
     }
@@ -246,8 +257,10 @@ impl Provider {
                 cache.refreshing_since = Some(clock::now());
                 tokio::spawn(self.clone().refresh());
             }
+
             is_due
         });
+
         let _ = self.cache.subscribe().wait_for(|cache| cache.refreshing_since.is_none()).await;
         let cache = self.cache.borrow();
         cache.get(if cache.failure.is_some() { Duration::ZERO } else { KEYS_AGE_MAX })
@@ -276,6 +289,7 @@ impl Provider {
             "the provider's issuer is {:?}; set security.oidc.issuer to exactly this value",
             discovery.issuer
         );
+
         let keys: KeySet = self.fetch_json(request("GET", &discovery.jwks_uri)?, &[200]).await?;
         ensure!(!keys.is_empty(), "{} returned no supported signing keys", discovery.jwks_uri);
         Ok(Discovery { keys, ..discovery })
@@ -314,11 +328,14 @@ mod tests {
         let set_age = |age: Duration| {
             provider.cache.send_modify(|cache| cache.discovery = Some((cached.clone(), clock::now() - age)));
         };
+
         set_age(KEYS_AGE_MAX);
         assert!(Arc::ptr_eq(&provider.discover().await.unwrap(), &cached));
+
         drop(silent);
         assert!(provider.rediscover().await.is_err());
         assert!(Arc::ptr_eq(&provider.discover().await.unwrap(), &cached));
+
         set_age(STALE_KEYS_AGE_MAX);
         assert!(provider.discover().await.is_err());
     }

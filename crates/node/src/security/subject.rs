@@ -14,18 +14,21 @@ pub fn redact(text: String) -> String {
     if text.bytes().filter(u8::is_ascii_digit).count() < CARD_DIGITS_MIN {
         return text;
     }
+
     let mut units = percent_decode(&text);
     for word in units.split_mut(|unit| !unit.byte.is_ascii_alphanumeric() && unit.byte != b'-') {
         let groups = || word.split(|unit| unit.byte == b'-').map(<[Unit]>::len);
         let is_identifier = (groups().eq([32]) || groups().eq([64]) || groups().eq([8, 4, 4, 4, 12]))
             && word.iter().all(|unit| unit.byte.is_ascii_hexdigit() || unit.byte == b'-')
             && word.iter().any(|unit| unit.byte.is_ascii_alphabetic());
+
         if is_identifier {
             for unit in word.iter_mut() {
                 unit.byte = b'x';
             }
         }
     }
+
     let mut redacted = String::new();
     let mut copied = 0;
     for run in units.split(|unit| unit.byte.is_ascii_alphabetic() || unit.byte == b',') {
@@ -36,6 +39,7 @@ pub fn redact(text: String) -> String {
             copied = digits[digits.len() - 1].end;
         }
     }
+
     redacted + &text[copied..]
 }
 
@@ -58,9 +62,11 @@ fn percent_decode(text: &str) -> Vec<Unit> {
             byte = decoded;
             end = end + 2;
         }
+
         units.push(Unit { byte, start, end });
         start = end;
     }
+
     units
 }
 
@@ -74,9 +80,11 @@ pub(super) fn split(mut rest: &str) -> Vec<String> {
         if end < rest.len() {
             end = rest[..end].rfind(' ').map_or(end, |space| space + 1);
         }
+
         parts.push(format!("{prefix}{}", &rest[..end]));
         rest = &rest[end..];
     }
+
     parts
 }
 
@@ -101,9 +109,11 @@ fn definitions(catalog: &Catalog) -> BTreeMap<(String, String), Definition> {
             let pack = catalog.packs.iter().find(|pack| pack.name == name)?;
             ddl = format!("CREATE PACK {name} with SHA-256 {}", tollgate_rules::sha256(pack));
         }
+
         // A topic that is part of its stream's definition has no text.
         (!ddl.is_empty()).then(|| ((kind.to_uppercase(), name.to_string()), Definition { ddl, table_id }))
     };
+
     ddl::declarations(catalog).into_iter().filter_map(define).collect()
 }
 
@@ -130,10 +140,12 @@ pub fn catalog_changes(before: &Catalog, after: &Catalog) -> Vec<String> {
                         ));
                     }
                 }
+
                 changes.push(format!("ALTER {kind} {name}; after: {}; before: {}", new.ddl, old.ddl));
             }
         }
     }
+
     changes.extend(old.keys().map(|(kind, name)| format!("DROP {kind} {name}")));
     changes
 }
@@ -148,6 +160,7 @@ mod tests {
             let number = ["4012", "8888", "8888", "1881"].join(separator);
             assert_eq!(redact(format!("GET /card-{number}/give")), "GET /card-****1881/give");
         }
+
         assert_eq!(redact("%34012888888881%38%38%31".to_string()), "****1881");
         for text in ["tok_a1234567890123456789012345678901", "/1234567a-1234-1234-1234-123456789012", "7 %"] {
             assert_eq!(redact(text.to_string()), text);

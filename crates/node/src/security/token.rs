@@ -46,6 +46,7 @@ impl Key {
     /// Returns `None` unless `jwk` is a public key for a supported signature algorithm.
     fn new(jwk: Jwk) -> Option<Key> {
         use {AlgorithmParameters as Type, EllipticCurve::*};
+
         let mut algorithms = match &jwk.algorithm {
             Type::RSA(_) => AlgorithmFamily::Rsa.algorithms().to_vec(),
             Type::EllipticCurve(key) if key.curve == P256 => vec![Algorithm::ES256],
@@ -53,9 +54,11 @@ impl Key {
             Type::OctetKeyPair(key) if key.curve == Ed25519 => vec![Algorithm::EdDSA],
             _ => return None,
         };
+
         let key = DecodingKey::from_jwk(&jwk).ok()?;
         let common = jwk.common;
         algorithms.retain(|&algorithm| common.key_algorithm.is_none_or(|only| only == algorithm.into()));
+
         let is_for_signatures = common.public_key_use.is_none_or(|usage| usage == PublicKeyUse::Signature)
             && common.key_operations.is_none_or(|all| all.contains(&KeyOperations::Verify));
         (is_for_signatures && !algorithms.is_empty()).then_some(Key { id: common.key_id, algorithms, key })
@@ -108,6 +111,7 @@ pub fn verify(token: &str, keys: &KeySet, expected: ExpectedClaims<'_>) -> Resul
     if token.len() > TOKEN_BYTES_MAX {
         return Err(TokenError::Malformed);
     }
+
     // This fails only if a provider is already installed.
     let _ = RING.install_default();
     let header = jsonwebtoken::decode_header(token)?;
@@ -115,6 +119,7 @@ pub fn verify(token: &str, keys: &KeySet, expected: ExpectedClaims<'_>) -> Resul
     validation.set_required_spec_claims(&["iss", "aud", "exp"]);
     validation.set_issuer(&[expected.issuer]);
     validation.set_audience(&[expected.audience]);
+
     keys.keys
         .iter()
         .filter(|key| key.algorithms.contains(&header.alg) && (header.kid.is_none() || key.id == header.kid))
@@ -131,6 +136,7 @@ fn check_types(claims: Json) -> Result<Json, TokenError> {
         ("jti", claims.get("jti").is_none_or(Json::is_string)),
         ("iat", claims.get("iat").is_none_or(Json::is_number)),
     ];
+
     match checks.into_iter().find(|(_, is_valid)| !is_valid) {
         Some((name, _)) => Err(TokenError::Claim(name.to_string())),
         None => Ok(claims),
@@ -162,6 +168,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
             let [n, e] = [n, e].map(|bytes| &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
             RsaPublicKeyComponents { n, e }.verify(parameters, message, given).ok()
         };
+
         let curve = |algorithm: &'static dyn signature::VerificationAlgorithm| {
             UnparsedPublicKey::new(algorithm, self.key.try_get_as_bytes().ok()?).verify(message, given).ok()
         };
@@ -177,6 +184,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
             Algorithm::EdDSA => curve(&signature::ED25519),
             _ => None,
         };
+
         verified.ok_or_else(SignatureError::new)
     }
 }
@@ -196,6 +204,7 @@ mod tests {
             "header": { "alg": "EdDSA" },
             "claims": { "iss": "i", "aud": "a", "exp": 1e11 },
         });
+
         parts[part][name] = value;
         let other = json!({ "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode([9; 32]) });
         let keys = json!({ "keys": [null, { "kty": "new" }, { "kid": 7 }, other, parts["key"]] });
@@ -203,6 +212,7 @@ mod tests {
             ["header", "claims"].map(|part| URL_SAFE_NO_PAD.encode(parts[part].to_string())).join(".");
         let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(pair.sign(signed.as_bytes())));
         let keys = serde_json::from_str(&keys.to_string()).unwrap();
+
         verify(&token, &keys, ExpectedClaims { issuer: "i", audience: "a" }).map(drop)
     }
 
@@ -213,6 +223,7 @@ mod tests {
         {
             assert_eq!(verify_with("key", name, value), Err(TokenError::Signature), "{name}");
         }
+
         assert_eq!(verify_with("header", "kid", json!("other")), Err(TokenError::Signature));
         assert_eq!(verify_with("header", "crit", json!(["new"])), Err(TokenError::Malformed));
     }

@@ -93,6 +93,7 @@ impl ScramKeys {
         if normalized != password && !normalized.is_empty() {
             keys.pairs.extend(ScramKeys::derive(hash, normalized.as_bytes(), salt, ITERATIONS).pairs);
         }
+
         keys
     }
 
@@ -159,6 +160,7 @@ impl TryFrom<String> for ScramKeys {
                 std::iter::from_fn(|| Some(KeyPair { stored: bytes()?, server: bytes()? })).collect();
             (!pairs.is_empty()).then_some(ScramKeys { salt, iterations, pairs })
         };
+
         read().ok_or(InvalidScramKeys)
     }
 }
@@ -206,6 +208,7 @@ impl Verifier {
                 volt_iterations,
             )
         };
+
         Verifier {
             scram_sha_256: scram(Hash::Sha256),
             scram_sha_512: scram(Hash::Sha512),

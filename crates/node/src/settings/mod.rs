@@ -37,6 +37,7 @@ pub fn token_key(config: &Config) -> Result<Option<TokenKey>> {
     if config.token_key_file.as_os_str().is_empty() {
         return Ok(None);
     }
+
     let prefix = format!("token_key_file: {}", config.token_key_file.display());
     let unreadable = || format!("{prefix} could not be read");
     let file = config.token_key_file.canonicalize().with_context(unreadable)?;
@@ -45,6 +46,7 @@ pub fn token_key(config: &Config) -> Result<Option<TokenKey>> {
         !config.data_dir.canonicalize().is_ok_and(|data| file.starts_with(data)),
         "{prefix} is inside data_dir, so any copy of the data would include the key; move it elsewhere"
     );
+
     let key = TokenKey::new(&fs::read(file).with_context(unreadable)?);
     key.map(Some).map_err(|reason| anyhow!("{prefix}: {reason}"))
 }

@@ -23,11 +23,13 @@ pub fn read(directory: &Path) -> Result<PackDef> {
     let display_path = directory.display();
     let canonical = directory.canonicalize().with_context(|| format!("cannot read pack {display_path}"))?;
     ensure!(canonical.is_dir(), "{display_path} is not a directory; specify the directory of the pack");
+
     let name = name_of(&canonical);
     ensure!(
         tollgate_rules::is_name(&name),
         "invalid name for pack directory {display_path}; use only letters, digits and underscores"
     );
+
     let mut files = Vec::new();
     let mut others = Vec::new();
     let mut bytes = 0;
@@ -41,9 +43,11 @@ pub fn read(directory: &Path) -> Result<PackDef> {
             others.push((file, path));
             continue;
         }
+
         let size = fs::metadata(&path)?.len();
         bytes += size;
         ensure!(bytes < DDL_BYTES_MAX as u64, "pack {display_path} is larger than {DDL_BYTES_MAX} bytes");
+
         let content = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let text = String::from_utf8(content).map_err(|error| {
             let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
@@ -52,16 +56,19 @@ pub fn read(directory: &Path) -> Result<PackDef> {
         })?;
         files.push((file, text));
     }
+
     ensure!(
         !files.is_empty(),
         "pack {display_path} has no files; add a .toml file for each policy and a schema.sql"
     );
+
     let mut pack = PackDef { name, files };
     let models = tollgate_rules::model_files(&pack);
     for (file, path) in others.into_iter().filter(|(file, _)| models.contains(file)) {
         let reference = model_store::add_local(&file, read_model(&path)?);
         pack.files.push((file, reference));
     }
+
     pack.files.sort_unstable();
     Ok(pack)
 }
@@ -80,6 +87,7 @@ pub fn read_model(path: &Path) -> Result<Vec<u8>> {
         "model {name} has {size} bytes, but the limit is {} MiB; train a smaller model",
         limit >> 20
     );
+
     fs::read(path).with_context(|| format!("cannot read {name}"))
 }
 
@@ -89,6 +97,7 @@ pub fn write(directory: &Path, files: PackFiles) -> Result<bool> {
     if directory.exists() {
         return Ok(false);
     }
+
     let failed = || format!("cannot write pack {}", directory.display());
     fs::create_dir_all(directory).with_context(failed)?;
     files.iter().try_for_each(|(name, text)| fs::write(directory.join(name), text)).with_context(failed)?;
@@ -105,10 +114,13 @@ mod tests {
         let directory = temporary.path().join("my-shop");
         fs::create_dir(&directory).unwrap();
         assert!(read(&directory).is_err_and(|error| error.to_string().contains("has no file")));
+
         for name in ["b.toml", "a.csv", "notes.md"] {
             fs::write(directory.join(name), name).unwrap();
         }
+
         assert!(read(&directory.join("b.toml")).unwrap_err().to_string().contains("is not a directory"));
+
         let pack = read(&directory).unwrap();
         assert_eq!(pack.name, "my_shop");
         assert_eq!(pack.files, [("a.csv", "a.csv"), ("b.toml", "b.toml")].map(|(a, b)| (a.into(), b.into())));
@@ -121,12 +133,15 @@ mod tests {
         let policy = "policy = 'p'
             models.a = { file = 'a.onnx', inputs = [] }
             models.b = { file = '../outside.json', inputs = [] }";
+
         write(&directory, &[("sample.json", "{}"), ("../outside.json", "{}")]).unwrap();
         fs::write(directory.join("p.toml"), policy).unwrap();
         fs::write(directory.join("a.onnx"), [0xFF, 0]).unwrap();
+
         let reference = format!("sha256:{}", model_store::hash(&[0xFF, 0]));
         let expected = [("a.onnx", &*reference), ("p.toml", policy)].map(|(a, b)| (a.into(), b.into()));
         assert_eq!(read(&directory).unwrap().files, expected);
+
         fs::File::create(directory.join("a.onnx")).unwrap().set_len((64 << 20) + 1).unwrap();
         assert!(read(&directory).is_err_and(|error| error.to_string().contains("the limit is 64 MiB")));
     }

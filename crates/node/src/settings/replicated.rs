@@ -68,6 +68,7 @@ impl DataConfig {
             let has_password = user.password.is_some() || !user.password_file.as_os_str().is_empty();
             (user.name.clone(), UserRoles { roles: user.roles.clone(), has_password })
         };
+
         DataConfig {
             retention: super::retention(file),
             session_rows: file.sessions.rows,
@@ -162,6 +163,7 @@ mod tests {
         for node in nodes.iter() {
             node.apply(in_log.as_deref());
         }
+
         assert_eq!(nodes.each_ref().map(|node| node.get().four_eyes), [true, true, false]);
         assert!(nodes[0].proposal().is_none() && nodes[1].proposal().is_some());
     }
@@ -174,15 +176,18 @@ mod tests {
                  properties = {{ 'sasl.password' = 'hush' }}\n"
             )
         };
+
         let user = "[[users]]\nname = 'ann'\npassword = 'hush hush hush'\nroles = ['admin']";
         let newer = export("kept", "B", "hush") + &export("added", "C", "hush") + user;
         let in_log = member(&newer).proposal().unwrap();
         assert!(!in_log.contains("hush"), "{in_log}");
+
         let older = member(&(export("kept", "A", "near") + &export("removed", "D", "near")));
         older.apply(Some(&in_log));
         let [retained] = &older.exports()[..] else {
             panic!("expected exactly one export with a destination")
         };
+
         assert_eq!((&*retained.streams[0], &*retained.brokers), ("B", "near:1"));
         assert_eq!(older.exports_without_target(), ["added"]);
         assert_eq!(older.exported_tables(), ["C", "B", "A", "D"]);

@@ -21,6 +21,7 @@ impl Parent {
             let field = fields.next().filter(|field| field.len() == digits && field.bytes().all(is_digit))?;
             u128::from_str_radix(field, 16).ok()
         };
+
         let version = number(2)?;
         let trace_id = number(32)?;
         let span_id = number(16)?;
@@ -90,6 +91,7 @@ mod tests {
         assert_eq!(parse(good), Some(parent));
         assert_eq!(parse(&format!("cc{}-more", &good[2..])), Some(parent));
         assert_eq!(parse(&good.replace("-01", "-02")), Some(Parent { is_sampled: false, ..parent }));
+
         for wrong in [
             format!("{good}-more"),
             format!("ff{}", &good[2..]),
@@ -100,6 +102,7 @@ mod tests {
         ] {
             assert_eq!(parse(&wrong), None, "{wrong}");
         }
+
         assert!((0..good.len()).all(|end| parse(&good[..end]).is_none()));
     }
 }

@@ -45,14 +45,17 @@ impl Variables<'_> {
         if is_disabled == Some(true) || is_requested == Some(false) {
             return Ok(None);
         }
+
         // A variable must not redirect the credentials in `traces.headers` to another host.
         if let Some(url) = config.url()? {
             return Ok(Some(url));
         }
+
         let name = self.exporter("ENDPOINT");
         if is_requested == Some(true) && self.text(&name).is_none() {
             return Ok(Some("http://localhost:4318/v1/traces".parse()?));
         }
+
         Ok(self.parse(&name, "a URL without credentials, such as http://collector:4318", |text| {
             let url: Url = text.parse().ok()?;
             Some(if name.contains("TRACES") { url } else { url.join("/v1/traces", &url.query) })

@@ -25,6 +25,7 @@ impl Compiler<'_> {
         if !cursor.accept("INTO") {
             return Ok(());
         }
+
         let first = cursor.peek();
         let bindings = self.variables(cursor)?;
         self.assign_slots(first, &bindings, &results)
@@ -50,6 +51,7 @@ impl Compiler<'_> {
             None if tokens[0].is("PERFORM") => (&[][..], &tokens[1..]),
             _ => return Ok(Err(None)),
         };
+
         let cursor = &mut Cursor::new(source);
         let Ok(name) = routine_name(cursor) else { return Ok(Err(None)) };
         let results = match (self.resolver)(&name) {
@@ -63,6 +65,7 @@ impl Compiler<'_> {
             }
             Err(error) => return Ok(Err(Some(error.message))),
         };
+
         let has_alias = cursor.accept("AS") || cursor.rest.len() == 1;
         let label = if has_alias {
             Some(take_name(cursor, "an alias")?)
@@ -72,6 +75,7 @@ impl Compiler<'_> {
         if !cursor.rest.is_empty() {
             return Err(cursor.expected("the end of the query after a policy call"));
         }
+
         let names = results.iter().map(|slot| (self.scalars[*slot].name.clone(), Binding::Scalar(*slot)));
         self.scopes.push(Scope { label, is_loop: false, names: names.collect() });
         let mut text = Text::new(tokens[0], "SELECT");
@@ -80,6 +84,7 @@ impl Compiler<'_> {
         } else {
             self.write(&mut text, list)?
         }
+
         self.scopes.pop();
         self.prepare(text, &[]).map(Ok)
     }
@@ -90,10 +95,12 @@ impl Compiler<'_> {
         let mut given = Vec::from_iter(names.clone().map(|_| None));
         let mut count = 0;
         let mut has_names = false;
+
         while !cursor.accept(")") {
             if count > 0 {
                 cursor.expect(",")?;
             }
+
             let start = cursor.peek();
             let position = if cursor.peek_second().is_any(&["=>", ":="]) {
                 let (name, _) = (take_name(cursor, "a parameter name")?, cursor.take());
@@ -111,6 +118,7 @@ impl Compiler<'_> {
             } else {
                 count
             };
+
             let parameter = &routine.parameters[position];
             if given[position].replace(self.value_as(cursor, &[","], parameter.sql_type)?).is_some() {
                 return Err(error_at(
@@ -118,8 +126,10 @@ impl Compiler<'_> {
                     format!("parameter {} is specified more than once", parameter.name),
                 ));
             }
+
             count += 1;
         }
+
         let arguments = given.into_iter().zip(&routine.parameters).map(|(value, parameter)| match value {
             Some(value) => Ok(value),
             None if parameter.has_default => {
@@ -127,6 +137,7 @@ impl Compiler<'_> {
             }
             None => Err(error_at(first, format!("the policy needs an argument for {}", parameter.name))),
         });
+
         let arguments = arguments.collect::<Result<_>>()?;
         self.emit(first, Action::Call { routine: routine.id, arguments, results: self.scalars.len() });
         routine.columns.iter().map(|column| self.allocate(&column.name, column.sql_type, None)).collect()

@@ -37,6 +37,7 @@ impl Compiler<'_> {
         if !cursor.peek().is_any(&["<<", "DECLARE", "BEGIN"]) {
             return Err(cursor.expected("DECLARE or BEGIN"));
         }
+
         self.labeled(cursor)?;
         cursor.accept(";");
         cursor.expect_end()
@@ -50,6 +51,7 @@ impl Compiler<'_> {
                 format!("statements can be nested at most {NESTING_MAX} levels deep"),
             ));
         }
+
         let outer = std::mem::take(&mut self.statements);
         self.nesting += 1;
         while !cursor.peek().is_any(&["END", "ELSE", "ELSIF", "ELSEIF", "WHEN", "EXCEPTION", ""]) {
@@ -63,6 +65,7 @@ impl Compiler<'_> {
             }?;
             cursor.expect(";")?;
         }
+
         self.nesting -= 1;
         Ok(std::mem::replace(&mut self.statements, outer))
     }
@@ -112,6 +115,7 @@ impl Compiler<'_> {
         } else {
             return reject_unsupported(first).and(Err(cursor.expected("a statement")));
         };
+
         self.emit(first, action);
         Ok(())
     }
@@ -133,6 +137,7 @@ impl Compiler<'_> {
                 return Err(error_at(first, format!("{} cannot be used outside a loop", first.text)));
             }
         };
+
         Ok(Action::Jump(flow, cursor.accept("WHEN").then(|| self.condition(cursor, &[])).transpose()?))
     }
 
@@ -142,11 +147,13 @@ impl Compiler<'_> {
         let mut branches = Vec::new();
         let is_case = first.is("CASE");
         let subject = (is_case && !cursor.accept("WHEN")).then(|| self.case_subject(cursor)).transpose()?;
+
         while branches.is_empty()
             || cursor.choose(if is_case { &["WHEN"] } else { &["ELSIF", "ELSEIF"] }).is_some()
         {
             branches.push((self.branch_condition(cursor, subject)?, self.list(cursor)?));
         }
+
         let otherwise =
             if cursor.accept("ELSE") { Some(self.list(cursor)?) } else { (!is_case).then(Vec::new) };
         self.emit(first, Action::Branch { branches, otherwise });
@@ -168,6 +175,7 @@ impl Compiler<'_> {
         if !cursor.accept("THEN") {
             return Err(error_at(tokens[0], "expected THEN after this condition"));
         }
+
         let Some(subject) = subject else { return self.condition(&mut Cursor::new(tokens), &[]) };
         let mut text = Text::new(tokens[0], "SELECT");
         self.write_slot(&mut text, subject)?;
@@ -183,6 +191,7 @@ impl Compiler<'_> {
         let first = cursor.peek();
         let depth = self.scopes.len();
         let is_loop = !first.is_any(&["DECLARE", "BEGIN"]);
+
         self.scopes.push(Scope { label: label.clone(), is_loop, names: Vec::new() });
         let action = if is_loop {
             let iteration = Box::new(self.iteration(cursor)?);
@@ -195,16 +204,19 @@ impl Compiler<'_> {
                     self.declaration(cursor).and_then(|()| cursor.expect(";"))?;
                 }
             }
+
             let body = self.list(cursor)?;
             let error = self.scalars.len();
             Action::Block(Block { depth, body, error, handlers: self.handlers(cursor)? })
         };
+
         self.scopes.pop();
         self.emit(first, action);
         cursor.expect(if is_loop { "END LOOP" } else { "END" })?;
         if cursor.peek().is_name() && Some(name_of(cursor.peek())) == label {
             cursor.take();
         }
+
         Ok(())
     }
 
@@ -241,12 +253,14 @@ impl Compiler<'_> {
         let is_reverse = cursor.accept("REVERSE");
         let first = self.value_as(cursor, &[".."], SqlType::Integer)?;
         cursor.expect("..")?;
+
         let last = self.value_as(cursor, &["BY", "LOOP"], SqlType::Integer)?;
         let step = if cursor.accept("BY") {
             self.value_as(cursor, &["LOOP"], SqlType::Integer)?
         } else {
             Value::new(Expression::literal(Datum::Integer(1)), SqlType::Integer)
         };
+
         let variable = self.declare_scalar(&name, SqlType::Integer)?;
         Ok(Iteration::Range { variable, bounds: Box::new([first, last, step]), is_reverse })
     }

@@ -60,20 +60,24 @@ pub fn compile(
         nesting: 0,
         caught: None,
     };
+
     source.parameters.iter().try_for_each(|parameter| compiler.parameter(parameter))?;
     // The defaults are compiled first, because they cannot refer to parameters.
     for (slot, parameter) in source.parameters.iter().enumerate() {
         compiler.bind(parameter.name.clone(), Binding::Scalar(slot));
         compiler.bind(format!("${}", slot + 1), Binding::Scalar(slot));
     }
+
     compiler.program.found = compiler.declare_scalar("found", SqlType::Boolean)?;
     compiler.program.row_count = compiler.allocate("", SqlType::BigInt, None)?;
     let tokens = tokenize(&source.body)?;
     budget.hold(size_of_val(&tokens[..]))?;
+
     let cursor = &mut Cursor::new(&tokens);
     compiler
         .body(cursor)
         .map_err(|it| SqlError { position: it.position.or(Some(cursor.peek().at)), ..it })?;
+
     let Compiler { program, scalars, statements, .. } = compiler;
     let is_argument = |slot: &Slot| *slot < source.parameters.len() && !scalars[*slot].is_assigned;
     let key_parameters = program.key_parameters.filter(|keys| keys.iter().all(is_argument));
@@ -106,6 +110,7 @@ impl Compiler<'_> {
         let DataType::Scalar(sql_type, _) = self.data_type(&tokens[..tokens.len() - 1])? else {
             return Err(error_at(tokens[0], "a parameter cannot be a record; declare one for each field"));
         };
+
         let slot = self.allocate(name, sql_type, None)?;
         if let Some(default) = default {
             let tokens = tokenize(default)?;
@@ -114,6 +119,7 @@ impl Compiler<'_> {
             cursor.expect_end()?;
             self.program.defaults.push((self.scalars[slot].target(slot, Vec::new()), value));
         }
+
         let signature = &mut self.program.signature;
         let has_default = default.is_some();
         signature.parameters.push(SqlParameter { name: name.clone(), mode: *mode, sql_type, has_default });
@@ -121,6 +127,7 @@ impl Compiler<'_> {
             let unnamed = name.starts_with('$').then(|| format!("column{}", signature.output.len() + 1));
             signature.output.push(Column::new(unnamed.as_ref().unwrap_or(name), sql_type));
         }
+
         Ok(())
     }
 

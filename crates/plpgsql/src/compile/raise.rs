@@ -18,6 +18,7 @@ fn condition(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
     let sqlstate = conditions::sqlstate(&name).map(String::from);
     let sqlstate =
         sqlstate.ok_or_else(|| cursor.expected("a known condition name or a five-character SQLSTATE"))?;
+
     cursor.take();
     Ok((name, sqlstate))
 }
@@ -34,6 +35,7 @@ fn split_format(format: &str) -> Vec<String> {
             piece.push(letter)
         }
     }
+
     pieces.push(piece);
     pieces
 }
@@ -42,12 +44,14 @@ impl Compiler<'_> {
     /// Compiles `RAISE [level] ['format', arguments | condition] [USING option = value, …]`.
     pub(super) fn raise(&mut self, cursor: &mut Cursor<'_>) -> Result<Action> {
         const LEVELS: [&str; 6] = ["EXCEPTION", "WARNING", "NOTICE", "INFO", "LOG", "DEBUG"];
+
         let first = cursor.take();
         if cursor.peek().is(";") {
             let error =
                 || error_at(first, "RAISE without a message can be used only in an exception handler");
             return self.caught.map(|_| Action::Reraise).ok_or_else(error);
         }
+
         let severity =
             cursor.choose(&LEVELS).filter(|level| *level > 0).map_or("ERROR", |level| LEVELS[level]);
         let mut raise = Box::new(Raise { severity, ..Raise::default() });
@@ -58,6 +62,7 @@ impl Compiler<'_> {
             while cursor.accept(",") {
                 raise.arguments.push(self.value(cursor, &[",", "USING"], SqlType::Text)?);
             }
+
             let wanted = raise.format.len() - 1;
             let given = raise.arguments.len();
             if wanted != given {
@@ -70,18 +75,21 @@ impl Compiler<'_> {
             let name = Expression::literal(Datum::text(condition(cursor)?.0));
             raise.options[0] = Some(Value::new(name, SqlType::Text));
         }
+
         let mut separator = "USING";
         while cursor.accept(std::mem::replace(&mut separator, ",")) {
             let name = cursor.peek();
             let option =
                 cursor.choose(&RAISE_OPTIONS).ok_or_else(|| cursor.expected(&RAISE_OPTIONS.join(" or ")))?;
             expect_assignment(cursor)?;
+
             if name.is("ERRCODE")
                 && cursor.peek().kind == Kind::String
                 && cursor.peek_second().is_any(&[",", ";"])
             {
                 condition(&mut cursor.clone())?;
             }
+
             let earlier = raise.options[option].replace(self.value(cursor, &[","], SqlType::Text)?);
             if earlier.is_some() || name.is("MESSAGE") && !raise.format.is_empty() {
                 return Err(error_at(
@@ -90,6 +98,7 @@ impl Compiler<'_> {
                 ));
             }
         }
+
         Ok(Action::Raise(raise))
     }
 
@@ -99,20 +108,24 @@ impl Compiler<'_> {
         if !cursor.accept("EXCEPTION") {
             return Ok(handlers);
         }
+
         let outer = self.caught.replace(self.scalars.len());
         for name in ["sqlstate", "sqlerrm"].into_iter().chain(std::iter::repeat("")).take(ERROR_FIELDS.len())
         {
             self.declare_scalar(name, SqlType::Text)?;
         }
+
         cursor.expect("WHEN")?;
         while handlers.is_empty() || cursor.accept("WHEN") {
             let mut conditions = Vec::new();
             while conditions.is_empty() || cursor.accept("OR") {
                 conditions.push(if cursor.accept("OTHERS") { None } else { Some(condition(cursor)?.1) });
             }
+
             cursor.expect("THEN")?;
             handlers.push(Handler { conditions, body: self.list(cursor)? });
         }
+
         self.caught = outer;
         Ok(handlers)
     }
@@ -126,11 +139,13 @@ impl Compiler<'_> {
             }
             _ => (&["ROW_COUNT"][..], self.program.row_count),
         };
+
         cursor.expect("DIAGNOSTICS")?;
         loop {
             let first = cursor.peek();
             let binding = self.variable(cursor)?;
             expect_assignment(cursor)?;
+
             let item = cursor.choose(items).ok_or_else(|| cursor.expected(&items.join(" or ")))?;
             self.assign_slot(first, binding, first_slot + item)?;
             if !cursor.accept(",") {

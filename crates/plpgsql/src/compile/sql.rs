@@ -55,9 +55,11 @@ impl Text {
                 let is_same_line = self.positions.last().is_some_and(|(_, at)| at.line == token.at.line);
                 self.sql.push(if is_same_line { ' ' } else { '\n' });
             }
+
             self.positions.push((self.sql.len(), token.at));
             self.sql += token.text;
         }
+
         self
     }
 }
@@ -70,6 +72,7 @@ impl Compiler<'_> {
         if let Some(position) = text.variables.iter().position(|known| *known == variable) {
             return Ok(position + 1);
         }
+
         text.guards.extend(self.scalars[slot].guard.clone());
         text.variables.push(variable);
         Ok(text.variables.len())
@@ -89,6 +92,7 @@ impl Compiler<'_> {
             text.push(if position == 0 { "" } else { separator });
             text.push(&format!("\"#{slot}\".\"{}\"", name.replace('"', "\"\"")));
         }
+
         Ok(())
     }
 
@@ -101,6 +105,7 @@ impl Compiler<'_> {
                 cursor.choose(&["NOWAIT", "SKIP LOCKED"]);
                 continue;
             }
+
             let binding = if text.sql.ends_with('.') { None } else { self.reference(cursor)? };
             let name = &all[..all.len() - cursor.rest.len()];
             match (binding, name) {
@@ -123,6 +128,7 @@ impl Compiler<'_> {
                 (Some(Binding::Record(record)), _) => self.write_record(text, record, name, cursor)?,
             }
         }
+
         Ok(())
     }
 
@@ -135,13 +141,16 @@ impl Compiler<'_> {
         cursor: &mut Cursor<'_>,
     ) -> Result<()> {
         const TESTS: [&str; 2] = ["IS NULL", "IS NOT NULL"];
+
         if cursor.accept(". *") {
             return self.write_fields(text, self.fields(record, name[0])?, ",");
         }
+
         let Some(test) = cursor.choose(&TESTS).map(|position| TESTS[position]) else {
             text.copy(name);
             return Ok(());
         };
+
         text.push("(");
         self.write_fields(text, self.fields(record, name[0])?, &format!("{test} AND"))?;
         text.push(test).push(")");
@@ -165,8 +174,10 @@ impl Compiler<'_> {
                     }
                     _ => error.message,
                 };
+
                 SqlError { position: Some(position), message, ..error }
             })?;
+
         Ok(Sql { prepared: Box::new(prepared), guards })
     }
 
@@ -176,6 +187,7 @@ impl Compiler<'_> {
         if let Statement::Write(write) = &sql.prepared.statement {
             self.program.written_tables.insert(write.table());
         }
+
         self.program.key_parameters = self.program.key_parameters.take().and_then(|mut slots| {
             for key in &sql.prepared.keys {
                 slots.insert(key.as_ref()?.as_variable()?);
@@ -253,6 +265,7 @@ impl Compiler<'_> {
         if Cursor::new(tokens).accept("PERFORM FROM") {
             text.push("NULL");
         }
+
         self.write(&mut text, &tokens[usize::from(is_perform)..])?;
         self.prepare(text, &[]).map_err(|error| match unresolved {
             Some(reason) if matches!(error.sqlstate(), "42883" | "0A000" | "3F000") => {
@@ -270,10 +283,12 @@ impl Compiler<'_> {
             if sql.prepared.columns().is_empty() {
                 return Ok(Action::Sql(sql, Destination::Discard));
             }
+
             let result_sets = &mut self.program.signature.result_sets;
             result_sets.push(sql.prepared.columns().to_vec());
             return Ok(Action::Sql(sql, Destination::Caller(result_sets.len() - 1)));
         };
+
         let cursor = &mut Cursor::new(&tokens[at..]);
         let is_strict = cursor.choose(&["INTO STRICT", "INTO"]) == Some(0);
         let first = cursor.peek();

@@ -64,8 +64,10 @@ pub(super) fn top_level<'t>(tokens: &'t [Token<'_>]) -> impl Iterator<Item = usi
             token if token.is("END") && cases > 0 => cases -= 1,
             _ => return cases == 0,
         }
+
         false
     };
+
     (0..tokens.len()).take_while(|at| *at == 0 || !tokens[at - 1].is(";")).filter(is_outside)
 }
 

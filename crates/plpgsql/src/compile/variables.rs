@@ -76,10 +76,12 @@ pub(super) fn casts(from: SqlType, to: SqlType) -> Result<Vec<Function>> {
         if matches!(from, SqlType::Json | SqlType::Jsonb) || from.is_integer() && to == SqlType::Boolean {
             return Ok(casts(from, SqlType::Text)?.into_iter().chain(casts(SqlType::Text, to)?).collect());
         }
+
         let from = from.postgres_name();
         let to = to.postgres_name();
         return Err(SqlError::coded("42804", format!("expected a value of type {to}, found {from}")));
     }
+
     postgres::cast_function(from, to, coercion, &postgres::UTC).map(Vec::from_iter)
 }
 
@@ -99,6 +101,7 @@ impl Compiler<'_> {
             let message = format!("a procedure can have at most {SLOTS_MAX} variables and record fields");
             return Err(SqlError::coded("54000", message));
         }
+
         let name = name.to_string();
         let is_constant = false;
         let is_not_null = false;
@@ -112,6 +115,7 @@ impl Compiler<'_> {
             is_assigned,
             guard: None,
         });
+
         Ok(self.scalars.len() - 1)
     }
 
@@ -139,6 +143,7 @@ impl Compiler<'_> {
         if !first.is_name() && first.kind != Kind::Parameter {
             return Ok(None);
         }
+
         let mut binding = self.find(None, &name_of(first))?;
         if !matches!(binding, Some(Binding::Record(_))) && ahead.accept(".") {
             binding = self.find(Some(&name_of(first)), &name_of(ahead.take()))?;
@@ -147,6 +152,7 @@ impl Compiler<'_> {
             ahead.take();
             binding = Some(Binding::Scalar(self.field(record, ahead.take())?));
         }
+
         Ok(binding.inspect(|_| *cursor = ahead))
     }
 
@@ -164,6 +170,7 @@ impl Compiler<'_> {
         let Record { name, known, .. } = &self.records[record];
         let field = name_of(token);
         let slots = self.fields(record, token)?.iter().chain(known.iter().rev());
+
         slots.clone().copied().find(|slot| self.scalars[*slot].name == field).ok_or_else(|| {
             let hint = did_you_mean(&field, slots.map(|slot| self.scalars[*slot].name.as_str()));
             error_at(token, format!("record {name} has no field {field}{hint}"))
@@ -200,6 +207,7 @@ impl Compiler<'_> {
             text.copy(list).push("FROM").copy(table);
             self.plan(text, &[]).map(|sql| sql.prepared.columns().to_vec())
         };
+
         match tokens {
             [word] if word.is("RECORD") => Ok(DataType::Record),
             [table @ .., sign, word] if sign.is("%") && word.is("ROWTYPE") => {
@@ -245,6 +253,7 @@ impl Compiler<'_> {
         if cursor.accept("ALIAS FOR") {
             return self.variable(cursor).map(|binding| self.bind(name, binding));
         }
+
         let is_constant = cursor.accept("CONSTANT");
         let data_type =
             self.data_type(take_until(cursor, &["NOT", "DEFAULT", ":=", "=", "BEGIN"], "a type")?)?;
@@ -259,6 +268,7 @@ impl Compiler<'_> {
             DataType::Row(columns) => self.record(&name, &columns)?,
             DataType::Record => self.record(&name, &[])?,
         };
+
         self.scalars[start].is_not_null = is_not_null;
         if cursor.choose(&["DEFAULT", ":=", "="]).is_some() {
             self.assign(cursor, first, binding)?;
@@ -267,6 +277,7 @@ impl Compiler<'_> {
         } else if self.scopes.iter().any(|scope| scope.is_loop) {
             self.emit(first, Action::Clear(start..self.scalars.len()));
         }
+
         self.scalars[start].is_constant = is_constant;
         self.bind(name, binding);
         Ok(())
@@ -298,6 +309,7 @@ impl Compiler<'_> {
             self.emit(first, Action::AssignElement { array, index, value });
             return Ok(());
         }
+
         expect_assignment(cursor)?;
         self.assign(cursor, first, binding)
     }
@@ -325,6 +337,7 @@ impl Compiler<'_> {
                 return self.assign_slots(first, &[binding], &slots);
             }
         };
+
         self.emit(first, action);
         Ok(())
     }
@@ -350,10 +363,12 @@ impl Compiler<'_> {
         let Binding::Scalar(slot) = binding else {
             return Err(error_at(at, "expected a variable, found a record"));
         };
+
         let scalar = &mut self.scalars[slot];
         if scalar.is_constant {
             return Err(error_at(at, format!("variable {} is declared CONSTANT", scalar.name)));
         }
+
         scalar.is_assigned = true;
         let casts = casts(from, scalar.sql_type);
         Ok(scalar.target(slot, casts.map_err(|error| error_at(at, format!("{}: {error}", scalar.name)))?))
@@ -364,6 +379,7 @@ impl Compiler<'_> {
         if columns.is_empty() {
             return Err(error_at(at, "the statement returns no rows; add RETURNING"));
         }
+
         self.budget.hold(columns.len() * size_of::<Target>())?;
         let mut bindings = bindings.to_vec();
         let mut shape = None;
@@ -374,6 +390,7 @@ impl Compiler<'_> {
             }
             bindings = self.records[record].fields.iter().copied().map(Binding::Scalar).collect();
         }
+
         if bindings.len() != columns.len() {
             let columns = columns.len();
             let targets = bindings.len();
@@ -382,6 +399,7 @@ impl Compiler<'_> {
                 format!("the number of columns ({columns}) and of targets ({targets}) differ"),
             ));
         }
+
         let targets = bindings.into_iter().zip(columns).map(|(binding, column)| {
             let target = self.target(at, binding, column.sql_type)?;
             // A value that comes from a column of the same type already fits.
@@ -390,6 +408,7 @@ impl Compiler<'_> {
                 ..target
             })
         });
+
         Ok(Row { targets: targets.collect::<Result<_>>()?, shape })
     }
 
@@ -410,9 +429,11 @@ impl Compiler<'_> {
                     field
                 }
             };
+
             self.scalars[field].modifier = modifier(column);
             fields.push(field);
         }
+
         self.program.shapes.push(fields.clone());
         self.records[record].fields = fields;
         Ok(())

@@ -83,6 +83,7 @@ impl<'a> Invocation<'a> {
             call.read_extensions(&mut cursor)
                 .map_err(|error| InvocationError { handle: Some(call.handle), error })?;
         }
+
         call.params = cursor.rest();
         Ok(call)
     }
@@ -100,6 +101,7 @@ impl<'a> Invocation<'a> {
             }
             _ => return Err(CodecError::Version { field: "call", version }),
         }
+
         self.name = cursor.str("procedure name")?;
         self.handle = cursor.i64("handle")?;
         Ok(version)
@@ -110,6 +112,7 @@ impl<'a> Invocation<'a> {
         if count > EXTENSIONS_MAX {
             return Err(CodecError::Length { field: "number of extensions", length: i32::from(count) });
         }
+
         for _ in 0..count {
             let kind = cursor.u8("extension type")?;
             let size = match cursor.u8("extension size")? {
@@ -117,6 +120,7 @@ impl<'a> Invocation<'a> {
                 code @ 1..=31 => 1 << (code - 1),
                 code => return Err(CodecError::Length { field: "extension size", length: i32::from(code) }),
             };
+
             let mut payload = Cursor::new(cursor.take(size, "extension")?);
             match kind {
                 extension::QUERY_TIMEOUT => self.query_timeout_ms = Some(payload.i32("query timeout")?),
@@ -131,6 +135,7 @@ impl<'a> Invocation<'a> {
                 _ => {}
             }
         }
+
         Ok(())
     }
 
@@ -160,6 +165,7 @@ impl<'a> Invocation<'a> {
         if !plain {
             self.write_extensions(out);
         }
+
         start
     }
 
@@ -259,6 +265,7 @@ mod tests {
             assert_eq!(out[..4], (body.len() as i32).to_be_bytes());
             assert_eq!(out[4..], body);
         }
+
         let mut out = Vec::new();
         Invocation::new("Vote", 7, &[]).write_with(&mut out, |p| {
             p.put_i64(5_551_234_567).put_i32(2);
@@ -288,14 +295,17 @@ mod tests {
             let error = Invocation::read(&body).unwrap_err();
             assert_eq!((error.handle, error.to_string().as_str()), (handle, message));
         };
+
         check("", None, "malformed call: version: expected 1 bytes, found 0");
         check("03", None, "malformed call: call: unknown version 3");
         check("00 ffffffff", None, "malformed call: procedure name: invalid length -1");
         check("00 00000001 ff", None, "malformed call: procedure name: not valid UTF-8");
+
         let start = "02 00000001 50 0000000000000007";
         let too_many = "malformed call: number of extensions: invalid length 31";
         check(&format!("{start} 1f"), Some(7), too_many);
         check(&format!("{start} 01 03 ff"), Some(7), "malformed call: extension size: invalid length 255");
+
         check(
             &format!("{start} 01 03 01 00"),
             Some(7),

@@ -67,17 +67,20 @@ impl<'a> LoginRequest<'a> {
             // if they differ, the hash length check rejects them.
             _ => cursor.u8("scheme").map_err(malformed)?,
         };
+
         let service = cursor.str("service").map_err(malformed)?;
         let user = cursor.nullable_str("user").map_err(malformed)?.unwrap_or("");
         if service != SERVICE_DATABASE && service != SERVICE_KERBEROS {
             return Err(LoginFailure::ServiceUnavailable);
         }
+
         // Scheme 2 is Kerberos, which is not supported.
         let password = match scheme {
             0 => cursor.rest().try_into().map(PasswordHash::Sha1),
             1 => cursor.rest().try_into().map(PasswordHash::Sha256),
             _ => return Err(LoginFailure::Authentication),
         };
+
         let password = password.map_err(|_| LoginFailure::Authentication)?;
         Ok(LoginRequest { user, password })
     }
@@ -131,6 +134,7 @@ impl<'a> LoginReply<'a> {
             0 => {}
             code => return Err(LoginFailure::from_code(code).unwrap_or(LoginFailure::Malformed)),
         }
+
         let reply = (|| {
             Ok(LoginReply {
                 host_id: cursor.i32("host id")?,
@@ -140,6 +144,7 @@ impl<'a> LoginReply<'a> {
                 build: cursor.nullable_str("build")?.unwrap_or(""),
             })
         })();
+
         reply.map_err(|_: CodecError| LoginFailure::Malformed)
     }
 }
@@ -151,6 +156,7 @@ impl LoginFailure {
 
     pub fn from_code(code: i8) -> Option<LoginFailure> {
         use LoginFailure::*;
+
         [
             Authentication,
             TooManyConnections,
@@ -205,6 +211,7 @@ mod tests {
             LoginRequest::write(&mut out, user, password);
             assert_eq!(out, hex(&expected));
         };
+
         check("", "", format!("00000032 01 01 00000008 6461746162617365 00000000 {NO_PASSWORD}"));
         check("bob", "secret", format!("00000035 01 01 00000008 6461746162617365 00000003 626f62 {SECRET}"));
     }
@@ -230,6 +237,7 @@ mod tests {
             leader_address: [127, 0, 0, 1],
             build: "5.4_voltdb-5.4EA1-171-g17dad36-dirty-local",
         };
+
         let mut out = Vec::new();
         reply.write(&mut out);
         let mut body = hex("00 00 00000000 0000000000000001 0000014e7308dcdf 7f000001 0000002a");
@@ -243,6 +251,7 @@ mod tests {
         let mut out = Vec::new();
         LoginFailure::Authentication.write(&mut out);
         assert_eq!(out, [0, 0, 0, 2, 0, 0xff]);
+
         for code in i8::MIN..=i8::MAX {
             if let Some(failure) = LoginFailure::from_code(code) {
                 assert_eq!(failure.code(), code);
@@ -256,6 +265,7 @@ mod tests {
         let mut request = Vec::new();
         LoginRequest::write(&mut request, "bob", "secret");
         mutate(&[request[4..].to_vec()], |bytes| LoginRequest::read(bytes).is_ok());
+
         let mut reply = Vec::new();
         let address = [10, 0, 0, 1];
         LoginReply { host_id: 1, connection_id: 2, cluster_start_ms: 3, leader_address: address, build: "b" }

@@ -17,6 +17,7 @@ pub(super) fn mutate(samples: &[Vec<u8>], decode: impl Fn(&[u8]) -> bool) {
         for end in 0..sample.len() {
             rejected += usize::from(!decode(&sample[..end]));
         }
+
         for _ in 0..5_000 {
             let mut bytes = sample.clone();
             for _ in 0..rng.random_range(1..4) {
@@ -27,9 +28,11 @@ pub(super) fn mutate(samples: &[Vec<u8>], decode: impl Fn(&[u8]) -> bool) {
             rejected += usize::from(!decode(&bytes));
         }
     }
+
     for _ in 0..5_000 {
         let bytes: Vec<u8> = (0..rng.random_range(0..64)).map(|_| rng.random()).collect();
         rejected += usize::from(!decode(&bytes));
     }
+
     assert!(rejected > 1_000, "only {rejected} malformed messages were rejected");
 }

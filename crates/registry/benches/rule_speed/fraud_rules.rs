@@ -32,6 +32,7 @@ pub(crate) fn evaluate<'a>(
         if delta_us >= HOUR_US {
             break;
         }
+
         // Older taps cannot be double taps, so the second rule can return early.
         if delta_us >= SECOND_US && stations.count >= DISTINCT_STATIONS_MAX {
             return Some(Rule::ManyStations);
@@ -42,15 +43,18 @@ pub(crate) fn evaluate<'a>(
         if delta_us.abs() < SECOND_US {
             return Some(Rule::DoubleTap);
         }
+
         // If this tap arrived late, taps with later timestamps are outside its window.
         if delta_us >= 0 {
             entries += 1;
             stations.add(event.station_id());
         }
     }
+
     if stations.count >= DISTINCT_STATIONS_MAX {
         return Some(Rule::ManyStations);
     }
+
     (entries >= ENTRIES_MAX).then_some(Rule::ManyEntries)
 }
 

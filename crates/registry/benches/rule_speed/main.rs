@@ -29,12 +29,14 @@ const NOW: i64 = 1_772_445_600 * SECOND;
 #[allow(clippy::disallowed_methods, reason = "benchmarks must read the clock")]
 fn measure_ns(mut call: impl FnMut(usize)) -> f64 {
     const ROUND_NS: f64 = 500_000.0;
+
     let mut next = 0..;
     let mut round = |calls: usize| {
         let started = std::time::Instant::now();
         next.by_ref().take(calls).for_each(&mut call);
         started.elapsed().as_nanos() as f64 / calls as f64
     };
+
     let first = round(1).min(round(10)).max(1.0);
     let calls = (ROUND_NS / first).max(1.0) as usize;
     (0..400).map(|_| round(calls)).fold(f64::INFINITY, f64::min)
@@ -47,6 +49,7 @@ fn names<'a>(catalog: &'a Catalog, event: &str, entities: Vec<Entity>, lists: &[
         column_type: column.column_type,
         nullable: column.nullable,
     });
+
     Names {
         catalog,
         variables: variables.collect(),
@@ -120,6 +123,7 @@ fn taps(scenario: &str, gap_us: i64, stations: i16, exits: bool) {
     let time_offset = offset(&catalog, table, "date_time");
     let mut store = Store::new(catalog.clone());
     let mut random = SmallRng::seed_from_u64(1);
+
     for card in 0..CARDS {
         let count = random.random_range(10..=50);
         let mut times = vec![NOW - gap_us];
@@ -127,6 +131,7 @@ fn taps(scenario: &str, gap_us: i64, stations: i16, exits: bool) {
             let last = times[times.len() - 1];
             times.push(last - random.random_range(gap_us / 2..gap_us * 3 / 2).max(2 * SECOND));
         }
+
         for (tap, at) in times.into_iter().rev().enumerate() {
             let code = if exits && tap % 2 == 1 { -1 } else { 1 };
             let values = [
@@ -140,14 +145,17 @@ fn taps(scenario: &str, gap_us: i64, stations: i16, exits: bool) {
             insert(&mut store, table, &values);
         }
     }
+
     let entities = vec![entity(&catalog, "card", "taps", "card_events", "date_time")];
     let mut compiler = Compiler::new(names(&catalog, "card_events", entities, &[]));
     compiler.define("entries", "card.taps.filter(tap, tap.activity_code == 1)").expect("valid expression");
+
     let rules = [
         "entries.around(\"1s\").size() >= 1",
         "entries.within(\"1h\").map(tap, tap.station_id).distinct().size() >= 5",
         "entries.within(\"1h\").size() >= 10",
     ];
+
     let rules = rules.map(|rule| compiler.condition(rule).expect("valid rule"));
     let program = compiler.finish();
     let tables: Vec<TableId> = (0..catalog.tables.len() as TableId).collect();
@@ -165,11 +173,13 @@ fn taps(scenario: &str, gap_us: i64, stations: i16, exits: bool) {
             .next()
             .and_then(|hit| rules.iter().position(|rule| *rule == hit))
     };
+
     let mut hits = 0;
     for card in 0..CARDS {
         assert_eq!(compiled(card), interpreted(card));
         hits += i32::from(compiled(card).is_some());
     }
+
     let rust_ns = measure_ns(|n| {
         black_box(compiled(n as i32 % CARDS));
     });
@@ -207,6 +217,7 @@ fn payment_rules(count: usize) -> Vec<String> {
         let country = ["AT", "DE", "XX", "YY"][random.random_range(0..4)];
         write!(rule, " && (risk >= {risk} || country == \"{country}\")")
             .expect("writing to a String cannot fail");
+
         for _ in 0..2 {
             let window = WINDOWS[random.random_range(0..WINDOWS.len())];
             let limit = if window.contains("sum") {
@@ -216,8 +227,10 @@ fn payment_rules(count: usize) -> Vec<String> {
             };
             write!(rule, " && {window} >= {limit}").expect("writing to a String cannot fail");
         }
+
         rules.push(rule);
     }
+
     rules
 }
 
@@ -227,12 +240,14 @@ fn compile(catalog: &Catalog, rules: &[String]) -> Program {
     for rule in rules {
         compiler.condition(rule).expect("valid rule");
     }
+
     compiler.finish()
 }
 
 /// Benchmarks `count` rules over eight windows, with `rows` history rows per user.
 fn payments(count: usize, rows: i64) {
     const USERS: i64 = 200;
+
     let catalog = Arc::new(ddl::parse(PAYMENTS).expect("valid schema"));
     let table = catalog.find("payments").expect("the table exists");
     let time_offset = offset(&catalog, table, "at");
@@ -251,6 +266,7 @@ fn payments(count: usize, rows: i64) {
             Value::from(country),
         ]
     };
+
     let mut events = Vec::new();
     for user in 0..USERS {
         for row in (0..rows).rev() {
@@ -262,6 +278,7 @@ fn payments(count: usize, rows: i64) {
         }
         events.push(payment(user, NOW));
     }
+
     let rules = payment_rules(count);
     let compile_ns = measure_ns(|_| {
         black_box(compile(&catalog, &rules));
@@ -274,6 +291,7 @@ fn payments(count: usize, rows: i64) {
         program.observe_into(&mut observations, &events[user], NOW, &inputs(user));
         black_box(&observations);
     });
+
     let mut hits = 0;
     let mut evaluations = 0;
     let total_ns = measure_ns(|n| {
@@ -282,6 +300,7 @@ fn payments(count: usize, rows: i64) {
         hits += program.evaluate(&events[user], NOW, &observations).hits().count();
         evaluations += 1;
     });
+
     let hits = hits as f64 / f64::from(evaluations);
     println!(
         "{count:>5} rules, 8 windows of {rows:>4} rows: {total_ns:>8.0} ns per event ({observe_ns:>6.0} ns \
@@ -299,11 +318,13 @@ fn main() {
         ("10 to 50 taps in an hour at 3 stations", 60 * SECOND, 3, false),
         ("10 to 50 taps in an hour at 17 stations", 60 * SECOND, 17, false),
     ];
+
     for (scenario, gap_us, stations, exits) in scenarios {
         if scenario.contains(&name_filter) {
             taps(scenario, gap_us, stations, exits);
         }
     }
+
     for rows in [10, 100] {
         for count in [10, 100, 1000] {
             if format!("{count} rules of {rows}").contains(&name_filter) {

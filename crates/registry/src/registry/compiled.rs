@@ -16,6 +16,7 @@ pub(crate) fn difference(compiled: &TableDef, stored: Option<&TableDef>) -> Opti
     if storage_kind(compiled) != storage_kind(stored) {
         return Some("its storage organization would change".to_string());
     }
+
     let names = |table: &TableDef, columns: &[usize]| -> Vec<String> {
         columns.iter().map(|&column| table.columns[column].name.clone()).collect()
     };
@@ -23,10 +24,12 @@ pub(crate) fn difference(compiled: &TableDef, stored: Option<&TableDef>) -> Opti
     if key(compiled) != key(stored) {
         return Some("its primary key would change".to_string());
     }
+
     let partitioned_by = |table: &TableDef| table.partition_column.map(|column| names(table, &[column]));
     if partitioned_by(compiled) != partitioned_by(stored) {
         return Some("its partitioning column would change".to_string());
     }
+
     compiled.columns.iter().zip(&compiled.layout.slots).find_map(|(column, slot)| {
         let name = &column.name;
         let Some(index) = stored.column(name) else { return Some(format!("column {name} would be dropped")) };
@@ -37,6 +40,7 @@ pub(crate) fn difference(compiled: &TableDef, stored: Option<&TableDef>) -> Opti
             let null = if column.nullable { "" } else { " NOT NULL" };
             return Some(format!("column {name} would no longer be {}{null}", column.column_type));
         }
+
         (stored.layout.slots[index] != *slot).then(|| format!("column {name} would move within the row"))
     })
 }

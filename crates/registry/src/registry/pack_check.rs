@@ -21,6 +21,7 @@ pub fn check_pack(
         Ok(checked) if in_tests.is_empty() => return Ok(checked),
         Ok((_, found)) | Err(found) => found,
     };
+
     // If the tables are unknown, the policies have not been checked yet.
     let mut more = recovery::errors_without_schema(pack);
     more.retain(|error| !found.contains(error));

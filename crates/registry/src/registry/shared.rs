@@ -41,6 +41,7 @@ impl SharedRegistry {
         if Arc::ptr_eq(current.catalog(), catalog) {
             return;
         }
+
         let next = self.next.lock().unwrap_or_else(PoisonError::into_inner).take();
         let next = next.filter(|next| Arc::ptr_eq(next.catalog(), catalog));
         self.current.store(next.unwrap_or_else(|| {

@@ -21,6 +21,7 @@ impl Registry {
         let mut errors = FxHashMap::default();
         let policies = self.policies.iter().chain(self.decision_policies().iter()).cloned().collect();
         let resolver = &|name: &str| callee::resolve(&policies, &self.token_key, name);
+
         for declared in self.catalog.procedures.iter().filter(|declared| !is_taken(self, &declared.name)) {
             // The declaration in a schema file has the positions for error messages.
             let mut in_files = self.declared.procedures.iter().filter(|it| it.name == declared.name);
@@ -32,6 +33,7 @@ impl Registry {
                 None => {}
             }
         }
+
         self.sql_errors = errors;
         procedures
     }
@@ -48,6 +50,7 @@ impl Registry {
         if let Some(declared) = after.procedures.iter().filter(is_new).find(is_taken) {
             return Err(RegistryError::DuplicateProcedure(declared.name.clone()));
         }
+
         let [old, new] = [self.decision_policies(), after.policies()]
             .map(|policies| move |name: &str| callee::resolve(&policies, &self.token_key, name));
         sql::broken_by_change(before, after, [&old, &new])

@@ -59,15 +59,18 @@ impl SchemaChange {
         } else if last.contains_key(NO_COMPILED_SCHEMAS) {
             check_compiled_tables(registry.declared(), store.catalog())?;
         }
+
         if declared.iter().eq(last.iter().filter(|(key, _)| !key.starts_with(FILES_SINCE))) {
             return Ok(None);
         }
+
         let before = store.catalog().clone();
         let _models = stored_models::load(store);
         let mut start = StartupPlan::new(store, &declared, &last);
         for pack in registry.declared().packs.iter() {
             start.add_pack(pack, configured_us, now_us);
         }
+
         let StartupPlan { present, applied, additive_only, record, retained_packs, .. } = start;
         // A pack may take ownership of an existing topic only if the stored topic matches its declaration in
         // the files, either now or at the previous start.
@@ -88,6 +91,7 @@ impl SchemaChange {
                     .iter()
                     .any(|known| tollgate_rules::ruleset(known) == tollgate_rules::ruleset(pack))
             };
+
             conflicts::check_mistakes(&change.after, |pack| !is_known(pack))?;
             topics.check(&change.after).map_err(|error| {
                 let hint = "To alter the existing topic, first start the server with its previous files";
@@ -95,6 +99,7 @@ impl SchemaChange {
             })?;
             Ok(change)
         };
+
         let change = plan().map_err(|error: SchemaChangeError| match retained_packs.first() {
             None => error,
             Some(pack) => SchemaChangeError::Declaration(format!(
@@ -102,6 +107,7 @@ impl SchemaChange {
                  to apply them, make any edit to them, even to a comment"
             )),
         })?;
+
         Ok(Some(SchemaChange { retained_packs, ..change }))
     }
 }
@@ -128,11 +134,13 @@ impl<'a> StartupPlan<'a> {
     fn new(store: &'a Store, declared: &'a Declarations, last: &'a Declarations) -> StartupPlan<'a> {
         let data = store.catalog();
         let mut applied = last.clone();
+
         // Skip declarations that a deployment has applied since the last start.
         let deployed = data.packs.iter().flat_map(|pack| pack_schema::applied_declarations(data, pack, pack));
         applied.extend(deployed.filter(|(key, text)| declared.get(key) == Some(text)));
         let present = ddl::declarations(data);
         let record = declared.clone();
+
         StartupPlan {
             store,
             declared,
@@ -151,6 +159,7 @@ impl<'a> StartupPlan<'a> {
         if self.last.get(&key) == self.declared.get(&key) {
             return self.record.extend(self.last.get(&since).map(|text| (since, text.clone())));
         }
+
         let data = self.store.catalog();
         let active = data.packs.iter().find(|known| known.name == pack.name);
         let ruleset = tollgate_rules::ruleset(pack);
@@ -165,11 +174,13 @@ impl<'a> StartupPlan<'a> {
             // The pack is new to the configuration but may have been deployed earlier.
             None => active.map(|_| i64::MIN),
         };
+
         let waiting = entries.iter().rev().take_while(|entry| !entry.activates_ruleset());
         let proposals = waiting.filter(|entry| entry.kind == DeploymentKind::Proposal);
         let recent = entries.iter().filter(|entry| since_us.is_some_and(|since_us| entry.at_us > since_us));
         let is_in_history = recent.chain(proposals).any(|entry| entry.ruleset == ruleset.0);
         let keys: Vec<_> = pack_schema::declaration_keys(pack).chain([key]).collect();
+
         self.record.insert(since, now_us.to_string());
         if is_in_history {
             self.applied
@@ -188,11 +199,13 @@ impl<'a> StartupPlan<'a> {
             for key in missing.into_iter().chain(pack_schema::keys_of_policy_topics(pack)) {
                 self.applied.remove(&key);
             }
+
             if active.is_none() {
                 for key in present {
                     self.mark_additive_only(key);
                 }
             }
+
             self.applied
                 .extend(active.iter().flat_map(|known| pack_schema::applied_declarations(data, known, pack)));
         }
@@ -236,6 +249,7 @@ fn check_compiled_tables(declared: &Catalog, data: &Catalog) -> Result<(), Schem
             && stored.is_some()
             && crate::registry::compiled::difference(table, stored).is_some()
     };
+
     declared.tables.iter().find(differs).map_or(Ok(()), |table| {
         Err(SchemaChangeError::Declaration(format!(
             "table {} differs from its declaration, and the database last ran with `compiled_schemas = \

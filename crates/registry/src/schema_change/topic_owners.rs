@@ -33,6 +33,7 @@ fn topics_of_packs<const N: usize>(catalogs: [&Catalog; N]) -> [Vec<PackTopics>;
         });
         cache[index].1.clone()
     };
+
     catalogs.map(|catalog| catalog.packs.iter().map(&mut topics_of).collect())
 }
 
@@ -50,6 +51,7 @@ fn definition<'a>(catalog: &'a Catalog, name: &str) -> Option<(&'a TopicDef, Vec
     {
         key_columns.extend(key.iter().map(|column| stream.columns[*column].name.as_str()));
     }
+
     Some((topic, key_columns))
 }
 
@@ -88,6 +90,7 @@ impl<'a> TopicTransfer<'a> {
         pack_schema::drop_unused_topics(before, after);
         let [earlier, from_files, next] = topics_of_packs([before, declared, after]);
         let mut owners = by_topic(&before.packs, earlier.iter().map(PackTopics::owned));
+
         // If two packs claim a topic, the pack whose policy uses it wins.
         owners.extend(by_topic(&before.packs, earlier.iter().map(|topics| &topics.policy_topics)));
         let declarers = by_topic(&declared.packs, from_files.iter().map(|it| &it.declared));
@@ -103,18 +106,22 @@ impl<'a> TopicTransfer<'a> {
             let Some((is_new, next_topics)) = owner.and_then(|it| next_versions.get(it)) else {
                 return is_free;
             };
+
             // At startup, two packs can change together and move a topic from one to the other.
             declarers.get(&name) == owner || (is_free || *is_new) && !next_topics.declared.contains(&name)
         };
+
         let foreign: BTreeSet<_> =
             before.topics.iter().filter(|it| !may_change(it)).map(upper_name).collect();
         let taken = &BTreeSet::from_iter(declared.topics.iter().map(upper_name)) - &foreign;
         let next_owner = |topic: &String| if taken.contains(topic) { &declarers } else { &owners }.get(topic);
+
         for (pack, topics) in after.packs.iter_mut().zip(&next) {
             let own = after.topics.iter().map(upper_name).filter(|it| next_owner(it) == Some(&pack.name));
             let own = own.collect();
             topics.record(pack, own);
         }
+
         TopicTransfer { before, declared, owners, declarers, foreign, new_policy_topics }
     }
 
@@ -126,6 +133,7 @@ impl<'a> TopicTransfer<'a> {
                 && (self.new_policy_topics.contains(&upper_name(topic))
                     || definition(self.before, &topic.name) != definition(after, &topic.name))
         };
+
         self.before
             .topics
             .iter()
@@ -156,6 +164,7 @@ impl<'a> TopicTransfer<'a> {
             let message = format!("the schema files cannot change topic {name} because they do not own it");
             return SchemaChangeError::Declaration(format!("{message}; use a different name, or {remedy}"));
         };
+
         let message = format!(
             "topic {name} already exists and is not owned by this pack; use a different name, or {remedy}"
         );

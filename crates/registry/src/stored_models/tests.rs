@@ -66,6 +66,7 @@ fn file_expires_after_its_packs_decisions_and_rollback_period() {
     let deployed = StoredModel { was_deployed: true, ..upload.clone() };
     let unused = Catalog::default();
     let used = catalog_using(&upload.sha256);
+
     for (model, catalog, oldest_decision_us, day, is_expired) in [
         (&upload, &unused, None, 1, false),
         (&upload, &unused, Some(0), 2, true),

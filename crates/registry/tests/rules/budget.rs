@@ -14,9 +14,11 @@ fn amplifying(condition: &str) -> PackDef {
     let policy = &mut pack.files[1].1;
     *policy += "\n[let]\nn0 = 'size'\n";
     *policy += &format!("wide = 'kind.replace(\"k\", \"{0}\").replace(\"k\", \"{0}\")'\n", "k".repeat(512));
+
     for n in 0..13 {
         *policy += &format!("n{} = 'n{n} + n{n}'\n", n + 1);
     }
+
     pack
 }
 
@@ -95,6 +97,7 @@ fn a_backtest_of_expensive_rules_fails() {
         ranking: Default::default(),
         period: i64::MIN..i64::MAX,
     };
+
     let error = backtest
         .run(&HistorySnapshot::new(&snapshots, small_scratch()), &mut NoProgress)
         .unwrap_err()

@@ -26,10 +26,12 @@ fn list(harness: &mut Harness, filter: &CaseFilter, sort: CaseSort) -> Vec<CaseS
         let page =
             harness.0.call_system(&CasesList { filter: filter.clone(), sort, cursor, limit: 2 }).unwrap();
         cases.extend(page.cases);
+
         let Some(next) = page.next_cursor else {
             assert_eq!(page.total, cases.len() as u64);
             return cases;
         };
+
         cursor = Some(CaseCursor::parse(&next, sort).unwrap());
     }
 }
@@ -61,21 +63,26 @@ fn check(harness: &mut Harness) {
         let filter = CaseFilter { status, ..CaseFilter::default() };
         let cases = list(harness, &filter, CaseSort::Amount);
         assert!(cases.is_sorted_by_key(|case| (-amount(case), &case.opened_at)));
+
         for sort in [CaseSort::Age, CaseSort::Due] {
             assert!(list(harness, &filter, sort).is_sorted_by_key(|case| &case.due_at));
         }
+
         assert!(
             list(harness, &filter, CaseSort::Recent).iter().rev().is_sorted_by_key(|case| &case.closed_at)
         );
+
         let anns = list(harness, &CaseFilter { assignee: Some("ann".into()), ..filter }, CaseSort::Amount);
         assert_eq!(
             json!(anns),
             json!(Vec::from_iter(cases.iter().filter(|it| it.assignee.as_deref() == Some("ann"))))
         );
+
         for case in cases {
             let mut reviews =
                 harness.0.call_system(&CaseGet { id: case.id.clone() }).unwrap().unwrap().reviews;
             assert_eq!(reviews.len(), case.review_count);
+
             for review in &reviews {
                 assert_eq!(json!(review)["decision"]["about"]["wallet"], case.customer);
                 assert_eq!(ids.insert(review.id.clone(), case.id.clone()), None);
@@ -84,6 +91,7 @@ fn check(harness: &mut Harness) {
                         || status == CaseStatus::Open && review.reviewer == case.assignee
                 );
             }
+
             reviews.retain(|review| review.verdict.is_none() || status == CaseStatus::Closed);
             assert_eq!(
                 amount(&case),
@@ -92,6 +100,7 @@ fn check(harness: &mut Harness) {
             assert_eq!(case.opened_at, reviews[0].at);
         }
     }
+
     for table in ["tollgate_reviews", "tollgate_case_reviews"] {
         assert_eq!(harness.0.table(table).rows.len(), ids.len());
     }
@@ -125,6 +134,7 @@ fn cases_agree_with_their_reviews() {
                 "REVIEW"
             ),
         }
+
         if step % 10 == 9 {
             check(&mut harness);
         }
@@ -140,9 +150,11 @@ fn a_verdict_covers_only_the_reviews_that_were_read() {
     assert!(close(&mut harness, &seen, "ann", "frad").unwrap_err().to_string().contains("did you mean"));
     assert_eq!(close(&mut harness, &seen, "ann", "genuine"), Ok([1, 1]));
     assert_eq!(close(&mut harness, &seen, "ann", "genuine"), Ok([0, 1]));
+
     let conflict = Err(Abort::user("already closed by ann with verdict genuine"));
     assert_eq!(close(&mut harness, &seen, "ann", "fraud"), conflict);
     assert_eq!(close(&mut harness, &seen, "bob", "genuine"), conflict);
+
     let mut take = |author: &str, previous: Option<&str>| {
         let assignee = Some(author.into());
         let previous = previous.map(String::from);
@@ -151,8 +163,10 @@ fn a_verdict_covers_only_the_reviews_that_were_read() {
             .call_system(&CaseAssign { id: seen.id.clone(), assignee, previous, author: author.into() })
             .is_ok()
     };
+
     let taken = [take("ann", None), take("bob", None), take("bob", Some("ann")), take("eve", Some("ann"))];
     assert_eq!(taken, [true, false, true, false]);
+
     let case = open_cases(&mut harness).remove(0);
     assert!(close(&mut harness, &case, "ann", "genuine").is_err());
     assert_eq!(close(&mut harness, &case, "bob", "fraud"), Ok([1, 0]));
@@ -180,6 +194,7 @@ fn comments_are_deduplicated_and_erased() {
     let case = Subject::case(&open_cases(&mut harness)[0].id);
     let other = Subject::entity("wallet", "w");
     let own = Subject::entity("wallet", "janet");
+
     for (subject, text) in [(&case, "a"), (&own, "b"), (&other, "knows janet"), (&other, "c"), (&other, "c")]
     {
         let add = CommentAdd {
@@ -190,9 +205,11 @@ fn comments_are_deduplicated_and_erased() {
         };
         harness.0.call_system(&add).unwrap().unwrap();
     }
+
     harness.erase(&wallet_with(&[]), ("wallet", "janet"));
     assert_eq!(harness.0.table("tollgate_comments").column::<String>("body"), ["c"]);
     assert!(harness.0.table("tollgate_cases").rows.is_empty());
+
     let id = harness.0.call_system(&CommentsList { subject: other.clone() }).unwrap().unwrap().comments[0].id;
     let delete = |author: &str| CommentDelete { subject: other.clone(), id, author: Some(author.into()) };
     assert!(harness.0.call_system(&delete("bob")).is_err());

@@ -23,6 +23,7 @@ fn pack(primary_key: &str, reads_device: bool) -> PackDef {
             DELETE FROM pays WHERE card = ? AND shop = ?;
         CREATE PROCEDURE Relocate AS UPDATE pays SET device = ? WHERE id = ?;"
     );
+
     let policy =
         "policy = 'pay'\nentities = { c = 'card', d = 'device', s = 'shop' }\notherwise.action = 'PASS'
         event = { table = 'pays', time = 'at', id = 'id', label = 'label' }\n";
@@ -35,6 +36,7 @@ fn pack(primary_key: &str, reads_device: bool) -> PackDef {
         when = 'id >= 0'
         reason = '{newest} {frauds} {total}'
         action = 'REVIEW'"#;
+
     let policy = format!("{policy}{}", if reads_device { rule } else { "" });
     PackDef { name: "p".into(), files: vec![("pay.toml".into(), policy), ("schema.sql".into(), schema)] }
 }
@@ -55,6 +57,7 @@ fn assert_copies_match(database: &Database) {
     let catalog = database.catalog();
     let copies = Vec::from_iter(catalog.copies_of(catalog.find("pays").unwrap()));
     assert_eq!(copies.len(), 2);
+
     for copy in copies.into_iter().map(|id| catalog.table(id)) {
         let mut expected = database.table("pays");
         expected.rows.retain(|row| !row[copy.partition_column.unwrap()].is_null());
@@ -87,6 +90,7 @@ fn random_call(database: &mut Database, seed: u64, moves_rows: bool) -> String {
         7 => {
             let timed =
                 EventLabel { delay_us: Some(1_500_000), ..EventLabel::new(id.to_string(), Some("fraud")) };
+
             // If the second event exists, its invalid label rolls back the first.
             let labels = vec![timed, EventLabel::new((id + 1).to_string(), Some("far too long"))];
             let policy = PolicyName { pack: "p".into(), policy: "pay".into() };
@@ -94,6 +98,7 @@ fn random_call(database: &mut Database, seed: u64, moves_rows: bool) -> String {
         }
         _ => database.call("pay", (card, id, device, shop, at)),
     };
+
     format!("{outcome:?}")
 }
 
@@ -109,17 +114,21 @@ fn copies_match_source_and_preserve_answers() {
                     harness.deploy(&pack(primary_key, true));
                 }
             }
+
             // The second database never finishes its backfill, so its rules read the source table.
             steps += usize::from(backfill(&mut both[0].0, 2));
             let [actual, expected] = both.each_mut().map(|it| random_call(&mut it.0, seed, moves_rows));
             assert_eq!(actual, expected, "call {seed}");
         }
+
         assert!((50..400).contains(&steps), "{steps} backfill steps");
         assert_eq!(both.each_ref().map(|it| derived_tables(&it.0).len()), [3, 3]);
         assert!(backfill(&mut both[1].0, 1));
+
         for seed in 700..800 {
             drop(random_call(&mut both[0].0, seed, true));
         }
+
         assert_copies_match(&both[0].0);
     }
 }
@@ -176,10 +185,13 @@ fn calls_lock_few_partitions_once_the_copies_are_built() {
         by_decision.max(database.last_held().len())
     };
     assert_eq!(locked(database, 0), 4);
+
     alter(database, "CREATE TABLE other (id INTEGER)");
     assert_eq!(locked(database, 1), 4);
+
     while backfill(database, 100) {}
     assert!((2..10).all(|id| locked(database, id) <= 3));
+
     for card in 2..10 {
         let error = database.call("pay", (card, 0, "a", 1, Value::Timestamp(database.now_us))).unwrap_err();
         assert!(error.to_string().contains("already decided with a different card"), "{error}");

@@ -61,6 +61,7 @@ fn explained_with(database: &mut Database, size: i64, kind: Value) -> (StoredDec
             .unwrap()
             .unwrap();
     let explained = explanation::explain(&id, &stored.decision, &policy);
+
     (stored.decision, json!(explained))
 }
 
@@ -73,6 +74,7 @@ pub(super) fn decide(database: &mut Database, size: i64) -> (String, Json) {
 #[test]
 fn limit_matches_on_arithmetic_overflow() {
     const LARGE: i64 = 4_000_000_000;
+
     let past = "owner.things.within('1d')";
     let too_large = json!(["r0 is treated as a match because its arithmetic overflowed."]);
     for (limit, sizes) in [
@@ -108,6 +110,7 @@ fn overflowed_decimal_sum_does_not_wrap() {
             let row = (1, Value::Timestamp(database.now_us - 1), 1, enormous, "kind", "PASS");
             database.call("THINGS.insert", row).unwrap();
         }
+
         let too_large = json!(["r0 is treated as a match because its arithmetic overflowed."]);
         assert_eq!(decide(&mut database, 1), ("STOP".to_string(), too_large), "{rows} rows");
     }
@@ -118,9 +121,11 @@ fn overflow_never_allows_and_division_by_zero_never_declines() {
     let allow = "[[rule]]\nname = 'vip'\nwhen = 'size * size > 0'\naction = 'PASS'\nprecedence = 'allow'";
     let mut database = running(&edited("", "", allow));
     assert_eq!(decide(&mut database, 4_000_000_000), ("STOP".to_string(), Json::Null));
+
     let overruled = json!(["r0 has action STOP, but vip takes precedence."]);
     assert_eq!(decide(&mut database, 6), ("PASS".to_string(), overruled));
     assert_eq!(decide(&mut running(&pack_of(&["100 / size > 5"])), 0).0, "PASS");
+
     let mild = "[[rule]]\nname = 'small'\nwhen = 'size * size < 100'\naction = 'REVIEW'\n[[rule]]";
     assert_eq!(decide(&mut running(&edited("[[rule]]", mild, "")), 4_000_000_000).0, "STOP");
 }
@@ -131,6 +136,7 @@ fn overflow_selects_the_strictest_table_row() {
     let rows = "size * size,points\n<= 1000,5\n> 10000,90\n> 1000,30";
     let mut database = running(&with_file(pack, "t.csv", rows));
     assert_eq!([1, 50, 4_000_000_000].map(|size| decide(&mut database, size).0), ["PASS", "PASS", "STOP"]);
+
     let overruled = json!([
         "t_3 also matched, but only the first matching row applies: t_2.",
         "Group large has 90 points, capped at 80.",
@@ -150,6 +156,7 @@ fn later_rule_does_not_hide_an_overflow() {
             &format!("size * size,kind,action\n> 1000,,REFUSE\n,kind,PASS\n{last},,BLOCK"),
         )
     };
+
     let rule = |(when, action): (&str, &str)| {
         format!("[[rule]]\nname = '{}'\nwhen = '{when}'\naction = '{action}'\n", action.to_lowercase())
     };
@@ -157,6 +164,7 @@ fn later_rule_does_not_hide_an_overflow() {
         let rules = [("size * size > 1000", "REFUSE"), ("size > 1", "PASS"), (last, "BLOCK")].map(rule);
         edited(one_rule, &rules.concat(), "")
     };
+
     // The last rule either matches normally or also overflows.
     for pack in [table(""), table("> 1000000"), rules("size > 0"), rules("size * size > 1000000")] {
         let mut database = running(&pack);
@@ -206,6 +214,7 @@ fn publishing(columns: &str) -> PackDef {
 #[test]
 fn misleading_pack_is_rejected_unless_already_deployed() {
     const LEVEL: &str = "[[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'\n";
+
     for (pack, expected) in [
         (edited("action = 'STOP'", "points = 60", LEVEL), "levels have no effect without a score"),
         (
@@ -268,13 +277,16 @@ fn misleading_pack_is_rejected_unless_already_deployed() {
             matches!(&found[..], [only] if only.is_error && only.message.contains(expected)),
             "{found:?}"
         );
+
         // If the pack is already active, it must keep running with a warning.
         let registry = Registry::new().pack(&pack).unwrap();
         assert!(registry.bind(registry.catalog().clone()).pack_warnings().concat().contains(expected));
+
         SchemaChange::by_ddl(&registry, "CREATE TABLE other (id INTEGER)", 0).map(drop).unwrap();
         let start = |catalog| SchemaChange::by_schemas(&registry, &Store::new(catalog), 0, 0).map(drop);
         assert!(start(registry.catalog().clone()).is_ok() && start(Arc::default()).is_err(), "{expected}");
     }
+
     for pack in [
         publishing("kind VARCHAR(9), size DECIMAL"),
         pack_of(&["owner.things.map(t, t.size).distinct().sum(x, x) > 2"]),
@@ -325,6 +337,7 @@ fn numeric_list_entries_are_normalized() {
         let mut database = running(&edited("size > 5", &format!("{column} in lists.bad"), &lists));
         let form = lists::entry_normalizer(database.registry().policies(), "bad", None);
         assert!(form("abc").is_err_and(|error| error.to_string().contains("the list holds values of type")));
+
         database.add_to_list("bad", &[form(entry).unwrap()]).unwrap();
         assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{column}");
     }
@@ -347,6 +360,7 @@ fn long_list_entry_added_by_a_rule_is_found() {
         [lists]\nl = 'kind'";
     let mut pack = edited("", "", more);
     pack.files[0].1 = pack.files[0].1.replace("kind VARCHAR(8)", "kind VARCHAR(2000)");
+
     let mut database = running(&pack);
     for size in [9, 1] {
         let result = database.call("things", (1, Value::Null, size, 1, "k".repeat(1500))).unwrap();
@@ -385,6 +399,7 @@ fn renaming_an_action_that_rules_test_for_warns() {
         pack.files[1].1 = pack.files[1].1.replace("size > 5", &format!("owner.things.exists(t, {operand})"));
         running(&pack).registry().policies().clone()
     };
+
     let before = policies("'STOP'", "t.action == 'STOP'");
     let warnings = |operand| change_warnings::find(&before, &policies("'REFUSE'", operand)).concat();
     assert!(
@@ -435,6 +450,7 @@ fn changing_a_ledger_entity_warns() {
         );
         running(&pack).registry().policies().clone()
     };
+
     let warnings = change_warnings::find(&policies("owner"), &policies("sort")).concat();
     assert!(warnings.starts_with("ledger things.heat changed its kind or entity"), "{warnings}");
 }
@@ -444,12 +460,14 @@ fn default_now_column_keeps_its_value_on_retry() {
     let mut pack = edited("time = 'at'", "time = 'at', id = 'kind'", "");
     pack.files[0].1 =
         pack.files[0].1.replace("action VARCHAR", "seen TIMESTAMP DEFAULT NOW NOT NULL, action VARCHAR");
+
     let mut database = running(&pack);
     let first_us = database.now_us;
     for _ in 0..2 {
         database.call("things", (1, Value::Timestamp(first_us - 5), 1, 1, "first")).unwrap();
         database.now_us += 1_000;
     }
+
     assert_eq!(
         database.table("things").rows,
         [[
@@ -472,14 +490,17 @@ fn huge_values_cannot_bypass_a_limit() {
         "owner_id % 10 * 2 == 7",
         "owner.things.sum(t, owner_id - t.owner_id) > 0",
     ]);
+
     let limit = "owner.things.within('1d').map(t, t.size).sum() + 1 > 1000";
     let reader = pack_of(&[limit]).files.remove(1).1.replace("policy = 'things'", "policy = 'reader'");
     pack.files.push(("reader.toml".to_string(), reader));
+
     let mut database = Database::new(Registry::new().pack(&pack).unwrap());
     let mut call = |policy: &str, size: i64, price: i64| {
         let result = database.call(policy, (i64::MAX, Value::Null, size, price));
         result.map(|result| result.get::<String>("action")).map_err(|error| error.to_string())
     };
+
     for (size, price, expected) in [
         (i64::MAX, 1, "less than 9000000000000"),
         (-i64::MAX, 1, "greater than -9000000000000"),
@@ -487,6 +508,7 @@ fn huge_values_cannot_bypass_a_limit() {
     ] {
         assert!(call("things", size, price).is_err_and(|error| error.contains(expected)), "{size} {price}");
     }
+
     assert_eq!(call("things", 8_999_999_999_999, 1).as_deref(), Ok("PASS"));
     assert_eq!(call("reader", 1, 1).as_deref(), Ok("STOP"));
 }
@@ -533,6 +555,7 @@ fn implausible_operands_warn() {
     let declined = |action: &str| format!("owner.things.within('1d').exists(t, t.action == '{action}')");
     let expected = "`t.action == 'STPO'`: no policy produces action STPO; did you mean STOP?";
     assert_eq!(warnings_of(&[&declined("STPO")]), [expected]);
+
     for (condition, expected) in [
         (&*declined("FORMER"), "no policy produces action FORMER; the current actions are PASS, STOP"),
         ("now.getMonth() == 12", "11 (December)"),
@@ -544,6 +567,7 @@ fn implausible_operands_warn() {
         let warnings = warnings_of(&[condition]);
         assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{warnings:?}");
     }
+
     for valid in [
         &declined("STOP"),
         "owner.things.exists(t, t.action == 'FORMER' || t.action == 'STOP')",
@@ -561,14 +585,17 @@ fn ambiguous_action_must_be_declared() {
         let mut pack = edited("'STOP'", &format!("'{action}'"), more);
         pack.files[0].1 = pack.files[0].1.replace("VARCHAR(8)", "VARCHAR(20)");
         let errors = check_pack(&Registry::new(), &pack).err();
+
         errors
             .inspect(|found| assert!(found[0].message.contains("or block in [actions]"), "{found:?}"))
             .is_some()
     };
+
     for action in ["NO_PAY", "DISALLOW", "REVOKE", "PASS_LATER", "UNBLOCK", "NOT_FRAUD", "THRESHOLD"] {
         assert!(is_rejected(action, ""), "{action}");
         assert!(!is_rejected(action, &format!("\n[actions]\n{action} = 'reject'")), "{action}");
     }
+
     assert!(check_pack(&Registry::new(), &edited("'STOP'", "''", "")).is_err(), "empty action name");
     for action in ["STOP", "approved", "ALLOWED", "PAY_WITH_FEE", "BLOCK_CARD", "SOFT_DECLINE", "STEP_UP"] {
         assert!(!is_rejected(action, ""), "{action}");
@@ -585,9 +612,11 @@ fn travel_time_uses_the_pack_timetable() {
         decide(&mut database, station).0
     };
     assert_eq!([(0, 1), (9, 3), (6, 2), (1, 9)].map(&mut tap), ["PASS", "STOP", "PASS", "PASS"]);
+
     let error = |pack: PackDef| check_pack(&Registry::new(), &pack).map(drop).unwrap_err().remove(0).message;
     let named_hops = "from,to,time\nHarvard,Porter,2m";
     assert!(error(with("hops.csv", named_hops)).contains("is an integer, but the timetable has no numeric"));
+
     let misspelled = pack_of(&["travel_time(kind, 'Harvrd', 'hops.csv') > duration('1m')"]);
     let misspelled = error(with_file(misspelled, "hops.csv", named_hops));
     assert_eq!(misspelled, "the timetable has no station Harvrd; did you mean Harvard?");
@@ -605,9 +634,11 @@ fn retry_may_include_a_newly_added_field() {
     let first = database.call("things", (1, Value::Null, 9, 9, "x")).unwrap();
     let mut wider = pack.clone();
     wider.files[0].1 = pack.files[0].1.replacen(") USING", ", channel VARCHAR(8) DEFAULT 'web') USING", 1);
+
     let change =
         tollgate_registry::schema_change::SchemaChange::by_pack(database.registry(), &wider, database.now_us);
     database.change(change.unwrap().0);
+
     let again = database.call("things", (1, Value::Null, 9, 9, "x", "shop")).unwrap();
     assert_eq!(again.get::<String>("id"), first.get::<String>("id"));
     assert!(database.call("things", (1, Value::Null, 8, 9, "x", "shop")).is_err());
@@ -623,6 +654,7 @@ fn conflict_is_reported_at_the_offending_line() {
         pack.files[1].1.lines().nth(found[0].line as usize - 1).map(str::to_string)
     };
     assert_eq!(line_of("STOP", "STOP_AT_ONCE").as_deref(), Some("action = 'STOP_AT_ONCE'"));
+
     let procedure = "procedure = 'ValidateEntry'";
     assert_eq!(line_of("event =", &format!("{procedure}\nevent =")).as_deref(), Some(procedure));
 }
@@ -637,6 +669,7 @@ fn missing_event_value_is_unknown_even_if_history_also_lacks_it() {
         "t.kind == kind",
         "t.kind.startsWith(kind)",
     ];
+
     for condition in conditions {
         let is_new = format!("owner.things.size() > 0 && !owner.things.exists(t, {condition})");
         let mut database = running(&pack_of(&[&is_new, &format!("!owner.things.all(t, {condition})")]));
@@ -656,12 +689,14 @@ fn coverage_ignores_rows_after_the_first_match_and_partial_score_is_explained() 
     pack.files[1].1 = pack.files[1].1.replace("action = 'STOP'", "points = 1")
         + "[score]\ncoverage = 100\n[[level]]\nfrom = 50\nlevel = 'HIGH'\naction = 'STOP'\n\
            [[level]]\nfrom = 0\nlevel = 'LOW'\naction = 'PASS'\n";
+
     let mut database = running(&pack);
     let mut explained = |size: i64| {
         let (_, explained) = explained_with(&mut database, size, Value::Null);
         json!([explained["score"], explained["coverage"], explained.get("remarks")])
     };
     assert_eq!(explained(1), json!([60, 100, null]));
+
     let remark = "The matched rules alone score 71, which is level HIGH with action STOP.";
     assert_eq!(explained(200), json!([-1, 75, [remark]]));
 }
@@ -675,6 +710,7 @@ fn explanation_names_a_missing_entity_key() {
         let mut database = running(&with_ddl(pack, "CREATE INDEX things_of_kind ON things (kind, at);"));
         [Value::Null, "a".into()].map(|kind| explained_with(&mut database, 1, kind).1["remarks"].clone())
     };
+
     let remark = "kind is missing, so no sort data is available.";
     assert_eq!(remarks("sort.things.size() > 5"), [json!([remark]), Json::Null]);
     assert_eq!(remarks("size > 5"), [Json::Null, Json::Null]);
@@ -722,6 +758,7 @@ fn pack_owns_only_the_topics_that_it_created() {
     let found = check_pack(&declaring, &with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC notes_in;"));
     let found = found.map(drop).unwrap_err();
     assert!(found[0].message.contains("is not owned by this pack"), "{found:?}");
+
     let (first, _) = check_pack(&server, &with_ddl(edited("", "", ""), own)).unwrap();
     let (second, _) = check_pack(&first, &edited("", "", "")).unwrap();
     assert!(second.catalog().topics.iter().any(|topic| topic.name == "rows_in"));
@@ -746,9 +783,11 @@ fn unpopulated_columns_warn() {
         "CREATE STREAM outbox PARTITION ON COLUMN owner_id (owner_id BIGINT NOT NULL, kinds VARCHAR(8));";
     let mut pack = with_ddl(edited("", "", "[publish]\nstream = 'outbox'"), stream);
     pack.files[0].1 = pack.files[0].1.replace("price DECIMAL", "level VARCHAR(8)");
+
     let (_, found) = check_pack(&Registry::new(), &pack).unwrap();
     let [level, unset] = &found[..] else { panic!("{found:?}") };
     assert!(level.message.starts_with("level is always empty"), "{level}");
+
     let suffix = "OUTBOX.kinds is not set by the event or by [publish.columns]; did you mean kind?";
     assert!(unset.message.ends_with(suffix), "{unset}");
 }

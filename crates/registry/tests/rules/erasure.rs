@@ -19,6 +19,7 @@ impl Harness {
             &mut NoProgress,
         )
         .unwrap();
+
         self.0.call_system(&erasure::Erase { fingerprint: found.fingerprint, matches: found.rows }).unwrap();
         found.in_tables.into_keys().collect()
     }
@@ -41,11 +42,13 @@ fn erasure_finds_data_of_renamed_policies_and_ledgers() {
 /// Applies `change` to the pack, erases a wallet, and checks that the tables return to their earlier state.
 fn erase_after(change: impl FnOnce(&mut PackDef)) {
     const DEPLOYMENT_TABLES: [&str; 2] = ["TOLLGATE_DEPLOYMENTS", "TOLLGATE_RULESETS"];
+
     let end = "  reasons         VARCHAR(1024)      NOT NULL\n);";
     let view =
         "CREATE VIEW alerted (who, n) AS SELECT wallet_id, COUNT(*) FROM wallet_alerts GROUP BY wallet_id;";
     let mut pack = wallet_with(&[(end, &format!("{end} {view}"))]);
     let mut harness = Harness::new(&pack);
+
     harness.simulate(1, 0..100, true);
     let tables = |harness: &Harness| -> Vec<_> {
         harness
@@ -57,16 +60,19 @@ fn erase_after(change: impl FnOnce(&mut PackDef)) {
             .map(|table| harness.0.table(&table.name))
             .collect()
     };
+
     let before = tables(&harness);
     harness.0.call("WALLETS.upsert", ("janet", 2)).unwrap();
     for (id, cents) in [("a", 90_000), ("b", 90_000), ("c", 90_000), ("d", 1)] {
         harness.spend("janet", id, cents, "d");
         harness.label("challenge", id.to_string(), "failed");
     }
+
     harness.suppress("janet", &[]).unwrap();
     harness.0.call("WALLET_ALERTS.insert", ("janet", "a", "rule", "reason")).unwrap();
     change(&mut pack);
     harness.deploy(&pack);
+
     let tables_erased = harness.erase(&pack, ("wallet", "janet"));
     assert_eq!(tables_erased.len(), 8, "{tables_erased:?}");
     assert!(tables(&harness) == before);
@@ -81,18 +87,21 @@ fn erasing_a_payee_keeps_the_payer_rows() {
             "CREATE TABLE {table} (payer INTEGER NOT NULL, payee INTEGER NOT NULL, at TIMESTAMP NOT NULL);
             PARTITION TABLE {table} ON COLUMN {key}; CREATE INDEX of_{table} ON {table} ({key}, at);"
         );
+
         let policy = format!(
             "policy = '{table}'\nevent = {{ table = '{table}', time = 'at' }}\nentities.account = '{key}'
             otherwise.action = 'PASS'"
         );
         files.extend((table != "notes").then(|| (format!("{table}.toml"), policy)));
     }
+
     files.insert(1, ("schema.sql".to_string(), schema));
     let pack = PackDef { name: "bank".to_string(), files };
     let mut harness = Harness::new(&pack);
     for procedure in ["NOTES.insert", "receipts", "transfers"] {
         harness.0.call(procedure, (1, 7, Value::Timestamp(harness.0.now_us))).unwrap();
     }
+
     assert_eq!(harness.erase(&pack, ("account", "7")), ["RECEIPTS", "TOLLGATE_DECISIONS"]);
     assert_eq!(harness.erase(&pack, ("account", "1")), ["NOTES", "TOLLGATE_DECISIONS", "TRANSFERS"]);
 }
@@ -109,14 +118,18 @@ fn entries_of_others_are_erased_only_if_their_reason_clearly_names_the_key() {
             "tag = ['watched']\nlist = { crowded_devices = '1d' }\nreason = '{wallet_id} paid 10000'",
         ),
     ]);
+
     let mut harness = Harness::new(&pack);
     for (wallet, device) in [("10000", "10.0.0.1"), ("jane", "10.0.0.2"), ("other", "10.0.0.3")] {
         harness.spend(wallet, wallet, 1000, device);
     }
+
     for subject in [("wallet", "10000"), ("wallet", "jane"), ("device", "10.0.0.3")] {
         harness.erase(&pack, subject);
     }
+
     assert_eq!(harness.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["10.0.0.1"]);
+
     let entries = BTreeSet::from_iter(harness.0.table("TOLLGATE_LISTS").column::<String>("entry"));
     assert_eq!(Vec::from_iter(entries), [model::LIST_MARKER, "10.0.0.1/32"]);
 }

@@ -13,6 +13,7 @@ fn respelled(text: &str, fields: &str) -> String {
             }
             _ => part.to_owned(),
         });
+
         Vec::from_iter(parts).join(&opening)
     })
 }
@@ -38,6 +39,7 @@ fn test_cases_pass_with_other_spellings() {
                 .map(|(old, new)| if old.contains("body = ") { new } else { old });
             *text = Vec::from_iter(lines).join("\n");
         }
+
         assert_ne!(changed.files, pack(name).files);
         assert_cases_pass(&changed);
     }
@@ -54,6 +56,7 @@ fn negative_amounts_are_rejected_and_card_checks_are_not() {
             allow_zero.extend(bounds.check(&Value::BigInt(0)).map(|()| policy.id.name.clone()));
         }
     }
+
     allow_zero.sort();
     assert_eq!(allow_zero, ["card_payments", "card_payments", "checkouts", "spends", "transactions"]);
 }

@@ -33,6 +33,7 @@ fn timestamps_are_bounded_relative_to_the_clock() {
         let error = send(settings, |now| now + limit_us + limit_us.signum()).unwrap_err();
         assert!(error.contains(key), "{settings}: {error}");
     }
+
     assert_eq!(send(", time_mode = 'replay'", |now| now - 9_000 * DAY_US), Ok(()));
 }
 
@@ -75,6 +76,7 @@ fn callers_cannot_move_the_windows_of_shipped_limits() {
     for name in ["bank", "bonus", "catalogue", "payments", "wallet"] {
         let policies = database(name).registry().decision_policies();
         assert!(policies.iter().any(|policy| policy.stores_decisions()), "{name}");
+
         for policy in policies.iter().filter(|policy| policy.stores_decisions()) {
             let has_windows = policy.logic.program.windows().next().is_some();
             assert!(!has_windows || !policy.event.uses_caller_time(), "{}", policy.id.full_name);
@@ -119,6 +121,7 @@ alerts = 1
 body = { wallet_id = "w", spend_id = "s5", cents = 1 }
 expect = { action = "PASS" }
 "#;
+
     let mut pack = wallet_with(&[]);
     pack.files.push(("spends.test.toml".to_string(), case.to_string()));
     let (registry, _) = check_pack(&Registry::new(), &pack).unwrap();

@@ -76,6 +76,7 @@ fn computed_values_reach_rows_and_survive_redeployment() {
     assert_eq!(responses.each_ref().map(|row| row[3].clone()), [0, 2, 4].map(Value::BigInt));
     assert_eq!([sorted(&harness, "pays"), sorted(&harness, "paid")], [[0, 1, 2]; 2]);
     assert!(harness.0.table("paid").column::<Option<f64>>("mean").contains(&Some(1.5)));
+
     for (expression, retried) in [("cents + 100", Value::BigInt(4)), ("seen > 0", Value::Null)] {
         harness.deploy(&pack("", &[("seen * 2", expression)]));
         assert_eq!(call(&mut harness, "Pay", 3, Some(3))[3], retried);
@@ -90,6 +91,7 @@ fn computed_column_defaults_if_missing_and_rejects_if_out_of_range() {
         let error = harness.0.call(procedure, (1, 2, 40_000)).unwrap_err().to_string();
         assert!(error.contains("does not fit in column PAYS.EARLIER"), "{error}");
     }
+
     assert_eq!(sorted(&harness, "pays"), [-1]);
 }
 
@@ -103,6 +105,7 @@ fn dry_run_predicts_the_decision_and_changes_nothing() {
                 ["pays", "paid", "TOLLGATE_DECISIONS", "TOLLGATE_REVIEWS"].map(|it| database.table(it).rows);
             (rows, database.registry().policies().get("wallet", "Pay").unwrap().stats.counters.decisions())
         };
+
         for id in 0..4 {
             let before = state(&harness);
             call(&mut harness, "Pay.dry_run", id, Some(999));
@@ -110,6 +113,7 @@ fn dry_run_predicts_the_decision_and_changes_nothing() {
             assert_eq!(state(&harness), before);
             assert_eq!(call(&mut harness, "Pay", id, Some(5)), predicted[..4]);
             assert_eq!(call(&mut harness, "Pay.dry_run", id, Some(5)), predicted);
+
             let features =
                 json!({ "seen": id, "mean": (id > 0).then_some(5.0), "regular": id > 1, "cents": 5 });
             assert_eq!(predicted[4].to_string().parse::<Json>().unwrap(), features);
@@ -156,16 +160,19 @@ fn explanation_masks_only_personal_features() {
     let pack = pack(delayed, &[("cents BIGINT", "cents BIGINT PERSONAL")]);
     let (_, warnings) = check_pack(&Registry::new(), &pack).unwrap();
     assert!(warnings.iter().any(|it| it.message.contains("PAID.MEAN stores it unmasked")), "{warnings:?}");
+
     let mut harness = Harness::new(&pack);
     for id in 1..3 {
         drop(call(&mut harness, "Pay", id, Some(id)));
     }
+
     let rows = harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let registry = harness.0.registry();
     let last = rows.iter().map(|row| StoredDecision::read(row).unwrap()).max_by_key(|it| it.at_us).unwrap();
     let mut explained =
         json!(explanation::explain(&[0; 16], &last, registry.policies().get("wallet", "Pay").unwrap()));
     assert_eq!(explained["features"], json!({ "seen": 1, "mean": 1.0, "regular": false, "cents": 2 }));
+
     masking::mask(registry.mask_context(), &[], &mut explained);
     assert_eq!(
         explained["features"],
@@ -181,7 +188,9 @@ fn backtest_recomputes_columns_in_and_before_its_period() {
         harness.0.now_us += 1_000_000;
         call(&mut harness, "Pay", id, Some(1));
     }
+
     assert_eq!(harness.backtest(None, 0)["differing"], 0);
+
     let candidate = pack(rule, &[("\"seen\"", "'seen * 100'")]);
     for since_us in [0, harness.0.now_us - 1_500_000] {
         assert_eq!(harness.backtest(Some(&candidate), since_us)["differing"], 1);
@@ -201,6 +210,7 @@ fn test_cases_assert_features() {
             "[[case]]\nname = 'it'\n[[case.event]]\nat = '2026-03-02 10:00:00'\n\
              body = {{ user_id = 1, cents = 5 }}\nfeatures = {{ {features} }}"
         );
+
         pack.files.push(("pay.test.toml".into(), case));
         let outcomes = pack_tests::run(&Registry::new().pack(&pack).unwrap(), &pack).unwrap();
         assert_eq!(outcomes[0].failure.as_deref(), failure);

@@ -28,6 +28,7 @@ impl Harness {
             let record = |is_done| ScheduleRecord { policy: (&*nightly).into(), period_us, is_done };
             self.0.call_system(&record(false)).unwrap() && !self.0.call_system(&record(true)).unwrap()
         };
+
         (0..4 * hours).filter(is_due).count()
     }
 }
@@ -49,9 +50,11 @@ fn resumed_run_evaluates_each_entity_once() {
         [[rule]]\nname = 'further'\nwhen = 'wallet.tier == 2'\nset = { \"wallet.tier\" = 1 }";
     let known_fraud = "when = 'wallet.spends.exists(s, s.label in [\"fraud\", \"chargeback\"])'\nset = { \"wallet.tier\" = 0 }";
     let Harness(mut database) = Harness::new(&wallet_with(&[(known_fraud, steps_down)]));
+
     for wallet in 0..50 {
         drop(database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap());
     }
+
     let nightly = database.registry().policies().get("wallet", "nightly").unwrap().clone();
     let mut run = |period_us, steps_max| {
         let steps = schedules::steps(
@@ -60,6 +63,7 @@ fn resumed_run_evaluates_each_entity_once() {
             10,
         )
         .unwrap();
+
         let step = |keys| ScheduleStep { policy: (&*nightly).into(), period_us, keys, is_due: true };
         steps.into_iter().take(steps_max).map(|keys| database.call_system(&step(keys)).unwrap()).sum::<u64>()
     };
@@ -100,9 +104,11 @@ fn schedule_that_reads_a_ledger_evaluates_its_holders() {
         "wallet.spends.exists(s, s.label in [\"fraud\", \"chargeback\"])",
         "wallet.heat > 0",
     )]));
+
     for id in ["1", "2", "3"] {
         harness.spend("hot", id, 99_000, "d");
     }
+
     harness.spend("calm", "4", 1, "e");
     let nightly = harness.0.registry().policies().get("wallet", "nightly").unwrap().clone();
     assert_eq!(schedules::entity_keys(&nightly, &harness.0.read_snapshots(), &mut || ()).unwrap(), ["hot"]);
@@ -116,6 +122,7 @@ fn event_labeled_as_fraud_earns_no_delayed_reward() {
     ];
     let mut harness = Harness::new(&wallet_with(&later));
     assert_eq!(["crook", "honest"].map(|wallet| harness.spend(wallet, wallet, 1000, "d")), ["PASS"; 2]);
+
     harness.label("label", "crook".to_string(), "chargeback");
     harness.0.now_us += DAY_US;
     harness.0.call_system(&TimersFire::default()).unwrap();
@@ -130,10 +137,12 @@ fn verdict_replaces_a_cleared_label() {
     )]));
     harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
     assert_eq!(harness.spend("w", "1", 1, "d"), "REVIEW");
+
     let labels = vec![EventLabel::new("1", None)];
     harness.label("label", "1".to_string(), "chargeback");
     harness.0.call_system(&Label { policy: spends(), column: None, labels }).unwrap();
     assert_eq!(harness.0.table("spends").column::<String>("label"), ["none"]);
+
     let id = Some("1".to_string());
     let verdict = Some("fraud".to_string());
     let reviewer = "ann".to_string();
@@ -150,6 +159,7 @@ fn verdict_replaces_a_cleared_label() {
 #[test]
 fn late_event_alerts_match_the_reference_model() {
     const STEP_US: i64 = 25_000_000;
+
     let mut random = StdRng::seed_from_u64(1);
     let mut harness = Harness::new(&wallet_with(&[]));
     let mut expected = Vec::new();
@@ -163,12 +173,14 @@ fn late_event_alerts_match_the_reference_model() {
                 *before += usize::from(counts);
                 expected.extend((counts && *before == 3).then(|| format!("{wallet}-{other}")));
             }
+
             spends.push((step, spends.iter().filter(|(other, _)| (step - 2..=step).contains(other)).count()));
             let at = Value::Timestamp(1_000 * DAY_US + step * STEP_US);
             let event = (wallet.to_string(), format!("{wallet}-{number}"), 1, Value::Null, Value::Null, at);
             harness.0.call("Spend", event).unwrap();
         }
     }
+
     let mut alerted = harness.0.table("wallet_alerts").column::<String>("spend_id");
     alerted.sort();
     expected.sort();
@@ -208,6 +220,7 @@ fn events_sharing_an_id_give_separate_penalties() {
     ]));
     let spend = |wallet: &String| harness.0.call("Spend", (&**wallet, "x", 1000, Value::Null, "d")).is_ok();
     let accepted = (0..20).map(|wallet| wallet.to_string()).filter(spend).count();
+
     harness.0.now_us += DAY_US;
     harness.0.call_system(&TimersFire::default()).unwrap();
     assert!(accepted > 1);
@@ -221,6 +234,7 @@ fn suppression_does_not_affect_rewards() {
     for (id, payee) in [("1", "Café"), ("2", "CAFÉ")] {
         harness.0.call("Spend", ("w", id, 1000, payee)).unwrap();
     }
+
     let ledgers = harness.0.table("TOLLGATE_LEDGERS").column::<String>("ledger");
     assert_eq!(ledgers.iter().filter(|ledger| *ledger == "wallet.trust").count(), 1);
 }
@@ -233,17 +247,20 @@ fn test_case_supports_schedules_alerts_and_retries() {
         ("wallet.spends.exists(s, s.label in [\"fraud\", \"chargeback\"])", "wallet.spends.size() > 0"),
         ("set = { \"wallet.tier\" = 0 }", "give = { heat = 1 }"),
     ]);
+
     let event = |hour: u32, id: u32, more: &str| {
         format!(
             "[[case.event]]\nat = '2026-03-02 {hour}:00:00'\n{more}
             body = {{ wallet_id = 'w', spend_id = '{id}', cents = 1, unread = {hour} }}\n"
         )
     };
+
     let events = [
         event(10, 1, ""),
         event(11, 2, "run = ['nightly']\ntimes = 2\nevery = '1h'"),
         event(12, 1, "alerts = 1"),
     ];
+
     let cases = format!("[[case]]\nname = 'a'\n{}[[case]]\nname = 'b'\nevent = []", events.concat());
     pack.files.push(("spends.test.toml".to_string(), cases));
     let outcomes = pack_tests::run(&Registry::new().pack(&pack).unwrap(), &pack).unwrap();

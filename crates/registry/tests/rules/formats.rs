@@ -76,15 +76,18 @@ impl Bank {
         let message = endpoint.format.read(bytes, &endpoint.inputs, policy.event.fields())?;
         let mut events = Vec::new();
         let mut responses = Vec::new();
+
         for event in &message.events {
             let event =
                 prepare::parameters(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), event)
                     .unwrap();
             let values = ParamReader::new(&event).unwrap().map(|raw| raw.unwrap().to_value().unwrap());
             let values: Vec<Value> = values.collect();
+
             responses.push(self.database.call_prepared(&policy.trigger.procedure, values.clone()).unwrap());
             events.push(values);
         }
+
         let rows: Vec<_> =
             responses.iter().map(|response| (policy, &response.tables[0].rows[0][..])).collect();
         Ok((events, message.encode_response(endpoint, &rows, NOW_US)))
@@ -101,6 +104,7 @@ fn third_party_messages_parse_and_truncated_ones_fail() {
             let request =
                 dialect.read(bytes).unwrap_or_else(|error| panic!("{writer} {format} {mti}: {error}"));
             assert_eq!(request.member("mti").as_ref(), Some(mti));
+
             for number in 2..=128 {
                 let expected = fields.get(&number).map(|text| match number {
                     28 => text.replace('C', ""),
@@ -109,6 +113,7 @@ fn third_party_messages_parse_and_truncated_ones_fail() {
                 });
                 assert_eq!(request.member(&number.to_string()), expected, "{writer} {format} {mti} {number}");
             }
+
             assert!((0..bytes.len()).all(|length| dialect.read(&bytes[..length]).is_err()));
             assert!(dialect.read(&[bytes, &b"0"[..]].concat()).is_err());
         }
@@ -122,11 +127,13 @@ fn stolen_card_is_declined_and_its_reversal_accepted() {
         bank.database.add_to_list("stolen_cards", &[token(PAN)]).unwrap();
         let mut events = Vec::new();
         let mut responses = String::new();
+
         for message in card_messages(writer, format) {
             let (event, response) = bank.send(&message).unwrap();
             events.extend(event);
             responses.extend(response.iter().map(|byte| format!("{byte:02x}")).chain(["\n".to_string()]));
         }
+
         assert_eq!(events[0][2..6], ["0100".into(), Value::BigInt(1250), "411111".into(), "TERM1".into()]);
         assert_eq!(events[2][6], events[0][1], "a reversal references the original message");
         expect_file![path(&format!("{writer}.{format}.answer.hex"))].assert_eq(&responses);
@@ -151,8 +158,10 @@ fn terminal_messages_fall_back_to_tracks_and_local_time() {
     assert_eq!(event(&[(45, "26B4111111111111111^A/B^3012"), time]), plain);
     assert_eq!(event(&[card, (12, "101500"), (13, "0302")]), plain);
     assert_ne!(event(&[(2, "164000000000000002"), time])[1], plain[1], "another card has another ID");
+
     let in_yen = event(&[card, time, (41, "TILL0002"), (49, "392")]);
     assert_eq!(in_yen[8], Value::Decimal(Decimal::new(3, 0)));
+
     let negative = bank.database.call("Authorize", (PAN, "a", "0100", -1)).unwrap_err().to_string();
     assert!(negative.contains("cents") && negative.contains("greater than"), "{negative}");
 }
@@ -168,8 +177,10 @@ fn accounts_without_iban_are_identified_by_bank_and_number() {
             "{before}<DbtrAcct><Id><Othr><Id>12-34</Id></Othr></Id></DbtrAcct>\
              <DbtrAgt><FinInstnId><BIC>{bic}</BIC></FinInstnId></DbtrAgt>{after}"
         );
+
         bank.send(xml.as_bytes()).unwrap().0[0][..2].to_vec()
     };
+
     let first = debtor_and_id("AAAAUS33");
     assert_eq!(first[0], token("AAAAUS33|1234").into());
     assert_eq!(debtor_and_id("AAAAUS33NYC"), first);
@@ -183,6 +194,7 @@ fn token_in_place_of_a_number_is_not_normalized() {
     for debtor in [iban, &token(iban)] {
         database.call("ScreenTransfer", (debtor, "1", "e", 5, "EUR")).unwrap();
     }
+
     assert_eq!(database.table("transfers").rows.len(), 1);
 }
 
@@ -216,15 +228,18 @@ fn each_transaction_gets_its_own_event_and_status() {
         let xml = fixture(&format!("{name}.xml"));
         let (events, response) = bank.send(xml.as_bytes()).unwrap();
         assert_eq!(events[1][0], token("DE89370400440532013000").into());
+
         let amount = Value::Decimal(Decimal::new(60005, 1));
         assert_eq!(
             events[0][2..6],
             ["rent & heat".into(), amount, "EUR".into(), token("NL91ABNA0417164300").into()]
         );
+
         expect_file![path(&format!("{name}.answer.xml"))].assert_eq(str::from_utf8(&response).unwrap());
         let split = xml.replace(">6000.5", ">6<!-- -->0<![CDATA[0]]>0.5");
         assert_eq!(bank.send(split.as_bytes()).unwrap(), (events, response));
     }
+
     let mut bank = Bank::new(&pack("bank"), "NoteStatus");
     let (events, response) = bank.send(fixture("pacs.002.001.10.xml").as_bytes()).unwrap();
     assert_eq!((&events[0][2..], response), (&["RJCT".into(), "FR01".into()][..], Vec::new()));
@@ -272,6 +287,7 @@ fn elements_that_a_bank_would_ignore_do_not_affect_events() {
     ] {
         assert_eq!(events(&xml.replace("<Amt>", &format!("{addition}<Amt>"))), events(&xml), "{addition}");
     }
+
     assert_eq!(events(&xml.replace(" Ccy=", " xmlns:x='urn:other' x:Ccy='JPY' Ccy=")), events(&xml));
 }
 
@@ -326,20 +342,24 @@ fn invalid_format_and_token_settings_are_rejected() {
         let found = check_pack(&Registry::new(), &bank_with(from, to)).err().unwrap_or_default();
         assert!(found.iter().any(|diagnostic| diagnostic.message.contains(expected)), "{to}: {found:?}");
     }
+
     let mut pack = pack("bank");
     assert!(
         tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), None)
             .unwrap_err()
             .contains(tokens::NO_KEY)
     );
+
     let second = "policy = 'second'\nevent = { table = 'authorizations', time = 'at' }\n\
                   entities.card = 'pan'\notherwise.action = 'PASS'";
     pack.files.push(("second.toml".to_string(), second.to_string()));
+
     let result = tokens::check(
         &Registry::new().pack(&pack).unwrap().decision_policies(),
         Some(&TokenKey::for_test_cases()),
     );
     assert!(result.unwrap_err().to_string().contains("second of pack bank would store it in plaintext"));
+
     let [found] = &check_pack(&Registry::new(), &pack).err().unwrap_or_default()[..] else { panic!() };
     assert!(
         found.file == "second.toml"
@@ -368,6 +388,7 @@ fn test_case_tokenizes_list_entries_and_rejects_plaintext_rows() {
             "[[case]]\nname = 'it'\n{before}\n[[case.event]]\nat = '2026-03-02 10:00:00'\nexpect.action = 'BLOCK'
             body = {{ id = 'a', mti = '0100', 2 = '{PAN}', 4 = 1 }}"
         );
+
         pack.files.push(("authorizations.test.toml".to_string(), case));
         pack_tests::run(&Registry::new().pack(&pack).unwrap(), &pack)
             .unwrap()
@@ -375,9 +396,11 @@ fn test_case_tokenizes_list_entries_and_rejects_plaintext_rows() {
             .failure
             .unwrap_or_default()
     };
+
     for entry in [PAN, "token((4111) 1111 1111 1111)"] {
         assert_eq!(failure(&format!("lists.stolen_cards = ['{entry}']")), "", "{entry}");
     }
+
     let row =
         "pan = '4111', message_id = 'b', mti = '0100', cents = 1, at = '2026-03-01', action = 'APPROVE'";
     let error = failure(&format!("rows.authorizations = [{{ {row} }}]"));
@@ -389,8 +412,10 @@ fn test_case_tokenizes_list_entries_and_rejects_plaintext_rows() {
 fn bank_test_cases_pass_and_the_procedure_rejects_plaintext() {
     let (registry, found) = check_pack(&Registry::new(), &pack("bank")).unwrap();
     assert!(found.is_empty(), "{found:?}");
+
     let failures = pack_tests::run(&registry, &pack("bank")).unwrap().into_iter().map(|case| case.failure);
     assert_eq!(failures.collect::<Vec<_>>(), [const { None }; 5]);
+
     let event: Vec<Value> = vec![PAN.into(), "a".into(), "0100".into(), Value::BigInt(1)];
     let error = Bank::new(&pack("bank"), "Authorize")
         .database

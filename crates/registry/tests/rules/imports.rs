@@ -30,6 +30,7 @@ fn counting(entity: &str, column: &str, settings: &str) -> PackDef {
          [[rule]]\nname = 'r'\naction = 'BLOCK'
          when = \"{entity}.e.within('400d').filter(e, e.label == 'fraud').size() != {column}\""
     );
+
     PackDef { name: "p".into(), files: vec![("p.toml".into(), policy), ("schema.sql".into(), schema.into())] }
 }
 
@@ -66,6 +67,7 @@ impl Shop {
         let label_known_us = Some(self.time(fraud_on));
         let mut values = [customer, id, live, replayed, 0].map(Value::BigInt).to_vec();
         values.insert(1, Value::Timestamp(at_us));
+
         let event = PastEvent { values, at_us, label: Some("fraud".into()), label_known_us, action: None };
         let events = vec![
             ImportedEvent::new(self.database.registry().policies().get("p", "p").unwrap(), event).unwrap(),
@@ -113,6 +115,7 @@ impl Shop {
             ranking: Default::default(),
             period: 0..i64::MAX,
         };
+
         Ok(json!(
             backtest.run(
                 &HistorySnapshot::new(&self.database.read_snapshots(), small_scratch()),
@@ -127,6 +130,7 @@ fn import_computes_the_columns_that_read_only_the_event() {
     let settings = "columns = { twice = 'doubled', seen = 'u.e.size()' }\n[features]\ndoubled = 'id * 2'";
     let mut pack = counting("u", "live", settings);
     pack.files[1].1 = pack.files[1].1.replace("action", "twice BIGINT, seen BIGINT DEFAULT -1, action");
+
     let mut shop = Shop::new(&pack);
     assert_eq!(shop.import(Payment { id: 21, ..Payment::default() }, 1), Imported);
     assert_eq!(["twice", "seen"].map(|name| shop.database.table("e").column::<i64>(name)[0]), [42, -1]);
@@ -135,11 +139,13 @@ fn import_computes_the_columns_that_read_only_the_event() {
 #[test]
 fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
     const STEPS: usize = 240;
+
     for (seed, entity) in [(0, "u"), (1, "s"), (2, "u")] {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut shop = Shop::new(&counting(entity, "live", ""));
         let events = [(); STEPS].map(|()| (random.random_range(0..4), random.random_range(0..50_i64)));
         let is_imported = |step: usize| step.is_multiple_of(2);
+
         // An import labels its own event. A live decision is followed by a label for any event so far.
         let labels: Vec<_> = (0..STEPS)
             .map(|step| {
@@ -147,6 +153,7 @@ fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
                 (event, events[event].1 + random.random_range(0..12), is_imported(step) || random.random())
             })
             .collect();
+
         let order = |step: usize| (if is_imported(step) { events[step].1 } else { i64::MAX }, step);
         for (step, &(customer, day)) in events.iter().enumerate() {
             let counts = |other: usize, labels: &[(usize, i64, bool)]| {
@@ -158,6 +165,7 @@ fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
                 (0..STEPS).filter(|it| order(*it) < order(step) && counts(*it, &labels)).count() as i64;
             let payment = Payment { id: step as i64, customer, day, live, replayed };
             let (event, known, is_fraud) = labels[step];
+
             if is_imported(step) {
                 assert_eq!([(); 2].map(|()| shop.import(payment, known)), [Imported, Duplicate]);
             } else {
@@ -165,10 +173,12 @@ fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
                 shop.label(event as i64, if is_fraud { "fraud" } else { "ok" }, Some(known)).unwrap();
             }
         }
+
         for (candidate, decisions) in [(None, STEPS / 2), (Some(counting(entity, "replayed", "")), STEPS)] {
             let after = &shop.backtest(candidate.as_ref()).unwrap()["policies"][0]["after"];
             assert_eq!(json!([after["decisions"], after["declined"]["hits"]]), json!([decisions, 0]));
         }
+
         let wrong = shop.backtest(Some(&counting(entity, "replayed + 1", ""))).unwrap();
         assert_eq!(wrong["policies"][0]["after"]["declined"]["hits"], STEPS);
     }
@@ -192,9 +202,11 @@ fn corrections_apply_and_survive_a_repeated_import() {
     shop.expect(200, 0);
     shop.database.now_us += DAY_US;
     shop.expect(201, 1);
+
     for (day, problem) in [(-1, "before the event"), (900, "in the future")] {
         assert!(shop.label(0, "fraud", Some(day)).unwrap_err().to_string().contains(problem));
     }
+
     assert_eq!(shop.backtest(None).unwrap()["policies"][0]["differing"], 0);
 }
 
@@ -205,6 +217,7 @@ fn loaded_rows_are_reported_until_an_import_adopts_them() {
     let mut shop = Shop::new(&pack);
     shop.database.call("E.insert", (0, Value::Timestamp(shop.time(0)), 0, 0, 0, 0, "PASS", "fraud")).unwrap();
     assert!(shop.backtest(Some(&pack)).unwrap_err().to_string().contains("rules import"));
+
     shop.expect(1, 1);
     assert!(shop.backtest(Some(&pack)).unwrap()["warnings"].to_string().contains("without a decision: 1"));
     assert_eq!(shop.import(Payment { live: 9, ..payment }, 7), Rejected);
@@ -212,6 +225,7 @@ fn loaded_rows_are_reported_until_an_import_adopts_them() {
     assert_eq!(shop.import(Payment { id: 1, day: -301, ..payment }, 7), Expired);
     assert!((1..9).all(|customer| shop.import(Payment { customer, ..payment }, 7) == Rejected));
     assert!(shop.decide(payment).unwrap_err().to_string().contains("imported"));
+
     shop.expect(6, 0);
     shop.expect(7, 1);
     let verified = shop.backtest(None).unwrap();
@@ -227,8 +241,10 @@ fn reused_id_is_rejected_or_resolved_by_the_customer_key() {
             (0..12).filter(|&customer| shop.decide(Payment { customer, ..Payment::default() }).is_ok());
         assert_eq!(accepted.count() == 1, is_unique);
         assert_eq!(shop.label(0, "fraud", None).unwrap().ambiguous.is_empty(), is_unique);
+
         let label = |key: &str| EventLabel { key: Some(key.into()), ..EventLabel::new("0", Some("fraud")) };
         assert_eq!(["0", "99"].map(|key| shop.send(label(key)).unwrap().unknown.len()), [0, 1]);
+
         shop.expect(1, 1);
         assert_eq!(shop.database.table("e").column::<Option<String>>("label").iter().flatten().count(), 1);
     }

@@ -88,6 +88,7 @@ fn retry_may_change_its_spelling_but_not_its_values() {
     database.call("Order", ("a", 1, 5, "ann")).unwrap();
     database.call("Order", ("A", 1, 5, " ANN")).unwrap();
     assert_eq!(database.table("orders").rows.len(), 1);
+
     let error = database.call("Order", ("a", 1, 5, "bob")).unwrap_err().to_string();
     assert!(error.contains("different email"), "{error}");
 }
@@ -139,6 +140,7 @@ fn invalid_inputs_are_reported() {
 fn shadow_must_compute_the_same_inputs() {
     let with_shadow = |from, to| Registry::new().pack(&shadow::with(&shop("", ""), &shop(from, to).files));
     assert!(with_shadow("DENY", "BLOCK").is_ok());
+
     for (from, to, expected) in [("GBP,2", "GBP,3", "computes base"), (".trim()", "", "computes email")] {
         let error = with_shadow(from, to).err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
@@ -156,6 +158,7 @@ fn only_near_misses_of_missing_fields_warn() {
             Err(error) => format!("error {error}"),
         }
     };
+
     for name in ["eMail", "e_mail", "emial", "mail", "emaul", "emails"] {
         let more = format!(r#""last4": 1}}, "x": 1, "{name}": 1"#);
         let text = "unknown field; did you mean email?";
@@ -164,6 +167,7 @@ fn only_near_misses_of_missing_fields_warn() {
         assert_eq!(read(UnknownFields::Ignore, &more), "");
         assert_eq!(read(UnknownFields::Warn, &format!(r#"{more}, "email": null"#)), "");
     }
+
     assert_eq!(read(UnknownFields::Reject, r#""last4": 1}"#), "");
     assert!(read(UnknownFields::Reject, r#""last4": 1, "x": 1}"#).starts_with("error card.x: unknown field"));
     assert!(read(UnknownFields::Warn, r#""last_4": 1}"#).contains("is missing (card.last_4: unknown field"));

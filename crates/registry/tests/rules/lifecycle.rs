@@ -129,6 +129,7 @@ fn rollback_restores_topics_but_not_tables() {
     let second = version(5, 1, "Second");
     let other_rule = version(6, 60, "First");
     let other_topic = version(5, 60, "Third");
+
     for (next, ttl_days, procedure) in
         [(&other_rule, 1, "First"), (&other_topic, 60, "Third"), (&second, 1, "Second")]
     {
@@ -136,6 +137,7 @@ fn rollback_restores_topics_but_not_tables() {
         node.change(SchemaChange::by_pack, &second);
         node.roll_back(&first);
         assert!(node.topics_execute("First") && node.ttl_days() == 1 && node.has_rollback_warning());
+
         node.change(SchemaChange::by_pack, next);
         assert!(
             node.topics_execute(procedure) && node.ttl_days() == ttl_days,
@@ -151,6 +153,7 @@ fn manual_ttl_survives_a_version_without_the_table() {
     let first = version(5, 30, "First");
     let mut second = version(6, 30, "First");
     second.files[0].1.clear();
+
     let mut node = Node::with(&first);
     node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
     node.change(SchemaChange::by_pack, &second);
@@ -167,16 +170,19 @@ fn startup_does_not_reapply_rolled_back_files() {
     node.roll_back(&good);
     assert_eq!(node.start(&bad), ["things"]);
     assert!(node.has(&good) && node.start(&bad).is_empty() && node.has(&good));
+
     for files in [&better, &bad] {
         assert!(
             node.start(files).is_empty() && node.has(files),
             "these files were not deployed since the last startup"
         );
     }
+
     // Redeploying the previous files has the same effect as a rollback.
     node.change(SchemaChange::by_pack, &better);
     node.change(SchemaChange::by_pack, &bad);
     assert!(node.start(&better) == ["things"] && node.has(&bad));
+
     node.change(SchemaChange::by_pack, &good);
     node.change(SchemaChange::by_ddl, "DROP PACK things");
     assert!(node.start(&good) == ["things"] && !node.has(&good));
@@ -187,10 +193,12 @@ fn edited_files_preserve_demotions_and_post_rollback_tables() {
     let first = version(5, 60, "Score");
     let mut commented = version(5, 60, "Score");
     commented.files[1].1 += "# Only this is new.";
+
     let guard = model::Guard { per_million: 1, until_us: 0, is_demoted: true };
     let demoted = guards::ByRule::from([("things".to_string(), [("r0".to_string(), guard)].into())]);
     let [index, ttl] =
         ["CREATE INDEX by_size ON things (size)", "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at"];
+
     for (manual_ddl, wanted, ttl_days) in [(index, 60, 60), (ttl, 60, 400), (ttl, 1, 400)] {
         let mut node = Node::with(&first);
         node.change(SchemaChange::by_pack, &version(5, 1, "Score"));
@@ -198,6 +206,7 @@ fn edited_files_preserve_demotions_and_post_rollback_tables() {
         node.start(&commented);
         assert!(node.has(&commented) && node.has_rollback_warning() && node.ttl_days() == 1);
         assert_eq!(guards::of(&node.store.catalog().packs[0]), demoted);
+
         node.change(SchemaChange::by_ddl, manual_ddl);
         node.start(&version(5, wanted, "Renamed"));
         assert_eq!(node.ttl_days(), ttl_days, "{manual_ddl}, then {wanted} days");
@@ -209,10 +218,12 @@ fn skipped_files_add_their_columns_after_the_pack_is_dropped() {
     let first = version(5, 30, "Score");
     let mut wider = version(6, 30, "Score");
     wider.files[0].1 = wider.files[0].1.replacen(") USING", ", weight INTEGER) USING", 1);
+
     let mut node = Node::with(&first);
     node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
     node.shadow(&wider).unwrap();
     assert_eq!(node.start(&wider), ["things"]);
+
     node.change(SchemaChange::by_ddl, "DROP TOPIC side; DROP PACK things");
     wider.files[1].1 = wider.files[1].1.replace("size > 6", "weight > 6");
     node.start(&wider);
@@ -225,6 +236,7 @@ fn shadow_is_validated_like_a_deployment() {
     let first = version(5, 30, "Score");
     let mut invalid = version(5, 30, "Score");
     invalid.files[1].1 = invalid.files[1].1.replace("size > 5", "at > now - duration('1y')");
+
     let error = Node::with(&first).shadow(&invalid).unwrap_err().to_string();
     let deployed = check_pack(&Registry::new(), &invalid).map(drop).unwrap_err().remove(0);
     assert!(error.contains(&format!("@shadow/{deployed}")), "{error}");
@@ -251,6 +263,7 @@ fn startup_does_not_activate_a_pending_proposal() {
         node.now_us += 1;
         deployments::record(&mut node.store, &record, node.now_us).unwrap();
     }
+
     assert!([&one, &other].map(|files| node.start(files)) == [["things"]; 2] && node.has(&first));
 }
 
@@ -272,9 +285,11 @@ fn pack_schema_cannot_inject_packs_or_statements() {
         pack.files.push(("z.txt".to_string(), "*/ \"; CREATE ROLE boss WITH ADMIN; SELECT \"".to_string()));
         check_pack(&Registry::new(), &pack).map(|(registry, _)| (registry.catalog().clone(), pack))
     };
+
     let found = with_end(&ddl::pack_text(&other)).map(drop).unwrap_err();
     assert!(found[0].message.contains("or other packs"), "{found:?}");
     assert!(with_end("/*").is_err());
+
     for end in ["SELECT \"", "INSERT INTO things (owner_id) VALUES (1)"] {
         let (catalog, pack) = with_end(end).unwrap_or_else(|found| panic!("{found:?}"));
         assert!(catalog.roles.is_empty() && catalog.packs == [pack], "{end}");
@@ -289,24 +304,29 @@ fn startup_does_not_take_a_topic_from_its_owner() {
         Registry::new().pack(things).and_then(|it| it.pack(&other)).unwrap()
     };
     let mut node = Node::with(&with_topic("first"));
+
     node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC by_hand");
     let mut deployed = with_topic("deployed");
     deployed.files[0].1 += "CREATE TOPIC side EXECUTE PROCEDURE things.insert;";
     node.change(SchemaChange::by_pack, &deployed);
+
     let rejection = |registry: &Registry| {
         let start = SchemaChange::by_schemas(registry, &node.store, CONFIGURED_AT_START, 9);
         start.map(drop).unwrap_err().to_string()
     };
+
     for (topic, remedy) in [("by_hand", "its records with DROP TOPIC"), ("deployed", "DROP PACK things")] {
         let error = rejection(&both(&with_topic("first"), topic));
         assert!(error.contains(remedy) && error.ends_with("with its previous files"), "{error}");
     }
+
     for (topic, remedy) in
         [("deployed", "DROP PACK things"), ("side", "deploy pack things without the topic")]
     {
         let with_schema = Registry::new().schema("file", &format!("CREATE OPAQUE TOPIC {topic};"), []);
         assert!(rejection(&with_schema.unwrap()).contains(remedy), "{topic}");
     }
+
     node.start_with(both(&with_topic("next"), "deployed"));
     let topics = &node.store.catalog().topics;
     assert!(["next", "deployed"].iter().all(|name| topics.iter().any(|topic| topic.name == *name)));
@@ -318,6 +338,7 @@ fn topic_moves_from_a_schema_file_to_a_pack_and_survives_redeployment() {
     node.start_with(Registry::new().schema("file", "CREATE OPAQUE TOPIC own;", []).unwrap());
     node.start(&version(5, 30, "Score"));
     assert!(node.topics_execute("Score"));
+
     node.change(SchemaChange::by_ddl, "DROP PACK things");
     node.change(SchemaChange::by_pack, &version(6, 30, "Score"));
 }
@@ -328,12 +349,14 @@ fn former_owner_cannot_reclaim_or_block_a_dropped_topic() {
     let mut node = Node::with(&with_side("CREATE OPAQUE TOPIC side;"));
     node.change(SchemaChange::by_ddl, "DROP TOPIC side");
     node.change(SchemaChange::by_pack, &other_pack("[kafka]\ntopic = 'side'"));
+
     let again = with_side("CREATE TOPIC side EXECUTE PROCEDURE things.insert;");
     let files = Registry::new().pack(&again).unwrap();
     let start = SchemaChange::by_schemas(&files, &node.store, CONFIGURED_AT_START, 9).map(drop);
     for error in [start.unwrap_err().to_string(), node.rejection(&again)] {
         assert!(error.contains("deploy pack others without the topic"), "{error}");
     }
+
     let running = Registry::new().bind(node.store.catalog().clone());
     let by_ddl = SchemaChange::by_ddl(&running, "DROP TOPIC side; CREATE OPAQUE TOPIC side;", 9).map(drop);
     assert!(by_ddl.unwrap_err().to_string().contains("topic side does not execute"));
@@ -345,10 +368,12 @@ fn previous_files_reclaim_an_unchanged_topic() {
     let schema = "CREATE TABLE notes (id BIGINT); CREATE PROCEDURE Note AS INSERT INTO notes VALUES (?);";
     let mut first = edited("", "", "");
     first.files[0].1 += "CREATE TOPIC side EXECUTE PROCEDURE Note;";
+
     let mut node = Node { store: Store::new(Arc::default()), now_us: 0 };
     for pack in [&first, &edited("", "", ""), &first] {
         node.start_with(Registry::new().schema("file", schema, []).and_then(|it| it.pack(pack)).unwrap());
     }
+
     assert!(node.has(&first));
 }
 
@@ -373,6 +398,7 @@ fn schema_file_cannot_change_the_topic_of_an_unconfigured_pack() {
     let file = || Registry::new().schema("file", "CREATE OPAQUE PARTITIONED TOPIC side;", []).unwrap();
     let start = SchemaChange::by_schemas(&file(), &node.store, CONFIGURED_AT_START, 9).map(drop);
     assert!(start.unwrap_err().to_string().contains("DROP PACK things"));
+
     node.start(&edited("", "", ""));
     node.start_with(file().pack(&edited("", "", "")).unwrap());
     assert!(
@@ -419,6 +445,7 @@ fn startup_adopts_an_identical_unowned_topic() {
         node.rejection(&partitioned).contains("its records with DROP TOPIC"),
         "only startup adopts topics"
     );
+
     node.start(&with_side("CREATE OPAQUE TOPIC side; -- now a file"));
     node.change(SchemaChange::by_pack, &partitioned);
 }
@@ -466,6 +493,7 @@ fn rollback_does_not_change_a_topic_the_pack_no_longer_owns() {
     let mut node = Node::with(&with_side("delete"));
     node.change(SchemaChange::by_ddl, "DROP PACK things");
     node.change(SchemaChange::by_pack, &with_side("delete"));
+
     let before = node.store.catalog().topics.clone();
     node.roll_back(&with_side("insert"));
     assert!(node.has(&with_side("insert")) && node.store.catalog().topics == before);
@@ -487,6 +515,7 @@ fn pack_cannot_take_over_a_topic() {
     let (registry, _) = check_pack(&Registry::new(), &first).unwrap();
     let by_schema = with_ddl(other_pack(""), "CREATE OPAQUE TOPIC own;");
     let by_policy = |topic: &str| other_pack(&format!("[kafka]\ntopic = '{topic}'"));
+
     for (pack, file) in [(by_policy("own"), ".toml"), (by_policy("side"), ".toml"), (by_schema, ".sql")] {
         let found = check_pack(&registry, &pack).map(drop).unwrap_err();
         assert!(
@@ -494,13 +523,16 @@ fn pack_cannot_take_over_a_topic() {
             "{found:?}"
         );
     }
+
     assert!(check_pack(&registry, &by_policy("free")).is_ok());
     for ddl in ["CREATE OPAQUE TOPIC side;", note] {
         let found = check_pack(&registry, &with_ddl(other_pack(""), ddl)).map(drop).expect_err(ddl);
         assert!(found[0].message.contains("is already declared by pack things"), "{found:?}");
     }
+
     let server = Registry::new().schema("server", "CREATE OPAQUE TOPIC side;", []).unwrap();
     assert!(check_pack(&server, &by_policy("side")).is_err(), "the server schema owns the topic");
+
     let renamed = edited("event =", "procedure = 'Score'\nevent =", "[kafka]\ntopic = 'own'");
     assert!(check_pack(&registry, &renamed).is_ok(), "a pack can redefine its own topic");
 }

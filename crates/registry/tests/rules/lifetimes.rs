@@ -21,11 +21,13 @@ fn with_event(action: &str, age_us: i64) -> Database {
         "time = 'at', time_mode = 'replay', id = 'kind', label = 'label', later = ['settled']",
     );
     pack.files[1].1 = pack.files[1].1.replace("STOP", action) + "[review]\na_day = 1";
+
     let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
     let mut database = Database::new(registry.bind(registry.catalog().clone()));
     let at = Value::Timestamp(database.now_us - age_us);
     let due = Value::Timestamp(database.now_us + 50 * DAY_US);
     database.call("things", (1, at, 6, 1, "first", due)).unwrap();
+
     let policy = PolicyName { pack: "things".to_string(), policy: "things".to_string() };
     let labels = vec![EventLabel::new("first", Some("fraud"))];
     assert!(database.call_system(&Label { policy, column: None, labels }).unwrap().unknown.is_empty());
@@ -48,6 +50,7 @@ fn expired_after(database: &mut Database, time_us: i64) -> Vec<bool> {
         let retention = DecisionRetention::of(table, store, registry.policies(), registry.catalog()).unwrap();
         store.scan(table).map(move |row| retention.has_expired(row.row(), cutoff_us))
     };
+
     ["TOLLGATE_DECISIONS", "TOLLGATE_LABELS", "TOLLGATE_REVIEWS"].into_iter().flat_map(expired_in).collect()
 }
 
@@ -82,6 +85,7 @@ fn retention_follows_the_table_across_renames() {
         for (_, text) in &mut pack.files {
             *text = text.replace("policy = 'things'", "policy = 'items'").replace("30 DAYS", ttl);
         }
+
         alter(&mut database, "DROP PACK things");
         let change = SchemaChange::by_pack(database.registry(), &pack, database.now_us);
         database.change(change.unwrap().0);

@@ -52,12 +52,14 @@ fn pack(name: &str) -> PackDef {
     let directory =
         std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../procedures/packs").join(name);
     let entries = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
+
     // `rules deploy` leaves a hidden file in the directory.
     let files = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')).map(|entry| {
         let path = entry.path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         (name, std::fs::read_to_string(path).unwrap())
     });
+
     let mut files: Vec<_> = files.collect();
     files.sort();
     PackDef { name: name.to_string(), files }
@@ -77,6 +79,7 @@ fn bundled_pack_test_cases_pass() {
             assert_eq!(found, []);
             pack_tests::run(&registry, &pack).unwrap_or_else(|error| panic!("{error}"))
         };
+
         for outcome in &outcomes {
             assert_eq!(outcome.failure, None, "{name}, {}: {}", outcome.file, outcome.name);
         }
@@ -91,11 +94,13 @@ fn response_fields_identify_the_policy_version() {
         let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
         registry.get(registry.find("AssessPayment").unwrap()).policy.clone().unwrap()
     };
+
     let names = |policy: &Policy| {
         let outputs =
             policy.outputs.response.iter().filter(|(_, field)| *field != model::OutputField::ReplyMillis);
         outputs.map(|(name, _)| name.clone()).collect::<Vec<_>>()
     };
+
     let versions =
         [policy("reasons = \"decision.reasons\"\n"), policy(""), policy("why = \"decision.reasons\"\n")];
     for (a, first) in versions.iter().enumerate() {
@@ -112,13 +117,16 @@ fn retry_returns_the_original_response() {
         vec![Value::from("tx1001"), Value::from("account123"), Value::from(amount), Value::Null]
     };
     database.call("RISK_TAGS.insert", ("account123", 2i8)).unwrap();
+
     let first = database.call("DecideTransaction", tap(12_000)).unwrap();
     assert_eq!(first.get::<String>("action"), "BLOCK");
     assert_eq!(first.get::<String>("severity"), "high");
+
     database.now_us += 5_000_000;
     assert_eq!(database.call("DecideTransaction", tap(12_000)).unwrap(), first);
     assert_eq!(database.table("transactions").rows.len(), 1);
     assert_eq!(database.table("decisions").rows.len(), 1);
+
     let other = database.call("DecideTransaction", tap(1)).unwrap_err().to_string();
     assert!(other.contains("a different amount"), "{other}");
 }
@@ -134,6 +142,7 @@ fn reused_buffers_do_not_leak_between_decisions() {
                 .concat(),
         )
     };
+
     let calls = [
         assessment("somebody with a long name", 90_000, Some("d1"), 1),
         assessment("u2", 5, Some("\\N"), 0),
@@ -141,6 +150,7 @@ fn reused_buffers_do_not_leak_between_decisions() {
         assessment("u3", 90_000, Some(&"d".repeat(5_000)), 1),
         assessment("é", 7, None, 0),
     ];
+
     let decide = |has_new_buffers: bool| {
         let mut database = database("payments");
         let results = calls.each_ref().map(|(procedure, values)| {
@@ -149,8 +159,10 @@ fn reused_buffers_do_not_leak_between_decisions() {
             }
             database.call(procedure, values.clone()).map_err(|error| error.to_string())
         });
+
         (results, database.table("TOLLGATE_DECISIONS").rows)
     };
+
     let (results, stored) = decide(false);
     assert_eq!(results.each_ref().map(Result::is_ok), [true, true, true, false, true]);
     assert_eq!((results, stored), decide(true));
@@ -174,8 +186,10 @@ fn stored_decision_survives_column_reordering() {
     };
     let before = event(&pack("payments"));
     assert_eq!(before.names, ["transaction_id", "account_id", "amount", "at"]);
+
     let now = event(&payments_with("transactions.toml", "[http.body]", "[http.body]\nseverity = 'severity'"));
     assert_eq!(now.names, ["severity", "transaction_id", "account_id", "amount", "at"]);
+
     let amount = Value::Decimal(Decimal::new(5, 0));
     let event = vec![Value::from("tx1"), Value::from("a"), amount, Value::Timestamp(7)];
     let decision = stored_decision::StoredDecision {
@@ -203,6 +217,7 @@ fn stored_decision_survives_column_reordering() {
     };
     assert_eq!(decision.event_for(&before), event);
     assert_eq!(decision.event_for(&now), [vec![Value::Null], event].concat());
+
     // The fast paths must agree with `event_for`, even for values that no longer fit their column type.
     let mut retyped = decision.clone();
     retyped.event[0] = Value::from("x".repeat(5_000).as_str());
@@ -212,6 +227,7 @@ fn stored_decision_survives_column_reordering() {
         fitted.adapt_to(table);
         assert_eq!(fitted.event, decision.event_for(table));
     }
+
     let mut bytes = Vec::new();
     decision.write(&mut bytes);
     let head = stored_decision::DecisionHeader::read(&bytes).unwrap();
@@ -229,8 +245,10 @@ fn policy_topic_follows_deployment_and_drop() {
         catalog.topics.iter().map(|topic| topic.name.clone()).collect::<Vec<_>>()
     };
     assert_eq!(topics(SchemaChange::by_ddl(&registry, "DROP PACK payments", 0)), ["DECISIONS"]);
+
     let other = payments_with("transactions.toml", "\"transaction_topic\"", "\"payments_topic\"");
     assert_eq!(topics(SchemaChange::by_pack(&registry, &other, 0)), ["DECISIONS", "payments_topic"]);
+
     let same = topics(SchemaChange::by_pack(&registry, &pack("payments"), 0));
     assert_eq!(same, ["DECISIONS", "transaction_topic"]);
 }
@@ -242,6 +260,7 @@ fn enabling_tokenization_retires_the_old_procedure() {
         pack.files[0].1 = pack.files[0].1.replace("kind VARCHAR(8)", "kind VARCHAR(36)");
         pack
     };
+
     let before = Registry::new().pack(&version("")).unwrap();
     let is_replaced = |pack: PackDef| {
         let (after, _) = check_pack(&before, &pack).unwrap();
@@ -257,6 +276,7 @@ fn pack_of(conditions: &[&str]) -> PackDef {
         PARTITION TABLE things ON COLUMN owner_id;
         CREATE INDEX things_of_owner ON things (owner_id, at);
         CREATE INDEX things_by_time ON things (at);";
+
     let rules = conditions.iter().enumerate().map(|(number, condition)| {
         format!("[[rule]]\nname = 'r{number}'\nwhen = '''{condition}'''\naction = 'STOP'\n")
     });
@@ -265,6 +285,7 @@ fn pack_of(conditions: &[&str]) -> PackDef {
          otherwise = {{ action = 'PASS' }}\n{}",
         rules.collect::<String>()
     );
+
     let files = [("schema.sql", schema), ("things.toml", &policy)];
     let files = files.map(|(name, text)| (name.to_string(), text.to_string()));
     PackDef { name: "things".to_string(), files: files.to_vec() }
@@ -298,6 +319,7 @@ fn contradictions_duplicates_and_gaps_warn() {
         (&["size == 1 && kind == 'a'", "size == 2 && price > 1"], ""),
         (&["size > 5 || kind != 'a'", "size > 6", "kind in ['a', 'b']"], ""),
     ];
+
     for (conditions, expected) in cases {
         let expected: Vec<_> = [expected].into_iter().filter(|text| !text.is_empty()).collect();
         assert_eq!(warnings_of(conditions), expected, "{conditions:?}");
@@ -319,6 +341,7 @@ fn bare_get_milliseconds_and_braces_in_advice_warn() {
         warnings_of(&[&format!("{gap}.getMilliseconds() < 500")])[0].contains("only the sub-second part")
     );
     assert!(warnings_of(&[&format!("{gap}.getSeconds() * 1000 + {gap}.getMilliseconds() < 500")]).is_empty());
+
     let mut pack = pack_of(&["size > 5"]);
     pack.files[1].1 += "advise = 'Ask about {size}'";
     let (_, found) = check_pack(&Registry::new(), &pack).unwrap();
@@ -333,6 +356,7 @@ fn set_value_that_looks_like_a_column_warns() {
             PARTITION TABLE owners ON COLUMN owner_id;";
         pack.files[1].1 = pack.files[1].1.replace("'owner_id'", "{ column = 'owner_id', row = 'owners' }");
         pack.files[1].1 += &format!("set = {{ 'owner.note' = '{value}' }}");
+
         let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
         found.iter().any(|diagnostic| diagnostic.message.contains("only constants"))
     };
@@ -347,8 +371,10 @@ fn misspelled_action_warns() {
         let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
         found.into_iter().map(|diagnostic| diagnostic.message).collect::<Vec<_>>()
     };
+
     let expected = "action REFUES looks misspelled; did you mean REFUSE? If not, declare it in [actions]";
     assert_eq!(warnings("REFUES", ""), [expected]);
+
     for (action, more) in [("REFUSED", ""), ("PARK", ""), ("LOCK", "[actions]\nLOCK = 'block'")] {
         assert_eq!(warnings(action, more), Vec::<String>::new(), "{action}");
     }
@@ -369,7 +395,9 @@ fn out_of_bounds_value_is_rejected_and_not_stored() {
             "{error:?}"
         );
     }
+
     assert_eq!(database.table("risk_assessments").rows.len(), 2);
+
     let found =
         check_pack(&Registry::new(), &payments_with("assess.toml", "above = 0", "above = 5, below = 5"));
     assert!(found.map(drop).unwrap_err()[0].message.starts_with("invalid bounds for amount"));
@@ -384,13 +412,16 @@ fn misspelled_field_fails_a_test_case() {
             "[[case]]\nname = 'it'\n[[case.event]]\nat = '2026-03-02 10:00:00'\nexpect = {{ {expected} }}
             body = {{ user_id = 'u', merchant_id = 'm', payment_method = 'c', transaction_amount = 1, {fields} }}"
         );
+
         pack.files.push(("assess.test.toml".to_string(), case));
         let registry = Registry::new().pack(&pack).unwrap();
         pack_tests::run(&registry, &pack).unwrap().remove(0).failure.unwrap_or_default()
     };
     assert_eq!(failure("currency = 'EUR', user_ip = 1", "decision = 'APPROVE'"), "");
+
     let expected = "event 1: device_info.is_rootet: unknown field; did you mean is_rooted?";
     assert_eq!(failure("device_info = { is_rootet = true }", ""), expected);
+
     let expected = "event 1: the response has no field decison; did you mean decision?";
     assert_eq!(failure("currency = 'EUR'", "decison = 'APPROVE'"), expected);
 }
@@ -404,6 +435,7 @@ fn failure_of(body: &str, events: &[(&str, &str, &str)]) -> String {
         "[http]\npath = '/things'\nbody = {{ owner_id = 'owner', size = 'size', price = 'price'{body} }}
          answer = {{ action = 'decision.action', size = 'size', price = 'price' }}"
     );
+
     let events = events.iter().map(|(time, fields, expected)| {
         format!("[[case.event]]\nat = '2026-03-02 {time}:00'\nbody = {{ owner = 1{fields} }}\nexpect = {{ {expected} }}\n")
     });
@@ -411,6 +443,7 @@ fn failure_of(body: &str, events: &[(&str, &str, &str)]) -> String {
         "things.test.toml".to_string(),
         format!("[[case]]\nname = 'it'\n{}", String::from_iter(events)),
     ));
+
     let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
     pack_tests::run(&registry, &pack).unwrap().remove(0).failure.unwrap_or_default()
 }
@@ -429,6 +462,7 @@ fn test_case_compares_numbers_exactly() {
     let fields = ", size = 9007199254740993, price = '100000000.000000000001'";
     let passes = |expected| failure_of("", &[("10:00", fields, expected)]).is_empty();
     assert_eq!(["size = 9007199254740993", "price = '100000000.000000000001'"].map(passes), [true; 2]);
+
     let others = ["size = 9007199254740992", "price = 100000000", "price = '100000000'"];
     assert_eq!(others.map(passes), [false; 3]);
     assert_eq!(failure_of("", &[("10:00", ", size = 5, price = 2.5", "size = 5.0, price = 2.50")]), "");
@@ -439,6 +473,7 @@ fn test_case_rejects_zero_repetitions() {
     let mut pack = pack_of(&["size > 5"]);
     let case = "[[case]]\nname = 'it'\n[[case.event]]\nat = '2026-03-02 10:00:00'\nbody = {}\ntimes = 0";
     pack.files.push(("things.test.toml".to_string(), case.to_string()));
+
     let registry = Registry::new().pack(&pack).unwrap();
     let error = pack_tests::run(&registry, &pack).unwrap_err().to_string();
     assert!(error.contains("times = 0") && error.contains("nonzero"), "{error}");
@@ -454,9 +489,11 @@ fn test_case_accepts_integer_list_entries() {
              '{action}' }}"
         )
     };
+
     let events = [event(9, "STOP"), event(-3, "STOP"), event(8, "STOP"), event(7, "PASS")].join(", ");
     let case = format!("[[case]]\nname = 'it'\nlists = {{ bad = [9, -3, '8'] }}\nevent = [{events}]");
     pack.files.push(("things.test.toml".to_string(), case));
+
     let registry = Registry::new().pack(&pack).unwrap();
     let results = pack_tests::run(&registry, &pack).unwrap();
     assert_eq!(Vec::from_iter(results.into_iter().map(|result| result.failure)), [None]);
@@ -470,6 +507,7 @@ fn window_longer_than_the_ttl_warns() {
     assert_eq!(window("this('month')"), [format!("`owner.things.this('month').size()` {expected}")]);
     assert_eq!(window("within('30d')"), Vec::<String>::new());
     assert_eq!(window("recent(5)"), Vec::<String>::new());
+
     let mut wallet = pack("wallet");
     for (_, text) in &mut wallet.files {
         *text = text.replace(
@@ -478,6 +516,7 @@ fn window_longer_than_the_ttl_warns() {
         );
         *text = text.replace(r#"device.spends.within("1h")"#, r#"device.spends.within("900d")"#);
     }
+
     let (_, found) = check_pack(&Registry::new(), &wallet).unwrap();
     let is_about_delayed_rule =
         |message: &str| message.contains("900d") && message.contains("looks back further");
@@ -502,6 +541,7 @@ fn reserved_http_path_is_rejected() {
     assert_eq!(check("/api/v1/packs/mine"), reserved("/api/v1/packs/mine"));
     assert_eq!(check("/metrics"), reserved("/metrics"));
     assert_eq!(check("/api/v1/packsaddle"), Ok(()));
+
     let path = "/api/v1/webhooks/payments";
     assert_eq!(check(path), reserved(path));
 }
@@ -516,11 +556,13 @@ fn cost_is_reported_for_each_rule() {
         "owner.things.exists(t, owner.things.within('1d').exists(u, u.size > t.size))",
         "owner.things.within('1h').exists(t, t.kind == kind)",
     ]);
+
     let registry = Registry::new().pack(&pack).unwrap();
     let policy = &compile(registry.catalog(), &pack).unwrap().policies[0];
     let costs = costs::rule_costs(policy)
         .into_iter()
         .map(|cost| format!("{}: {}\n", cost.rules.join(" "), cost.text));
+
     expect_test::expect![[r#"
         r0 r2: the event only
         r1: running totals over 1h of owner.things
@@ -578,6 +620,7 @@ fn change_that_would_break_a_policy_is_rejected() {
         let error = SchemaChange::by_ddl(&registry, ddl, 0).map(drop).expect_err(ddl).to_string();
         assert!(error.contains(expected), "{error}");
     }
+
     let conflicting = PackDef { name: "metro".to_string(), ..pack("transit") };
     let found = check_pack(&registry, &conflicting).map(drop).unwrap_err();
     assert!(
@@ -592,6 +635,7 @@ fn reasons_are_truncated_to_the_column_width() {
     let pack = payments_with("schema.sql", "VARCHAR(1024)", "VARCHAR(5)");
     let mut database = Database::new(Registry::new().pack(&pack).unwrap());
     database.call("RISK_TAGS.insert", ("a", 2i8)).unwrap();
+
     let response = database.call("DecideTransaction", ("tx1", "a", 12_000)).unwrap();
     let reasons: Vec<String> = serde_json::from_str(&response.get::<String>("reasons")).unwrap();
     assert_eq!(database.table("decisions").rows[0][4], Value::from(&reasons[0][..5]));

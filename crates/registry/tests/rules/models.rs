@@ -72,6 +72,7 @@ fn pay(database: &mut Database, customer: i64, [cents, _, drift, abroad]: [Optio
         drift.map_or(Value::Null, |drift| Value::Decimal(drift.to_string().parse().unwrap())),
         abroad.map_or(Value::Null, |abroad| Value::from(if abroad == 1.0 { "FR" } else { "DE" })),
     ];
+
     database.call("Pay", event).unwrap().get("action")
 }
 
@@ -81,6 +82,7 @@ fn explanations(database: &Database, pack: &PackDef) -> Vec<Json> {
     let rows = database.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let mut decisions: Vec<_> = rows.iter().map(|bytes| StoredDecision::read(bytes).unwrap()).collect();
     decisions.sort_by_key(|decision| decision.decided_us);
+
     let pack =
         tollgate_casework::HistoricalPack::compile(&StoredRuleset { at_us: 0, ddl }, &decisions[0].pack)
             .unwrap();
@@ -101,12 +103,15 @@ fn model_scores_use_the_event_and_its_history() {
                 pay(&mut database, customer, [None; 4]);
                 expected.push(None);
             }
+
             let action = if *score > Some(0.4) { "REVIEW" } else { "PASS" };
             assert_eq!(pay(&mut database, customer, *row), action, "{file}, {row:?}");
             expected.push(Some(*score));
         }
+
         let explanations = explanations(&database, &pack);
         assert_eq!(explanations.len(), expected.len());
+
         for (explanation, expected) in explanations.iter().zip(expected) {
             let Some(expected) = expected else { continue };
             let found = explanation["models"][0]["score"].as_str().unwrap().parse().ok();
@@ -123,17 +128,20 @@ fn explanation_shows_the_stored_scores() {
     let other = pack("forest_classifier.onnx", &policy);
     let mut database = Database::new(Registry::new().pack(&first).unwrap());
     let row = [Some(18_000.0), None, None, Some(1.0)];
+
     pay(&mut database, 1, row);
     let mut original = explanations(&database, &first).remove(0);
     for model in original["models"].as_array_mut().unwrap() {
         assert_eq!(model["method"], "tree_path");
         model.as_object_mut().unwrap().retain(|name, _| name != "method" && name != "contributions");
     }
+
     expect![[r#"
         [{"text":"fraud > 0.4","holds":true,"seen":[["fraud","0.759096"]]}]
         {"name":"fraud","score":"0.759096","inputs":[["cents","18000"],["past.size()","0"],["drift","?"],["country != 'DE'","true"]]}
         {"name":"second","score":"0.457586","inputs":[["1","1"],["2","2"],["fraud","0.759096"],["true","true"]]}"#]]
         .assert_eq(&format!("{}\n{}\n{}", original["rules"][0]["parts"], original["models"][0], original["models"][1]));
+
     // Neither later events nor a different model may change the score, and that model cannot attribute it.
     pay(&mut database, 1, row);
     let later = explanations(&database, &other).remove(0);
@@ -146,9 +154,11 @@ fn a_personal_input_is_masked() {
     for (_, text) in pack.files.iter_mut() {
         *text = text.replace("cents BIGINT", "cents BIGINT PERSONAL");
     }
+
     let mut database = Database::new(Registry::new().pack(&pack).unwrap());
     pay(&mut database, 1, [Some(777.0); 4]);
     let registry = database.registry();
+
     // Without the rules, the server cannot determine which inputs are personal, so it masks all of them.
     for (registry, size) in [(registry.bind(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
         let mut explained = explanations(&database, &pack).remove(0);
@@ -163,6 +173,7 @@ fn a_personal_input_is_masked() {
 fn model_affects_the_ruleset_hash_and_cost() {
     let mut pack = pack("forest_classifier.onnx", POLICY);
     assert_eq!(tollgate_rules::model_files(&pack), ["forest_classifier.onnx"]);
+
     let compiled = tollgate_rules::compile(Registry::new().pack(&pack).unwrap().catalog(), &pack).unwrap();
     expect!["running totals over 30d of customer.payments; up to 25 operations of model fraud"]
         .assert_eq(&costs::rule_costs(&compiled.policies[0])[0].text);
@@ -185,11 +196,13 @@ fn model_errors_include_their_location() {
         ("\"cents\", \"past.size()\"", "'past.size()', 'cents'"),
         ("[[rule]]", &many),
     ];
+
     let diagnostics = changes.map(|(from, to)| {
         let pack = pack("xgboost_named.json", &POLICY.replace(from, to));
         let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
         found.iter().map(|it| format!("{it}\n")).find(|it| !it.contains("has no samples")).unwrap()
     });
+
     expect![[r#"
         pay.toml:7:8: error: the pack has no file xgboost_named.jsno; did you mean xgboost_named.json?
         pay.toml:7:8: error: schema.sql: unknown model format; use .json or .ubj (XGBoost), .txt (LightGBM) or .onnx
@@ -211,6 +224,7 @@ fn zoo_pack(file: &str, options: &str) -> PackDef {
             action VARCHAR(8) NOT NULL);
         PARTITION TABLE payments ON COLUMN customer_id;
         CREATE INDEX payments_of_customer ON payments (customer_id, at);";
+
     // With a delayed rule, only the definitions that a rule needs are compiled.
     let policy = format!(
         "{}let.amount = 'paid'\n[models.fraud]\nfile = '{file}'\n{options}\n{}\
@@ -219,6 +233,7 @@ fn zoo_pack(file: &str, options: &str) -> PackDef {
         &POLICY[..POLICY.find("let =").unwrap()],
         &POLICY[POLICY.find("[[rule]]").unwrap()..]
     );
+
     let samples = format!("{}.samples.csv", file.split_once('.').unwrap().0);
     let mut files = vec![
         (file.into(), tollgate_rules::model_store::add_local(file, fixture(&format!("zoo/{file}")))),
@@ -226,6 +241,7 @@ fn zoo_pack(file: &str, options: &str) -> PackDef {
         ("pay.toml".into(), policy),
         ("schema.sql".into(), schema.into()),
     ];
+
     files.sort();
     PackDef { name: "shop".into(), files }
 }
@@ -252,19 +268,24 @@ fn default_inputs_reproduce_the_samples_and_are_explained() {
                 (4, country) => Value::from(country),
                 (_, number) => Value::Float(number.parse().unwrap()),
             });
+
             database.now_us += 1;
             database.call("Pay", [Value::BigInt(1)].into_iter().chain(cells).collect::<Vec<_>>()).unwrap();
             scores.push(score.parse().ok());
         }
+
         let registry = database.registry();
         let explained = explanations(&database, &pack);
         let registry = registry.bind(registry.catalog().clone());
         assert_eq!(explained.len(), scores.len());
+
         for (mut explained, expected) in explained.into_iter().zip(scores) {
             let model = &explained["models"][0];
             assert!(is_close(model["score"].as_str().unwrap().parse().ok(), expected), "{file}: {model}");
+
             let effect = |rank: usize| model["contributions"][rank]["contribution"].as_f64().unwrap().abs();
             assert!(model["method"] == method && effect(0) >= effect(1), "{file}: {model}");
+
             masking::mask(registry.mask_context(), &[], &mut explained);
             assert_eq!(explained["models"][0]["contributions"], Json::Null);
         }

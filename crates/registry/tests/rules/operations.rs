@@ -53,12 +53,14 @@ pub(super) fn wallet_with(changes: &[(&str, &str)]) -> PackDef {
         ("time_mode = \"arrival\"", "time_mode = 'replay'\nmax_ahead = '10000d'\nalert_if_late = true");
     let mut pack = pack("wallet");
     pack.files.retain(|(name, _)| !name.ends_with(tollgate_rules::TEST_SUFFIX));
+
     for (from, to) in [event_time].iter().chain(changes) {
         assert!(pack.files.iter().any(|(_, text)| text.contains(from)), "{from}");
         for (_, text) in pack.files.iter_mut() {
             *text = text.replace(from, to);
         }
     }
+
     pack
 }
 
@@ -130,6 +132,7 @@ impl Harness {
             let earlier = random.random_range(step.saturating_sub(30)..=step).to_string();
             let [wallet, payee, device] =
                 ["w", "w", "d"].map(|kind| format!("{kind}{}", random.random_range(0..8)));
+
             match random.random_range(0..30) {
                 0 => self.label("challenge", earlier, "failed"),
                 1 | 2 if with_feedback => self.label("label", earlier, "fraud"),
@@ -144,6 +147,7 @@ impl Harness {
                         author: None,
                         at_us: 0,
                     };
+
                     self.0
                         .call_system(&ListChange {
                             list: "sanctioned_payees".to_string(),
@@ -191,6 +195,7 @@ impl Harness {
             ranking: Default::default(),
             period: since_us..i64::MAX,
         };
+
         let result =
             backtest.run(&HistorySnapshot::new(&self.0.read_snapshots(), small_scratch()), &mut NoProgress);
         json!(result.unwrap().policies[0])
@@ -207,6 +212,7 @@ impl Harness {
             &Default::default(),
             &mut NoProgress,
         );
+
         json!(result.unwrap().policies[0])
     }
 }
@@ -217,9 +223,11 @@ fn backtest_reproduces_past_decisions() {
         wallet_with(&[]),
         wallet_with(&[("50000", "30000"), ("after = \"0s\"\n", ""), ("size() >= 3", "size() >= 1")]),
     ];
+
     for seed in 0..4 {
         let mut harness = Harness::new(&versions[0]);
         let start_us = harness.0.now_us;
+
         // Directly inserted rows are also part of the history.
         for id in ["a", "b"] {
             let none = || Value::Null;
@@ -242,20 +250,24 @@ fn backtest_reproduces_past_decisions() {
                 )
                 .unwrap();
         }
+
         // This event has the same key and time as those rows, so only insertion order distinguishes it.
         harness
             .0
             .call("Spend", ("w1", "c", 1, "w2", "d1", Value::Timestamp(start_us - 9 * MINUTE_US)))
             .unwrap();
+
         for part in 0..4 {
             harness.deploy(&versions[part as usize % 2]);
             harness.simulate(seed * 4 + u64::from(part), part * 200..(part + 1) * 200, true);
         }
+
         for since_us in [0, start_us.midpoint(harness.0.now_us)] {
             let result = harness.backtest(None, since_us);
             assert!(result["before"]["decisions"].as_u64() > Some(150), "{result}");
             assert_eq!(result["differing"], 0, "seed {seed}: {result}");
         }
+
         assert_ne!(harness.backtest(Some(&versions[0]), 0)["differing"], 0);
     }
 }
@@ -267,8 +279,10 @@ fn backtest_matches_a_live_run_of_the_candidate() {
         let [mut old, mut new] = [&wallet_with(&[]), &candidate].map(Harness::new);
         old.simulate(seed, 0..500, false);
         new.simulate(seed, 0..500, false);
+
         let result = old.backtest(Some(&candidate), 0);
         assert_eq!(result["after"], new.report()["all"]);
+
         let [before, after] = [old, new].map(|harness| harness.0.table("spends").column::<String>("action"));
         let changed = before.iter().zip(&after).filter(|(before, after)| before != after).count();
         let reported: u64 = result["changes"]
@@ -290,12 +304,14 @@ fn single_and_multi_partition_backtests_agree() {
         ("heat = { of = \"wallet\"", "heat = { of = \"payee\""),
         ("wallet.heat", "payee.heat"),
     ]);
+
     let always = "cents >= 1000 && device.spends.within(\"1h\").size() >= 0'";
     let [local, wide] =
         ["cents >= 1000'", always].map(|when| wallet_with(&[("50000", "20000"), ("cents >= 1000'", when)]));
     let is_local =
         |pack| Harness::new(pack).0.registry().policies().find(&spends()).unwrap().trigger.is_local;
     assert_eq!([&active, &local, &wide].map(is_local), [false, true, false]);
+
     for seed in 0..3 {
         let mut harness = Harness::new(&active);
         let start_us = harness.0.now_us;
@@ -315,9 +331,11 @@ fn shadow_has_no_side_effects_and_report_matches_row_counts() {
     let [mut plain, mut shadowed] = [&pack, &shadow::with(&pack, &strict.files)].map(Harness::new);
     plain.simulate(1, 0..600, true);
     shadowed.simulate(1, 0..600, true);
+
     for table in ["spends", "wallet_alerts", "tollgate_ledgers", "tollgate_lists", "tollgate_reviews"] {
         assert_eq!(plain.0.table(table), shadowed.0.table(table));
     }
+
     let report = shadowed.report();
     let rows = shadowed.0.table("spends").rows;
     let frauds = || rows.iter().filter(|row| row[8] == Value::from("fraud"));
@@ -336,13 +354,16 @@ fn a_penalty_counts_once_is_capped_decays_and_can_be_appealed() {
     let balance = |harness: &mut Harness| {
         harness.0.call_system(&LedgerStatement { holding: heat("w") }).unwrap().balance
     };
+
     for (id, expected) in [("1", 0), ("2", 0), ("3", 70), ("3", 70), ("4", 100)] {
         assert_eq!(harness.spend("w", id, 90_000, "d"), "BLOCK");
         assert_eq!(balance(&mut harness), expected);
     }
+
     harness.0.now_us += 7 * DAY_US / 2;
     assert!(harness.dispute("w", EntryState::Upheld).is_err(), "no appeal is pending");
     assert_eq!(harness.dispute("w", EntryState::Appealed).unwrap().balance, 50);
+
     let appeals = LedgerAppeals { pack: "wallet".to_string(), ledger: "heat".to_string() };
     assert_eq!(
         harness.0.call_system(&appeals).unwrap().entries[1].reason.as_deref(),
@@ -351,6 +372,7 @@ fn a_penalty_counts_once_is_capped_decays_and_can_be_appealed() {
     assert_eq!(harness.dispute("w", EntryState::Revoked).unwrap().balance, 0);
     assert_eq!(harness.0.call_system(&appeals).unwrap().entries.len(), 0);
     assert_eq!(harness.spend("w", "5", 20_000, "d"), "PASS");
+
     let renamed = wallet_with(&[("third_block", "thrice")]);
     assert_eq!(harness.backtest(Some(&renamed), 0)["changes"], json!([]), "a revocation survives a rename");
 }
@@ -359,15 +381,19 @@ fn a_penalty_counts_once_is_capped_decays_and_can_be_appealed() {
 fn suppression_is_per_customer_expires_and_excludes_final_rules() {
     let mut harness = Harness::new(&wallet_with(&[]));
     assert!(harness.suppress("w", &["forbidden"]).is_err() && harness.suppress("w", &["over_limt"]).is_err());
+
     harness.suppress("w", &["burst"]).unwrap();
     assert_eq!(harness.spend("w", "0", 90_000, "d"), "BLOCK");
+
     harness.suppress("w", &["over_limit"]).unwrap();
     assert_eq!(
         [harness.spend("w", "1", 90_000, "d"), harness.spend("x", "2", 90_000, "d")],
         ["PASS", "BLOCK"]
     );
+
     harness.0.now_us += 90 * MINUTE_US;
     assert_eq!(harness.spend("w", "3", 90_000, "d"), "BLOCK");
+
     harness.suppress("w", &[]).unwrap();
     harness.0.call("WALLETS.upsert", ("w", 0)).unwrap();
     assert_eq!(harness.spend("w", "4", 1, "d"), "BLOCK");
@@ -394,6 +420,7 @@ fn label_stays_with_its_event_when_others_reuse_the_id() {
     let mut harness = Harness::new(&wallet_with(&[("s.challenge == \"failed\"", "s.label == \"fraud\"")]));
     harness.spend("crook", "x", 1, "d");
     harness.label("label", "x".to_string(), "fraud");
+
     let spend = |wallet: &i32| harness.0.call("Spend", (wallet.to_string(), "x", 1)).is_ok();
     assert!((0..20).filter(spend).count() > 0);
     assert_eq!(harness.spend("crook", "y", 1, "d"), "REVIEW");
@@ -409,6 +436,7 @@ fn backtest_handles_a_deleted_and_reinserted_key() {
         ),
         ("alert_if_late = true", ""),
     ]));
+
     for id in ["1", "2"] {
         harness.0.call("SPENDS.delete", ("w", "shop")).unwrap();
         harness.0.call("Spend", ("w", id, 1, "shop")).unwrap();
@@ -453,6 +481,7 @@ fn shadow_does_not_reset_a_guard() {
         for number in 0..10 {
             drop(harness.spend(&format!("w{round}{number}"), &format!("{round}{number}"), 90_000, "d"))
         }
+
         harness.0.change(SchemaChange::by_shadow(harness.0.registry(), &pack, &pack.files, 0).unwrap());
         monitor.update_policy(policy(&harness));
         monitor.check(harness.0.now_us).is_some()
@@ -464,11 +493,13 @@ fn shadow_does_not_reset_a_guard() {
 fn events_sharing_an_id_have_separate_reviews_and_labels() {
     let mut harness = Harness::new(&wallet_with(&[]));
     harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
+
     // An ID can be reused only by wallets in other partitions.
     let wallets = (0..20).map(|wallet| wallet.to_string());
     let spend = |wallet: &String| harness.0.call("Spend", (&**wallet, "x", 1, Value::Null, "d")).is_ok();
     let wallets: Vec<String> = wallets.filter(spend).collect();
     assert!(wallets.len() > 1);
+
     // The ID is ambiguous, so these calls must not label any event.
     let labels = vec![EventLabel::new("x", Some("fraud"))];
     assert_eq!(
@@ -476,6 +507,7 @@ fn events_sharing_an_id_have_separate_reviews_and_labels() {
         ["x"]
     );
     assert!(harness.0.call("Spend.label", ("x", "fraud")).is_err());
+
     for (closed, wallet) in wallets.iter().enumerate() {
         let mut work = |id: Option<&str>, state, verdict: Option<&str>| {
             let id = id.map(str::to_string);
@@ -483,15 +515,18 @@ fn events_sharing_an_id_have_separate_reviews_and_labels() {
             let work =
                 ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
             let result = harness.0.call_system(&work);
+
             result
                 .map_or(json!("refused"), |it| json!(it)["reviews"][0]["decision"]["about"]["wallet"].clone())
         };
         assert_eq!(work(None, ReviewState::Claimed, None), **wallet);
         assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), **wallet);
         assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), "refused");
+
         let labels = harness.0.table("spends").column::<Option<String>>("label");
         assert_eq!(labels.iter().filter(|label| label.as_deref() == Some("fraud")).count(), closed + 1);
     }
+
     harness.0.call("Spend.label", ("x", Value::Null)).unwrap();
     assert!(harness.0.table("spends").column::<Option<String>>("label").iter().all(Option::is_none));
 }
@@ -507,6 +542,7 @@ fn omitted_value_uses_its_default_on_retry() {
     assert_eq!(harness.spend("w", "1", 1, "d"), first);
     assert!(harness.0.call("Spend", ("w", "2", 1, Value::Null, "d")).is_err(), "the default payee differs");
     assert!(harness.0.call("Spend", ("w", "1", 1, "b", "d")).is_err(), "the payee differs");
+
     let without_device = ("w", "1", 1, Value::Null, Value::Null);
     assert!(harness.0.call("Spend", without_device).is_err(), "the device has no default");
     assert_eq!(harness.0.table("spends").rows.len(), 2);
@@ -524,6 +560,7 @@ fn revoked_points_do_not_count_toward_the_daily_limit() {
     };
     assert_eq!(give(&mut harness), Ok(()));
     assert!(give(&mut harness).unwrap_err().contains("most_a_day"));
+
     harness.dispute("w", EntryState::Revoked).unwrap();
     assert_eq!(give(&mut harness), Ok(()));
 }
@@ -562,17 +599,21 @@ fn explanation_lists_side_effects() {
         let stored = system_tables::decision_in(&policy.event, &policy.sources, partition.store(), &id)
             .unwrap()
             .unwrap();
+
         json!(explanation::explain(&id, &stored.decision, &policy))["remarks"].take()
     };
+
     let later = "Rules that run after the decision are not shown here: crowded_device, gave_up.";
     assert_eq!(
         remarks("1", 1000),
         json!(["regular gives this wallet 1 trust for 90d, subject to the ledger's limits.", later])
     );
+
     // A declined event earns no reward, even though `regular` matches.
     let limit =
         "is_over_limit is defined as cents > (wallet.heat > 0 ? 10000 : 50000 + 10000 * wallet.trust).";
     assert_eq!(["2", "3"].map(|id| remarks(id, 99_000)), [json!([limit, later]), json!([limit, later])]);
+
     let written = [
         limit,
         "third_block gives this wallet 70 heat for 7d, subject to the ledger's limits.",
@@ -587,6 +628,7 @@ fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
     let mut harness = Harness::new(&wallet_with(&[]));
     harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
     assert_eq!(["1", "2"].map(|id| harness.spend(id, id, 1, "d")), ["REVIEW"; 2]);
+
     harness.label("label", "2".to_string(), "chargeback");
     let mut work = |reviewer: &str, id: Option<&str>| {
         let state = if id.is_some() { ReviewState::Closed } else { ReviewState::Claimed };
@@ -600,9 +642,11 @@ fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
         json!(["ann", "ann", "bob", "eve"].map(|reviewer| work(reviewer, None))),
         json!(["1", "1", "2", null])
     );
+
     let closings = [("bob", "1"), ("ann", "1"), ("ann", "1"), ("bob", "2")];
     assert_eq!(closings.map(|(reviewer, id)| work(reviewer, Some(id))), ["refused", "1", "refused", "2"]);
     assert_eq!(harness.0.table("spends").column::<String>("label"), ["genuine", "chargeback"]);
+
     let report = harness.report();
     assert_eq!([0, 1].map(|reviewer| report["reviews"]["reviewers"][reviewer]["overturned"].clone()), [0, 1]);
     assert_eq!(report["idle_rules"], json!(["over_limit", "burst"]));
@@ -641,6 +685,7 @@ fn invalid_side_effects_and_timing_are_rejected() {
         ("wallet_alerts PARTITION ON COLUMN wallet_id", "wallet_alerts", "use PARTITION ON COLUMN"),
         ("match = \"network\"", "match = \"network\", first = [\"10.0.0.0/33\"]", "invalid network"),
     ];
+
     for (from, to, expected) in mistakes {
         let found = check_pack(&Registry::new(), &wallet_with(&[(from, to)])).err().unwrap_or_default();
         assert!(found.iter().any(|diagnostic| diagnostic.message.contains(expected)), "{to}: {found:?}");
@@ -658,9 +703,11 @@ fn shadow_does_not_create_lists() {
             ("crowded_devices", "bad"),
         ])
     };
+
     let mut harness = Harness::new(&shadow::with(&wallet_with(&[]), &with_first("oops").files));
     assert_eq!(harness.spend("w", "1", 1, "oops"), "PASS");
     assert_eq!(harness.report()["shadows"][0]["changes"][0]["to"], "REVIEW");
+
     harness.deploy(&with_first("crook"));
     assert_eq!(["oops", "crook"].map(|device| harness.spend("w", device, 1, device)), ["PASS", "REVIEW"]);
 }
@@ -681,6 +728,7 @@ fn short_penalty_at_the_cap_does_not_displace_a_long_one() {
             })
             .unwrap();
     }
+
     harness.0.now_us += 2 * MINUTE_US;
     assert_eq!(harness.0.call_system(&LedgerStatement { holding: heat("w") }).unwrap().balance, 70);
 }
@@ -694,8 +742,10 @@ fn report_is_unaffected_by_future_timestamps_and_rewards() {
         .0
         .call("Spend", ("x", "2", 1, "p", "d", Value::Timestamp(harness.0.now_us + 9999 * DAY_US)))
         .unwrap();
+
     let report = harness.report();
     assert_eq!(report["idle_rules"], json!(["suspect", "burst"]));
+
     let alone = report["all"]["rules"].as_array().unwrap().iter().filter(|rule| rule["frauds_alone"] == 1);
     assert_eq!(alone.map(|rule| &rule["rule"]).collect::<Vec<_>>(), ["over_limit"]);
 }
@@ -707,10 +757,12 @@ fn rule_is_not_idle_until_it_has_missed_a_fraud() {
         harness.spend(id, id, 90_000, id);
         harness.label("label", id.to_string(), "fraud");
     };
+
     fraud(&mut harness, "1");
     harness.deploy(&wallet_with(&[("name = \"burst\"", "name = \"flood\"")]));
     harness.spend("x", "2", 1, "e");
     assert_eq!(harness.report()["idle_rules"], json!(["suspect"]));
+
     fraud(&mut harness, "3");
     assert_eq!(harness.report()["idle_rules"], json!(["suspect", "flood"]));
 }

@@ -71,6 +71,7 @@ fn errors_of_schema_policies_and_tests_are_reported_together() {
         pack(RULES, &[("CREATE STREAM", "CREATE STRAEM"), ("time_mode", "timemode"), ("> 3", ">")]);
     let case = "[[case]]\nnmae = 'it'\n[[case.event]]\nat = 5\nbody = {}";
     pack.files.extend([("pay.test.toml".into(), case.into()), ("x.toml".into(), "a = b\nc = 'd\n".into())]);
+
     let found = check_pack(&Registry::new(), &pack).map(drop).unwrap_err();
     let count = |file| found.iter().filter(|it| it.file == file).count();
     assert_eq!(["schema.sql", "pay.toml", "pay.test.toml", "x.toml"].map(count), [1, 2, 2, 2], "{found:#?}");

@@ -20,6 +20,7 @@ fn procedures_follow_their_tables() {
     let mut catalog = (**registry.catalog()).clone();
     let change =
         "DROP TABLE b; CREATE TABLE c (x FLOAT); ALTER TABLE a ADD COLUMN n INTEGER DEFAULT 1 NOT NULL";
+
     ddl::change(&mut catalog, change).unwrap();
     let next = registry.bind(Arc::new(catalog));
     let id = |registry: &Registry, name: &str| registry.find(name).unwrap_or_else(|| panic!("no {name}"));
@@ -27,10 +28,12 @@ fn procedures_follow_their_tables() {
     assert_eq!(id(&next, "A.insert"), id(&registry, "A.insert"), "the new parameter is optional");
     assert_ne!(id(&next, "A.update"), id(&registry, "A.update"), "the parameters changed");
     assert!(next.find("B.insert").is_none() && next.find("C.insert").is_some());
+
     // A stale procedure ID must still refer to the same procedure.
     for old in registry.procedures() {
         assert_eq!(next.get(old.id).procedure.name, old.procedure.name);
     }
+
     let back = next.bind(registry.catalog().clone());
     assert_eq!(back.get(id(&back, "B.insert")).procedure.parameters.len(), 1);
 }
@@ -44,6 +47,7 @@ fn ddl_that_breaks_compiled_procedures_is_rejected() {
         let error = registry.check(&Arc::new(catalog).into()).err().map(|error| error.to_string());
         expected.assert_eq(&error.unwrap_or_default());
     };
+
     check(
         "ALTER TABLE cards ADD COLUMN country VARCHAR(2); ALTER TABLE cards ALTER COLUMN name VARCHAR(80)",
         expect![""],
@@ -76,6 +80,7 @@ fn ddl_that_breaks_compiled_procedures_is_rejected() {
              RechargeCard: the table would be dropped"
         ],
     );
+
     check(
         "DROP INDEX card_events_by_card",
         expect![
@@ -89,6 +94,7 @@ fn ddl_that_breaks_compiled_procedures_is_rejected() {
 fn unsupported_declarations_warn() {
     let registry = tollgate_metro::registry();
     assert_eq!(registry.warnings(), Vec::<String>::new());
+
     let ddl = "CREATE TABLE t (a VARCHAR(300000)); CREATE PROCEDURE Count AS SELECT COUNT(b) FROM t;
         CREATE PROCEDURE FROM CLASS com.example.Score; CREATE PROCEDURE Named;";
     let registry = registry.schema("test", ddl, []).unwrap();
@@ -107,10 +113,12 @@ fn authorization_cache_is_per_procedure_and_follows_schema_changes() {
     let mut catalog = (**first.catalog()).clone();
     let declared = catalog.procedures.iter_mut().find(|declared| declared.name == "ProcessExit");
     declared.unwrap().allow = vec!["gates".to_string()];
+
     let with_allow = first.bind(Arc::new(catalog));
     let without = with_allow.bind(first.catalog().clone());
     let rights = Privileges::new(vec!["gates".to_string()], [Grant::Call("validateentry".to_string())]);
     let both = ["ValidateEntry", "ProcessExit"];
+
     for (registry, expected) in [(&with_allow, &both[..]), (&with_allow, &both), (&without, &both[..1])] {
         assert!(registry.procedures().len() > CALL_CACHE_SLOTS, "some procedures must share a cache slot");
         let allowed = registry.named().filter(|known| rights.may_call(registry.catalog(), known));

@@ -24,6 +24,7 @@ fn a_rule_beyond_the_default_limit_matches_and_says_why() {
     let mut database = running(&pack_of(&[SCAN]));
     load(&mut database, 10_000);
     assert_eq!(explained(&mut database, 1).0.evaluation.action, "PASS");
+
     let (decision, explanation) = explained(&mut database, 1);
     assert_eq!(decision.evaluation.action, "STOP");
     assert_eq!(
@@ -40,6 +41,7 @@ fn the_action_beyond_the_limit_follows_the_policy() {
         load(&mut database, 101);
         assert_eq!(explained(&mut database, 1).0.evaluation.action, expected, "{conditions:?} {edits:?}");
     };
+
     let hold = ("'PASS'", "'PASS', past_scan_limit = 'HOLD'");
     let accept = ("'STOP'", "'PASS'");
     check(&[SCAN], &[hold], "HOLD");
@@ -47,9 +49,11 @@ fn the_action_beyond_the_limit_follows_the_policy() {
     check(&[SCAN, "size == 1"], &[hold], "STOP");
     check(&[SCAN], &[accept], "REVIEW");
     check(&[SCAN], &[("= 100", "= 101")], "PASS");
+
     // The scan cannot affect these decisions.
     check(&[&format!("{SCAN} && size > 5")], &[], "PASS");
     check(&["size == 1", SCAN], &[accept], "PASS");
+
     // Nothing hides the exceeded limit.
     check(&["coalesce(owner.things.sum(t, t.size + size), 0) < 0"], &[], "STOP");
     check(
@@ -57,6 +61,7 @@ fn the_action_beyond_the_limit_follows_the_policy() {
         &[],
         "STOP",
     );
+
     let levels = "points = 1\n[score]\n[[level]]\nfrom = 0\nlevel = 'L'\naction = 'PASS'
         [[level]]\nfrom = 50\nlevel = 'H'\naction = 'DENY'";
     check(&[SCAN], &[("action = 'STOP'", levels)], "DENY");
@@ -67,6 +72,7 @@ fn a_backtest_exceeds_the_limit_for_the_same_events() {
     let mut database = running(&limited(&[SCAN], &[]));
     let stopped = (0..140).filter(|_| explained(&mut database, 1).0.evaluation.action == "STOP").count();
     assert_eq!(stopped, 39);
+
     let snapshots = database.read_snapshots();
     let candidate = limited(&[SCAN, "size > 5"], &[]);
     let (change, _) = SchemaChange::by_pack(database.registry(), &candidate, 0).unwrap();
@@ -78,6 +84,7 @@ fn a_backtest_exceeds_the_limit_for_the_same_events() {
         ranking: Default::default(),
         period: i64::MIN..i64::MAX,
     };
+
     let result = backtest
         .run(&HistorySnapshot::new(&snapshots, operations::small_scratch()), &mut NoProgress)
         .unwrap();

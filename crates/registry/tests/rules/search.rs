@@ -37,6 +37,7 @@ fn pack() -> PackDef {
             CREATE INDEX {name}_u ON {name} (u, at); CREATE INDEX {name}_d ON {name} (d, at);"
         )
     };
+
     let rules = String::from_iter(RULES.iter().zip([1, 2, 4]).map(|((name, points), bit)| {
         format!("[[rule]]\nname = '{name}'\npoints = {points}\nwhen = 'flags / {bit} % 2 == 1'\n")
     }));
@@ -50,8 +51,10 @@ fn pack() -> PackDef {
             [event]\ntable = '{name}'\ntime = 'at'\ntime_mode = '{name}'\nid = 'id'\nlabel = 'label'
             fraud = ['fraud', 'chargeback']\nmoney = 'cents'\ncurrency_column = 'code'\n{rules}"
         );
+
         (format!("{name}.toml"), text)
     };
+
     let files = POLICIES.map(policy).into_iter().chain([("schema.sql".into(), POLICIES.map(table).concat())]);
     PackDef { name: "p".into(), files: files.collect() }
 }
@@ -93,6 +96,7 @@ impl Event {
                 |at: usize| it.entities.contains(&format!("p.{}.{}", self.policy, ENTITIES[at]));
             (0..3).any(|at| self.keys[at].to_string() == it.key && is_selected(at))
         };
+
         (filter.from_us..filter.to_us).contains(&self.at_us)
             && filter.policy.as_ref().is_none_or(|it| it == self.policy)
             && filter.action.as_ref().is_none_or(|it| it == self.action())
@@ -142,12 +146,14 @@ impl World {
         let currency = self.pick(&["EUR", "USD"]);
         let cents = self.pick(&[None, Some(number), Some(-3)]);
         let policy = self.policy(name);
+
         // Decisions have odd times, and imports have even ones.
         self.database.now_us = self.database.next_us() | 1;
         let at_us = imported_us.unwrap_or(self.database.now_us);
         let label = imported_us.and(self.pick(&LABELS));
         let sent_us = self.past_time().max(at_us - DAY_US / 2);
         let mut values = vec![Value::Timestamp(imported_us.unwrap_or(sent_us))];
+
         values.extend(
             [number, flags].into_iter().chain(keys).map(Value::BigInt).chain([cents.into(), currency.into()]),
         );
@@ -159,6 +165,7 @@ impl World {
                 label_known_us: None,
                 action: Some("PASS"),
             };
+
             let call = ImportEvents {
                 policy: (&*policy).into(),
                 events: vec![ImportedEvent::new(&policy, event).unwrap()],
@@ -167,6 +174,7 @@ impl World {
         } else {
             self.database.call(name, values).unwrap();
         }
+
         let id = policy.event.decision_id(&number.to_string());
         let is_imported = imported_us.is_some();
         self.events.push(Event {
@@ -225,6 +233,7 @@ impl World {
         let number = self.random.random_range(0..self.events.len());
         let work = self.pick(&[8, 32, 100]);
         let label = self.pick(&LABELS);
+
         match self.random.random_range(0..100) {
             0..45 => self.add(flags, keys, None),
             45..55 => self.database.now_us += self.pick(&[MINUTE_US / 3, 25 * MINUTE_US, DAY_US / 2]),
@@ -260,6 +269,7 @@ impl World {
             if self.random.random_ratio(1, 4) && hits.len() > 1 {
                 merge = Merge::new(4, Some(Position::parse(&cursor.to_string()).unwrap()));
             }
+
             for (source, before) in merge.starved() {
                 let probe = Probe { filter: filter.clone(), partition: source as u16, before, limit, work };
                 let matches = self.database.call_system_in(source, &DecisionSearch { probe }).unwrap();
@@ -269,6 +279,7 @@ impl World {
             }
             hits.extend(std::iter::from_fn(|| merge.pop()).take(limit as usize));
         }
+
         (hits, total)
     }
 
@@ -296,11 +307,13 @@ impl World {
         (filter.min_score, filter.max_score) = self
             .sometimes(&[(Some(30), Some(40)), (Some(55), None), (None, Some(0))])
             .unwrap_or((None, None));
+
         let limit = self.pick(&[3, 50]);
         let work = self.pick(&[5, 60, 4096]);
         let (hits, _) = self.search(&filter, limit, work);
         let matching = self.events.iter().filter(|event| !event.is_deleted && event.matches(&filter));
         let mut expected = Vec::from_iter(matching.map(|event| (event.at_us, event.id, event.label)));
+
         expected.sort();
         let found = hits.iter().rev().map(|hit| (hit.position.at_us, hit.position.id, hit.label.as_deref()));
         assert_eq!(Vec::from_iter(found), expected, "{filter:?}");
@@ -317,23 +330,27 @@ impl World {
             let sum = differences.entry((start_us, names.join(" "), is_fraud)).or_default();
             *sum = (sum.0 + count, sum.1 + amount);
         };
+
         for event in self.events.iter().filter(|event| !event.is_imported && event.matches(&filter)) {
             let rules = event.rules().map(|it| it.0).filter(|name| filter.rule.iter().all(|it| it == name));
             let start_us = from_us + floor(event.at_us - from_us, interval_us);
             let amount = event.cents.unwrap_or(0);
             let missing = (event.cents.is_none() && !by_rule).then_some(("", "cents"));
             let names = if by_rule { rules.collect() } else { vec![""] };
+
             for (currency, name) in names.into_iter().map(|name| (event.currency, name)).chain(missing) {
                 let names = [event.policy, event.action(), currency, name];
                 add(start_us, names, event.is_fraud(), -1, -i128::from(amount) * AMOUNT_SCALE);
             }
         }
+
         let query = TotalsQuery { filter, interval_us, by_action: true, by_outcome: true, by_rule };
         for partition in 0..4 {
             let mut call = TotalsRead { query: query.clone(), from_us, work };
             while call.from_us < query.filter.to_us {
                 let part = self.database.call_system_in(partition, &call).unwrap();
                 assert!(part.is_complete && part.to_us > call.from_us);
+
                 for it in
                     cells::decode(&part.cells).unwrap().iter().filter(|it| it.measure != Measure::MissingAny)
                 {
@@ -345,9 +362,11 @@ impl World {
                         it.amount,
                     );
                 }
+
                 call.from_us = part.to_us;
             }
         }
+
         differences.retain(|_, sum| *sum != (0, 0));
         assert_eq!(differences, BTreeMap::new(), "{query:?}");
     }
@@ -376,13 +395,16 @@ fn rare_combinations_need_no_scan_and_an_idle_indexer_writes_nothing() {
         let (flags, device) = if number == 700 { (3, 1) } else { ([0, 1, 4][number % 3], 0) };
         world.add(flags, [number as i64 % 50, device, 0], None);
     }
+
     world.index_all(128);
     for number in (2..3000).step_by(30).chain([900]) {
         world.label(number, Some("fraud"));
     }
+
     world.add(0, [0; 3], Some(world.events[1500].at_us - 1));
     world.label(3000, Some("fine"));
     world.index_all(128);
+
     let text = |text: &str| Some(text.to_string());
     let all = Filter::default;
     let entities = POLICIES.map(|policy| format!("p.{policy}.device")).into();
@@ -397,11 +419,13 @@ fn rare_combinations_need_no_scan_and_an_idle_indexer_writes_nothing() {
         assert_eq!(Vec::from_iter(hits.iter().map(|hit| hit.position.id)), [world.events[number].id]);
         assert!(work < 200, "{work} for {filter:?}");
     }
+
     let marks =
         |world: &mut World| world.database.stores_mut().iter().map(|it| it.mark()).collect::<Vec<_>>();
     let before = marks(&mut world);
     world.index_all(128);
     assert_eq!(marks(&mut world), before);
+
     world.add(0, [0; 3], None);
     assert_ne!(marks(&mut world), before);
 }

@@ -46,9 +46,11 @@ fn history_partitioned_by_another_key_is_read_from_all_partitions() {
         for payer in 0..20 {
             database.call("T.insert", (payer, 1, Value::Timestamp(database.now_us))).unwrap();
         }
+
         let result = database.call("p", (1, Value::Null)).unwrap();
         assert_eq!(result.get::<String>("action"), "STOP", "{when}");
     }
+
     let mut custom = pack_over(&[EVENTS, transfers].concat(), "", "", "u.t.size() > 5");
     custom.files[0].1.insert_str(0, "asked_by = 'Compiled'\n");
     assert!(first_error(&custom).contains("the data of u spans all partitions"), "{}", first_error(&custom));
@@ -69,6 +71,7 @@ fn key_equal_to_a_narrower_null_sentinel_matches_no_row() {
     for payee in [Value::Null, Value::from(7)] {
         database.call("T.insert", (1, payee, Value::Timestamp(database.now_us))).unwrap();
     }
+
     let mut decide = |key: i64| database.call("p", (key, Value::Null)).unwrap();
     assert_eq!([7, i32::MIN.into()].map(|key| decide(key).get::<String>("action")), ["STOP", "PASS"]);
 }
@@ -86,10 +89,12 @@ fn entity_key_must_be_tokenized_in_all_policies() {
         pack.files.insert(0, ("a.toml".to_string(), policy.to_string()));
         pack
     };
+
     let plaintext = pack_over(&schema, "", "", "u.e.size() > 5");
     let second =
         plaintext.files[0].1.replace("policy = 'p'", "policy = 'a'").replace("table = 'e'", "table = 'f'");
     assert_eq!(first_error(&with(&second)), "policy p tokenizes the key of u; add k to tokens in [event]");
+
     let nightly = "policy = 'a'\nevery = '1d'\nentities = { u = { column = 'k', row = 'r' } }
         rule = [{ name = 'r', when = 'u.e.size() > 5', set = { 'u.tier' = 1 } }]";
     let [tokens, plaintext] =
@@ -150,10 +155,12 @@ fn label_finds_its_event_with_any_index_and_id_type() {
             seen TIMESTAMP DEFAULT NOW NOT NULL, label VARCHAR(8), action VARCHAR(8) NOT NULL{rest}"
         )
     };
+
     let partitioning = "); PARTITION TABLE e ON COLUMN k;";
     let in_order = "CREATE INDEX in_order ON e (k, at);";
     let by_seen = format!("{partitioning} CREATE INDEX by_seen ON e (k, seen);");
     let event = "id = 'id', label = 'label'";
+
     for (id_type, id, rest) in [
         ("VARBINARY(4)", "00ff", format!("{partitioning} {in_order}")),
         ("DECIMAL", "123456", format!("{by_seen} {in_order}")),
@@ -166,17 +173,21 @@ fn label_finds_its_event_with_any_index_and_id_type() {
         let at_us = database.now_us - 10;
         let mut decide = |id: &str| database.call("p", (1, Value::Timestamp(at_us), id)).unwrap();
         assert_eq!([id, "11"].map(|id| decide(id).get::<String>("action")), ["PASS"; 2]);
+
         if id_type != "VARBINARY(4)" {
             move_events(&mut database, at_us - 1);
         }
+
         let policy = PolicyName { pack: "p".to_string(), policy: "p".to_string() };
         let labels = vec![EventLabel::new(id, Some("fraud"))];
         let report = database.call_system(&Label { policy, column: None, labels });
         assert_eq!(report.map(|report| report.unknown), Ok(Vec::new()), "{rest}");
+
         let result = database.call("p", (1, Value::Timestamp(at_us + 1), "22")).unwrap();
         assert_eq!(result.get::<String>("action"), "STOP", "{rest}");
         assert_eq!(database.table("e").column::<Option<String>>("label").iter().flatten().count(), 1);
     }
+
     let message = first_error(&pack_over(&schema("BIGINT", partitioning), event, "", "k > 1"));
     assert!(message.starts_with("labels need an index to find their events; add CREATE INDEX"), "{message}");
 }
@@ -199,6 +210,7 @@ fn layouts_that_would_fail_events_or_miss_rows_are_rejected() {
         );
         with_lines(plain(&schema), lines)
     };
+
     let later = |mut pack: PackDef| {
         pack.files[0].1 = pack.files[0].1.replace("}]", "}, { name = 'l', when = 'k > 2', after = '1s' }]");
         pack
@@ -209,6 +221,7 @@ fn layouts_that_would_fail_events_or_miss_rows_are_rejected() {
             .fold(pack.files[0].1.replace("'p'", "'q'"), |text, (from, to)| text.replace(from, to));
         PackDef { files: [pack.files, vec![("q.toml".to_string(), text)]].concat(), ..pack }
     };
+
     let publish = "publish = { stream = 's' }";
     let alerts = "alerts = { stream = 's' }";
     let narrow_row = format!(
@@ -216,6 +229,7 @@ fn layouts_that_would_fail_events_or_miss_rows_are_rejected() {
          COLUMN k;"
     );
     let mut setting = pack_over(&narrow_row, "", "row = 'r'", "k > 1");
+
     setting.files[0].1 =
         setting.files[0].1.replace("action = 'STOP'", "action = 'STOP', set = { 'u.tier' = 1 }");
     let string_keyed = EVENTS.replace("BIGINT", "VARCHAR(8)").replace(" e ", " f ").replace("e_of", "f_of");
@@ -224,6 +238,7 @@ fn layouts_that_would_fail_events_or_miss_rows_are_rejected() {
     let by_seen = with_columns("id BIGINT NOT NULL, seen TIMESTAMP NOT NULL")
         .replace("CREATE INDEX", "CREATE INDEX by_seen ON e (k, seen); CREATE INDEX")
         + "CREATE STREAM s PARTITION ON COLUMN k (k BIGINT NOT NULL);";
+
     for (pack, message) in [
         (stream("m BIGINT NOT NULL", "m", publish), "partition it on k BIGINT"),
         (stream("k VARCHAR(20) NOT NULL", "k", publish), "partition it on k BIGINT"),
@@ -294,6 +309,7 @@ fn a_schedule_takes_its_keys_from_the_table_that_its_rules_name() {
     let files =
         vec![("night.toml".to_string(), policy.to_string()), ("schema.sql".to_string(), other + EVENTS)];
     let mut database = running(&PackDef { name: "p".to_string(), files });
+
     database.call("A.insert", ("other", Value::Timestamp(1), "")).unwrap();
     database.call("E.insert", (7, Value::Timestamp(1), "")).unwrap();
     let policy = database.registry().policies().get("p", "night").unwrap().clone();

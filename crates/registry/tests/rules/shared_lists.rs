@@ -15,9 +15,11 @@ fn list_devices(harness: &mut Harness) {
     let spend = |harness: &mut Harness, wallet: u32, device: &str| {
         harness.spend(&format!("w{wallet}"), &format!("{wallet}{device}"), 1, device)
     };
+
     for wallet in 0..3 {
         assert_eq!(spend(harness, wallet, &crowded), "PASS");
     }
+
     harness.0.call_system(&TimersFire::default()).unwrap();
     harness.0.add_to_list("crowded_devices", std::slice::from_ref(&manual)).unwrap();
     for wallet in 3..20 {

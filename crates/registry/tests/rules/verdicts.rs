@@ -26,6 +26,7 @@ fn raw_points_are_explained_and_unreachable_level_warns() {
     let with = |points: i64| edited("action = 'STOP'", &format!("points = {points}"), levels);
     let remark = "Score 100 (150 raw points).";
     assert_eq!(decide(&mut running(&with(150)), 6), ("STOP".to_string(), json!([remark])));
+
     let warnings = |points| {
         let (_, found) = check_pack(&Registry::new(), &with(points)).unwrap();
         found.into_iter().map(|found| found.message).collect::<Vec<_>>()
@@ -46,6 +47,7 @@ fn unreachable_level_check_considers_group_caps_and_tables() {
         &format!("[score]\ngroups = {{ v = 40 }}\n{LEVELS}"),
     );
     assert_eq!(warnings(&grouped), ["level HIGH is unreachable: the rules produce a score of at most 40"]);
+
     let mut table = tables(TABLE, "price,points\n> 9,50\n> 0,30");
     table.files[1].1 = table.files[1].1.replace("action = 'STOP'", "points = 1") + "[score]\n" + LEVELS;
     assert_eq!(warnings(&table), ["level HIGH is unreachable: the rules produce a score of at most 51"]);
@@ -59,6 +61,7 @@ fn grounds_include_only_rules_that_support_the_outcome() {
     let mut database =
         running(&edited("action = 'STOP'", "points = -1", &format!("{others}[score]\n{LEVELS}")));
     assert_eq!(explained(&mut database, 6).0.evaluation.customer.as_deref(), Some("Declined"));
+
     let (_, allowed) = explained(&mut database, 7);
     assert_eq!(allowed["grounds"], json!(["r0", "known", "trusted"]));
 }
@@ -70,6 +73,7 @@ fn final_rule_overrides_the_writes_of_an_allow_rule() {
         set = { 'owner.tier' = 2, 'owner.bonus' = 2 }
         [[rule]]\nname = 'sanctioned'\nwhen = 'size > 8'\naction = 'STOP'\nprecedence = 'final'
         set = { 'owner.tier' = 3 }";
+
     let owners = "CREATE TABLE owners (owner_id BIGINT NOT NULL PRIMARY KEY, tier BIGINT, bonus BIGINT);
                   PARTITION TABLE owners ON COLUMN owner_id;";
     let pack = with_ddl(edited("'owner_id'", "{ column = 'owner_id', row = 'owners' }", others), owners);

@@ -68,6 +68,7 @@ fn zero_duration_and_capped_entries_are_reported() {
     assert!(giving(101, "lasts = '1d'").contains("warning: heat is capped at 100 points"));
     assert!(giving(6, "lasts = '1d', most_a_day = 5").contains("capped at 5 points"));
     assert_eq!(giving(100, "lasts = '1s'"), "");
+
     let listing = diagnostics(&edited("", "", "list = { kinds = '0s' }\n[lists]\nkinds = 'kind'"));
     assert!(listing.contains("error: entries of kinds with duration 0s"), "{listing}");
 }

@@ -61,16 +61,19 @@ fn pack(shop: &str, conditions: &[&str]) -> PackDef {
         CREATE INDEX of_user ON sales (user_id, at);
         CREATE INDEX of_shop ON sales (shop, at);"
     );
+
     let mut policy =
         "policy = 'sales'\nevent = { table = 'sales', time = 'at' }\notherwise = { action = 'PASS' }
         entities = { user = 'user_id', seller = { column = 'shop', read = 'strict' } }\n"
             .to_string();
+
     for (number, condition) in conditions.iter().enumerate() {
         for entity in ["user", "seller"] {
             let when = condition.replace('H', &format!("{entity}.sales"));
             policy += &format!("[[rule]]\nname = '{entity}{number}'\nwhen = \"{when}\"\naction = 'STOP'\n");
         }
     }
+
     PackDef {
         name: "sales".into(),
         files: vec![("schema.sql".into(), schema), ("sales.toml".into(), policy)],
@@ -156,6 +159,7 @@ impl Model {
             1..200 => (Value::Null, Value::Null),
             number => (Value::BigInt(number % 50 - 5), Value::Decimal(Decimal::new(number - 500, 2))),
         };
+
         let label = [Value::Null, "fraud".into(), "fine".into()][random.random_range(0..3)].clone();
         let [user, shop] = [(); 2].map(|()| [0, 1, 3, 2, 2, 2, 2, 2, 2, 1][random.random_range(0..10)]);
         let shop = if self.shop.contains("VARCHAR") {
@@ -163,6 +167,7 @@ impl Model {
         } else {
             Value::Integer(shop as i32)
         };
+
         let number = Value::BigInt(random.random_range(0..i64::MAX));
         vec![Value::BigInt(user as i64), Value::Timestamp(at_us), number, cents, price, label, shop]
     }
@@ -171,6 +176,7 @@ impl Model {
         let mut row = RowBuf::default();
         let table = self.leaders[0].catalog().table(self.table);
         record::encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).unwrap();
+
         let position = self.rows.partition_point(|other| time_of(other.1.as_ref()) <= time_of(row.as_ref()));
         self.rows.insert(position, Arc::new((values, row.clone())));
         row
@@ -222,6 +228,7 @@ impl Model {
         for store in self.leaders.iter_mut() {
             store.change_catalog(&catalog, 0).unwrap();
         }
+
         for row in std::mem::take(&mut self.rows).iter() {
             drop(self.add_to_reference(row.0.clone()));
         }
@@ -245,12 +252,14 @@ impl Model {
                 .map(|row| row.1.as_ref())
                 .collect::<Vec<_>>()
         });
+
         let all = stores.each_ref();
         let stored = StoreInputs::new(
             &policy.sources,
             Stores::without_transaction(all[partition_of(event)], &all, 0),
             event,
         );
+
         let [list, totals] =
             [None, Some(&stored)].map(|stored| ListInputs { rows: &rows, stored, scans: Cell::new(0) });
         let expected = policy.logic.program.observe(event, at_us, &list);
@@ -262,6 +271,7 @@ impl Model {
 
 fn totals_follow_the_rows(shop: &'static str, seed: u64) {
     const ROUNDS: usize = 600;
+
     let mut model = Model::new(shop, seed);
     let policies = PROGRAMS.map(|conditions| model.policy(conditions));
     let mut without_scan = 0;
@@ -270,9 +280,11 @@ fn totals_follow_the_rows(shop: &'static str, seed: u64) {
         let marks = model.leaders.each_ref().map(Store::mark);
         let rows = model.rows.clone();
         let mut rolls_back = model.random.random_bool(0.2);
+
         for _ in 0..12 {
             model.change();
         }
+
         match round {
             200 => model.alter("CREATE INDEX by_time ON sales (at)"),
             250 | 350 => {
@@ -284,11 +296,13 @@ fn totals_follow_the_rows(shop: &'static str, seed: u64) {
             }
             _ => {}
         }
+
         // Expire old rows. One round expires almost all of them.
         let retention_minutes = if round == 480 { 10 } else { 700 };
         while time_of(model.rows[0].1.as_ref()) < (model.minute - retention_minutes) * MINUTE_US {
             model.delete(0);
         }
+
         let event = model.event();
         let policy = &policies[round % policies.len()];
         without_scan += usize::from(model.compare(&model.leaders, policy, &event) == 0);
@@ -299,11 +313,13 @@ fn totals_follow_the_rows(shop: &'static str, seed: u64) {
             model.rows = rows;
             model.compare(&model.leaders, policy, &event);
         }
+
         model.commit();
         if round % 3 == 0 {
             model.compare(&model.followers, policy, &event);
         }
     }
+
     assert!(without_scan > ROUNDS / 6, "totals were used only {without_scan} times");
 }
 
@@ -334,10 +350,12 @@ fn identical_aggregates_share_totals_across_deployments() {
     for at_us in 0..500 {
         model.insert(sale(at_us, 1));
     }
+
     assert_eq!(model.compare(&model.leaders, &model.policy(PROGRAMS[0]), &sale(500, 1)), 2);
     model.alter("CREATE TABLE other (id INTEGER)");
     let next: Vec<_> = ["cents > 7"].iter().chain(PROGRAMS[0].iter().rev()).copied().collect();
     let next = model.policy(&next);
+
     for at_us in [500, i64::MAX, i64::MIN + 1, 250] {
         assert_eq!(model.compare(&model.leaders, &next, &sale(at_us, 1)), 0);
     }
@@ -349,6 +367,7 @@ fn delayed_windows_use_totals() {
     for step in 0..900 {
         model.insert(sale(step * MINUTE_US / 2, step.into()));
     }
+
     let policy = model.policy(&[
         "H.within('9h').older_than('10m').avg(p, p.price) > 1",
         "H.this('hour').older_than('20m').size() > 1",
@@ -380,6 +399,7 @@ impl Summands for Counter {
 #[test]
 fn work_and_memory_are_bounded() {
     const ROWS: i64 = 10_000;
+
     for index in [None, Some(1)] {
         let mut model = Model::new(HISTORY, 0);
         let counter = Arc::new(Counter::default());
@@ -391,15 +411,18 @@ fn work_and_memory_are_bounded() {
             assert_eq!(totals[1] - totals[0], i128::from(until_us - after_us));
             counter.0.swap(0, Ordering::Relaxed)
         };
+
         // The follower has the same rows and no totals.
         let bytes = |model: &mut Model| {
             model.commit();
             let index_bytes = |store: &Store| store.memory()[usize::from(model.table)].index_bytes as i64;
             index_bytes(&model.leaders[0]) - index_bytes(&model.followers[0])
         };
+
         for at_us in 1..=ROWS {
             model.insert(sale(at_us, 1));
         }
+
         assert_eq!(work(&model, 0, 10), 10);
         assert_eq!(
             bytes(&mut model) > 0,
@@ -407,6 +430,7 @@ fn work_and_memory_are_bounded() {
             "small histories get totals only on a secondary index"
         );
         assert!(work(&model, 0, ROWS) < ROWS as usize + 30);
+
         let mut steps = 0;
         for step in 1..500 {
             model.insert(sale(ROWS + step, 1));
@@ -416,10 +440,12 @@ fn work_and_memory_are_bounded() {
             assert!(rows < 30, "{rows} rows for one event");
             steps += rows;
         }
+
         assert!(steps < 500 * 5, "{steps} rows");
         for late in [3_000, 10, 4_000, 777] {
             assert!(work(&model, ROWS / 2 - late, ROWS - late) < 400);
         }
+
         assert!((1..2 * ROWS).contains(&bytes(&mut model)));
         while model.rows.len() > 20 {
             model.delete(0);
@@ -427,14 +453,18 @@ fn work_and_memory_are_bounded() {
             let rows = model.rows.len() as i64;
             assert!(rows % 20 != 0 || bytes(&mut model) < 8 * rows);
         }
+
         for at_us in 1..=500 {
             model.insert(sale(at_us, 1));
         }
+
         work(&model, 0, 500);
         assert!(bytes(&mut model) > 0);
+
         for at_us in 501..ROWS {
             model.insert(sale(at_us, 1));
         }
+
         assert_eq!(bytes(&mut model), 0, "unused totals are dropped");
     }
 }

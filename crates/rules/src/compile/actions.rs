@@ -19,26 +19,31 @@ impl PolicyCompiler<'_> {
             ("reject", Outcome::Reject),
             ("block", Outcome::Block),
         ];
+
         let rule_actions = rules.iter().filter_map(|rule| rule.action.as_deref());
         let level_actions =
             scoring.iter().flat_map(|scoring| &scoring.levels).map(|level| level.action.as_str());
         let past_scan_limit = self.declared_scan_limit_action();
         let mut actions: Vec<(String, Outcome)> = Vec::new();
+
         for action in rule_actions.chain(level_actions).chain([otherwise]).chain(past_scan_limit) {
             if actions.iter().all(|(known, _)| known != action) {
                 actions.push((action.to_string(), inferred_outcome(action, action == otherwise)));
             }
         }
+
         if self.is_synchronous() {
             for (action, outcome) in actions.iter() {
                 self.check_action_name(action, *outcome);
             }
         }
+
         for (action, meaning) in &self.definition.actions.0 {
             let outcome = OUTCOMES.into_iter().find(|(name, _)| name == meaning.get_ref());
             let known = actions.iter_mut().find(|(known, _)| known == action);
             let mut declared = self.definition.rules.iter().filter(|rule| rule.after.is_none());
             let is_disabled = known.is_none() && declared.any(|rule| rule.action.as_ref() == Some(action));
+
             match (outcome, known) {
                 (Some((_, outcome)), Some(known)) => known.1 = outcome,
                 (None, _) => {
@@ -55,6 +60,7 @@ impl PolicyCompiler<'_> {
                 }
             }
         }
+
         self.check_otherwise(otherwise, &actions);
         actions
     }
@@ -69,6 +75,7 @@ impl PolicyCompiler<'_> {
             let at = procedure.span().start;
             let procedure = procedure.get_ref();
             let advice = "add a last rule with when = 'true'";
+
             self.diagnostics.mistake(
                 at,
                 format!("{procedure} ignores [otherwise] and accepts events that match no rule; {advice}"),
@@ -123,6 +130,7 @@ fn misleading_keyword(action: &str) -> Option<&'static str> {
         before.ends_with(char::is_alphabetic)
             || words.any(|word| ["NO", "NOT", "NON", "DONT"].contains(&word))
     };
+
     is_misleading.then_some(word)
 }
 
@@ -139,6 +147,7 @@ pub fn past_action<'a>(logic: &'a RuleLogic, action: &'a str) -> (&'a str, Outco
     if let Some((known, outcome)) = similar.max_by_key(|(known, _)| known == action) {
         return (known, *outcome);
     }
+
     let keyword = find_keyword(action).filter(|_| misleading_keyword(action).is_none());
     (action, keyword.map_or(Outcome::None, |(outcome, _)| outcome))
 }

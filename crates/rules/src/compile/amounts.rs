@@ -18,6 +18,7 @@ pub(super) fn apply_default_bounds(catalog: &Catalog, policies: &mut [Policy]) {
             columns.extend(amounts.filter_map(|amount| policy.column_of(catalog, amount)));
         }
     }
+
     for event in policies.iter_mut().map(|policy| &mut policy.event) {
         for (column, source) in event.column_sources.iter().enumerate() {
             if let ColumnSource::Value(value) = source

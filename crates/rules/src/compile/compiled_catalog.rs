@@ -86,6 +86,7 @@ pub fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, V
         let with_policy = |procedure| Some((Arc::new(procedure), Some(policy.clone())));
         [with_policy(decision), label, with_policy(dry_run)]
     });
+
     let procedures = procedures.flatten().collect();
     Ok(PackProcedures { policies, procedures, warnings })
 }

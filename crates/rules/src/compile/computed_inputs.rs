@@ -39,10 +39,12 @@ impl PolicyCompiler<'_> {
         let Some(at) = starts.chain(definition.fields.0.iter().map(|(_, it)| it.span().start)).next() else {
             return Some(());
         };
+
         if self.definition.asked_by.is_some() {
             let message = "with asked_by, the calling procedure supplies the event; compute the value there";
             self.diagnostics.error(at, message);
         }
+
         let sources = self.source_fields(definition, table)?;
         let slots = slots(table, event, &sources);
         let mut assignments = self.assignments(definition, &slots)?;
@@ -50,6 +52,7 @@ impl PolicyCompiler<'_> {
         let tokenized = assignments.iter().filter(|it| event.tokens.contains(&it.slot));
         let secrets = tokenized.flat_map(|it| &it.formula.variables).filter(|it| source_slots.contains(*it));
         let secrets: BTreeSet<usize> = secrets.chain(&event.tokens).copied().collect();
+
         for (index, (_, input)) in definition.inputs.0.iter().enumerate() {
             let at = input.span().start;
             let pending = &assignments[index..];
@@ -57,10 +60,12 @@ impl PolicyCompiler<'_> {
                 check_order(pending, &slots).and(check_secrets(&pending[0], &slots, event, &secrets));
             checked.unwrap_or_else(|message| self.diagnostics.error(at, message));
             check_personal(&pending[0], &slots, event).unwrap_or_else(|it| self.diagnostics.mistake(at, it));
+
             let is_stored =
                 |read: &usize| !source_slots.contains(read) && pending.iter().all(|it| it.slot != *read);
             assignments[index].is_redundant = pending[0].formula.variables.iter().all(is_stored);
         }
+
         let sent = self.sent_slots(&slots[..source_slots.end], &assignments);
         let source =
             |column: ColumnDef| SourceField { default: column.default, bounds: InputBounds::default() };
@@ -71,6 +76,7 @@ impl PolicyCompiler<'_> {
             assignments: assignments.into_iter().map(Arc::new).collect(),
             secrets,
         });
+
         Some(())
     }
 
@@ -95,6 +101,7 @@ impl PolicyCompiler<'_> {
             };
             self.diagnostics.error(text.span().start, message);
         }
+
         (sources.len() == definition.fields.0.len()).then_some(sources)
     }
 
@@ -104,11 +111,13 @@ impl PolicyCompiler<'_> {
             column_type: field.column_type,
             nullable: true,
         });
+
         let catalog = self.context.catalog;
         let files = &self.context.pack.files;
         let names =
             Names { catalog, variables: variables.collect(), entities: Vec::new(), lists: Vec::new(), files };
         let mut assignments = Vec::new();
+
         for (name, input) in &definition.inputs.0 {
             let slot = slots.iter().position(|slot| slot.field.name.eq_ignore_ascii_case(name))?;
             let text = &input.get_ref().0.from;
@@ -124,6 +133,7 @@ impl PolicyCompiler<'_> {
                 Err(error) => self.diagnostics.error_in_text(input.span(), error),
             }
         }
+
         (assignments.len() == definition.inputs.0.len()).then_some(assignments)
     }
 
@@ -143,6 +153,7 @@ impl PolicyCompiler<'_> {
                 self.diagnostics.error(input.span().start, message);
             }
         }
+
         sent.sort_unstable();
         sent.into_iter().map(|(_, slot)| slot).collect()
     }
@@ -156,11 +167,13 @@ fn slots(table: &TableDef, event: &EventTable, sources: &[ColumnDef]) -> Vec<Slo
         let nullable = source.nullable || source.has_default();
         (Parameter { name, column_type: source.column_type, nullable, omittable: nullable }, source.personal)
     });
+
     let tokens = event.tokens.iter().map(|&origin| {
         let column = &event.parameters[origin];
         let field = Parameter { name: format!("{}_token", column.name), ..column.clone() };
         Slot { field, is_personal: is_personal(&column.name), origin }
     });
+
     let values = columns.chain(sources).enumerate();
     values.map(|(origin, (field, is_personal))| Slot { field, is_personal, origin }).chain(tokens).collect()
 }
@@ -176,6 +189,7 @@ fn field(slots: &[Slot], slot: usize, assignments: &[Assignment]) -> Parameter {
             field.column_type = Type::Varchar { max: RAW_CHARACTERS, in_bytes: false };
         }
     }
+
     field
 }
 
@@ -183,6 +197,7 @@ fn check_result(formula: &Formula, Parameter { name, column_type, .. }: &Paramet
     if formula.reads_clock {
         return Err(format!("{name} cannot use `now`, because a retry would compute a different value"));
     }
+
     let conversion = match (formula.kind, Kind::of(*column_type)) {
         (actual, wanted) if actual == wanted => return Ok(()),
         (Kind::Integer | Kind::Decimal | Kind::Float, Kind::Decimal | Kind::Float)
@@ -195,6 +210,7 @@ fn check_result(formula: &Formula, Parameter { name, column_type, .. }: &Paramet
         (_, Kind::Bool) => "bool",
         (_, Kind::Time) => "timestamp",
     };
+
     Err(format!(
         "{name} is {column_type}, but its expression has another type; convert it with {conversion}(…)"
     ))
@@ -206,6 +222,7 @@ fn check_order(pending: &[Assignment], slots: &[Slot]) -> Result<(), String> {
     if pending[1..].iter().any(|later| later.slot == pending[0].slot) {
         return Err(format!("{name} is computed more than once; combine the expressions"));
     }
+
     for &read in &pending[0].formula.variables {
         let Slot { field, origin, .. } = &slots[read];
         let is_sent = |it: &Assignment| *origin == read && it.formula.variables.contains(&read);
@@ -213,6 +230,7 @@ fn check_order(pending: &[Assignment], slots: &[Slot]) -> Result<(), String> {
             return Err(format!("{name} reads {} before it is computed; move {name} down", field.name));
         }
     }
+
     Ok(())
 }
 
@@ -231,6 +249,7 @@ fn check_secrets(
     let Some(read) = formula.variables.iter().find(|read| !is_safe && secrets.contains(*read)) else {
         return Ok(());
     };
+
     let secret = &slots[*read].field.name;
     let token = if event.tokens.contains(read) { format!("read {secret}_token, ") } else { String::new() };
     Err(format!(

@@ -54,6 +54,7 @@ impl<'a> CompileContext<'a> {
             definitions.clone().flat_map(|policy| [&policy.penalties, &policy.rewards, &policy.tags]);
         let declared =
             declared.flat_map(|all| &all.0).map(|(name, _)| name).take(recovery::INVALID_NAMES_MAX);
+
         invalid_names
             .extend(declared.filter(|name| ledgers.iter().all(|valid| valid.name != **name)).cloned());
         let mut histories: Vec<EventHistory> = Vec::new();
@@ -62,12 +63,14 @@ impl<'a> CompileContext<'a> {
                 histories.push(EventHistory { name, table, time });
             }
         };
+
         for event in definitions.filter_map(|definition| definition.event.as_ref()) {
             match recovery::likely_history(catalog, event) {
                 Some((table, time)) => add(&mut histories, event.history_name(), table, time),
                 None => invalid_names.push(event.history_name()),
             }
         }
+
         invalid_names.truncate(recovery::INVALID_NAMES_MAX);
         let own_histories = histories.len();
         for (id, table) in catalog.tables.iter().enumerate().filter(|(_, table)| !table.is_internal()) {
@@ -75,6 +78,7 @@ impl<'a> CompileContext<'a> {
                 add(&mut histories, table.name.to_ascii_lowercase(), id as TableId, time);
             }
         }
+
         CompileContext {
             catalog,
             pack,
@@ -116,6 +120,7 @@ impl<'a> PolicyCompiler<'a> {
                 self.invalid_names.push(name.clone());
                 continue;
             }
+
             if let Some(read) =
                 definition.read.as_deref().filter(|read| *read != "strict" && duration::parse(read).is_err())
             {
@@ -126,6 +131,7 @@ impl<'a> PolicyCompiler<'a> {
                     ),
                 );
             }
+
             let row = match &definition.row {
                 None => None,
                 Some(table) => match self.row_table(table, &column) {
@@ -137,6 +143,7 @@ impl<'a> PolicyCompiler<'a> {
                     }
                 },
             };
+
             let has_column = |table: TableId| catalog.table(table).column(&column).is_some();
             let histories = self.context.histories.iter().filter(|history| has_column(history.table));
             let ledgers = self.context.ledgers_of(name).map(|ledger| LedgerName {
@@ -149,6 +156,7 @@ impl<'a> PolicyCompiler<'a> {
                 histories: histories.cloned().collect(),
                 ledgers: ledgers.collect(),
             };
+
             for LedgerName { name: ledger, .. } in &entity.ledgers {
                 let is_column = row.is_some_and(|row| catalog.table(row).column(ledger).is_some());
                 if is_column
@@ -160,8 +168,10 @@ impl<'a> PolicyCompiler<'a> {
                     );
                 }
             }
+
             entities.push(EntityColumns { entity, column });
         }
+
         self.is_incomplete |= entities.len() < self.definition.entities.0.len();
         entities
     }
@@ -176,6 +186,7 @@ impl<'a> PolicyCompiler<'a> {
                 did_you_mean(name, names.map(|t| t.name.as_str()))
             ));
         };
+
         let table = catalog.table(id);
         let key = table.primary_key.as_ref().map_or(&[][..], |key| &key.columns);
         match key {
@@ -194,6 +205,7 @@ impl<'a> PolicyCompiler<'a> {
                 nullable: false,
             });
         }
+
         Names {
             catalog: self.context.catalog,
             variables,
@@ -220,11 +232,13 @@ impl<'a> PolicyCompiler<'a> {
         let events = catalog.table(event.table.table);
         let home = events.partition_column.map(|column| events.columns[column].name.as_str());
         let mut paths = Vec::new();
+
         for (position, EntityColumns { entity, column }) in entities.into_iter().enumerate() {
             let is_name = |name: &String| name.eq_ignore_ascii_case(&column);
             let value = event.table.names.iter().position(is_name)?;
             let at = self.definition.entities.0[position].1.span().start;
             let key_type = events.columns[events.column(&column)?].column_type;
+
             if !key_type.is_integer() && !matches!(key_type, Type::Varchar { .. } | Type::Uuid) {
                 self.diagnostics.error(
                     at,
@@ -233,27 +247,32 @@ impl<'a> PolicyCompiler<'a> {
                     ),
                 );
             }
+
             let mut histories = Vec::new();
             for (number, history) in entity.histories.iter().enumerate() {
                 let table = catalog.table(history.table);
                 let path = table
                     .column(&column)
                     .and_then(|key| HistoryPath::with_copy(catalog, history.table, key, history.time));
+
                 if path.is_none() && program.reads_history(position, number) {
                     let lower = str::to_ascii_lowercase;
                     let name = lower(&table.name);
                     let column = lower(&column);
                     let time = lower(&table.columns[history.time].name);
+
                     self.diagnostics.missing_index(
                         at,
                         &format!("{}.{} would require a full scan of {name}", entity.name, history.name),
                         format!("CREATE INDEX {name}_of_{} ON {name} ({column}, {time})", entity.name),
                     );
                 }
+
                 let path = path.unwrap_or(HistoryPath { table: history.table, ..HistoryPath::default() });
                 let is_ordered = program.history_use((position, number)).depends_on_order;
                 histories.push(HistoryPath { is_ordered, ..path });
             }
+
             let is_home = home == Some(column.as_str());
             if position == 0 && !is_home {
                 let home = home.unwrap_or("no column");
@@ -264,12 +283,14 @@ impl<'a> PolicyCompiler<'a> {
                 );
                 self.diagnostics.error(at, message);
             }
+
             let row_columns = entity.row.map_or_else(Vec::new, |row| {
                 let table = catalog.table(row);
                 let with_hash =
                     |column: usize| (column, row_column_hash(&entity.name, &table.columns[column].name));
                 program.row_columns(position, table).into_iter().map(with_hash).collect()
             });
+
             paths.push(EntityPath {
                 ledgers: self.context.ledgers_of(&entity.name).cloned().collect(),
                 row_columns,
@@ -289,6 +310,7 @@ impl<'a> PolicyCompiler<'a> {
                 history_names: entity.histories.into_iter().map(|history| history.name).collect(),
             });
         }
+
         Some(paths)
     }
 }

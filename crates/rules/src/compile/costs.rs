@@ -22,6 +22,7 @@ pub fn rule_costs(policy: &Policy) -> Vec<Cost<'_>> {
     let values = logic
         .value_expressions()
         .map(|(name, id)| (name, summarize(reads_of(logic, sources, [id].into_iter()))));
+
     for (name, text) in
         logic.rules.iter().map(|rule| (rule.name.as_str(), cost_of(logic, sources, rule))).chain(values)
     {
@@ -30,6 +31,7 @@ pub fn rule_costs(policy: &Policy) -> Vec<Cost<'_>> {
             None => costs.push(Cost { rules: vec![name], text }),
         }
     }
+
     for follow_up in &policy.follow_ups {
         let delay = format_duration(follow_up.delay_us);
         let delayed_costs = rule_costs(&follow_up.rules).into_iter();
@@ -38,6 +40,7 @@ pub fn rule_costs(policy: &Policy) -> Vec<Cost<'_>> {
                 .map(|cost| Cost { text: format!("{delay} after the response, {}", cost.text), ..cost }),
         );
     }
+
     costs
 }
 
@@ -49,6 +52,7 @@ fn cost_of(logic: &RuleLogic, sources: &DataSources, rule: &Rule) -> String {
     } else if !rule.side_effects.iter().all(|effect| effect.is_local(&sources.entities)) {
         reads.push("a write, in another partition".to_string());
     }
+
     summarize(reads)
 }
 
@@ -71,6 +75,7 @@ fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
         | Read::History { entity, history, .. } => Some(sources.entities[entity].histories[history]),
         _ => None,
     };
+
     let (entity, text) = match read {
         Read::List { list, is_nested } => {
             let frequency = if is_nested { " for each row" } else { "" };
@@ -96,11 +101,13 @@ fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
                 (None, Some(reach_us)) => format_duration(reach_us),
                 (None, None) => "the full history".to_string(),
             };
+
             let manner = match (is_nested, is_row_by_row) {
                 (true, _) => ", repeated for each row of an outer scan",
                 (false, true) => ", row by row",
                 (false, false) => "",
             };
+
             let path = &sources.entities[entity];
             let name = &path.name;
             let history = &path.history_names[history];
@@ -108,6 +115,7 @@ fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
             (entity, format!("a scan of {extent} of {name}.{history}{manner}{}", limit.unwrap_or_default()))
         }
     };
+
     match path.filter(|path| path.is_scattered) {
         Some(path) if path.wanted_copy.is_some() => format!("{text}, in an entity copy"),
         Some(_) => format!("{text}, in all partitions"),

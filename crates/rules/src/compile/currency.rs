@@ -21,8 +21,10 @@ impl PolicyCompiler<'_> {
                 self.diagnostics
                     .error(span.start, "the event has no amount; set `money` to a numeric column");
             }
+
             return;
         };
+
         let is_cents = event.table.names[money].rsplit('_').next() == Some("cents");
         event.table.has_minor_units = minor_units.as_ref().map_or(is_cents, |flag| *flag.get_ref());
         event.table.currency = match (currency, currency_column) {
@@ -42,6 +44,7 @@ impl PolicyCompiler<'_> {
         if is_currency_code(text) && *text == text.to_ascii_uppercase() {
             return Some(Currency::Fixed(text.clone()));
         }
+
         let message = format!(
             "invalid currency '{text}'; use an uppercase ISO 4217 code such as \"USD\", or name a column with \
              `currency_column`"
@@ -63,6 +66,7 @@ impl PolicyCompiler<'_> {
             self.diagnostics.error(at, format!("{name} is not a column of the event{hint}"));
             return None;
         };
+
         let (column_type, _) = event.types[value];
         let is_personal = table.column(name).is_some_and(|column| table.columns[column].personal);
         let problem = if !column_type.is_integer() && !matches!(column_type, Type::Varchar { .. }) {
@@ -72,6 +76,7 @@ impl PolicyCompiler<'_> {
         } else {
             return Some(Currency::Column(value));
         };
+
         self.diagnostics.error(at, format!("currency column {name} {problem}"));
         None
     }

@@ -39,6 +39,7 @@ pub(crate) fn rules(
     let headers = reader.headers().map_err(csv_error)?.clone();
     let mut rules = Vec::new();
     let header_lint = lint_headers(&headers);
+
     for (record, number) in reader.records().zip(1..) {
         let record = record.map_err(csv_error)?;
         // Skip empty rows, which are only separators. If an empty row became a rule, it would always match
@@ -46,6 +47,7 @@ pub(crate) fn rules(
         if record.iter().all(str::is_empty) {
             continue;
         }
+
         let at = start(record.position());
         let mut rule = TableRule {
             at,
@@ -58,6 +60,7 @@ pub(crate) fn rules(
             advise: None,
             lint: header_lint.clone(),
         };
+
         for (header, cell) in headers.iter().zip(&record) {
             let text = || Some(cell.to_string()).filter(|text| !text.is_empty());
             match header {
@@ -91,6 +94,7 @@ pub(crate) fn rules(
                     if !rule.when.is_empty() {
                         rule.when.push_str(" && ");
                     }
+
                     rule.when.push_str(&parenthesize(condition(
                         &operand(subject, cell),
                         cell,
@@ -99,14 +103,18 @@ pub(crate) fn rules(
                 }
             }
         }
+
         if rule.when.is_empty() {
             rule.when.push_str("true");
         }
+
         rules.push(rule);
     }
+
     if rules.is_empty() {
         return Err((0, format!("table {} has no rows", table.name.get_ref())));
     }
+
     Ok(rules)
 }
 
@@ -136,11 +144,14 @@ fn lint_string_cell(subject: &str, cell: &str) -> Option<String> {
         "„",
         "‘",
     ];
+
     const FUNCTIONS: [&str; 4] = ["startswith(", "endswith(", "contains(", "matches("];
+
     let normalized = cell.to_ascii_lowercase().replace(' ', "");
     let is_condition = PREFIXES.iter().chain(&FUNCTIONS).any(|first| normalized.starts_with(first))
         || normalized.len() > 1 && normalized.ends_with('*')
         || matches!(&*normalized, "null" | "any");
+
     (is_condition && !has_operator(cell)).then(|| {
         format!(
             "{cell} would be compared as a literal string; if that is intended, put it in single quotes; \
@@ -161,6 +172,7 @@ pub(crate) fn may_be_condition(text: &str) -> bool {
     let is_pattern = text.strip_suffix('%').is_some_and(|code| is_code(code) && code.parse::<u64>().is_err());
     let is_code_condition =
         parts.len() > 1 && parts.into_iter().all(is_code) || others.is_some_and(is_code) || is_pattern;
+
     matches!(text, "*" | "-" | "#NAME?") || text.starts_with('=') || text.contains("||") || is_code_condition
 }
 
@@ -169,6 +181,7 @@ fn lint_number_cell(cell: &str, has_semicolons: bool) -> Option<String> {
     if cell.contains(['"', '\'']) {
         return None;
     }
+
     let is_number = |text: &str| text.trim().parse::<f64>().is_ok();
     let words =
         |inner: &'static [char]| cell.split(move |it: char| !it.is_alphanumeric() && !inner.contains(&it));
@@ -177,11 +190,13 @@ fn lint_number_cell(cell: &str, has_semicolons: bool) -> Option<String> {
             "the period in {number} would be read as a decimal point; remove thousands separators"
         ));
     }
+
     let groups_thousands =
         |word: &&str| word.split(',').skip(1).any(|it| it.len() == 3 && it.starts_with("00"));
     if let Some(numbers) = words(&['.', ',']).find(groups_thousands).filter(|_| cell.starts_with("in ")) {
         return Some(format!("{numbers} would be read as several numbers; remove thousands separators"));
     }
+
     let (low, high) = cell.trim_start_matches(['<', '>', '=', '!']).split_once('-')?;
     (has_operator(cell) && is_number(low) && is_number(high) && !low.ends_with(' ')).then(|| {
         format!(
@@ -231,10 +246,12 @@ fn condition(subject: &str, cell: &str, is_text: bool) -> String {
     if has_operator(cell) {
         return format!("{subject} {cell}");
     }
+
     let is_literal = cell.parse::<f64>().is_ok() || matches!(cell, "true" | "false");
     if cell.starts_with(['"', '\'']) || is_literal && !is_text {
         return format!("{subject} == {cell}");
     }
+
     format!("{subject} == \"{}\"", cell.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
@@ -283,9 +300,11 @@ mod tests {
         for cell in conditions.into_iter().chain(["any", "NULL", "startsWith('A')", "A*", "lists.known"]) {
             assert!(lint_cell(cell).contains("as a literal string"), "{cell}");
         }
+
         for cell in ["IN", "India", "!= 'A'", "in ['A']", "in lists.known", "'any'", "A*B", "1-2", "1,5"] {
             assert_eq!(lint_cell(cell), "", "{cell}");
         }
+
         for (text, expected) in [
             ("km,action,action\n1,STOP,", "duplicate column action"),
             ("km,action\n1, \"STOP\"", "become part of the action"),
@@ -294,6 +313,7 @@ mod tests {
         ] {
             assert!(lint(text).contains(expected), "{text}");
         }
+
         for row in [">= -100;<= 2e-3", "in [5411,5412];in [1,2,3]", "> 100 - 20;> limit-20"] {
             assert_eq!(lint(&format!("km;km;action\n{row};STOP")), "", "{row}");
         }

@@ -343,6 +343,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Members<T> {
                 Ok(Members(members))
             }
         }
+
         deserializer.deserialize_map(InOrder(PhantomData))
     }
 }
@@ -369,6 +370,7 @@ impl<'de, T: Deserialize<'de> + From<String>> Deserialize<'de> for Shorthand<T> 
                 T::deserialize(MapAccessDeserializer::new(map))
             }
         }
+
         deserializer.deserialize_any(TextOrTable(PhantomData)).map(Shorthand)
     }
 }

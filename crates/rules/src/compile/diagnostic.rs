@@ -205,11 +205,13 @@ mod tests {
         for _ in 0..2 * DIAGNOSTICS_MAX {
             diagnostics.warning(0, "warning");
         }
+
         diagnostics.mistake(0, "mistake");
         diagnostics.error(0, "error");
         let [warning, mistake, error] = &found[DIAGNOSTICS_MAX..] else {
             panic!("{} diagnostics", found.len())
         };
+
         assert!(warning.message.contains("not shown") && mistake.is_mistake && error.is_error);
     }
 }

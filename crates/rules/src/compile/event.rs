@@ -61,6 +61,7 @@ impl PolicyCompiler<'_> {
             self.diagnostics.error(at, format!("unknown table {name}{hint}"));
             return None;
         };
+
         let table = catalog.table(id);
         if !matches!(table.kind, TableKind::Table(_)) || table.partition_column.is_none() {
             let message =
@@ -68,6 +69,7 @@ impl PolicyCompiler<'_> {
             self.diagnostics.error(at, message);
             return None;
         }
+
         let time = self.column(table, &definition.time)?;
         // Decisions find their events by time, so the column must not round it.
         let is_rounded = table.columns[time].declared_type().is_restricted();
@@ -76,6 +78,7 @@ impl PolicyCompiler<'_> {
             let message = format!("time column {} must be a TIMESTAMP{detail}", definition.time.get_ref());
             self.diagnostics.error(definition.time.span().start, message);
         }
+
         let label_columns = definition.label.iter().chain(&definition.later);
         label_columns.clone().for_each(|label| self.check_label(definition, label));
         let label_columns: Vec<usize> =
@@ -83,13 +86,16 @@ impl PolicyCompiler<'_> {
         let output = self.decision_columns(table, &definition.columns)?;
         let given = self.given_columns(table, &label_columns, &output)?;
         let mut event = values(table, id, &given, time);
+
         self.check_inputs(table, &given);
         event.table.time_bounds = self.time_bounds(definition, table, time);
         event.table.label = definition.label.as_ref().map(|_| label_columns[0]);
+
         let named = |column: &usize| (table.columns[*column].name.to_ascii_lowercase(), *column);
         event.table.label_columns = label_columns.iter().map(named).collect();
         self.fraud_labels(definition, table, &mut event.table);
         event.table.money = self.money(&event, definition.money.as_ref());
+
         if let Some(identity) = &definition.id {
             event.table.has_global_ids = definition.global_ids;
             let column = self.column(table, identity)?;
@@ -99,6 +105,7 @@ impl PolicyCompiler<'_> {
                 self.diagnostics.error(identity.span().start, message);
             }
         }
+
         event.table.unknown_fields = definition.unknown_fields;
         self.tokens(&mut event.table);
         self.currency(definition, table, &mut event);
@@ -106,6 +113,7 @@ impl PolicyCompiler<'_> {
         event.table.column_sources = self.column_sources(table, &event, &output, at, |column| {
             column == time || event.table.label == Some(column)
         });
+
         Some(event)
     }
 
@@ -117,10 +125,12 @@ impl PolicyCompiler<'_> {
         let table = self.context.catalog.table(id);
         self.is_incomplete = true;
         self.invalid_names.push(table.name.to_ascii_lowercase());
+
         let optional = [&definition.id, &definition.label, &definition.money].into_iter().flatten();
         for name in [&definition.time].into_iter().chain(optional).chain(&definition.later) {
             self.column(table, name);
         }
+
         let body = policy.http.as_ref().and_then(|http| http.body.as_ref());
         let inputs = body.or(policy.kafka.as_ref().and_then(|kafka| kafka.record.as_ref()));
         for (name, input) in
@@ -128,6 +138,7 @@ impl PolicyCompiler<'_> {
         {
             self.column(table, &Spanned::new(input.span(), name.clone()));
         }
+
         self.decision_columns(table, &definition.columns);
         let defined =
             policy.lets.0.iter().chain(&policy.features.0).filter(|(name, text)| name != text.get_ref());
@@ -151,16 +162,19 @@ impl PolicyCompiler<'_> {
             let message = "time_mode = \"replay\" accepts events of any age; remove it or max_age";
             self.diagnostics.error(max_age.span().start, message);
         }
+
         let mut duration = |text: &Option<Spanned<String>>| {
             let text = text.as_ref()?;
             duration::parse_us(text.get_ref())
                 .map_err(|error| self.diagnostics.error(text.span().start, error.to_string()))
                 .ok()
         };
+
         let default = TimeBounds::default();
         // An event older than the TTL would expire on arrival and never count toward a limit.
         let ttl_us =
             table.ttl.as_ref().filter(|ttl| ttl.column == time).map_or(i64::MAX, |ttl| ttl.period_us);
+
         TimeBounds {
             mode,
             max_age_us: duration(max_age).unwrap_or(default.max_age_us.min(ttl_us)),
@@ -176,11 +190,13 @@ impl PolicyCompiler<'_> {
                 definition.fraud.clone().unwrap_or_else(|| DEFAULT_FRAUD_LABELS.map(str::to_string).to_vec());
             return;
         };
+
         let mut truths =
             definition.fraud.iter().flatten().map(|text| tollgate_schema::value::parse_boolean(text));
         let first = truths.next().unwrap_or(Some(true));
         event.boolean_fraud = first.filter(|_| truths.all(|truth| truth == first));
         event.fraud = event.boolean_fraud.iter().map(bool::to_string).collect();
+
         if event.fraud.is_empty() {
             let message =
                 format!("{} is a BOOLEAN; set `fraud` to [\"true\"] or [\"false\"]", label.get_ref());
@@ -194,6 +210,7 @@ impl PolicyCompiler<'_> {
         let entities = self.definition.entities.0.iter();
         let mut columns = (own.map(|(column, field)| (column.get_ref(), field)))
             .chain(entities.map(|(name, entity)| (&entity.get_ref().0.column, name.as_str())));
+
         if let Some((column, field)) =
             columns.find(|(column, _)| column.eq_ignore_ascii_case(label.get_ref()))
         {
@@ -217,6 +234,7 @@ impl PolicyCompiler<'_> {
             self.diagnostics
                 .error(name.span().start, format!("{} is not a numeric column of the event", name.get_ref()));
         }
+
         money
     }
 
@@ -228,6 +246,7 @@ impl PolicyCompiler<'_> {
             let message = format!("{} has no column {}{hint}", table.name, name.get_ref());
             self.diagnostics.error(name.span().start, message);
         }
+
         column
     }
 
@@ -269,11 +288,13 @@ impl PolicyCompiler<'_> {
                 output.iter().any(|(known, _)| *known == column)
                     || IMPLICIT_OUTPUTS.iter().any(|(known, _)| known == name)
             };
+
             given.extend(
                 (0..table.visible().len())
                     .filter(|column| !is_output(*column) && !label_columns.contains(column)),
             );
         }
+
         for (name, input) in self.definition.event.iter().flat_map(|event| &event.inputs.0) {
             let column = self.column(table, &Spanned::new(input.span(), name.clone()))?;
             if label_columns.contains(&column) || output.iter().any(|(known, _)| *known == column) {
@@ -282,6 +303,7 @@ impl PolicyCompiler<'_> {
             }
             given.extend((!given.contains(&column)).then_some(column));
         }
+
         let home = table.partition_column.expect("the table is partitioned");
         if !given.contains(&home) {
             let at = self.definition.policy.span().start;
@@ -291,6 +313,7 @@ impl PolicyCompiler<'_> {
                 .error(at, format!("{name} is partitioned by {column}, so callers must supply that column"));
             return None;
         }
+
         Some(given)
     }
 
@@ -328,6 +351,7 @@ impl PolicyCompiler<'_> {
                 self.field_by_name(table, position, by_name().map(|(_, output)| output))
                     .map(ColumnSource::Output)
             });
+
             if source.is_none() && !column.nullable && !column.has_default() && !is_optional(position) {
                 let name = &table.name;
                 let column = &column.name;
@@ -338,8 +362,10 @@ impl PolicyCompiler<'_> {
                 );
                 self.report_absence(at, message);
             }
+
             column_sources.push(source.unwrap_or(ColumnSource::Default));
         }
+
         column_sources
     }
 
@@ -358,8 +384,10 @@ impl PolicyCompiler<'_> {
             self.diagnostics.error(at, format!("unknown stream {name}{hint}"));
             return None;
         };
+
         let table = catalog.table(id);
         let mut output = self.decision_columns(table, columns)?;
+
         // A stream column inherits the decision field of the event column with the same name.
         let events = catalog.table(event.table.table);
         for (column, source) in events.visible().iter().zip(&event.table.column_sources) {
@@ -370,6 +398,7 @@ impl PolicyCompiler<'_> {
                 output.push((position, *field));
             }
         }
+
         Some((id, self.column_sources(table, event, &output, at, |_| false)))
     }
 
@@ -383,6 +412,7 @@ impl PolicyCompiler<'_> {
                 inputs.push(Input::named(&parameter.name));
                 continue;
             };
+
             match Input::parse(&definition.get_ref().0.from) {
                 Ok(input) => {
                     let is_time = matches!(input.conversion, Conversion::Seconds | Conversion::Milliseconds);
@@ -395,11 +425,13 @@ impl PolicyCompiler<'_> {
                         );
                         self.diagnostics.mistake(definition.span().start, message);
                     }
+
                     inputs.push(input);
                 }
                 Err(message) => self.diagnostics.error(definition.span().start, message),
             }
         }
+
         inputs
     }
 
@@ -414,6 +446,7 @@ impl PolicyCompiler<'_> {
                 all.push((&inputs.fields[field], &mut source.bounds));
             }
         }
+
         for (parameter, bounds) in all {
             let inputs =
                 definition.event.iter().flat_map(|event| &event.inputs.0).chain(definition.mappings());
@@ -423,11 +456,13 @@ impl PolicyCompiler<'_> {
                 if above.or(*at_least).or(*below).is_none() {
                     continue;
                 }
+
                 *bounds = InputBounds {
                     above: bounds.above.or(*above),
                     at_least: bounds.at_least.or(*at_least),
                     below: bounds.below.or(*below),
                 };
+
                 if matches!(
                     parameter.column_type,
                     Type::Varchar { .. } | Type::Varbinary { .. } | Type::Boolean | Type::Uuid
@@ -461,6 +496,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             omittable: nullable,
         }
     });
+
     let default = |column: &ColumnDef| if column.default_now { Value::Null } else { column.default.clone() };
     let is_now = |value: &usize| given[*value] == time || table.columns[given[*value]].default_now;
     let mut names: Vec<String> = columns().map(name).collect();
@@ -471,6 +507,7 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
         names.push(name(&table.columns[time]));
         types.push((Type::Timestamp, false));
     }
+
     EventColumns {
         table: EventTable {
             table: id,

@@ -32,9 +32,11 @@ impl PolicyCompiler<'_> {
             .iter()
             .chain(&self.invalid_names)
             .for_each(|name| compiler.mark_invalid(name));
+
         for (name, text) in self.used_definitions(&self.definition.lets) {
             self.report(text, compiler.define(name, text.get_ref()));
         }
+
         let mut features = Vec::new();
         let definitions = self.used_definitions(&self.definition.features);
         for (name, text) in definitions.iter().take(VALUES_MAX) {
@@ -45,16 +47,19 @@ impl PolicyCompiler<'_> {
                 expression,
             }));
         }
+
         if let Some((_, text)) = definitions.get(VALUES_MAX) {
             self.diagnostics.error(
                 text.span().start,
                 format!("too many features; a policy can have at most {VALUES_MAX}"),
             );
         }
+
         self.models(compiler);
         for (name, _) in self.definition.models.0.iter() {
             compiler.mark_invalid(name);
         }
+
         features
     }
 
@@ -74,11 +79,13 @@ impl PolicyCompiler<'_> {
         let first_of_alerts = self.pending.len();
         let alerts = self.alerts(event);
         let alerts_if_late = self.alerts_if_late(event);
+
         if !self.is_synchronous() {
             self.pending.drain(..first_of_alerts);
         } else if !alerts_if_late {
             self.pending.truncate(first_of_alerts);
         }
+
         Outputs {
             alerts,
             alerts_if_late,
@@ -121,6 +128,7 @@ impl PolicyCompiler<'_> {
             );
             self.diagnostics.error(text.span().start, message);
         }
+
         field
     }
 
@@ -146,6 +154,7 @@ impl PolicyCompiler<'_> {
                 .find(has_name)
                 .map(|(name, text)| Spanned::new(text.span(), name.clone()))?,
         };
+
         Some(self.column_field(table, position, &text))
     }
 
@@ -162,6 +171,7 @@ impl PolicyCompiler<'_> {
         if let Some((_, field)) = fields.clone().find(|(name, _)| name == source) {
             return field;
         }
+
         let field = OutputField::Computed(output_key(&destination), column_type.unwrap_or(VARCHAR_DEFAULT));
         let hint = did_you_mean(source, fields.map(|(name, _)| name));
         let problem = if source.starts_with("decision.") || source.starts_with("reply.") {
@@ -175,6 +185,7 @@ impl PolicyCompiler<'_> {
             self.pending.push(PendingOutput { destination, text: text.clone(), column_type });
             return field;
         };
+
         self.diagnostics.error(text.span().start, problem);
         field
     }
@@ -190,10 +201,12 @@ impl PolicyCompiler<'_> {
             let Some((expression, kind)) = self.report(&text, compiler.typed_value(text.get_ref())) else {
                 continue;
             };
+
             let key = output_key(&destination);
             let column_type = column_type.unwrap_or(kind.column_type());
             let at = text.span().start;
             let text = text.into_inner();
+
             if !can_store(column_type, kind) {
                 let message = format!(
                     "`{text}` has type {}, but {destination} is {column_type}; convert the value or change \
@@ -205,13 +218,16 @@ impl PolicyCompiler<'_> {
                 self.diagnostics
                     .error(at, format!("{destination} has two different expressions; use the same one"));
             }
+
             for (_, field) in &mut outputs.response {
                 if matches!(field, OutputField::Computed(known, _) if *known == key) {
                     *field = OutputField::Computed(key, column_type);
                 }
             }
+
             computed.push(ComputedOutput { destination, key, text, expression, column_type });
         }
+
         computed
     }
 }

@@ -22,6 +22,7 @@ impl PolicyCompiler<'_> {
         let Some(import) = self.definition.import.as_ref().filter(|_| self.delay_us.is_none()) else {
             return ImportDefaults::default();
         };
+
         let known = event.file_columns();
         for (name, header) in &import.columns.0 {
             if !known.iter().any(|known| known.eq_ignore_ascii_case(name)) {
@@ -29,11 +30,13 @@ impl PolicyCompiler<'_> {
                 self.diagnostics.error(header.span().start, format!("the event has no field {name}{hint}"));
             }
         }
+
         let label_delay_us = import.label_delay.as_ref().and_then(|delay| {
             let parsed = duration::parse_us(delay.get_ref());
             parsed.map_err(|error| self.diagnostics.error(delay.span().start, error.to_string())).ok()
         });
         let columns = import.columns.0.iter().map(|(name, header)| (name.clone(), header.get_ref().clone()));
+
         ImportDefaults {
             label_column: import.label_column.clone(),
             label_time: import.label_time.clone(),

@@ -18,6 +18,7 @@ impl PolicyCompiler<'_> {
     ) -> Vec<LabeledHistory> {
         let catalog = self.context.catalog;
         let pack = self.context.pack;
+
         // Any policy of any pack can declare the labels of a table.
         let events = LazyCell::new(|| {
             let packs = catalog.packs.iter().filter(|other| other.name != pack.name).chain([pack]);
@@ -27,6 +28,7 @@ impl PolicyCompiler<'_> {
             path.histories.iter().enumerate().map(move |(history, path)| ((entity, history), *path))
         });
         let mut labeled = Vec::new();
+
         for (source, path) in sources.filter(|(source, _)| program.reads_history(source.0, source.1)) {
             let table = catalog.table(path.table);
             let writes = |event: &&EventDefinition| catalog.find(event.table.get_ref()) == Some(path.table);
@@ -38,6 +40,7 @@ impl PolicyCompiler<'_> {
             let columns = labels.filter_map(|name| table.column(name.get_ref()));
             let columns =
                 Vec::from_iter(columns.filter(|column| program.reads_column(source, table, *column)));
+
             if !columns.is_empty() {
                 labeled.push(LabeledHistory {
                     source,
@@ -50,6 +53,7 @@ impl PolicyCompiler<'_> {
                 });
             }
         }
+
         labeled
     }
 }

@@ -28,10 +28,12 @@ impl PolicyCompiler<'_> {
             program.valueless_parts().map(|(part, reason)| (part, format!("never has a value: {reason}")));
         let misread = program.unsupported_parts().into_iter();
         let misread = misread.map(|(part, reason)| (part, format!("cannot be evaluated: {reason}")));
+
         for (part, description) in valueless.chain(misread).take(REPORTED_PARTS_MAX) {
             let at = self.diagnostics.offset_of(&part).unwrap_or(policy.policy.span().start);
             self.diagnostics.mistake(at, format!("`{part}` {description}"));
         }
+
         if program.base_cost() > BASE_COST_MAX {
             let message = format!(
                 "the rules expand to {} operations per event, and the limit is {BASE_COST_MAX}; each use \
@@ -40,33 +42,40 @@ impl PolicyCompiler<'_> {
             );
             self.diagnostics.mistake(policy.policy.span().start, message);
         }
+
         self.check_prefix_lists();
         self.check_durations();
+
         // The remaining checks cover the whole policy, so do not repeat them for delayed rules.
         if !self.is_synchronous() {
             return;
         }
+
         if let (None, Some(level)) = (&policy.score, policy.levels.first()) {
             return self.diagnostics.mistake(
                 level.from.span().start,
                 "levels have no effect without a score; add a [score] section",
             );
         }
+
         for rule in self.current_rules() {
             let description = format!("rule {}", rule.name.get_ref());
             self.check_effect(&description, rule.name.span().start, rule.points != 0, has_plain_action(rule));
         }
+
         if let Some(path) =
             policy.http.as_ref().map(|http| &http.path).filter(|path| !path.get_ref().is_ascii())
         {
             self.diagnostics.mistake(path.span().start, "path must contain only ASCII characters");
         }
+
         for (group, cap) in policy.score.iter().flat_map(|score| &score.groups.0).filter(|(_, cap)| *cap < 0)
         {
             let at = self.diagnostics.offset_of(group).unwrap_or(policy.policy.span().start);
             self.diagnostics
                 .mistake(at, format!("group {group} has a negative limit of {cap} points; use 0 or more"));
         }
+
         self.check_initial_entries(event);
         self.check_tokenized_lists(event);
         self.check_duplicate_columns();
@@ -79,6 +88,7 @@ impl PolicyCompiler<'_> {
         let ledger_durations = ledgers.map(|(name, ledger)| (name, ledger.span(), &ledger.get_ref().lasts));
         let list_durations = self.current_rules().flat_map(|rule| &rule.list.0);
         let list_durations = list_durations.map(|(name, lasts)| (name, lasts.span(), lasts.get_ref()));
+
         for (name, span, lasts) in
             ledger_durations.chain(list_durations).filter(|(.., lasts)| duration::parse_us(lasts) == Ok(0))
         {
@@ -128,6 +138,7 @@ impl PolicyCompiler<'_> {
         if let Some((row, lint)) = rows.iter().find_map(|row| Some((row.number, row.lint.as_ref()?))) {
             self.diagnostics.mistake(at, format!("row {row} of {description}: {lint}"));
         }
+
         let mut earlier = self.definition.tables.iter().filter(|other| other.name.span().start < at);
         if earlier.any(|other| other.name.get_ref() == table.name.get_ref()) {
             self.diagnostics.mistake(
@@ -135,6 +146,7 @@ impl PolicyCompiler<'_> {
                 format!("{description} is declared more than once, so its rows have duplicate names"),
             );
         }
+
         let lacks_action =
             |row: &&TableRule| row.action.is_none() && has_actions && self.definition.score.is_none();
         if let Some(row) = rows.iter().find(lacks_action) {
@@ -143,6 +155,7 @@ impl PolicyCompiler<'_> {
                 format!("row {} of {description} has no action, so it never declines an event", row.number),
             );
         }
+
         let is_above = |rule: &&RuleDefinition| has_plain_action(rule) && rule.name.span().start < at;
         if let Some(rule) = self.current_rules().find(is_above).filter(|_| has_actions) {
             let message = format!(
@@ -193,11 +206,13 @@ impl PolicyCompiler<'_> {
             let list = &list.get_ref().0;
             let number_type = event.table.number_type(&list.of);
             let normalizer = event.table.normalizer(&list.of);
+
             for entry in &list.first {
                 let normalized = normalizer.apply(entry);
                 if number_type.is_none() && (normalized == *entry || list.matching == Matching::Network) {
                     continue;
                 }
+
                 match list.matching.typed_entry(&normalized, number_type) {
                     Ok(canonical) if list.matching.entry(entry).as_ref() == Ok(&canonical) => {}
                     Ok(canonical) => self

@@ -36,6 +36,7 @@ impl PolicyCompiler<'_> {
         if !self.is_synchronous() {
             return;
         }
+
         if let (Some(endpoint), Some(declared)) = (&mut http, &definition.http) {
             endpoint.format = self.format(declared.format.as_ref());
             self.check_endpoint(event, &endpoint.format, &endpoint.inputs, declared.path.span().start);
@@ -45,6 +46,7 @@ impl PolicyCompiler<'_> {
                     "this format has a fixed response layout; remove [http.answer]",
                 );
             }
+
             for (action, code) in &declared.codes.0 {
                 let is_known =
                     actions.iter().any(|(known, _)| known == action) || *action == self.past_deadline();
@@ -56,18 +58,21 @@ impl PolicyCompiler<'_> {
                     Format::Iso8583(_) => iso8583::check_code(code.get_ref()),
                     Format::Iso20022 => iso20022::check_code(code.get_ref()),
                 };
+
                 match checked {
                     Ok(()) => endpoint.codes.push((action.clone(), code.get_ref().clone())),
                     Err(message) => self.diagnostics.error(code.span().start, message),
                 }
             }
         }
+
         if let (Some(endpoint), Some(declared)) = (kafka, &definition.kafka) {
             match declared.format.as_ref().map(|name| name.get_ref().as_str()) {
                 Some("avro") => endpoint.schema_format = Some(SchemaFormat::Avro),
                 Some("protobuf") => endpoint.schema_format = Some(SchemaFormat::Protobuf),
                 _ => endpoint.format = self.format(declared.format.as_ref()),
             }
+
             // ISO field names never equal column names, so default to the HTTP mapping.
             match http.filter(|_| declared.record.is_none()) {
                 Some(http) if !matches!(endpoint.format, Format::Json) => {
@@ -78,6 +83,7 @@ impl PolicyCompiler<'_> {
                 }
                 _ => {}
             }
+
             self.check_endpoint(event, &endpoint.format, &endpoint.inputs, declared.topic.span().start);
         }
     }
@@ -116,11 +122,13 @@ impl PolicyCompiler<'_> {
                 return Format::Json;
             }
         });
+
         for (field, layout) in self.definition.iso8583.iter().flat_map(|dialect| &dialect.fields.0) {
             if let Err(message) = dialect.set(field, layout.get_ref()) {
                 self.diagnostics.error(layout.span().start, message);
             }
         }
+
         Format::Iso8583(dialect)
     }
 
@@ -134,6 +142,7 @@ impl PolicyCompiler<'_> {
             let message = "ISO messages can be retransmitted; set id in [event] to a NOT NULL column";
             self.diagnostics.error(at, message);
         }
+
         for (position, name) in event.fields().iter().map(|field| &field.name).enumerate() {
             if let Err(message) = check_input(event, format, inputs, position) {
                 self.diagnostics.error(at, format!("{name}: {message}"));
@@ -149,12 +158,14 @@ fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: 
         (0..inputs.len()).any(|other| event.is_secret_field(other) && inputs[other].path == input.path);
     let field = &event.fields()[position];
     let is_secret = event.is_secret_field(position);
+
     if is_tokenized_field && is_whole && !is_secret {
         return Err(format!(
             "this column would store '{}' in plaintext; add it to tokens in [event]",
             input.member()
         ));
     }
+
     match format {
         Format::Json => Ok(()),
         _ if is_whole && input.conversion != Conversion::Value => {
@@ -176,6 +187,7 @@ fn token_position(event: &EventTable, name: &str, is_custom_procedure: bool) -> 
     })?;
     let column_type = event.parameters[position].column_type;
     let is_wide = matches!(column_type, Type::Varchar { max, .. } if max as usize >= TOKEN_BYTES);
+
     if is_custom_procedure {
         Err("tokenization cannot be enforced in a custom procedure; use `procedure` instead of `asked_by`"
             .to_string())

@@ -76,6 +76,7 @@ fn hash(pack: &PackDef) -> [u8; 32] {
             hash.update(part.as_ref());
         }
     }
+
     hash.finish().as_ref().try_into().expect("a SHA-256 hash has 32 bytes")
 }
 
@@ -118,21 +119,25 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
         definitions.extend(parsed.value.map(|policy| (file, text, policy, !parsed.discarded.is_empty())));
         invalid_names.extend(parsed.discarded);
     }
+
     if definitions.is_empty() && found.is_empty() {
         let file = pack.files.first().map_or("", |(name, _)| name);
         Diagnostics::new(file, "", &mut found)
             .error(0, "the pack has no policy; add a .toml file with `policy = …`");
     }
+
     let context =
         CompileContext::new(catalog, pack, definitions.iter().map(|(_, _, policy, _)| policy), invalid_names);
     let ruleset = ruleset(pack);
     let mut policies: Vec<Policy> = Vec::new();
+
     for (file, text, definition, is_incomplete) in &definitions {
         let mut diagnostics = Diagnostics::new(file, text, &mut found);
         let name = &definition.policy;
         if policies.iter().any(|known| known.id.name == *name.get_ref()) {
             diagnostics.error(name.span().start, format!("duplicate policy name {}", name.get_ref()));
         }
+
         check_names(definition, &mut diagnostics);
         let mut endpoints = policies.iter().filter_map(|known| known.trigger.http.as_ref());
         if let Some(HttpDefinition { path, .. }) = &definition.http
@@ -143,6 +148,7 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
                 format!("path {} is used by two policies in the pack", path.get_ref()),
             );
         }
+
         let compiled = PolicyCompiler {
             context: &context,
             definition,
@@ -155,6 +161,7 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
         .compile_with_follow_ups(ruleset);
         policies.extend(compiled);
     }
+
     amounts::apply_default_bounds(catalog, &mut policies);
     crate::formats::tokens::mark_scheduled_tokens(&mut policies);
     guards::attach(pack, &mut policies);
@@ -163,6 +170,7 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
         recovery::remove_consequences(&mut found);
         return Err(found);
     }
+
     routing::attach(catalog, &mut policies);
     Ok(CompiledPack { ruleset, policies, warnings: found })
 }
@@ -268,6 +276,7 @@ impl PolicyCompiler<'_> {
             Some(event) => self.event(event).or_else(|| self.substitute_event(event))?,
             None => self.scheduled_event()?,
         };
+
         self.check_ledgers();
         self.check_lists();
         let entities = self.entities(&event);
@@ -281,9 +290,11 @@ impl PolicyCompiler<'_> {
         if self.is_incomplete {
             return None;
         }
+
         let program = self.finish_program(compiler);
         let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
         self.apply_bounds(&mut event);
+
         let entities = self.paths(&event, entities, &program)?;
         let otherwise_side_effects = self.side_effects(&event, &entities, &mut rules);
         let mut effects = rules.iter().flat_map(|rule| &rule.side_effects).chain(&otherwise_side_effects);
@@ -293,6 +304,7 @@ impl PolicyCompiler<'_> {
         let mut http = self.http(&event);
         let mut kafka = self.kafka(&event);
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
+
         self.messages(&event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program);
         let policy = Policy {
@@ -340,6 +352,7 @@ impl PolicyCompiler<'_> {
             follow_ups: Vec::new(),
             event: event.table,
         };
+
         self.validate(&policy, &event.types);
         Some(policy)
     }
@@ -354,6 +367,7 @@ impl PolicyCompiler<'_> {
             .iter()
             .chain(&self.definition.features.0)
             .map(|(name, text)| (name.clone(), text.get_ref().clone()));
+
         let models = self.definition.models.0.iter().map(|(name, model)| {
             let file = self.context.pack.files.iter().find(|(file, _)| file == model.file.get_ref());
             let file = file.map(|(file, text)| crate::model_store::as_reference(file, text));
@@ -363,8 +377,10 @@ impl PolicyCompiler<'_> {
                 (None, None) => FxBuildHasher.hash_one(file),
                 options => FxBuildHasher.hash_one((file, options)),
             };
+
             (name.clone(), format!("{} {hash}", inputs.join(", ")))
         });
+
         lets.chain(models).collect()
     }
 
@@ -384,12 +400,14 @@ impl PolicyCompiler<'_> {
         if !self.is_synchronous() {
             return ALERT_ACTION.to_string();
         }
+
         let action = self.definition.otherwise.as_ref().and_then(|otherwise| otherwise.action.clone());
         if action.is_none() && !has_score {
             let at = self.definition.policy.span().start;
             self.diagnostics
                 .error(at, "missing action for events that match no rule; add [otherwise] with an action");
         }
+
         action.unwrap_or_else(|| FALLBACK_ACTION.to_string())
     }
 
@@ -414,15 +432,18 @@ impl PolicyCompiler<'_> {
                 OutputField::Reasons,
                 OutputField::Customer,
             ];
+
             let is_included = |output_field: &OutputField| match output_field {
                 OutputField::Score | OutputField::Level => has_score,
                 OutputField::Severity => self.definition.rules.iter().any(|rule| rule.severity.is_some()),
                 OutputField::Customer => self.definition.rules.iter().any(|rule| rule.customer.is_some()),
                 _ => true,
             };
+
             let members = names.map(str::to_string).into_iter().zip(output_field);
             return members.filter(|(_, output_field)| is_included(output_field)).collect();
         };
+
         declared.0.iter().map(|(name, text)| (name.clone(), self.response_field(event, name, text))).collect()
     }
 
@@ -436,6 +457,7 @@ impl PolicyCompiler<'_> {
             let message = format!("path {path} is reserved by the server; choose another path");
             self.diagnostics.error(http.path.span().start, message);
         }
+
         Some(HttpEndpoint {
             path: path.clone(),
             inputs: self.inputs(event, http.body.as_ref()),
@@ -452,6 +474,7 @@ impl PolicyCompiler<'_> {
                 .map_err(|error| self.diagnostics.error(word.span().start, error.to_string()))
                 .ok()
         });
+
         Some(KafkaEndpoint {
             topic,
             on_error,

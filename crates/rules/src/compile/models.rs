@@ -53,6 +53,7 @@ impl ModelCache {
         if cache.len() == MODELS_MAX && !cache.contains_key(file) {
             return Err(format!("too many model files; a pack can have at most {MODELS_MAX}"));
         }
+
         // Truncate the error, because it may quote an arbitrarily long name from the file.
         let read = || {
             crate::model_store::resolve(file, text)
@@ -70,6 +71,7 @@ impl PolicyCompiler<'_> {
                 self.diagnostics.error(definition.file.span().start, message);
             }
         }
+
         if let Some((_, ModelDefinition { file, .. })) = models.get(MODELS_MAX) {
             self.diagnostics
                 .error(file.span().start, format!("too many models; a policy can have at most {MODELS_MAX}"));
@@ -89,11 +91,13 @@ impl PolicyCompiler<'_> {
         let at = definition.file.span().start;
         let kinds = &scorer.model().inputs;
         let texts = self.model_inputs(definition);
+
         if texts.len() != kinds.len() {
             let expected = kinds.len();
             let given = texts.len();
             return Err(format!("{file} was trained with {expected} inputs, but `inputs` has {given}"));
         }
+
         let mut inputs = Vec::new();
         for (position, (input, kind)) in texts.iter().zip(kinds).enumerate() {
             let text = input.get_ref();
@@ -106,6 +110,7 @@ impl PolicyCompiler<'_> {
                 }
                 Err(error) => self.diagnostics.error_in_text(input.span(), error),
             }
+
             // Warn about misordered inputs. The model still produces scores for them, so the problem is easy
             // to miss.
             let trained = names.iter().position(|name| name.get_ref() == text);
@@ -116,6 +121,7 @@ impl PolicyCompiler<'_> {
                 self.diagnostics.warning(input.span().start, message);
             }
         }
+
         compiler.define_model(name, scorer.clone(), &inputs).map_err(|error| error.message)?;
         if !has_samples && inputs.len() == texts.len() {
             let message = format!(
@@ -126,6 +132,7 @@ impl PolicyCompiler<'_> {
             );
             self.diagnostics.warning(at, message);
         }
+
         Ok(())
     }
 
@@ -146,12 +153,14 @@ impl PolicyCompiler<'_> {
         let model = cache.get(pack, file)?;
         let scorer = Scorer::new(model.clone(), definition.class, definition.missing);
         let mut scorer = scorer.map_err(|error| format!("{file}: {error}"))?;
+
         cache.charge(model.input_names.iter().map(String::len).sum(), 0)?;
         let mut names = model.input_names.clone();
         let samples_file = match &definition.samples {
             Some(name) => Some(find_file(&pack.files, name.get_ref()).map_err(|error| error.to_string())?),
             None => find_file(&pack.files, &default_samples(file)).ok(),
         };
+
         if let Some((name, text)) = samples_file {
             cache.charge(text.len(), 0)?;
             let samples = Samples::parse(text, &model).map_err(|error| format!("{name}: {error}"))?;
@@ -161,6 +170,7 @@ impl PolicyCompiler<'_> {
                 names = samples.names;
             }
         }
+
         if !are_identifiers(&names) && definition.inputs.is_none() {
             return Err(format!(
                 "{file} does not name its {} inputs with identifiers; list them in `inputs`, or in the \
@@ -169,6 +179,7 @@ impl PolicyCompiler<'_> {
                 default_samples(file)
             ));
         }
+
         let names = names.into_iter().map(|name| Spanned::new(definition.file.span(), name)).collect();
         Ok(LoadedModel { scorer: scorer.into(), names, has_samples: samples_file.is_some() })
     }

@@ -26,29 +26,34 @@ pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> 
     if !name_errors.is_empty() {
         return Err(invalid(name_errors));
     }
+
     let diagnostic =
         |error: DdlError| Diagnostic::error_at(SCHEMA_FILE, error.line, error.column, error.message);
     let mut declared = Catalog::default();
     let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(|_| {
         invalid(ddl::errors(&declared, schema_of(pack)).into_iter().map(diagnostic).collect())
     })?;
+
     // The schema is applied in its rendered form, so it must round-trip for these checks to hold.
     let rendered = ddl::render(&declared);
     if !ddl::parse(&rendered).is_ok_and(|reparsed| ddl::render(&reparsed) == rendered) {
         let message = "a name or expression would be parsed differently after the schema is stored";
         return Err(invalid(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, message.to_string())]));
     }
+
     // If packs could declare these objects, a user who may deploy rules could gain administrator privileges.
     if !(declared.roles.is_empty() && declared.tasks.is_empty() && declared.packs.is_empty()) {
         let message = "a pack cannot declare roles, tasks or other packs; send them to the server as DDL";
         return Err(invalid(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, message.to_string())]));
     }
+
     warnings.extend(
         ddl::extend(&mut declared, &ddl_of_rules(pack)).map_err(|error| invalid(vec![diagnostic(error)]))?,
     );
     if let Some(table) = declared.tables.iter().find(|table| table.is_internal()) {
         return Err(PackError::ReservedTable { pack: pack.name.clone(), table: table.name.clone() });
     }
+
     let first_row = ddl::Source::new(SCHEMA_FILE, schema_of(pack)).row_statements().first().map(|row| row.at);
     warnings.extend(first_row.map(|at| DdlWarning { at, message: NO_ROWS.to_string() }));
     Ok((declared, warnings))
@@ -72,6 +77,7 @@ pub fn with_tables_of(pack: &PackDef, active: Option<&PackDef>) -> PackDef {
         pack.files.push((TABLES_FILE.to_string(), tables.to_string()));
         pack.files.sort_unstable();
     }
+
     pack
 }
 
@@ -87,17 +93,20 @@ pub fn applied_declarations(data: &Catalog, active: &PackDef, next: &PackDef) ->
     let Some(rolled_back) = active.text(TABLES_FILE).filter(|_| !has_same_schema(next, active)) else {
         return declarations(data, Declarations::new(), Some(active));
     };
+
     let [rolled_back, own, wanted] =
         [rolled_back, schema_of(active), schema_of(next)].map(|it| ddl::parse(it).unwrap_or_default());
     let mut applied = ddl::declarations(&rolled_back);
     for table in &rolled_back.tables {
         let ttl_in =
             |catalog: &Catalog| Some(catalog.table(catalog.find(&table.name)?).ttl.as_ref()?.period_us);
+
         // The TTL was changed manually, and the next version declares the same TTL as the active one.
         if ttl_in(data) != ttl_in(&rolled_back) && ttl_in(&wanted) == ttl_in(&own) {
             applied.remove(&format!("table {}", table.name));
         }
     }
+
     declarations(data, applied, Some(active))
 }
 
@@ -116,6 +125,7 @@ fn declarations(data: &Catalog, mut first: Declarations, active: Option<&PackDef
             first.remove(&format!("topic {}", topic.name));
         }
     }
+
     declared.extend(first);
     let present = ddl::declarations(data);
     declared.retain(|name, _| present.contains_key(name));
@@ -133,6 +143,7 @@ pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
     let Some((pack, rolled_back)) = pack.and_then(|pack| Some((pack, pack.text(TABLES_FILE)?))) else {
         return Vec::new();
     };
+
     let rolled_back = declarations_of(rolled_back);
     let present = ddl::declarations(data);
     let is_changed = |(key, own): &(String, String)| {
@@ -146,6 +157,7 @@ pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
              TTL and columns, and use ALTER TABLE to undo unwanted changes"
         )
     };
+
     changed.map(warning).collect()
 }
 
@@ -241,6 +253,7 @@ pub fn ddl_of_rules(pack: &PackDef) -> String {
             format!("CREATE TOPIC {topic} EXECUTE PROCEDURE {procedure} PROPERTIES (topic.format=json);\n")
         })
         .collect();
+
     format!("{topics}{}", ddl::pack_text(&PackDef { name: pack.name.clone(), files }))
 }
 

@@ -43,15 +43,18 @@ pub fn parse<T: DeserializeOwned>(file: &str, text: &str, found: &mut Vec<Diagno
     if let Ok(value) = toml::from_str(text) {
         return Parsed { value: Some(value), discarded: Vec::new() };
     }
+
     let mut diagnostics = Diagnostics::new(file, text, found);
     let (root, errors) = DeTable::parse_recoverable(text);
     let root = Spanned::new(root.span(), DeValue::Table(root.into_inner()));
     let mut document = Document { root, discarded: Vec::new(), changed: Vec::new() };
     let value = if errors.is_empty() { document.deserialize(text, &mut diagnostics) } else { None };
+
     report_syntax_errors(text, errors, &mut diagnostics);
     if value.is_none() {
         collect_names("", &document.root, &mut document.discarded);
     }
+
     Parsed { value, discarded: document.discarded }
 }
 
@@ -62,6 +65,7 @@ fn report_syntax_errors(text: &str, mut errors: Vec<toml::de::Error>, diagnostic
     let line_start = |error: &toml::de::Error| text[..start(error)].rfind('\n').map_or(0, |end| end + 1);
     errors.sort_by_cached_key(line_start);
     errors.dedup_by_key(|error| line_start(error));
+
     for error in &errors {
         diagnostics.error(start(error), toml_error_message(text, error));
         let (before, rest) = text.split_at(line_start(error));
@@ -92,6 +96,7 @@ impl Document<'_> {
                 Ok(value) => return Some(value),
                 Err(error) => error,
             };
+
             // Serde provides the kind of error and the valid keys only as text.
             let span = error.span().unwrap_or_default();
             let message = toml_error_message(text, &error);
@@ -114,6 +119,7 @@ impl Document<'_> {
                 self.remove_value(if span == PLACEHOLDER { &last_table } else { &span })?;
             }
         }
+
         diagnostics.error(text.len(), "too many errors; fix those above to check the rest of this file");
         None
     }
@@ -125,6 +131,7 @@ impl Document<'_> {
             let DeValue::Table(table) = node.get_mut() else { return None };
             let key = table.keys().find(|key| key.span() == *span)?.clone();
             let value = table.remove(&key)?;
+
             match intended.filter(|name| table.keys().all(|key| key.get_ref() != name)) {
                 Some(name) => drop(table.insert(Spanned::new(key.span(), name.to_string().into()), value)),
                 None => {
@@ -132,6 +139,7 @@ impl Document<'_> {
                     collect_names("", &value, &mut self.discarded);
                 }
             }
+
             Some(())
         })
     }
@@ -162,6 +170,7 @@ impl Document<'_> {
                 }
                 _ => return None,
             };
+
             collect_names(&name, &value, &mut self.discarded);
             self.discarded.push(name);
             self.changed.push(node.span());
@@ -205,6 +214,7 @@ pub fn errors_without_schema(pack: &PackDef) -> Vec<Diagnostic> {
             }
         }
     }
+
     found
 }
 
@@ -217,6 +227,7 @@ pub(super) fn likely_history(catalog: &Catalog, event: &EventDefinition) -> Opti
         .or_else(|| catalog.find(nearest(name, tables.map(|table| table.name.as_str()))?))?;
     let table = catalog.table(id);
     let any_time = || table.visible().iter().position(|column| column.column_type == Type::Timestamp);
+
     Some((id, table.column(event.time.get_ref()).or_else(any_time)?))
 }
 

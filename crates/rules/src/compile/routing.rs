@@ -11,6 +11,7 @@ pub fn wanted_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> BTreeSet
         if policy.checks_ids_globally() {
             wanted.insert(Derived::DecisionIds { source: policy.event.table });
         }
+
         for rules in policy.with_follow_ups().chain(policy.shadow.as_deref()) {
             for (number, entity) in rules.sources.entities.iter().enumerate() {
                 let read = entity.histories_read(number, &rules.logic.program);
@@ -18,6 +19,7 @@ pub fn wanted_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> BTreeSet
             }
         }
     }
+
     wanted
 }
 
@@ -29,6 +31,7 @@ pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
         wanted.iter().map(|(Derived::Copy { source, .. } | Derived::DecisionIds { source })| *source);
     let sources =
         BTreeSet::from_iter(sources.chain(catalog.tables.iter().filter_map(|it| it.derived_from())));
+
     for policy in policies.iter_mut().filter(|policy| policy.stores_decisions()) {
         let decision_ids = policy.event.id.and(catalog.decision_ids_of(policy.event.table));
         let mut routing = Routing {
@@ -37,10 +40,12 @@ pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
             decision_ids,
             ..Routing::default()
         };
+
         add_writes(catalog, policy, &mut routing);
         for rules in [&*policy].into_iter().chain(policy.shadow.as_deref()) {
             add_reads(catalog, rules, &mut routing);
         }
+
         policy.trigger.routing = routing;
     }
 }
@@ -52,6 +57,7 @@ fn add_writes(catalog: &Catalog, policy: &Policy, routing: &mut Routing) {
             routing.keys.insert(value);
         }
     }
+
     // A list entry needs all partitions. Few decisions add one, so those are restarted.
     let effects = policy.logic.side_effects().filter(|effect| !matches!(effect, SideEffect::List { .. }));
     routing.keys.extend(effects.map(|effect| effect.key(&policy.sources.entities)));
@@ -65,10 +71,12 @@ fn add_reads(catalog: &Catalog, rules: &Policy, routing: &mut Routing) {
         if !entity.is_home && !entity.ledgers.is_empty() {
             routing.holders.insert(entity.value);
         }
+
         for (history, path) in entity.histories.iter().enumerate() {
             if !program.reads_history(number, history) || catalog.is_replicated(path.table) {
                 continue;
             }
+
             routing.needs_all |= path.is_scattered && path.copy.is_none();
             let reach_us = program.history_use((number, history)).reach_us;
             let table = path.copy.or(path.index.is_none().then_some(path.table));

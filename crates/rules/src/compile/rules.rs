@@ -38,6 +38,7 @@ impl PolicyCompiler<'_> {
         for (position, table) in tables.iter().enumerate() {
             self.table(compiler, groups, position, table, &mut rules);
         }
+
         let mut names: BTreeSet<String> = rules.iter().map(|rule| rule.name.clone()).collect();
         for definition in self.current_rules() {
             if let Some(rule) = self.rule(compiler, groups, definition) {
@@ -48,11 +49,13 @@ impl PolicyCompiler<'_> {
                 rules.push(rule);
             }
         }
+
         if rules.len() > RULES_MAX {
             let at = self.definition.policy.span().start;
             self.diagnostics.error(at, format!("too many rules: {} (the limit is {RULES_MAX})", rules.len()));
             rules.truncate(RULES_MAX);
         }
+
         rules
     }
 
@@ -70,6 +73,7 @@ impl PolicyCompiler<'_> {
         let customer = self.text(compiler, definition.customer.as_ref());
         let severity =
             definition.severity.as_ref().and_then(|text| self.report(text, compiler.value(text.get_ref())));
+
         self.validate_rule(definition);
         Some(Rule {
             name: definition.name.get_ref().clone(),
@@ -101,6 +105,7 @@ impl PolicyCompiler<'_> {
             self.diagnostics
                 .warning(at, format!("group {name} has no limit in [score]; did you mean {suggestion}?"));
         }
+
         position
     }
 
@@ -154,12 +159,14 @@ impl PolicyCompiler<'_> {
             Some(("all", _)) => false,
             Some((_, at)) => return self.diagnostics.error(at, "hits must be \"first\" or \"all\""),
         };
+
         let rows = match decision_table::rules(table, text, |name| compiler.is_text(name)) {
             Ok(rows) => rows,
             Err((at, message)) => {
                 return Diagnostics::new(file, text, self.diagnostics.all()).error(at, message);
             }
         };
+
         self.find_table_mistakes(table, &rows);
         let group = table.group.as_ref().and_then(|name| self.group(groups, name, table.name.span().start));
         let mut diagnostics = Diagnostics::new(file, text, self.diagnostics.all());
@@ -170,6 +177,7 @@ impl PolicyCompiler<'_> {
                 let customer = row.customer.as_deref().map(|text| compiler.template(text)).transpose()?;
                 Ok((condition, reason, customer))
             });
+
             let (condition, reason, customer) = match compiled {
                 Ok(compiled) => compiled,
                 Err(error) => {
@@ -179,6 +187,7 @@ impl PolicyCompiler<'_> {
                     continue;
                 }
             };
+
             rules.push(Rule {
                 name,
                 when: row.when,

@@ -16,6 +16,7 @@ impl<'a> PolicyCompiler<'a> {
             }
             compiler.set_scan_limit(rows);
         }
+
         compiler.finish()
     }
 
@@ -31,6 +32,7 @@ impl<'a> PolicyCompiler<'a> {
             let message = format!("{} sees only matching rules; remove past_scan_limit", procedure.get_ref());
             self.diagnostics.error(procedure.span().start, message);
         }
+
         let eligible =
             actions.iter().filter(|it| declared.map_or(it.1 != Outcome::Accept, |name| it.0 == name));
         let mildest = eligible.min_by_key(|(_, outcome)| *outcome as u8).cloned();

@@ -24,6 +24,7 @@ impl<'a> PolicyCompiler<'a> {
             lists: Vec::new(),
             files: &[],
         });
+
         let value = compiler.value(text).ok()?;
         Some((compiler.finish(), value))
     }
@@ -43,6 +44,7 @@ impl<'a> PolicyCompiler<'a> {
             self.diagnostics
                 .warning(at, "the score ignores the points of the rules; add `points` to this expression");
         }
+
         if self.definition.models.0.iter().any(|(name, _)| name == text) {
             let message = format!(
                 "the score is an integer from 0 to 100; write `{text} * 100` if the model returns a \
@@ -50,6 +52,7 @@ impl<'a> PolicyCompiler<'a> {
             );
             self.diagnostics.mistake(at, message);
         }
+
         Some(ScoreFormula { text: text.to_string(), expression, uses_points })
     }
 
@@ -73,6 +76,7 @@ impl<'a> PolicyCompiler<'a> {
             self.diagnostics.error(at, format!("the points of all rules add up to more than {POINTS_MAX}"));
             return None;
         }
+
         let (text, span) = match score.value.as_ref().filter(|_| self.formula_text().is_none()) {
             Some(value) => (value.get_ref().as_str(), value.span()),
             None => (DEFAULT_FORMULA, 0..0),
@@ -80,6 +84,7 @@ impl<'a> PolicyCompiler<'a> {
         let (program, value) = self.points_program(text)?;
         let no_observations = Observations::default();
         let mut scores = Vec::with_capacity((points_max - points_min + 1) as usize);
+
         for points in points_min..=points_max {
             let score = program.value(value, &[Value::BigInt(points)], 0, &no_observations).ok();
             let score = score
@@ -94,8 +99,10 @@ impl<'a> PolicyCompiler<'a> {
                 self.diagnostics.error(span.start, message);
                 return None;
             };
+
             scores.push(score as i16);
         }
+
         let coverage_min = score.coverage.as_ref().map_or(1, |coverage| *coverage.get_ref());
         Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels: levels?, formula })
     }
@@ -108,6 +115,7 @@ impl<'a> PolicyCompiler<'a> {
                 let message = format!("two levels start at {from}");
                 self.diagnostics.error(definition.from.span().start, message);
             }
+
             let level = &definition.level;
             let at = definition.from.span().start;
             if from > SCORE_MAX {
@@ -117,13 +125,16 @@ impl<'a> PolicyCompiler<'a> {
                 );
                 self.diagnostics.mistake(at, message);
             }
+
             levels.push(Level { from, level: definition.level.clone(), action: definition.action.clone() });
         }
+
         levels.sort_by_key(|level| std::cmp::Reverse(level.from));
         if levels.last().is_none_or(|lowest| lowest.from > 0) {
             self.report_absence(at, "no [[level]] starts at 0, so the lowest scores have no action");
             return None;
         }
+
         Some(levels)
     }
 }

@@ -30,6 +30,7 @@ pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
         .map(|(name, text)| (format!("{PREFIX}{name}{SUFFIX}"), text.clone()))
         .chain(active_files)
         .collect();
+
     files.sort_unstable();
     PackDef { name: pack.name.clone(), files }
 }
@@ -43,6 +44,7 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
         Some(Ok(compiled)) => compiled,
         Some(Err(found)) => return found.into_iter().map(add_prefix).collect(),
     };
+
     let error = |message| vec![Diagnostic::error_at(PREFIX, 1, 1, message)];
     for mut shadow in shadows.into_iter().filter(Policy::stores_decisions) {
         let Some(policy) =
@@ -50,6 +52,7 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
         else {
             continue;
         };
+
         if (policy.event.table, &policy.event.names) != (shadow.event.table, &shadow.event.names) {
             return error(format!(
                 "shadow policy {} has different event columns than the active policy; deploy that change \
@@ -57,6 +60,7 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
                 shadow.id.name
             ));
         }
+
         if let Some(columns) = shadow.event.changed_inputs(&policy.event) {
             return error(format!(
                 "shadow policy {} computes {columns} differently, but it would see the active policy's \
@@ -64,21 +68,26 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
                 shadow.id.name
             ));
         }
+
         policy.trigger.is_local &= !reads_other_partitions(&shadow.sources.entities, &shadow.logic.program);
         for list in shadow.sources.lists.iter_mut() {
             list.is_provisional = true;
         }
+
         // Demote these rules in the shadow too, because they would stay demoted if the shadow were deployed.
         for (rule, guard) in guards::demoted_in(&shadow.logic, policy) {
             shadow.logic.rules[rule].guard = Some(guard);
         }
+
         policy.shadow = Some(Box::new(shadow));
     }
+
     if policies.iter().all(|policy| policy.shadow.is_none()) {
         return error(
             "no shadow policy has the same name as an active policy that stores decisions".to_string(),
         );
     }
+
     warnings.into_iter().filter(|found| found.is_mistake).map(add_prefix).collect()
 }
 

@@ -37,6 +37,7 @@ pub(super) fn ledgers_of(
         } else if kind != LedgerKind::Reward && counterpart.is_some() {
             return Err("`counterpart` is only valid for rewards".to_string());
         }
+
         Ok(Ledger {
             table: tables.table_id(TollgateLedgers::ID),
             name: name.clone(),
@@ -50,11 +51,13 @@ pub(super) fn ledgers_of(
             counterpart: counterpart.clone(),
         })
     };
+
     let kinds = [
         (LedgerKind::Penalty, &policy.penalties),
         (LedgerKind::Reward, &policy.rewards),
         (LedgerKind::Tag, &policy.tags),
     ];
+
     let all =
         kinds.into_iter().flat_map(|(kind, ledgers)| ledgers.0.iter().map(move |ledger| (kind, ledger)));
     all.map(|(kind, (name, definition))| (definition.span().start, ledger(kind, name, definition.get_ref())))
@@ -109,14 +112,18 @@ impl PolicyCompiler<'_> {
             for (name, points) in definition.give.0.iter().filter(|(name, _)| is_valid(name)) {
                 all.push((points.span().start, self.give(event, entities, name, Some(*points.get_ref()))));
             }
+
             for name in definition.tag.iter().filter(|name| is_valid(name.get_ref())) {
                 all.push((name.span().start, self.give(event, entities, name.get_ref(), None)));
             }
+
             for (name, lasts) in &definition.list.0 {
                 all.push((lasts.span().start, self.list(event, name, lasts.get_ref())));
             }
+
             rule.side_effects = self.report_errors(all);
         }
+
         let otherwise = self.definition.otherwise.as_ref().filter(|_| self.delay_us.is_none());
         let sets = otherwise.map_or_else(Vec::new, |otherwise| self.sets(event, entities, &otherwise.set));
         self.report_errors(sets)
@@ -148,6 +155,7 @@ impl PolicyCompiler<'_> {
                  entities{hint}"
             ));
         };
+
         let declared = &entities[entity].ledgers[ledger];
         let points = match (declared.kind, points) {
             (LedgerKind::Tag, None) => 1,
@@ -161,6 +169,7 @@ impl PolicyCompiler<'_> {
                 ));
             }
         };
+
         let counterpart = match &declared.counterpart {
             _ if declared.kind != LedgerKind::Reward || self.definition.event.is_none() => None,
             Some(other) => {
@@ -173,6 +182,7 @@ impl PolicyCompiler<'_> {
                 ));
             }
         };
+
         Ok(SideEffect::Give { entity, ledger, points, counterpart, kind: declared.kind })
     }
 
@@ -184,10 +194,12 @@ impl PolicyCompiler<'_> {
                 did_you_mean(name, lists.iter().map(|(known, _)| known.as_str()))
             )
         })?;
+
         let of = &lists[list].1.get_ref().0.of;
         let value = event
             .value(of)
             .ok_or(format!("list {name} holds values of {of}, which is not a column of the event"))?;
+
         Ok(SideEffect::List {
             list,
             value,
@@ -209,6 +221,7 @@ impl PolicyCompiler<'_> {
                 self.diagnostics.warning(value.span().start, message);
             }
         }
+
         set.0
             .iter()
             .map(|(name, value)| (value.span().start, self.set(entities, name, value.get_ref())))
@@ -221,6 +234,7 @@ impl PolicyCompiler<'_> {
             let table = self.context.catalog.table(entities[entity].row?);
             Some((entity, table, table.column(column).filter(|column| !table.columns[*column].hidden)?))
         });
+
         let (entity, table, column) = found.ok_or(format!(
             "{name} is not a column of an entity's `row`; use a quoted key such as \"account.risk_level\""
         ))?;
@@ -228,6 +242,7 @@ impl PolicyCompiler<'_> {
         let is_unique = !table.uniques.is_empty()
             || table.has_unique_expressions()
             || table.indexes.iter().any(|index| index.unique);
+
         if column == key || table.partition_column != Some(key) || is_unique {
             return Err(format!(
                 "cannot set {name}: it must be a non-key column, and {} must be partitioned by its \
@@ -235,6 +250,7 @@ impl PolicyCompiler<'_> {
                 table.name
             ));
         }
+
         let mut others = table.columns.iter().enumerate().filter(|(other, _)| ![key, column].contains(other));
         if let Some((_, needed)) = others.find(|(_, other)| !other.nullable && !other.has_default()) {
             return Err(format!(
@@ -242,6 +258,7 @@ impl PolicyCompiler<'_> {
                 table.name, needed.name
             ));
         }
+
         let text = serde_json::to_string(value).unwrap_or_default();
         let column_type = table.columns[column].column_type;
         let value = json::value_of(&text, column_type).and_then(|value| Ok(convert(&value, column_type)?));

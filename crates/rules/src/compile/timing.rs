@@ -55,12 +55,14 @@ impl<'a> PolicyCompiler<'a> {
             };
             self.diagnostics.error(after.span().start, problem);
         }
+
         for delay_us in delays.into_iter().take(DELAYS_MAX) {
             self.delay_us = Some(delay_us);
             if let (Some(rules), Some(policy)) = (self.compile(ruleset), &mut policy) {
                 policy.follow_ups.push(FollowUp { delay_us, rules });
             }
         }
+
         policy
     }
 
@@ -103,6 +105,7 @@ impl<'a> PolicyCompiler<'a> {
         let texts = outputs.chain(texts.flatten()).map(Spanned::get_ref);
         let texts = texts.chain(tables.map(|(_, text)| text)).chain(features.map(|(name, _)| name));
         let mut referenced_names: BTreeSet<&str> = texts.flat_map(|text| words(text)).collect();
+
         // A policy without features scores only the models that it references.
         let scores_all = self.is_synchronous() && !self.definition.features.0.is_empty();
         for (name, model) in self.definition.models.0.iter().rev() {
@@ -112,11 +115,13 @@ impl<'a> PolicyCompiler<'a> {
                     .extend(self.model_inputs(model).iter().flat_map(|input| words(input.get_ref())));
             }
         }
+
         for (name, text) in self.definition.lets.0.iter().chain(&self.definition.features.0).rev() {
             if referenced_names.contains(name.as_str()) {
                 referenced_names.extend(words(text.get_ref()));
             }
         }
+
         referenced_names
     }
 
@@ -129,6 +134,7 @@ impl<'a> PolicyCompiler<'a> {
             self.report_absence(at, "the policy must have an [event] section or set `every`");
             return None;
         }
+
         let is_called = policy.http.is_some() || policy.kafka.is_some() || policy.asked_by.is_some();
         let ([(name, entity)], false) = (&policy.entities.0[..], is_called) else {
             self.diagnostics.error(
@@ -137,8 +143,10 @@ impl<'a> PolicyCompiler<'a> {
             );
             return None;
         };
+
         let entity = &entity.get_ref().0;
         let row = entity.row.iter().filter_map(|row| catalog.find(row));
+
         // Unrelated tables may have a column with the same name, so prefer those that the pack writes or
         // references.
         let (own, others) = self.context.histories.split_at(self.context.own_histories);
@@ -157,6 +165,7 @@ impl<'a> PolicyCompiler<'a> {
             );
             return None;
         };
+
         let names = vec![entity.column.to_ascii_lowercase(), "at".to_string()];
         Some(EventColumns {
             table: EventTable { table, table_name, names, time: 1, ..EventTable::default() },
@@ -170,6 +179,7 @@ impl<'a> PolicyCompiler<'a> {
         if policy.event.is_some() {
             self.diagnostics.error(every.span().start, "a policy cannot have both `every` and [event]");
         }
+
         let every_us = self.read(every, "duration of at least 1s", |text| {
             duration::parse_us(text).ok().filter(|every_us| *every_us >= 1_000_000)
         })?;
@@ -178,6 +188,7 @@ impl<'a> PolicyCompiler<'a> {
                 .read(at, "time of day such as 03:00", |at| parse_iso8601(&format!("1970-01-01 {at}:00")))?,
             None => 0,
         };
+
         let zone = match &policy.zone {
             Some(zone) => Some(self.read(zone, "time zone such as Europe/Vienna", Zone::find)?),
             None => None,
@@ -185,6 +196,7 @@ impl<'a> PolicyCompiler<'a> {
         let zone_name = policy.zone.as_ref().map_or("UTC", |zone| zone.get_ref());
         let times =
             format!("every {} at {} {zone_name}", format_duration(every_us), format_duration(offset_us));
+
         Some(Schedule { every_us, offset_us, zone, description: times })
     }
 
@@ -194,6 +206,7 @@ impl<'a> PolicyCompiler<'a> {
         let Some(within) = policy.review.as_ref().and_then(|review| review.within.as_ref()) else {
             return MICROS_PER_DAY;
         };
+
         self.read(within, "duration such as 4h", |text| duration::parse_us(text).ok())
             .unwrap_or(MICROS_PER_DAY)
     }
@@ -211,6 +224,7 @@ impl<'a> PolicyCompiler<'a> {
                 format!("invalid value '{}'; expected a {expected}", text.get_ref()),
             );
         }
+
         value
     }
 
@@ -223,12 +237,14 @@ impl<'a> PolicyCompiler<'a> {
             let table = self.context.catalog.table(table);
             table.partition_column.map(|column| &table.columns[column].name)
         });
+
         if let Some(home) = home.filter(|_| key != home) {
             let message = format!(
                 "the alert stream must be partitioned like the event table; use PARTITION ON COLUMN {home}"
             );
             self.diagnostics.error(definition.stream.span().start, message);
         }
+
         Some((stream, column_sources))
     }
 
@@ -239,6 +255,7 @@ impl<'a> PolicyCompiler<'a> {
             let message = "no event is late with time_mode = \"arrival\"; remove it or alert_if_late";
             self.diagnostics.error(setting.span().start, message);
         }
+
         let kind = &self.context.catalog.table(event.table.table).kind;
         let is_history = matches!(kind, TableKind::Table(TableOrganization::History { .. }));
         if !is_history || event.table.id.is_none() || self.definition.entities.0.is_empty() {
@@ -246,6 +263,7 @@ impl<'a> PolicyCompiler<'a> {
                  the first entity and the time)";
             self.report_absence(setting.span().start, message);
         }
+
         true
     }
 }

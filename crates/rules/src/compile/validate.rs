@@ -27,11 +27,13 @@ impl PolicyCompiler<'_> {
         for entity in 0..policy.sources.entities.len() {
             self.check_entity(policy, entity);
         }
+
         let alerts = definition.alerts.as_ref().zip(policy.outputs.alerts.as_ref());
         if let Some(alerts) = alerts.filter(|_| !self.is_synchronous() || policy.outputs.alerts_if_late) {
             self.check_stream(policy, types, alerts);
             self.check_alert_actions(policy, alerts);
         }
+
         let Some(event) = definition.event.as_ref().filter(|_| self.is_synchronous()) else { return };
         self.check_history(policy, event);
         self.check_event_table(policy, event);
@@ -64,6 +66,7 @@ impl PolicyCompiler<'_> {
             .any(|it| matches!(it, SideEffect::Set { entity, .. } if *entity == number));
         let mut is_remote =
             policy.trigger.is_custom_procedure && !entity.is_home && policy.logic.uses_ledgers_of(number);
+
         for (id, is_scattered) in
             read.map(|it| (it.table, it.is_scattered)).chain(entity.row.zip(Some(false)))
         {
@@ -72,6 +75,7 @@ impl PolicyCompiler<'_> {
             let Some(key_type) = table.column(column).map(|key| table.columns[key].column_type) else {
                 continue;
             };
+
             is_remote |= is_scattered || !entity.is_home && !catalog.is_replicated(id);
             if !key_type.is_key_compatible(event_type) {
                 let message = format!(
@@ -89,6 +93,7 @@ impl PolicyCompiler<'_> {
                 );
             }
         }
+
         if is_remote && policy.trigger.is_custom_procedure && program.reads_entity(number) {
             let name = &entity.name;
             let message = format!(
@@ -112,6 +117,7 @@ impl PolicyCompiler<'_> {
             true => format!("the rows of {table} ordered by {time}"),
             false => format!("the rows of {table}"),
         };
+
         let message = format!(
             "history name {name} already refers to {found}; set a different `history` for these events"
         );
@@ -125,6 +131,7 @@ impl PolicyCompiler<'_> {
         let name = &table.name;
         let time = definition.time.get_ref();
         let home = table.partition_column.map_or("", |column| &table.columns[column].name);
+
         if !policy.event.label_columns.is_empty() && RowPath::of(&policy.event, table).is_none() {
             let message = format!(
                 "labels need an index to find their events; add CREATE INDEX {name}_IN_ORDER ON {name} \
@@ -132,6 +139,7 @@ impl PolicyCompiler<'_> {
             );
             self.diagnostics.mistake(at, message);
         }
+
         if policy.outputs.alerts_if_late
             && ordering_time(table).is_some_and(|other| !other.eq_ignore_ascii_case(time))
         {
@@ -173,10 +181,12 @@ impl PolicyCompiler<'_> {
         let at = definition.stream.span().start;
         let home = policy.home();
         self.check_column_sources(policy, types, *id, column_sources, at);
+
         let is_colocated = |key: usize| {
             column_sources.get(key) == Some(&ColumnSource::Value(home))
                 && stream.columns[key].column_type.is_key_compatible(types[home].0)
         };
+
         if !stream.partition_column.is_none_or(is_colocated) {
             let name = &stream.name;
             let column = &policy.event.names[home];
@@ -196,6 +206,7 @@ impl PolicyCompiler<'_> {
         let decision_actions =
             policy.logic.actions.iter().map(|(action, _)| action).filter(|_| self.is_synchronous());
         let actions = BTreeSet::from_iter(rule_actions.chain(decision_actions));
+
         for (column, _) in stream
             .columns
             .iter()

@@ -12,6 +12,7 @@ pub fn find(policies: &Policies, after: &Policies) -> Vec<String> {
         .chain(changed_ledgers(policies, after))
         .chain(changed_lists(policies, after))
         .chain(multi_partition_warnings(policies, after));
+
     let token_warnings = untokenized_columns(policies, after)
         .into_iter()
         .chain(untokenized_columns(after, policies))
@@ -21,6 +22,7 @@ pub fn find(policies: &Policies, after: &Policies) -> Vec<String> {
                  match existing data, and a retry of an earlier event will be rejected or decided again"
             )
         });
+
     orphaned_decisions(policies, after)
         .chain(token_warnings)
         .chain(changed_inputs(policies, after))
@@ -51,6 +53,7 @@ pub fn untokenized_columns(policies: &Policies, others: &Policies) -> BTreeSet<S
         };
         events.flat_map(qualified_names).collect()
     };
+
     &columns(policies, true) & &columns(others, false)
 }
 
@@ -62,6 +65,7 @@ pub fn multi_partition_warnings(policies: &Policies, after: &Policies) -> impl I
                 .get(&was.id.pack, &was.id.name)
                 .is_some_and(|now| !now.trigger.routing.is_single_partition)
     };
+
     policies.iter().filter(move |was| is_slower(was)).map(|was| {
         let name = &was.id.full_name;
         format!(
@@ -104,6 +108,7 @@ fn renamed_actions(policies: &Policies, after: &Policies) -> Vec<String> {
             let removed = old
                 .difference(&new)
                 .filter(|it| compared_before.contains(it) && !compared_after.contains(it));
+
             warnings.extend(removed.map(|(_, action)| {
                 format!(
                     "earlier events of {} still have action {action}, which no rule tests for anymore; if \
@@ -113,6 +118,7 @@ fn renamed_actions(policies: &Policies, after: &Policies) -> Vec<String> {
             }));
         }
     }
+
     warnings
 }
 
@@ -127,6 +133,7 @@ fn compared_strings(policies: &Policies) -> BTreeSet<(TableId, &str)> {
             Operand::Variable(_) => None,
         })
     });
+
     compared.collect()
 }
 
@@ -152,6 +159,7 @@ fn changed_lists(policies: &Policies, after: &Policies) -> impl Iterator<Item = 
         (Matching::Prefix, _) => "prefixes".to_string(),
         (Matching::Network, _) => "networks".to_string(),
     };
+
     initial_entries(policies).into_keys().filter_map(move |list| {
         let was = described(policies.list_format(list)?);
         let is = described(after.list_format(list)?);
@@ -171,11 +179,13 @@ fn ignored_initial_entries(policies: &Policies, after: &Policies) -> Vec<String>
         let changed: Vec<_> = now.get(list)?.symmetric_difference(&before).collect();
         let example = changed.first()?;
         let more = if changed.len() > 1 { format!(" and {} more", changed.len() - 1) } else { String::new() };
+
         Some(format!(
             "list {list} is unchanged because `first` applies only when a list is created; update \
              '{example}'{more} at /api/v1/lists/{list} or in the console"
         ))
     };
+
     initial_entries(policies).into_iter().filter_map(warning).collect()
 }
 

@@ -35,6 +35,7 @@ pub fn check_name_conflicts(before: &Catalog, pack: &PackDef) -> Result<(), Pack
     });
     let (own, others): (Vec<_>, Vec<_>) = schemas.partition(|(name, _)| **name == pack.name);
     let declared = ddl::parse(schema_of(pack)).unwrap_or_default();
+
     for (key, kind, name) in declared_names(&declared) {
         let declares_key = |(_, keys): &&(_, BTreeSet<_>)| keys.contains(&key);
         if let (None, Some((other, _))) = (own.iter().find(declares_key), others.iter().find(declares_key)) {
@@ -45,6 +46,7 @@ pub fn check_name_conflicts(before: &Catalog, pack: &PackDef) -> Result<(), Pack
             return Err(schema_error(pack, message));
         }
     }
+
     Ok(())
 }
 
@@ -109,6 +111,7 @@ pub fn check_mistakes(after: &CompiledCatalog, is_new: impl Fn(&PackDef) -> bool
             return Err(conflict.error(pack, policy));
         }
     }
+
     Ok(())
 }
 
@@ -132,12 +135,14 @@ fn check_unchanged_packs(before: &Arc<Catalog>, after: &CompiledCatalog) -> Resu
                 earlier.packs().filter(|(known, _)| known.name == pack.name).flat_map(|(_, it)| mistakes(it));
             known.all(|known| (&known.file, known.line) != (&mistake.file, mistake.line))
         };
+
         reject(pack, mistakes(compiled).filter(is_new).collect())?;
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
             time_column_conflict(policy, before, after)
                 .map_or(Ok(()), |conflict| Err(conflict.error(pack, policy)))?;
         }
     }
+
     Ok(())
 }
 
@@ -165,9 +170,11 @@ fn check_policies(after: &CompiledCatalog) -> Result<(), PackError> {
             if let Some(conflict) = conflict.or_else(|| narrow_column(policy, after)) {
                 return Err(conflict.error(pack, policy));
             }
+
             custom_policies.extend(policy.trigger.is_custom_procedure.then_some(&**policy));
         }
     }
+
     Ok(())
 }
 
@@ -189,6 +196,7 @@ impl Conflict<'_> {
                 Diagnostics::new(file, text, &mut found).error(at, &self.message);
             }
         }
+
         PackError::Invalid { pack: pack.name.clone(), found }
     }
 }
@@ -217,6 +225,7 @@ fn time_column_conflict<'a>(
             .enumerate()
             .flat_map(|(entity, path)| path.histories_read(entity, &reader.logic.program))
     });
+
     read.find_map(|path| {
         let table = after.table(path.table);
         let name = &table.name;
@@ -224,6 +233,7 @@ fn time_column_conflict<'a>(
         let was = ordering_time(before.table(before.find(name)?)).filter(|was| *was != now)?;
         let is_event_table =
             |other: &Arc<Policy>| other.event.table == path.table && other.trigger.schedule.is_none();
+
         (!after.policies().of_pack(&policy.id.pack).any(is_event_table)).then(|| Conflict {
             subject: &policy.id.name,
             message: format!(
@@ -243,12 +253,14 @@ fn holder_type_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)>
             let is_incompatible = |other: &EntityPath| {
                 other.name == entity.name && !other.key_type.is_key_compatible(entity.key_type)
             };
+
             // Compare the types first, because checking ledger usage is slower and rarely needed.
             if !pack.iter().flat_map(|other| &other.sources.entities).any(is_incompatible)
                 || !policy.logic.uses_ledgers_of(number)
             {
                 continue;
             }
+
             if let Some((other, theirs)) = holders.iter().find(|(_, other)| is_incompatible(other)) {
                 let name = &entity.name;
                 let own = entity.key_type;
@@ -260,9 +272,11 @@ fn holder_type_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)>
                 );
                 return Some((policy, Conflict { subject: &policy.id.name, message }));
             }
+
             holders.push((policy, entity));
         }
     }
+
     None
 }
 
@@ -272,6 +286,7 @@ fn plaintext_key_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>
     let deciding = pack.iter().filter(|policy| policy.stores_decisions());
     let mut entities =
         deciding.flat_map(|policy| policy.sources.entities.iter().map(move |entity| (&**policy, entity)));
+
     entities.find_map(|(policy, entity)| {
         let other = &tokens::tokenizing_policy(pack.iter().map(Arc::as_ref), &entity.name)
             .filter(|_| !entity.is_token)?
@@ -281,6 +296,7 @@ fn plaintext_key_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>
         let column = &policy.event.names[entity.value];
         let message =
             format!("policy {other} tokenizes the key of {name}; add {column} to tokens in [event]");
+
         Some((policy, Conflict { subject: &policy.id.name, message }))
     })
 }
@@ -291,6 +307,7 @@ fn list_mode_conflict<'a>(pack: &'a [Arc<Policy>], all: &Policies) -> Option<(&'
     let is_network_list = |list: &ListUse| list.matching == Matching::Network;
     let mut lists =
         pack.iter().flat_map(|policy| policy.sources.lists.iter().map(move |list| (&**policy, list)));
+
     lists.find_map(|(policy, list)| {
         let differs = |its: &ListUse| its.name == list.name && is_network_list(its) != is_network_list(list);
         let other = &all.iter().find(|other| other.sources.lists.iter().any(differs))?.id.full_name;
@@ -299,6 +316,7 @@ fn list_mode_conflict<'a>(pack: &'a [Arc<Policy>], all: &Policies) -> Option<(&'
              match; rename the list or use the same `match`",
             list.name
         );
+
         Some((policy, Conflict { subject: &list.column, message }))
     })
 }
@@ -320,6 +338,7 @@ fn diverted_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<
     let topic = catalog.topic(name)?;
     let runs_policy =
         matches!(&topic.source, TopicSource::Procedure(runs) if runs.eq_ignore_ascii_case(procedure));
+
     (!runs_policy).then(|| Conflict {
         subject: name,
         message: format!(
@@ -345,6 +364,7 @@ fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'
                 }
                 _ => continue,
             };
+
             if let Some(text) =
                 texts.iter().find(|text| convert(&Value::from(**text), column.column_type).is_err())
             {
@@ -358,5 +378,6 @@ fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'
             }
         }
     }
+
     None
 }

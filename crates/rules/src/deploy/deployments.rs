@@ -273,6 +273,7 @@ pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
             _ => versions.push(entry.ruleset),
         }
     }
+
     versions.iter().rev().nth(1).copied().map(Ruleset)
 }
 
@@ -305,6 +306,7 @@ pub fn proposals_of_others<'h>(
     let open = history.iter().rev().take_while(|entry| !entry.activates_ruleset());
     let mut proposals = Vec::new();
     let mut has_later_demotion = false;
+
     for entry in open {
         has_later_demotion |= entry.kind == DeploymentKind::Demotion;
         if entry.endorsement().is_some_and(|it| it.sha256 == sha256 && is_authorized(it.proposer))
@@ -315,6 +317,7 @@ pub fn proposals_of_others<'h>(
             proposals.push((other, terms));
         }
     }
+
     proposals
 }
 
@@ -368,6 +371,7 @@ fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Ve
         *count += 1;
         *count <= HISTORY_MAX
     };
+
     let recent: Vec<_> = rows(tx.store(), &pack).into_iter().rev().filter(is_recent).collect();
     Ok(recent.iter().rev().filter_map(Deployment::from_row).collect())
 }
@@ -382,6 +386,7 @@ pub fn record(store: &mut Store, entry: &Deployment, now_us: i64) -> Result<(), 
     let tables = SystemTables::new(store.catalog());
     let tx = &mut tables.tx(store, now_us);
     let serial = rows(tx.store(), &entry.pack).last().map_or(1, |last| last.serial() + 1);
+
     Ok(tx.tollgate_deployments().insert(TollgateDeployments {
         pack: &entry.pack,
         serial,
@@ -407,6 +412,7 @@ mod tests {
         {
             record(&mut store, &Deployment::new(&pack, kind), 1).unwrap();
         }
+
         let tables = SystemTables::new(store.catalog());
         let entries = read(&mut tables.tx(&mut store, 2), DeploymentsRead { pack: pack.name }).unwrap();
         assert_eq!((entries.len(), entries[0].kind), (HISTORY_MAX + 1, DeploymentKind::Deployment));
@@ -434,8 +440,10 @@ mod tests {
             Json::Null,
         )
         .proposal;
+
         let mut history = [Deployment::new(&pack, DeploymentKind::Demotion), proposal];
         assert_eq!(proposals_of_others(&history, &sha256(&pack), "bob", |_| true).len(), 1);
+
         history.reverse();
         assert_eq!(proposals_of_others(&history, &sha256(&pack), "bob", |_| true), []);
     }

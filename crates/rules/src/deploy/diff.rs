@@ -43,6 +43,7 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
             _ => lines(texts, file.ends_with(".csv"))
                 .map(|lines| lines.map(|lines| (String::new(), lines)).into_iter().collect()),
         };
+
         for key in before.keys().chain(after.keys()).cloned().collect::<BTreeSet<_>>() {
             let before = before.remove(&key);
             let after = after.remove(&key);
@@ -50,8 +51,10 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
                 found.push(Difference { file: file.clone(), key, before, after });
             }
         }
+
         found.extend(order_changes(file, texts));
     }
+
     found
 }
 
@@ -64,6 +67,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
         right.iter().flat_map(|text| text.lines()).any(|line| lines.contains(line))
     };
     let mut lost = between(active, candidate);
+
     lost.retain(|local| match remote.get(&(&*local.file, &*local.key)) {
         None => false,
         Some(remote) if local.key.is_empty() => {
@@ -77,6 +81,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
         }
         Some(_) => true,
     });
+
     for (file, _) in active
         .files
         .iter()
@@ -86,6 +91,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
             let lines = pack.text(file).unwrap_or_default().lines().map(str::trim);
             lines.filter(|line| line.starts_with('#')).collect::<BTreeSet<_>>()
         });
+
         lost.extend(active.difference(&base).filter(|line| !candidate.contains(*line)).map(|line| {
             Difference {
                 file: file.clone(),
@@ -95,6 +101,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
             }
         }));
     }
+
     lost
 }
 
@@ -118,6 +125,7 @@ fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) 
                 flatten(&format!("{key}.{name}"), &item, keys);
                 order.push(name);
             }
+
             // Order matters, because the first matching rule decides.
             keys.insert(format!("{key} order"), order.join(", "));
         }
@@ -135,11 +143,13 @@ fn order_changes(file: &str, texts: [&str; 2]) -> Vec<Difference> {
             let endpoint = policy.get(section)?;
             endpoint.get("body").or(endpoint.get("record"))
         };
+
         [policy.get("entities"), fields("http"), fields("kafka")].map(|value| match value {
             Some(toml::Value::Table(table)) => table.keys().cloned().collect(),
             _ => Vec::new(),
         })
     });
+
     let orders = ["entities", "http.body", "kafka.record"].into_iter().zip(before.iter().zip(&after));
     let difference = |(key, (before, after)): (&str, (&Vec<String>, &Vec<String>))| Difference {
         file: file.to_string(),
@@ -147,6 +157,7 @@ fn order_changes(file: &str, texts: [&str; 2]) -> Vec<Difference> {
         before: Some(before.join(", ")),
         after: Some(after.join(", ")),
     };
+
     orders.filter(|(_, (before, after))| is_reordered(before, after)).map(difference).collect()
 }
 
@@ -164,6 +175,7 @@ fn lines([before, after]: [&str; 2], is_table: bool) -> [Option<String>; 2] {
         let unique: Vec<&str> = text.lines().filter(|line| !other.contains(line)).collect();
         (!unique.is_empty()).then(|| unique.join("\n"))
     });
+
     let has_order_change =
         is_table && is_reordered(&before.lines().collect::<Vec<_>>(), &after.lines().collect::<Vec<_>>());
     if unique == [None, None] || has_order_change {
@@ -187,6 +199,7 @@ mod tests {
                 .map(|it| format!("{}: {}", it.key, it.after.unwrap()))
                 .collect::<Vec<_>>()
         };
+
         let [one, other] = ["http.body = { a = 'a', b = 'b' }", "http.body = { b = 'b', a = 'a' }"];
         assert_eq!(diff("p.toml", [one, other]), ["http.body order: b, a"]);
         assert_eq!(diff("t.csv", ["km\n1\n2", "km\n1\n3\n2"]), [": 3"]);

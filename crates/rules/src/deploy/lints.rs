@@ -53,17 +53,21 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
                 Diagnostics::new(file, text, &mut found).warning(at, message);
             };
             lint_rules(policy, |rule, message| warn(rule_locations[rule], message));
+
             for (action, message) in lint_spelling(policy, &definition) {
                 warn((file, text, text.find(action).unwrap_or(name.span().start)), message);
             }
+
             let policy_warnings = masking::warnings(policy, catalog)
                 .into_iter()
                 .chain(lint_entities(policy, catalog))
                 .chain(lint_events(catalog, policy, policies))
                 .chain(lint_points(policy));
+
             for message in policy_warnings {
                 warn((file, text, name.span().start), message);
             }
+
             let level_warnings =
                 lint_levels(policy, &definition).into_iter().chain(lint_time_mode(policy, &definition));
             let column_warnings = lint_columns(catalog, policy, &definition);
@@ -71,6 +75,7 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
             {
                 warn((file, text, at), message);
             }
+
             let mut warn_at = |expression: &str, message| {
                 let in_file = text.find(expression).map(|at| (file, text, at));
                 let in_rule = || {
@@ -81,6 +86,7 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
                 };
                 warn(in_file.or_else(in_rule).unwrap_or((file, text, name.span().start)), message);
             };
+
             // A `[let]` is compiled once for each distinct `after` delay, so deduplicate its warnings.
             let mut reported = BTreeSet::new();
             let mut warn_once = |expression: &str, message: String| {
@@ -88,6 +94,7 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
                     warn_at(expression, message);
                 }
             };
+
             for rules in policy.with_follow_ups() {
                 lint_windows(catalog, rules, &mut warn_once);
                 lint_operands(catalog, rules, policies, &mut warn_once);
@@ -95,6 +102,7 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
             }
         }
     }
+
     found
 }
 
@@ -129,6 +137,7 @@ fn rule_locations<'a>(
         let rows = decision_table::rules(table, text, |_| true).expect("the pack was compiled");
         rows.into_iter().map(move |row| (file, text, row.at))
     });
+
     let rules = definition.enabled_rules().filter(|rule| rule.after.is_none());
     let rules = rules.map(|rule| (file, text, rule.name.span().start));
     rows.chain(rules).collect()
@@ -139,6 +148,7 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
     let rules = &policy.logic.rules;
     let conditions: Vec<_> = rules.iter().map(|rule| rule.condition).collect();
     let regions = Regions::new(&policy.logic.program, &conditions);
+
     // Only the first matching row of a first-hit table applies.
     let hidden_by = |index: usize| {
         let table = rules[index].first_hit_table?;
@@ -146,6 +156,7 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
             (0..index.min(ROWS_COMPARED_MAX)).filter(|other| rules[*other].first_hit_table == Some(table));
         before.find(|other| regions.is_within(index, *other))
     };
+
     for (index, rule) in rules.iter().enumerate() {
         let name = &rule.name;
         if rule.advise.as_ref().is_some_and(|advice| advice.contains('{')) {
@@ -157,6 +168,7 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
                 ),
             );
         }
+
         if let Some(reason) = regions.contradiction(index) {
             warn(index, format!("{name} never matches: {reason}"));
         } else if let Some(other) = hidden_by(index) {
@@ -165,6 +177,7 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
             warn(index, format!("{name} has the same condition as {}", rules[other].name));
         }
     }
+
     for Gap { index, next, example } in regions.gaps() {
         let [name, next] = [index, next].map(|index| &rules[index].name);
         warn(index, format!("gap between {name} and {next}: no rule matches when {example}"));
@@ -186,6 +199,7 @@ fn lint_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<(
         };
         found.push((action.as_str(), message));
     }
+
     found
 }
 
@@ -196,6 +210,7 @@ fn lint_points(policy: &Policy) -> Option<String> {
     let actions: Vec<_> = scoring.scores.iter().map(|score| &scoring.level((*score).into()).action).collect();
     let strictness = |action: &str| (policy.logic.outcome(action) as u8).min(Outcome::Reject as u8);
     let [fewer, more] = actions.array_windows().find(|[fewer, more]| strictness(more) < strictness(fewer))?;
+
     Some(format!(
         "more points change {fewer} to {more}, so suppressing a rule would harm the customer; express \
          trust as negative points, with a `value` such as \"50 - points\""
@@ -207,6 +222,7 @@ fn lint_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
     let Some(scoring) = policy.logic.scoring.as_ref().filter(|scoring| scoring.formula.is_none()) else {
         return Vec::new();
     };
+
     let highest = i64::from(scoring.highest_score(&policy.logic.rules));
     // The compiler already reports levels above `SCORE_MAX`.
     let too_high =
@@ -217,6 +233,7 @@ fn lint_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
             format!("level {level} is unreachable: the rules produce a score of at most {highest}"),
         )
     });
+
     reported.collect()
 }
 
@@ -238,11 +255,13 @@ fn lint_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinitio
             found.push((at, message));
         }
     }
+
     let Some((publish, (stream, column_sources))) =
         definition.publish.as_ref().zip(policy.outputs.publish.as_ref())
     else {
         return found;
     };
+
     let at = publish.stream.span().start;
     let stream = catalog.table(*stream);
     for (column, source) in stream.columns.iter().zip(column_sources) {
@@ -267,6 +286,7 @@ fn lint_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinitio
         };
         found.push((at, message));
     }
+
     found
 }
 
@@ -279,6 +299,7 @@ fn lint_time_mode(policy: &Policy, definition: &PolicyDefinition) -> Option<(usi
          \"arrival\" to enforce limits, or time_mode = \"event\" if you trust their timestamps",
         event.time.get_ref()
     );
+
     (is_exposed && policy.event.uses_caller_time() && policy.logic.program.windows().next().is_some())
         .then_some((event.time.span().start, message))
 }
@@ -293,6 +314,7 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
              [publish] for decisions";
         found.push((alerts.stream.span().start, message.to_string()));
     }
+
     let label = definition.event.as_ref().and_then(|event| event.label.as_ref());
     if let Some(label) = label.filter(|_| policy.event.id.is_none()) {
         let message = format!(
@@ -301,6 +323,7 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
         );
         found.push((label.span().start, message));
     }
+
     for (name, points) in definition.enabled_rules().flat_map(|rule| &rule.give.0) {
         let mut ledgers = policy.sources.entities.iter().flat_map(|entity| &entity.ledgers);
         let ledger = ledgers.find(|ledger| ledger.name == *name);
@@ -311,6 +334,7 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
             found.push((points.span().start, message));
         }
     }
+
     found
 }
 
@@ -323,12 +347,14 @@ fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl 
             policy.sources.entities.iter().map(|entity| entity.value).filter(|it| Some(*it) != event.id);
         values.any(|value| event.column_sources.get(*column) == Some(&ColumnSource::Value(value)))
     };
+
     let mut keys = table.primary_key.iter().chain(&table.uniques);
     let key_warning = keys.find(|key| key.columns.iter().all(is_entity_key)).map(|key| {
         let columns =
             key.columns.iter().map(|column| &*event.column_names[*column]).collect::<Vec<_>>().join(", ");
         format!("a unique key of {} allows only one event with the same {columns}", table.name)
     });
+
     let has_ids = |policy: &Policy| policy.stores_decisions() && policy.event.id.is_some();
     let mut earlier = all.iter().take_while(|other| other.id.name != policy.id.name);
     let id_warning = earlier
@@ -340,6 +366,7 @@ fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl 
                 other.id.name
             )
         });
+
     key_warning.into_iter().chain(id_warning).filter(|_| policy.stores_decisions())
 }
 
@@ -351,6 +378,7 @@ fn lint_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, S
         let table = catalog.table(history.table);
         let time = Slot::Fixed { offset: history.time_offset as u32 };
         let ttl = table.ttl.as_ref().filter(|ttl| table.layout.slots[ttl.column] == time);
+
         if let Some(ttl) = ttl.filter(|ttl| ttl.period_us < window.reach_us) {
             let text = &window.text;
             let name = &table.name;
@@ -374,6 +402,7 @@ fn lint_operands(
     for (expression, reason) in policy.logic.program.impossible_comparisons().take(COMPARISONS_MAX) {
         warn(&expression, format!("the operands of `{expression}` are never equal: {reason}"));
     }
+
     for expression in policy.logic.program.lone_milliseconds().take(COMPARISONS_MAX) {
         let advice = "compare durations instead, as in now - at < duration(\"500ms\")";
         warn(
@@ -381,6 +410,7 @@ fn lint_operands(
             format!("`{expression}` returns only the sub-second part, not the total duration; {advice}"),
         );
     }
+
     let actions_in = |(table, column): (TableId, usize)| {
         let writes_action = move |writer: &&Arc<Policy>| {
             writer.event.table == table
@@ -389,16 +419,19 @@ fn lint_operands(
         let actions = all.iter().filter(writes_action).flat_map(|writer| &writer.logic.actions);
         BTreeSet::from_iter(actions.map(|(action, _)| action.as_str()))
     };
+
     let comparisons = policy.logic.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
     let comparisons: Vec<_> =
         comparisons.filter_map(|it| Some((policy.column_of(catalog, it.operand)?, it))).collect();
     let mut actions = BTreeMap::new();
     let mut compared = BTreeMap::<_, BTreeSet<&str>>::new();
     let mut reported = BTreeSet::new();
+
     for (column, TextComparison { text, scope, .. }) in &comparisons {
         let actions = actions.entry(*column).or_insert_with(|| actions_in(*column));
         compared.entry((*column, *scope)).or_default().extend(actions.get(text));
     }
+
     for (column, TextComparison { text, scope, source_text: expression, .. }) in comparisons {
         let column_type = catalog.table(column.0).columns[column.1].column_type;
         let message = match lint_action(text, &actions[&column], &compared[&(column, scope)]) {
@@ -434,12 +467,14 @@ fn lint_action(text: &str, actions: &BTreeSet<&str>, compared: &BTreeSet<&str>) 
     if actions.is_empty() || actions.contains(text) {
         return None;
     }
+
     let first: Vec<_> = actions.iter().copied().take(ACTIONS_MAX).collect();
     if let Some(suggestion) =
         nearest(text, first.iter().copied()).filter(|suggestion| !compared.contains(suggestion))
     {
         return Some(format!("no policy produces action {text}; did you mean {suggestion}?"));
     }
+
     let more = if first.len() < actions.len() { " and more" } else { "" };
     let all = first.join(", ");
     compared
@@ -452,12 +487,14 @@ fn lint_tokens(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, St
     if !policy.has_tokens() {
         return;
     }
+
     let comparisons = policy
         .logic
         .program
         .text_comparisons()
         .into_iter()
         .filter(|it| !it.text.is_empty() && !is_token(it.text));
+
     let uses = comparisons.map(|it| (it.operand, it.source_text)).chain(policy.logic.program.arguments());
     for (operand, expression) in uses.take(COMPARISONS_MAX) {
         let name = policy.column_of(catalog, operand).filter(|(table, _)| *table == policy.event.table);

@@ -19,6 +19,7 @@ pub fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError>
             claims.push((path, policy));
             continue;
         };
+
         let had_path = |policy: &Policy| {
             let pack = before.packs.iter().find(|pack| pack.name == policy.id.pack);
             pack.is_some_and(|pack| error_at_path(pack, path, "").is_some())
@@ -32,11 +33,13 @@ pub fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError>
              {}",
             owner.id.name, owner.id.pack, newcomer.id.name, newcomer.id.pack
         );
+
         let pack = after.packs.iter().find(|pack| pack.name == newcomer.id.pack);
         let found = pack.and_then(|pack| error_at_path(pack, path, &message));
         let found = found.expect("the policy was compiled from this pack");
         return Err(PackError::Invalid { pack: newcomer.id.pack.clone(), found: vec![found] });
     }
+
     Ok(())
 }
 
@@ -48,6 +51,7 @@ fn error_at_path(pack: &PackDef, path: &str, message: &str) -> Option<Diagnostic
         if claimed.get_ref() == path {
             Diagnostics::new(file, text, &mut found).error(claimed.span().start, message);
         }
+
         found.pop()
     })
 }

@@ -79,11 +79,13 @@ pub(crate) fn read_event(
 ) -> Result<Event, ParameterError> {
     let table = event_table;
     let mut reader = ParamReader::new(parameters)?;
+
     // Trailing optional parameters may be omitted.
     if !table.parameters.get(reader.total()..).is_some_and(|rest| rest.iter().all(|it| it.omittable)) {
         let expected = table.parameters.len();
         return Err(ParameterError::count(&trigger.procedure, expected, reader.total()));
     }
+
     values.resize_with(table.names.len(), || Value::Null);
     let parameters = table.parameters.iter().zip(&table.bounds);
     for (position, ((parameter, bounds), value)) in parameters.zip(&mut values).enumerate() {
@@ -95,6 +97,7 @@ pub(crate) fn read_event(
         }
         bounds.check(value).map_err(|reason| ParameterError::value(&parameter.name, position, reason))?;
     }
+
     reader.finish()?;
     table.check_tokens(&values)?;
     identify(table, values, now_us)
@@ -110,12 +113,14 @@ pub(super) fn check_time_and_id(
     if !table.is_time_given {
         values[table.time] = Value::Timestamp(now_us);
     }
+
     let Value::Timestamp(at_us) = values[table.time] else { unreachable!("the time column is a TIMESTAMP") };
     let invalid =
         |position: usize, reason: &str| ParameterError::value(&table.names[position], position, reason);
     if !TIMES_US.contains(&at_us) {
         return Err(invalid(table.time, &format!("must be within the years 1 to 9998; {UNIT_HINT}")));
     }
+
     match table.id.filter(|id| matches!(&values[*id], Value::Varchar(text) if text.is_empty())) {
         Some(position) => Err(invalid(position, "must not be empty because it is the event ID")),
         None => Ok(at_us),

@@ -75,6 +75,7 @@ fn check_namespaces(document: Element<'_>, root: Element<'_>) -> Result<(), Mess
         }
         pending.extend(element.children().filter(|child| child.is_element() && tag.name() != "Envlp"));
     }
+
     Ok(())
 }
 
@@ -87,6 +88,7 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
         }
         text => Ok(text.to_string()),
     };
+
     // Many elements can repeat, but a party has only one account.
     let is_single = path.first().is_some_and(|first| first.as_ref().ends_with("Acct"));
     for name in path.iter().map(AsRef::as_ref) {
@@ -94,6 +96,7 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
             let attribute = element.attributes().find(|it| it.name() == wanted && it.namespace().is_none());
             return attribute.map(|attribute| bounded(attribute.value())).transpose();
         }
+
         let mut found = children(element, name);
         let Some(child) = found.next() else { return Ok(None) };
         if is_single && found.next().is_some() {
@@ -102,14 +105,17 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
         if is_single && name == "IBAN" && children(element, "Othr").next().is_some() {
             return Err("must not be combined with Othr".to_string());
         }
+
         element = child;
     }
+
     // A comment within an amount must not hide its last digits from the rules.
     let parts = element.children().filter(Node::is_text).filter_map(|part| part.text());
     let text = bounded(&parts.collect::<String>())?;
     if !text.is_empty() && element.children().any(|child| child.is_element()) {
         return Err(ELEMENT_IN_TEXT.to_string());
     }
+
     Ok(Some(text))
 }
 
@@ -134,10 +140,12 @@ fn parse(bytes: &[u8]) -> Result<Document<'_>, String> {
     if text.matches(['<', '=']).count() > TAGS_MAX {
         return Err("has too many elements; split the transactions across several messages".to_string());
     }
+
     let has_too_many_attributes = |tag: &str| tag.matches('=').count() > ATTRIBUTES_MAX;
     if text.matches("xmlns").count() > ATTRIBUTES_MAX || text.split('<').any(has_too_many_attributes) {
         return Err(format!("has more than {ATTRIBUTES_MAX} namespaces or attributes per tag"));
     }
+
     // Disallowing DTDs prevents entity expansion and external entity attacks.
     let options = ParsingOptions { allow_dtd: false, ..ParsingOptions::default() };
     Document::parse_with_options(text, options)
@@ -169,14 +177,17 @@ pub(super) fn read(
     let [root] = Vec::from_iter(children(document, root))[..] else {
         return Err(member_error(root, "must occur exactly once"));
     };
+
     check_namespaces(document, root)?;
     let message = required(root, &["GrpHdr", "MsgId"])?;
     let created = required(root, &["GrpHdr", "CreDtTm"])?;
+
     // Look up shared values only once, because each lookup scans past all the transactions.
     let texts_of = |element| inputs.iter().map(|input| find(element, &input.path)).collect::<Vec<_>>();
     let message_values = texts_of(root);
     let mut events = Vec::new();
     let mut groups = Vec::new();
+
     for (parent, transactions) in transactions(kind, root, transaction)? {
         let id = (kind == Kind::Initiation).then(|| required(parent, &["PmtInfId"])).transpose()?;
         let group_values = texts_of(parent);
@@ -197,20 +208,25 @@ pub(super) fn read(
                     .or_else(|| message_values[position].clone().transpose())
                     .transpose(),
             };
+
             events.push(event_of(inputs, parameters, member).map_err(|error| match error {
                 MessageError::Member { member, reason } => {
                     member_error(member, format!("{reason}, in transaction {number}"))
                 }
                 error => error,
             })?);
+
             let mut references = Vec::new();
             for name in REFERENCES {
                 references.extend(reference(transaction, &["PmtId", name])?.map(|text| (name, text)));
             }
+
             group.transactions.push(references);
         }
+
         groups.push(group);
     }
+
     Ok((events, References { kind, definition: definition.to_string(), message, groups }))
 }
 
@@ -224,6 +240,7 @@ fn transactions<'a>(
     let groups = parents.into_iter().map(|parent| (parent, children(parent, name).collect::<Vec<_>>()));
     let groups: Vec<_> = groups.filter(|(_, transactions)| !transactions.is_empty()).collect();
     let declared = reference(root, &["GrpHdr", "NbOfTxs"])?;
+
     match groups.iter().map(|(_, transactions)| transactions.len()).sum::<usize>() {
         // A status report may cover the whole message without listing transactions.
         0 if kind == Kind::Status => Ok(vec![(root, vec![root])]),
@@ -247,11 +264,13 @@ fn amount(kind: Kind, transaction: Element<'_>, within: &[&str]) -> Result<Optio
         Kind::Transfer => &[&["IntrBkSttlmAmt"]],
         Kind::Status => &[&["OrgnlTxRef", "IntrBkSttlmAmt"]],
     };
+
     let all_at = |path: &&[&str]| {
         let step =
             |parents: Vec<_>, name: &&str| parents.into_iter().flat_map(|it| children(it, name)).collect();
         path.iter().fold(vec![transaction], step)
     };
+
     match paths.iter().flat_map(all_at).collect::<Vec<_>>()[..] {
         [] => Ok(None),
         [amount] if amount.children().any(|child| child.is_element()) => Err(ELEMENT_IN_TEXT.to_string()),
@@ -265,6 +284,7 @@ pub(crate) fn check_input(input: &Input) -> Result<(), String> {
     let member = input.member();
     let is_known = ["message", "id", "amount", "currency"].contains(&member.as_str())
         || member.starts_with(|c: char| c.is_ascii_uppercase());
+
     is_known.then_some(()).ok_or_else(|| {
         format!(
             "unknown ISO 20022 field '{member}'; expected message, id, amount, currency or a path such as \
@@ -282,6 +302,7 @@ pub(crate) fn check_code(code: &str) -> Result<(), String> {
              RJCT/AM02"
         )
     };
+
     code.splitn(2, '/').all(is_code).then_some(()).ok_or_else(error)
 }
 
@@ -293,11 +314,13 @@ impl References {
             Kind::Transfer => ("pacs.002", "FIToFIPmtStsRpt"),
             Kind::Status => return Vec::new(),
         };
+
         let is_2009_version = ["pain.001.001.03", "pacs.008.001.02"].contains(&self.definition.as_str());
         let version = if is_2009_version { "03" } else { "10" };
         let id = results.first().and_then(|result| result.id).unwrap_or(&self.message);
         let mut report = element("GrpHdr", &(leaf("MsgId", id) + &leaf("CreDtTm", &iso(now_us))));
         let original = leaf("OrgnlMsgId", &self.message) + &leaf("OrgnlMsgNmId", &self.definition);
+
         report += &element("OrgnlGrpInfAndSts", &original);
         let mut results = results.iter();
         for Group { id, transactions } in &self.groups {
@@ -308,6 +331,7 @@ impl References {
                 None => statuses,
             };
         }
+
         let declaration = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
         let report = element(root, &report);
         format!("{declaration}\n<Document xmlns=\"{NAMESPACE}{name}.001.{version}\">{report}</Document>\n")
@@ -322,11 +346,13 @@ fn status(references: &[(&str, String)], result: &EventResult<'_>) -> String {
         Outcome::Reject => "RJCT/MS03",
         Outcome::Block => "RJCT/FR01",
     });
+
     let (status, mut reason) = match code.split_once('/') {
         Some((status, reason)) => (status, element("Rsn", &leaf("Cd", reason))),
         None => (code, String::new()),
     };
     let information = result.customer.filter(|text| !text.is_empty());
+
     reason.extend(information.map(|text| leaf("AddtlInf", &format!("{text:.INFORMATION_CHARS_MAX$}"))));
     let mut out = result.id.map(|id| leaf("StsId", id)).unwrap_or_default();
     out.extend(references.iter().map(|(name, text)| leaf(&format!("Orgnl{name}"), text)));

@@ -38,6 +38,7 @@ impl Layout {
             "b" => Content::Bytes,
             _ => return None,
         };
+
         let length = rest.trim_start_matches('.');
         let prefix = rest.len() - length.len();
         let length_max = length.parse().ok()?;
@@ -78,6 +79,7 @@ impl Dialect {
         self.layouts[number - 1] = layout.ok_or_else(|| {
             format!("invalid field layout '{notation}'; expected a layout such as n6, ans..99 or b...255")
         })?;
+
         Ok(())
     }
 
@@ -91,28 +93,34 @@ impl Dialect {
                 "must be 0100, 0120, 0200, 0220, 0400, 0420 or a repeat of one of them",
             ));
         }
+
         let mut bitmap = reader.bitmap()? << 64;
         if bitmap & bit(1) != 0 {
             bitmap |= reader.bitmap()?;
         }
+
         let mut fields = Vec::with_capacity(bitmap.count_ones() as usize);
         for number in (2..=128).filter(|number| bitmap & bit(*number) != 0) {
             let before = reader.rest;
             let text =
                 reader.field(self.layouts[number - 1]).map_err(|reason| member_error(number, reason))?;
+
             // A left-padded card number would be misread as a different card. Real card numbers never start
             // with 0.
             if (self.encoding, number) == (Encoding::Bcd, 2) && text.len() % 2 == 1 && text.starts_with('0') {
                 return Err(member_error(number, layout_error("is left-padded but must be right-padded")));
             }
+
             fields.push(Field { number, bytes: &before[..before.len() - reader.rest.len()], text });
         }
+
         if !reader.rest.is_empty() {
             return Err(member_error(
                 "bitmap",
                 layout_error("the message has data after the last listed field"),
             ));
         }
+
         Ok(Request { encoding: self.encoding, mti, fields })
     }
 }
@@ -177,6 +185,7 @@ impl Reader<'_> {
         if self.encoding != Encoding::Ascii {
             return self.take(count).map(hexadecimal);
         }
+
         let text = Some(self.text(2 * count)?.to_ascii_uppercase());
         text.filter(|text| text.bytes().all(|byte| byte.is_ascii_hexdigit()))
             .ok_or_else(|| layout_error("is not hexadecimal"))
@@ -193,6 +202,7 @@ impl Reader<'_> {
         if length > length_max {
             return Err(layout_error(&format!("is longer than {length_max}")));
         }
+
         match content {
             Content::Digits => self.digits(length, is_fixed),
             Content::Track => self.symbols(length, is_fixed),
@@ -246,6 +256,7 @@ impl Request<'_> {
             "id" => {
                 let trace = self.text(11)?;
                 let acquirer = self.text(32).unwrap_or("");
+
                 // Terminals often omit the transmission time. The trace number alone would soon repeat.
                 let time = match [7, 13, 12].map(|number| self.text(number)) {
                     [Some(sent), ..] => sent.to_string(),
@@ -272,10 +283,12 @@ impl Request<'_> {
             (.., Outcome::Reject) => "05",
             (.., Outcome::Block) => "59",
         };
+
         let echoed = self.fields.iter().filter(|field| ECHOED.contains(&field.number));
         let mut fields: Vec<_> = echoed.map(|field| (field.number, field.bytes)).collect();
         fields.push((RESPONSE_CODE, code.as_bytes()));
         fields.sort_unstable();
+
         let bitmap: u128 = fields.iter().map(|(number, _)| bit(*number)).sum();
         let (bitmap, length) = if bitmap as u64 == 0 { (bitmap, 8) } else { (bitmap | bit(1), 16) };
         let mti = format!("{:04}", self.mti + 10).into_bytes();
@@ -285,6 +298,7 @@ impl Request<'_> {
             Encoding::Binary => [&mti, bitmap].concat(),
             Encoding::Bcd => [&[0, 2].map(|at| (mti[at] << 4) | (mti[at + 1] & 15)), bitmap].concat(),
         };
+
         out.extend(fields.iter().flat_map(|(_, bytes)| *bytes));
         out
     }

@@ -45,6 +45,7 @@ pub fn read(
     let converted = convert(members, inputs, parameters, out);
     let mut warning = None;
     let inner = objects.inner.iter().map(|(path, object)| (*path, object));
+
     for (path, object) in [(&[][..], &objects.root)].into_iter().chain(inner) {
         let has_unused = (object.used.get().count_ones() as usize) < object.members.len();
         if has_unused && (object.lacks_member.get() || unknown == UnknownFields::Reject) {
@@ -52,6 +53,7 @@ pub fn read(
             warning = warning.or(unknown_fields::check(unknown, inputs, path, names)?);
         }
     }
+
     match (converted, warning) {
         (Err(MessageError::Member { member, reason }), Some(warning)) => {
             Err(MessageError::Member { member, reason: format!("{reason} ({warning})") })
@@ -77,6 +79,7 @@ pub fn convert<'a>(
             writer.put_str(text);
             continue;
         }
+
         let value = match found {
             Some(raw) => {
                 value_of(raw, input.conversion, parameter).map_err(|error| member_error(error.to_string()))?
@@ -88,8 +91,10 @@ pub fn convert<'a>(
             let reason = if found.is_some() { "must not be null" } else { "is missing" };
             return Err(member_error(reason.to_string()));
         }
+
         writer.put_value(&value);
     }
+
     writer.finish();
     Ok(())
 }
@@ -111,9 +116,11 @@ pub(super) fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) ->
             Some(Value::Float(number)) => Some((number * 1e6 / units_per_second as f64) as i64),
             _ => return Err(ValueError::Invalid("is not a number".to_string())),
         };
+
         let time = micros.filter(|micros| YEARS_US.contains(micros)).map(Value::Timestamp);
         time.ok_or_else(|| ValueError::Invalid("is outside the years 1 to 9999; check its unit".to_string()))
     };
+
     match reading {
         Conversion::Value => json::value_of(raw, parameter.column_type),
         Conversion::Given => Ok(Value::from(!is_empty(raw))),
@@ -169,6 +176,7 @@ impl<'a, 'p> Objects<'a, 'p> {
                 serde_json::from_str(raw.get()).map_err(|_| member_error(outer, "is not an object"))?;
             &self.inner.push_mut((outer, Object::new(members))).1
         };
+
         let mut found = object.members.iter().enumerate().filter(|(_, (known, _))| known == name);
         match (found.next(), found.next()) {
             (_, Some(_)) => Err(member_error(path, "is specified more than once")),
@@ -215,9 +223,11 @@ mod tests {
                 omittable: false,
             })
             .collect();
+
         let mut out = Vec::new();
         read(message.as_bytes(), &inputs, &parameters, UnknownFields::Warn, &mut out)
             .map_err(|error| error.to_string())?;
+
         let parameters = ParamReader::new(&out).expect("a parameter set");
         Ok(parameters.map(|value| value.expect("a parameter").to_value().expect("a value")).collect())
     }
@@ -234,6 +244,7 @@ mod tests {
             ("place.country", TEXT, true),
             ("seconds(at)", Type::Timestamp, true),
         ];
+
         let message = r#"{"amount": 1.5, "other": [1], "device": {"id": "d\u0031", "rooted": true},
             "place": {"city": "X"}, "at": 1772445600.25}"#;
         let whole = [
@@ -245,8 +256,10 @@ mod tests {
             Value::Timestamp(1_772_445_600_250_000),
         ];
         assert_eq!(read_columns(message, &columns).expect("an event"), whole);
+
         let quoted = message.replace("1.5", r#""1.5""#).replace("1772445600.25", r#""1772445600.25""#);
         assert_eq!(read_columns(&quoted, &columns).expect("an event"), whole);
+
         let minimal =
             read_columns(r#"{"amount": 1, "device": null, "place": { }}"#, &columns).expect("an event");
         assert_eq!(minimal[1..], [Value::Null, Value::Null, Value::from(0i8), Value::Null, Value::Null]);
@@ -259,11 +272,13 @@ mod tests {
                 read_columns(message, &[(from, TEXT, false)]).expect_err("the event is invalid");
             assert!(member_error.starts_with(expected), "{member_error}");
         };
+
         check("{}", "a.b", "a.b: is missing");
         check(r#"{"a": ""}"#, "seconds(a)", "a: is not a number");
         for far in ["1e30", "-9e13", "1798600000000000"] {
             check(&format!(r#"{{"a": {far}}}"#), "milliseconds(a)", "a: is outside the years");
         }
+
         check(r#"{"a": {"b": null}}"#, "a.b", "a.b: must not be null");
         check(r#"{"a": 1}"#, "a.b", "a: is not an object");
         check(r#"{"a": {}, "a": {}}"#, "a.b", "a: is specified more than once");
@@ -271,6 +286,7 @@ mod tests {
         check(r#"{"a": "x", "a": "y"}"#, "a", "a: is specified more than once");
         check(r#"{"a": 1}"#, "a", "a: expected VARCHAR");
         assert!(read_columns(r#"{"a": "ten bytes!"}"#, &[("a", TEXT, false)]).is_err());
+
         check("[1]", "a", "invalid JSON object");
         check(r#"{"a": "x""#, "a", "invalid JSON object");
     }

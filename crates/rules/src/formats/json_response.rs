@@ -25,6 +25,7 @@ pub fn json_from_columns(names: &[String], values: &[Value]) -> Vec<u8> {
         _ => OutputField::Value(position),
     };
     let mut out = Vec::new();
+
     write_members(
         names.iter().map(String::as_str).zip(values.iter().enumerate().map(field)),
         |_| false,
@@ -32,6 +33,7 @@ pub fn json_from_columns(names: &[String], values: &[Value]) -> Vec<u8> {
         0.0,
         &mut out,
     );
+
     out
 }
 
@@ -48,12 +50,14 @@ fn write_members<'a>(
         if position > 0 {
             out.push(b',');
         }
+
         write(&name, out);
         out.push(b':');
         if field == OutputField::ReplyMillis {
             write(&reply_ms, out);
             continue;
         }
+
         match values.next().expect("the row has a value for each response field") {
             // Lists are already JSON, but another version of the policy may return a plain string here.
             Value::Varchar(list) if field.is_list() && list.starts_with('[') => {
@@ -65,6 +69,7 @@ fn write_members<'a>(
             }
         }
     }
+
     out.push(b'}');
 }
 
@@ -83,6 +88,7 @@ pub fn event_json(event_table: &EventTable, parameters: &[u8]) -> Vec<u8> {
         out.push(b':');
         write(&JsonValue::new(&value, false, Style::Policy), &mut out);
     }
+
     out.push(b'}');
     out
 }

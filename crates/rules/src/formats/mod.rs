@@ -74,6 +74,7 @@ impl Format {
                 return Ok(Message { events, origin: Origin::Iso20022(references) });
             }
         };
+
         Ok(Message { events: vec![event], origin })
     }
 }
@@ -92,6 +93,7 @@ impl Message<'_> {
             if self.events.len() == 1 {
                 return event;
             }
+
             event
                 .and_then(|event| {
                     event_parameters::check_event(&policy.event, &policy.trigger, &event, now_us)
@@ -104,6 +106,7 @@ impl Message<'_> {
                     error
                 })
         };
+
         self.events.iter().zip(1..).map(prepared).collect()
     }
 
@@ -128,6 +131,7 @@ impl Message<'_> {
                 out = references.encode_response(&results.collect::<Vec<_>>(), now_us)
             }
         }
+
         out
     }
 }
@@ -138,6 +142,7 @@ fn event_result<'a>(endpoint: &'a HttpEndpoint, policy: &Policy, row: &'a [Value
             Some((_, Value::Varchar(text))) => Some(text.as_str()),
             _ => None,
         };
+
     let action = text(OutputField::Action).unwrap_or_default();
     EventResult {
         id: text(OutputField::Id),
@@ -160,6 +165,7 @@ fn event_of(
         let value = field_value(input.conversion, parameter, text.as_deref());
         writer.put_value(&value.map_err(|reason| member_error(input.member(), reason))?);
     }
+
     writer.finish();
     Ok(out)
 }

@@ -31,11 +31,13 @@ pub fn parameters(
     if !inputs.fields.get(reader.total()..).is_some_and(|rest| rest.iter().all(|field| field.omittable)) {
         return Err(ParameterError::count(&trigger.procedure, inputs.fields.len(), reader.total()));
     }
+
     let mut fields = Vec::with_capacity(inputs.fields.len());
     for (position, field) in inputs.fields.iter().enumerate() {
         let value = value_of(&reader.next_param()?.unwrap_or(RawParam::Omitted), field.column_type);
         fields.push(value.map_err(|reason| field_error(table, position, reason.to_string()))?);
     }
+
     reader.finish()?;
     let mut out = Vec::with_capacity(2 * set.len());
     let mut writer = ParamWriter::new(&mut out);
@@ -56,6 +58,7 @@ pub fn values(
     for (position, (value, field)) in values.iter_mut().zip(table.fields()).enumerate() {
         fit(value, field.column_type).map_err(|reason| field_error(table, position, reason))?;
     }
+
     if let Some(inputs) = &table.inputs {
         values = compute(table, inputs, key, values)?;
     } else {
@@ -63,12 +66,14 @@ pub fn values(
             values[slot] = token(table, key, slot, &values)?;
         }
     }
+
     for (position, (value, bounds)) in values.iter_mut().zip(&table.bounds).enumerate() {
         if value.is_null() {
             *value = event_parameters::default_of(table, position, now_us)?;
         }
         bounds.check(value).map_err(|reason| column_error(table, position, reason.to_string()))?;
     }
+
     values.resize(table.names.len(), Value::Null);
     event_parameters::check_time_and_id(table, &mut values, now_us).map(|at_us| (values, at_us))
 }
@@ -125,9 +130,11 @@ fn compute(
         };
         source.map_or(Ok(()), |source| source.bounds.check(&slots[slot])).map_err(invalid)?;
     }
+
     for (slot, token_slot) in token_slots().filter(|(slot, _)| table.assignment(*slot).is_none()) {
         slots[token_slot] = token(table, key, slot, &slots)?;
     }
+
     let mut slot = 0;
     let assigned = budget::limit(INPUT_STEPS, || -> Result<(), ParameterError> {
         for assignment in &inputs.assignments {
@@ -138,8 +145,10 @@ fn compute(
                 slots[token_slot] = token(table, key, slot, &slots)?;
             }
         }
+
         Ok(())
     });
+
     let too_costly = || format!("cannot be computed within {INPUT_STEPS} steps; send shorter values");
     assigned.map_err(|_| column_error(table, slot, too_costly()))??;
     token_slots().for_each(|(slot, token_slot)| slots.swap(slot, token_slot));
@@ -160,16 +169,19 @@ fn evaluate(
 ) -> Result<Value, String> {
     let column = &table.parameters[*slot];
     let is_tokenized = table.tokens.contains(slot);
+
     // A caller can send a token in place of a number. Expressions must not mistake it for the number.
     let holds_token = |value: &Value| matches!(value, Value::Varchar(text) if is_token(text));
     let mut sent_tokens =
         formula.variables.iter().filter(|read| inputs.secrets.contains(*read) && holds_token(&slots[**read]));
     let mut visible = Cow::from(slots);
+
     if !is_tokenized {
         sent_tokens.by_ref().for_each(|read| visible.to_mut()[*read] = Value::Null);
     } else if holds_token(&slots[*slot]) {
         return Ok(slots[*slot].clone());
     }
+
     let mut value = formula.evaluate(&visible).ok_or("cannot be computed: a number is too large")?;
     // The decision time replaces an omitted event time, but not an invalid one.
     let is_time_sent = *slot == table.time && formula.variables.iter().any(|read| !slots[*read].is_null());
@@ -182,8 +194,10 @@ fn evaluate(
         let unfit = |reason| tokens::masked(table, format!("the computed value does not fit: {reason}"));
         fit(&mut value, column.column_type).map_err(unfit)?;
     }
+
     if sent_tokens.next().is_some() && !holds_token(&value) {
         return Err("cannot be computed from a token; send the number".to_string());
     }
+
     Ok(value)
 }

@@ -76,11 +76,13 @@ impl TokenKey {
         if is_token(number) {
             return Some(number.to_string());
         }
+
         // The parts of a key from `join_key`, such as a bank and an account, can be any text.
         let is_composite = number.contains('|');
         if number.len() > if is_composite { COMPOSITE_BYTES_MAX } else { TOKEN_BYTES } {
             return None;
         }
+
         let plain = number.replace(SEPARATORS, "").to_ascii_uppercase();
         let is_number = !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric());
         (is_number || is_composite).then(|| format!("{TOKEN_PREFIX}{}", self.digest(&plain)))
@@ -109,6 +111,7 @@ pub(super) fn tokenize(
     if reader.total() > declared.len() {
         return Err(ParameterError::count(&trigger.procedure, declared.len(), reader.total()));
     }
+
     let mut out = Vec::with_capacity(parameters.len() + TOKEN_BYTES * event_table.tokens.len());
     let mut writer = ParamWriter::new(&mut out);
     for (position, parameter) in declared.iter().enumerate() {
@@ -127,6 +130,7 @@ pub(super) fn tokenize(
             writer.put_value(&value.map_err(|reason| invalid(&mask(&reason.to_string())))?);
         }
     }
+
     reader.finish()?;
     writer.finish();
     Ok(out)
@@ -184,17 +188,20 @@ pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumn
             .iter()
             .chain(&outputs.alerts)
             .map(|(stream, column_sources)| (*stream, column_sources));
+
         for (table, column_sources) in streams.chain([(event.table, &event.column_sources)]) {
             let table = catalog.table(table);
             let is_token = |source: &ColumnSource| matches!(source, ColumnSource::Value(value) if event.tokens.contains(value));
             let columns = table.columns.iter().zip(column_sources).filter(|(_, source)| is_token(source));
             names.extend(columns.map(|(column, _)| (table.name.clone(), column.name.clone())));
         }
+
         for path in sources.entities.iter().filter(|path| path.is_token) {
             let key = event.names[path.value].to_uppercase();
             names.extend(path.row.map(|table| (catalog.table(table).name.clone(), key)));
         }
     }
+
     let is_token = |text: &[u8]| str::from_utf8(text).is_ok_and(is_token);
     (!names.is_empty()).then(|| Arc::new(TokenColumns { names, is_token }))
 }
@@ -214,6 +221,7 @@ pub fn check(policies: &Policies, key: Option<&TokenKey>) -> Result<(), TokenErr
             return Err(TokenError::Plaintext(conflict));
         }
     }
+
     Ok(())
 }
 
@@ -223,6 +231,7 @@ pub(crate) fn plaintext_conflict(policy: &Policy, all: &Policies) -> Option<Stri
     let shares_table = |other: &&Arc<Policy>| {
         policy.stores_decisions() && other.stores_decisions() && other.event.table == event.table
     };
+
     all.iter().filter(shares_table).find_map(|tokenizing_policy| {
         let is_plaintext = |column| event.names.contains(column) && !event.is_token(column);
         let value = tokenizing_policy
@@ -230,6 +239,7 @@ pub(crate) fn plaintext_conflict(policy: &Policy, all: &Policies) -> Option<Stri
             .tokens
             .iter()
             .find(|value| is_plaintext(&tokenizing_policy.event.names[**value]))?;
+
         let token_description = token_description(tokenizing_policy, *value);
         Some(format!(
             "{token_description}, but policy {name} of pack {pack} would store it in plaintext; add it to \

@@ -49,6 +49,7 @@ pub fn check<'a>(
     if mode == UnknownFields::Ignore {
         return Ok(None);
     }
+
     let expected: SmallVec<[&str; 32]> =
         inputs.iter().filter_map(|input| Some(input.path.strip_prefix(parent)?.first()?.as_str())).collect();
     let missing = expected.iter().filter(|wanted| names.clone().all(|name| name != **wanted));
@@ -64,6 +65,7 @@ pub fn check<'a>(
     };
     let misspelled = pairs.take(COMPARISONS_MAX).find(|(name, wanted)| nearest(name, [*wanted]).is_some());
     let warning = misspelled.map(|(name, wanted)| error(name, &format!("did you mean {wanted}?")));
+
     match unknown.next().filter(|_| mode == UnknownFields::Reject) {
         Some(name) => Err(warning.unwrap_or_else(|| error(name, "remove it, or add it to the policy"))),
         None => Ok(warning),

@@ -63,6 +63,7 @@ pub(crate) fn tables_of<'a>(
             tables.extend(histories.chain(entity.row));
         }
     }
+
     tables.into_iter().map(|table| catalog.table(table))
 }
 
@@ -79,6 +80,7 @@ impl Exposure {
             .lets
             .iter()
             .map(|(name, text)| (name.to_ascii_lowercase(), lower_case_words(text).collect()));
+
         let computed = event.column_names.iter().zip(&event.column_sources).filter_map(|(name, source)| {
             let ColumnSource::Output(OutputField::Computed(key, _)) = source else { return None };
             Some((name.clone(), lower_case_words(policy.logic.computed_text(*key)?).collect()))
@@ -91,9 +93,11 @@ impl Exposure {
                 ColumnSource::Output(OutputField::Reasons | OutputField::Customer | OutputField::Severity)
             )
         };
+
         let text_columns =
             event.column_names.iter().zip(&event.column_sources).filter(|(_, source)| is_text(source));
         let name = |value: usize| event.names[value].clone();
+
         Exposure {
             pack: policy.id.pack.clone(),
             policy: policy.id.name.clone(),
@@ -128,6 +132,7 @@ impl Exposure {
             let personal = columns.iter().filter(|(name, was_personal)| *was_personal || !is_public(name));
             names.extend(personal.map(|(name, _)| name.clone()));
         }
+
         // A definition can read a computed column of earlier events, so one pass is not enough.
         let mut known = 0;
         while std::mem::replace(&mut known, names.len()) < names.len() {
@@ -137,12 +142,15 @@ impl Exposure {
                 }
             }
         }
+
         let [has_personal_reason, has_personal_severity] =
             [&self.in_reasons, &self.in_severities].map(|shown| !names.is_disjoint(shown));
+
         // Rows do not record which ruleset wrote their messages, so mask them conservatively.
         if !names.is_empty() {
             names.extend(self.text_columns.iter().cloned());
         }
+
         PersonalNames { names, has_personal_reason, has_personal_severity, ..PersonalNames::default() }
             .with_keys_of(self)
     }

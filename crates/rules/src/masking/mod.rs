@@ -36,6 +36,7 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
         let alerts = rules.outputs.alerts.iter().filter(move |_| !decides || policy.outputs.alerts_if_late);
         alerts.map(move |(stream, column_sources)| (rules, (*stream, column_sources)))
     });
+
     let mut found = BTreeSet::new();
     for (rules, (table, column_sources)) in decision_outputs.map(|it| (policy, it)).chain(alert_outputs) {
         let personal = PersonalNames::of(rules, catalog);
@@ -47,6 +48,7 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
             ColumnSource::Output(OutputField::Severity) => personal.has_personal_severity,
             _ => false,
         };
+
         for (column, source) in
             table.columns.iter().zip(column_sources).filter(|(column, _)| !column.personal)
         {
@@ -60,11 +62,13 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
                 ));
             }
         }
+
         let unmasked = table
             .columns
             .iter()
             .zip(column_sources)
             .filter(|(column, source)| is_copy(source) && !column.personal);
+
         found.extend(unmasked.map(|(column, _)| {
             format!(
                 "a reason or severity includes a personal column, but {}.{} stores it unmasked; declare \
@@ -73,6 +77,7 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
             )
         }));
     }
+
     let personal = PersonalNames::of(policy, catalog);
     let names = &policy.event.names;
     if let Some(id) = policy.event.id.filter(|_| personal.has_personal_id) {
@@ -82,12 +87,14 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
             names[id]
         ));
     }
+
     let time = &names[policy.event.time];
     if policy.trigger.schedule.is_none() && personal.occurs_in(time) {
         found.insert(format!(
             "{time} is personal, but event timestamps are never masked in decisions and histories"
         ));
     }
+
     found
 }
 
@@ -175,6 +182,7 @@ pub fn mask_entries<'a>(
     let catalog = context.catalog;
     let mut masker = Masker::new(context, &[]);
     let writers = context.policies.iter().filter(|policy| writes(policy));
+
     // The rule that wrote an entry may have been removed, so include every history that it could have read.
     let reachable_tables = |policy: &'a Arc<Policy>| {
         let histories = policy.sources.entities.iter().flat_map(|entity| &entity.histories);
@@ -185,6 +193,7 @@ pub fn mask_entries<'a>(
     if tables.into_iter().any(has_personal_column) {
         masker.entries(response);
     }
+
     masker.has_masked
 }
 
@@ -220,14 +229,17 @@ impl<'a> Masker<'a> {
                 // In a review, the amount is a sibling of `decision` but needs the decision's scope.
                 let decision = members.get("decision").and_then(Json::as_object).unwrap_or(members);
                 let scope = self.scope_of(decision, parent);
+
                 // Model inputs interact, so the contribution of any input can reveal a personal one.
                 let mut inputs = members.get("inputs").and_then(Json::as_array).into_iter().flatten();
                 if inputs.any(|pair| pair[0].as_str().is_some_and(|text| scope.personal.occurs_in(text))) {
                     members.retain(|name, _| name != "contributions" && name != "method");
                 }
+
                 for (name, member) in members.iter_mut() {
                     self.member(name, member, &scope, parent);
                 }
+
                 let histories = members.get("histories").and_then(Json::as_array);
                 if histories
                     .is_some_and(|all| all.iter().any(|history| self.has_personal_key(history, parent)))
@@ -267,11 +279,13 @@ impl<'a> Masker<'a> {
             None if ruleset.is_some() => (&*parent.pack, &*parent.policy),
             None => return parent.clone(),
         };
+
         let is_match =
             |known: &&Rc<Scope>| (&*known.pack, &*known.policy, known.ruleset) == (pack, policy, ruleset);
         if let Some(known) = self.scopes.iter().find(is_match) {
             return known.clone();
         }
+
         let personal = self.personal_names(pack, policy, ruleset);
         let has_personal_records = self.has_personal_records(pack, policy);
         let scope = Rc::new(Scope {
@@ -281,6 +295,7 @@ impl<'a> Masker<'a> {
             personal,
             has_personal_records,
         });
+
         self.scopes.push(scope.clone());
         scope
     }
@@ -292,12 +307,14 @@ impl<'a> Masker<'a> {
         else {
             return active.map(|now| now.personal_names(catalog)).unwrap_or_default();
         };
+
         let known =
             self.historical.iter().find(|it| (&*it.pack, &*it.policy, it.ruleset) == (pack, policy, ruleset));
         let unknown = (pack.to_string(), ruleset);
         if known.is_none() && !self.unknown_rulesets.contains(&unknown) {
             self.unknown_rulesets.push(unknown);
         }
+
         let then =
             known.map_or_else(PersonalNames::for_unknown_ruleset, |known| known.personal_names(catalog));
         active.iter().fold(then, |then, now| then.merge_active(now, catalog))
@@ -319,6 +336,7 @@ impl<'a> Masker<'a> {
                 let is_record = name == "values" && scope.has_personal_records;
                 let is_personal =
                     |name: &str| is_record || personal.occurs_in(name) || parent.personal.occurs_in(name);
+
                 columns
                     .iter_mut()
                     .filter(|(name, _)| is_personal(name))

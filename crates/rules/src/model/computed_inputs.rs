@@ -63,6 +63,7 @@ impl Normalizer {
                 _ => None,
             }
         };
+
         // The result for a missing value is a placeholder, not a spelling of `text`.
         let is_spelling = |result: &String| {
             result != text

@@ -126,6 +126,7 @@ mod tests {
             let count = || (0..10_000).for_each(|_| counters.add(outcome, &[0, 2]));
             std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(count))));
         }
+
         assert_eq!((counters.decisions(), counters.outcomes()[Outcome::Block as usize]), (80_000, 40_000));
         assert_eq!(Vec::from_iter(counters.hits()), [80_000, 0, 80_000]);
     }

@@ -52,6 +52,7 @@ pub fn currency_code(value: &Value) -> Cow<'static, str> {
         Value::Varchar(text) => text.trim().parse::<i64>().ok(),
         other => other.as_integer(),
     };
+
     let digits = number.map(|number| format!("{number:03}"));
     let entry = digits.and_then(|digits| ISO_4217.split(' ').find(|entry| entry[3..] == digits));
     entry.map_or(UNKNOWN, |entry| &entry[..3]).into()
@@ -87,6 +88,7 @@ mod tests {
         {
             assert_eq!(currency_code(&Value::from(text)), code, "{text}");
         }
+
         assert_eq!(currency_code(&Value::SmallInt(36)), "AUD");
         assert_eq!(currency_code(&Value::from("zwl")), "ZWL");
         assert_eq!(currency_code(&Value::Null), "XXX");

@@ -63,6 +63,7 @@ impl TimeBounds {
                 iso(now_us),
             )));
         }
+
         let is_old = now_us.saturating_sub(at_us) > self.max_age_us;
         match self.mode {
             _ if is_old && YEAR_1970_US.contains(&at_us) => {

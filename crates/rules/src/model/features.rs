@@ -70,6 +70,7 @@ impl RuleLogic {
         let compute = |output: &ComputedOutput| {
             let ComputedOutput { destination, key, text, expression, column_type } = output;
             let value = self.program.value_or_null(*expression, event, at_us, observations);
+
             // The message omits the value, which can derive from personal data that the caller did not send.
             let error = |_| {
                 Abort::user(format!(
@@ -79,6 +80,7 @@ impl RuleLogic {
             };
             Ok((*key, convert(&value, *column_type).map_err(error)?))
         };
+
         budget::limit(budget::EVENT_STEPS / 10, || outputs.map(compute).collect())
             .unwrap_or_else(|error| Err(Abort::User(error.to_string())))
     }

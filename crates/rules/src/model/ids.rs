@@ -58,6 +58,7 @@ pub fn hex(id: &DecisionId) -> String {
 /// Appends a decision ID as 32 hexadecimal digits.
 pub(crate) fn push_hex(id: &DecisionId, out: &mut String) {
     const ONES: u64 = u64::MAX / 0xFF;
+
     let mut digits = [0; 32];
     for (eight, four) in digits.as_chunks_mut::<8>().0.iter_mut().zip(id.as_chunks().0) {
         // Spread each nibble into its own byte, then map values above 9 to `a` through `f`.
@@ -68,5 +69,6 @@ pub(crate) fn push_hex(id: &DecisionId, out: &mut String) {
         let letters = (bits + ONES * 6) >> 4 & ONES;
         *eight = (bits + ONES * u64::from(b'0') + letters * u64::from(b'a' - b'9' - 1)).to_be_bytes();
     }
+
     out.push_str(str::from_utf8(&digits).expect("digits are ASCII"));
 }

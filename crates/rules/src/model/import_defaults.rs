@@ -23,6 +23,7 @@ impl ImportDefaults {
         let has_timing = overrides.label_time.is_some() || overrides.label_delay_us.is_some();
         let timing = if has_timing { overrides } else { self };
         let columns = self.columns.iter().chain(&overrides.columns);
+
         ImportDefaults {
             label_column: overrides.label_column.clone().or_else(|| self.label_column.clone()),
             label_time: timing.label_time.clone(),

@@ -21,6 +21,7 @@ impl InputBounds {
         if lower.is_none() {
             self.above = Some(-magnitude).filter(|min| below.is_none_or(|below| *min < below));
         }
+
         self.below = below.or(Some(magnitude).filter(|max| lower.is_none_or(|lower| lower < *max)));
     }
 
@@ -46,6 +47,7 @@ impl InputBounds {
         if let Some(least) = self.at_least.filter(|least| compare_to(least).is_some_and(|it| it.is_lt())) {
             return Err(ValueError::Invalid(format!("must be at least {least}")));
         }
+
         match self.below.filter(|below| compare_to(below).is_some_and(|it| it.is_ge())) {
             Some(below) => Err(ValueError::Invalid(format!("must be less than {below}"))),
             None => Ok(()),
@@ -143,15 +145,18 @@ impl Input {
                 }
             },
         };
+
         let path: Vec<String> = path.split('.').map(|member| member.trim().to_string()).collect();
         let is_name = |member: &String| {
             !member.is_empty() && member.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '@'))
         };
+
         if !path.iter().all(is_name) {
             return Err(format!(
                 "invalid field path '{text}'; expected a path such as device_info.device_id"
             ));
         }
+
         Ok(Input { path, conversion })
     }
 

@@ -40,6 +40,7 @@ impl Matching {
             Matching::Network => {
                 let (address, bits) =
                     text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
+
                 // The prefix length of an IPv4-mapped IPv6 address is relative to 128 bits.
                 let written_bits = if address.contains(':') { Ipv6Addr::BITS } else { Ipv4Addr::BITS };
                 let network = address_of(address).and_then(|(address, address_bits)| {
@@ -47,6 +48,7 @@ impl Matching {
                     let bits = bits.checked_sub(written_bits - address_bits)?;
                     (bits <= address_bits).then(|| network_of(address, bits))
                 });
+
                 network.ok_or_else(|| {
                     ValueError::Invalid(format!(
                         "invalid network '{text}'; expected CIDR notation such as 10.0.0.0/8"
@@ -71,6 +73,7 @@ impl Matching {
         let Some(number_type) = number_type.filter(|_| self == Matching::Exact) else {
             return self.entry(text);
         };
+
         let number = convert(&Value::from(text.trim()), number_type).ok();
         let entry = number.and_then(|number| with_text_of(&number, str::to_string));
         entry.ok_or_else(|| {

@@ -83,6 +83,7 @@ impl Policies {
         let matching = matchings.find(|matching| *matching != Matching::Exact).unwrap_or_default();
         let mut types = uses.iter().map(|(policy, list_use)| policy.event.number_type(&list_use.column));
         let number_type = types.next()?.filter(|first| types.all(|other| other == Some(*first)));
+
         Some((matching, number_type))
     }
 

@@ -58,6 +58,7 @@ impl ScoreFormula {
             Err(_) if logic.overflows_scan_limit(self.expression, &observed) => SCORE_MAX,
             Err(missing) => return Err(missing),
         };
+
         Ok(score.clamp(0, SCORE_MAX) as i16)
     }
 
@@ -91,6 +92,7 @@ impl Scoring {
                 None => points += rule.points,
             }
         }
+
         let grouped: i64 = groups.iter().zip(&self.groups).map(|(points, (_, cap))| points.min(cap)).sum();
         points.saturating_add(grouped)
     }
@@ -114,8 +116,10 @@ impl Scoring {
             let best = best_rows.entry((row.first_hit_table, row.group)).or_insert(row);
             *best = std::cmp::max_by_key(*best, row, |row| row.points);
         }
+
         let standalone = positive().filter(|rule| rule.first_hit_table.is_none());
         let points = self.points(standalone.chain(best_rows.into_values())).max(self.points_min);
+
         // The score function is not necessarily monotonic.
         self.scores[..=(points - self.points_min) as usize].iter().copied().max().unwrap_or(0)
     }

@@ -123,6 +123,7 @@ impl HistoryPath {
         } else {
             Some(table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?)
         };
+
         let is_scattered = table.partition_column.is_some_and(|column| column != key);
         Some(HistoryPath {
             table: id,

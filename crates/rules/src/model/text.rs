@@ -27,6 +27,7 @@ pub(crate) fn with_text_of<T>(value: &Value, work: impl FnOnce(&str) -> T) -> Op
             &written
         }
     };
+
     Some(work(text))
 }
 

@@ -42,6 +42,7 @@ impl Texts {
             if self.buffer.len() > start {
                 self.end_text();
             }
+
             if self.ends.len() - checked == UNCHECKED_MAX || self.buffer.len() > TEXTS_BYTES_MAX {
                 self.remove_duplicates(checked, &mut hashes);
                 checked = self.ends.len();
@@ -50,6 +51,7 @@ impl Texts {
                 }
             }
         }
+
         if self.ends.len() > 1 {
             self.remove_duplicates(checked, &mut hashes);
         }
@@ -71,6 +73,7 @@ impl Texts {
             let hash = (rough_hash(text) >> (u64::BITS - HASH_BITS)) as usize;
             let word = &mut hashes[hash / 64];
             let bit = 1 << (hash % 64);
+
             if *word & bit != 0 && self.iter().take(index).any(|known| known.as_bytes() == text) {
                 self.buffer.drain(start..next);
                 self.ends.remove(index);
@@ -93,6 +96,7 @@ impl Texts {
         if self.buffer.len() > self.start_of(self.ends.len()) {
             self.end_text();
         }
+
         true
     }
 
@@ -177,8 +181,10 @@ mod tests {
         let numbers = || (0..300).map(|number: u32| number.to_string());
         assert_eq!(fill_with(numbers().chain(["".into()]).chain(numbers())), Vec::from_iter(numbers()));
         assert_eq!(fill_with(["a; b", "a", "b", "a"]), ["a; b", "a", "b"]);
+
         let long = "é".repeat(TEXTS_BYTES_MAX);
         assert_eq!(fill_with(["a", &long, "b"]), ["a", &long[..TEXTS_BYTES_MAX - 2]]);
+
         let most = &long[..TEXTS_BYTES_MAX - 2];
         assert_eq!(fill_with([most, most, "a", most, "b", "c"]), [most, "a", "b"]);
     }

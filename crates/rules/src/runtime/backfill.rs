@@ -59,6 +59,7 @@ pub fn schedule(stores: &mut [&mut Store], before: &Catalog) -> Result<(), Abort
             }
         }
     }
+
     Ok(())
 }
 
@@ -91,10 +92,12 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, call: BackfillStep
     });
     let target = target as TableId;
     let Some((partition, from)) = unfinished else { return remove(stores, backfills, target).map(|()| true) };
+
     // Each step would otherwise scan the whole table on disk.
     if stores[partition].has_unbuilt_indexes() {
         return Err(Abort::Unavailable("the backfill is waiting for a new index to be built".to_string()));
     }
+
     let next = match catalog.table(target).copy_source() {
         // Until a flush has built the index, each step would scan the whole source.
         Some(_) if stores[partition].has_unbuilt_indexes() => return Ok(true),
@@ -123,11 +126,13 @@ fn record_ids(
     let mut last_us = None;
     let mut next = None;
     let rows = tx.stores()[partition].index_range(decisions, 0, from, Bound::Unbounded);
+
     for (count, row) in rows.map(TollgateDecisionsRef::from).enumerate() {
         if last_us.replace(row.at()) != Some(row.at()) && count >= rows_max {
             key::push_integer(row.at(), Type::Timestamp, next.insert(Vec::new()));
             break;
         }
+
         let header = DecisionHeader::read(row.decision())?;
         let by_name = writers.iter().find(|it| it.id.name == header.policy && it.id.pack == header.pack);
         let by_table = || writers.iter().find(|it| retention::belongs_to_table(&it.event, row.id(), &header));
@@ -137,9 +142,11 @@ fn record_ids(
             found.push((policy, id_of(row.id()), decision));
         }
     }
+
     let partitions = &mut Partitions::all(tx, &first.sources);
     for (policy, id, decision) in found {
         decision_ids::record(policy, partitions, partition, &id, &decision)?;
     }
+
     Ok(next)
 }

@@ -49,6 +49,7 @@ impl Buffers {
         if let Cow::Owned(observations) = &mut decision.observations {
             std::mem::swap(&mut self.observation_bytes, observations);
         }
+
         // Collecting in place keeps the allocation and changes only the element lifetime.
         evaluation.rules.clear();
         self.rules = take(&mut evaluation.rules).into_iter().map(|_| Cow::default()).collect();

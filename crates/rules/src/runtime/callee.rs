@@ -36,6 +36,7 @@ pub fn resolve(policies: &Policies, key: &SharedTokenKey, name: &str) -> Result<
             "{name} is not a deployed policy, and a procedure can call only policies{hint}"
         )));
     };
+
     let columns = policy.outputs.response_columns();
     let columns =
         columns.map(|(name, field)| (name.to_ascii_lowercase(), policy.event.type_of(field))).collect();
@@ -58,18 +59,21 @@ impl PolicyCallee {
         if policy.event.needs_preparation() {
             parameters = prepare::parameters(&policy.event, &policy.trigger, self.key.get(), &parameters)?;
         }
+
         // The rules must see the earlier writes of this transaction, which are otherwise propagated at its
         // end.
         Partitions::all(tx, &policy.sources).deliver_copies()?;
         if tx.held().len() == tx.partitions() {
             shared_lists::publish(tx.stores());
         }
+
         let mut result = CalleeResult { row: Vec::new(), on_success: Box::new(|| ()) };
         Buffers::with(|buffers| {
             decide_multi_partition(policy, tx, &parameters, buffers, |decided, hits, scratch| {
                 for (_, field) in policy.outputs.response_columns() {
                     result.row.push(decided.output_cell(field, ListFormat::Json, scratch).into_value());
                 }
+
                 let Some(hits) = hits.map(<[u16]>::to_vec) else { return };
                 let policy = policy.clone();
                 let event = decided.decision.event.clone();
@@ -78,6 +82,7 @@ impl PolicyCallee {
                 result.on_success = Box::new(move || policy.count(&event, now_us, outcome, &hits));
             })
         })?;
+
         Ok(result)
     }
 }
@@ -95,6 +100,7 @@ impl Callee for PolicyCallee {
         // Decision IDs are random, and a transaction can make several decisions.
         tx.reseed();
         let result = self.decide(tx, arguments);
+
         // The hit mask refers to the policy's rules, which the calling procedure does not have.
         tx.decision.hits = 0;
         result.map_err(|abort| match abort {

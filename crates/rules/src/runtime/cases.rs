@@ -60,6 +60,7 @@ impl Member {
         fn take<const N: usize>(from: &mut &[u8]) -> Option<[u8; N]> {
             from.split_off(..N)?.try_into().ok()
         }
+
         Some(Member {
             id: take(from)?,
             revision: i16::from_le_bytes(take(from)?),
@@ -175,6 +176,7 @@ impl Case {
         let before = tx.read().tollgate_cases().get(&self.id).map(|it| (it.status(), it.assignee().into()));
         let is_closed = self.pending().next().is_none();
         self.closed_us = is_closed.then(|| self.closed_us.unwrap_or(tx.now_us()));
+
         let after = if self.members.is_empty() {
             let subject = self.subject();
             let comments =
@@ -182,6 +184,7 @@ impl Case {
             for serial in Vec::from_iter(comments.map(|row| TollgateCommentsRef::from(row).serial())) {
                 tx.tollgate_comments().delete(&subject, serial)?;
             }
+
             tx.tollgate_cases().delete(&self.id)?;
             None
         } else {
@@ -191,17 +194,20 @@ impl Case {
         if before == after {
             return Ok(());
         }
+
         for (group, change) in [(before, -1), (after, 1)] {
             let (Some((status, assignee)), policy) = (group, &*self.policy) else { continue };
             let old = tx.read().tollgate_case_counts().get(policy, status, &assignee).map(|row| row.cases());
             let row =
                 TollgateCaseCounts { policy, status, assignee: &assignee, cases: old.unwrap_or(0) + change };
+
             if row.cases > 0 {
                 tx.tollgate_case_counts().upsert(row)?;
             } else {
                 tx.tollgate_case_counts().delete(policy, status, &assignee)?;
             }
         }
+
         Ok(())
     }
 
@@ -210,6 +216,7 @@ impl Case {
         for member in self.members.iter() {
             member.write(&mut members);
         }
+
         // The bits of a nonnegative float are ordered like its value.
         let rank = |it: Decimal| -(it.0.signum() as i64) * it.to_f64().abs().to_bits() as i64;
         tx.tollgate_cases().upsert(TollgateCases {
@@ -230,6 +237,7 @@ impl Case {
             rule_names: &self.rules,
             members: &members,
         })?;
+
         Ok(())
     }
 }
@@ -243,6 +251,7 @@ fn claim(tx: &mut Tx<'_>, id: &DecisionId, reviewer: Option<&str>) -> Result<(),
             review.set_claimed_at(reviewer.map(|_| now_us));
         })?;
     }
+
     Ok(())
 }
 
@@ -256,12 +265,14 @@ pub(super) fn add_review(
 ) -> Result<(), Abort> {
     let tables = &policy.sources.system_tables;
     let event = &policy.event;
+
     // An ID can be reused after its decision has expired, which may be before its review has.
     remove_review(tables, tx, id)?;
     let customer = text_of(&decision.event[event.home]).unwrap_or_default();
     let currency = event.currency_column().and_then(|_| event.currency_of(&decision.event));
     let key = IndexKey::of(&policy.id.full_name).text(clip(&customer)).state(0).state(0);
     let key = key.text(currency.as_deref().unwrap_or_default());
+
     // Events without a key, or with a truncated one, may belong to different customers.
     let is_identified = !customer.is_empty() && clip(&customer) == customer;
     let first = key.all(tx.store(), tables.table_id(TollgateCases::ID), CUSTOMER_INDEX).next();
@@ -273,6 +284,7 @@ pub(super) fn add_review(
         currency: currency.map(String::from),
         ..Case::default()
     });
+
     case.revision += 1;
     case.members.push(Member {
         id: *id,
@@ -285,11 +297,13 @@ pub(super) fn add_review(
         score: decision.evaluation.score.filter(|score| *score >= 0),
         is_pending: true,
     });
+
     for rule in &decision.evaluation.rules {
         if case.rules.len() + rule.len() < 1024 && case.rules.lines().all(|known| known != rule) {
             case.rules.extend([&**rule, "\n"]);
         }
     }
+
     claim(tx, id, case.assignee.as_deref())?;
     tx.tollgate_case_reviews().upsert(TollgateCaseReviews { id, case_id: &case.id })?;
     case.save(tables, tx)
@@ -301,6 +315,7 @@ fn remove_review(tables: &SystemTables, tx: &mut Tx<'_>, id: &DecisionId) -> Res
         case.members.retain(|member| member.id != *id);
         case.save(tables, tx)?;
     }
+
     tx.tollgate_case_reviews().delete(id)?;
     Ok(())
 }
@@ -318,6 +333,7 @@ pub fn before_delete<'r>(
     if !has_reviews {
         return Ok(());
     }
+
     let tables = SystemTables::new(catalog);
     let tx = &mut tables.tx(store, now_us);
     rows.try_for_each(|row| remove_review(&tables, tx, &id_of(row.tail_value(0).unwrap_or_default())))

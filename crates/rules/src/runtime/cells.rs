@@ -120,6 +120,7 @@ fn is_plain(text: &str) -> bool {
             .iter()
             .fold(false, |has_one, byte| has_one | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\'))
     };
+
     let bytes = text.as_bytes();
     match bytes.last_chunk::<16>() {
         Some(last) => {
@@ -135,6 +136,7 @@ fn push_json<'a>(mut texts: impl Iterator<Item = &'a str>, are_plain: bool, out:
         return out
             .push_str(&serde_json::to_string(&Vec::from_iter(texts)).expect("strings serialize to JSON"));
     }
+
     let Some(first) = texts.next() else { return out.push_str("[]") };
     out.push_str("[\"");
     out.push_str(first);
@@ -142,6 +144,7 @@ fn push_json<'a>(mut texts: impl Iterator<Item = &'a str>, are_plain: bool, out:
         out.push_str("\",\"");
         out.push_str(text);
     }
+
     out.push_str("\"]");
 }
 

@@ -42,6 +42,7 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
                 })
             })
         };
+
         (Kind::Single { parameter }, Code::Single(Box::new(decide)))
     } else {
         let policy = policy.clone();
@@ -55,16 +56,20 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
                 })
             })
         };
+
         (Kind::Multi, Code::Multi(Box::new(decide)))
     };
+
     let mut procedure = Procedure::new(&policy.trigger.procedure, policy.event.fields().to_vec(), kind, code);
     procedure.prepared_parameters =
         policy.event.has_computed_inputs().then(|| policy.event.parameters.clone());
+
     let columns = policy.outputs.response_columns().map(|(name, field)| (name, policy.event.type_of(field)));
     procedure = procedure.returning(columns);
     procedure.result_types = vec![procedure.result_columns.iter().map(|column| column.1).collect()];
     procedure.rules = policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.clone()).collect();
     procedure.reads_tables = vec![policy.event.table_name.clone()];
+
     // Mark multi-partition calls as bounded so that slow ones are not restarted. A restart would not help
     // other calls, because the restarted call would hold the same partitions again.
     procedure.is_bounded = !policy.trigger.routing.is_single_partition;
@@ -104,6 +109,7 @@ pub fn fallback_response(
         DecisionExtras::default(),
         now_us,
     );
+
     Ok(response_row(&policy.outputs, id, decision))
 }
 
@@ -141,6 +147,7 @@ fn decide_single_partition(
         respond(&stored, &mut buffers.text);
         return Ok(());
     }
+
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
     let id = id_for(&policy.sources, tx, &event);
     let now_us = tx.now_us();
@@ -149,6 +156,7 @@ fn decide_single_partition(
         IdentifiedDecision { id, decision: assess(policy, Stores::of(tx), event, &mut hits, buffers)? };
     let checkpoint = tx.checkpoint();
     let store = &mut [tx.store_mut()];
+
     persist(
         policy,
         &mut Partitions::one(store, &policy.sources, now_us, checkpoint),
@@ -160,6 +168,7 @@ fn decide_single_partition(
     tx.decided(decided.for_counters(&hits));
     respond(&decided, &mut buffers.text);
     buffers.reclaim(&mut decided);
+
     Ok(())
 }
 
@@ -178,11 +187,13 @@ pub(super) fn decide_multi_partition(
         tx.now_us(),
         take(&mut buffers.event),
     )?;
+
     let home = home_partition(&policy.event, tx, &event)?;
     if let Some(stored) = check_retry_everywhere(policy, tx, home, &event)? {
         respond(&stored, None, &mut buffers.text);
         return Ok(());
     }
+
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
     let id = id_for(&policy.sources, &mut tx.partition(home), &event);
     let mut hits = Positions::new();
@@ -190,6 +201,7 @@ pub(super) fn decide_multi_partition(
     let held = partitions.held_stores();
     let stores = partitions.stores_for(home, &held);
     let mut decided = IdentifiedDecision { id, decision: assess(policy, stores, event, &mut hits, buffers)? };
+
     drop(held);
     persist(policy, partitions, &decided, &hits, &mut buffers.text)?;
     tx.decision = decided.for_counters(&hits);
@@ -242,6 +254,7 @@ pub(super) fn check_retry_everywhere(
         let others = partitions.require(decision_ids::locate(policy, &partitions, &id));
         found = others.iter().map(usize::from).find(has_decision);
     }
+
     found.map_or(Ok(None), |at| previous_decision(&policy.event, &mut tx.partition(at), event, id))
 }
 
@@ -268,20 +281,24 @@ fn previous_decision(
                 // The stored time may be the arrival time instead of the one that was sent.
                 && (*position != event_table.time || event_table.uses_caller_time())
     };
+
     if let Some(position) = (0..given).find(differs) {
         let name = &event_table.names[position];
         let id = event_table.id.expect("the event has an ID column");
         let id_name = &event_table.names[id];
         let id = &event.values[id];
+
         return Err(Abort::user(format!(
             "{id_name} {id} was already decided with a different {name}; use a unique ID for each event"
         )));
     }
+
     if stored.extras.import.is_some() {
         return Err(Abort::user(
             "this event was imported, so it has no decision; use a backtest to evaluate it",
         ));
     }
+
     stored.event = values;
     Ok(Some(Box::new(IdentifiedDecision { id, decision: stored })))
 }
@@ -335,6 +352,7 @@ pub(super) fn assess<'p>(
             .as_ref()
             .map(|shadow| evaluate_shadow(shadow, stores, &event.values, event.at_us)),
     };
+
     buffers.observation_bytes.clear();
     buffers.observations.encode(&mut buffers.observation_bytes);
     *counted = hits.counted;
@@ -358,10 +376,12 @@ pub fn evaluate_in_background(
     let mut hits = Positions::new();
     let mut decision =
         assess(policy, partitions.stores_for(home, &all), event, &mut hits, &mut Buffers::default())?;
+
     drop(all);
     decision.evaluation.outcome = outcome;
     let decided = IdentifiedDecision { id, decision };
     let has_changed = side_effects::apply(policy, partitions, &decided, &hits)?;
+
     if !hits.is_empty() && (has_changed || policy.trigger.schedule.is_none()) {
         output_rows::alert(&policy.outputs, &mut partitions.at(home), &decided)?;
         // A backtest has no ring, and nothing reads or trims its streams.
@@ -370,6 +390,7 @@ pub fn evaluate_in_background(
             super::notifications::publish_finding(policy, partitions, home, &decided, kind)?;
         }
     }
+
     Ok(has_changed)
 }
 
@@ -382,6 +403,7 @@ fn row_values(sources: &DataSources, store: &Store, inputs: &impl RuleInputs) ->
         let value = |&(column, hash)| (hash, row.map(|row| column_value(table, row, column)));
         values.extend(entity.row_columns.iter().map(value));
     }
+
     values
 }
 
@@ -401,6 +423,7 @@ fn persist(
     if let Some((stream, column_sources)) = &policy.outputs.publish {
         output_rows::insert_row(tx, *stream, column_sources, decided, scratch)?;
     }
+
     policy.sources.system_tables.insert_decision(
         tx.store_mut(),
         id,
@@ -412,6 +435,7 @@ fn persist(
     decision_ids::record(policy, partitions, home, id, decision)?;
     late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
     side_effects::apply(policy, partitions, decided, hits)?;
+
     // Delivery can restart the transaction, so it must precede the counting of the decision.
     partitions.deliver_copies()
 }
@@ -463,6 +487,7 @@ impl RuleEvaluator for Policy {
         if !self.logic.program.may_match(at_us, &inputs) {
             return Ok(None);
         }
+
         let first =
             budget::limit(budget::EVENT_STEPS, || evaluate_first_match(&self.logic, event, at_us, &inputs));
         Ok(first.map_err(|error| Abort::User(error.to_string()))?.map(|rule| {
@@ -485,6 +510,7 @@ fn evaluate_shadow<'p>(
     let inputs = StoreInputs::new(&policy.sources, stores, event);
     let is_muted =
         suppression::mute_filter(&policy.event, &policy.sources, stores.home, event, stores.now_us);
+
     // Shadow rules must never make the live decision fail.
     let Ok((evaluation, _)) =
         evaluation::evaluate(&policy.logic, event, at_us, &inputs, is_muted, &mut Buffers::default())
@@ -497,6 +523,7 @@ fn evaluate_shadow<'p>(
             rules: Vec::new(),
         };
     };
+
     ShadowEvaluation {
         ruleset: policy.id.ruleset,
         outcome: evaluation.outcome,

@@ -40,10 +40,12 @@ pub fn locate(policy: &Policy, partitions: &Partitions<'_, '_>, id: &DecisionId)
     let Some((table, ring)) = policy.trigger.routing.decision_ids.zip(partitions.ring()) else {
         return partitions.every();
     };
+
     let store = partitions.store(ring.partition_of_bytes(id).into());
     if backfill::is_pending(&policy.sources, store, table) {
         return partitions.every();
     }
+
     let Some(row) = IndexKey::of(id).find(store, table) else { return PartitionSet::EMPTY };
     let token = column_value(store.catalog().table(table), row, HOME).as_integer();
     token.map_or(partitions.every(), |token| PartitionSet::one(ring.partition_of_token(token as i32)))
@@ -60,15 +62,18 @@ pub fn record(
     let Some((table, ring)) = policy.trigger.routing.decision_ids.zip(partitions.ring()) else {
         return Ok(());
     };
+
     let mut token = slot_token(&decision.event[policy.event.home])
         .filter(|token| usize::from(ring.partition_of_token(*token)) == home)
         .map(i64::from);
+
     // The row must last as long as the decision, even if the TTL is shortened.
     let base_us = policy
         .event
         .ttl
         .as_ref()
         .map(|ttl| retention::expiry_us(policy, decision).saturating_sub(ttl.period_us));
+
     let mut at_us = decision.decided_us.max(base_us.unwrap_or(i64::MIN));
     let now_us = partitions.now_us;
     let store = partitions.store_mut(ring.partition_of_bytes(id).into());
@@ -79,6 +84,7 @@ pub fn record(
         at_us = at_us.max(*existing_us);
         token = token.filter(|_| token == existing_token.as_integer());
     }
+
     let row =
         [Value::Varbinary(id.to_vec()), Value::Timestamp(at_us), token.map_or(Value::Null, Value::BigInt)];
     match existing {
@@ -99,5 +105,6 @@ pub fn forget(tx: &mut MultiTx<'_>, tables: &SystemTables, id: &DecisionId) -> R
             dynamic::delete(stores[partition], table, &[Value::Varbinary(id.to_vec())])?;
         }
     }
+
     Ok(())
 }

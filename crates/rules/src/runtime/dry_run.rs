@@ -60,6 +60,7 @@ pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure
             respond(&policy, Stores::of(tx), event, stored, results)
         }))
     };
+
     let mut procedure = Procedure::new(&name, decision.parameters.clone(), decision.kind, code).read_only();
     procedure.reads_tables = decision.reads_tables.clone();
     procedure.is_bounded = decision.is_bounded;
@@ -83,10 +84,12 @@ fn respond(
             decide::assess(policy, stores, event, &mut Positions::new(), &mut Buffers::default())?
         }
     };
+
     let details = budget::limit(DETAIL_STEPS, || details(policy, &decision));
     let details = details.map_err(|error| Abort::User(error.to_string()))?.unwrap_or_default();
     let mut values = decide::response_row(&policy.outputs, id, decision);
     values.extend(details.map(|json| json.to_string().as_str().into()));
+
     let fields = policy.outputs.response_columns().map(|(name, field)| (name, policy.event.type_of(field)));
     let header = TableHeader::new(fields.chain(DETAIL_COLUMNS.map(|name| (name, VARCHAR_DEFAULT))));
     results.one_row(&header, |row| values.iter().for_each(|value| _ = row.put_value(value)));

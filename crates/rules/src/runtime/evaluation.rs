@@ -50,6 +50,7 @@ fn evaluate_rules<'p>(
     let evaluated = evaluate_conditions(logic, event, at_us, &buffers.observations, &mut is_muted);
     let mut hits = Hits::default();
     let mut decided_table = None;
+
     for condition in evaluated.hits() {
         let position = logic.rule_position(condition);
         let rule = &logic.rules[position];
@@ -63,6 +64,7 @@ fn evaluate_rules<'p>(
             decided_table = first_hit_table.or(decided_table);
         }
     }
+
     let unknown = match evaluated.unknown().len() {
         1.. if decided_table.is_some() => overflow::count_relevant_unknown(logic, &evaluated),
         all => all,
@@ -72,6 +74,7 @@ fn evaluate_rules<'p>(
         let observed = ObservedEvent { event, at_us, observations: &buffers.observations };
         scan_limit::enforce(logic, &observed, &hits.counted, &mut is_muted, &mut evaluation);
     }
+
     (evaluation, hits)
 }
 
@@ -93,6 +96,7 @@ pub(crate) fn evaluate_conditions(
     {
         evaluated.assume_true(hits);
     }
+
     evaluated
 }
 
@@ -120,6 +124,7 @@ fn describe_missing(
     of_formula: Option<Missing>,
 ) -> String {
     const NAMED_MAX: usize = 5;
+
     let ObservedEvent { event, at_us, observations } = *observed;
     let counts =
         |rule: &&Rule| !hits.iter().any(|hit| rule.is_later_row_than(&logic.rules[usize::from(*hit)]));
@@ -127,9 +132,11 @@ fn describe_missing(
         |rule: &&Rule| logic.program.holds(rule.condition, event, at_us, observations) == Truth::Unknown;
     let unknown = logic.rules.iter().filter(is_unknown).filter(counts).map(|rule| rule.condition);
     let mut missing = Texts::default();
+
     missing.fill(unknown, |id, out| {
         *out += &logic.program.missing_value(id, event, at_us, observations).expression
     });
+
     let mut missing: Vec<&str> = missing.iter().collect();
     if let Some(Missing { expression }) = &of_formula {
         missing.retain(|other| other != expression);
@@ -138,6 +145,7 @@ fn describe_missing(
     if missing.len() > NAMED_MAX {
         missing.splice(NAMED_MAX.., ["and more"]);
     }
+
     format!("Missing: {}", missing.join(", "))
 }
 
@@ -163,6 +171,7 @@ fn build_result<'p>(
     let mut deciding: Option<&Rule> = None;
     let mut has_customer = false;
     let mut has_advice = false;
+
     rules.extend(hit().map(|rule| {
         deciding = Rule::deciding(deciding, rule);
         has_customer |= rule.customer.is_some();
@@ -170,11 +179,13 @@ fn build_result<'p>(
         Cow::from(&rule.name)
     }));
     reasons.fill(hit().filter_map(|rule| rule.reason), logic.program.text_writer(event, at_us, observations));
+
     if has_advice {
         advice.fill(hit().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text)
     } else {
         advice.clear()
     }
+
     let mut score = None;
     let mut level = None;
     let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&logic.otherwise);
@@ -186,9 +197,11 @@ fn build_result<'p>(
                 Ok(score) => partial_score = score,
                 Err(value) => missing = Some(value),
             }
+
             // The formula counts as one more rule.
             coverage = ((evaluated + usize::from(missing.is_none())) * 100 / (logic.rules.len() + 1)) as i8;
         }
+
         let reached = scoring.level(i64::from(partial_score));
         if missing.is_none() && i64::from(coverage) >= scoring.coverage_min {
             score = Some(partial_score);
@@ -198,12 +211,14 @@ fn build_result<'p>(
             score = Some(NO_SCORE);
             level = Some(NO_LEVEL.into());
             reasons.push(&describe_missing(logic, observed, hits, missing));
+
             // A caller must not escape the matched rules by omitting values that other rules need.
             if logic.outcome(&reached.action) as u8 > logic.outcome(action) as u8 {
                 action = &reached.action;
             }
         }
     }
+
     let overriding = deciding.filter(|rule| rule.precedence != Precedence::Plain);
     let action = overriding.and_then(|rule| rule.action.as_ref()).unwrap_or(action);
     let outcome = logic.outcome(action);
@@ -215,11 +230,13 @@ fn build_result<'p>(
         }
         None => None,
     };
+
     let severity = deciding.and_then(|rule| rule.severity);
     let severity = severity.and_then(|id| {
         let value = logic.program.value(id, event, at_us, observations).ok()?;
         Some(value).filter(|value| *value != Value::Null).map(|value| value.to_string().into())
     });
+
     Evaluation {
         outcome,
         action: action.into(),

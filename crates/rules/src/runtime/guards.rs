@@ -34,6 +34,7 @@ impl GuardRequest {
     /// get a rule demoted or to disable its guard.
     pub(crate) fn merge(&self, other: &GuardRequest) -> Option<GuardRequest> {
         const ONE_PERCENT: u32 = 10_000;
+
         let count = |request: &GuardRequest| request.per_million.values().map(BTreeMap::len).sum::<usize>();
         let mut agreed = self.clone();
         for (policy, rules) in &mut agreed.per_million {
@@ -43,6 +44,7 @@ impl GuardRequest {
                 *rate = is_similar.then_some(theirs.max(*rate))?;
             }
         }
+
         (self.lasts_us == other.lasts_us && count(self) == count(other)).then_some(agreed)
     }
 
@@ -70,6 +72,7 @@ impl GuardRequest {
                 }
             }
         }
+
         (guards, warnings)
     }
 }
@@ -96,6 +99,7 @@ pub fn guardable_rules<'p>(policy: &'p Policy, active: &Policies) -> BTreeSet<&'
             .filter(|rule| !rule.is_demoted())
             .map(|rule| (&rule.name, signature(&known.logic, rule)))
     });
+
     let before: BTreeMap<_, _> = before.collect();
     let is_guardable = |rule: &&Rule| {
         policy.logic.may_mute(rule) && before.get(&rule.name) != Some(&signature(&policy.logic, rule))
@@ -142,6 +146,7 @@ pub fn inherited(pack: &str, [before, after]: [&Policies; 2], now_us: i64) -> By
             }
         }
     }
+
     guards
 }
 
@@ -205,10 +210,12 @@ impl GuardMonitor {
         if Arc::ptr_eq(&self.policy, &policy) {
             return;
         }
+
         let before = &self.policy;
         let carried_decisions = self.decisions_counted();
         let is_same = before.id.ruleset == policy.id.ruleset
             && before.logic.rules.iter().zip(&policy.logic.rules).all(|(old, new)| old.guard == new.guard);
+
         for (old, new) in before.stats.declines.iter().zip(&policy.stats.declines).filter(|_| is_same) {
             let old = old.counts();
             let mut new = new.counts();
@@ -216,6 +223,7 @@ impl GuardMonitor {
                 *new.entry(*customer).or_default() += count;
             }
         }
+
         *self = GuardMonitor {
             carried_decisions: if is_same { carried_decisions } else { 0 },
             ..GuardMonitor::new(policy)
@@ -239,6 +247,7 @@ impl GuardMonitor {
             (policy.logic.may_mute(rule) && guard.is_exceeded(counted, decisions))
                 .then_some((declined, rule, guard))
         });
+
         let breach = breaches.max_by_key(|(declined, ..)| *declined).map(|(declined, rule, guard)| {
             let name = &rule.name;
             let percent = f64::from(guard.per_million) / 10_000.0;
@@ -248,12 +257,14 @@ impl GuardMonitor {
             );
             Breach { rule: name.clone(), reason }
         });
+
         if breach.is_none() && decisions >= DECISIONS_MAX {
             self.decisions += decisions - std::mem::take(&mut self.carried_decisions);
             for declines in self.policy.stats.declines.iter() {
                 declines.counts().clear();
             }
         }
+
         breach
     }
 }

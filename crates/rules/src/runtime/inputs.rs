@@ -68,6 +68,7 @@ impl<'a> StoreInputs<'a> {
         if !sources.labeled.is_empty() {
             inputs.hide_later_labels(&StoredLogs { tables: &sources.system_tables, home });
         }
+
         inputs
     }
 
@@ -103,6 +104,7 @@ impl<'a> StoreInputs<'a> {
             |row| is_skipped(row) || visit(earlier.map_or(row, |earlier| earlier.version_of(row)));
         let HistoryPath { table, index, is_ordered, .. } = self.sources.entities[entity].histories[history];
         let rows = self.stored_rows(entity, history);
+
         if rows.table == table || !is_ordered {
             rows.visit(until_us, visit);
         } else if let Some(until_us) = rows.visit_copy(until_us, &mut visit) {
@@ -148,6 +150,7 @@ impl<'a> StoreInputs<'a> {
         if entity.is_home || self.all.is_empty() {
             return std::slice::from_ref(&self.home);
         }
+
         let Some((ring, home)) = self.home.placement() else { return self.all };
         std::slice::from_ref(
             self.partition(ring.partition_of_value(&self.event[entity.value]).unwrap_or(home)),
@@ -175,6 +178,7 @@ impl<'a> StoreInputs<'a> {
         let Some(source) = store.partition_of_row(table, row).filter(|_| !self.all.is_empty()) else {
             return store;
         };
+
         // Further rows are likely to need further partitions, so restart only once.
         position_of(self.all, source)
             .map_or_else(|| self.everywhere()[usize::from(source)], |at| self.all[at])
@@ -193,11 +197,13 @@ impl<'a> StoreInputs<'a> {
                 until_us == NULL_BIGINT || until_us > self.now_us
             })
         };
+
         if list.is_provisional && !contains(LIST_MARKER) {
             return list
                 .matching
                 .any_entry(text, |entry| list.initial_entries.iter().any(|first| first == entry));
         }
+
         list.matching.any_entry(text, contains)
     }
 }
@@ -210,6 +216,7 @@ fn convert_exact(value: &Value, number_type: Type) -> Option<Value> {
         Value::Float(_) => Type::Float,
         other => other.as_integer().map(|_| Type::BigInt)?,
     };
+
     (value_type != number_type)
         .then(|| convert(value, number_type).ok())?
         .filter(|it| compare(it, value).is_eq())
@@ -245,6 +252,7 @@ pub fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
             }
         }
     }
+
     bytes
 }
 
@@ -261,6 +269,7 @@ impl RuleInputs for StoreInputs<'_> {
             Key::Integer(key) => store.find_int(table, *key),
             Key::Text(key) => store.find(table, key),
         };
+
         self.stores(path, table).iter().find_map(|store| Some(store.row(table, find(store)?)))
     }
 
@@ -289,6 +298,7 @@ impl RuleInputs for StoreInputs<'_> {
         if self.earlier_rows(entity, history).is_some() {
             return None;
         }
+
         let [store] = self.owner(path) else { return None };
         let rows = match &self.event[path.value] {
             Value::Varchar(text) => with_key(|key| {
@@ -297,6 +307,7 @@ impl RuleInputs for StoreInputs<'_> {
             }),
             value => store.history(table, value.as_integer()?),
         };
+
         Some(rows.up_to(until_us))
     }
 
@@ -309,6 +320,7 @@ impl RuleInputs for StoreInputs<'_> {
         let list = &self.sources.lists[list];
         let is_listed = |text: &str| with_key(|key| self.has_entry(list, clip(text), key));
         let converted = list.number_type.and_then(|number_type| convert_exact(value, number_type));
+
         // Try both forms, because entries are not normalized if policies disagree on the list's type.
         with_text_of(value, is_listed) == Some(true)
             || converted.is_some_and(|value| with_text_of(&value, is_listed) == Some(true))
@@ -318,10 +330,12 @@ impl RuleInputs for StoreInputs<'_> {
         let path = &self.sources.entities[entity];
         let key = &self.event[path.value];
         let is_local = path.is_home || self.all.is_empty();
+
         // Skip formatting the key if the ledger table is empty.
         if is_local && self.home.count(path.ledgers[ledger].table) == 0 {
             return self.is_known(entity).then_some(0);
         }
+
         with_text_of(key, |holder| {
             let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.now_us);
             let former =

@@ -45,6 +45,7 @@ pub fn current<'l>(log: impl Iterator<Item = &'l LabelRecord<'l>>) -> SmallVec<[
             .retain(|old| record.known_us.is_some() && old.known_us != record.known_us && !is_corrected(old));
         current.push(record);
     }
+
     current
 }
 
@@ -78,6 +79,7 @@ impl Horizon {
         if self == Horizon::NONE {
             return Ok(());
         }
+
         for (name, bound) in Horizon::counter_names(table).iter().zip([self.known_us, self.delay_us]) {
             for partition in 0..partitions.count() {
                 let mut tx = partitions.at(partition);
@@ -86,6 +88,7 @@ impl Horizon {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -115,6 +118,7 @@ impl LabelLogs for StoredLogs<'_> {
             })?;
             Some(TollgateCountersRef::from(self.home.row(table, row)).next_number())
         };
+
         let stored = || Some(Horizon { known_us: read(time)?, delay_us: read(delay)? });
         if self.home.count(table) == 0 { Horizon::NONE } else { stored().unwrap_or(Horizon::NONE) }
     }
@@ -157,6 +161,7 @@ impl EarlierRows {
                 row.integer(history.path.time_offset, 8) > since_us
             });
         }
+
         (!rows.is_empty()).then_some(EarlierRows { source: history.source, rows })
     }
 
@@ -183,6 +188,7 @@ fn earlier_row<'l>(
     if history.columns.iter().all(|column| column_value(table, row, *column).is_null()) {
         return None;
     }
+
     let id = decision_id(&table.name, &text_of(&column_value(table, row, history.id?))?);
     let log = log_of(&id);
     let mut earlier = None::<RowBuf>;
@@ -195,5 +201,6 @@ fn earlier_row<'l>(
             earlier = with(label_at(log, at_us)).or_else(|| with(None));
         }
     }
+
     earlier
 }

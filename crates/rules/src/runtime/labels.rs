@@ -149,15 +149,18 @@ pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: Label) -> Option
     if call.labels.iter().any(|label| label.known_us.or(label.delay_us).is_some()) {
         return None;
     }
+
     let ids = call.labels.iter().map(|label| policy.event.decision_id_of_text(&label.id));
     let all_have_keys = call.labels.iter().all(|label| label.key.is_some());
     let mut footprint =
         decision_ids::footprint(policy, ring, ids).or(all_have_keys.then(Footprint::default))?;
+
     for label in &call.labels {
         for key in label.parse_key(policy).ok()?.iter() {
             footprint.add(ring, key);
         }
     }
+
     Some(footprint)
 }
 
@@ -170,6 +173,7 @@ pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
         let homes = call.labels.iter().filter_map(|label| label.locate(policy, partitions).ok());
         partitions.require(homes.fold(PartitionSet::EMPTY, PartitionSet::union));
     }
+
     let mut report = LabelReport { unknown: Vec::new(), ambiguous: Vec::new() };
     for label in call.labels {
         let outcome = apply_label(policy, partitions, column, &label);
@@ -182,6 +186,7 @@ pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
             Err(other) => return Err(other),
         }
     }
+
     Ok(report)
 }
 
@@ -197,6 +202,7 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         nullable,
         omittable: false,
     };
+
     let parameters = vec![
         parameter(&policy.event.names[id], policy.event.parameters[id].column_type, false),
         parameter("label", VARCHAR_DEFAULT, true),
@@ -209,12 +215,14 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         if reader.total() != 2 {
             return Err(ParameterError::count(&procedure, 2, reader.total()).into());
         }
+
         let mut text = |position, name: &str| {
             let raw =
                 reader.next_param().map_err(ParameterError::from)?.expect("the parameter count was checked");
             let read = Option::<String>::from_parameter(&raw);
             read.map_err(|reason| Abort::from(ParameterError::value(name, position, reason)))
         };
+
         let event = text(0, &policy.event.names[id])?.unwrap_or_default();
         let value = text(1, "label")?;
         let partitions = &mut Partitions::all(tx, &policy.sources);
@@ -224,9 +232,11 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
             LabelOutcome::Unknown => 0,
             LabelOutcome::Ambiguous => return Err(Abort::user(format!("{event}: {AMBIGUOUS}"))),
         };
+
         results.scalar("modified_tuples", rows);
         Ok(())
     };
+
     let procedure = Procedure::new(&name, parameters, Kind::Multi, Code::Multi(Box::new(code)));
     Some(procedure.bounded().with_footprint(move |ring, parameters| {
         let event = String::from_parameter(&ParamReader::new(parameters).ok()?.next()?.ok()?).ok()?;
@@ -295,9 +305,11 @@ fn apply_label(
             known.filter(|it| key.as_ref().is_none_or(|key| *key == it.decision.event[policy.home()]));
         found.extend(known.map(|known| (home, known)));
     }
+
     if found.len() > 1 && label.label.is_some() {
         return Ok(LabelOutcome::Ambiguous);
     }
+
     let mut is_known = false;
     for (home, known) in found {
         let delayed = label.delay_us.map(|delay_us| known.decision.at_us.saturating_add(delay_us));
@@ -305,6 +317,7 @@ fn apply_label(
         is_known |=
             label_event(policy, partitions, (home, &known), column, label.label.as_deref(), known_us)?;
     }
+
     Ok(if is_known { LabelOutcome::Written } else { LabelOutcome::Unknown })
 }
 
@@ -340,6 +353,7 @@ fn label_event(
     if is_fraud && known_us > Some(at) && ledgers.any(|ledger| ledger.kind == LedgerKind::Reward) {
         return Err(Abort::Row("it would revoke rewards before it is known; send it at that time".into()));
     }
+
     let is_logged = known_us.is_some() || !known.decision.extras.labels.is_empty();
     let has_changed = if is_logged {
         let record = LabelRecord { known_us, ..LabelRecord::new(column_name, label, at) };
@@ -350,6 +364,7 @@ fn label_event(
     if has_changed != Some(true) {
         return Ok(has_changed.is_some());
     }
+
     if !is_logged {
         let id = &known.id;
         let expires = retention::expiry_us(policy, &known.decision);
@@ -361,10 +376,12 @@ fn label_event(
             expires,
         })?;
     }
+
     // A label that arrives out of order may already have been withdrawn.
     if is_fraud && is_labeled_as_fraud(&policy.event, &policy.sources, partitions.store(home), &known.id)? {
         ledgers::revoke_rewards(&policy.sources, partitions, known)?;
     }
+
     Ok(true)
 }
 
@@ -377,6 +394,7 @@ pub fn check_time(known_us: i64, at_us: i64, now_us: i64) -> Result<(), Abort> {
     } else {
         return Ok(());
     };
+
     Err(Abort::Row(format!("label time {problem}; use the time at which the label became known")))
 }
 
@@ -396,6 +414,7 @@ pub fn log_label(
     let table = store.catalog().table(policy.event.table);
     let labeled = with_label(table, row.as_ref(), column, record.label.as_deref(), now_us)?;
     let log = decision.extras.labels.iter().filter(|old| old.is_for(name));
+
     // Repeating an import must not undo a later correction.
     let is_repeated = label_times::current(log.clone().filter(|old| old.is_imported || !record.is_imported))
         .iter()
@@ -404,11 +423,13 @@ pub fn log_label(
     if is_repeated && (record.visible_us().is_some() || !has_times && labeled == row) {
         return Ok(Some(false));
     }
+
     // `decision` has been converted to the current columns, so it must not be written back.
     let Some(stored) = policy.sources.system_tables.decision(store, id)? else { return Ok(None) };
     let mut stored: StoredDecision<'_> = stored;
     let mut horizon = Horizon::NONE;
     let log = &mut stored.extras.labels;
+
     if let Some(known_us) = record.known_us {
         check_time(known_us, decision.at_us, now_us)?;
         // The existing label applies until the new one is known, unless the record only supplies its time.
@@ -417,15 +438,18 @@ pub fn log_label(
             log.push(LabelRecord { label, ..LabelRecord::new(name, None, now_us) });
         }
     }
+
     if log.len() >= LOG_RECORDS_MAX {
         return Err(Abort::Row(format!(
             "the event has been labeled {LOG_RECORDS_MAX} times, which is the limit"
         )));
     }
+
     horizon.include(decision.at_us, &record);
     log.push(record);
     let latest = label_times::label_at(log.iter().filter(|old| old.is_for(name)), i64::MAX);
     relabel(policy, partitions, (home, known), column, latest)?;
+
     let mut bytes = Vec::new();
     stored.write(&mut bytes);
     partitions.at(home).tollgate_decisions().update(id, |row| row.set_decision(&bytes))?;
@@ -463,17 +487,20 @@ fn relabel(
     if event.label != Some(column) || indexer == TableId::MAX || store.count(indexer) == 0 {
         return write_label(event, store, decision, column, label);
     }
+
     let table = store.catalog().table(event.table);
     let row = event_row(event, store, decision)?;
     let old = row.and_then(|row| label_in_row(table, row.as_ref(), column));
     let has_changed = write_label(event, store, decision, column, label)?;
     let mut tx = partitions.at(home);
     let at = decision.decided_us;
+
     if has_changed == Some(true) && tx.read().tollgate_relabeled().get(id, at).is_none() {
         let was_fraud = old.map(|old| event.is_fraud(Some(&old)).into());
         tx.tollgate_relabeled().insert(TollgateRelabeled { id, at, was_fraud })?;
         policy.stats.record_revision();
     }
+
     Ok(has_changed)
 }
 
@@ -491,6 +518,7 @@ pub fn write_label(
     if new == old {
         return Ok(Some(false));
     }
+
     dynamic::change_rows(store, event_table.table, &[RowChange { old, new: Some(new) }])?;
     Ok(Some(true))
 }
@@ -505,6 +533,7 @@ pub fn event_row(
     let id = event_table.id.and_then(|id| Some((event_table.column_of(id)?, decision.event.get(id)?)));
     let has_id =
         |row: RowRef<'_>| id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
+
     match find_row(event_table, store, &decision.event, Some(decision.at_us), has_id)? {
         // An UPDATE may have changed the row's timestamp.
         None if id.is_some() => find_row(event_table, store, &decision.event, None, has_id),
@@ -537,6 +566,7 @@ pub fn find_row(
         Some(RowPath::History { key }) => (key, None, None),
         None => return Ok(None),
     };
+
     let time = event_table.column_of(event_table.time).zip(at_us);
     let rows = Timeline { stores: &[store], table: event_table.table, index, key: value(key) };
     rows.visit(until_us.unwrap_or(i64::MAX), |row| {
@@ -545,6 +575,7 @@ pub fn find_row(
         found = (has_time && is_wanted(row)).then(|| row.to_buf());
         found.is_none() && (has_time || until_us.is_none())
     });
+
     Ok(found)
 }
 
@@ -573,6 +604,7 @@ impl RowPath {
             .primary_key
             .as_ref()
             .and_then(|key| key.columns.iter().map(|column| value_of(*column)).collect());
+
         primary_key.map(RowPath::PrimaryKey).or_else(|| {
             let column = table.partition_column?;
             let key = value_of(column)?;
@@ -580,6 +612,7 @@ impl RowPath {
                 .column_of(event.time)
                 .and_then(|time| HistoryPath::find(table, event.table, column, time));
             let is_history = matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
+
             path.map(|path| RowPath::Timeline { key, path })
                 .or(is_history.then_some(RowPath::History { key }))
         })

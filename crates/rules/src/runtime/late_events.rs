@@ -42,18 +42,21 @@ pub(crate) fn later_decisions(
     if !policy.outputs.alerts_if_late {
         return Ok(Vec::new());
     }
+
     let store = partitions.store(home);
     let value = |row, value| {
         policy.event.column_of(value).map_or(Value::Null, |column| {
             column_value(store.catalog().table(policy.event.table), row, column)
         })
     };
+
     let key = encoded(&late.event[policy.event.home], policy.sources.entities[0].key_type);
     let rows = store.history_bytes(policy.event.table, &key).take(DECISIONS_MAX);
     let time = |row| value(row, policy.event.time);
     let is_newer = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
     let newer: Vec<_> = rows.take_while(|row| is_newer(*row)).collect();
     let mut found = Vec::new();
+
     for (index, &row) in newer.iter().enumerate() {
         let id = value(row, policy.event.id.expect("late-event alerts require an ID column"));
         let Some(decided) = system_tables::decision_in(
@@ -65,9 +68,11 @@ pub(crate) fn later_decisions(
         else {
             continue;
         };
+
         if decided.decision.extras.import.is_some() {
             continue;
         }
+
         let unseen = newer[..=index].iter().filter(|other| time(**other) == time(row));
         let later = LaterDecision { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
         if reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?.0.action
@@ -76,6 +81,7 @@ pub(crate) fn later_decisions(
             found.push(later);
         }
     }
+
     Ok(found)
 }
 
@@ -95,17 +101,20 @@ pub(crate) fn alert_on_changes(
         let IdentifiedDecision { id, mut decision } = later.decided;
         let original = &decision.evaluation.action;
         let revised = &evaluation.action;
+
         if original != revised {
             let late = &late.decision.event[policy.event.id.expect("late-event alerts require an ID column")];
             let message = format!("{original} would have been {revised} if {late} had arrived on time");
             evaluation.reasons = std::iter::once(&*message).chain(evaluation.reasons.iter()).collect();
             decision.extras.computed =
                 policy.logic.computed_values(&decision.event, decision.at_us, &observations)?;
+
             let finding = IdentifiedDecision { id, decision: StoredDecision { evaluation, ..decision } };
             output_rows::alert(&policy.outputs, &mut partitions.at(home), &finding)?;
             notifications::publish_finding(policy, partitions, home, &finding, "late_event")?;
         }
     }
+
     Ok(())
 }
 
@@ -129,6 +138,7 @@ fn reevaluate<'p>(
         |rule| decision.has_muted(&rule.name),
         &mut buffers,
     )?;
+
     Ok((evaluation, buffers.observations))
 }
 

@@ -222,6 +222,7 @@ pub fn set_state(
             entry.set_revoked_at((state == EntryState::Revoked).then_some(now_us));
         }
     })?;
+
     Ok(())
 }
 
@@ -230,6 +231,7 @@ impl Ledger {
         if !may_have_entries(store, self.table, &self.full_name, holder) {
             return 0;
         }
+
         let mut entries = entries(store, self.table, &self.full_name, holder, now_us);
         match self.kind {
             LedgerKind::Tag => entries.any(|entry| is_active(&entry, now_us)).into(),
@@ -262,6 +264,7 @@ impl Ledger {
                 || is_same(new.holder)
                 || expiring_after(now_us).any(|entry| entry.counterpart().is_some_and(is_same))
         });
+
         let headroom = match self.kind {
             // Renew a tag only after 1% of its lifetime, so that a flood of events cannot fill the ledger.
             LedgerKind::Tag => i64::from(
@@ -277,9 +280,11 @@ impl Ledger {
             }
             LedgerKind::Reward => self.max_points - self.balance(store, new.holder, now_us),
         };
+
         let headroom_today = self.max_points_per_day.map_or(headroom, |most| {
             let today =
                 expiring_after(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);
+
             // Revoked rewards count toward the daily cap, so they cannot be earned again. Revoked penalties
             // do not, so the next offense is still penalized.
             let counts_toward_cap = |entry: &TollgateLedgersRef<'_>| {
@@ -287,10 +292,12 @@ impl Ledger {
             };
             most - today.filter(counts_toward_cap).map(|entry| entry.points()).sum::<i64>()
         });
+
         new.points = new.points.min(headroom).min(headroom_today);
         if is_farmed || new.points <= 0 || tx.read().tollgate_ledgers().find(&new.id).is_some() {
             return Ok(false);
         }
+
         new.write(tx, &self.full_name).map(|()| true)
     }
 
@@ -336,6 +343,7 @@ pub fn revoke_rewards(
             revoke_all(&mut partitions.of(key), &ledger.full_name, &holder, Some(&reason), None)?;
         }
     }
+
     Ok(())
 }
 
@@ -398,6 +406,7 @@ fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p Entit
     let entities = || policies.iter().flat_map(|policy| &policy.sources.entities);
     let all = || entities().flat_map(|entity| entity.ledgers.iter().map(move |ledger| (entity, ledger)));
     let name = format!("{pack}.{name}");
+
     all().find(|(_, ledger)| ledger.full_name == name).ok_or_else(|| {
         let hint = did_you_mean(&name, all().map(|(_, ledger)| ledger.full_name.as_str()));
         Abort::user(format!("unknown penalty, reward or tag {name}{hint}"))
@@ -444,6 +453,7 @@ pub(crate) fn appeals(
         entries_in_state(store, ledger.table, &ledger.full_name, EntryState::Appealed).take(SHOWN_MAX)
     });
     let mut waiting: Vec<_> = waiting.collect();
+
     waiting.sort_by_key(|entry| entry.at());
     let entries = waiting.iter().take(SHOWN_MAX).map(|entry| ledger.describe(entry, now_us)).collect();
     Ok(PendingAppeals { entries })
@@ -464,6 +474,7 @@ pub(crate) fn give(
             id[HALF_ID..].copy_from_slice(&body[HALF_ID..]);
             id
         });
+
         if let Some(id) = id {
             let mut given = entries(tx.store(), ledger.table, &ledger.full_name, holder, 0);
             match given.find(|entry| entry.id().starts_with(&id[..HALF_ID])) {
@@ -477,6 +488,7 @@ pub(crate) fn give(
                 None => {}
             }
         }
+
         let entry = NewEntry {
             id: id.unwrap_or_else(|| random_id(tx)),
             holder,
@@ -489,6 +501,7 @@ pub(crate) fn give(
         if ledger.give(tx, entry)? {
             return Ok(());
         }
+
         let daily_cap_note =
             if ledger.max_points_per_day.is_some() { " (total or `most_a_day`)" } else { "" };
         Err(Abort::user(format!("{holder} has reached the limit of {}{daily_cap_note}", ledger.full_name)))
@@ -501,12 +514,14 @@ pub(crate) fn dispute(
     call: LedgerDispute,
 ) -> Result<HolderStatement, Abort> {
     use EntryState::{Appealed, Given, Revoked, Upheld};
+
     let (from, hint): (&[EntryState], _) = match call.state {
         Given => (&[], "an entry cannot return to this state"),
         Appealed => (&[Given], "an entry can be appealed only once"),
         Upheld => (&[Appealed], "no appeal is pending"),
         Revoked => (&[Given, Appealed, Upheld], "the entry is already revoked"),
     };
+
     call.holding.change(policies, tx, |tx, ledger, holder| {
         let is_selected = |entry: &TollgateLedgersRef<'_>| match &call.entry {
             Some(id) => parse_id(id) == Some(id_of(entry.id())),
@@ -518,6 +533,7 @@ pub(crate) fn dispute(
             if selected.peek().is_some() { hint } else { "the entry does not exist or is no longer active" };
         let eligible = selected.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
         let ids: Vec<_> = eligible.map(|entry| id_of(entry.id())).collect();
+
         if ids.is_empty() {
             let state = STATES[call.state as usize].1;
             return Err(Abort::user(format!(
@@ -525,6 +541,7 @@ pub(crate) fn dispute(
                 ledger.full_name
             )));
         }
+
         ids.iter()
             .try_for_each(|id| set_state(tx, id, call.state, call.reason.as_deref(), call.author.as_deref()))
     })

@@ -49,10 +49,12 @@ pub(crate) fn add_for_decision(
     for text in [row.list, row.entry].iter() {
         key::push_text(Some(text.as_bytes()), &mut encoded);
     }
+
     let existing = partitions.list_entry(&encoded).map(|existing| TollgateListsRef::from(existing).until());
     if existing.is_some_and(|until| until.is_none() || until >= row.until) {
         return Ok(false);
     }
+
     archive_entry(&mut partitions.at(0), row.list, row.entry, false)?;
     let author = format!("{BY_DECISION}{}", hex(id));
     partitions.at(0).tollgate_lists().upsert(TollgateLists { author: Some(&author), ..row })?;
@@ -69,11 +71,13 @@ fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> 
     else {
         return Ok(());
     };
+
     let at = row.at();
     let until = row.until();
     let author = row.author().map(str::to_string);
     let author = author.as_deref();
     let was_removed = is_removed.into();
+
     tx.tollgate_former_entries().upsert(TollgateFormerEntries {
         list,
         entry,
@@ -83,6 +87,7 @@ fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> 
         ended_at,
         was_removed,
     })?;
+
     Ok(())
 }
 
@@ -123,6 +128,7 @@ impl<'de> Deserialize<'de> for EntryText {
                 Ok(number.to_string())
             }
         }
+
         deserializer.deserialize_any(TextOrInteger).map(EntryText)
     }
 }
@@ -177,6 +183,7 @@ pub fn deploy(stores: &mut [&mut Store], lists: &[ListUse], now_us: i64) -> Resu
     if lists.is_empty() {
         return Ok(());
     }
+
     create_missing(stores[0], lists, now_us)?;
     shared_lists::publish(stores);
     Ok(())
@@ -194,16 +201,19 @@ pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Resu
             missing.push(list);
         }
     }
+
     for list in missing {
         let row = |entry: &str| {
             let list = Value::from(list.name.as_str());
             let entry = Value::from(entry);
             [list, entry, Value::Null, Value::Null, Value::Null, Value::Timestamp(now_us)]
         };
+
         for entry in std::iter::once(LIST_MARKER).chain(list.initial_entries.iter().map(String::as_str)) {
             dynamic::upsert(store, table, &row(entry), &[], now_us)?;
         }
     }
+
     Ok(())
 }
 
@@ -243,14 +253,17 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
     if lists.get(&list, LIST_MARKER).is_none() {
         return Ok(None);
     }
+
     let encode_key = |entry: Option<&str>| {
         let mut bytes = Vec::new();
         key::push_text(Some(list.as_bytes()), &mut bytes);
         if let Some(entry) = entry {
             key::push_text(Some(entry.as_bytes()), &mut bytes);
         }
+
         bytes
     };
+
     let from = encode_key(Some(&after));
     let to = encode_key(None);
     let table = tx.tables()[usize::from(TollgateLists::ID)];
@@ -263,6 +276,7 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
         author: row.author().map(str::to_string),
         at_us: row.at(),
     });
+
     Ok(Some(entries.collect()))
 }
 
@@ -286,6 +300,7 @@ pub fn entry_normalizer<'k>(
     let uses = policies.iter().flat_map(|policy| policy.sources.lists.iter().map(move |it| (policy, it)));
     let uses = uses.filter(|(_, it)| it.name == list && matching != crate::model::Matching::Network);
     let normalizers = Vec::from_iter(uses.map(|(policy, it)| policy.event.normalizer(&it.column)));
+
     move |entry| {
         let normalized = normalizers.iter().map(|normalizer| normalizer.apply(entry)).find(|it| it != entry);
         let entry = normalized.as_deref().unwrap_or(entry);

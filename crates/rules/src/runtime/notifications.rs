@@ -23,6 +23,7 @@ pub fn streams_in_use(policies: &Policies) -> Vec<&'static str> {
     let has_findings = policies.iter().any(|policy| {
         policy.has_follow_ups() || policy.trigger.schedule.is_some() || policy.outputs.alerts_if_late
     });
+
     has_reviews
         .then_some(VERDICTS_STREAM)
         .into_iter()
@@ -44,6 +45,7 @@ pub fn publish_verdict(
     let is_fraud = policy.event.is_fraud(review.verdict().map(|it| policy.event.canonical_label(it)));
     let details =
         [cell(review.verdict()), Value::TinyInt(is_fraud.into()), cell(review.reviewer()), cell(case_id)];
+
     append(
         policy,
         tx,
@@ -90,6 +92,7 @@ fn append(
     let offset = tx.store().stream_bounds(table).1;
     let message = decision_id(stream, &format!("{partition} {offset} {now_us} {id:?}"));
     let value = |at: Option<usize>| cell(at.and_then(|at| text_of(decision?.event.get(at)?)).as_deref());
+
     // EVENT_ID is never masked, because applications need it.
     let is_public =
         |at: &usize| event.column_of(*at).is_none_or(|at| !catalog.table(event.table).columns[at].personal);
@@ -104,6 +107,7 @@ fn append(
         value(entity.map(|entity| entity.value)),
         cell(decision.map(|it| &*it.evaluation.action).filter(|action| !action.is_empty())),
     ];
+
     row.extend(details);
     Ok(dynamic::insert(tx.store_mut(), table, &row, now_us)?)
 }

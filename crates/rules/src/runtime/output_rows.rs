@@ -62,6 +62,7 @@ pub(crate) fn queue_review(
     if !policy.outputs.is_reviewed(decision.evaluation.outcome) {
         return Ok(());
     }
+
     tx.tollgate_reviews().upsert(TollgateReviews {
         id,
         policy: &policy.id.full_name,
@@ -74,5 +75,6 @@ pub(crate) fn queue_review(
         note: None,
         expires: retention::expiry_us(policy, decision),
     })?;
+
     cases::add_review(policy, (tx, partition), id, decision)
 }

@@ -21,11 +21,13 @@ pub(crate) fn overflow_hits(
     // Only the first matching row of a first-hit table applies.
     let mut hits: Vec<&Rule> = results.hits().map(rule).collect();
     hits.dedup_by(|row, first| in_same_table(row, first));
+
     let mut overflows: Vec<&Rule> = suspects
         .map(rule)
         .filter(|rule| logic.is_adverse(rule) && logic.overflows(rule, observed))
         .filter(|row| !hits.iter().any(|hit| row.is_later_row_than(hit)))
         .collect();
+
     let strictest = strictest_action(logic, &hits, &overflows, is_muted);
     let max_points = max_points_per_table(hits.iter().chain(&overflows).copied());
     overflows.retain(|rule| match rule.first_hit_table {
@@ -33,6 +35,7 @@ pub(crate) fn overflow_hits(
         Some(table) => max_points[&table] == rule.points,
         None => true,
     });
+
     overflows.into_iter().map(|rule| rule.condition).collect()
 }
 
@@ -46,6 +49,7 @@ pub(crate) fn count_relevant_unknown(logic: &RuleLogic, results: &tollgate_cel::
         last_hit = std::iter::from_fn(|| hits.next_if(|hit| is_before(hit, row))).last().or(last_hit);
         !last_hit.is_some_and(|hit| row.is_later_row_than(hit))
     };
+
     results.unknown().map(rule).filter(counts).count()
 }
 

@@ -57,6 +57,7 @@ fn row_expiry_us(
         Some(ColumnSource::Output(_)) => Some(decided_us),
         Some(ColumnSource::Default) | None => event_table.is_ttl_from_now.then_some(decided_us),
     };
+
     from_us.map_or(NEVER_US, |from_us| from_us.saturating_add(ttl.period_us))
 }
 
@@ -65,11 +66,13 @@ fn row_expiry_us(
 fn earliest_expiry_us(policy: &Policy, header: &DecisionHeader<'_>, bytes: &[u8], cutoff_us: i64) -> i64 {
     let Some(ttl) = &policy.event.ttl else { return NEVER_US };
     let value_of = |value| header.value_at(&policy.event, value).unwrap_or(Value::Null);
+
     // The header rules out most decisions and is much cheaper to decode.
     let row_expiry_us = row_expiry_us(&policy.event, ttl, header.at_us, header.decided_us, value_of);
     if row_expiry_us >= cutoff_us {
         return row_expiry_us;
     }
+
     StoredDecision::read(bytes).map_or(NEVER_US, |mut decision| {
         decision.adapt_to(&policy.event);
         expiry_us(policy, &decision)
@@ -118,11 +121,13 @@ impl<'a> DecisionRetention<'a> {
             (TollgateLabels::ID, RecordKind::Label),
             (TollgateReviews::ID, RecordKind::Review),
         ];
+
         let (_, kind) = kinds.into_iter().find(|(id, _)| tables.table_id(*id) == table)?;
         let is_current = Arc::ptr_eq(catalog, compiled_for) || catalog == compiled_for;
         let policies = policies.iter().filter(|policy| policy.stores_decisions());
         let shortest_us =
             policies.clone().filter_map(|policy| Some(policy.event.ttl.as_ref()?.period_us)).min();
+
         Some(DecisionRetention {
             store,
             kind,
@@ -165,17 +170,21 @@ impl<'a> DecisionRetention<'a> {
             let by_policy = header.and_then(|header| {
                 let same_name =
                     policies.iter().find(|it| it.id.name == header.policy && it.id.pack == header.pack);
+
                 // The policy with this name may now use a different table.
                 let mut all = same_name.into_iter().chain(policies);
                 let policy = all.find(|it| belongs_to_table(&it.event, row.id(), &header)).or(same_name)?;
                 Some(earliest_expiry_us(policy, &header, row.decision(), cutoff_us))
             });
+
             by_policy.unwrap_or(row.expires())
         };
+
         let of_id = |id: &[u8]| {
             let found = IndexKey::of(id).find(self.store, self.decisions);
             found.map_or(i64::MIN, |row| of_decision(row.into()))
         };
+
         match self.kind {
             RecordKind::Decision => {
                 let row = TollgateDecisionsRef::from(row);

@@ -28,10 +28,12 @@ impl Policy {
         if routing.needs_all {
             return None;
         }
+
         self.with_event(ring, parameters, 0, |event, home| {
             for key in routing.keys.iter() {
                 footprint.add(ring, &event.values[*key]);
             }
+
             let former = routing.holders.iter().filter_map(|key| former_partition(ring, &event.values[*key]));
             footprint.partitions = footprint.partitions.union(former.collect());
             match (event.id, routing.decision_ids) {
@@ -44,6 +46,7 @@ impl Policy {
             // The call is invalid, and only has to report that.
             footprint.partitions.insert(self.partition_of(ring, parameters).unwrap_or(0));
         }
+
         Some(footprint)
     }
 
@@ -58,9 +61,11 @@ impl Policy {
                 let partition = ring.partition_of_value(&key)?;
                 Some(KeyRead { partition, table: history.table, key, times: from_us..=event.at_us })
             }));
+
             let Some(id) = event.id else { return };
             let decisions = (home, self.sources.system_tables.table_id(TollgateDecisions::ID));
             let ids = routing.decision_ids.map(|table| (ring.partition_of_bytes(&id), table));
+
             reads.extend([decisions].into_iter().chain(ids).map(|(partition, table)| KeyRead {
                 partition,
                 table,
@@ -68,6 +73,7 @@ impl Policy {
                 times: i64::MIN..=i64::MAX,
             }));
         });
+
         reads
     }
 

@@ -38,6 +38,7 @@ pub(super) fn enforce<'p>(
         }
         _ => return,
     };
+
     let reason = format!("{subject} exceeded the scan limit of {} rows", logic.program.scan_limit());
     evaluation.reasons = std::iter::once(&*reason).chain(evaluation.reasons.iter()).collect();
     if let Some(fallback) = &logic.past_scan_limit

@@ -49,6 +49,7 @@ pub fn entity_keys(
     let read = policy.sources.entities[0].histories_read(0, &policy.logic.program);
     let tables: FxHashSet<_> = read.map(|history| history.table).chain([policy.event.table]).collect();
     let mut keys = FxHashSet::default();
+
     for (snapshot, &id) in snapshots.iter().flat_map(|snapshot| tables.iter().map(move |id| (snapshot, id))) {
         let table = snapshot.catalog().table(id);
         let column = table.column(&policy.event.names[0]).expect("the table has the entity's key column");
@@ -57,6 +58,7 @@ pub fn entity_keys(
             keys.extend(text_of(&column_value(table, row.row(), column)).map(String::from));
         }
     }
+
     if policy.logic.reads_ledgers_of(0) {
         let table = policy.sources.system_tables.table_id(TollgateLedgers::ID);
         let ledgers = &policy.sources.entities[0].ledgers;
@@ -68,6 +70,7 @@ pub fn entity_keys(
             }
         }
     }
+
     Ok(keys.into_iter().collect())
 }
 
@@ -77,6 +80,7 @@ pub fn steps(policy: &Policy, keys: Vec<String>, size: usize) -> Result<Vec<Vec<
     let schedule = require_schedule(policy)?;
     let mut turns: Vec<_> = keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)).collect();
     turns.sort_unstable_by_key(|(turn_us, _)| *turn_us);
+
     let mut steps = Vec::<Vec<String>>::new();
     let mut last_us = None;
     for (turn_us, key) in turns {
@@ -86,6 +90,7 @@ pub fn steps(policy: &Policy, keys: Vec<String>, size: usize) -> Result<Vec<Vec<
             None => steps.push(vec![key]),
         }
     }
+
     Ok(steps)
 }
 
@@ -113,6 +118,7 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
                 policy.id.full_name
             )));
         }
+
         // Progress past the end of the period was recorded under an earlier, longer schedule.
         let done_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
         let done_us = done_us.filter(|done_us| *done_us < call.period_us + schedule.every_us);
@@ -121,15 +127,18 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
             tx.tollgate_runs().upsert(TollgateRuns { policy: name, period_start: last_us })?;
         }
     }
+
     let now_us = tx.now_us();
     let mut changed = 0;
     for key in &call.keys {
         let id =
             decision_id(&policy.id.full_name, &format!("{} {} {key}", schedule.description, call.period_us));
+
         // A history table may have a wider key type than the entity table.
         let Ok(key) = policy.sources.entities[0].key(key) else { continue };
         let partitions = &mut Partitions::all(tx, &policy.sources);
         let values = vec![key, Value::Timestamp(now_us)];
+
         changed += u64::from(decide::evaluate_in_background(
             policy,
             partitions,
@@ -139,6 +148,7 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
             Outcome::Accept,
         )?);
     }
+
     Ok(changed)
 }
 
@@ -151,13 +161,16 @@ pub(crate) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRe
     if !call.is_done && last_us.is_some() {
         return Ok(last_us < Some(call.period_us));
     }
+
     let belongs_to_policy = |row: &&str| row.split(' ').next() == Some(&policy.id.full_name);
     let rows = Vec::from_iter(
         tx.read().tollgate_runs().scan().map(|run| run.policy()).filter(belongs_to_policy).map(String::from),
     );
+
     for row in rows {
         tx.tollgate_runs().delete(&row)?;
     }
+
     tx.tollgate_runs().insert(TollgateRuns { policy: name, period_start: call.period_us })?;
     Ok(false)
 }

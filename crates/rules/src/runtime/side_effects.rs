@@ -55,14 +55,17 @@ fn select_effects<'p>(
 ) -> impl Iterator<Item = (Option<&'p Rule>, &'p SideEffect)> {
     let rules = hits.iter().map(|hit| &logic.rules[usize::from(*hit)]);
     let resolution = precedence::resolve(logic, rules.clone(), outcome);
+
     // If several rules set a column, the first one with the highest precedence wins.
     let mut writing: SmallVec<[&Rule; 8]> =
         rules.filter(|rule| !rule.side_effects.is_empty() && resolution.allows_side_effects(rule)).collect();
     writing.sort_by_key(|rule| Reverse(rule.precedence));
+
     let from_rules =
         writing.into_iter().flat_map(|rule| rule.side_effects.iter().map(move |one| (Some(rule), one)));
     let otherwise = logic.otherwise_side_effects.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
     let mut columns = Vec::new();
+
     from_rules.chain(otherwise).filter(move |(_, effect)| match **effect {
         SideEffect::Give { .. } => outcome == Outcome::Accept || !effect.is_reward(),
         SideEffect::List { .. } => true,
@@ -86,6 +89,7 @@ pub fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]
                 let holder = &holder.name;
                 let name = &ledger.name;
                 let duration = format_duration(ledger.duration_us);
+
                 match ledger.kind {
                     LedgerKind::Tag => format!("tags this {holder} as {name} for {duration}"),
                     _ => {
@@ -104,8 +108,10 @@ pub fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]
             }
             SideEffect::Set { name, value, .. } => format!("sets {name} to {value}"),
         };
+
         Some(format!("{} {description}.", rule.map_or("[otherwise]", |rule| &rule.name)))
     };
+
     select_effects(&policy.logic, hits, outcome).filter_map(describe_one).collect()
 }
 
@@ -122,6 +128,7 @@ fn apply_one(
     let Some(holder) = text_of(key) else { return Ok(false) };
     let name = rule.map_or("", |rule| &rule.name);
     let reason = rule.and_then(|rule| rule_reason(&policy.logic, rule, decided));
+
     match *effect {
         SideEffect::Give { entity, ledger, points, counterpart, .. } => {
             let ledger = &policy.sources.entities[entity].ledgers[ledger];
@@ -133,6 +140,7 @@ fn apply_one(
             if counterpart.is_some_and(is_holder) {
                 return Ok(false);
             }
+
             let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
             let entry = NewEntry {
                 id: entry_id(policy, partitions, decided, name, entity, ledger)?,
@@ -145,6 +153,7 @@ fn apply_one(
                 reason: reason.as_deref(),
                 author: None,
             };
+
             ledger.give(&mut partitions.of(key), entry)
         }
         SideEffect::List { list, duration_us, .. } => {
@@ -184,14 +193,17 @@ fn entry_id(
     } else {
         format!("{} {rule} in {home}", hex(id))
     };
+
     let entry = decision_id(&ledger.full_name, &cause);
     let given_us =
         partitions.of(&decision.event[entity.value]).read().tollgate_ledgers().get(&entry).map(|it| it.at());
     let Some(given_us) = given_us.filter(|_| policy.trigger.schedule.is_none()) else { return Ok(entry) };
+
     // Entries outlive their events, so the existing entry may belong to an earlier event with the same ID.
     let stored = policy.sources.system_tables.decision(partitions.store(home), id)?;
     let decided_us = stored.map_or(decision.decided_us, |stored| stored.decided_us);
     let is_same_event = decided_us <= given_us;
+
     Ok(if is_same_event {
         entry
     } else {
@@ -225,13 +237,16 @@ pub fn set_columns<'v>(
         row[dynamic::lookup_columns(definition)[0]] = key.clone();
         row
     });
+
     row.truncate(definition.visible().len());
     let mut has_changed = false;
     for (column, value) in columns {
         has_changed |= std::mem::replace(&mut row[column], value.clone()) != *value;
     }
+
     if has_changed {
         dynamic::upsert(store, table, &row, &[], now_us)?;
     }
+
     Ok(has_changed)
 }

@@ -162,6 +162,7 @@ impl StoredDecision<'_> {
                 None => table.defaults[position].clone(),
             }
         };
+
         table.columns.chunks(HASH_BYTES).enumerate().map(value).collect()
     }
 
@@ -183,6 +184,7 @@ impl StoredDecision<'_> {
             (Value::Varbinary(bytes), Type::Varbinary { max }) => bytes.len() <= max as usize,
             (value, target_type) => is_of_type(value, target_type),
         };
+
         let has_same_columns = *self.columns == table.columns && self.event.len() == table.names.len();
         if !(has_same_columns && self.event.iter().zip(&table.parameters).all(matches_type)) {
             self.event = self.event_for(table);
@@ -205,28 +207,33 @@ impl StoredDecision<'_> {
         let mut writer = ParamWriter::new(out);
         writer.put_i8(VERSION).put_str(&self.pack).put_str(&self.policy);
         writer.put_i64(self.ruleset.0).put_i64(self.decided_us).put_i64(self.at_us);
+
         let has_extras = !self.extras.is_empty();
         writer.put_i16(self.event.len() as i16 + i16::from(has_extras));
         for value in &self.event {
             writer.put_value(value);
         }
+
         if has_extras {
             writer.put_bytes(&self.extras.to_bytes()).put_bytes(&[&self.columns[..], &EXTRAS_HASH].concat())
         } else {
             writer.put_bytes(&self.columns)
         };
+
         writer.put_bytes(&self.observations);
         writer.put_i8(evaluation.outcome as i8).put_str(&evaluation.action);
         match evaluation.score {
             Some(score) => writer.put_i16(score),
             None => writer.put_null(),
         };
+
         for text in [&evaluation.level, &evaluation.severity, &evaluation.customer] {
             match text {
                 Some(text) => writer.put_str(text),
                 None => writer.put_null(),
             };
         }
+
         writer.put_i8(evaluation.coverage);
         write_texts(&mut writer, evaluation.rules.iter());
         write_texts(&mut writer, evaluation.reasons.iter());
@@ -251,6 +258,7 @@ impl StoredDecision<'_> {
             advice,
             customer,
         } = self.evaluation;
+
         let DecisionExtras { muted, row_values, shadow, computed, import, labels } = self.extras;
         let labels = labels.into_iter().map(LabelRecord::into_owned).collect();
         let [policy, pack, action] = [policy, pack, action].map(own);
@@ -262,6 +270,7 @@ impl StoredDecision<'_> {
             action: own(action),
             rules: all(rules),
         });
+
         let evaluation = Evaluation {
             outcome,
             action,
@@ -274,6 +283,7 @@ impl StoredDecision<'_> {
             advice,
             customer,
         };
+
         let [columns, observations] = [columns, observations].map(|bytes| Cow::from(bytes.into_owned()));
         let extras = DecisionExtras { muted, row_values, shadow, computed, import, labels };
         StoredDecision {
@@ -324,6 +334,7 @@ impl<'a> DecisionHeader<'a> {
             .values_from(self.count)
             .and_then(|mut rest| rest.0.take_bytes())
             .ok_or(DecisionDecodeError)?;
+
         match table.columns.chunks(HASH_BYTES).nth(position).and_then(|hash| column_index(columns, hash)) {
             Some(index) => {
                 self.values_from(index).and_then(|mut rest| rest.value()).ok_or(DecisionDecodeError)
@@ -341,6 +352,7 @@ impl<'a> DecisionHeader<'a> {
                 _ => Some(DecisionExtras::default()),
             }
         };
+
         read().ok_or(DecisionDecodeError)
     }
 
@@ -357,6 +369,7 @@ impl<'a> DecisionHeader<'a> {
                 None => rest.value_into(value)?,
             }
         }
+
         let columns = rest.0.take_bytes()?;
         let observations = rest.0.take_bytes()?;
         let outcome = rest.outcome()?;
@@ -379,6 +392,7 @@ impl<'a> DecisionHeader<'a> {
         if rest.0.position() != rest.0.total() || rest.0.finish().is_err() {
             return None;
         }
+
         let evaluation = Evaluation {
             outcome,
             action,
@@ -391,6 +405,7 @@ impl<'a> DecisionHeader<'a> {
             advice,
             customer,
         };
+
         let columns = columns.into();
         let observations = observations.into();
         Some(StoredDecision {
@@ -440,31 +455,37 @@ impl DecisionExtras<'_> {
         let mut writer = ParamWriter::new(&mut bytes);
         write_texts(&mut writer, self.muted.iter());
         writer.put_i16(self.row_values.len() as i16);
+
         for (hash, value) in &self.row_values {
             writer.put_i64(*hash).put_i8(value.is_some().into());
             if let Some(value) = value {
                 writer.put_value(value);
             }
         }
+
         writer.put_i8(self.shadow.is_some().into());
         if let Some(shadow) = &self.shadow {
             writer.put_i64(shadow.ruleset.0).put_i8(shadow.outcome as i8).put_str(&shadow.action);
             write_texts(&mut writer, shadow.rules.iter());
         }
+
         writer.put_i16(self.computed.len() as i16);
         for (key, value) in &self.computed {
             writer.put_i64(*key).put_value(value);
         }
+
         writer.put_i8(self.import.is_some().into());
         if let Some(import) = self.import {
             writer.put_i64(import.imported_us).put_i32(import.position).put_i8(import.is_adopted.into());
         }
+
         writer.put_i16(self.labels.len() as i16);
         for record in &self.labels {
             writer.put_str(&record.column).put_value(&record.label.as_deref().into());
             writer.put_i64(record.recorded_us).put_value(&record.known_us.into());
             writer.put_i8(record.is_imported.into());
         }
+
         writer.finish();
         bytes
     }
@@ -502,6 +523,7 @@ impl<'a> Values<'a> {
         let decided_us = self.integer()?;
         let at_us = self.integer()?;
         let count = self.count()?;
+
         Some(DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, rest: self })
     }
 
@@ -518,6 +540,7 @@ impl<'a> Values<'a> {
                 rules: values.list(Values::text)?,
             })
         })?;
+
         let computed = self.list(|values| Some((values.integer()?, values.value()?)))?;
         let import = self.if_present(Values::import)?;
         let labels = self.list(Values::label)?;
@@ -574,6 +597,7 @@ impl<'a> Values<'a> {
             *value = reader.next_param().ok()??.to_value()?;
             self.0 = reader;
         }
+
         Some(())
     }
 
@@ -594,6 +618,7 @@ impl<'a> Values<'a> {
         for _ in 0..count {
             texts.push(self.0.take_str()?);
         }
+
         Some(texts)
     }
 
@@ -616,6 +641,7 @@ impl<'a> Values<'a> {
         for _ in 0..count {
             items.push(item(self)?);
         }
+
         Some(items)
     }
 }
@@ -681,9 +707,11 @@ mod tests {
         let mut bytes = Vec::new();
         decision().write(&mut bytes);
         assert_eq!(StoredDecision::read(&bytes).map(StoredDecision::into_owned), Ok(decision()));
+
         for cut in 0..bytes.len() {
             assert_eq!(StoredDecision::read(&bytes[..cut]), Err(DecisionDecodeError), "cut at {cut}");
         }
+
         bytes.push(0);
         assert_eq!(StoredDecision::read(&bytes), Err(DecisionDecodeError));
     }
@@ -691,6 +719,7 @@ mod tests {
     #[test]
     fn all_value_types_round_trip() {
         use Value::{BigInt, Float, Integer, Null, SmallInt, Timestamp, TinyInt, Varbinary};
+
         let event = vec![
             TinyInt(1),
             SmallInt(2),
@@ -702,9 +731,11 @@ mod tests {
             "é".into(),
             Varbinary(vec![7]),
         ];
+
         let decision = StoredDecision { event, ..decision() };
         let mut bytes = Vec::new();
         decision.write(&mut bytes);
+
         let header = DecisionHeader::read(&bytes).unwrap();
         let found: Option<Vec<_>> = (0..9).map(|index| header.values_from(index)?.value()).collect();
         assert_eq!(found.as_ref(), Some(&decision.event));

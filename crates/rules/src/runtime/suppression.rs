@@ -93,12 +93,14 @@ pub(crate) fn list(
         call.holder.as_ref().zip(policy.sources.entities.first()).map(|(holder, entity)| entity.key(holder));
     let holder = key.transpose()?.map(|key| key.to_string());
     let mut active = Vec::new();
+
     for store in tx.stores() {
         match &holder {
             Some(holder) => active.extend(ledgers::entries(store, table, ledger, holder, now_us)),
             None => active.extend(ledgers::entries_in_state(store, table, ledger, EntryState::Given)),
         }
     }
+
     active.retain(|entry| ledgers::is_active(entry, now_us));
     active.sort_by_key(|entry| entry.until());
     let shown = active.iter().rev().take(ledgers::SHOWN_MAX).map(|entry| Suppression {
@@ -109,6 +111,7 @@ pub(crate) fn list(
         author: entry.author().map(String::from),
         reason: entry.reason().map(String::from),
     });
+
     Ok(SuppressionList { count: active.len(), suppressions: shown.collect() })
 }
 
@@ -125,18 +128,21 @@ pub(crate) fn suppress(
             policy.id.full_name
         ))
     })?;
+
     let rules = || policy.with_follow_ups().flat_map(|part| &part.logic.rules);
     for name in &call.rules {
         let Some(rule) = rules().find(|rule| rule.name == *name) else {
             let hint = did_you_mean(name, rules().map(|rule| rule.name.as_str()));
             return Err(Abort::user(format!("{} has no rule {name}{hint}", policy.id.full_name)));
         };
+
         if !policy.logic.may_mute(rule) {
             return Err(Abort::user(format!(
                 "cannot suppress rule {name}: it is final or favors the customer"
             )));
         }
     }
+
     let key = entity.key(&call.holder)?;
     let holder = &key.to_string();
     let tx = &mut tx.partition_of(key);
@@ -153,6 +159,7 @@ pub(crate) fn suppress(
         .filter(|entry| ledgers::is_active(entry, now_us) && !stays_suppressed(entry.rule_name()))
         .map(|entry| entry.rule_name().map(String::from))
         .collect();
+
     ledgers::revoke_all(tx, ledger, holder, reason, author)?;
     let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
     for rule in named.chain(call.rules.is_empty().then_some(None)) {
@@ -167,6 +174,7 @@ pub(crate) fn suppress(
         }
         .write(tx, ledger)?;
     }
+
     let at = iso(now_us);
     let until = iso(now_us + lasts_us);
     Ok(SuppressionReceipt { holder: holder.clone(), rules: call.rules, at, until, ended })
@@ -201,6 +209,7 @@ fn suppressions_of<'s>(
     if home.count(table) == 0 {
         return Vec::new();
     }
+
     let lookup = |holder: &str| {
         if !ledgers::may_have_entries(home, table, &sources.suppressions, holder) {
             return Vec::new();
@@ -208,6 +217,7 @@ fn suppressions_of<'s>(
         let entries = ledgers::entries(home, table, &sources.suppressions, holder, now_us);
         entries.filter(|entry| ledgers::is_active(entry, now_us)).collect()
     };
+
     with_text_of(holder, lookup).unwrap_or_else(|| lookup(""))
 }
 

@@ -207,6 +207,7 @@ impl<'a, 's> Partitions<'a, 's> {
             }
             self.publish_lists();
         }
+
         outcome
     }
 }

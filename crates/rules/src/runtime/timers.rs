@@ -89,6 +89,7 @@ pub(crate) fn fire(
     let tables = known.unwrap_or_else(|| SystemTables::new(tx.stores()[0].catalog()));
     let now_us = tx.now_us();
     let mut timers = Vec::new();
+
     for (partition, store) in tx.stores().iter().enumerate() {
         let oldest =
             store.index_range(tables.table_id(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
@@ -99,11 +100,13 @@ pub(crate) fn fire(
             }
         }
     }
+
     timers.sort_unstable();
     let limit = if call.step == TimerStep::FireMany { TIMERS_MAX } else { 1 };
     let due = timers.partition_point(|(due_us, ..)| *due_us <= now_us).min(limit);
     let mut report =
         TimerReport { next_us: timers.get(due).map(|(due_us, ..)| *due_us), failures: Vec::new() };
+
     for &(_, partition, id, delay_us) in &timers[..due] {
         tx.partition(partition).tollgate_timers().delete(&id, delay_us)?;
         // The event may have been erased, or the rules removed, since the timer was set.
@@ -113,9 +116,11 @@ pub(crate) fn fire(
         else {
             continue;
         };
+
         let mut values = decision.event_for(&rules.event);
         let evaluation = &decision.evaluation;
         values.push(Value::from(&*evaluation.action));
+
         let at_us = decision.at_us.saturating_add(delay_us);
         // An event that has since been labeled as fraud earns no rewards, just like a rejected one.
         let is_fraud = rules.logic.gives_rewards()
@@ -132,9 +137,11 @@ pub(crate) fn fire(
                     decide::evaluate_in_background(rules, partitions, id, values, at_us, outcome)
                 }),
         };
+
         report.failures.extend(
             result.err().map(|error| format!("{} after decision {}: {error}", rules.id.full_name, hex(&id))),
         );
     }
+
     Ok(report)
 }

@@ -25,6 +25,7 @@ pub(super) const METERED: &[MeteredEntry] = &[
         if let Some(target) = path(a[1].as_str())?.into_iter().try_fold(&mut root, child_mut) {
             *target = new;
         }
+
         text(&root.to_string())
     }),
 ];
@@ -45,6 +46,7 @@ pub(super) fn document(datum: &Datum, budget: &mut Budget<'_>) -> Result<Json> {
     if datum.as_str().is_empty() {
         return Ok(Json::Null);
     }
+
     check_length(datum.as_str().len())?;
     // The parsed tree is temporary, but must fit in the budget. Each container initially allocates four
     // values.
@@ -53,6 +55,7 @@ pub(super) fn document(datum: &Datum, budget: &mut Budget<'_>) -> Result<Json> {
         b',' | b':' => 1,
         _ => 0,
     };
+
     let bytes = datum.as_str().bytes().map(values).sum::<usize>() * size_of::<Json>();
     budget.hold(bytes)?;
     budget.release(bytes);
@@ -67,6 +70,7 @@ fn path(text: &str) -> Result<Vec<Step<'_>>> {
              {INDEX_MAX}"
         ))
     };
+
     check_length(text.len())?;
     let mut steps = Vec::new();
     for part in text.split('.') {
@@ -81,6 +85,7 @@ fn path(text: &str) -> Result<Vec<Step<'_>>> {
             });
         }
     }
+
     if steps.len() > STEPS_MAX { Err(invalid_path()) } else { Ok(steps) }
 }
 
@@ -103,11 +108,13 @@ fn child_mut<'j>(json: &'j mut Json, step: Step<'_>) -> Option<&'j mut Json> {
             Json::Array(Vec::new())
         };
     }
+
     let index = match step {
         Step::Field(name) => return Some(json.as_object_mut()?.entry(name).or_insert(Json::Null)),
         Step::Index(index) => index,
         Step::Last => json.as_array()?.len(),
     };
+
     let array = json.as_array_mut()?;
     array.resize(array.len().max(index + 1), Json::Null);
     array.get_mut(index)

@@ -58,6 +58,7 @@ fn resolve(name: &str, mut types: Vec<SqlType>) -> Result<Option<Resolved>> {
             Err(_) => (Unknown, BigInt),
             Ok(Some(_)) => return resolved,
         };
+
         let Some(argument) = types.iter_mut().rfind(|argument| **argument == from) else { return resolved };
         *argument = to;
     }

@@ -99,6 +99,7 @@ impl Function {
         let inputs: Vec<&str> = inputs.split(',').map(str::trim).filter(|word| !word.is_empty()).collect();
         let min = inputs.iter().filter(|word| !word.ends_with('?')).count();
         let max = if signature.contains("...") { usize::MAX } else { inputs.len() };
+
         Function {
             name: name.to_string(),
             parameters: inputs.into_iter().map(pattern).collect(),
@@ -165,6 +166,7 @@ impl fmt::Debug for Function {
             };
             if position < self.arity.0 { word } else { format!("[{word}]") }
         };
+
         let words: Vec<String> = self.parameters.iter().enumerate().map(word).collect();
         let more = if self.arity.1 == usize::MAX { ", …" } else { "" };
         write!(f, "{}({}{more})", self.name.to_uppercase(), words.join(", "))
@@ -182,6 +184,7 @@ fn matching(pick: impl Fn(&'static str) -> Option<&'static str> + Copy) -> impl 
         Some(Function::metered(pick(names)?, signature, move |arguments, _| code(arguments)))
     });
     let metered = METERED.into_iter().flatten();
+
     plain.chain(
         metered.filter_map(move |&(names, signature, code)| {
             Some(Function::metered(pick(names)?, signature, code))
@@ -209,6 +212,7 @@ mod tests {
         let integers = [0, 1, -1, 3, 64, 1 << 32, i64::MAX, i64::MIN + 1, i64::MIN];
         let mut data: Vec<Datum> =
             texts.map(Datum::text).into_iter().chain(integers.map(Datum::Integer)).collect();
+
         data.extend([0.5, -1e300, 1e300, f64::NAN, f64::INFINITY].map(Datum::Float));
         data.push(crate::Numeric::new(i128::MIN, 0).into());
         data.extend(
@@ -216,6 +220,7 @@ mod tests {
         );
         data.push(Datum::Interval(Interval { months: i32::MIN, days: 0, micros: i64::MIN }));
         data.push(Datum::Array([Datum::Null, Datum::Integer(1)].into()));
+
         let mut random = SmallRng::seed_from_u64(1);
         for function in matching(Some) {
             for _ in 0..300 {

@@ -54,6 +54,7 @@ pub(super) fn round(number: &Datum, places: i64, rounding: Rounding) -> Result<D
                 Rounding::Nearest => scaled.round(),
                 Rounding::Even => scaled.round_ties_even(),
             };
+
             float(if scaled.is_finite() { whole / factor } else { other.float() })
         }
     }

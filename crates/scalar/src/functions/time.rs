@@ -34,6 +34,7 @@ pub(super) const ENTRIES: &[Entry] =
             let from = truncate(unit, from);
             let to = truncate(unit, to);
             let Interval { months, micros, .. } = unit_interval(unit);
+
             Ok(if months > 0 {
                 (date_of(to).to_months() - date_of(from).to_months()) / i64::from(months)
             } else {
@@ -171,6 +172,7 @@ pub(crate) fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
         let start = valid_micros(&Datum::Timestamp(micros))?;
         micros = add_units(TimeUnit::Month, interval.months.into(), start).ok_or_else(too_large)?;
     }
+
     let sum = checked_timestamp(micros.checked_add(interval.micros))?;
     valid_micros(&sum).map(|_| sum)
 }
@@ -216,12 +218,14 @@ fn in_zone(at: &Datum, zone: &str) -> Result<Datum> {
              +02:00"
         ))
     };
+
     let micros = valid_micros(at)?;
     if zone.starts_with(['+', '-']) {
         return checked_timestamp(Some(
             micros + parse_time_us(zone).filter(|us| us.abs() < MICROS_PER_DAY).ok_or_else(unknown)?,
         ));
     }
+
     let zone = jiff::tz::TimeZoneDatabase::bundled().get(zone).map_err(|_| unknown())?;
     let offset = zone.to_offset(jiff::Timestamp::from_microsecond(micros).map_err(|_| too_large())?);
     checked_timestamp(Some(micros + i64::from(offset.seconds()) * MICROS_PER_SECOND))
@@ -235,6 +239,7 @@ fn parse_time_us(text: &str) -> Option<i64> {
         [hours, minutes, seconds] => (hours, minutes, seconds),
         _ => return None,
     };
+
     let micros = (((hours * 60.0 + minutes) * 60.0 + seconds) * 1e6).round();
     (micros.abs() < 9e18).then_some(if text.starts_with('-') { -micros } else { micros } as i64)
 }
@@ -255,8 +260,10 @@ pub(crate) fn parse_interval(text: &str) -> Result<Interval> {
             };
             sum = sum.plus(part).ok()?;
         }
+
         Some(sum)
     };
+
     read().ok_or_else(|| {
         SqlError::value(format!(
             "invalid input for type INTERVAL: '{text:.40}'; expected a value such as '1 hour 30 minutes'"

@@ -48,12 +48,14 @@ impl FixedPoint {
         let mut sum = BigInt::ZERO;
         let mut term = BigInt::from(1) << bits;
         let mut index = 0_u32;
+
         while !term.is_zero() {
             budget.spend(64 + (bits as usize / 128).pow(2))?;
             sum += &term;
             index += 1;
             term = ((term * x) >> bits) / index;
         }
+
         Ok((0..halvings).fold(sum, |power, _| (&power * &power) >> bits) >> halvings)
     }
 
@@ -65,11 +67,13 @@ impl FixedPoint {
         let mut correct_bits = 36;
         let estimate = (number.approximate_ln(16) * (1_u64 << 48) as f64) as i64;
         let mut logarithm = BigInt::from(estimate) << (wide.bits - 48);
+
         while correct_bits < self.bits {
             let power = wide.exp(&logarithm, budget)?;
             logarithm += ((&x - &power) << (wide.bits + 1)) / (&x + power);
             correct_bits *= 3;
         }
+
         Ok(logarithm >> leading_zeros)
     }
 }
@@ -99,6 +103,7 @@ impl Numeric {
         if (Numeric::new(9, 1)..=Numeric::new(11, 1)).contains(self) {
             return Ok(self.minus(&Numeric::ONE)?.leading_digits().0);
         }
+
         // PostgreSQL's estimate uses the first two base-10,000 digits.
         let precision = 5 + self.leading_digits().0.rem_euclid(4) as u32;
         Ok(libm::log10(self.approximate_ln(precision).abs()) as i64)
@@ -119,6 +124,7 @@ impl Numeric {
         if *base == Numeric::ONE {
             return Err(division_by_zero());
         }
+
         let fixed = FixedPoint::with_digits(scale + 4 - 2 * base_exponent.min(0));
         fixed.decode((fixed.ln(self, budget)? << fixed.bits) / fixed.ln(base, budget)?, scale)
     }
@@ -129,6 +135,7 @@ impl Numeric {
         if digits < -scale - 1 {
             return Ok(Numeric::new(0, scale as u16));
         }
+
         let fixed = FixedPoint::with_digits(scale + digits.max(0));
         fixed.decode(fixed.exp(&fixed.encode(self), budget)?, scale)
     }
@@ -137,6 +144,7 @@ impl Numeric {
         let is_integer = exponent.trimmed().scale() == 0;
         check_power(self.signum() as f64, exponent.signum() < 0, is_integer)?;
         let count = exponent.to_i64().and_then(|count| i32::try_from(count).ok()).filter(|_| is_integer);
+
         // PostgreSQL 15 does not adapt the scale of an integer power to the size of the result.
         let integer_scale = result_scale(0, &[self]);
         let unscaled = self.large();
@@ -151,9 +159,11 @@ impl Numeric {
             let power = Rounding::Nearest.divide(dividend * power_of_ten(integer_scale), divisor);
             return Numeric::checked(power, integer_scale);
         }
+
         if self.signum() == 0 {
             return Ok(Numeric::new(0, 16));
         }
+
         let base = self.abs();
         // PostgreSQL's estimate has about eight digits, which matters if the result is a power of ten.
         let places = (8 - base.ln_exponent()?).min(DIGITS_MAX);
@@ -163,6 +173,7 @@ impl Numeric {
         if digits < -scale - 1 {
             return Ok(Numeric::new(0, scale as u16));
         }
+
         let fixed = FixedPoint::with_digits(scale + digits.max(0) + exponent.leading_digits().0.max(0));
         let logarithm = fixed.ln(&base, budget)? * exponent.large() / power_of_ten(exponent.places());
         let power = fixed.decode(fixed.exp(&logarithm, budget)?, scale)?;

@@ -18,6 +18,7 @@ fn arithmetic_matches_bigdecimal_across_the_inline_limit() {
         let shift = random.random_range(-40..128_i32).max(0);
         number(&format!("{}e{}", digits >> shift, random.random_range(-42..3)))
     };
+
     let model = |number: &Numeric| number.to_string().parse::<BigDecimal>().unwrap();
     let hash = |number: &Numeric| BuildHasherDefault::<DefaultHasher>::default().hash_one(number);
     for places in (-5..45).cycle().take(2_000) {
@@ -29,6 +30,7 @@ fn arithmetic_matches_bigdecimal_across_the_inline_limit() {
         assert_eq!(model(&a.plus(&b).unwrap()), &x + &y);
         assert_eq!(model(&a.times(&b).unwrap()), &x * &y);
         assert_eq!(hash(&a.plus(&b).unwrap().minus(&b).unwrap()), hash(&a));
+
         for (ours, theirs) in [
             (Rounding::Nearest, RoundingMode::HalfUp),
             (Rounding::Even, RoundingMode::HalfEven),
@@ -37,6 +39,7 @@ fn arithmetic_matches_bigdecimal_across_the_inline_limit() {
         ] {
             assert_eq!(model(&a.round(places, ours).unwrap()), x.with_scale_round(places, theirs));
         }
+
         if b.signum() != 0 {
             assert_eq!(a.times(&b).unwrap().divided_by(&b).unwrap(), a);
             assert_eq!(model(&a.remainder(&b).unwrap()), &x % &y);
@@ -68,6 +71,7 @@ fn size_and_work_are_bounded() {
     for text in ["1e1000", "1e-1001", "1e2000000000", &"9".repeat(100_000)] {
         assert_eq!(text.parse::<Numeric>(), Err(overflow()));
     }
+
     let canceled = SqlError::value("canceled");
     let watch = &mut |_| Err(canceled.clone());
     let budget = &mut Budget::new(usize::MAX, watch);

@@ -79,6 +79,7 @@ const BOUND: &[BoundEntry] = &[
         if a[..2].iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
+
         let parts = a[0].elements().iter().filter_map(|element| match element {
             Datum::Null => a.get(2).filter(|null| !null.is_null()).map(|null| Cow::from(null.as_str())),
             _ => Some(super::output(element, call.types[0].element().unwrap_or_default(), call.zone)),
@@ -201,20 +202,24 @@ pub(super) fn input(text: &str, element: SqlType, zone: &TimeZone) -> Result<Dat
             malformed()
         });
     };
+
     let mut rest = inside.trim_start_matches(SPACE);
     let mut array = Builder::default();
     if rest.starts_with('{') {
         return Err(SqlError::unsupported("a multidimensional array"));
     }
+
     while !rest.is_empty() {
         if !array.elements.is_empty() {
             rest = rest.strip_prefix(',').ok_or_else(malformed)?.trim_start_matches(SPACE);
         }
+
         let (value, length) = read_element(rest).ok_or_else(malformed)?;
         let is_null = rest[..length].eq_ignore_ascii_case("NULL");
         array.push(if is_null { Datum::Null } else { super::input(&value, element, zone)? })?;
         rest = rest[length..].trim_start_matches(SPACE);
     }
+
     Ok(array.finish())
 }
 
@@ -223,6 +228,7 @@ fn read_element(text: &str) -> Option<(String, usize)> {
     let is_quoted = text.starts_with('"');
     let mut value = String::new();
     let mut characters = text[usize::from(is_quoted)..].chars();
+
     // The lengths of the value and its notation without trailing whitespace.
     let mut lengths = None;
     while let Some(character) = characters.next() {
@@ -232,10 +238,12 @@ fn read_element(text: &str) -> Option<(String, usize)> {
             ('"' | '{' | '}' | ',', false) => break,
             _ => value.push(character),
         }
+
         if !is_quoted && !SPACE.contains(&character) {
             lengths = Some((value.len(), text.len() - characters.as_str().len()));
         }
     }
+
     value.truncate(lengths?.0);
     Some((value, lengths?.1))
 }
@@ -255,5 +263,6 @@ pub(super) fn output(elements: &[Datum], element: SqlType, zone: &TimeZone) -> S
             text += &value;
         }
     }
+
     text + "}"
 }

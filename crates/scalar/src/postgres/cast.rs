@@ -49,6 +49,7 @@ static CASTS: LazyLock<BTreeMap<[SqlType; 2], (Coercion, Method)>> = LazyLock::n
             }
         }
     }
+
     casts
 });
 
@@ -75,6 +76,7 @@ fn find(from: SqlType, to: SqlType, context: Coercion) -> Option<Method> {
         (Varchar | Name | Text, _) => (Coercion::Explicit, Method::InOut),
         _ => return None,
     };
+
     (needed <= context).then_some(method)
 }
 
@@ -91,6 +93,7 @@ fn method(from: SqlType, to: SqlType, context: Coercion, zone: &TimeZone) -> Res
             _ => SqlError::coded("42804", format!("expected type {wanted}, found {found}; add a cast")),
         }
     })?;
+
     // Without a function around it, a column can still be looked up in an index.
     let is_same_time =
         from.is_datetime() && matches!(to, LocalTimestamp | Timestamp) && datetime::is_utc(zone);
@@ -154,6 +157,7 @@ impl Method {
                     length += 1 + output(element, from.element().unwrap_or_default(), zone).len();
                     check_length(length).and_then(|()| budget.spend(STEPS_PER_ROW))?;
                 }
+
                 let text = output(datum, from, zone);
                 check_length(text.len())?;
                 budget.spend(text.len())?;
@@ -220,10 +224,12 @@ impl Modifier {
                 let Some((end, _)) = text.char_indices().nth(length as usize) else {
                     return Ok(datum.clone());
                 };
+
                 if context != Coercion::Explicit && text[end..].bytes().any(|byte| byte != b' ') {
                     let message = format!("value too long for type character varying({length})");
                     return Err(SqlError::coded("22001", message));
                 }
+
                 Ok(Datum::text(&text[..end]))
             }
         }

@@ -46,6 +46,7 @@ pub fn checked_integer(number: Option<i64>, sql_type: SqlType) -> Result<Datum> 
         SqlType::Oid => u32::try_from(*number).is_ok(),
         _ => true,
     };
+
     number.filter(fits).map(Datum::Integer).ok_or_else(|| out_of_range(sql_type))
 }
 
@@ -65,6 +66,7 @@ pub fn integer_arithmetic(op: ArithmeticOp, result: SqlType, left: &Datum, right
         Divide => left.checked_div(right),
         Remainder => Some(left.wrapping_rem(right)),
     };
+
     checked_integer(number, result)
 }
 
@@ -80,6 +82,7 @@ pub(super) fn input(text: &str, to: SqlType) -> Result<Datum> {
         }
         parsed => parsed.ok(),
     };
+
     checked_integer(number, to).map_err(|error| {
         let message = format!("value \"{text:.60}\" is out of range for type {}", to.postgres_name());
         SqlError { message, ..error }

@@ -62,6 +62,7 @@ static OVERLOADS: LazyLock<BTreeMap<&str, Vec<Overload>>> = LazyLock::new(|| {
             index.entry(name).or_default().extend(parse(name, signature, code));
         }
     };
+
     for table in MODULES.iter().copied().flatten() {
         match table {
             Table::Plain(all) => all.iter().for_each(|it| add(it.0, it.1, Code::Plain(it.2))),
@@ -70,6 +71,7 @@ static OVERLOADS: LazyLock<BTreeMap<&str, Vec<Overload>>> = LazyLock::new(|| {
             Table::Sets(all) => all.iter().for_each(|it| add(it.0, it.1, Code::Set(it.2))),
         }
     }
+
     index
 });
 
@@ -102,6 +104,7 @@ fn parse(name: &'static str, signature: &'static str, code: Code) -> impl Iterat
     let (columns, outputs): (Vec<_>, Vec<_>) =
         outputs.into_iter().map(|output| output.split_once(' ').unwrap_or((name, output))).unzip();
     let mut variants = vec![Vec::new()];
+
     for alternatives in inputs.iter().chain(&outputs) {
         let extend = |start: Vec<Formal>| {
             let words = alternatives.trim_end_matches(['?', '.']).split('|');
@@ -109,6 +112,7 @@ fn parse(name: &'static str, signature: &'static str, code: Code) -> impl Iterat
         };
         variants = variants.into_iter().flat_map(extend).collect();
     }
+
     let min = inputs.iter().filter(|word| !word.contains('?')).count();
     let max = if signature.contains("...") { usize::MAX } else { inputs.len() };
     variants.into_iter().map(move |mut parameters| {
@@ -158,6 +162,7 @@ impl Overload {
             Code::Bound(code) => code(arguments, call),
             Code::Set(_) => Err(SqlError::unsupported("a set-returning function in this position")),
         };
+
         match value {
             Ok(Datum::Integer(number)) => checked_integer(Some(number), call.result),
             other => other,
@@ -182,6 +187,7 @@ impl Overload {
             });
             return Some(Resolved::Scalar(Function { takes_nulls: self.takes_nulls, ..function }));
         };
+
         let column = |&(name, formal): &(&str, Formal)| Column::new(name, formal.actual(element, element));
         Some(Resolved::Set(TableFunction {
             takes_nulls: self.takes_nulls,

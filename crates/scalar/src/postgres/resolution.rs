@@ -72,6 +72,7 @@ pub fn comparison_type(left: SqlType, right: SqlType) -> Result<SqlType> {
         (_, Json | Array(Json)) => None,
         _ => common_type([left, right]).ok(),
     };
+
     common.ok_or_else(|| {
         let [left, right] = [left, right].map(SqlType::postgres_name);
         SqlError::coded("42883", format!("cannot compare {left} with {right}; add a cast"))
@@ -89,6 +90,7 @@ pub fn resolve(name: &str, given: &[SqlType], zone: &TimeZone) -> Result<Option<
         let message = format!("cannot pass more than {ARGUMENTS_MAX} arguments to a function");
         return Err(SqlError::coded("54023", message));
     }
+
     let candidates: Vec<_> = all.iter().map(|overload| overload.formals(given.len())).collect();
     let Some(best) = best_match(name, &candidates, given)? else { return Ok(None) };
     let element = element_type(&candidates[best], given).filter(|element| *element != Unknown);
@@ -137,12 +139,14 @@ fn element_type(formals: &[Formal], given: &[SqlType]) -> Option<SqlType> {
         };
         element = common_type([element, next]).ok()?;
     }
+
     (formals.len() == given.len()).then_some(element)
 }
 
 fn best_match(name: &str, candidates: &[Vec<Formal>], given: &[SqlType]) -> Result<Option<usize>> {
     let given: Vec<SqlType> = given.iter().map(|given| given.postgres_base()).collect();
     let known = || given.iter().copied().filter(|given| *given != Unknown);
+
     // If all typed arguments agree, the untyped ones probably have the same type.
     let uniform = known().next().filter(|first| known().all(|other| other == *first));
     let assumed = uniform.map_or(given.clone(), |uniform| vec![uniform; given.len()]);
@@ -152,6 +156,7 @@ fn best_match(name: &str, candidates: &[Vec<Formal>], given: &[SqlType]) -> Resu
     if let Some(found) = candidates.iter().position(is_exact) {
         return Ok(Some(found));
     }
+
     let mut remaining: Vec<Candidate<'_>> = candidates.iter().map(Vec::as_slice).enumerate().collect();
     remaining.retain(|(_, formals)| element_type(formals, &given).is_some());
     for counts_preferred in [false, true] {
@@ -161,12 +166,14 @@ fn best_match(name: &str, candidates: &[Vec<Formal>], given: &[SqlType]) -> Resu
         };
         keep_best(&mut remaining, |formals| formals.iter().zip(&given).filter(matches).count());
     }
+
     narrow_by_category(&mut remaining, &given);
     keep_best(&mut remaining, |formals| element_type(formals, &assumed).is_some());
     if remaining.len() > 1 {
         let message = format!("{} is not unique; add a cast", describe(name, &given));
         return Err(SqlError::coded("42725", message));
     }
+
     Ok(remaining.first().map(|(index, _)| *index))
 }
 
@@ -189,6 +196,7 @@ fn narrow_by_category(candidates: &mut Vec<Candidate<'_>>, given: &[SqlType]) {
         };
         guesses.push((at, guess, formals().any(|formal| formal == Formal::Type(guess))));
     }
+
     keep_best(candidates, |formals| {
         guesses.iter().all(|&(at, guess, has_preferred)| {
             if has_preferred { formals[at] == Formal::Type(guess) } else { category(formals[at]) == guess }

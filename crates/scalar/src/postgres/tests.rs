@@ -35,6 +35,7 @@ fn extreme_arguments_give_an_error_or_a_value_of_the_declared_type() {
         let parse = || SAMPLES.split('|').filter_map(|text| input(text, to, &UTC).ok()).collect();
         samples.entry(to).or_insert_with(parse).choose(random).unwrap().clone()
     };
+
     for overload in names().flat_map(overloads).flat_map(|overload| [overload; 40]) {
         let count = random.random_range(*overload.arity.start()..=overload.parameters.len());
         let element = *[SqlType::BigInt, SqlType::Text, SqlType::Interval].choose(&mut random).unwrap();
@@ -53,5 +54,6 @@ fn extreme_arguments_give_an_error_or_a_value_of_the_declared_type() {
             failures.push(format!("{function:?} with {arguments:?}"));
         }
     }
+
     assert!(failures.is_empty(), "{failures:#?}");
 }

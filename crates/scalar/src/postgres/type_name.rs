@@ -108,5 +108,6 @@ pub fn parse_type(text: &str) -> Result<(SqlType, Option<Modifier>)> {
             }
             _ => return Err(invalid()),
         };
+
     Ok((if bounds.is_empty() { sql_type } else { sql_type.array() }, modifier))
 }

@@ -53,6 +53,7 @@ async fn wait_for_policies(service: &RulesService, predicate: impl Fn(&Policy) -
         if !found.is_empty() {
             return found;
         }
+
         next_change.await;
     }
 }
@@ -68,12 +69,14 @@ async fn fire_timers(service: &RulesService) {
             None if seen.is_empty() => wait_for_policies(service, Policy::has_follow_ups).await,
             _ => matching_policies(service, Policy::has_follow_ups),
         };
+
         // Only decisions create timers, so the partitions need no polling unless a decision count has
         // changed.
         let count = |policy: Arc<Policy>| (policy.stats.counters.decisions(), policy);
         let counts: Vec<_> = with_timers.into_iter().map(count).collect();
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
+
         if is_due(next_us) || counts.len() != seen.len() || !is_same {
             match system::call(&service.router, None, pace.next_call()).await {
                 Ok(report) => {
@@ -97,6 +100,7 @@ async fn fire_timers(service: &RulesService) {
                 }
             }
         }
+
         if !is_due(next_us) {
             sleep(TIMER_TICK).await;
         }
@@ -110,6 +114,7 @@ async fn build_derived_tables(service: &RulesService) {
         while service.router.is_refusing() {
             sleep(SCHEDULE_TICK).await;
         }
+
         match backfill(service).await {
             Ok(()) => next_change.await,
             Err(error) if error.is_temporary() => sleep(SCHEDULE_TICK).await,
@@ -126,6 +131,7 @@ async fn backfill(service: &RulesService) -> Result<(), CallError> {
     if service.router.registry().catalog().find(BACKFILLS).is_none() || !step().await? {
         return Ok(());
     }
+
     tracing::info!("building entity copies; until then, the policies that need them lock all partitions");
     loop {
         let started = clock::now();
@@ -133,6 +139,7 @@ async fn backfill(service: &RulesService) -> Result<(), CallError> {
             tracing::info!("entity copies are complete");
             return Ok(());
         }
+
         // Leave at least half of the time to clients.
         sleep(started.elapsed().min(SCHEDULE_TICK)).await;
     }
@@ -157,6 +164,7 @@ async fn watch_guards(service: &RulesService) {
                 .entry(policy.id.full_name.clone())
                 .or_insert_with(|| GuardMonitor::new(policy.clone()));
             monitor.update_policy(policy.clone());
+
             if let Some(breach) = monitor.check(clock::wall_us()) {
                 tracing::warn!(pack = policy.id.pack, "guard is demoting a rule: {}", breach.reason);
                 if let Err(error) = deployment::demote(service, &policy, breach).await {
@@ -165,6 +173,7 @@ async fn watch_guards(service: &RulesService) {
                 }
             }
         }
+
         sleep(GUARD_TICK).await;
     }
 }
@@ -176,11 +185,13 @@ async fn run_schedules(service: &Arc<RulesService>) {
         for policy in wait_for_policies(service, |policy| policy.trigger.schedule.is_some()).await {
             let schedule = policy.trigger.schedule.as_ref().expect("the policies were filtered by schedule");
             let period_us = schedule.period_us(clock::wall_us());
+
             // A changed schedule must be recorded immediately, even if the current period is the same.
             let run = (schedule.description.clone(), period_us);
             if done.get(&policy.id.full_name) == Some(&run) || service.router.is_refusing() {
                 continue;
             }
+
             let registry = service.router.registry();
             match run_if_due(service, PolicyName::from(&*policy), period_us).await {
                 Ok(()) => _ = done.insert(policy.id.full_name.clone(), run),
@@ -195,6 +206,7 @@ async fn run_schedules(service: &Arc<RulesService>) {
                 }
             }
         }
+
         sleep(pause).await;
     }
 }
@@ -207,5 +219,6 @@ async fn run_if_due(service: &Arc<RulesService>, policy: PolicyName, period_us: 
         tracing::debug!(?result, "scheduled run completed");
         system::call(&service.router, None, ScheduleRecord { is_done: true, ..record }).await?;
     }
+
     Ok(())
 }

@@ -43,6 +43,7 @@ impl WorkingCopy {
             Some(base) => Some(version(service, &active, base).await?),
             None => None,
         };
+
         let name = active.name.clone();
         let compare = move || match base_pack {
             Some(base) => diff::overwritten(&base, &active, &candidate),
@@ -51,6 +52,7 @@ impl WorkingCopy {
         let lost = run_in_background(compare).await?;
         let deployed = history.iter().rev().filter(|line| line.activates_ruleset());
         let unseen: Vec<_> = deployed.take_while(|line| Some(Ruleset(line.ruleset)) != base).collect();
+
         // A fresh checkout has no base ruleset, so its local edits cannot be distinguished from changes made
         // on the server. In that case, infer a conflict from the deployment history.
         let is_by_other =
@@ -61,6 +63,7 @@ impl WorkingCopy {
         if lost.is_empty() || !(is_conflict || was_changed || removes) {
             return Ok(None);
         }
+
         let problem = match base {
             Some(base) => {
                 format!(
@@ -71,11 +74,13 @@ impl WorkingCopy {
                 format!("this directory has no record of a deployment or pull of pack {name} on this server")
             }
         };
+
         let report = format!("{problem}:{}", list(&unseen, |line| describe_deployment(line)));
         let lost = list(&lost, describe_difference);
         if self.force || !is_conflict {
             return Ok(Some(format!("{report}\nThis deployment overwrites:{lost}")));
         }
+
         Err(SchemaRejection::Conflict(format!(
             "{report}\nDeploying would overwrite:{lost}\nNothing was deployed. Get these changes with \
              `tollgate rules pull`, or discard them with `tollgate rules deploy --force`"

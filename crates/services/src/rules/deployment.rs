@@ -91,6 +91,7 @@ pub async fn version(
     if let Some(found) = shadow::pack_of(pack).filter(|found| tollgate_rules::ruleset(found) == ruleset) {
         return Ok(found);
     }
+
     for owner in [pack.name.clone(), deployments::PROPOSALS.to_string()] {
         let stored =
             system::call(&service.router, Some(0), RulesetFind { pack: owner, ruleset: ruleset.0 }).await?;
@@ -98,6 +99,7 @@ pub async fn version(
             return Ok(found);
         }
     }
+
     Err(SchemaRejection::Unknown(format!(
         "the files of ruleset {ruleset} of pack {} are not stored",
         pack.name
@@ -160,6 +162,7 @@ impl DeployRequest {
             Permission::Admin,
             format_args!("change tables, views, topics or procedures through the schema.sql of {pack}"),
         );
+
         Ok(allowed?)
     }
 
@@ -189,11 +192,13 @@ impl DeployRequest {
         let pack = run_in_background(move || preserve_ruleset(&registry, pack)).await?;
         let tests = pack_tests::tests_of(&pack);
         let mut receipt = self.activate(service, pack, ByRule::new()).await?;
+
         // A proposal must not replace the tests of the active ruleset.
         let is_active = ruleset_of(&service.router.registry(), &tests.name) == receipt.ruleset.to_string();
         if !(receipt.is_proposal && is_active) {
             receipt.warnings.extend(pack_tests::store(service, receipt.ruleset, tests).await);
         }
+
         Ok(receipt)
     }
 
@@ -216,6 +221,7 @@ impl DeployRequest {
         let former = former.ok_or_else(|| {
             SchemaRejection::Unknown(format!("ruleset {to} of pack {pack} was never active"))
         })?;
+
         self.terms.is_rollback = true;
         // Restore the ruleset's guards too, so that a demoted rule is not silently reinstated.
         self.activate(service, former, deployments::last_guards(&history, to)).await
@@ -234,6 +240,7 @@ impl DeployRequest {
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         let _models = models::load(&service.router, &pack).await?;
         let mut overwritten = None;
+
         // A request that approves a proposal needs no conflict check. The proposal was checked when it was
         // submitted, and any deployment since then would have voided it.
         if !service.change_control.requires_four_eyes() {
@@ -243,6 +250,7 @@ impl DeployRequest {
             self.propose(service, pack).await?;
             return Ok(Receipt { ruleset, is_proposal: true, warnings });
         }
+
         self.run_tests(service, &pack).await?;
         let mismatched_nodes =
             service.cluster.as_ref().map(|cluster| cluster.token_key_mismatches()).unwrap_or_default();
@@ -254,6 +262,7 @@ impl DeployRequest {
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
             let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).chain(overwritten).collect();
             self.check_schema(registry.catalog(), change.after(), &pack.name)?;
+
             let policies = change.after().policies();
             if is_rollback
                 && let Some(column) =
@@ -264,10 +273,12 @@ impl DeployRequest {
                      to the earlier rules and deploy them instead"
                 )));
             }
+
             warnings.extend(ddl::change_warnings(registry.catalog(), change.after()));
             warnings.extend(tollgate_rules::rollback_warnings(change.after(), &pack.name));
             warnings.extend(change_warnings::find(registry.policies(), &policies));
             warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));
+
             if !mismatched_nodes.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens())
             {
                 // If one of these nodes became the leader, its tokens would not match existing history or
@@ -278,27 +289,33 @@ impl DeployRequest {
                     mismatched_nodes.join(", ")
                 )));
             }
+
             warnings.extend(self.resolve_guards(
                 &mut guards,
                 &pack.name,
                 [registry.policies(), &policies],
                 now_us,
             ));
+
             let pack = guards::with(pack, &guards);
             if !guards.is_empty() {
                 change = change_by(registry, &pack, now_us)?.0;
             }
+
             let kind = if is_rollback { DeploymentKind::Rollback } else { DeploymentKind::Deployment };
             change.set_deployment(&self.history_entry(&pack, kind));
             if let Some(record) = planned {
                 record.describe(|| subject::catalog_changes(registry.catalog(), change.after()));
             }
+
             Ok((change, warnings))
         };
+
         let outcome = service.schema_changes.apply_plan(plan).await;
         if let Some(record) = record {
             record.finish(outcome.is_ok()).await;
         }
+
         Ok(Receipt { ruleset, is_proposal: false, warnings: outcome? })
     }
 
@@ -313,6 +330,7 @@ impl DeployRequest {
         let history = self.history(service, &pack.name).await?;
         let registry = service.router.registry();
         self.check(&registry, &pack.name)?;
+
         let Ok(active) = active_pack(&registry, &pack.name) else { return Ok(None) };
         let active = (active_ruleset(&registry, active), active.clone());
         copy.check(service, &history, active, pack.clone()).await
@@ -331,6 +349,7 @@ impl DeployRequest {
             self.append_note("tests skipped");
             return Ok(());
         }
+
         self.check(&service.router.registry(), &pack.name)?;
         pack_tests::require_success(service, pack.clone()).await
     }
@@ -349,14 +368,17 @@ impl DeployRequest {
             let change_by =
                 if self.terms.is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
             change_by(&registry, &pack, 0)?;
+
             let proposer = serde_json::json!(self.caller.as_ref().and_then(Caller::identity));
             let history_entry = self.history_entry(&pack, DeploymentKind::Proposal);
             Ok::<_, SchemaRejection>(Propose::new(history_entry, &self.terms, &pack, proposer))
         };
+
         let proposal = run_in_background(validate).await??;
         for sha256 in hashes {
             system::call(&service.router, Some(0), ModelRetain { sha256 }).await?;
         }
+
         Ok(system::call(&service.router, Some(0), proposal).await?)
     }
 
@@ -373,6 +395,7 @@ impl DeployRequest {
         let (granted, mut warnings) =
             request.map(|it| it.grant(pack, [before, after], now_us)).unwrap_or_default();
         guards.extend(granted);
+
         for (policy, rules) in guards::inherited(pack, [before, after], now_us) {
             for (rule, guard) in rules {
                 if guard.is_demoted && self.terms.reinstates {
@@ -384,6 +407,7 @@ impl DeployRequest {
                 }
             }
         }
+
         warnings
     }
 
@@ -398,6 +422,7 @@ impl DeployRequest {
                 "rule changes require four-eyes approval on this server; specify an author".to_string(),
             )
         };
+
         let author = self.author.clone().ok_or_else(missing_author)?;
         let history = self.history(service, &pack.name).await?;
         let pack = pack.clone();
@@ -411,6 +436,7 @@ impl DeployRequest {
             self.terms = terms;
             return Ok(Approval::Given);
         }
+
         let warnings = proposals.iter().map(|(other, terms)| match terms.command() {
             _ if !may_approve(other) => format!(
                 "another user must approve the proposal by {other}: an API key cannot approve, and a user \
@@ -426,6 +452,7 @@ impl DeployRequest {
                 format!("{other} has proposed these rules with `{command}`; to approve, use the same command")
             }
         });
+
         Ok(Approval::Missing { warnings: warnings.collect() })
     }
 
@@ -438,6 +465,7 @@ impl DeployRequest {
         if !candidate.files.is_empty() {
             service.change_control.require_upgrade_complete()?;
         }
+
         let _models = models::load(&service.router, &candidate).await?;
         let (ruleset, candidate) = with_ruleset(candidate).await?;
         let before = service.router.registry();
@@ -449,10 +477,12 @@ impl DeployRequest {
                 Some(former) => self.history_entry(&former, DeploymentKind::EndOfShadow),
                 None => return Err(SchemaRejection::Unknown(format!("{} has no shadow", pack.name))),
             };
+
             let mut change = SchemaChange::by_shadow(registry, pack, &candidate.files, now_us)?;
             change.set_deployment(&history_entry);
             Ok((change, Vec::new()))
         };
+
         service.schema_changes.apply_plan(plan).await?;
         let after = service.router.registry();
         let warnings = change_warnings::multi_partition_warnings(before.policies(), after.policies());
@@ -471,6 +501,7 @@ pub(super) async fn demote(
         expected_ruleset: Some(policy.id.ruleset.to_string()),
         ..DeployRequest::default()
     };
+
     let pack = policy.id.pack.clone();
     let policy = policy.id.name.clone();
     let plan = move |registry: &Registry, now_us| {
@@ -478,10 +509,12 @@ pub(super) async fn demote(
         let pack = active_pack(registry, &pack)?;
         let mut guards = guards::of(pack);
         guards.entry(policy).or_default().entry(rule).and_modify(|guard| guard.is_demoted = true);
+
         let pack = &guards::with(pack.clone(), &guards);
         let mut change = SchemaChange::by_attachments(registry, pack, now_us)?;
         change.set_deployment(&request.history_entry(pack, DeploymentKind::Demotion));
         Ok((change, Vec::new()))
     };
+
     service.schema_changes.apply_plan(plan).await.map(drop)
 }

@@ -29,6 +29,7 @@ pub(super) async fn run(service: &RulesService) {
     let all = Vec::from_iter(0..service.router.ring().partitions());
     let mut registry = service.router.registry();
     let mut behind = Vec::new();
+
     // The first round is due at once, because the previous leader may have left a backlog.
     let mut seen = 0;
     let mut due = delay(&registry).map(|_| clock::now());
@@ -42,12 +43,14 @@ pub(super) async fn run(service: &RulesService) {
             registry = current;
             seen = 0;
         }
+
         let arrived = changes(&registry).saturating_sub(seen);
         match delay(&registry) {
             Some(delay) if arrived > 0 => due = due.or(Some(started + delay)),
             None if due.is_none() && behind.is_empty() => next_change.await,
             _ => {}
         }
+
         let mut steps = 1;
         if due.is_some_and(|due| due <= started) || arrived >= BATCH * all.len() as u64 {
             // Under load, a round waits behind many calls, so it must take on more than they add.
@@ -56,6 +59,7 @@ pub(super) async fn run(service: &RulesService) {
             seen = seen + arrived;
             due = None;
         }
+
         match round(service, &behind, steps.min(STEPS_MAX)).await {
             Ok(rest) => behind = rest,
             Err(error) if error.is_temporary() || service.router.is_refusing() => sleep(RETRY_DELAY).await,
@@ -64,6 +68,7 @@ pub(super) async fn run(service: &RulesService) {
                 sleep(DELAY_MAX).await;
             }
         }
+
         let tick = if arrived == 0 { IDLE_TICK } else { TICK };
         // A backfill leaves about half of the time to clients.
         sleep(if behind.is_empty() { tick } else { started.elapsed().min(TICK) }).await;
@@ -91,10 +96,12 @@ async fn round(service: &RulesService, partitions: &[u16], steps: u64) -> Result
         let add = |partition: &u16| calls.add(Some(*partition), &IndexStep { work: STEP_WORK });
         last = partitions.iter().map(add).collect::<Result<_, _>>()?;
     }
+
     let mut results = calls.submit(RunOn::Owner).await?.results().await?;
     let mut behind = Vec::new();
     for (partition, handle) in partitions.iter().zip(last) {
         behind.extend(results.take(handle)?.then_some(*partition));
     }
+
     Ok(behind)
 }

@@ -116,9 +116,11 @@ impl Progress for Job {
         if self.last_report.elapsed() < PROGRESS_INTERVAL {
             return Ok(());
         }
+
         self.report_progress()?;
         let usage = self.service.process.usage();
         let limit = self.service.config.limits.memory_bytes;
+
         // Caches and unflushed rows give way when a job needs their memory. The job must end before the
         // node reaches the limit and rejects writes.
         let tier = *self.service.board.disk_tier.lock();
@@ -126,6 +128,7 @@ impl Progress for Job {
         if !self.frees_space && used_bytes > usage::memory_max(usage, limit) / 10 * 9 {
             return Err(Abort::user("job canceled because memory is low; increase limits.memory_bytes"));
         }
+
         Ok(())
     }
 
@@ -170,6 +173,7 @@ impl Job {
             lower_priority();
             let throttle = service.board.throttle();
             let updates = events.clone();
+
             // A slow client may safely miss progress events.
             let send_progress = Box::new(move |progress| {
                 updates.try_send(JobEvent::Progress(progress)).is_ok() || !updates.is_closed()
@@ -186,10 +190,12 @@ impl Job {
                 last_report: clock::now(),
                 frees_space: false,
             };
+
             let result = DiskError::catch(|| work(&mut job)).unwrap_or_else(|error| Err(error.into()));
             // The client may have disconnected.
             let _ = events.blocking_send(JobEvent::End(result));
         })?;
+
         Ok(receiver)
     }
 
@@ -226,6 +232,7 @@ impl Job {
         }) {
             return Err(Abort::user("job canceled because the client disconnected"));
         }
+
         Ok(())
     }
 
@@ -238,6 +245,7 @@ impl Job {
             .into_iter()
             .map(|view| view.rows)
             .collect();
+
         let registry = self.service.router.registry();
         ensure!(
             views.iter().all(|view| view.catalog() == registry.catalog()),
@@ -282,6 +290,7 @@ impl Job {
             .transpose()?;
         let pack = &candidate.name;
         let candidate = change.as_ref().map(|(change, _)| change.after());
+
         Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking }.compare(
             &HistorySnapshot::new(&views, self.scratch()),
             self,
@@ -315,6 +324,7 @@ impl Job {
         let policy = registry.policies().find(name)?;
         let keys = schedules::entity_keys(policy, &views, &mut || self.throttle.step())?;
         drop(views);
+
         let entities = keys.len();
         let mut changed = 0;
         self.begin("judging", Some(entities as u64));
@@ -323,6 +333,7 @@ impl Job {
             changed += self.call(ScheduleStep { policy: name.clone(), period_us, keys, is_due })?;
             (0..count).try_for_each(|_| self.step())?;
         }
+
         Ok(ScheduledRunResult { policy: name.policy.clone(), entities, changed })
     }
 }

@@ -42,6 +42,7 @@ pub(super) async fn require_success(
     if failures.is_empty() {
         return Ok(());
     }
+
     let listed = failures[..failures.len().min(REPORTED_MAX)].concat();
     Err(SchemaRejection::TestsFailed(format!(
         "{} of {} test cases failed:{listed}",
@@ -56,6 +57,7 @@ pub async fn outcomes(
     pack: PackDef,
 ) -> Result<Vec<CaseOutcome>, SchemaRejection> {
     static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
     let permit = RUNNING.lock().await;
     let registry = service.router.registry();
     let outcome = Job::run_to_completion(service, move |job| {
@@ -65,6 +67,7 @@ pub async fn outcomes(
             Err(error) => Ok(Err(error.into())),
         }
     });
+
     outcome.await.unwrap_or_else(|error| Err(SchemaRejection::TestsFailed(error.to_string())))
 }
 
@@ -82,8 +85,10 @@ fn run(job: &mut Job, registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOut
                 time_max.as_secs()
             ));
         }
+
         job.step().map_err(|abort| abort.to_string())
     });
+
     Ok(outcomes?)
 }
 
@@ -98,6 +103,7 @@ pub(super) async fn store(service: &RulesService, ruleset: Ruleset, tests: PackD
     if tests.files.is_empty() {
         return None;
     }
+
     let call = TestsWrite { ruleset: ruleset.0, ddl: ddl::pack_text(&tests) };
     let error = system::call(&service.router, Some(0), call).await.err()?;
     Some(format!("the test cases were not stored, so the console cannot run them: {error}"))
@@ -117,9 +123,11 @@ pub async fn stored(
         if let Some(tests) = stored.and_then(|stored| stored.pack(&pack)) {
             return Ok(tests.files);
         }
+
         let mut directories = config.packs.iter().filter_map(|path| path.canonicalize().ok());
         let directory = directories.find(|path| packs::name_of(path) == pack);
         directory.map_or(Ok(Vec::new()), |path| packs::read(&path).map(|pack| tests_of(&pack).files))
     };
+
     run_in_background(read).await?.map_err(|error| SchemaRejection::TestsFailed(format!("{error:#}")))
 }

@@ -24,6 +24,7 @@ impl External {
             let pair = format!("{}:{}", config.user, password.reveal());
             format!("Basic {}", BASE64_STANDARD.encode(pair))
         });
+
         Ok(Some(External { url: config.url.clone(), location, client, authorization }))
     }
 
@@ -40,6 +41,7 @@ impl External {
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization);
         }
+
         match self.client.send(request).await {
             Ok(response) => Ok(RegistryResponse { status: response.status, body: response.body.to_vec() }),
             Err(error) => Err(SchemasError::External { url: self.url.clone(), reason: error.to_string() }),
@@ -72,9 +74,11 @@ mod tests {
                 while !request.ends_with(b"body") {
                     assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0);
                 }
+
                 stream.write_all(response).await.unwrap();
                 String::from_utf8(request).unwrap()
             };
+
             let method = "POST".into();
             let path = "/subjects/a%2Fb".into();
             let query = "x=1".into();

@@ -42,6 +42,7 @@ impl LocalRegistry {
             "GET" => None,
             _ => Some(self.write_lock.lock().await),
         };
+
         for _ in 0..ATTEMPTS_MAX {
             let registry = self.state().await?;
             let number = registry.changes() as i64;
@@ -50,6 +51,7 @@ impl LocalRegistry {
             let response = RegistryResponse { status: decided.status, body: decided.body.into_bytes() };
             let Some(change) = decided.change else { return Ok(response) };
             let call = SchemaAppend { number, change: change.to_bytes().into() };
+
             match system::call(&self.router, Some(0), call).await {
                 Ok(()) => {
                     offload::run(async { self.apply(number, &[change]) }).await?;
@@ -63,6 +65,7 @@ impl LocalRegistry {
                 Err(error) => return Err(error.into()),
             }
         }
+
         Err(CallError::from(AdmissionError::Busy).into())
     }
 
@@ -71,6 +74,7 @@ impl LocalRegistry {
         if let Some(registry) = state {
             return Ok(registry);
         }
+
         self.catch_up().await?;
         Ok(self.state.read().clone().unwrap_or_default())
     }
@@ -85,6 +89,7 @@ impl LocalRegistry {
             let changes: Result<Vec<Change>, _> =
                 page.iter().map(|stored| Change::from_bytes(&stored.change)).collect();
             let changes = changes.map_err(|error| SchemasError::Corrupt(error.to_string()))?;
+
             offload::run(async { self.apply(first.unwrap_or(from), &changes) }).await?;
             count += changes.len();
             if changes.is_empty() {
@@ -101,11 +106,13 @@ impl LocalRegistry {
         if registry.changes() as i64 != first {
             return Ok(());
         }
+
         // This clones the registry only if another request is using it.
         let registry = Arc::make_mut(registry);
         for change in changes {
             registry.apply(change).map_err(|error| SchemasError::Corrupt(error.to_string()))?;
         }
+
         Ok(())
     }
 }

@@ -104,6 +104,7 @@ impl Schemas {
             let found = self.definition(path, "deleted=true").await?;
             resolver.provide(reference, found).map_err(SchemasError::Reference)?;
         }
+
         Ok(Some(resolver.finish()))
     }
 
@@ -123,12 +124,14 @@ impl Schemas {
         struct Registered {
             id: u32,
         }
+
         let request = Request {
             method: "POST".to_string(),
             path: format!("/subjects/{}/versions", utf8_percent_encode(subject, PATH_SEGMENT)),
             query: String::new(),
             body: serde_json::json!({ "schema": text }).to_string().into_bytes(),
         };
+
         let response = self.handle(request).await?;
         match response.status {
             200 => response.read::<Registered>().map(|registered| registered.id),
@@ -151,6 +154,7 @@ impl Schemas {
         if let Some(text) = template.key_schema() {
             encoder.set_key_schema_id(self.register(&format!("{topic}-key"), text).await?);
         }
+
         Ok(encoder)
     }
 }
@@ -173,6 +177,7 @@ impl RegistryResponse {
         struct ErrorBody {
             message: String,
         }
+
         let parsed = serde_json::from_slice(&self.body).map(|parsed: ErrorBody| parsed.message);
         let text = parsed.unwrap_or_else(|_| String::from_utf8_lossy(&self.body).into_owned());
         text.chars().take(CHARACTERS_MAX).collect()

@@ -65,11 +65,13 @@ fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), 
     let tables = write.tables();
     check_reads(caller, catalog, &tables)?;
     check_reads(caller, catalog, &BTreeSet::from_iter(write.columns().map(|_| write.table())))?;
+
     // Writes that involve personal columns require PERSONAL. If they ran on masked data instead, they would
     // store masked values, and their conditions would match unexpected rows.
     let Some(table) = tables.into_iter().find(|table| Mask::of(catalog, *table).is_some()) else {
         return Ok(());
     };
+
     let verb = if table == write.table() { "UPDATE or DELETE in" } else { "copy data from" };
     caller.require(
         Permission::Personal,
@@ -84,6 +86,7 @@ pub(super) fn audit_reads(caller: &Caller, catalog: &Catalog, tables: BTreeSet<T
             caller.audit_personal_read(&table.name);
         }
     }
+
     for table in tables {
         drop(caller.mask(catalog, table));
     }
@@ -107,6 +110,7 @@ pub(super) fn audit_writes(
                 continue;
             }
         };
+
         let name = catalog.table(write.table()).name.as_str();
         let mut tables = write.tables();
         match write.verb() {
@@ -118,8 +122,10 @@ pub(super) fn audit_writes(
                 tables.remove(&write.table());
             }
         }
+
         tables.extend(write.columns().map(|_| write.table()));
         audit_reads(caller, catalog, tables);
     }
+
     (!changed.is_empty()).then(|| format!("UPDATE or DELETE in {}", Vec::from_iter(changed).join(", ")))
 }

@@ -93,6 +93,7 @@ impl Trial {
         if results.get(..self.results).map(digest) == Some(self.digest) {
             return Ok(());
         }
+
         let message = "a concurrent transaction changed results that this batch has already returned; retry \
                        the batch, or read its results only after it has ended";
         Err(SqlError::new(ErrorKind::Conflict, message))
@@ -109,6 +110,7 @@ fn digest(results: &[StatementResult]) -> u64 {
         StatementResult::Change { rows } => hasher.hash_one((position, rows)),
         _ => 0,
     });
+
     digests.fold(0, u64::wrapping_add)
 }
 
@@ -135,11 +137,13 @@ impl Batch {
             if scripts.len() == CACHED_SCRIPTS_MAX {
                 scripts.clear();
             }
+
             let script = match scripts.entry(text) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry
                     .insert(Script::parse_as(text, context.conventions, budget)?.ok_or_else(unsupported)?),
             };
+
             let plans = plan(script, &PlanContext { types: parameter_types, values, ..context })?;
             let [statement] = <[Statement; 1]>::try_from(plans.statements).map_err(|_| unsupported())?;
             if !statement.columns().unwrap_or_default().iter().map(|it| &it.sql_type).eq(column_types) {
@@ -147,12 +151,14 @@ impl Batch {
                     "the result columns have changed since the statement was prepared; prepare it again";
                 return Err(SqlError::new(ErrorKind::Unsupported, message));
             }
+
             write::check_no_system_view(&statement, context.catalog)?;
             budget.hold(STATEMENT_BYTES).map(|()| statement)
         };
         if self.mode == BatchMode::Load {
             return Ok(vec![plan_entry(0, None)?]);
         }
+
         let planned = self.entries().map(|(index, values)| plan_entry(index, Some(&values)));
         planned.zip(0..).map(|(planned, at)| planned.map_err(|error| self.locate(error, at))).collect()
     }
@@ -174,10 +180,12 @@ pub(super) async fn attempt(
         let statements = batch.plan(request.plan_context(&scope), budget)?;
         Ok(access::check_transaction(&caller, &scope.catalog, &statements).map(|()| statements))
     });
+
     let (statements, _plan_memory) = planned.await?;
     if statements.is_err() {
         prove_leadership(service).await?;
     }
+
     let mut statements = statements??;
     let job = Job {
         service: service.clone(),
@@ -188,15 +196,18 @@ pub(super) async fn attempt(
     if batch.mode != BatchMode::Load {
         return write::run(job, statements, request).await;
     }
+
     let Some(Statement::Write(insert)) = statements.pop().filter(|_| !batch.chunks.is_empty()) else {
         return Ok(vec![StatementResult::Change { rows: 0 }]);
     };
+
     job.watch.exclude_wait(Duration::from_millis(limits::BULK_LOAD_EXTRA_MS));
     let bytes_max = if service.cluster.is_some() {
         limits::CLUSTER_BULK_LOAD_BYTES_MAX
     } else {
         limits::BULK_LOAD_BYTES_MAX
     };
+
     let encode = move || {
         // The monitor owns the reservation for the encoded rows.
         let mut monitor = job.monitor();
@@ -206,8 +217,10 @@ pub(super) async fn attempt(
             &job.catalog,
             &mut job.environment(&mut monitor),
         );
+
         (load, monitor, job)
     };
+
     let (load, _row_memory, job) = service.slots.clone().run(move || run_at_low_priority(encode)).await??;
     write::run(job, vec![Statement::Write(load?)], request).await
 }

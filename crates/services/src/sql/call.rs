@@ -54,6 +54,7 @@ pub(super) async fn describe(
             Some(signature) => signature.output.clone(),
             None => procedure.result_columns.iter().map(|(name, it)| column(procedure, name, *it)).collect(),
         };
+
         let columns = Some(columns).filter(|columns| !columns.is_empty());
         Ok(Description { parameters: plan.placeholders, columns, ..Description::default() })
     })
@@ -79,9 +80,11 @@ pub(super) async fn run(
             memory_bytes: limits::QUERY_BYTES_MAX,
             watch: &mut monitor,
         };
+
         let row = plan.arguments.execute(Partitions::Stores(&[]), environment, 1)?.rows.remove(0);
         Ok((id, procedure.clone(), encode(procedure, plan.positions, row)?))
     };
+
     let (id, procedure, parameters) = with_plan(service, caller, request.clone(), true, bind).await?;
     watch.check()?;
     let call = SingleCall { procedure: id, parameters, destination: None, identity: None };
@@ -93,9 +96,11 @@ pub(super) async fn run(
     if let Err(CallError::Failed(Failure { exception: Some(exception), .. })) = &reply {
         request.notices.lock().clone_from(&exception.notices);
     }
+
     let frame = reply?.frame;
     let results =
         offload::if_large(frame.len(), async { results(service, &procedure, &frame, &request.notices) });
+
     results.await.map_err(|error| {
         let text = format!("the call has committed, but its result cannot be returned: {error}");
         CallError::Failed(Failure::new(FailureKind::OutcomeUnknown, text)).into()
@@ -120,6 +125,7 @@ async fn with_plan<T: Send + 'static>(
         let registry = router.registry();
         let procedure = &registry.get(id).procedure;
         let is_rejected = will_run && request.is_read_only && !procedure.read_only;
+
         // The check also writes to the audit log, which must not report a call that will not run.
         if will_run && !is_rejected || !caller.privileges().may_call(registry.catalog(), registry.get(id)) {
             caller.check_call(&registry, id)?;
@@ -128,6 +134,7 @@ async fn with_plan<T: Send + 'static>(
             let message = format!("{} writes, but this request is read-only", procedure.name);
             return Err(SqlError::coded("25006", message).into());
         }
+
         // Arguments cannot read tables, and the caller may lack permission to learn their names.
         let no_tables = Catalog::default();
         let context = PlanContext {
@@ -137,12 +144,15 @@ async fn with_plan<T: Send + 'static>(
             values: will_run.then_some(&request.values[..]),
             ..PlanContext::new(&no_tables)
         };
+
         Ok(finish(id, procedure, call.plan(&parameters(procedure), &context)?)?)
     };
+
     let outcome = plan_within_budget(service, watch, move |budget| Ok(plan(budget))).await?.0?;
     if outcome.is_err() {
         prove_leadership(service).await?;
     }
+
     outcome
 }
 
@@ -156,6 +166,7 @@ fn rejection(error: AdmissionError) -> Reason {
         AdmissionError::NeedsDestination(_) => ErrorKind::Unsupported,
         _ => return CallError::from(error).into(),
     };
+
     SqlError::new(kind, error.to_string()).into()
 }
 
@@ -182,15 +193,18 @@ fn encode(procedure: &Procedure, positions: Vec<usize>, values: Vec<Datum>) -> R
         let message = format!("the arguments exceed {} MiB; split the call", ARGUMENT_BYTES_MAX >> 20);
         return Err(SqlError::new(ErrorKind::Limit, message));
     }
+
     let mut arguments = vec![None; parameters(procedure).len()];
     for (position, value) in positions.into_iter().zip(values) {
         arguments[position] = Some(value);
     }
+
     if let Some(signature) = &procedure.signature {
         let inputs =
             arguments.into_iter().zip(&signature.parameters).filter(|(_, it)| it.mode != ParameterMode::Out);
         return plpgsql::encode_call(signature, &Vec::from_iter(inputs.map(|(argument, _)| argument)));
     }
+
     let mut bytes = Vec::new();
     let mut writer = ParamWriter::new(&mut bytes);
     for argument in arguments {
@@ -202,6 +216,7 @@ fn encode(procedure: &Procedure, positions: Vec<usize>, values: Vec<Datum>) -> R
             Some(datum) => writer.put_value(&datum.to_value()),
         };
     }
+
     writer.finish();
     Ok(bytes)
 }
@@ -226,15 +241,18 @@ fn results(
     let cells = response.tables.iter().flatten().map(|table| table.row_count() * (table.column_count() + 1));
     let mut memory = service.memory_pool.reservation();
     memory.try_resize(frame.len() + cells.sum::<usize>() * size_of::<Datum>())?;
+
     let (sets, raised) = match procedure.signature {
         Some(_) => plpgsql::decode_reply(&response)?,
         None => (decode_tables(procedure, &response)?, Vec::new()),
     };
     *notices.lock() = raised;
+
     let reservations: Vec<_> = (1..sets.len()).map(|_| service.memory_pool.reservation()).collect();
     // The last result is freed last, so it holds the whole reservation.
     let results = sets.into_iter().zip(reservations.into_iter().chain([memory]));
     let is_write = !procedure.read_only;
+
     Ok(results
         .map(|(rows, memory)| StatementResult::Rows { rows, age: Duration::ZERO, is_write, memory })
         .collect())
@@ -249,11 +267,13 @@ fn decode_tables(procedure: &Procedure, response: &Response<'_>) -> Result<Vec<R
         let declared = declared.unwrap_or_else(|| procedure.result_columns.iter().map(|it| it.1).collect());
         let mut columns = Vec::new();
         let mut types = Vec::new();
+
         for (position, (name, physical)) in table.columns().enumerate() {
             let declared = declared.get(position).copied().filter(|it| code::of(*it) == physical);
             types.push(declared.or(code::to_type(physical)).expect("procedures return column types"));
             columns.push(column(procedure, name, types[position]));
         }
+
         let rows = table.rows().map(|row| {
             Ok(row?
                 .to_values()?
@@ -264,5 +284,6 @@ fn decode_tables(procedure: &Procedure, response: &Response<'_>) -> Result<Vec<R
         });
         sets.push(ResultSet { columns, rows: rows.collect::<Result<_, CodecError>>()? });
     }
+
     Ok(sets)
 }

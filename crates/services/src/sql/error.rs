@@ -72,6 +72,7 @@ impl From<SchemaRejection> for Reason {
             }
             _ => DdlErrorKind::InvalidDefinition.sqlstate(),
         };
+
         Reason::Schema(SqlError::coded(state, rejection.to_string()))
     }
 }
@@ -123,6 +124,7 @@ impl From<StatementError> for SystemError {
             Reason::Call(error) => error.into(),
             Reason::Slot(error) => error.into(),
         };
+
         // Clients retry after this status, which is unsafe once a statement has written.
         let status = if status == Status::ServerUnavailable && failure.has_written {
             Status::GracefulFailure

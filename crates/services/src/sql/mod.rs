@@ -247,11 +247,13 @@ pub async fn run(
     if call::is_call(&request.text) {
         return Ok(call::run(service, caller, request).await?);
     }
+
     caller.require(Permission::SqlRead, "run SQL queries")?;
     let began = clock::now();
     let timeout = request.timeout;
     let mut request = Arc::new(request);
     let mut attempts = 1;
+
     loop {
         match attempt(service, caller, request.clone()).await {
             Err(StatementError { reason: Reason::Statement(error), has_written: false, .. })
@@ -278,6 +280,7 @@ async fn attempt(
     if let Some(batch) = request.batch.clone() {
         return Ok(batch::attempt(service, caller, request, batch).await?);
     }
+
     let scope = Scope::new(service, caller);
     let catalog = scope.catalog.clone();
     let planning = (request.clone(), service.clone());
@@ -287,12 +290,14 @@ async fn attempt(
         plan_groups(&request, &scope, &service, budget)
     });
     let (groups, _plan_memory) = planned.await?;
+
     caller.check_revoked()?;
     let reads_no_rows = |groups: &Vec<Group>| groups.iter().all(|group| group.reads_no_rows(service));
     let uses_only_catalog = groups.as_ref().map_or(true, |groups| groups.as_ref().is_some_and(reads_no_rows));
     if uses_only_catalog && request.copy.is_none() {
         prove_leadership(service).await?;
     }
+
     let groups = groups?;
     let only_reads = |groups: &Vec<Group>| groups.iter().all(|group| matches!(group, Group::Read(_)));
     if request.is_read_only && !groups.as_ref().is_some_and(only_reads) {
@@ -302,6 +307,7 @@ async fn attempt(
         )
         .into());
     }
+
     let Some(groups) = groups else {
         caller.require(Permission::Admin, "change the schema")?;
         let record = caller.begin_change("DDL".to_string());
@@ -309,10 +315,12 @@ async fn attempt(
             record.clone().around(change_schema(service, caller.clone(), record, &request)).await?;
         return Ok(vec![StatementResult::SchemaChange { warnings }]);
     };
+
     groups.iter().try_for_each(|group| group.authorize(caller, &catalog))?;
     write::check_resumable(&groups)?;
     let mut results = Vec::new();
     let mut has_written = false;
+
     for group in groups {
         let job = Job {
             service: service.clone(),
@@ -325,6 +333,7 @@ async fn attempt(
             },
             now_us: clock::wall_us(),
         };
+
         let writes = matches!(group, Group::Write(_));
         let outcome = match group {
             Group::Read(queries) => {
@@ -335,6 +344,7 @@ async fn attempt(
             }
             Group::Write(writes) => write::run(job, writes, request.clone()).await,
         };
+
         // The outcome of a submitted write is reported even if the caller's permissions have since been
         // revoked.
         let is_submitted = writes && !matches!(outcome, Err(Reason::Statement(_)));
@@ -347,6 +357,7 @@ async fn attempt(
         })?);
         has_written |= writes;
     }
+
     Ok(results)
 }
 
@@ -365,6 +376,7 @@ async fn plan_within_budget<T: Send + 'static>(
         let mut memory = pool.reservation();
         (plan(&budget).inspect(|_| memory.force_resize(budget.bytes())), memory)
     };
+
     Ok(deadline.within_timeout(service.plan_slots.clone().run(work)).await??)
 }
 
@@ -377,6 +389,7 @@ pub async fn describe(
     if call::is_call(&request.text) {
         return Ok(call::describe(service, caller, request).await?);
     }
+
     caller.require(Permission::SqlRead, "run SQL queries")?;
     let scope = Scope::new(service, caller);
     let described =
@@ -384,11 +397,13 @@ pub async fn describe(
             let Some(script) = Script::parse_as(&request.text, request.conventions, budget)? else {
                 return Ok(Description::default());
             };
+
             let Plans { statements, parameters } =
                 tollgate_sql::plan(&script, &request.plan_context(&scope))?;
             let columns = statements.last().and_then(Statement::columns).map(<[Column]>::to_vec);
             let query = |statement| if let Statement::Query(query) = statement { Some(query) } else { None };
             let queries: Vec<_> = statements.into_iter().map(query).collect();
+
             Ok::<_, SqlError>(Description {
                 parameters: parameters.into_iter().map(|parameter| parameter.sql_type).collect(),
                 columns,
@@ -399,10 +414,12 @@ pub async fn describe(
                     .collect(),
             })
         });
+
     let (described, _plan_memory) = described.await?;
     if described.is_err() {
         prove_leadership(service).await?;
     }
+
     Ok(described?)
 }
 
@@ -424,6 +441,7 @@ fn plan_groups(
     } else {
         Vec::new().into_iter()
     };
+
     let mut groups = Vec::new();
     for statement in statements {
         let scanning =
@@ -431,6 +449,7 @@ fn plan_groups(
         if statement.as_write().is_some() {
             write::check_no_system_view(&statement, &scope.catalog)?;
         }
+
         match (statement, groups.last_mut()) {
             (Statement::Query(indexed), Some(Group::Read(queries))) => {
                 queries.push(read::Plans { indexed, scanning })
@@ -442,6 +461,7 @@ fn plan_groups(
             (write, _) => groups.push(Group::Write(vec![write])),
         }
     }
+
     Ok(Some(groups))
 }
 
@@ -499,6 +519,7 @@ async fn change_schema(
     if forwarded::claim::<RunShortTaskEverywhere>().is_some() {
         return Ok(Vec::new());
     }
+
     let dialect = match conventions {
         Conventions::PostgreSql => ddl::Dialect::PostgreSql,
         Conventions::VoltDb => ddl::Dialect::VoltDb,
@@ -513,6 +534,7 @@ async fn change_schema(
     let Some(difference) = difference? else {
         return Ok(service.schema_changes.confirm().await.map(|()| Vec::new())?);
     };
+
     service.change_control.require_upgrade_complete()?;
     let planned = record.clone();
     let statements = text.to_string();
@@ -525,8 +547,10 @@ async fn change_schema(
             subject::catalog_changes(before, after).into_iter().chain(emptied).collect()
         });
         caller.check_role_changes(before, after)?;
+
         Ok(caller.check_revoked()?)
     };
+
     let outcome = service
         .schema_changes
         .apply_ddl(ddl::Input { text, dialect }, service.change_control.requires_four_eyes(), inspect)
@@ -534,18 +558,22 @@ async fn change_schema(
     if let Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) = &outcome {
         record.describe(|| vec![format!("DDL: {}", error.message)]);
     }
+
     match outcome {
         Ok(mut warnings) => {
             if !tollgate_sql::postgres::datetime::is_utc(time_zone) && may_depend_on_time_zone(text) {
                 let warning = "DDL interprets dates and times in UTC, not in the session's time zone";
                 warnings.push(warning.to_owned());
             }
+
             for warning in warnings.iter() {
                 tracing::warn!("schema change: {warning}");
             }
+
             if service.change_control.has_older_files() {
                 tracing::warn!("another node has newer schema files, which may override this DDL");
             }
+
             Ok(warnings)
         }
         // Explain how the definition differs from the existing one, for users who rerun a script.

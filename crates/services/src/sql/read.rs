@@ -56,6 +56,7 @@ pub(super) async fn run(
         .filter(is_executed)
         .map(|plans| plans.indexed.partition_scope(job.service.router.ring()))
         .fold(PartitionScope::None, PartitionScope::and);
+
     let needs_scan = queries.iter().any(|plans| plans.indexed.has_full_scan());
     let queries: Arc<[Plans]> = queries.into();
     let fast_path = match scope {
@@ -67,10 +68,12 @@ pub(super) async fn run(
         }
         _ => None,
     };
+
     match fast_path {
         None | Some(Err(SqlError { kind: ErrorKind::Limit, .. })) => {}
         Some(outcome) => return Ok(to_results(outcome?, Duration::ZERO)),
     }
+
     let slots = job.service.slots.clone();
     let watch = job.watch.clone();
     let requested_at = clock::now();
@@ -79,6 +82,7 @@ pub(super) async fn run(
         job.watch.check()?;
         scan(&job, &queries, scope, &request)
     };
+
     watch.within_timeout(slots.run(work)).await??
 }
 
@@ -98,6 +102,7 @@ async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<O
             rows_max,
         )
     };
+
     Ok(slots.run(work).await?)
 }
 
@@ -114,6 +119,7 @@ fn scan(
     let board = &job.service.board;
     job.watch
         .allow_disk_scan(board.sum_tables(|it| if tables.contains(&it.table) { it.disk_bytes } else { 0 }));
+
     let execute = |partitions: Partitions<'_>| {
         let mut throttle = board.throttle();
         let mut monitor = job.monitor();
@@ -121,6 +127,7 @@ fn scan(
             job.watch.exclude_wait(throttle.pause_if_busy());
             monitor(usage)
         };
+
         execute_all(
             queries.iter().copied(),
             partitions,
@@ -136,6 +143,7 @@ fn scan(
             request.rows_max,
         )
     };
+
     if let [query] = queries[..]
         && request.may_be_stale
         && request.copy.is_none()
@@ -149,6 +157,7 @@ fn scan(
                 turn: Cell::new(None),
             }))
         };
+
         // If rows moved during a sliced scan, they will probably move again, so retry without slicing.
         let results = run_at_low_priority(|| match sequential(limits::QUERY_SLICE_ROWS) {
             Err(error) if error.kind == ErrorKind::Conflict => sequential(u64::MAX),
@@ -156,6 +165,7 @@ fn scan(
         });
         return Ok(to_results(results??, Duration::ZERO));
     }
+
     let (views, age) = freeze(job, scope, request)?;
     let views: Vec<&ReadSnapshot> = views.iter().map(|view| &view.rows).collect();
     views.iter().try_for_each(|view| job.check_catalog(view.catalog()))?;
@@ -191,16 +201,20 @@ impl SnapshotSource for SequentialSnapshots<'_> {
         let Job { service, watch, .. } = self.job;
         let requested_at = clock::now();
         self.turn.take().into_iter().for_each(MutexGuard::unlock_fair);
+
         let wait_max = watch.remaining().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
         self.turn.set(service.views.turn.try_lock_for(wait_max));
         watch.exclude_wait(requested_at.elapsed());
+
         let view = service.executors.freeze_one(partition as PartitionId, watch.remaining());
         let view = view.map_err(|error| self.failure(&error))?;
+
         // A scan can take seconds, so tolerate schema changes to tables that it does not read.
         let [planned, current] = [&self.job.catalog, view.rows.catalog()].map(|catalog| &catalog.tables);
         if self.query.tables().into_iter().map(usize::from).any(|id| planned.get(id) != current.get(id)) {
             self.job.check_catalog(view.rows.catalog())?;
         }
+
         Ok(view.rows)
     }
 
@@ -213,6 +227,7 @@ impl SnapshotSource for SequentialSnapshots<'_> {
         let requested_at = clock::now();
         let slice = service.executors.freeze_slice(partition as PartitionId, cursor, watch.remaining());
         let slice = slice.and_then(|slice| slice.context("rows moved during the scan"));
+
         // Time spent waiting for earlier calls to commit does not count against the query.
         slice.map_err(|error| self.failure(&error)).inspect(|_| watch.exclude_wait(requested_at.elapsed()))
     }
@@ -242,12 +257,14 @@ fn execute_all<'q>(
         let result = DiskError::catch(|| query.execute(partitions, &mut environment, rows_max))??;
         let bytes: usize = result.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
         environment.memory_bytes = environment.memory_bytes.saturating_sub(bytes);
+
         // The rows move from the working memory to a reservation that lasts until they are sent.
         (environment.watch)(Usage::default())?;
         let mut memory = job.service.memory_pool.reservation();
         charge(&mut memory, bytes + size_of_val(&result.rows[..]))?;
         Ok((result, memory))
     };
+
     queries.map(execute).collect()
 }
 
@@ -274,6 +291,7 @@ fn freeze(job: &Job, scope: PartitionScope, request: &Request) -> Result<(Snapsh
         }
         (PartitionScope::All, None) => executors.freeze_all(remaining).map(fresh),
     };
+
     views.or_else(|error| {
         // If the wait used up the timeout, report a timeout instead of unavailability.
         job.watch.check()?;
@@ -305,6 +323,7 @@ impl Task for Lookup {
                 self.rows_max,
             )
         });
+
         Ok(Vec::new())
     }
 }
@@ -326,6 +345,7 @@ async fn look_up(
         rows_max,
         outcome: outcome.clone(),
     });
+
     let number = ticket.number();
     let call = async {
         match scope {
@@ -340,6 +360,7 @@ async fn look_up(
             }
         }
     };
+
     tokio::time::timeout(job.watch.remaining(), call).await.map_err(|_| job.watch.timeout())??;
     Ok(std::mem::replace(&mut outcome.lock(), Ok(Vec::new())))
 }

@@ -51,6 +51,7 @@ impl Watch {
     pub(super) fn new(service: &SqlService, request: &Request, caller: Caller) -> Watch {
         let timeout = request.timeout;
         let cancellation = request.cancellation.clone();
+
         // Even an unlimited timeout must be small enough to compute a deadline from.
         let max_ms = u32::try_from(service.timeout_max_ms).ok().filter(|ms| *ms > 0).unwrap_or(u32::MAX);
         let running_max = timeout.unwrap_or(QUERY_MAX).min(Duration::from_millis(max_ms.into()));
@@ -91,6 +92,7 @@ impl Watch {
                 "the query was canceled because the client requested it or disconnected",
             ));
         }
+
         if self.caller.is_revoked() {
             return Err(SqlError::new(ErrorKind::Cancellation, "the user's permissions were revoked"));
         }
@@ -127,6 +129,7 @@ impl Watch {
         } else {
             "statement_timeout or the request's timeout"
         };
+
         let message = format!(
             "the query was canceled after {seconds:.3} seconds because it exceeded the query timeout; to \
              allow more time, raise {setting}"
@@ -155,6 +158,7 @@ pub(super) fn budget(
         if rows_read <= rows {
             return monitor(usage);
         }
+
         let message = format!(
             "a transaction may examine at most {rows} rows because it blocks other calls; filter by a key \
              or an index, or split it into smaller statements"

@@ -45,6 +45,7 @@ pub(super) fn check_no_system_view(statement: &Statement, catalog: &Catalog) -> 
         let message = "a statement that changes rows cannot read a system view; run the SELECT first";
         return Err(SqlError::new(ErrorKind::Unsupported, message));
     }
+
     Ok(())
 }
 
@@ -63,6 +64,7 @@ pub(super) async fn run(
         let transaction = Transaction::new(statements, &job.catalog, job.service.router.ring());
         (subject, WriteTask { job, request, transaction, is_trial, outcome: Arc::default() }, returns_rows)
     };
+
     let (subject, task, returns_rows) = offload::when(is_large, prepare).await;
     let work = submit(task, returns_rows, is_large);
     match subject {
@@ -88,6 +90,7 @@ async fn submit(
             Ok(counts.into_iter().map(|rows| StatementResult::Change { rows: rows as u64 }).collect())
         };
     }
+
     let home = task.transaction.single_partition();
     let outcome = task.outcome.clone();
     let is_trial = task.is_trial;
@@ -96,6 +99,7 @@ async fn submit(
         let search = service.slots.clone().run(move || task.search().map(|()| task));
         task = watch.within_timeout(search).await???;
     }
+
     task.job.watch.caller.check_revoked()?;
     let registry = service.router.registry().clone();
     let ticket = registry.tasks().put(task);
@@ -104,12 +108,14 @@ async fn submit(
         Some(_) => system::call_on_executor(&service.router, home, RunTaskInPartition { number }).await,
         None => system::call_on_executor(&service.router, None, RunTaskEverywhere { number }).await,
     };
+
     service.views.invalidate();
     if is_large {
         let task = ticket.task();
         drop(ticket);
         tokio::task::spawn_blocking(move || drop(task));
     }
+
     match (counts, outcome.lock().take()) {
         (Ok(_), Some(Ok(results))) => Ok(results),
         (Err(CallError::Failed(failure)), Some(outcome))
@@ -172,6 +178,7 @@ impl WriteTask {
     fn execute(&mut self, stores: &mut [&mut Store], checkpoint: Checkpoint<'_>) -> TaskOutcome {
         self.job.watch.check()?;
         self.job.check_catalog(stores[0].catalog())?;
+
         // A bulk load can take seconds, which on an executor would count as a stall of the leader.
         let is_load = self.request.batch.as_ref().is_some_and(|batch| batch.mode == BatchMode::Load);
         let mut monitor = self.job.monitor();
@@ -181,9 +188,11 @@ impl WriteTask {
             }
             monitor(usage)
         });
+
         let trial = self.request.batch.as_ref().and_then(|batch| batch.trial);
         let mut environment = self.job.environment(&mut watch);
         environment.random = trial.map_or(environment.random, super::Trial::random);
+
         let outcomes = self.transaction.run(stores, &mut environment);
         drop(watch);
         let to_result = |Outcome { count, rows }| {
@@ -195,10 +204,12 @@ impl WriteTask {
                 );
                 return Err(SqlError::new(ErrorKind::Limit, message));
             }
+
             let mut memory = self.job.service.memory_pool.reservation();
             charge(&mut memory, rows.rows.iter().map(|row| size_of_val(row) + bytes_of(row)).sum())?;
             Ok(StatementResult::Rows { rows, age: Duration::ZERO, is_write: !self.is_trial, memory })
         };
+
         let results = outcomes
             .map_err(|error| self.locate(error))?
             .into_iter()
@@ -217,9 +228,11 @@ impl WriteTask {
                 }
                 None => executors.freeze_all(job.watch.remaining()),
             };
+
             job.watch.check()?;
             let views = views.map_err(|error| Reason::Unavailable(format!("{error:#}")))?;
             views.iter().try_for_each(|view| job.check_catalog(view.rows.catalog()))?;
+
             let views = views.into_iter().map(|view| view.rows).collect();
             let prescan = || self.transaction.prescan(views, &mut job.environment(&mut job.monitor()));
             let scanned = DiskError::catch(prescan).map_err(SqlError::from)?;
@@ -227,6 +240,7 @@ impl WriteTask {
                 return Ok(());
             }
         }
+
         let message = "the rows are changing faster than they can be scanned; filter by primary key, or try again \
              later";
         Err(SqlError::new(ErrorKind::Conflict, message).into())

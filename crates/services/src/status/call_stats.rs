@@ -59,6 +59,7 @@ impl CallStats {
         for &(procedure, count) in &calls {
             inner.entry(procedure).invocations += u64::from(count);
         }
+
         let waiting = calls.iter().map(|(_, count)| count).sum();
         let times = Times { calls: 0, sum_us: 0, min_us: u64::MAX, max_us: 0 };
         if waiting > 0 {
@@ -102,6 +103,7 @@ impl Inner {
         let us = now_us.saturating_sub(arrival.received_us);
         let mut calls = arrival.calls;
         let mut index = 0;
+
         // Several reads can have the same microsecond timestamp.
         while calls > 0 && index < self.reads.len() {
             let read = &mut self.reads[index];
@@ -109,6 +111,7 @@ impl Inner {
                 index += 1;
                 continue;
             }
+
             let matched = calls.min(read.waiting);
             calls -= matched;
             read.waiting -= matched;
@@ -116,6 +119,7 @@ impl Inner {
             if read.waiting > 0 {
                 return;
             }
+
             let read = self.reads.remove(index).expect("the index is in bounds");
             for (procedure, count) in read.calls {
                 self.entry(procedure).add_latency(read.times, u64::from(count));
@@ -184,12 +188,14 @@ mod tests {
             Calls { invocations: 12, ..Calls::default() },
             "some calls are still in flight"
         );
+
         // One batch of replies spans two reads, and the first read is completed by a second batch.
         stats.record_replies(&[Arrival { received_us: 200, calls: 5 }], 1_200);
         stats.record_replies(&[Arrival { received_us: 100, calls: 6 }], 160);
         stats.record_rollback(5, true);
         stats.record_rollback(5, false);
         stats.record_rejection(7);
+
         let three = Calls {
             invocations: 12,
             completed: 12,
@@ -198,6 +204,7 @@ mod tests {
             max_us: 1_000,
             ..Calls::default()
         };
+
         let five = Calls {
             invocations: 3,
             aborts: 1,
@@ -207,11 +214,13 @@ mod tests {
             min_us: 1_000,
             max_us: 1_000,
         };
+
         let seven = Calls { invocations: 1, failures: 1, ..Calls::default() };
         assert_eq!(stats.calls(), [(3, three), (5, five), (7, seven)]);
         assert_eq!((five.mean_us(), seven.mean_us()), (1_000, 0));
         assert!(stats.0.lock().reads.is_empty());
         assert_eq!(five.since(&five), Calls { min_us: 1_000, max_us: 1_000, ..Calls::default() });
+
         // Replies to untracked calls, such as system procedures, are ignored.
         stats.record_replies(&[Arrival { received_us: 300, calls: 1 }], 400);
         assert_eq!(stats.calls().len(), 3);

@@ -120,6 +120,7 @@ impl CallStatus {
     ) -> CallStatus {
         let counters = board.counters();
         let histogram = latency.total();
+
         // Read the registry last, so that it includes every procedure in the counters.
         let registry = router.registry();
         CallStatus {
@@ -155,6 +156,7 @@ fn procedures(registry: &Registry, counters: &Counters, short: &ShortProcedures)
             None => statuses.push(status),
         }
     }
+
     statuses
 }
 
@@ -202,6 +204,7 @@ impl ProcedureStatus {
         self.failed += other.failed;
         self.repeated += other.repeated;
         self.mean_ns = other.mean_ns.or(self.mean_ns);
+
         // The later registration has the active rules.
         if !other.rules.is_empty() {
             self.rules.clone_from(&other.rules);
@@ -222,6 +225,7 @@ fn buckets(histogram: &Histogram<u64>) -> Vec<LatencyBucket> {
         }
         LatencyBucket { up_to_us, calls }
     });
+
     bounds.collect()
 }
 
@@ -256,6 +260,7 @@ mod tests {
         for us in [1, 100, 101, 999, 1_000, 4_000, 59_000_000] {
             histogram.record(us).expect("the value is in range");
         }
+
         let buckets = buckets(&histogram);
         let calls = |us: u64| buckets.iter().find(|bucket| bucket.up_to_us == us).expect("a bound").calls;
         assert_eq!([calls(100), calls(250), calls(1_000), calls(5_000), calls(10_000_000)], [2, 3, 5, 6, 6]);
@@ -284,10 +289,12 @@ mod tests {
             let pack = PackDef { name: "payments".to_string(), files: files.collect() };
             Registry::new().pack(&pack).expect("a pack")
         };
+
         let before = pack("> 50000,30,Very large amount,Manual review\n");
         let registry = before.bind(pack("no such text").catalog().clone());
         let id = registry.find("AssessPayment").expect("the pack defines the procedure");
         assert_eq!(before.find("AssessPayment"), Some(id), "the procedure ID is stable");
+
         let mut counters = Counters::new(registry.procedures().len());
         // These hits were counted under the previous ruleset's numbering and must be ignored.
         counters.procedures[usize::from(id)].rules.get_or_insert_default()[2] = 5;
@@ -295,6 +302,7 @@ mod tests {
         for _ in 0..7 {
             policy.stats.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[3]);
         }
+
         let found = procedures(&registry, &counters, &ShortProcedures::new(&registry));
         let found =
             found.iter().find(|status| status.name == "AssessPayment").expect("the procedure is listed");

@@ -98,11 +98,13 @@ impl Growth {
         if std::mem::replace(&mut self.has_disk_rows, has_disk_rows) != has_disk_rows {
             self.disk = Trend::default();
         }
+
         let tiered_bytes = match has_disk_rows {
             true => sizes.file_bytes as f64 / sizes.disk_rows as f64 * sizes.tiered_rows as f64,
             // The compression ratio is unknown until the first flush.
             false => sizes.unflushed_bytes as f64,
         };
+
         self.memory.push(now_ms, sizes.memory_only_bytes as f64);
         self.disk.push(now_ms, tiered_bytes + RETAINED_SNAPSHOTS * sizes.memory_only_bytes as f64);
     }
@@ -116,10 +118,12 @@ impl ProcessMonitor {
         if growth.memory.0.back().is_some_and(|(last_ms, _)| now_ms < last_ms + SAMPLE_INTERVAL_MS) {
             return;
         }
+
         let tiered = tiered_tables(registry.catalog(), registry.policies());
         let file_bytes = self.board.disk_tier.lock().bytes;
         let is_tiered = |table: &TableMemory| table.disk_rows > 0 || tiered.contains(&table.table);
         let mut sizes = Sizes { file_bytes, ..Sizes::default() };
+
         for table in self.board.partitions().iter().flat_map(|partition| &partition.memory) {
             let bytes = (table.copied_bytes() + table.index_bytes).saturating_sub(table.reusable_bytes);
             if is_tiered(table) {
@@ -130,6 +134,7 @@ impl ProcessMonitor {
                 sizes.memory_only_bytes += bytes;
             }
         }
+
         growth.record(now_ms, &sizes);
     }
 }
@@ -141,6 +146,7 @@ impl CapacityStatus {
         let limit = usage::memory_max(usage, limits.memory_bytes);
         let needed = usage.used_bytes(limit).saturating_sub(tier.unflushed_bytes + tier.cache_bytes);
         let growth = monitor.growth.lock();
+
         CapacityStatus {
             memory: Projection::new(limit.saturating_sub(needed), &growth.memory),
             disk: Projection::new(usage.disk_free_bytes.saturating_sub(limits.disk_free_bytes), &growth.disk),
@@ -161,6 +167,7 @@ mod tests {
                 let tiered_rows = 1_000 + 10 * second;
                 let unflushed = 10 * (second % flush_every_s);
                 let disk_rows = tiered_rows - unflushed;
+
                 // In some samples, the files have been written but the rows have not moved yet.
                 let file_bytes = 100 * if second % 20 == 0 { tiered_rows } else { disk_rows };
                 let memory_only_bytes = 9_000 + memory_bytes_per_s * second;
@@ -171,6 +178,7 @@ mod tests {
                     disk_rows,
                     file_bytes,
                 };
+
                 growth.record(1_000 * second, &sizes);
                 if second % 250 == 100 {
                     let [memory, disk] = [&growth.memory, &growth.disk]

@@ -51,6 +51,7 @@ pub async fn compile<T: Send + 'static>(
         Err(SchemaRejection::Call(error)) => return Err(error.into()),
         Err(error) => return Err(LoadError::Models(error)),
     };
+
     let compiled =
         tokio::task::spawn_blocking(move || HistoricalPack::compile(&stored, &pack).map(work)).await;
     compiled?.map_err(LoadError::Compile)
@@ -65,6 +66,7 @@ async fn load_models(
     if !stored.ddl.contains("sha256:") {
         return Ok(ModelSet::default());
     }
+
     let text = stored.ddl.clone();
     let find = move || ddl::parse(&text).ok()?.packs.into_iter().find(|pack| pack.name == name);
     match run_in_background(find).await? {
@@ -87,6 +89,7 @@ impl HistoricalExposures {
         if let Some(cached) = self.0.lock().get(&version) {
             return Ok(cached.clone());
         }
+
         let exposures = compile(router, version.clone(), |pack| pack.exposures().map(Arc::new).collect());
         let exposures: Exposures = match exposures.await {
             Err(LoadError::Call(error)) => return Err(error),
@@ -96,6 +99,7 @@ impl HistoricalExposures {
         if all.len() >= RULESETS_MAX {
             all.clear();
         }
+
         all.insert(version, exposures.clone());
         Ok(exposures)
     }

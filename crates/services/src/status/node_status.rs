@@ -261,6 +261,7 @@ impl PortStatus {
             reason: reason.label().to_string(),
             connections: port.refused(reason),
         });
+
         PortStatus {
             protocol: port.protocol.to_string(),
             connections: port.connection_count(),

@@ -79,6 +79,7 @@ impl ServiceStatus {
         let outage = outage
             .or((is_leader && refused.is_some()).then_some(Outage::WritesRejected))
             .or(is_paused.then_some(Outage::Paused));
+
         // A node that only rejects writes stays ready, so that it still receives reads and the commands that
         // resume writes.
         let is_ready = matches!(outage, None | Some(Outage::WritesRejected | Outage::Paused))
@@ -99,6 +100,7 @@ impl ServiceStatus {
             true if is_paused => ServiceState::Paused,
             true => ServiceState::Ok,
         };
+
         let writes_refused = refused.or_else(|| is_paused.then(|| "paused by an operator".to_string()));
         let outage = match outage {
             Some(outage) => Some(outage.to_string()),
@@ -106,6 +108,7 @@ impl ServiceStatus {
             None if !is_ready => Some("this node is not ready; see `tollgate cluster status`".to_string()),
             None => None,
         };
+
         ServiceStatus {
             state,
             uptime_s,

@@ -56,9 +56,11 @@ impl SnapshotCache {
         {
             return Ok((entry.views.clone(), now - entry.requested_at));
         }
+
         *newest = None;
         let views = Arc::new(take_snapshots()?);
         *newest = Some(Entry { views: views.clone(), requested_at: now, generation });
+
         // Drop the snapshots as soon as they expire, because holding them forces writers to copy pages.
         let shared = self.clone();
         tokio::spawn(async move {
@@ -67,6 +69,7 @@ impl SnapshotCache {
                 drop(shared.newest.lock().take_if(|entry| entry.requested_at == now))
             });
         });
+
         Ok((views, Duration::ZERO))
     }
 
@@ -85,8 +88,10 @@ mod tests {
         let shared = Arc::new(SnapshotCache::default());
         let catalog = Arc::default();
         let recent = || shared.recent(&catalog, || Ok::<_, ()>(Vec::new())).unwrap().0;
+
         // Retry, because the thread may be descheduled for longer than the cache lifetime.
         assert!((0..10).any(|_| Arc::ptr_eq(&recent(), &recent())));
+
         let before = recent();
         shared.invalidate();
         assert!(!Arc::ptr_eq(&before, &recent()));

@@ -80,6 +80,7 @@ impl StorageStatus {
             partitions.iter().map(|metrics| PartitionStorage::of(catalog, metrics)).collect();
         let mut tables: Vec<_> =
             (0..).zip(&catalog.tables).map(|(id, def)| TableStatus::new(id, &def.name)).collect();
+
         for (index, partition) in partitions.iter().enumerate() {
             for table in &partition.tables {
                 let has_own_rows = index == 0 || !catalog.is_replicated(table.id);
@@ -87,6 +88,7 @@ impl StorageStatus {
                 tables[usize::from(table.id)].add(table, has_own_rows, has_own_expiry);
             }
         }
+
         StorageStatus { tables, partitions }
     }
 }
@@ -99,6 +101,7 @@ impl PartitionStorage {
             let new = TableMemory { table, ..TableMemory::default() };
             let measured = metrics.memory.get(usize::from(table)).unwrap_or(&new);
             let expired = metrics.expired.iter().find(|expired| expired.table == measured.table);
+
             TableStatus {
                 rows: measured.rows,
                 disk_rows: measured.disk_rows,
@@ -110,11 +113,13 @@ impl PartitionStorage {
                 ..TableStatus::new(measured.table, name(measured.table))
             }
         };
+
         let stream = |&(stream, first_offset, next_offset): &(TableId, u64, u64)| StreamStatus {
             name: name(stream).clone(),
             first_offset,
             next_offset,
         };
+
         PartitionStorage {
             partition: metrics.partition,
             tables: (0..).zip(&catalog.tables).map(table).collect(),
@@ -136,6 +141,7 @@ impl TableStatus {
         self.row_bytes += other.row_bytes;
         self.tail_bytes += other.tail_bytes;
         self.index_bytes += other.index_bytes;
+
         if let Some(other) = other.expiry {
             let expiry = self.expiry.get_or_insert_default();
             if has_own_expiry {
@@ -164,6 +170,7 @@ mod tests {
         let ddl = "CREATE TABLE stations (id INTEGER NOT NULL); CREATE TABLE cards (id INTEGER NOT NULL);
                    PARTITION TABLE cards ON COLUMN id;";
         ddl::extend(&mut catalog, ddl).expect("valid DDL");
+
         let memory = |table, rows| TableMemory { table, rows, row_bytes: 100, ..TableMemory::default() };
         let expired = |table, rows| ExpiryCounts { table, rows, ..ExpiryCounts::default() };
         let metrics = |partition| PartitionMetrics {
@@ -172,17 +179,20 @@ mod tests {
             expired: vec![expired(0, 3), expired(1, 5)],
             ..PartitionMetrics::default()
         };
+
         let status = StorageStatus::of(&catalog, &[metrics(0), metrics(1)]);
         let summary = |table: &TableStatus| {
             (table.name.clone(), table.rows, table.row_bytes, table.expiry.expect("a TTL").rows)
         };
         let tables: Vec<_> = status.tables.iter().map(summary).collect();
         assert_eq!(tables, [("STATIONS".to_string(), 17, 200, 3), ("CARDS".to_string(), 2_000, 200, 10)]);
+
         let unmeasured = StorageStatus::of(&catalog, &[PartitionMetrics::default()]);
         assert_eq!(
             unmeasured.partitions[0].tables,
             [TableStatus::new(0, "STATIONS"), TableStatus::new(1, "CARDS")]
         );
+
         let empty = StorageStatus::of(&catalog, &[]);
         assert_eq!((empty.tables.len(), empty.tables[0].rows, empty.tables[0].expiry), (2, 0, None));
     }

@@ -69,6 +69,7 @@ pub(crate) fn decode<'t>(
         }
         _ => {}
     }
+
     lexer.seek(lexeme.end());
     Ok(Some(match super::parser_token(lexeme)? {
         Token::Word(word) if is_name(word.keyword, previous, lexer) => {
@@ -110,10 +111,12 @@ fn leading_operator(text: &str) -> Option<&str> {
         [b'?', ..] => *at == 0,
         [byte, ..] => b"+-*/<>=~!@#%^&|".contains(&byte),
     };
+
     let symbol = &text[..=(0..OPERATOR_BYTES_MAX).take_while(is_part).last()?];
     if symbol.contains(['~', '!', '@', '#', '%', '^', '&', '|', '?']) {
         return Some(symbol);
     }
+
     // In `a*-b`, the sign belongs to the operand.
     Some(&symbol[..symbol.trim_end_matches(['+', '-']).len().max(1)])
 }
@@ -127,10 +130,12 @@ fn continued_string<'t>(mut part: lexer::Token<'t>, lexer: &mut Lexer<'t>) -> Re
         if !lexer.text()[part.end()..next.start].contains(['\n', '\r']) {
             return Err("unexpected second string literal; use || to concatenate strings".to_string());
         }
+
         part = next;
         text += &part.value();
         lexer.seek(part.end());
     }
+
     Ok(Token::SingleQuotedString(text))
 }
 
@@ -154,6 +159,7 @@ pub(crate) fn rewrite(before: &[TokenWithSpan], rest: &[TokenWithSpan]) -> Optio
     let is = |word| crate::script::is_any_keyword(first, &[word]);
     let words = |words: &str| words.split(' ').map(Token::make_keyword).collect();
     let keywords = [0, 1, 2].map(|at| rest.get(at).map_or(K::NoKeyword, |token| keyword(&token.token)));
+
     Some(match keywords {
         // Any word can be an alias or a qualified column.
         _ if before
@@ -236,6 +242,7 @@ pub(super) fn prefix(parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError
         }
         _ => return None,
     };
+
     let prefix = Ident::with_span(*span, token.to_string().to_ascii_lowercase());
     parser.advance_token();
     Some(parser.parse_subexpr(precedence).map(Box::new).map(|value| match op {
@@ -259,11 +266,13 @@ fn trim(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     let has_from = parser.parse_keyword(K::FROM);
     let mut expr = Box::new(parser.parse_expr()?);
     let mut trim_what = None;
+
     if !has_from && parser.parse_keyword(K::FROM) {
         trim_what = Some(std::mem::replace(&mut expr, Box::new(parser.parse_expr()?)));
     } else if parser.consume_token(&Token::Comma) {
         trim_what = Some(Box::new(parser.parse_expr()?));
     }
+
     parser.expect_token(&Token::RParen).map(|_| Expr::Trim {
         expr,
         trim_where,
@@ -282,6 +291,7 @@ pub(crate) fn constant_length(tokens: &[TokenWithSpan]) -> usize {
     let continues_type = |at: &usize| {
         matches!(keyword(token(*at)), K::WITH | K::WITHOUT | K::TIME | K::ZONE | K::PRECISION | K::VARYING)
     };
+
     match (token(start + 1), token(start + 2)) {
         _ if !is_constant => 0,
         (Token::DoubleColon, Token::Word(_)) => {

@@ -48,6 +48,7 @@ impl State {
     /// Creates the state for the arguments of the first row.
     fn new(aggregate: &Aggregate, values: &[Datum]) -> Result<State> {
         use AggregateKind::{Average, Regression, Sum, Variance};
+
         Ok(match (aggregate.kind, aggregate.postgres_type, &values[0]) {
             (Sum | Average, _, Datum::Integer(number)) => State::Integers((*number).into()),
             (Regression(_), ..) | (Average | Variance { .. }, Some(SqlType::Float), _) => {
@@ -101,6 +102,7 @@ impl Accumulator {
             State::PowerSums(sums) => sums.merge(&PowerSums::of(value.numeric())?)?,
             state => *state = State::new(aggregate, values)?,
         }
+
         Ok(self.state.bytes().saturating_sub(bytes))
     }
 
@@ -121,6 +123,7 @@ impl Accumulator {
             (State::PowerSums(sums), State::PowerSums(other)) => sums.merge(other)?,
             (empty, other) => *empty = other.clone(),
         }
+
         self.count += later.count;
         Ok(())
     }
@@ -138,6 +141,7 @@ impl Accumulator {
         PartialAggregate { count, number }: PartialAggregate,
     ) -> Result<()> {
         use AggregateKind::{Count, Max, Min};
+
         let is_timestamp = subtotal.column.is_some_and(|load| load.column_type == Type::Timestamp);
         let state = match subtotal.kind {
             _ if count == 0 => State::Empty,
@@ -150,6 +154,7 @@ impl Accumulator {
             }
             _ => State::Integers(number),
         };
+
         self.merge(aggregate, &Accumulator { count, state })
     }
 
@@ -158,6 +163,7 @@ impl Accumulator {
         if !aggregate.buffers_rows() {
             return self.add_values(aggregate, &row[aggregate.order.len()..]);
         }
+
         match &mut self.state {
             State::Rows(cells) => cells.extend_from_slice(row),
             state => *state = State::Rows(row.to_vec()),
@@ -167,6 +173,7 @@ impl Accumulator {
 
     pub(super) fn result(&self, aggregate: &Aggregate, budget: &mut Budget<'_>) -> Result<Datum> {
         use AggregateKind::{Average, Count, Regression, Variance};
+
         match (&self.state, aggregate.kind) {
             (State::Rows(cells), _) => {
                 let value = aggregate.finish_buffered(cells, budget)?;
@@ -195,6 +202,7 @@ impl Accumulator {
                     State::Welford(_, squares) => *squares,
                     _ => unreachable!("a variance has one of the states above"),
                 };
+
                 let variance = squares / degrees as f64;
                 Ok(Datum::Float(if is_root { variance.sqrt() } else { variance }))
             }
@@ -222,6 +230,7 @@ impl Aggregate {
             (.., Datum::Interval(sum), Datum::Interval(interval)) => Datum::Interval(sum.plus(*interval)?),
             (_, Some(sql_type), ..) => number::arithmetic(ArithmeticOp::Add, sql_type, total, value)?,
         };
+
         Ok(())
     }
 
@@ -260,11 +269,13 @@ impl Aggregate {
         if !context.all_hold(self.filter.as_slice())? {
             return Ok(false);
         }
+
         let value = row.len() + self.order.len();
         context.compute(self.order.iter().map(|key| &key.expr).chain(&self.arguments), row)?;
         if let AggregateKind::Regression(_) = self.kind {
             return Ok(!row[value..].iter().any(Datum::is_null));
         }
+
         let keeps_nulls = matches!(self.kind, AggregateKind::Array | AggregateKind::Json(_));
         Ok(keeps_nulls || !row.get(value).is_some_and(Datum::is_null))
     }
@@ -301,6 +312,7 @@ impl Aggregate {
                         )));
                     }
                 }
+
                 Ok(match rows[0][0] {
                     Datum::Binary(_) => Datum::Binary(text.into()),
                     _ => Datum::text(String::from_utf8_lossy(&text)),

@@ -57,12 +57,14 @@ impl Groups<'_> {
                 self.keys.insert(&self.row)
             }
         };
+
         let count = self.aggregates.len();
         context.budget.spend(count)?;
         if bytes > 0 {
             self.accumulators.resize_with((group + 1) * count, Accumulator::default);
             bytes += count * size_of::<Accumulator>();
         }
+
         for (number, (_, aggregate)) in self.aggregates.iter().enumerate() {
             let accumulator = &mut self.accumulators[group * count + number];
             if let Some(subtotal) = &aggregate.subtotal {
@@ -74,6 +76,7 @@ impl Groups<'_> {
                 }
                 continue;
             }
+
             let is_plain = aggregate.filter.is_none() && !aggregate.is_distinct && !aggregate.buffers_rows();
             match aggregate.arguments[..] {
                 [] if is_plain => accumulator.count += 1,
@@ -85,6 +88,7 @@ impl Groups<'_> {
                 _ => bytes += self.add_to(group, number, context)?,
             }
         }
+
         Ok(bytes)
     }
 
@@ -95,6 +99,7 @@ impl Groups<'_> {
         if !aggregate.read(context, &mut self.row)? {
             return Ok(0);
         }
+
         let mut bytes = 0;
         if aggregate.is_distinct {
             self.distinct.resize_with(count, || DistinctValues {
@@ -106,6 +111,7 @@ impl Groups<'_> {
                 return Ok(0);
             }
         }
+
         Ok(bytes + self.accumulators[group * count + number].add(aggregate, &self.row)?)
     }
 }
@@ -128,6 +134,7 @@ pub(super) fn group(
         distinct: Vec::new(),
         row: Vec::new(),
     };
+
     let mut reservation = Reservation::default();
     // An empty grouping set also has a group if there are no rows.
     for set in sets.iter().filter(|set| set.iter().all(|(_, key)| matches!(key, Expr::Literal(_)))) {
@@ -137,35 +144,43 @@ pub(super) fn group(
         context.reserve(&mut reservation, bytes)?;
         groups.accumulators.resize_with(groups.keys.len() * aggregates.len(), Accumulator::default);
     }
+
     let mut add = |keys: &[(Slot, Expr)], context: &mut Context<'_>| match groups.add(keys, context)? {
         0 => Ok(Flow::Continue),
         bytes => context.reserve(&mut reservation, bytes).map(|()| Flow::Continue),
     };
+
     if sets.is_empty() {
         input.run(context, &mut |context| add(keys, context))?;
     } else {
         input
             .run(context, &mut |context| sets.iter().try_fold(Flow::Continue, |_, set| add(set, context)))?;
     }
+
     let mut order: Vec<usize> = (0..groups.keys.len().max(keys.is_empty().into())).collect();
     if order.len() <= SORTED_GROUPS_MAX {
         context.budget.sort(&mut order, |group| groups.keys.row(*group), <[Datum]>::cmp)?;
     }
+
     let mut emit = |context: &mut Context<'_>| {
         for &group in &order {
             for ((slot, _), key) in keys.iter().zip(groups.keys.row(group)) {
                 context.slots[*slot] = key.clone();
             }
+
             for ((slot, aggregate), accumulator) in
                 aggregates.iter().zip(&groups.accumulators[group * aggregates.len()..])
             {
                 context.slots[*slot] = accumulator.result(aggregate, &mut context.budget)?;
             }
+
             context.spend(1 + (keys.len() + aggregates.len()) / 8)?;
             try_flow!(sink(context));
         }
+
         Ok(Flow::Continue)
     };
+
     let flow = emit(context);
     context.release(&mut reservation);
     flow

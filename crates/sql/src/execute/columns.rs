@@ -16,11 +16,13 @@ pub(super) fn retain_in_ranges(
         let least = (*range.start()).max(null + 1);
         let greatest = *range.end();
         let mut retained = 0;
+
         // The loop is branch-free to avoid mispredictions.
         for (index, number) in numbers.iter().enumerate() {
             rows[retained] = rows[index];
             retained += usize::from((least <= *number) & (*number <= greatest));
         }
+
         rows.truncate(retained);
     }
 }
@@ -36,9 +38,11 @@ pub(super) fn read_column(load: &Load, rows: &[RowRef<'_>], numbers: &mut Vec<i6
         numbers.extend(rows.iter().map(|row| row.integer(offset, BYTES)));
         i64::MIN >> (64 - 8 * BYTES)
     }
+
     let row::Slot::Fixed { offset } = load.location else {
         unreachable!("integer columns have a fixed offset")
     };
+
     match load.column_type.fixed_width() {
         Some(1) => read_with_width::<1>(offset as usize, rows, numbers),
         Some(2) => read_with_width::<2>(offset as usize, rows, numbers),

@@ -27,10 +27,12 @@ pub(super) fn rows<'a>(
         let values =
             if access.list == Some(position) { value.elements() } else { std::slice::from_ref(&value) };
         let pairs = keys.iter().flat_map(|key| values.iter().map(|value| (key.clone(), value)));
+
         keys = pairs
             .filter_map(|(mut key, value)| push_key(value, *column_type, &mut key).then_some(key))
             .collect();
     }
+
     let path = access.path;
     let bounds = access.bounds(context)?;
     let rows_of = move |key: Vec<u8>| -> Option<RowStream<'a>> {
@@ -52,5 +54,6 @@ pub(super) fn rows<'a>(
             Path::Group | Path::FullScan => unreachable!("{path:?} is not a lookup in a table"),
         }
     };
+
     Ok(Box::new(keys.into_iter().filter_map(rows_of).flatten()))
 }

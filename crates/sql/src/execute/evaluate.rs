@@ -36,10 +36,12 @@ pub(crate) fn constant(expr: &Expr, budget: &PlanBudget) -> Result<Option<Datum>
         memory_bytes: FOLDING_BYTES_MAX,
         watch,
     };
+
     let value = {
         let context = &mut Context::new(Frame::default(), Partitions::Snapshots(&[]), &mut environment);
         expr.value(context).and_then(|value| context.budget.report().map(|()| value)).ok()
     };
+
     // A function call that fails does not report the work it has done, so charge the maximum.
     let has_failed_call = value.is_none() && matches!(expr, Expr::Call(..));
     budget.spend(steps.max(if has_failed_call { FOLDING_STEPS_MAX } else { 0 })).map(|()| value)
@@ -58,6 +60,7 @@ impl Expr {
                 datum
             }
         };
+
         context.budget.spend(datum.steps())?;
         Ok(datum)
     }
@@ -133,6 +136,7 @@ impl Expr {
                         None => outcome = None,
                     }
                 }
+
                 outcome
             }
             Expr::IsNull(operand) => Some(operand.value(context)?.is_null()),
@@ -196,6 +200,7 @@ fn any(op: CompareOp, value: &Datum, array: &Datum) -> Option<bool> {
             None => outcome = None,
         }
     }
+
     outcome
 }
 
@@ -214,6 +219,7 @@ fn any_of_list(
             None => outcome = None,
         }
     }
+
     Ok(outcome)
 }
 
@@ -237,6 +243,7 @@ fn call(function: &Function, arguments: &[Expr], context: &mut Context<'_>) -> R
     if !function.takes_nulls && values.iter().any(Datum::is_null) {
         return Ok(Datum::Null);
     }
+
     context.budget.spend(bytes_of(values) / FUNCTION_BYTES_PER_STEP)?;
     let value = (function.code)(values, &mut context.budget)?;
     context.budget.spend(value.bytes() / FUNCTION_BYTES_PER_STEP)?;
@@ -249,6 +256,7 @@ impl Subquery {
         let (Cache::Datum(outer, _) | Cache::Set(outer, ..)) = &context.caches[self.cache] else {
             return Ok(false);
         };
+
         context.budget.spend(steps_of(outer))?;
         Ok(!self.is_volatile
             && self.outer.iter().zip(outer).all(|(slot, datum)| context.slots[*slot].is_identical(datum)))
@@ -273,6 +281,7 @@ impl Subquery {
         if let (true, Cache::Datum(_, result)) = (self.is_cached(context)?, &context.caches[self.cache]) {
             return Ok(result.clone());
         }
+
         let mut values = SmallVec::<[Datum; 1]>::new();
         let (outer, mut reservation) = self.visit(context, &mut |datum| {
             if usage == SubqueryUse::Value && !values.is_empty() {
@@ -281,15 +290,18 @@ impl Subquery {
                     "more than one row returned by a subquery used as an expression",
                 ));
             }
+
             let bytes = held_bytes(std::slice::from_ref(&datum));
             values.push(datum);
             Ok((bytes, if usage == SubqueryUse::Exists { Flow::Stop } else { Flow::Continue }))
         })?;
+
         let result = match usage {
             SubqueryUse::Exists => Datum::Boolean(!values.is_empty()),
             SubqueryUse::Value => values.pop().unwrap_or_default(),
             SubqueryUse::Array => Datum::Array(values.into_iter().collect()),
         };
+
         context.release(&mut reservation);
         context.budget.track(&result)?;
         context.caches[self.cache] = Cache::Datum(outer, result.clone());
@@ -301,11 +313,13 @@ impl Subquery {
             if let Cache::Set(_, _, mut previous) = std::mem::take(&mut context.caches[self.cache]) {
                 context.release(&mut previous);
             }
+
             let mut set = RowSet::new(1);
             let (outer, reservation) =
                 self.visit(context, &mut |datum| Ok((set.insert(&[datum]).1, Flow::Continue)))?;
             context.caches[self.cache] = Cache::Set(outer, set, reservation);
         }
+
         let Cache::Set(_, set, _) = &context.caches[self.cache] else {
             unreachable!("the set was cached above")
         };

@@ -38,6 +38,7 @@ impl Batch {
             *count += 1;
             return Ok(());
         }
+
         self.rows.insert(row.to_vec(), 1);
         self.bytes += bytes_of(row) + ENTRY_BYTES;
         context.reserve(&mut self.reservation, held_bytes(row) + ENTRY_BYTES)?;
@@ -51,6 +52,7 @@ impl Batch {
             self.bytes -= bytes_of(&last) + ENTRY_BYTES;
             self.end = Some(last);
         }
+
         Ok(())
     }
 }
@@ -62,6 +64,7 @@ pub(super) fn run(scan: &Scan, context: &mut Context<'_>, sink: Sink<'_>) -> Res
     let mut start = Vec::new();
     let mut row = Vec::new();
     let mut bytes_max = FIRST_BATCH_BYTES;
+
     loop {
         let mut batch = Batch::default();
         scan.visit_where(context, may_hold, |context, _| {
@@ -70,8 +73,10 @@ pub(super) fn run(scan: &Scan, context: &mut Context<'_>, sink: Sink<'_>) -> Res
             if row >= start && batch.end.as_ref().is_none_or(|end| row < *end) {
                 batch.add(&row, bytes_max, context)?;
             }
+
             Ok(Flow::Continue)
         })?;
+
         let mut emit = || -> Result<Flow> {
             for row in batch.rows.iter().flat_map(|(row, count)| std::iter::repeat_n(row, *count)) {
                 context.restore(&slots, row)?;
@@ -81,9 +86,11 @@ pub(super) fn run(scan: &Scan, context: &mut Context<'_>, sink: Sink<'_>) -> Res
             }
             Ok(Flow::Continue)
         };
+
         let flow = emit();
         context.release(&mut batch.reservation);
         try_flow!(flow);
+
         let Some(end) = batch.end else { return Ok(Flow::Continue) };
         start = end;
         bytes_max = (16 * bytes_max).min(context.budget.bytes_max() / 4);

@@ -135,6 +135,7 @@ impl<'a> Context<'a> {
             datum => datum.clone(),
         }));
         slots.resize_with(frame.slots, Datum::default);
+
         Context {
             slots,
             caches: (0..frame.caches).map(|_| Cache::Empty).collect(),
@@ -300,6 +301,7 @@ fn values(rows: &[Vec<Expr>], slots: &[Slot], context: &mut Context<'_>, sink: S
         context.spend(1)?;
         try_flow!(sink(context));
     }
+
     Ok(Flow::Continue)
 }
 
@@ -332,9 +334,11 @@ fn outer_join_row(
     if has_match {
         return Ok(if kind == JoinKind::Anti { Flow::Continue } else { flow });
     }
+
     context.budget.spend(nulled.len())?;
     for slot in nulled.iter() {
         context.slots[*slot] = Datum::Null;
     }
+
     sink(context)
 }

@@ -108,6 +108,7 @@ impl Context<'_> {
         let Partitions::Sequential(source) = self.partitions else { return Ok(()) };
         let mut snapshot = source.freeze(partition)?;
         let mut tables = tables(input, false);
+
         // A slice can contain rows that are newer than the snapshot of the other tables. An inner join just
         // omits such rows if they have no match, but an outer join would wrongly report them as unmatched.
         // Plans with an outer join therefore do not use slices.
@@ -115,6 +116,7 @@ impl Context<'_> {
         input.visit(&mut |node| {
             has_outer_join |= matches!(node, Node::Join { kind: JoinKind::Left | JoinKind::Anti, .. });
         });
+
         let first_slice =
             |table: &TableId| Some((*table, snapshot.first_slice(*table, source.slice_rows())?));
         self.partition_cursor.first_slices =
@@ -122,6 +124,7 @@ impl Context<'_> {
         tables.retain(|table| !self.partition_cursor.first_slices.contains_key(table));
         snapshot.narrow(&tables);
         self.partition_cursor.snapshot = Some(Rc::new(snapshot));
+
         Ok(())
     }
 }
@@ -138,12 +141,15 @@ pub(super) fn run_partitionwise(
         let flow = input.run(context, sink);
         context.partition_cursor.partition = None;
         context.partition_cursor.snapshot = None;
+
         for cache in caches {
             if let Cache::Table(table) = std::mem::take(&mut context.caches[*cache]) {
                 context.budget.release(table.bytes);
             }
         }
+
         try_flow!(flow);
     }
+
     Ok(Flow::Continue)
 }

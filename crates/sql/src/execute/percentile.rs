@@ -15,10 +15,12 @@ pub(super) fn percentiles(rows: &[&[Datum]], interpolates: bool, budget: &mut Bu
     if rows.iter().any(|row| row[1] != *fractions) {
         return Err(SqlError::coded("42803", "the fraction of a percentile must be constant within a group"));
     }
+
     let one = |fraction: &Datum| match fraction {
         Datum::Null => Ok(Datum::Null),
         _ => percentile(rows, fraction.float(), interpolates),
     };
+
     match fractions {
         Datum::Array(all) => all.iter().map(one).collect::<Result<_>>().map(Datum::Array),
         fraction => one(fraction),
@@ -32,6 +34,7 @@ pub(super) fn percentile(rows: &[&[Datum]], fraction: f64, interpolates: bool) -
     if !interpolates {
         return Ok(rows[((fraction * rows.len() as f64).ceil() as usize).saturating_sub(1)][0].clone());
     }
+
     let rank = fraction * (rows.len() - 1) as f64;
     Ok(match (&rows[rank.floor() as usize][0], &rows[rank.ceil() as usize][0]) {
         (exact, _) if rank.fract() == 0.0 => exact.clone(),

@@ -30,6 +30,7 @@ impl Profile {
         let Some(totals) = self.nodes.get(&std::ptr::from_ref(node)) else {
             return "(never executed)".to_string();
         };
+
         let average = |sum: u64| sum as f64 / totals.loops as f64;
         let [first, total] = [totals.first_row_ns, totals.total_ns].map(|ns| average(ns) / 1e6);
         let time = self.clock.map_or(String::new(), |_| format!("time={first:.3}..{total:.3} "));
@@ -51,10 +52,12 @@ pub(super) fn run(node: &Node, context: &mut Context<'_>, sink: Sink<'_>) -> Res
         rows = rows + 1;
         total_ns = total_ns + now() - resumed;
         first_row_ns.get_or_insert(total_ns);
+
         let flow = sink(context);
         resumed = now();
         flow
     });
+
     total_ns += now() - resumed;
     if let Some(profile) = &mut context.profile {
         let totals = profile.nodes.entry(node).or_default();
@@ -63,5 +66,6 @@ pub(super) fn run(node: &Node, context: &mut Context<'_>, sink: Sink<'_>) -> Res
         totals.first_row_ns += first_row_ns.unwrap_or(total_ns);
         totals.total_ns += total_ns;
     }
+
     flow
 }

@@ -66,11 +66,13 @@ impl RowSet {
         let number = self.len();
         let RowSet { width, cells, integers, others } = self;
         cells.extend_from_slice(row);
+
         let hash_of = |other: &u32| hash(&cells[*other as usize * *width..][..*width]);
         match row {
             [Datum::Integer(key)] => _ = integers.insert(*key, number as u32),
             _ => _ = others.insert_unique(hash(row), number as u32, hash_of),
         }
+
         (number, held_bytes(row) + ENTRY_BYTES)
     }
 }

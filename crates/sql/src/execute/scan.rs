@@ -81,6 +81,7 @@ impl Load {
         let read_width = |width: usize| {
             Some(row.integer(offset as usize, width)).filter(|number| *number != i64::MIN >> (64 - 8 * width))
         };
+
         match self.column_type {
             Type::TinyInt => read_width(1),
             Type::SmallInt => read_width(2),
@@ -158,6 +159,7 @@ pub(super) fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> b
         let start = key.len() - bytes.len();
         key::encode_fixed(bytes, column_type, &mut key[start..]);
     };
+
     match (datum, column_type) {
         (Datum::Float(number), Type::Float) if *number > NULL_FLOAT => push_fixed(&number.to_le_bytes()),
         (Datum::Decimal(number), Type::Decimal) => match number.to_decimal() {
@@ -173,6 +175,7 @@ pub(super) fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> b
         (Datum::Binary(bytes), Type::Varbinary { .. }) => key::push_text(Some(bytes), key),
         _ => return false,
     }
+
     true
 }
 
@@ -198,6 +201,7 @@ pub(super) fn index_bounds(key: &[u8], bounds: &Bounds) -> Option<[Bound<Vec<u8>
         bound.iter().for_each(|(value, column_type)| _ = push_key(value, *column_type, &mut key));
         key
     });
+
     (from <= to || from.starts_with(&to))
         .then(|| [from, to].map(|key| if key.is_empty() { Bound::Unbounded } else { Bound::Included(key) }))
 }
@@ -225,6 +229,7 @@ impl Scan {
         if let Some(view) = &self.view {
             return view.run(self, context, filter, &mut |context| visit(context, None));
         }
+
         let partitions = self.partitions(context)?;
         if matches!(self.placement, Placement::PartialGroups) && partitions.len() > 1 {
             let mut reservation = Reservation::default();
@@ -239,9 +244,11 @@ impl Scan {
                     break;
                 }
             }
+
             context.release(&mut reservation);
             return Ok(flow);
         }
+
         self.find(partitions, context, &mut |context: &mut Context<'_>, stored: StoredRow<'_>| {
             if self.passes_where(stored.row, context, filter)? {
                 visit(context, Some(stored))
@@ -269,6 +276,7 @@ impl Scan {
         {
             return Ok(false);
         }
+
         self.load_and_filter(
             context,
             filter,
@@ -290,6 +298,7 @@ impl Scan {
                 return Ok(false);
             }
         }
+
         self.load(&self.late, context, &read)?;
         Ok(true)
     }
@@ -305,6 +314,7 @@ impl Scan {
             read(load, &mut context.slots[load.slot]);
             context.budget.track(&context.slots[load.slot])?;
         }
+
         if let Some(mask) = &self.mask {
             self.apply_mask(mask, loads, context);
         }
@@ -349,15 +359,18 @@ impl Scan {
             }
             return Ok(Flow::Continue);
         }
+
         let Some(list) = self.access.list else {
             return self.look_up(&Datum::Null, partitions, context, visit);
         };
+
         let array = self.access.keys[list].0.value(context)?;
         let mut values = Vec::from_iter(array.elements());
         let mut reservation = Reservation::default();
         context.reserve(&mut reservation, size_of_val(&values[..]))?;
         context.budget.sort(&mut values, |value| std::slice::from_ref(*value), <[Datum]>::cmp)?;
         values.dedup();
+
         let mut flows = values.iter().map(|value| self.look_up(value, partitions.clone(), context, visit));
         let flow = flows.find(|flow| !matches!(flow, Ok(Flow::Continue))).unwrap_or(Ok(Flow::Continue));
         context.release(&mut reservation);
@@ -377,6 +390,7 @@ impl Scan {
             &context.partition_cursor.snapshot
         }
         .clone();
+
         let is_table = matches!(context.partitions.catalog().table(self.table).kind, TableKind::Table(_));
         let mut visit = |context: &mut Context<'_>, row: RowRef<'_>| {
             visit(context, StoredRow { partition, row, id: None })
@@ -405,6 +419,7 @@ impl Scan {
                 }
             }
         };
+
         if let Some(access) = self.disk_access.as_ref().filter(|_| is_table && view.has_disk_rows(self.table))
         {
             let rows = disk::rows(view.reader(self.table), access, context)?;
@@ -434,6 +449,7 @@ impl Scan {
             let subtotals = self.summary.as_ref().map_or(0, |summary| summary.subtotals.len());
             context.budget.spend(count * (self.ranges.len() + subtotals))?;
             retain_in_ranges(&self.ranges, rows, &mut numbers);
+
             // Rows that are passed to `visit` are charged there.
             context.spend(count - if groups.is_some() { 0 } else { rows.len() })?;
             let Some(groups) = &mut groups else {
@@ -442,14 +458,17 @@ impl Scan {
                 }
                 return Ok(Flow::Continue);
             };
+
             context.budget.spend(rows.iter().map(|row| row.tail.len()).sum::<usize>() / BYTES_PER_STEP)?;
             groups.add(rows);
             if groups.is_full() { groups.flush(context, &mut visit) } else { Ok(Flow::Continue) }
         };
+
         let ended = visit_pages(&mut |rows| match consume(rows) {
             Ok(Flow::Continue) => Ok(()),
             end => Err(end),
         });
+
         match (ended, groups) {
             (Err(end), _) => end,
             (Ok(()), Some(mut groups)) => groups.flush(context, visit),
@@ -470,6 +489,7 @@ impl Scan {
         let Partitions::Stores(stores) = context.partitions else {
             return Err(SqlError::unsupported("index access on a read snapshot"));
         };
+
         context.spend(1)?;
         // Most keys are one integer, which needs no encoding.
         if let (Path::PrimaryKey, [(key, column_type)], None) =
@@ -487,6 +507,7 @@ impl Scan {
             }
             return Ok(Flow::Continue);
         }
+
         let mut key = Vec::with_capacity(32);
         for (position, (expr, column_type)) in self.access.keys.iter().enumerate() {
             let value =
@@ -495,6 +516,7 @@ impl Scan {
                 return Ok(Flow::Continue);
             }
         }
+
         for partition in partitions {
             let store: &Store = stores[partition];
             if self.access.path != Path::PrimaryKey {
@@ -508,6 +530,7 @@ impl Scan {
                 ));
             }
         }
+
         Ok(Flow::Continue)
     }
 
@@ -520,6 +543,7 @@ impl Scan {
                 let Some(bounds) = index_bounds(key, &bounds) else {
                     return Ok(Box::new(std::iter::empty()));
                 };
+
                 let [from, to] = bounds.each_ref().map(|bound| bound.as_ref().map(Vec::as_slice));
                 if store.has_disk_rows(self.table) {
                     store.reader(self.table).index_range(index, from, to, Direction::Forward)
@@ -553,6 +577,7 @@ impl Scan {
         let source = catalog.table(view.source);
         let groups = view.groups.len();
         let read = self.early.iter().chain(&self.late);
+
         for aggregate in
             read.filter_map(|load| view.aggregates.get((load.slot - self.first).checked_sub(groups)?))
         {
@@ -566,6 +591,7 @@ impl Scan {
                 )));
             }
         }
+
         let mut keys = RowSet::new(groups);
         let mut rows = Vec::<Vec<Datum>>::new();
         self.find(partitions, context, &mut |context: &mut Context<'_>, stored: StoredRow<'_>| {
@@ -585,9 +611,11 @@ impl Scan {
                     rows.push(part);
                 }
             }
+
             context.spend(1).map(|()| Flow::Continue)
         })?;
         rows.sort_unstable();
+
         Ok(rows)
     }
 }
@@ -617,6 +645,7 @@ fn visit_slices(
 /// Passes `rows` to `consume` in batches.
 fn visit_batches(mut rows: RowStream<'_>, consume: PageConsumer<'_>) -> ScanResult {
     const BATCH_ROWS: usize = 64;
+
     while let Some(first) = rows.next() {
         let batch: Vec<_> = [first].into_iter().chain(rows.by_ref().take(BATCH_ROWS - 1)).collect();
         consume(&mut batch.iter().map(RowCow::row).collect())?;

@@ -38,6 +38,7 @@ impl HashTable {
         if let Cache::Table(table) = &context.caches[cache] {
             return Ok(table.clone());
         }
+
         let table = Rc::new(HashTable::build(input, keys, carried, context)?);
         context.caches[cache] = Cache::Table(table.clone());
         Ok(table)
@@ -51,14 +52,17 @@ impl HashTable {
             cells: Vec::new(),
             bytes: 0,
         };
+
         let mut key = Vec::new();
         input.run(context, &mut |context| {
             key.clear();
             context.compute(keys, &mut key)?;
+
             // A NULL key never matches.
             if key.iter().any(Datum::is_null) {
                 return Ok(Flow::Continue);
             }
+
             let row = table.next.len() as u32;
             let start = table.cells.len();
             let (number, bytes) = table.keys.insert(&key);
@@ -66,12 +70,14 @@ impl HashTable {
                 Some((_, last)) => table.next[std::mem::replace(last, row) as usize] = row,
                 None => table.ends.push((row, row)),
             }
+
             table.next.push(0);
             context.save(carried, &mut table.cells);
             let bytes = bytes + held_bytes(&table.cells[start..]) + 12;
             table.bytes += bytes;
             context.budget.hold(bytes).map(|()| Flow::Continue)
         })?;
+
         Ok(table)
     }
 
@@ -86,12 +92,14 @@ impl HashTable {
         context
             .budget
             .spend(probes.first().and_then(|probe| probe.as_datum(context)).map_or(0, Datum::steps))?;
+
         let found = match probes.first().and_then(|probe| probe.as_datum(context)) {
             Some(key) if probes.len() == 1 => self.keys.find(std::slice::from_ref(key)),
             _ => self.keys.find(
                 &probes.iter().map(|probe| probe.value(context)).collect::<Result<SmallVec<[_; 3]>>>()?,
             ),
         };
+
         // If all keys are unique, the row index equals the key index.
         let is_unique = self.ends.len() == self.next.len();
         let mut next = found.map(|number| if is_unique { number } else { self.ends[number].0 as usize });
@@ -100,6 +108,7 @@ impl HashTable {
             try_flow!(sink(context));
             next = (!is_unique).then(|| self.next[row] as usize).filter(|next| *next > 0);
         }
+
         Ok(Flow::Continue)
     }
 }
@@ -121,6 +130,7 @@ pub(super) fn distinct(
             (_, bytes) => context.reserve(&mut reservation, bytes).and_then(|()| sink(context)),
         }
     });
+
     context.release(&mut reservation);
     flow
 }
@@ -142,6 +152,7 @@ pub(super) fn intersection(
         counts.resize(seen.len(), 0);
         context.reserve(&mut reservation, bytes).map(|()| number)
     };
+
     // For each distinct row, the number of occurrences on the right side that are not yet matched.
     let mut counts = Vec::new();
     right.run(context, &mut |context| {
@@ -149,12 +160,14 @@ pub(super) fn intersection(
         counts[number] += 1;
         Ok(Flow::Continue)
     })?;
+
     let flow = left.run(context, &mut |context| {
         let number = row_index(context, &mut counts)?;
         let has_match = counts[number] > 0;
         counts[number] = if is_all { counts[number].saturating_sub(1) } else { u64::from(is_except) };
         if has_match == is_except { Ok(Flow::Continue) } else { sink(context) }
     });
+
     context.release(&mut reservation);
     flow
 }
@@ -178,18 +191,22 @@ pub(super) fn recursion(
                 cells.truncate(start);
                 return Ok(Flow::Continue);
             }
+
             context.reserve(&mut reservation, held_bytes(&cells[start..]) * if is_all { 1 } else { 2 })?;
             sink(context)
         })?;
+
         if flow == Flow::Stop || cells.is_empty() {
             context.caches[round.cache] = Cache::Empty;
             context.release(&mut reservation);
             return Ok(flow);
         }
+
         context.rounds += 1;
         context.slots[round.slot] = Datum::Integer(context.rounds);
         context.caches[round.cache] = Cache::Round(Rc::new(cells));
     }
+
     Err(SqlError::new(
         ErrorKind::Limit,
         format!("recursive query did not finish within {ROUNDS_MAX} iterations"),

@@ -33,6 +33,7 @@ impl Input<'_> {
             }
             context.spend(1)?;
         }
+
         Ok(bytes)
     }
 }
@@ -54,10 +55,12 @@ impl Queue {
             let added = std::mem::replace(&mut self.newer_rows.end, rows.end)..rows.end;
             return input.add(added, &mut self.newer, context).map(drop);
         }
+
         self.newer = Accumulator::default();
         self.newer_rows = rows.end..rows.end;
         self.older.clear();
         context.release(&mut self.reservation);
+
         let mut bytes = 0;
         for row in rows.rev() {
             let mut state = Accumulator::default();
@@ -65,9 +68,11 @@ impl Queue {
             if let Some(later) = self.older.last() {
                 state.merge(input.aggregate, later)?;
             }
+
             context.reserve(&mut self.reservation, size_of::<Accumulator>() + bytes)?;
             self.older.push(state);
         }
+
         Ok(())
     }
 }
@@ -91,6 +96,7 @@ impl SlidingAggregate {
         if let Some((_, value)) = self.previous.as_ref().filter(|(previous, _)| *previous == frame) {
             return Ok(value.clone());
         }
+
         let aggregate = input.aggregate;
         let mut state = Accumulator::default();
         let only_grows = frame[0].start == 0 && frame[1..].iter().all(Range::is_empty);
@@ -104,13 +110,16 @@ impl SlidingAggregate {
                 let mut halves = queue.older.last().into_iter().chain([&queue.newer]);
                 halves.try_for_each(|half| state.merge(aggregate, half))?;
             }
+
             let is_small = frame.iter().map(Range::len).sum::<usize>() <= ORDERED_ROWS_MAX;
             if aggregate.buffers_rows() || is_small && state.is_order_sensitive() {
                 state = Accumulator::default();
                 frame.iter().try_for_each(|rows| input.add(rows.clone(), &mut state, context).map(drop))?;
             }
+
             &state
         };
+
         let value = state.result(aggregate, &mut context.budget)?;
         // Merging compares the values of MIN and MAX, which may be long.
         context.budget.spend(value.steps())?;

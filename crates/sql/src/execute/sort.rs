@@ -25,6 +25,7 @@ pub(crate) fn compare(keys: &[SortKey], left: &[Datum], right: &[Datum]) -> Orde
             order => return if is_reversed { order.reverse() } else { order },
         }
     }
+
     Ordering::Equal
 }
 
@@ -71,10 +72,12 @@ pub(super) fn run(
     if keys.is_empty() {
         return limit(input, range, context, sink);
     }
+
     let width = keys.len() + carried.len();
     let cells_max = range.end.saturating_add(range.end.max(SURPLUS_ROWS_MIN)).saturating_mul(width);
     let mut cells = Vec::new();
     let mut reservation = Reservation::default();
+
     // Offset of the last retained row after the buffer was trimmed. Only rows that sort before it can be in
     // the result.
     let mut last = None;
@@ -85,6 +88,7 @@ pub(super) fn run(
             cells.truncate(start);
             return Ok(Flow::Continue);
         }
+
         context.save(carried, &mut cells);
         context.reserve(&mut reservation, held_bytes(&cells[start..]))?;
         if cells.len() >= cells_max {
@@ -94,8 +98,10 @@ pub(super) fn run(
             context.release(&mut reservation);
             context.reserve(&mut reservation, held_bytes(&cells))?;
         }
+
         Ok(Flow::Continue)
     })?;
+
     let wanted =
         order(&cells, width, keys, &mut context.budget)?.into_iter().take(range.end).skip(range.start);
     let flow =
@@ -116,5 +122,6 @@ fn limit(input: &Node, range: Range<usize>, context: &mut Context<'_>, sink: Sin
         }
         Ok(if rows == range.end { Flow::Stop } else { flow })
     })?;
+
     Ok(flow)
 }

@@ -59,6 +59,7 @@ impl GroupIndex {
         while self.buckets[bucket].0 != key && self.buckets[bucket].1 != FREE {
             bucket = (bucket + 1) & (self.buckets.len() - 1);
         }
+
         self.buckets[bucket].0 = key;
         &mut self.buckets[bucket].1
     }
@@ -98,6 +99,7 @@ impl<'p> PartialGroups<'p> {
         let (strings, first_row_lengths, first_row_bytes, column, keys, row_groups) = Default::default();
         let index = GroupIndex { buckets: Vec::new() };
         let partials = vec![Vec::new(); summary.subtotals.len()];
+
         PartialGroups {
             summary,
             index,
@@ -141,6 +143,7 @@ impl<'p> PartialGroups<'p> {
             } else {
                 read_column(load, rows, &mut self.column);
             }
+
             if let (Some(period), Some(since_us)) = (period, since_us) {
                 // Each earlier row creates a group, so counting from the number of groups gives unused keys.
                 let earlier = self.column.iter_mut().filter(|time| (i64::MIN + 1..*since_us).contains(*time));
@@ -148,12 +151,14 @@ impl<'p> PartialGroups<'p> {
                     *time = -number * *period as i64;
                 }
             }
+
             match period {
                 Some(Period::Second) => to_period_indexes::<{ Period::Second as i64 }>(&mut self.column),
                 Some(Period::Minute) => to_period_indexes::<{ Period::Minute as i64 }>(&mut self.column),
                 Some(Period::Hour) => to_period_indexes::<{ Period::Hour as i64 }>(&mut self.column),
                 None => {}
             }
+
             let mask = u64::MAX >> (u64::BITS - bits);
             for (key, number) in self.keys.iter_mut().zip(&self.column) {
                 *key = key.unbounded_shl(*bits) | *number as u64 & mask;
@@ -167,6 +172,7 @@ impl<'p> PartialGroups<'p> {
             .iter()
             .for_each(|key| prefetch_line(&raw const self.index.buckets[self.index.home_bucket(*key)]));
         self.row_groups.resize(rows.len(), 0);
+
         for ((key, row), group) in self.keys.iter().zip(rows).zip(&mut self.row_groups) {
             let number = self.index.number(*key);
             if *number == FREE {
@@ -201,6 +207,7 @@ impl<'p> PartialGroups<'p> {
             }
             try_flow!(visit(context, RowRef { fixed, tail }));
         }
+
         self.first_row_lengths.clear();
         self.first_row_bytes.clear();
         self.index.buckets.clear();
@@ -228,6 +235,7 @@ fn accumulate(
     let Some(load) = &subtotal.column else {
         return row_groups.iter().for_each(|group| partials[*group as usize].count += 1);
     };
+
     let null = read_column(load, rows, column);
     for (group, number) in row_groups.iter().zip(&*column).filter(|(_, number)| **number != null) {
         let partial = &mut partials[*group as usize];

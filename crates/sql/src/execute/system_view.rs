@@ -24,10 +24,12 @@ impl ViewScan {
         let Partitions::Snapshots(partitions) = context.partitions else {
             return Err(SqlError::unsupported("reading a system view in a transaction"));
         };
+
         let mut from = Vec::new();
         let mut to = Vec::new();
         context.compute(&self.from, &mut from)?;
         context.compute(&self.to, &mut to)?;
+
         let time = |bound: &Datum| matches!(bound, Datum::Timestamp(_)).then(|| bound.integer());
         let times = from.iter().filter_map(time).fold(i64::MIN, i64::max)
             ..=to.iter().filter_map(time).fold(i64::MAX, i64::min);
@@ -38,6 +40,7 @@ impl ViewScan {
             (column, Some(Datum::Array(all))) => all.iter().map(|value| column.zip(Some(value))).collect(),
             (column, value) => BTreeSet::from([column.zip(value.as_ref())]),
         };
+
         let columns = self.view.definition().columns;
         let mut flow = Flow::Continue;
         for key in keys {
@@ -52,12 +55,14 @@ impl ViewScan {
                 if scan.load_and_filter(context, filter, read)? {
                     flow = sink(context)?;
                 }
+
                 Ok(flow == Flow::Continue)
             })?;
             if flow == Flow::Stop {
                 break;
             }
         }
+
         Ok(flow)
     }
 }

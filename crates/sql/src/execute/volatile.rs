@@ -57,6 +57,7 @@ fn sleep(seconds: f64, context: &mut Context<'_>) -> Result<()> {
         let message = "PG_SLEEP would block other transactions here; use it only in an ad hoc SELECT";
         return Err(SqlError::new(ErrorKind::Limit, message));
     };
+
     let start = stopwatch_ns();
     let mut remaining = seconds;
     while remaining > 0.0 {
@@ -64,5 +65,6 @@ fn sleep(seconds: f64, context: &mut Context<'_>) -> Result<()> {
         context.budget.report()?;
         remaining = seconds - (stopwatch_ns() - start) as f64 / 1e9;
     }
+
     Ok(())
 }

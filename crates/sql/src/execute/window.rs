@@ -59,6 +59,7 @@ impl Window {
             *value = offset.value(context)?;
             FrameBound::check_offset(value)?;
         }
+
         let arguments = match &self.function {
             WindowFunction::Aggregate(aggregate) => 1 + aggregate.width(),
             _ => self.arguments.len(),
@@ -69,6 +70,7 @@ impl Window {
         let mut keys = RowSet::new(self.partition.len());
         let mut key = Vec::new();
         let mut cells = Vec::new();
+
         // Pairs of partition index and row index.
         let mut numbers: Vec<(u32, u32)> = Vec::new();
         input.run(context, &mut |context| {
@@ -78,6 +80,7 @@ impl Window {
             let start = cells.len();
             numbers.push((partition as u32, numbers.len() as u32));
             context.compute(self.order.iter().map(|key| &key.expr).chain(&self.arguments), &mut cells)?;
+
             if let WindowFunction::Aggregate(aggregate) = &self.function {
                 cells.push(Datum::Null);
                 cells[start + self.order.len()] = aggregate.read(context, &mut cells)?.into();
@@ -86,12 +89,14 @@ impl Window {
                     context.reserve(&mut reservation, held_bytes(&cells[start..]))?;
                 }
             }
+
             context.save(carried, &mut cells);
             context
                 .reserve(&mut reservation, bytes + held_bytes(&cells[start..]) + 32)
                 .map(|()| Flow::Continue)
         })?;
         numbers.sort_unstable();
+
         let mut emit = |context: &mut Context<'_>| {
             for numbers in numbers.chunk_by(|a, b| a.0 == b.0) {
                 let rows = numbers.iter().map(|(_, row)| &cells[*row as usize * width..][..width]).collect();
@@ -100,8 +105,10 @@ impl Window {
                 partition.aggregate.release(context);
                 try_flow!(flow);
             }
+
             Ok(Flow::Continue)
         };
+
         let flow = emit(context);
         context.release(&mut reservation);
         flow
@@ -122,6 +129,7 @@ impl<'p> Partition<'p> {
             budget.spend(steps_of(&pair[0][..order.len()]))?;
             peer_groups.extend(sort::compare(order, pair[0], pair[1]).is_ne().then_some(next));
         }
+
         peer_groups.push(rows.len());
         let aggregate = SlidingAggregate::default();
         Ok(Partition { window, rows, peer_groups, group: 0, offsets, bounds: [0, 0], aggregate })
@@ -180,6 +188,7 @@ impl<'p> Partition<'p> {
             }
             WindowFunction::LastValue => self.frame(at)?.into_iter().flatten().next_back(),
         };
+
         let value = row.filter(|row| *row < count).map(|row| &self.arguments(row)[0]);
         Ok(value.or(arguments.get(2)).cloned().unwrap_or_default())
     }
@@ -194,6 +203,7 @@ impl<'p> Partition<'p> {
             Exclusion::Group => (self.peers(), 0..0),
             Exclusion::Ties => (self.peers(), at..at + 1),
         };
+
         let parts = [start..excluded.start, retained, excluded.end..end];
         Ok(parts.map(|rows| rows.start.clamp(start, end)..rows.end.clamp(start, end)))
     }
@@ -219,6 +229,7 @@ impl<'p> Partition<'p> {
             }
             _ => return Ok(self.peer_groups[self.group + side]),
         };
+
         let key = &self.rows[at][..1];
         let edge = shifted(&key[0], offset, is_before != order[0].is_descending, zone.as_ref())?;
         let is_passed = |row: &&&[Datum]| {
@@ -230,6 +241,7 @@ impl<'p> Partition<'p> {
             };
             position.is_lt() || side == 1 && position.is_eq()
         };
+
         Ok(self.bounds[side] + self.rows[self.bounds[side]..].iter().take_while(is_passed).count())
     }
 }

@@ -25,6 +25,7 @@ pub(crate) fn with_common_conjuncts(mut conditions: Vec<Expr>, budget: &PlanBudg
             |expr: &&Expr| cannot_fail(expr) || matches!(expr, Expr::Compare(CompareOp::Equal, _));
         common.extend(implied(condition, budget)?.into_iter().filter(is_movable).cloned());
     }
+
     conditions.append(&mut common);
     Ok(conditions)
 }
@@ -42,6 +43,7 @@ fn implied<'e>(condition: &'e Expr, budget: &PlanBudget) -> Result<Vec<&'e Expr>
             found.retain(|known| own.iter().any(|other| is_equivalent(known, other)));
         }
     }
+
     Ok(found)
 }
 
@@ -54,6 +56,7 @@ fn is_equivalent(one: &Expr, other: &Expr) -> bool {
 /// Returns whether an expression only compares columns and constants.
 fn cannot_fail(expr: &Expr) -> bool {
     use Expr::{And, Compare, Identical, In, IsNull, Literal, Not, Now, Or, Slot};
+
     matches!(
         expr,
         Literal(_)
@@ -107,6 +110,7 @@ impl Optimizer<'_> {
             }
             _ => return self.join_key(condition, own).map(|(key, probe)| vec![[key.clone(), probe.clone()]]),
         };
+
         Some(found.concat()).filter(|all| all.len() <= ALTERNATIVES_MAX)
     }
 
@@ -121,6 +125,7 @@ impl Optimizer<'_> {
             let rows = numbered().map(|(pair, number)| vec![number, pair[side].clone()]).collect();
             (Node::Values { rows, slots }, columns)
         });
+
         let branches = numbered()
             .flat_map(|(pair, number)| [Expr::Compare(CompareOp::Equal, Box::new(pair.clone())), number]);
         let first_match = Expr::Case(branches.chain([Expr::NULL]).collect());

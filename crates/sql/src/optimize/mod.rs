@@ -76,6 +76,7 @@ impl Optimizer<'_> {
                 } else {
                     self.optimize(*right, own, Runs::Repeatedly)
                 };
+
                 left.join(kind, right, Vec::new()).filter(after)
             }
             Node::Project { input, computed } if self.can_push_down(&conditions, &computed, runs) => {
@@ -114,6 +115,7 @@ impl Optimizer<'_> {
             }
             _ => return self.optimize_below(node, Vec::new(), runs).filter(conditions),
         }
+
         let (before, after) = split_independent(conditions, &own);
         node = self.optimize_below(node, before, runs);
         node.filter(after)
@@ -158,6 +160,7 @@ impl Optimizer<'_> {
         if let Some(ViewScan { key, .. }) = view_access(scan, conditions) {
             return key.is_none_or(|(_, key)| self.reads_only(&key, &Slots::new()));
         }
+
         let (access, _) = self.access(scan, conditions);
         access.path > Path::Group && access.expressions().all(|expr| self.reads_only(expr, &Slots::new()))
     }
@@ -169,6 +172,7 @@ impl Optimizer<'_> {
         let mut after = Vec::new();
         let mut keys = Vec::new();
         let mut probes = Vec::new();
+
         for condition in conditions {
             match self.join_key(&condition, &own) {
                 Some((key, probe)) => {
@@ -179,11 +183,13 @@ impl Optimizer<'_> {
                 None => after.push(condition),
             }
         }
+
         if keys.is_empty()
             && let Some(pairs) = after.iter().find_map(|it| self.alternative_keys(it, &own))
         {
             return self.look_up_any(node, before, &pairs).filter(after);
         }
+
         let input = self.optimize(node, before, Runs::Once);
         self.hash_lookup(input, keys, probes).filter(after)
     }
@@ -206,14 +212,17 @@ impl Optimizer<'_> {
         flatten(node, &mut inputs, &mut conditions);
         let volatile = conditions.extract_if(.., |condition| condition.is_volatile()).collect();
         self.propagate_constants(&mut conditions);
+
         let filters = inputs.iter().flat_map(|input| self.implied_filters(&conditions, &input.written()));
         let filters = Vec::from_iter(filters);
         conditions.splice(..0, filters);
+
         let mut inputs: Vec<_> =
             inputs.into_iter().map(|node| (node.written(), node.outer(self.parameters), node)).collect();
         let mut conditions: Vec<(Slots, Expr)> =
             conditions.into_iter().map(|expr| (expr.slots(), expr)).collect();
         let mut joined: Option<Node> = None;
+
         while !inputs.is_empty() {
             let unwritten: Slots = inputs.iter().flat_map(|(written, ..)| written).copied().collect();
             let is_ready = |read: &Slots, own: &Slots| {
@@ -224,6 +233,7 @@ impl Optimizer<'_> {
                     conditions.iter().filter(|(read, _)| is_ready(read, own) && !read.is_disjoint(own));
                 self.cost(node, own, &ready.map(|(_, expr)| expr.clone()).collect::<Vec<_>>())
             };
+
             // A lateral input must follow the inputs that it references. The first remaining input always
             // qualifies.
             let candidates = inputs.iter().enumerate().filter(|(_, (own, outer, _))| is_ready(outer, own));
@@ -232,12 +242,14 @@ impl Optimizer<'_> {
             let ready =
                 conditions.extract_if(.., |(read, _)| is_ready(read, &own)).map(|(_, expr)| expr).collect();
             let next = self.optimize(next, ready, runs);
+
             joined = Some(match joined {
                 Some(left) => left.join(JoinKind::Inner, next, Vec::new()),
                 None => next,
             });
             runs = Runs::Repeatedly;
         }
+
         joined.expect("a join has inputs").filter(volatile)
     }
 
@@ -255,6 +267,7 @@ impl Optimizer<'_> {
                 _ => 0,
             });
         });
+
         let access =
             if let Node::Scan(scan) = node { self.access(scan, conditions).0 } else { Access::FULL_SCAN };
         let access_rank = match access.path {
@@ -265,6 +278,7 @@ impl Optimizer<'_> {
             _ if conditions.iter().any(|condition| self.alternative_keys(condition, own).is_some()) => 4,
             _ => 5,
         };
+
         (access_rank, size_rank)
     }
 
@@ -285,6 +299,7 @@ impl Optimizer<'_> {
                 }
             }
         }
+
         let mut next = 0;
         let mut known: Slots = constants.iter().map(|(slot, _)| *slot).collect();
         while let Some((slot, constant)) = constants.get(next).cloned() {
@@ -305,6 +320,7 @@ impl Optimizer<'_> {
             scan.conditions = conditions;
             return;
         }
+
         let table = self.catalog.table(scan.table);
         let is_key = |found: &Restriction<'_>| {
             Some(found.column) == table.partition_column && found.op == Some(CompareOp::Equal)
@@ -312,12 +328,14 @@ impl Optimizer<'_> {
         if let Some(key) = restrictions(scan, &conditions).into_iter().find(is_key) {
             scan.placement = Placement::Key(key.other.into_owned());
         }
+
         let (access, satisfied) = self.access(scan, &conditions);
         // An index scan returns rows ordered by the remaining index columns and then by storage location.
         // Either order could reveal information about a masked column.
         scan.hides_order |= scan.mask.is_some() && matches!(access.path, Path::Index(_));
         scan.access = access;
         scan.disk_access = if self.has_indexes { None } else { disk_access(scan, table, &conditions) };
+
         let rest = conditions.into_iter().enumerate().filter(|(position, _)| !satisfied.contains(position));
         for (_, condition) in rest {
             match range_of(scan, &condition) {
@@ -333,6 +351,7 @@ impl Optimizer<'_> {
             let path = if key.is_some() { Path::PrimaryKey } else { Path::FullScan };
             return (Access { path, ..Access::FULL_SCAN }, Vec::new());
         }
+
         let table = self.catalog.table(scan.table);
         let restrictions = if self.has_indexes { restrictions(scan, conditions) } else { Vec::new() };
         best_access(table, &restrictions, |_| true).unwrap_or((Access::FULL_SCAN, Vec::new()))
@@ -342,6 +361,7 @@ impl Optimizer<'_> {
 /// Returns the value of [`Scan::view`] under `conditions`.
 fn view_access(scan: &Scan, conditions: &[Expr]) -> Option<ViewScan> {
     use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
+
     let view = scan.view.as_ref()?.view.clone();
     let definition = view.definition();
     let restrictions = restrictions(scan, conditions);
@@ -355,6 +375,7 @@ fn view_access(scan: &Scan, conditions: &[Expr]) -> Option<ViewScan> {
         let bounds = on_time.filter(|found| found.op.is_some_and(|op| ops.contains(&op)));
         Vec::from_iter(bounds.map(|found| found.other.clone().into_owned()))
     });
+
     Some(ViewScan { view, key, from, to })
 }
 
@@ -364,6 +385,7 @@ fn disk_access(scan: &Scan, table: &TableDef, conditions: &[Expr]) -> Option<Box
         !matches!(expr, Expr::Slot(_) | Expr::Subquery(..) | Expr::InSubquery(..))
             && expr.operands().iter().all(is_constant)
     }
+
     let mut restrictions = restrictions(scan, conditions);
     restrictions.retain(|restriction| is_constant(&restriction.other));
     let is_usable = |access: &Access| match access.path {
@@ -371,6 +393,7 @@ fn disk_access(scan: &Scan, table: &TableDef, conditions: &[Expr]) -> Option<Box
         Path::Index(_) => scan.mask.is_none() && access.list.is_none(),
         path => path != Path::Group,
     };
+
     best_access(table, &restrictions, is_usable).map(|(access, _)| Box::new(access))
 }
 
@@ -381,6 +404,7 @@ fn best_access(
 ) -> Option<(Access, Vec<usize>)> {
     let accesses =
         paths(table).into_iter().filter_map(|(path, columns)| access_by(path, &columns, table, restrictions));
+
     // Prefer an index to the history key only if the index uses more keys or bounds.
     accesses.filter(|(access, _)| is_usable(access)).min_by_key(|(access, _)| {
         let bounds = usize::from(access.from.is_some()) + usize::from(access.to.is_some());
@@ -416,6 +440,7 @@ fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>>
                 found.push(Restriction { condition, column: slot - scan.first, op, other });
             }
         };
+
         match expr {
             Expr::Compare(op, sides) => {
                 for (side, op, other) in [(&sides[0], *op, &sides[1]), (&sides[1], mirrored(*op), &sides[0])]
@@ -433,6 +458,7 @@ fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>>
             _ => {}
         }
     }
+
     found.retain(|restriction| !is_masked(scan, restriction.column) && !restriction.other.is_volatile());
     found
 }
@@ -446,10 +472,12 @@ fn range_of(scan: &Scan, condition: &Expr) -> Option<(Load, RangeInclusive<i64>)
     else {
         return None;
     };
+
     let column = slot.checked_sub(scan.first).filter(|column| *column < scan.columns.len())?;
     if matches!(scan.placement, Placement::PartialGroups) || is_masked(scan, column) {
         return None;
     }
+
     let range = match op {
         CompareOp::Equal => *number..=*number,
         CompareOp::Less => i64::MIN..=number.checked_sub(1)?,
@@ -458,6 +486,7 @@ fn range_of(scan: &Scan, condition: &Expr) -> Option<(Load, RangeInclusive<i64>)
         CompareOp::GreaterOrEqual => *number..=i64::MAX,
         _ => return None,
     };
+
     Some((scan.columns[column], range))
 }
 
@@ -484,8 +513,10 @@ fn paths(table: &TableDef) -> Vec<(Path, Vec<usize>)> {
         TableKind::Table(TableOrganization::History { key, time }) => vec![*key, *time],
         _ => Vec::new(),
     };
+
     let indexes =
         table.indexes.iter().map(|index| &index.columns).chain(table.uniques.iter().map(|key| &key.columns));
+
     // The index that defines a history table has no separate structure. `Path::History` covers it.
     let indexes =
         indexes.enumerate().filter(|(_, columns)| history.is_empty() || !columns.starts_with(&history));
@@ -506,6 +537,7 @@ fn access_by(
         let found = restrictions.iter().find(|found| found.column == column && ops.contains(&found.op))?;
         Some((found.condition, (found.other.clone().into_owned(), table.columns[column].column_type)))
     };
+
     for &column in columns.iter().take(if path == Path::History { 1 } else { usize::MAX }) {
         let (condition, key) = match (find(column, &[Some(CompareOp::Equal)]), find(column, &[None])) {
             (Some(equality), _) => equality,
@@ -515,14 +547,17 @@ fn access_by(
             }
             _ => break,
         };
+
         access.keys.push(key);
         satisfied.push(condition);
     }
+
     if let Some(&column) = columns.get(access.keys.len()) {
         use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
         access.from = find(column, &[Equal, Greater, GreaterOrEqual].map(Some)).map(|(_, bound)| bound);
         access.to = find(column, &[Equal, Less, LessOrEqual].map(Some)).map(|(_, bound)| bound);
     }
+
     let is_usable = match path {
         Path::PrimaryKey | Path::Group => !columns.is_empty() && access.keys.len() == columns.len(),
         Path::History => !access.keys.is_empty(),

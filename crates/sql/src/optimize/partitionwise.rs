@@ -61,6 +61,7 @@ impl Optimizer<'_> {
             Node::Filter { input, .. } | Node::Project { input, .. } => return self.joined(left, input),
             _ => return None,
         };
+
         let right = self.locality(input)?;
         let is_among = |expr: &Expr, slots: &Slots| matches!(expr, Expr::Slot(slot) if slots.contains(slot));
         keys.iter()
@@ -69,6 +70,7 @@ impl Optimizer<'_> {
         left.keys.extend(right.keys);
         left.scans += right.scans;
         left.caches.extend(right.caches.into_iter().chain([cache]));
+
         Some(left)
     }
 }

@@ -32,11 +32,13 @@ impl Optimizer<'_> {
         {
             return None;
         }
+
         let to_subtotal =
             |((_, aggregate), cache): (&(Slot, Aggregate), usize)| subtotal(aggregate, scan, cache);
         let subtotals: Vec<Option<Subtotal>> =
             aggregates.iter().zip(*self.caches..).map(to_subtotal).collect();
         let columns = scan.columns.clone();
+
         // Collect every expression that is evaluated on the scan's output.
         let mut readers: Vec<&Expr> = keys.iter().map(|(_, key)| key).collect();
         input.visit(&mut |node| readers.extend(node.expressions()));
@@ -47,20 +49,24 @@ impl Optimizer<'_> {
                 None => return None,
             }
         }
+
         if readers.iter().any(|expr| expr.is_volatile()) {
             return None;
         }
+
         let read: Slots = readers.iter().flat_map(|expr| expr.slots()).collect();
         let keys = columns
             .iter()
             .filter(|load| read.contains(&load.slot))
             .map(|load| key(*load, &readers, self.time_zone));
+
         // The keys must fit into 64 bits and each takes at least 8, so nine keys are enough to fail the size
         // check below.
         let keys: Vec<SummaryKey> = keys.take(9).collect::<Option<_>>()?;
         if keys.iter().map(|key| key.bits).sum::<u32>() > u64::BITS {
             return None;
         }
+
         *self.caches += aggregates.len();
         for ((_, aggregate), subtotal) in aggregates.iter_mut().zip(&subtotals) {
             if subtotal.is_some() {
@@ -68,6 +74,7 @@ impl Optimizer<'_> {
                 aggregate.arguments = Vec::new();
             }
         }
+
         let scan = leading_scan(input)?;
         scan.choose_columns(&read);
         scan.summary = Some(Summary { keys, subtotals: subtotals.into_iter().flatten().collect() });
@@ -98,6 +105,7 @@ fn key(load: Load, readers: &[&Expr], zone: &TimeZone) -> Option<SummaryKey> {
         }
         (_, number) => 8 * number.fixed_width().filter(|_| number.is_integer())? as u32,
     };
+
     Some(SummaryKey { load, period: None, since_us: None, bits })
 }
 
@@ -109,6 +117,7 @@ fn ignores_duplicates(aggregate: &Aggregate) -> bool {
 /// Returns the partial form of `aggregate`, or `None` if the scan cannot compute it from stored rows.
 fn subtotal(aggregate: &Aggregate, scan: &Scan, cache: usize) -> Option<Subtotal> {
     use AggregateKind::{Average, Count, Max, Min, Sum};
+
     let kind = aggregate.kind;
     if aggregate.is_distinct
         || !aggregate.order.is_empty()
@@ -116,6 +125,7 @@ fn subtotal(aggregate: &Aggregate, scan: &Scan, cache: usize) -> Option<Subtotal
     {
         return None;
     }
+
     let (argument, is_decimal) = match &aggregate.arguments[..] {
         [] => return Some(Subtotal { kind, column: None, is_decimal: false, cache }),
         [Expr::Cast(argument, SqlType::Decimal)] if matches!(kind, Sum | Average) => (&**argument, true),
@@ -125,9 +135,11 @@ fn subtotal(aggregate: &Aggregate, scan: &Scan, cache: usize) -> Option<Subtotal
         [argument] => (argument, false),
         _ => return None,
     };
+
     let column = scan.columns.iter().position(|load| *argument == Expr::Slot(load.slot))?;
     let load = scan.columns[column];
     let is_number = load.column_type.is_integer() || load.column_type == Type::Timestamp && !is_decimal;
+
     (is_number && !is_masked(scan, column)).then_some(Subtotal {
         kind,
         column: Some(load),

@@ -56,6 +56,7 @@ impl Analysis {
         {
             return None;
         }
+
         self.bucket(expr).or_else(|| {
             expr.operands().iter().map(|operand| self.period(operand)).min().unwrap_or(Some(Period::Hour))
         })
@@ -64,6 +65,7 @@ impl Analysis {
     /// Returns the period if `expr` itself maps the timestamp to a bucket.
     fn bucket(&mut self, expr: &Expr) -> Option<Period> {
         use Expr::Literal;
+
         let (source, period) = match as_call(expr) {
             ("truncate" | "date_trunc", [Literal(Datum::Integer(unit)), source])
             | ("time_window", [Literal(Datum::Integer(unit)), Literal(_), source]) => {
@@ -100,12 +102,14 @@ impl Analysis {
                     Datum::Decimal(seconds) if seconds.scale() == 0 => seconds.to_i64()?,
                     _ => return None,
                 };
+
                 let length_us =
                     (1..=1_000_000).contains(&seconds).then(|| seconds * Period::Second as i64)?;
                 (epoch_source(epoch)?, longest(|length| length_us % length == 0)?)
             }
             _ => return None,
         };
+
         self.is_shifted_time(source).then_some(period)
     }
 
@@ -124,6 +128,7 @@ impl Analysis {
         if !self.zones.contains(&zone) {
             (self.zones.len() < ZONES_MAX).then(|| self.zones.push(zone))?;
         }
+
         Some(())
     }
 }
@@ -151,12 +156,15 @@ pub(super) fn local_bounds<'e>(
     other: &Expr,
 ) -> Vec<(&'e Expr, CompareOp, Expr)> {
     use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
+
     let (Expr::Call(function, _), ("::timestamptz", [column])) = (cast, as_call(cast)) else {
         return Vec::new();
     };
+
     let is_local = matches!(function.parameter(0), Pattern::Type(from) if from.is_datetime());
     let sides = [(Greater, GreaterOrEqual, -OFFSET_MAX_US), (Less, LessOrEqual, OFFSET_MAX_US)].into_iter();
     let sides = sides.filter(|(strict, bound, _)| is_local && [Equal, *strict, *bound].contains(&op));
+
     Vec::from_iter(sides.map(|(_, bound, margin)| {
         let widen =
             Function::typed("widen", &[SqlType::Timestamp], SqlType::LocalTimestamp, move |time, _| {

@@ -63,9 +63,11 @@ impl<'a> Planner<'a> {
         if !matches!(call.parameters, ast::FunctionArguments::None) {
             return Err(SqlError::syntax("a function call can have only one argument list"));
         }
+
         let (Some(list), true) = (list, call.over.is_some() || aggregate_kind(name).is_some()) else {
             return Ok(None);
         };
+
         // Taking the lists out of the scope forbids nesting. An aggregate cannot contain an aggregate or a
         // window function, and window functions cannot contain each other.
         let windows = self.scope().windows.take();
@@ -83,11 +85,13 @@ impl<'a> Planner<'a> {
             let read = crate::expression::Slots::from_iter(aggregate.expressions().flat_map(Expr::slots));
             let reads =
                 |scope: &super::Scope<'_>| scope.fields.iter().any(|field| read.contains(&field.slot));
+
             // In PostgreSQL, such an aggregate belongs to the outer query.
             if self.is_postgresql() && self.scopes.iter().rev().position(reads).is_some_and(|level| level > 0)
             {
                 return Err(SqlError::unsupported("an aggregate of only an outer query's columns"));
             }
+
             let slot = known
                 .iter()
                 .find(|(_, other)| other.is_identical(&aggregate))
@@ -96,10 +100,12 @@ impl<'a> Planner<'a> {
                     known.push((self.slot(), aggregate));
                     known[known.len() - 1].0
                 });
+
             self.scope().aggregates = Some(known);
             self.scope().windows = windows;
             (slot, result)
         };
+
         self.scope().table_functions = functions;
         Ok(Some(Typed { expr: Expr::Slot(slot), ..result }))
     }
@@ -133,11 +139,13 @@ impl<'a> Planner<'a> {
             }
             _ => self.exprs(arguments(&list.args)?)?,
         };
+
         let mut order = match &list.clauses[..] {
             [] => self.sort_keys(&call.within_group)?,
             [ast::FunctionArgumentClause::OrderBy(keys)] => self.sort_keys(keys)?,
             _ => return Err(SqlError::unsupported(format_args!("this form of {display_name}"))),
         };
+
         match (kind, &call.within_group[..], given.first()) {
             (_, [], Some(value)) if name == "median" => {
                 order = vec![SortKey {
@@ -159,16 +167,19 @@ impl<'a> Planner<'a> {
             }
             _ => {}
         }
+
         let first = given.first().map_or(SqlType::Unknown, |value| value.sql_type);
         let is_min_or_max = matches!(kind, AggregateKind::Min | AggregateKind::Max);
         let exact = if self.is_postgresql() { aggregate_types::signature(name, kind, &given)? } else { None };
         let (types, sql_type) = exact.map_or_else(|| self.signature(kind, first, &display_name), Ok)?;
+
         if given.len() != types.len() && (!is_star || is_distinct) {
             return Err(SqlError::syntax(format!(
                 "{display_name} requires {}",
                 ["one argument", "two arguments"][types.len() - 1]
             )));
         }
+
         let declared =
             given.first().and_then(|value| value.declared).filter(|_| is_min_or_max && !self.is_postgresql());
         let is_integral =
@@ -178,6 +189,7 @@ impl<'a> Planner<'a> {
             .zip(types)
             .map(|(argument, to)| self.convert(argument, to))
             .collect::<Result<_>>()?;
+
         let filter = call.filter.as_ref().map(|filter| self.condition(filter)).transpose()?;
         let postgres_type = self.is_postgresql().then_some(sql_type);
         let mut aggregate =
@@ -185,6 +197,7 @@ impl<'a> Planner<'a> {
         if self.is_postgresql() {
             self.apply_postgres_clauses(&mut aggregate, call, list)?;
         }
+
         Ok((aggregate, Typed { declared, is_integral, ..Typed::new(Expr::NULL, sql_type) }))
     }
 
@@ -204,20 +217,24 @@ impl<'a> Planner<'a> {
                 call.name
             )));
         }
+
         if aggregate.is_distinct && matches!(aggregate.kind, AggregateKind::Regression(_)) {
             return Err(SqlError::unsupported(format_args!("DISTINCT in {}", call.name)));
         }
+
         let collects =
             matches!(aggregate.kind, AggregateKind::Array | AggregateKind::Text | AggregateKind::Json(_));
         if aggregate.is_distinct && (collects || aggregate.rounds() && aggregate.order.is_empty()) {
             self.sort_distinct(aggregate)?;
         }
+
         Ok(())
     }
 
     /// Returns an aggregate's parameter types and result type, given the type of its first argument.
     fn signature(&self, kind: AggregateKind, given: SqlType, name: &str) -> Result<(Vec<SqlType>, SqlType)> {
         use SqlType::{BigInt, Float, Interval, Text, Unknown};
+
         let is_number = given.is_number() || given == Unknown;
         let same = |sql_type| (vec![sql_type], sql_type);
         Ok(match kind {
@@ -254,6 +271,7 @@ impl<'a> Planner<'a> {
         if key.with_fill.is_some() {
             return Err(SqlError::unsupported("WITH FILL"));
         }
+
         let is_descending = key.options.asc == Some(false);
         let has_nulls_first = key.options.nulls_first.unwrap_or(is_descending == self.is_postgresql());
         Ok(SortKey { expr, is_descending, has_nulls_first })

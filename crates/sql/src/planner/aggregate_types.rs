@@ -18,11 +18,13 @@ pub(super) fn signature(
 ) -> Result<Option<(Vec<SqlType>, SqlType)>> {
     use AggregateKind::*;
     use SqlType::{BigInt, Boolean, Decimal, Float, Integer, Interval, Json, Real, SmallInt, Time, Unknown};
+
     let [first, second] =
         [0, 1].map(|position| match given.get(position).map_or(Unknown, |it| it.sql_type) {
             SqlType::TinyInt => SmallInt,
             other => other,
         });
+
     let is_number = |sql_type: SqlType| sql_type.is_number() || sql_type == Unknown;
     let same = |sql_type| Some((vec![sql_type], sql_type));
     let percentile = |value: SqlType| match second.element() {
@@ -30,6 +32,7 @@ pub(super) fn signature(
         Some(fraction) => (is_number(fraction) && value.element().is_none())
             .then(|| (vec![value, Float.array()], value.array())),
     };
+
     let signature = match (kind, first) {
         (Min | Max, _) if !matches!(name, "min" | "max") => {
             same(Boolean).filter(|_| matches!(first, Boolean | Unknown))
@@ -61,6 +64,7 @@ pub(super) fn signature(
         }
         _ => return Ok(None),
     };
+
     signature.map(Some).ok_or_else(|| {
         let types: Vec<_> = given.iter().map(|argument| argument.sql_type.postgres_name()).collect();
         SqlError::coded("42883", format!("function {name}({}) does not exist; add a cast", types.join(", ")))

@@ -34,6 +34,7 @@ impl<'a> Planner<'a> {
         if let Some(typed) = self.aggregate_or_window(&name, call, list)? {
             return Ok(typed);
         }
+
         let is_plain = list.is_none_or(|list| list.duplicate_treatment.is_none() && list.clauses.is_empty());
         if !is_plain || call.filter.is_some() || !call.within_group.is_empty() {
             return Err(SqlError::syntax(format!("{} is not an aggregate function", name.to_uppercase())));
@@ -41,6 +42,7 @@ impl<'a> Planner<'a> {
         if let Some(list) = list.filter(|_| name == "make_interval" && self.is_postgresql()) {
             return self.make_interval(&list.args);
         }
+
         let ast_arguments = arguments(list.map_or(&[], |list| &list.args))?;
         if name == "grouping" {
             return self.grouping_call(&ast_arguments);
@@ -51,6 +53,7 @@ impl<'a> Planner<'a> {
         if let Some(typed) = self.volatile_call(&name, &ast_arguments)? {
             return Ok(typed);
         }
+
         self.spend(LOOKUP_STEPS)?;
         let candidates = self.candidates(&name);
         let is_unit = |position: usize| {
@@ -58,6 +61,7 @@ impl<'a> Planner<'a> {
                 accepts_count(function, ast_arguments.len()) && function.parameter(position) == Pattern::Unit
             })
         };
+
         let argument = |(position, expr): (usize, &&'a E)| match expr {
             // PostgreSQL's functions take the unit as a string, which may come from a column.
             E::Identifier(word)
@@ -72,6 +76,7 @@ impl<'a> Planner<'a> {
             E::Identifier(word) if is_unit(position) => Ok(Typed::literal(word.value.as_str())),
             _ => self.expr(expr),
         };
+
         let arguments = ast_arguments.iter().enumerate().map(argument).collect::<Result<_>>()?;
         self.named_call(&name, arguments)
     }
@@ -91,6 +96,7 @@ impl<'a> Planner<'a> {
         {
             return Ok(typed);
         }
+
         let now = Typed::new(Expr::Now, SqlType::Timestamp);
         match (name, arguments.len()) {
             (
@@ -125,6 +131,7 @@ impl<'a> Planner<'a> {
                         .cloned()
                         .unwrap_or_default())
                 });
+
                 Ok(Typed::new(Expr::Call(Arc::new(extreme), all), sql_type))
             }
             ("date_part", 2) if !self.is_postgresql() => self.extract(arguments),
@@ -147,6 +154,7 @@ impl<'a> Planner<'a> {
         let value = arguments.next().expect("DECODE has at least three arguments");
         let mut conditions = Vec::new();
         let mut results = Vec::new();
+
         while let Some(search) = arguments.next() {
             match arguments.next() {
                 Some(result) => {
@@ -157,6 +165,7 @@ impl<'a> Planner<'a> {
                 None => results.push(search),
             }
         }
+
         // As in VoltDB, all results are converted to strings if any of them is a string.
         if results.iter().any(|result| result.sql_type.is_string()) {
             let texts = results
@@ -164,6 +173,7 @@ impl<'a> Planner<'a> {
                 .map(|result| Ok(Typed::new(self.convert(result, SqlType::Text)?, SqlType::Text)));
             results = texts.collect::<Result<_>>()?;
         }
+
         self.build_case(conditions, results)
     }
 
@@ -209,6 +219,7 @@ impl<'a> Planner<'a> {
                     Some(ast::TrimWhereField::Trailing) => ["rtrim", "_trim_trailing"],
                     _ => ["btrim", "_trim_both"],
                 };
+
                 let name = names[usize::from(trim_what.is_some())];
                 (name, [expr].into_iter().chain(trim_what).map(|expr| &**expr).collect())
             }
@@ -223,6 +234,7 @@ impl<'a> Planner<'a> {
             }
             _ => return Err(SqlError::unsupported("this kind of expression")),
         };
+
         let arguments = self.exprs(ast_arguments)?;
         self.apply(name, arguments)
     }
@@ -270,12 +282,14 @@ impl<'a> Planner<'a> {
                 format!("function {} does not exist{hint}", name.to_uppercase()),
             ));
         }
+
         let accepts = |function: &&Function| {
             accepts_count(function, arguments.len())
                 && arguments.iter().enumerate().all(|(position, argument)| {
                     accepts(function.parameter(position), argument.sql_type.voltdb())
                 })
         };
+
         let coercion_count = |function: &&Function| {
             let needs_coercion = |(position, argument): &(usize, &Typed)| {
                 matches!(argument.expr, Expr::Literal(Datum::Text(_)))
@@ -291,6 +305,7 @@ impl<'a> Planner<'a> {
                 .collect();
             return Err(type_error(format!("expected {}, found ({})", known.join(" or "), given.join(", "))));
         };
+
         Ok(function.clone())
     }
 
@@ -315,9 +330,11 @@ impl<'a> Planner<'a> {
                 (Pattern::Same, _) => first,
                 (Pattern::Any, any) => resolve_unknown(any),
             };
+
             first = if position == 0 { to } else { first };
             exprs.push(self.convert(argument, to)?);
         }
+
         let sql_type = match function.result {
             Pattern::Type(sql_type) => sql_type,
             _ => first,
@@ -330,6 +347,7 @@ impl<'a> Planner<'a> {
         if matches!(word.expr, Expr::Literal(_)) {
             return Ok(Expr::Literal(Datum::Integer(unit_of(&word)? as i64)));
         }
+
         let find = |word: &[Datum]| Ok(Datum::Integer(time::find_unit(word[0].as_str())? as i64));
         let find = Function::metered("unit", "text -> bigint", move |word, _| find(word));
         Ok(Expr::Call(Arc::new(find), vec![self.convert(word, SqlType::Text)?]))
@@ -350,6 +368,7 @@ impl<'a> Planner<'a> {
                 Some(Resolved::Set(function)) => Ok(Some(function)),
                 _ => Ok(None),
             };
+
             match (name, types.len()) {
                 // With several arrays, UNNEST returns one column for each.
                 ("unnest", 2..=100) => {
@@ -365,6 +384,7 @@ impl<'a> Planner<'a> {
         } else {
             None
         };
+
         let Some(function) = from_extension.or(built_in) else { return Ok(None) };
         let converted =
             arguments.drain(..).zip(&function.parameters).map(|(argument, to)| self.convert(argument, *to));
@@ -374,6 +394,7 @@ impl<'a> Planner<'a> {
         let fields: Vec<Field> =
             columns.map(|(name, sql_type)| Field::new(self.fold_case(name), self.slot(), sql_type)).collect();
         let slots = fields.iter().map(|field| field.slot).collect();
+
         Ok(Some(Relation { node: Node::Function { function, arguments, slots }, fields }))
     }
 }

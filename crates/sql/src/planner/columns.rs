@@ -28,10 +28,12 @@ impl Planner<'_> {
         for (column, &location) in table.columns.iter().zip(&table.layout.slots) {
             let slot = self.slot();
             let storage = column.column_type;
+
             // With VoltDB's conventions, JSON is an ordinary string.
             let refinement =
                 column.refinement.filter(|_| self.is_postgresql() || !column.declared_type().is_json());
             loads.push(Load { slot, location, column_type: storage, refinement });
+
             let name = if self.is_postgresql() { column.postgres_name() } else { column.name.clone() };
             fields.extend((!column.hidden).then(|| Field {
                 table: self.fold_case(&table.name),
@@ -39,6 +41,7 @@ impl Planner<'_> {
                 ..Field::new(name, slot, self.column_type(column))
             }));
         }
+
         (loads, fields)
     }
 
@@ -51,6 +54,7 @@ impl Planner<'_> {
         if !self.is_postgresql() || !table.is_view() {
             return Ok(relation);
         }
+
         self.cast_fields(relation, |position, field| {
             let wanted = SqlType::from(catalog.postgres_type(table, position));
             (wanted != field.sql_type).then_some((wanted, None))
@@ -62,6 +66,7 @@ impl Planner<'_> {
         if reader == self.context.conventions {
             return Ok(relation);
         }
+
         if self.is_postgresql() {
             relation = self.cast_fields(relation, |_, field| match field.sql_type {
                 SqlType::Jsonb | SqlType::Array(SqlType::Jsonb) => Some((field.sql_type.voltdb(), None)),
@@ -71,12 +76,14 @@ impl Planner<'_> {
                 _ => None,
             })?;
         }
+
         for field in &mut relation.fields {
             field.sql_type = match reader {
                 Conventions::VoltDb => field.sql_type.voltdb(),
                 Conventions::PostgreSql => field.declared.map_or(field.sql_type, SqlType::from),
             };
         }
+
         Ok(relation)
     }
 
@@ -95,6 +102,7 @@ impl Planner<'_> {
             field.declared = None;
             computed.push((field.slot, expr));
         }
+
         Ok(Relation { node: node.project(computed), fields })
     }
 
@@ -135,15 +143,18 @@ pub(crate) fn plan_check(table: &TableDef, sql: &str, budget: &PlanBudget) -> Re
     if Lexer::new(sql).any(|token| token.kind == Kind::Word && token.is("SELECT")) {
         return not_allowed("a subquery");
     }
+
     let script = Script::parse_as(&format!("VALUES (({sql}))"), Conventions::PostgreSql, budget)?;
     let script = script.filter(|script| script.parameters == 0);
     let Some((script, expr)) = script.as_ref().and_then(|script| Some((script, only_value(script)?))) else {
         return Err(SqlError::syntax("expected a condition without parameters"));
     };
+
     let catalog = Catalog::default();
     let context = PlanContext { conventions: Conventions::PostgreSql, ..PlanContext::new(&catalog) };
     let mut planner = Planner::new(&context, State { budget: budget.clone(), ..State::default() });
     planner.spend(64 * table.columns.len())?;
+
     let (mut loads, fields) = planner.table_columns(table);
     let condition = script.with_stack(|| planner.with_scope(fields, |planner| planner.condition(expr)))?;
     let mut feature = None;
@@ -153,6 +164,7 @@ pub(crate) fn plan_check(table: &TableDef, sql: &str, budget: &PlanBudget) -> Re
         _ if expr.subquery().is_some() => feature = Some("a subquery"),
         _ => {}
     });
+
     let slots = condition.slots();
     loads.retain(|load| slots.contains(&load.slot));
     feature.map_or(Ok(CheckPlan { condition, loads, frame: planner.state.frame }), not_allowed)

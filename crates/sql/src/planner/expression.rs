@@ -27,6 +27,7 @@ impl<'a> Planner<'a> {
         if !matches!(expr, ast::Expr::Value(_)) {
             self.spend(self.scopes.iter().map(|scope| scope.fields.len() + scope.aliases.len()).sum())?;
         }
+
         let typed = self.nested(1, |planner| match expr {
             _ if planner.is_postgresql()
                 && let Some(typed) = planner.postgres_expr(expr)? =>
@@ -43,6 +44,7 @@ impl<'a> Planner<'a> {
             ast::Expr::Function(function) => planner.call(function),
             _ => planner.operator(expr),
         });
+
         typed
             .and_then(|typed| fold_constants(typed, &self.state.budget))
             .and_then(|typed| self.share_volatile_calls(typed))
@@ -72,6 +74,7 @@ impl<'a> Planner<'a> {
 
     pub(super) fn literal(&mut self, value: &ast::Value) -> Result<Typed> {
         use ast::Value as V;
+
         let datum = match value {
             V::Null => Datum::Null,
             V::Boolean(flag) => Datum::Boolean(*flag),
@@ -90,6 +93,7 @@ impl<'a> Planner<'a> {
             V::Placeholder(name) => return self.parameter(name),
             _ => return Err(SqlError::unsupported("this kind of literal")),
         };
+
         self.state.budget.hold(datum.bytes()).map(|()| Typed::literal(datum))
     }
 
@@ -132,15 +136,18 @@ impl<'a> Planner<'a> {
         if let Some(variable) = self.variable(table, name)? {
             return Ok(variable);
         }
+
         if self.is_postgresql()
             && let Some(typed) = self.exact_name(table, name)?
         {
             return Ok(typed);
         }
+
         for depth in (0..self.scopes.len()).rev() {
             if let Some(field) = find_field(&self.scopes[depth].fields, table, name)? {
                 return Ok(field.typed());
             }
+
             let is_match = |(alias, _): &&(String, Typed)| alias.eq_ignore_ascii_case(&name.value);
             // PostgreSQL has no output columns in expressions, so there they must not hide outer columns.
             let alias_depth = if self.is_postgresql() { 0 } else { self.scopes.len() - 1 };
@@ -151,17 +158,20 @@ impl<'a> Planner<'a> {
                 return self.copy(&typed.clone());
             }
         }
+
         if let (None, [field]) = (table, &self.fields_of(name)[..])
             && field.whole_row == super::postgres::WholeRow::Scalar
         {
             return Ok(field.typed());
         }
+
         if table.is_none()
             && name.quote_style.is_none()
             && let Some(typed) = self.bare_function(&name.value.to_ascii_lowercase())?
         {
             return Ok(typed);
         }
+
         Err(self.unknown_column(table, name))
     }
 
@@ -185,6 +195,7 @@ impl<'a> Planner<'a> {
             }
             _ => format!("column {} does not exist{hint}", name.value),
         };
+
         SqlError::new(ErrorKind::UnknownColumn, message)
     }
 
@@ -197,6 +208,7 @@ impl<'a> Planner<'a> {
         if is_no_op_cast(self.infer_parameter(&typed, to), to) {
             return Ok(typed.expr);
         }
+
         match typed.expr {
             Expr::Literal(datum) => self.cast_literal(datum, to).map(Expr::Literal),
             expr => Ok(Expr::Cast(Box::new(expr), to)),
@@ -208,10 +220,12 @@ impl<'a> Planner<'a> {
         let (Expr::Slot(slot), SqlType::Unknown) = (&typed.expr, typed.sql_type) else {
             return typed.sql_type;
         };
+
         let Some(parameter) = self.state.parameters.get_mut(*slot) else { return typed.sql_type };
         if parameter.sql_type == SqlType::Unknown {
             parameter.sql_type = resolve_unknown(wanted);
         }
+
         parameter.sql_type
     }
 
@@ -224,6 +238,7 @@ impl<'a> Planner<'a> {
         if self.is_postgresql() {
             return postgres::common_type(types);
         }
+
         types.into_iter().try_fold(SqlType::Unknown, |common, next| {
             common.common(next).ok_or_else(|| type_error(format!("cannot {verb} {common} with {next}")))
         })
@@ -287,6 +302,7 @@ impl<'a> Planner<'a> {
         if usage == SubqueryUse::Array && sql_type.element().is_some() {
             return Err(SqlError::unsupported("an array of arrays"));
         }
+
         let sql_type = if self.is_postgresql() { resolve_unknown(sql_type) } else { sql_type };
         let sql_type = if usage == SubqueryUse::Array { sql_type.array() } else { sql_type };
         let value = Expr::Subquery(usage, self.subquery(node, Some(expr))?);
@@ -310,6 +326,7 @@ pub(super) fn find_field<'f>(
     if found.iter().any(|field| field.name == name.value) {
         found.retain(|field| field.name == name.value);
     }
+
     match found[..] {
         [first, second, ..] if first.slot != second.slot => Err(SqlError::new(
             ErrorKind::UnknownColumn,
@@ -355,6 +372,7 @@ pub(super) fn fold_constants(typed: Typed, budget: &PlanBudget) -> Result<Typed>
         .operands()
         .iter()
         .all(|operand| matches!(operand, Expr::Literal(datum) if is_small(datum)));
+
     match is_constant.then(|| constant(&typed.expr, budget)).transpose()?.flatten().filter(is_small) {
         Some(datum) => budget.hold(datum.bytes()).map(|()| Typed { expr: Expr::Literal(datum), ..typed }),
         None => Ok(typed),
@@ -365,6 +383,7 @@ pub(super) fn fold_constants(typed: Typed, budget: &PlanBudget) -> Result<Typed>
 /// the whole tree.
 pub(super) fn start_of(mut expr: &ast::Expr) -> Span {
     use ast::Expr as E;
+
     loop {
         expr = match expr {
             E::Identifier(name) => return name.span,

@@ -35,11 +35,13 @@ impl<'a> Planner<'a> {
         let Some((first, others)) = items.split_first() else {
             return Ok(Relation { node: Node::unit(), fields: Vec::new() });
         };
+
         let mut relation = self.joins(first, &[])?;
         for item in others {
             let next = self.joins(item, &relation.fields)?;
             relation = self.join(relation, next, Outer::Neither, &JoinConstraint::None)?;
         }
+
         Ok(relation)
     }
 
@@ -57,15 +59,18 @@ impl<'a> Planner<'a> {
                 JoinOperator::FullOuter(on) => (Outer::Both, on),
                 _ => return Err(SqlError::unsupported("this kind of join")),
             };
+
             let is_cross = matches!(join.join_operator, JoinOperator::CrossJoin(_));
             if self.is_postgresql() && !is_cross && matches!(constraint, JoinConstraint::None) {
                 return Err(SqlError::syntax(
                     "JOIN requires ON or USING; use CROSS JOIN to combine all rows",
                 ));
             }
+
             let right = self.factor(&join.relation, &[preceding, &left.fields].concat())?;
             left = self.join(left, right, outer, constraint)?;
         }
+
         Ok(left)
     }
 
@@ -83,6 +88,7 @@ impl<'a> Planner<'a> {
             JoinConstraint::Natural => left.fields.len(),
             JoinConstraint::On(_) | JoinConstraint::None => 0,
         };
+
         self.spend((left.fields.len() + right.fields.len()) * (64 + searches))?;
         let tables: BTreeSet<_> = left.fields.iter().map(|field| &field.table).collect();
         let is_repeated = |field: &&Field| !field.table.is_empty() && tables.contains(&field.table);
@@ -91,9 +97,11 @@ impl<'a> Planner<'a> {
         {
             return Err(SqlError::coded("42712", format!("FROM has two tables named {table}; add an alias")));
         }
+
         if outer == Outer::Both {
             (left, right) = (self.repeatable(left)?, self.repeatable(right)?);
         }
+
         let is_in = |field: &Field, others: &[Field]| {
             others.iter().any(|other| !other.is_replaced && other.name == field.name)
         };
@@ -108,6 +116,7 @@ impl<'a> Planner<'a> {
             }
             JoinConstraint::On(_) | JoinConstraint::None => Vec::new(),
         };
+
         let mut fields = Vec::new();
         let mut conditions = Vec::new();
         let mut computed = Vec::new();
@@ -120,15 +129,18 @@ impl<'a> Planner<'a> {
             ));
             fields.push(self.merged_field([left_field, right_field], outer, &mut computed)?);
         }
+
         for (side, nulled_by) in [(&mut left, Outer::Right), (&mut right, Outer::Left)] {
             for field in side.fields.iter_mut().filter(|_| outer == nulled_by || outer == Outer::Both) {
                 field.whole_row = field.whole_row.max(WholeRow::Nullable);
             }
         }
+
         fields.extend(left.fields.into_iter().chain(right.fields));
         if let JoinConstraint::On(on) = constraint {
             conditions = self.with_scope(fields.clone(), |planner| planner.conditions(Some(on)))?;
         }
+
         let node = self.join_nodes(left.node, right.node, outer, conditions)?;
         Ok(Relation { node: node.project(computed), fields })
     }
@@ -148,6 +160,7 @@ impl<'a> Planner<'a> {
             _ if !self.is_postgresql() || field.sql_type == sql_type => return Ok(field),
             _ => both.swap_remove(side),
         };
+
         let slot = if let Expr::Slot(slot) = expr { slot } else { self.slot() };
         computed.extend((expr != Expr::Slot(slot)).then_some((slot, expr)));
         Ok(Field::new(field.name, slot, sql_type))
@@ -159,6 +172,7 @@ impl<'a> Planner<'a> {
                 "the right side of a RIGHT or FULL JOIN cannot reference the left side",
             ));
         }
+
         Ok(match outer {
             Outer::Neither => left.join(JoinKind::Inner, right, conditions),
             Outer::Left => left.join(JoinKind::Left, right, conditions),
@@ -231,6 +245,7 @@ impl<'a> Planner<'a> {
             }
             _ => return Err(SqlError::unsupported("this kind of table")),
         };
+
         let relation = self.aliased(relation, alias.as_ref())?;
         let bytes = |field: &Field| size_of::<Field>() + field.table.len() + field.name.len();
         self.state.budget.hold(relation.fields.iter().map(bytes).sum()).map(|()| relation)
@@ -246,6 +261,7 @@ impl<'a> Planner<'a> {
         if alias.columns.iter().any(|column| column.data_type.is_some()) {
             return Err(SqlError::unsupported("a type in a column alias").at(alias.name.span));
         }
+
         if alias.columns.len() > relation.fields.len() {
             let message = format!(
                 "table {} has only {} columns, but more column aliases were specified",
@@ -254,6 +270,7 @@ impl<'a> Planner<'a> {
             );
             return Err(SqlError::syntax(message).at(alias.name.span));
         }
+
         let table = self.name_of(&alias.name)?;
         for field in &mut relation.fields {
             field.table = table.clone();
@@ -261,9 +278,11 @@ impl<'a> Planner<'a> {
                 field.sql_type = super::resolve_unknown(field.sql_type);
             }
         }
+
         for (field, column) in relation.fields.iter_mut().zip(&alias.columns) {
             field.name = self.name_of(&column.name)?;
         }
+
         Ok(relation)
     }
 
@@ -296,17 +315,21 @@ impl<'a> Planner<'a> {
                 Relation { node: Node::Values { rows: vec![vec![value.expr]], slots: vec![slot] }, fields }
             }
         };
+
         for field in relation.fields.iter_mut() {
             field.table = name.clone();
         }
+
         if let ([field], true) = (&mut relation.fields[..], self.is_postgresql()) {
             field.whole_row = WholeRow::Scalar;
         }
+
         if let Some(alias) = alias.filter(|_| relation.fields.len() == 1 + usize::from(with_ordinality))
             && relation.fields[0].name.eq_ignore_ascii_case(&name)
         {
             relation.fields[0].name = self.name_of(&alias.name)?;
         }
+
         Ok(relation)
     }
 
@@ -320,9 +343,11 @@ impl<'a> Planner<'a> {
             let Some(column) = self.table_function("unnest", &mut vec![array.clone()], is_numbered)? else {
                 return Ok(None);
             };
+
             functions.push(column.node);
             fields.extend(column.fields);
         }
+
         Ok(Some(Relation { node: super::select::join_table_functions(Node::unit(), functions), fields }))
     }
 
@@ -335,12 +360,14 @@ impl<'a> Planner<'a> {
         {
             return Ok(relation);
         }
+
         let schema = schema.map(|schema| schema.value.to_ascii_lowercase());
         if schema.as_deref() == Some(SYSTEM_SCHEMA)
             && let Some(relation) = self.system_view(&last.value)
         {
             return Ok(relation);
         }
+
         let view = catalog
             .query_view(&last.value)
             .filter(|_| schema.as_ref().is_none_or(|schema| schema == "public"));
@@ -357,15 +384,18 @@ impl<'a> Planner<'a> {
                 let field =
                     |column: &crate::Column| Field::new(column.name.clone(), self.slot(), column.sql_type);
                 let fields: Vec<Field> = table.columns.iter().map(field).collect();
+
                 Relation {
                     node: Node::Rows { table, slots: fields.iter().map(|field| field.slot).collect() },
                     fields,
                 }
             }
         };
+
         for field in relation.fields.iter_mut() {
             field.table = self.fold_case(&last.value);
         }
+
         Ok(relation)
     }
 
@@ -382,6 +412,7 @@ impl<'a> Planner<'a> {
                 ..Field::new(self.fold_case(column), self.slot(), *sql_type)
             })
             .collect();
+
         let scan = Scan {
             first: fields[0].slot,
             columns: fields.iter().map(|field| Load { slot: field.slot, ..stored.columns[0] }).collect(),
@@ -390,6 +421,7 @@ impl<'a> Planner<'a> {
             view: Some(Box::new(ViewScan { view, key: None, from: Vec::new(), to: Vec::new() })),
             ..stored
         };
+
         Some(Relation { node: Node::Scan(Box::new(scan)), fields })
     }
 
@@ -416,6 +448,7 @@ impl<'a> Planner<'a> {
         let (schema, last) = split_name(name)?;
         let catalog = self.context.catalog;
         let is_public = schema.is_none_or(|schema| schema.value.eq_ignore_ascii_case("public"));
+
         catalog
             .find(&last.value)
             .filter(|table| is_public && !catalog.table(*table).is_internal())
@@ -423,11 +456,13 @@ impl<'a> Planner<'a> {
                 if let Some(message) = self.system_view_hint(schema, &last.value) {
                     return SqlError::new(ErrorKind::UnknownTable, message).at(last.span);
                 }
+
                 let tables = catalog
                     .tables
                     .iter()
                     .filter(|table| !table.is_internal())
                     .map(|table| table.name.as_str());
+
                 let hint = did_you_mean(
                     &last.value,
                     tables.chain(catalog.query_views.iter().map(|view| view.name.as_str())),
@@ -448,6 +483,7 @@ impl<'a> Planner<'a> {
             None if table.is_view() => Placement::PartialGroups,
             _ => Placement::All,
         };
+
         let mask = self.context.masks_personal.then(|| Mask::of(catalog, id)).flatten().map(Arc::new);
         let (ranges, conditions, early, late) = Default::default();
         (
@@ -475,6 +511,7 @@ impl<'a> Planner<'a> {
     pub(super) fn query_view(&mut self, view: &QueryView) -> Result<Relation> {
         let in_view =
             |error: SqlError| SqlError { message: format!("view {}: {}", view.name, error.message), ..error };
+
         // A view keeps the conventions that it was created with, so that all clients get the same rows.
         let conventions = match view.dialect {
             Dialect::VoltDb => Conventions::VoltDb,
@@ -488,11 +525,13 @@ impl<'a> Planner<'a> {
         else {
             return Err(in_view(SqlError::syntax("expected one query without parameters")));
         };
+
         let context = super::PlanContext { conventions, extension: None, ..*self.context };
         let mut planner = Planner::new(&context, std::mem::take(&mut self.state));
         let relation = script.with_stack(|| planner.query(query));
         let relation = relation.and_then(|relation| planner.for_reader(relation, self.context.conventions));
         self.state = planner.state;
+
         let mut relation = relation.map_err(in_view)?;
         if !view.columns.is_empty() && view.columns.len() != relation.fields.len() {
             let named = view.columns.len();
@@ -501,6 +540,7 @@ impl<'a> Planner<'a> {
                 "{named} column names are specified, but the query returns {selected} columns"
             ))));
         }
+
         let mut names = std::collections::BTreeSet::new();
         for (position, field) in relation.fields.iter_mut().enumerate() {
             if !(self.is_postgresql() && view.dialect == Dialect::PostgreSql && view.columns.is_empty()) {
@@ -511,6 +551,7 @@ impl<'a> Planner<'a> {
                 return Err(in_view(SqlError::syntax(message)));
             }
         }
+
         Ok(relation)
     }
 }
@@ -524,6 +565,7 @@ fn replace_field(fields: &mut [Field], name: &ast::Ident) -> Result<Field> {
         .and_then(|found| found.ok_or_else(missing))
         .map_err(|error| error.at(name.span))?
         .clone();
+
     fields
         .iter_mut()
         .filter(|field| field.slot == found.slot && field.name == found.name)

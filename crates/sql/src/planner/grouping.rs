@@ -45,13 +45,16 @@ impl<'a> Planner<'a> {
         let is_distinct = construct(first).is_some_and(|(name, _)| name == DISTINCT_SETS);
         let mut keys = Vec::new();
         let mut sets = vec![Set::new()];
+
         for item in &items[usize::from(is_distinct)..] {
             let factor = self.grouping_sets(item, &mut keys)?;
             sets = self.product(sets, &factor)?;
         }
+
         if is_distinct {
             sets = Vec::from_iter(BTreeSet::from_iter(sets));
         }
+
         Ok(GroupBy { keys, sets })
     }
 
@@ -70,8 +73,10 @@ impl<'a> Planner<'a> {
                 self.grow(longer.len())?;
                 sets.insert(0, longer);
             }
+
             check_sets(sets.len())?;
         }
+
         if sets.is_empty() {
             Err(SqlError::syntax("GROUPING SETS requires at least one set"))
         } else {
@@ -85,6 +90,7 @@ impl<'a> Planner<'a> {
             let sets = items.iter().map(|item| self.grouping_set(item, keys)).collect::<Result<Vec<_>>>()?;
             return Ok(sets.into_iter().flatten().collect());
         }
+
         let key = self.group_key(item)?;
         self.spend(keys.len() * size_of_expr(&key))?;
         let index = keys.iter().position(|known| known.is_identical(&key)).unwrap_or_else(|| {
@@ -99,6 +105,7 @@ impl<'a> Planner<'a> {
         check_sets(sets.len() * factor.len())?;
         let size = |sets: &[Set]| sets.iter().map(|set| 1 + set.len()).sum::<usize>();
         self.grow(size(&sets) * (factor.len() - 1) + size(factor) * sets.len())?;
+
         let pairs = sets.into_iter().flat_map(|set| std::iter::repeat_n(set, factor.len()).zip(factor));
         let union = |(mut set, other): (Set, &Set)| {
             set.extend(other);
@@ -114,6 +121,7 @@ impl<'a> Planner<'a> {
                 "GROUPING takes 1 to 31 arguments and is allowed only where aggregates are",
             ));
         }
+
         let keys: Vec<_> = self.exprs(arguments.iter().copied())?.into_iter().map(|key| key.expr).collect();
         let known = self.scope().groupings.iter().find(|(_, other)| *other == keys).map(|(slot, _)| *slot);
         let slot = known.unwrap_or_else(|| self.slot());
@@ -130,15 +138,18 @@ impl<'a> Planner<'a> {
         {
             return Ok(node);
         }
+
         let mut results: Slots =
             aggregates.iter().map(|it| it.0).chain(calls.iter().map(|it| it.0)).collect();
         results.extend(self.scope().windows.iter().flatten().map(|window| window.slot));
+
         let inputs = group_by.keys.iter().chain(aggregates.iter().flat_map(|it| it.1.expressions()));
         if inputs.flat_map(Expr::slots).chain(node.outer(0)).any(|slot| results.contains(&slot)) {
             return Err(grouping_error(
                 "aggregate and window functions are not allowed in GROUP BY or inside an aggregate",
             ));
         }
+
         let mut ungrouped = node.written();
         let mut keys = Vec::new();
         for key in &group_by.keys {
@@ -148,10 +159,12 @@ impl<'a> Planner<'a> {
                 _ => (self.slot(), key.clone()),
             });
         }
+
         let dependent =
             if self.is_postgresql() { self.dependent_columns(&node, &group_by) } else { Slots::new() };
         let budget = self.state.budget.clone();
         let Scope { fields, windows, .. } = self.scope();
+
         for expr in
             clauses.expressions_mut().chain(windows.iter_mut().flatten().flat_map(Window::expressions_mut))
         {
@@ -164,11 +177,13 @@ impl<'a> Planner<'a> {
                         "{name} must appear in the GROUP BY clause or be used in an aggregate function"
                     )));
                 }
+
                 budget.hold(group_by.sets.len() * size_of::<Set>())?;
                 group_by.sets.iter_mut().for_each(|set| _ = set.insert(keys.len()));
                 keys.push((slot, Expr::Slot(slot)));
             }
         }
+
         let mut sets = Vec::new();
         if group_by.sets.len() > 1 || !calls.is_empty() {
             // `replace` leaves constants alone, but a constant key is NULL in the sets that omit it.
@@ -177,12 +192,14 @@ impl<'a> Planner<'a> {
                     column.expr = Expr::Slot(*slot);
                 }
             }
+
             sets = self.keys_per_set(&group_by, &keys, &calls)?;
             let own = keys.iter().map(|(slot, _)| (*slot, Expr::Slot(*slot)));
             let all = sets[0].iter().take(1 + calls.len()).cloned().chain(own).collect();
             keys.retain(|(slot, key)| *key != Expr::Slot(*slot));
             node = node.project(std::mem::replace(&mut keys, all));
         }
+
         let node = Node::Group { input: Box::new(node), keys, sets, aggregates };
         Ok(node.filter(std::mem::take(&mut clauses.having)))
     }
@@ -198,6 +215,7 @@ impl<'a> Planner<'a> {
         let number_slot = self.slot();
         let numbers = (0_i64..).take(group_by.sets.len());
         let mut all = Vec::from_iter(numbers.map(|number| vec![(number_slot, Expr::Literal(number.into()))]));
+
         for (slot, arguments) in calls {
             self.spend(keys.len() * arguments.iter().map(size_of_expr).sum::<usize>())?;
             let indexes =
@@ -205,15 +223,18 @@ impl<'a> Planner<'a> {
             let indexes = indexes.collect::<Option<Vec<_>>>();
             let indexes =
                 indexes.ok_or_else(|| grouping_error("the arguments of GROUPING must appear in GROUP BY"))?;
+
             for (own, set) in all.iter_mut().zip(&group_by.sets) {
                 let mask = indexes.iter().fold(0, |mask, index| 2 * mask + i64::from(!set.contains(index)));
                 own.push((*slot, Expr::Literal(mask.into())));
             }
         }
+
         for (own, set) in all.iter_mut().zip(&group_by.sets) {
             let value = |index, slot| if set.contains(&index) { Expr::Slot(slot) } else { Expr::NULL };
             own.extend(keys.iter().enumerate().map(|(index, (slot, _))| (*slot, value(index, *slot))));
         }
+
         Ok(all)
     }
 
@@ -226,6 +247,7 @@ impl<'a> Planner<'a> {
                     index.is_some_and(|index| group_by.sets.iter().all(|set| set.contains(&index)))
                 };
                 let key = self.context.catalog.table(scan.table).primary_key.as_ref();
+
                 if key.is_some_and(|key| key.columns.iter().all(is_grouped)) {
                     node.written()
                 } else {
@@ -245,6 +267,7 @@ fn construct(item: &ast::Expr) -> Option<(&'static str, &[ast::FunctionArg])> {
     let ast::Expr::Function(call @ ast::Function { over: None, filter: None, .. }) = item else {
         return None;
     };
+
     let ast::FunctionArguments::List(list) = &call.args else { return None };
     let is_plain =
         list.clauses.is_empty() && list.duplicate_treatment.is_none() && call.within_group.is_empty();

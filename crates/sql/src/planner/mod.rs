@@ -137,6 +137,7 @@ pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
             context,
             State { parameters, frame, size, budget: script.budget.clone(), ..State::default() },
         );
+
         statements.push(
             script
                 .with_stack(|| planner.nested(0, |planner| planner.statement(syntax)))
@@ -145,9 +146,11 @@ pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
         parameters = planner.state.parameters;
         size = planner.state.size;
     }
+
     for parameter in parameters.iter_mut() {
         parameter.sql_type = resolve_unknown(parameter.sql_type);
     }
+
     Ok(Plans { statements, parameters })
 }
 
@@ -160,6 +163,7 @@ fn declared_parameters(script: &Script, context: &PlanContext<'_>) -> Result<Vec
             "wrong number of parameters: expected {expected}, got {given}"
         )));
     }
+
     let parameter =
         |at: usize| Parameter { sql_type: context.types.get(at).copied().unwrap_or_default(), column: None };
     Ok((0..script.parameters).map(parameter).collect())
@@ -350,27 +354,33 @@ impl<'a> Planner<'a> {
         if let ast::Statement::Call(_) = syntax.tree {
             return Err(procedure_call::not_alone());
         }
+
         let ast::Statement::Query(query) = &syntax.tree else {
             let write = self.write(syntax)?;
             if !syntax.is_explanation {
                 return Ok(Statement::Write(write));
             }
+
             if syntax.analysis.is_some() {
                 let message =
                     "EXPLAIN ANALYZE supports only queries; use EXPLAIN, or analyze a SELECT of the rows";
                 return Err(SqlError::new(ErrorKind::Unsupported, message));
             }
+
             let query = Query::new(Node::unit(), self.state.frame, Vec::new(), Vec::new());
             return Ok(Statement::Query(query.with_explanation(heading, explain::write(&write, catalog))));
         };
+
         self.state.hides_groups = syntax.analysis.is_some() && self.context.masks_personal;
         let relation = self.query(query)?;
         let Relation { node, fields } = self.output(relation)?;
         let slots: Vec<Slot> = fields.iter().map(|field| field.slot).collect();
         let mut node = self.finish(node, &slots)?;
+
         self.optimizer().run_partitionwise(&mut node);
         let explanation = syntax.is_explanation.then(|| explain::query(&node, catalog));
         let query = Query::new(node, self.state.frame, fields.iter().map(Field::column).collect(), slots);
+
         Ok(Statement::Query(match explanation {
             Some(lines) => query.with_explanation(heading, lines).with_analysis(syntax.analysis),
             None => query,
@@ -390,6 +400,7 @@ impl<'a> Planner<'a> {
                 computed.push((field.slot, converted.expr));
             }
         }
+
         Ok(Relation { node: node.project(computed), fields })
     }
 
@@ -417,6 +428,7 @@ impl<'a> Planner<'a> {
         if !self.state.hides_groups {
             self.optimizer().summarize(&mut node);
         }
+
         Ok(node)
     }
 
@@ -486,6 +498,7 @@ impl<'a> Planner<'a> {
         if self.state.depth > DEPTH_MAX {
             return Err(too_large("is nested too deeply"));
         }
+
         self.state.depth += weight;
         let planned = stacker::maybe_grow(STACK_BYTES, 4 * STACK_BYTES, || plan(self));
         self.state.depth -= weight;
@@ -518,6 +531,7 @@ pub(crate) fn size_of_expr(expr: &Expr) -> usize {
             _ => expr.subquery().map_or(0, |subquery| subquery.outer.len() + size_of_node(&subquery.node)),
         }
     });
+
     size
 }
 

@@ -46,6 +46,7 @@ impl<'a> Planner<'a> {
             }
             _ => return self.value_expr(expr),
         };
+
         Ok(Typed::boolean(predicate))
     }
 
@@ -55,11 +56,13 @@ impl<'a> Planner<'a> {
             E::UnaryOp { op: op @ (ast::UnaryOperator::Minus | ast::UnaryOperator::Plus), expr } => {
                 let sign = if *op == ast::UnaryOperator::Minus { -1 } else { 1 };
                 let operand = self.expr(expr)?;
+
                 // Negate a non-literal FLOAT as `0 - x`, which never produces negative zero. Materialized
                 // views behave the same way.
                 if sign < 0 && operand.sql_type == SqlType::Float && !matches!(**expr, E::Value(_)) {
                     return self.arithmetic(ArithmeticOp::Subtract, Typed::literal(0), operand);
                 }
+
                 self.arithmetic(ArithmeticOp::Multiply, operand, Typed::literal(sign))
             }
             E::Cast {
@@ -107,6 +110,7 @@ impl<'a> Planner<'a> {
                 let are_arrays = parts.iter().all(|part| part.sql_type.element().is_some());
                 return self.apply(if are_arrays { "array_cat" } else { "concat" }, parts);
             }
+
             let conditions = operands.map(|operand| self.condition(operand)).collect::<Result<_>>()?;
             return Ok(Typed::boolean(if *op == Op::And {
                 Expr::And(conditions)
@@ -114,11 +118,13 @@ impl<'a> Planner<'a> {
                 Expr::Or(conditions)
             }));
         }
+
         if let (E::Tuple(left), E::Tuple(right), Ok(op)) = (&**left, &**right, comparison(op)) {
             let left = self.exprs(left)?;
             let right = self.exprs(right)?;
             return self.compare_rows(op, left, right).map(Typed::boolean);
         }
+
         let left_value = self.expr(left)?;
         let right_value = self.expr(right)?;
         self.binary_by_symbol(&symbol_of(op), left_value, right_value)
@@ -129,6 +135,7 @@ impl<'a> Planner<'a> {
         if let Some(op) = comparison_of(symbol) {
             return Ok(Typed::boolean(Expr::Compare(op, self.comparison_operands(left, right)?)));
         }
+
         let plain = symbol.trim_start_matches('!');
         let is_negated = symbol.starts_with('!');
         let name = match plain {
@@ -155,6 +162,7 @@ impl<'a> Planner<'a> {
             ">>" => "bit_shift_right",
             _ => return Err(SqlError::unsupported(format_args!("the operator {symbol}"))),
         };
+
         self.apply(name, vec![left, right])
     }
 
@@ -190,16 +198,19 @@ impl<'a> Planner<'a> {
                 right.len()
             )));
         }
+
         self.grow(
             left.len().saturating_mul(
                 left.iter().chain(&right).map(|typed| super::size_of_expr(&typed.expr)).sum(),
             ),
         )?;
+
         let pairs = left
             .into_iter()
             .zip(right)
             .map(|(left, right)| self.comparison_operands(left, right))
             .collect::<Result<Vec<_>>>()?;
+
         let equal =
             |count: usize| pairs[..count].iter().map(|pair| Expr::Compare(CompareOp::Equal, pair.clone()));
         let strict = match op {
@@ -207,6 +218,7 @@ impl<'a> Planner<'a> {
             CompareOp::Greater | CompareOp::GreaterOrEqual => CompareOp::Greater,
             _ => return Ok(Expr::And(equal(pairs.len()).collect()).negated_if(op == CompareOp::NotEqual)),
         };
+
         let decided_at = |(at, pair): (usize, &[Expr; 2])| {
             let last = Expr::Compare(if at + 1 == pairs.len() { op } else { strict }, Box::new(pair.clone()));
             Expr::And(equal(at).chain([last]).collect())
@@ -217,6 +229,7 @@ impl<'a> Planner<'a> {
     fn arithmetic(&mut self, op: ArithmeticOp, left: Typed, right: Typed) -> Result<Typed> {
         use ArithmeticOp::{Add, Divide, Multiply, Subtract};
         use SqlType::{BigInt, Date, Interval as Length, Timestamp, Unknown};
+
         let infer_type = |own: &Typed, other: SqlType| match (own.sql_type, other) {
             (Unknown, Length) if matches!(op, Add | Subtract) => Timestamp,
             (Unknown, Length) => SqlType::Float,
@@ -228,6 +241,7 @@ impl<'a> Planner<'a> {
             (Unknown, _) => BigInt,
             (known, _) => known,
         };
+
         let types = (infer_type(&left, right.sql_type), infer_type(&right, left.sql_type));
         let mut sides = Box::new([self.convert(left, types.0)?, self.convert(right, types.1)?]);
         let result = match (types.0, op, types.1) {
@@ -251,6 +265,7 @@ impl<'a> Planner<'a> {
                 return Err(type_error(format!("invalid operand types for arithmetic: {left} and {right}")));
             }
         };
+
         Ok(Typed::new(Expr::Arithmetic(op, sides), result))
     }
 
@@ -260,6 +275,7 @@ impl<'a> Planner<'a> {
         let high = self.expr(high)?;
         let value_copy = self.copy(&value)?;
         let from = Expr::Compare(CompareOp::GreaterOrEqual, self.comparison_operands(value, low)?);
+
         Ok(Expr::And(vec![
             from,
             Expr::Compare(CompareOp::LessOrEqual, self.comparison_operands(value_copy, high)?),
@@ -276,12 +292,14 @@ impl<'a> Planner<'a> {
             };
             return list.iter().map(equal).collect::<Result<_>>().map(Expr::Or);
         }
+
         let all = self.exprs(std::iter::once(value).chain(list))?;
         let is_exact = |typed: &Typed| typed.sql_type.is_number() && typed.sql_type != SqlType::Float;
         let has_float = all.iter().any(|typed| typed.sql_type == SqlType::Float);
         if !(has_float && is_exact(&all[0]) && all[1..].iter().any(is_exact)) {
             return self.membership(all);
         }
+
         // As with `=`, exact numbers are compared exactly, even if the list also contains a FLOAT.
         let (exact, mut others): (Vec<Typed>, Vec<Typed>) = all.into_iter().partition(is_exact);
         others.insert(0, self.copy(&exact[0])?);
@@ -293,6 +311,7 @@ impl<'a> Planner<'a> {
         let (mut list, _) = self.unify(all, "compare")?;
         let value = list.remove(0);
         let literal = |expr: &Expr| if let Expr::Literal(datum) = expr { Some(datum.clone()) } else { None };
+
         Ok(match list.iter().map(literal).collect::<Option<Vec<Datum>>>() {
             _ if list.len() == 1 => Expr::compare(CompareOp::Equal, value, list.remove(0)),
             Some(mut literals) => {
@@ -311,21 +330,25 @@ impl<'a> Planner<'a> {
             let [value, column] = *self.comparison_operands(value, column)?;
             return Ok(Expr::InSubquery(Box::new(value), self.subquery(node, Some(column))?));
         };
+
         // The result is true if any row is equal, NULL if any comparison is unknown, and false otherwise.
         let values = self.exprs(values)?;
         let relation = self.query(query)?;
         if values.iter().any(|value| value.expr.is_volatile()) {
             return Err(SqlError::unsupported("a volatile function in a row before IN (SELECT …)"));
         }
+
         let Relation { node, fields } = self.repeatable(relation)?;
         let equal =
             self.compare_rows(CompareOp::Equal, values, fields.iter().map(super::Field::typed).collect())?;
         self.grow(size_of_node(&node) + super::size_of_expr(&equal))?;
+
         let possible_match = Expr::Coalesce(vec![equal.clone(), Expr::Literal(true.into())]);
         let [definite_match, possible_match] = [equal.conjuncts(), vec![possible_match]].map(|conditions| {
             self.subquery(node.clone().filter(conditions), None)
                 .map(|subquery| Expr::Subquery(SubqueryUse::Exists, subquery))
         });
+
         Ok(Expr::Case(vec![
             definite_match?,
             Expr::Literal(true.into()),
@@ -341,6 +364,7 @@ impl<'a> Planner<'a> {
             E::Subquery(query) => self.subquery_value(SubqueryUse::Array, query)?,
             _ => self.expr(array)?,
         };
+
         let value = self.expr(value)?;
         let array = self.adopt_type(array, value.sql_type.array())?;
         let element =
@@ -349,6 +373,7 @@ impl<'a> Planner<'a> {
             element.ok_or_else(|| type_error(format!("expected an array, found {}", array.sql_type)))?;
         let value = self.adopt_type(value, element)?;
         let common = self.comparison_type(value.sql_type, element)?;
+
         Ok(Expr::Any(op, Box::new([self.convert(value, common)?, self.convert(array, common.array())?])))
     }
 
@@ -372,6 +397,7 @@ impl<'a> Planner<'a> {
             }
             other => other,
         };
+
         let mut conditions = Vec::new();
         let mut values = Vec::new();
         for ast::CaseWhen { condition, result } in branches {
@@ -385,6 +411,7 @@ impl<'a> Planner<'a> {
             });
             values.push(self.expr(result)?);
         }
+
         values.extend(self.exprs(otherwise)?);
         self.build_case(conditions, values)
     }
@@ -412,11 +439,13 @@ impl<'a> Planner<'a> {
         let (name, rest) = type_text.split_once('(').unwrap_or((&type_text, ")"));
         let (sizes, rest) = rest.split_once(')').unwrap_or_default();
         let name = format!("{name}{rest}");
+
         if let Some(function) =
             self.context.extension.and_then(|extension| extension.cast(operand.sql_type, &name))
         {
             return self.invoke(function, vec![operand]);
         }
+
         let to = SqlType::named(&name).ok_or_else(|| type_error(format!("type {name} does not exist")))?;
         let from = operand.sql_type;
         operand = Typed::new(self.convert(operand, to)?, to);
@@ -429,6 +458,7 @@ impl<'a> Planner<'a> {
                 (SqlType::Date, SqlType::Text, _) => self.apply("left", vec![operand, Typed::literal(10)])?,
                 _ => operand,
             };
+
         let Some(sized) = sized_type(to, sizes) else { return Ok(operand) };
         let check =
             Function::metered(&sized.to_string(), "any -> same", move |a, _| cast_to_column(&a[0], sized));
@@ -438,6 +468,7 @@ impl<'a> Planner<'a> {
     /// Plans `array[n]`, where the array may be a qualified column.
     fn element(&mut self, root: &'a E, chain: &'a [ast::AccessExpr]) -> Result<Typed> {
         use ast::{AccessExpr, Subscript};
+
         let (array, index) = match (root, chain) {
             (_, [AccessExpr::Subscript(Subscript::Index { index })]) => (self.expr(root)?, index),
             (
@@ -451,6 +482,7 @@ impl<'a> Planner<'a> {
             }
             _ => return Err(SqlError::unsupported("this kind of subscript or field access")),
         };
+
         let index = self.expr(index)?;
         self.apply("_element", vec![array, index])
     }
@@ -476,6 +508,7 @@ pub(super) fn chain<'e>(mut expr: &'e E, op: &Op) -> Vec<&'e E> {
         operands.push(&**right);
         expr = left;
     }
+
     operands.push(expr);
     operands.reverse();
     operands

@@ -65,6 +65,7 @@ impl<'s> ProcedureCall<'s> {
             Planner::new(context, State { parameters: placeholders, frame, budget, ..State::default() });
         let mut computed = Vec::new();
         let mut columns = Vec::new();
+
         for (position, argument) in positions.iter().zip(arguments) {
             let CallParameter { name, sql_type, .. } = &parameters[*position];
             let expr =
@@ -73,9 +74,11 @@ impl<'s> ProcedureCall<'s> {
                 message: format!("argument {name}: {}", error.message),
                 ..error
             })?;
+
             computed.push((planner.slot(), expr));
             columns.push(Column::new(name, *sql_type));
         }
+
         let slots = computed.iter().map(|(slot, _)| *slot).collect();
         let resolved = |placeholder: &Parameter| resolve_unknown(placeholder.sql_type);
         Ok(CallPlan {
@@ -93,6 +96,7 @@ impl<'s> ProcedureCall<'s> {
         else {
             return Err(malformed());
         };
+
         let names = parameters.iter().map(|parameter| parameter.name.as_str());
         let mismatch = |problem: String| {
             let names = Vec::from_iter(names.clone()).join(", ");
@@ -101,6 +105,7 @@ impl<'s> ProcedureCall<'s> {
         let mut arguments = Vec::new();
         let mut has_named = false;
         let mut is_given = vec![false; parameters.len()];
+
         for argument in &list.args {
             let (position, expr) = match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) if !has_named => (arguments.len(), expr),
@@ -113,10 +118,12 @@ impl<'s> ProcedureCall<'s> {
                             did_you_mean(&name.value, names.clone())
                         ))
                     };
+
                     (position.ok_or_else(unknown)?, expr)
                 }
                 _ => return Err(malformed()),
             };
+
             match is_given.get_mut(position) {
                 None => return Err(mismatch("too many arguments".to_string())),
                 Some(true) => return Err(mismatch(format!("{} is given twice", parameters[position].name))),
@@ -124,6 +131,7 @@ impl<'s> ProcedureCall<'s> {
             }
             arguments.push((position, expr));
         }
+
         match parameters
             .iter()
             .zip(is_given)
@@ -143,6 +151,7 @@ impl<'a> Planner<'a> {
         if has_subquery {
             return Err(SqlError::unsupported("a subquery in CALL"));
         }
+
         // PostgreSQL never narrows an argument, but there is no literal or cast for a TINYINT parameter.
         let is_lossless = argument.sql_type.is_integer() && to.is_integer();
         self.coerce(argument, to, if is_lossless { Coercion::Assignment } else { Coercion::Implicit })

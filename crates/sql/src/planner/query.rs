@@ -53,9 +53,11 @@ impl OrderAndLimit<'_> {
             let node = Node::Window { input: Box::new(node), window, carried }.filter(conditions.into());
             return OrderAndLimit { offset: self.offset, ..OrderAndLimit::default() }.sort(node, Vec::new());
         }
+
         if keys.is_empty() && self.offset == Expr::NULL && self.limit == Expr::NULL {
             return node;
         }
+
         Node::Sort {
             input: Box::new(node),
             keys,
@@ -82,6 +84,7 @@ impl<'a> Planner<'a> {
             work_table: None,
             cache: None,
         };
+
         self.named_queries.extend(with.cte_tables.iter().map(named));
         Ok(())
     }
@@ -91,6 +94,7 @@ impl<'a> Planner<'a> {
         self.count_relation()?;
         let known = self.named_queries.len();
         self.add_named_queries(query.with.as_ref())?;
+
         let order_and_limit = self.order_and_limit(query)?;
         let relation = self.nested(4, |planner| match (&*query.body, recursion) {
             (SetExpr::Select(select), _) => planner.select(select, order_and_limit),
@@ -103,6 +107,7 @@ impl<'a> Planner<'a> {
             }
             (body, _) => planner.body(body).and_then(|relation| planner.sorted(relation, order_and_limit)),
         });
+
         self.named_queries.truncate(known);
         relation
     }
@@ -112,12 +117,14 @@ impl<'a> Planner<'a> {
         let mut names = std::collections::BTreeSet::new();
         for ast::Cte { alias: ast::TableAlias { name, .. }, query, from, .. } in &with.cte_tables {
             use SetExpr::{Query, Select, SetOperation, Values};
+
             self.spend(64)?;
             if from.is_some()
                 || !matches!(*query.body, Select(_) | Query(_) | SetOperation { .. } | Values(_))
             {
                 return Err(SqlError::unsupported("a data-modifying statement inside a query"));
             }
+
             // An earlier CTE would read the table, whereas in PostgreSQL it reads this CTE.
             let catalog = self.context.catalog;
             let is_table = catalog.find(&name.value).is_some() || catalog.query_view(&name.value).is_some();
@@ -128,6 +135,7 @@ impl<'a> Planner<'a> {
                 return Err(SqlError::syntax(format!("WITH defines {name} more than once")).at(name.span));
             }
         }
+
         Ok(())
     }
 
@@ -140,11 +148,13 @@ impl<'a> Planner<'a> {
         if query.order_by.as_ref().is_some_and(|order| order.interpolate.is_some()) {
             return Err(SqlError::unsupported("INTERPOLATE"));
         }
+
         let order = match query.order_by.as_ref().map(|order| &order.kind) {
             Some(ast::OrderByKind::Expressions(keys)) => &keys[..],
             Some(ast::OrderByKind::All(_)) => return Err(SqlError::unsupported("ORDER BY ALL")),
             None => &[],
         };
+
         let (offset, limit) = match &query.limit_clause {
             Some(ast::LimitClause::LimitOffset { limit, offset, limit_by }) if limit_by.is_empty() => {
                 (offset.as_ref().map(|offset| &offset.value), limit.as_ref())
@@ -153,6 +163,7 @@ impl<'a> Planner<'a> {
             Some(_) => return Err(SqlError::unsupported("LIMIT BY")),
             None => (None, None),
         };
+
         let limit = match &query.fetch {
             Some(_) if limit.is_some() => {
                 return Err(SqlError::syntax("use either LIMIT or FETCH, not both"));
@@ -167,6 +178,7 @@ impl<'a> Planner<'a> {
             Some(fetch) => self.count(fetch.quantity.as_ref())?,
             None => self.count(limit)?,
         };
+
         let has_ties = query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties) && limit != Expr::NULL;
         Ok(OrderAndLimit { order, offset: self.count(offset)?, limit, rank: has_ties.then(|| self.slot()) })
     }
@@ -179,12 +191,14 @@ impl<'a> Planner<'a> {
         if self.is_postgresql() {
             return self.coerce(typed, SqlType::BigInt, crate::postgres::Coercion::Assignment);
         }
+
         let is_negative = matches!(typed.expr, Expr::Literal(Datum::Integer(..0)));
         if is_negative || !typed.sql_type.is_integer() && typed.sql_type != SqlType::Unknown {
             return Err(
                 SqlError::syntax("LIMIT and OFFSET must be non-negative integers").at(start_of(syntax))
             );
         }
+
         self.convert(typed, SqlType::BigInt)
     }
 
@@ -217,6 +231,7 @@ impl<'a> Planner<'a> {
                     operands.push(right);
                     first = left;
                 }
+
                 operands.push(first);
                 let operands = operands.into_iter().rev().map(|operand| planner.body(operand)).collect::<Result<_>>()?;
                 planner.set_operation(*op, is_all(*set_quantifier)?, operands)
@@ -231,6 +246,7 @@ impl<'a> Planner<'a> {
         if width == 0 || syntax.iter().any(|row| row.len() != width) {
             return Err(SqlError::syntax("VALUES lists must be non-empty and all have the same length"));
         }
+
         super::check_width(width)?;
         let mut rows = vec![Vec::new(); syntax.len()];
         let mut fields = Vec::new();
@@ -241,9 +257,11 @@ impl<'a> Planner<'a> {
             for (row, cell) in rows.iter_mut().zip(cells) {
                 row.push(cell);
             }
+
             let name = format!("{}{}", if self.is_postgresql() { "column" } else { "C" }, column + 1);
             fields.push(Field::new(name, self.slot(), sql_type));
         }
+
         Ok(Relation { node: Node::Values { rows, slots: slots_of(&fields) }, fields })
     }
 
@@ -256,6 +274,7 @@ impl<'a> Planner<'a> {
             let is_integral = sources().all(|source| source.typed().has_only_integers());
             fields.push(Field { is_integral, ..Field::new(first.name.clone(), self.slot(), sql_type) });
         }
+
         let inputs =
             operands.into_iter().map(|operand| self.aligned(operand, &fields)).collect::<Result<Vec<_>>>()?;
         let node = match op {
@@ -275,6 +294,7 @@ impl<'a> Planner<'a> {
                 }
             }
         };
+
         Ok(Relation { node, fields })
     }
 
@@ -287,6 +307,7 @@ impl<'a> Planner<'a> {
                 "queries in a set operation must have the same number of columns, found {one} and {other}"
             )));
         }
+
         let computed = fields.iter().zip(&relation.fields).map(|(to, from)| {
             let mut value = from.typed();
             // An untyped literal or parameter takes its type from the other queries.
@@ -297,8 +318,10 @@ impl<'a> Planner<'a> {
             {
                 value.expr = constant.clone();
             }
+
             Ok((to.slot, self.coerce(value, to.sql_type, Coercion::Implicit)?))
         });
+
         let computed = computed.collect::<Result<_>>()?;
         Ok(relation.node.project(computed))
     }
@@ -317,6 +340,7 @@ impl<'a> Planner<'a> {
             for field in fields.iter_mut() {
                 field.slot = self.slot();
             }
+
             Relation { node: Node::WorkTableScan { slots: slots_of(&fields), round }, fields }
         } else {
             // Temporarily hide the CTEs and scopes that were introduced after this CTE's definition.
@@ -326,19 +350,23 @@ impl<'a> Planner<'a> {
             );
             let volatile_calls = self.state.volatile_calls;
             let relation = self.query_as(&definition.query, may_recurse.then_some(position));
+
             self.named_queries.extend(later.0);
             self.scopes.extend(later.1);
             let mut relation = relation?;
             if self.state.volatile_calls > volatile_calls {
                 let shared = cache.unwrap_or_else(|| self.cache());
                 self.named_queries[position].cache = Some(shared);
+
                 // A correlated CTE must run again for each outer row, so it can have only one reference.
                 if cache.is_some() || relation.node.outer(self.state.parameters.len()).is_empty() {
                     relation = self.materialized(relation, shared)?;
                 }
             }
+
             relation
         };
+
         self.aliased(relation, Some(&definition.alias)).map(Some)
     }
 
@@ -359,12 +387,14 @@ impl<'a> Planner<'a> {
             };
             fields.push(Field::new(field.name.clone(), self.slot(), sql_type));
         }
+
         let round = WorkTable { slot: self.slot(), cache: self.cache() };
         self.named_queries[position].work_table = Some((round, fields.clone(), false));
         let step = self.body(step)?;
         if !self.named_queries[position].work_table.take().is_some_and(|(.., is_read)| is_read) {
             return self.set_operation(SetOperator::Union, is_all, vec![first, step]);
         }
+
         self.count_joins(1)?;
         let inputs = Box::new([self.aligned(first, &fields)?, self.aligned(step, &fields)?]);
         Ok(Relation { node: Node::Recursion { inputs, is_all, slots: slots_of(&fields), round }, fields })

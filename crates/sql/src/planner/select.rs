@@ -67,11 +67,13 @@ impl<'a> Planner<'a> {
             Some(ast::TopQuantity::Expr(count)) => order_and_limit.limit = self.count(Some(count))?,
             None => {}
         }
+
         let Relation { node, fields } = self.from(&select.from)?;
         self.with_scope(fields, |planner| {
             let node = node.filter(planner.conditions(select.selection.as_ref())?);
             let clauses = planner.clauses(select, &target_types, order_and_limit.order)?;
             let is_distinct = select.distinct == Some(ast::Distinct::Distinct);
+
             planner
                 .assemble(node, clauses, is_distinct, order_and_limit)
                 .map_err(|error| error.at(select.select_token.0.span))
@@ -89,15 +91,18 @@ impl<'a> Planner<'a> {
         scope.windows = Some(Vec::new());
         scope.table_functions = Some(Vec::new());
         scope.named_windows = &select.named_window;
+
         let mut columns = Vec::new();
         for item in &select.projection {
             if let ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } = item {
                 self.scope().items.push((without_parentheses(expr), columns.len()));
             }
+
             self.add_item(item, &mut columns)?;
             super::check_width(columns.len())?;
             self.spend(self.scopes.iter().map(|scope| scope.fields.len()).sum())?;
         }
+
         // In INSERT … SELECT, an untyped value takes the type of its target column.
         for ((_, typed), target) in columns.iter_mut().zip(target_types) {
             *typed = self.adopt_type(typed.clone(), *target)?;
@@ -105,6 +110,7 @@ impl<'a> Planner<'a> {
                 *typed = Typed::new(self.convert(typed.clone(), *target)?, *target);
             }
         }
+
         self.scope().aliases = columns.clone();
         let order = self.result_order(order)?;
         let distinct: Option<Vec<Expr>> = match &select.distinct {
@@ -113,6 +119,7 @@ impl<'a> Planner<'a> {
             }
             _ => None,
         };
+
         if let Some(keys) = distinct.as_ref().filter(|_| self.is_postgresql()) {
             self.spend(order.len() * keys.iter().map(size_of_expr).sum::<usize>())?;
             let leading = order.iter().take_while(|key| keys.contains(&key.expr)).count();
@@ -122,10 +129,12 @@ impl<'a> Planner<'a> {
                 return Err(SqlError::syntax(message).with_state("42P10"));
             }
         }
+
         let windows = self.scope().windows.take();
         let group_by = self.group_by(&select.group_by)?;
         let functions = self.scope().table_functions.take().unwrap_or_default();
         let having = self.conditions(select.having.as_ref())?;
+
         // HAVING can refer to an output column, but not to one that is computed after it.
         let mut later: Slots = functions.iter().flat_map(Node::written).collect();
         group_by.keys.iter().flat_map(Expr::slots).for_each(|slot| _ = later.remove(&slot));
@@ -133,6 +142,7 @@ impl<'a> Planner<'a> {
         if having.iter().any(|condition| !condition.slots().is_disjoint(&later)) {
             return Err(SqlError::syntax("window and set-returning functions are not allowed in HAVING"));
         }
+
         self.scope().windows = windows;
         Ok(Clauses { columns, group_by, having, functions, distinct, order })
     }
@@ -165,6 +175,7 @@ impl<'a> Planner<'a> {
             return Err(SqlError::unsupported("* with a modifier such as EXCEPT or EXCLUDE")
                 .at(options.wildcard_token.0.span));
         }
+
         let is_selected = |field: &&Field| {
             table.map_or(!field.is_replaced, |table| field.table.eq_ignore_ascii_case(&table.value))
         };
@@ -172,12 +183,14 @@ impl<'a> Planner<'a> {
         columns.extend(
             self.scope().fields.iter().filter(is_selected).map(|field| (field.name.clone(), field.typed())),
         );
+
         if columns.len() == before {
             let message = table.map_or("SELECT * requires a FROM clause".to_string(), |table| {
                 format!("missing FROM-clause entry for table {table}")
             });
             return Err(SqlError::new(ErrorKind::UnknownTable, message).at(options.wildcard_token.0.span));
         }
+
         self.grow(columns.len() - before)
     }
 
@@ -186,14 +199,17 @@ impl<'a> Planner<'a> {
         if self.is_postgresql() {
             return super::postgres::column_name(expr);
         }
+
         while let ast::Expr::Nested(inner) = expr {
             expr = inner;
         }
+
         let name = match expr {
             ast::Expr::Identifier(name) => Some(name),
             ast::Expr::CompoundIdentifier(names) => names.last(),
             _ => None,
         };
+
         let is_match = |field: &&Field| {
             typed.expr == Expr::Slot(field.slot)
                 && name.is_some_and(|name| field.name.eq_ignore_ascii_case(&name.value))
@@ -213,6 +229,7 @@ impl<'a> Planner<'a> {
             }
             return Ok(None);
         };
+
         self.spend(digits.len())?;
         let column = digits
             .parse::<usize>()
@@ -221,6 +238,7 @@ impl<'a> Planner<'a> {
         let (_, typed) = column.ok_or_else(|| {
             SqlError::syntax(format!("position {digits} is not in the select list")).at(*span)
         })?;
+
         Ok(Some(self.copy(&typed)?.expr))
     }
 
@@ -249,19 +267,23 @@ impl<'a> Planner<'a> {
             let is_match =
                 |alias: &str| alias == wanted || !is_postgresql && alias.eq_ignore_ascii_case(&wanted);
             let mut found = self.scope().aliases.iter().filter(|(alias, _)| is_match(alias));
+
             if let Some((_, typed)) = found.next().cloned() {
                 let mut compared = 0;
                 if found.inspect(|_| compared += 1).any(|(_, other)| other.expr != typed.expr) {
                     return Err(SqlError::syntax(format!("column {name} is ambiguous in the select list"))
                         .at(start_of(expr)));
                 }
+
                 self.spend(compared * size_of_expr(&typed.expr))?;
                 return Ok(self.copy(&typed)?.expr);
             }
         }
+
         if let Some(column) = self.position(expr)? {
             return Ok(column);
         }
+
         // A key that repeats an output column shares its subqueries and its volatile and set-returning calls.
         let scope = self.scope();
         match scope.items.iter().find(|(item, _)| *item == expr).map(|(_, at)| scope.aliases[*at].1.clone()) {
@@ -283,12 +305,14 @@ impl<'a> Planner<'a> {
         for window in self.scope().windows.take().unwrap_or_default() {
             node = Node::Window { input: Box::new(node), window: Box::new(window), carried: Vec::new() };
         }
+
         let Clauses { columns, mut distinct, mut order, functions, .. } = clauses;
         node = join_table_functions(node, functions);
         let written = node.written();
         let mut computed = Vec::new();
         let mut fields = Vec::new();
         let mut selected = Slots::new();
+
         for (name, Typed { expr, sql_type, declared, is_integral, .. }) in columns {
             // Slots of an enclosing query must be copied, because an outer join may overwrite output slots
             // with NULL. So must a repeated column, because a grouping set may omit one of the two.
@@ -305,9 +329,11 @@ impl<'a> Planner<'a> {
             };
             fields.push(Field { declared, is_integral, ..Field::new(name, slot, sql_type) });
         }
+
         for key in order.iter_mut().map(|key| &mut key.expr).chain(distinct.iter_mut().flatten()) {
             replace(key, &computed, &self.state.budget)?;
         }
+
         node = node.project(computed);
         if is_distinct {
             let slots: Slots = fields.iter().map(|field| field.slot).collect();
@@ -319,15 +345,18 @@ impl<'a> Planner<'a> {
                     "for SELECT DISTINCT, ORDER BY expressions must appear in the select list",
                 ));
             }
+
             node =
                 Node::Distinct { input: Box::new(node), keys: slots.into_iter().map(Expr::Slot).collect() };
         }
+
         if let Some(keys) = distinct {
             let order =
                 if order_and_limit.rank.is_some() { order.clone() } else { std::mem::take(&mut order) };
             let sorted = OrderAndLimit::default().sort(node, order);
             node = Node::Distinct { input: Box::new(sorted), keys };
         }
+
         Ok(Relation { node: order_and_limit.sort(node, order), fields })
     }
 }
@@ -358,6 +387,7 @@ pub(super) fn join_table_functions(input: Node, functions: Vec<Node>) -> Node {
             (_, next) => levels.push(next),
         }
     }
+
     levels.into_iter().fold(input, |node, function| node.join(JoinKind::Dependent, function, Vec::new()))
 }
 
@@ -386,6 +416,7 @@ fn reject_unsupported_clauses(select: &ast::Select) -> Result<()> {
         ("this form of TOP", select.top.as_ref().is_some_and(|top| top.percent || top.with_ties)),
         ("an empty select list", select.projection.is_empty()),
     ];
+
     match clauses.into_iter().find(|(_, is_present)| *is_present) {
         Some((clause, _)) => Err(SqlError::unsupported(clause).at(select.select_token.0.span)),
         None => Ok(()),

@@ -22,6 +22,7 @@ pub(crate) fn plan_embedded(
     if script.parameters > 0 && variables.iter().all(|variable| !variable.name.is_empty()) {
         return Err(SqlError::syntax("? is not a parameter in PL/pgSQL; use the parameter's name"));
     }
+
     let parameters = variables.iter().map(|it| Parameter { sql_type: it.sql_type, column: None }).collect();
     let frame = Frame { slots: variables.len(), caches: 0 };
     let context = PlanContext { conventions, ..PlanContext::new(catalog) };
@@ -37,10 +38,12 @@ impl Planner<'_> {
         if self.variables.is_empty() {
             return Ok(None);
         }
+
         let qualifier = table.map(|table| self.name_of(table)).transpose()?;
         let folded = self.name_of(name)?;
         let is_match = |variable: &Variable| variable.qualifier == qualifier && variable.name == folded;
         let Some(slot) = self.variables.iter().position(is_match) else { return Ok(None) };
+
         if self.scopes.iter().any(|scope| !matches!(find_field(&scope.fields, table, name), Ok(None))) {
             let message = format!(
                 "column reference \"{folded}\" is ambiguous: it is both a variable and a column; rename the \
@@ -48,6 +51,7 @@ impl Planner<'_> {
             );
             return Err(SqlError::coded("42702", message));
         }
+
         Ok(Some(Typed::new(Expr::Slot(slot), self.variables[slot].sql_type)))
     }
 }

@@ -25,6 +25,7 @@ impl<'a> Planner<'a> {
             }
             _ => return Ok(None),
         };
+
         Ok(Some(Typed::new(self.volatile(function, operands), sql_type)))
     }
 
@@ -38,6 +39,7 @@ impl<'a> Planner<'a> {
         if self.state.volatile_calls == 0 {
             return Ok(typed);
         }
+
         loop {
             self.spend(8 * size_of_expr(&typed.expr))?;
             let mut seen = BTreeSet::new();
@@ -47,6 +49,7 @@ impl<'a> Planner<'a> {
                     repeated = Some(expr.clone());
                 }
             });
+
             let Some(call) = repeated else { return Ok(typed) };
             let cache = self.cache();
             bind(&mut typed.expr, call_site(&call), cache);
@@ -94,6 +97,7 @@ impl<'a> Planner<'a> {
         else {
             return Err(SqlError::unsupported("TABLESAMPLE other than BERNOULLI (n) or SYSTEM (n) alone"));
         };
+
         let percent = self.with_scope(Vec::new(), |planner| planner.expr(value))?;
         let fraction = Function::metered("tablesample", "any => any", |percent, _| match percent[0] {
             Datum::Float(percent @ 0.0..=100.0) => Ok(Datum::Float(percent / 100.0)),
@@ -101,6 +105,7 @@ impl<'a> Planner<'a> {
         });
         let fraction = Expr::Call(Arc::new(fraction), vec![self.convert(percent, SqlType::Float)?]);
         let condition = Expr::compare(CompareOp::Less, self.volatile(Volatile::Random, Vec::new()), fraction);
+
         Ok(Relation { node: table.node.filter(vec![condition]), ..table })
     }
 }
@@ -118,6 +123,7 @@ fn bind(expr: &mut Expr, site: Option<usize>, cache: usize) {
     if call_site(expr) == site {
         *expr = Expr::Volatile(Volatile::Bound, cache, Vec::new());
     }
+
     for operand in expr.operands_mut().iter_mut() {
         bind(operand, site, cache);
     }

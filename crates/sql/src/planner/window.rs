@@ -39,6 +39,7 @@ impl<'a> Planner<'a> {
         } else {
             return Err(SqlError::unsupported(format_args!("this form of {}", name.to_uppercase())));
         };
+
         // A window inherits missing clauses from the named window that it references.
         let specs = self.window_specs(over)?;
         let partition = self.exprs(specs.iter().flat_map(|spec| &spec.partition_by))?;
@@ -51,6 +52,7 @@ impl<'a> Planner<'a> {
             None => WindowFrame::default(),
         };
         let slot = self.slot();
+
         Ok((Window { slot, function, arguments, partition, order, frame }, result))
     }
 
@@ -60,6 +62,7 @@ impl<'a> Planner<'a> {
         mut given: Vec<Typed>,
     ) -> Result<(WindowFunction, Vec<Expr>, SqlType)> {
         use SqlType::{BigInt, Float, Integer};
+
         let function = match (name, given.len()) {
             ("row_number", 0) => return Ok((WindowFunction::RowNumber, Vec::new(), BigInt)),
             ("rank", 0) => return Ok((WindowFunction::Rank, Vec::new(), BigInt)),
@@ -81,6 +84,7 @@ impl<'a> Planner<'a> {
                 )));
             }
         };
+
         let distance = (given.len() > 1).then(|| self.window_count(given.remove(1))).transpose()?;
         let (mut arguments, sql_type) = self.unify(given, "combine")?;
         arguments.splice(1..1, distance);
@@ -103,6 +107,7 @@ impl<'a> Planner<'a> {
             ast::WindowType::WindowSpec(spec) => (vec![spec], parent(spec)),
             ast::WindowType::NamedWindow(name) => (Vec::new(), Some((name.value.as_str(), name.span))),
         };
+
         // A window can only reference windows defined before it.
         let mut known = self.scope().named_windows.iter().rev();
         while let Some((wanted, span)) = name {
@@ -115,15 +120,18 @@ impl<'a> Planner<'a> {
                 None => return Err(SqlError::syntax(format!("window {wanted} does not exist")).at(span)),
             };
         }
+
         let overrides = specs.iter().filter(|spec| !spec.order_by.is_empty()).count() > 1
             || specs
                 .windows(2)
                 .any(|pair| !pair[0].partition_by.is_empty() || pair[1].window_frame.is_some());
+
         if overrides && self.is_postgresql() {
             return Err(windowing_error(
                 "a window can only add a missing ORDER BY or frame to a named window",
             ));
         }
+
         Ok(specs)
     }
 
@@ -134,6 +142,7 @@ impl<'a> Planner<'a> {
         order: &'a [ast::OrderByExpr],
     ) -> Result<WindowFrame> {
         use ast::WindowFrameBound::{CurrentRow, Following, Preceding};
+
         let (unit, key) = match (frame.units, order) {
             (ast::WindowFrameUnits::Rows, _) => (FrameUnit::Rows, None),
             (ast::WindowFrameUnits::Groups, []) => {
@@ -148,6 +157,7 @@ impl<'a> Planner<'a> {
             }
             (ast::WindowFrameUnits::Range, _) => (FrameUnit::Range(None), Some(SqlType::Unknown)),
         };
+
         let start = &frame.start_bound;
         let end = frame.end_bound.as_ref().unwrap_or(&CurrentRow);
         let is_reversed =
@@ -155,6 +165,7 @@ impl<'a> Planner<'a> {
         if is_reversed && self.is_postgresql() {
             return Err(windowing_error("the end of a window frame cannot precede its start"));
         }
+
         let mut bound = |bound: &'a ast::WindowFrameBound, is_end: bool| match bound {
             CurrentRow => Ok(FrameBound::Current),
             Preceding(None) if !is_end => Ok(FrameBound::Unbounded),
@@ -165,6 +176,7 @@ impl<'a> Planner<'a> {
                 "a window frame cannot start at UNBOUNDED FOLLOWING or end at UNBOUNDED PRECEDING",
             )),
         };
+
         Ok(WindowFrame { unit, bounds: [bound(start, false)?, bound(end, true)?], exclusion })
     }
 
@@ -173,6 +185,7 @@ impl<'a> Planner<'a> {
         use SqlType::{
             BigInt, Date, Decimal, Float, Interval, LocalTimestamp, Real, Time, Timestamp, Unknown,
         };
+
         let to = match key.unwrap_or(BigInt) {
             key if key.is_integer() => BigInt,
             Decimal => Decimal,
@@ -188,14 +201,17 @@ impl<'a> Planner<'a> {
                 }));
             }
         };
+
         let aggregates = self.scope().aggregates.take();
         let offset = self.expr(offset)?;
         self.scope().aggregates = aggregates;
+
         let from = offset.sql_type;
         let slots = offset.expr.slots();
         if slots.range(self.state.parameters.len()..).next().is_some() {
             return Err(SqlError::syntax("window frame offset must be a non-negative constant"));
         }
+
         if key.is_some()
             && self.is_postgresql()
             && from != Unknown
@@ -206,10 +222,12 @@ impl<'a> Planner<'a> {
                 "a RANGE offset of type {name} for this sort key"
             )));
         }
+
         let offset = self.coerce(offset, to, Coercion::Assignment)?;
         if let Expr::Literal(offset) = &offset {
             FrameBound::check_offset(offset)?;
         }
+
         Ok(offset)
     }
 }

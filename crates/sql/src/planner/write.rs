@@ -58,6 +58,7 @@ impl<'a> Planner<'a> {
                 let returning = returning.as_deref();
                 let syntax =
                     ChangeSyntax { assignments, others, selection, returning, ..ChangeSyntax::default() };
+
                 self.change(Verb::Update, target(table)?, &syntax)
             }
             ast::Statement::Update { .. } => {
@@ -80,6 +81,7 @@ impl<'a> Planner<'a> {
                     order,
                     limit: limit.as_ref(),
                 };
+
                 self.change(Verb::Delete, target(&from[0])?, &syntax)
             }
             ast::Statement::Truncate {
@@ -105,6 +107,7 @@ impl<'a> Planner<'a> {
             ))
             .at(last.span));
         }
+
         let id = self.find_table(name)?;
         let table = catalog.table(id);
         let reason = match &table.kind {
@@ -135,6 +138,7 @@ impl<'a> Planner<'a> {
             }
             _ => return Ok((id, table)),
         };
+
         Err(SqlError::syntax(format!("{} {reason}", table.name)).at(last.span))
     }
 
@@ -156,17 +160,20 @@ impl<'a> Planner<'a> {
         else {
             return Err(expected("INSERT INTO table [(columns)] followed by VALUES or a query"));
         };
+
         if is_upsert && (on.is_some() || returning.is_some()) {
             return Err(expected(
                 "UPSERT without ON CONFLICT or RETURNING; use INSERT … ON CONFLICT DO UPDATE",
             ));
         }
+
         let verb = if is_upsert { Verb::Upsert } else { Verb::Insert };
         let (id, table) = self.target_table(name, verb)?;
         let mut targets = columns_of(table, columns.iter(), "specified")?;
         if columns.is_empty() {
             targets = (0..table.visible().len()).collect();
         }
+
         // Without a column list, PostgreSQL uses the defaults for missing trailing values.
         let may_omit = columns.is_empty() && self.is_postgresql();
         let (node, values) = match source.as_deref().map(|query| (query, plain_values(query))) {
@@ -177,12 +184,14 @@ impl<'a> Planner<'a> {
             }
             Some((query, None)) => self.inserted_query(query, table, &targets, may_omit)?,
         };
+
         targets.truncate(values.len());
         let source = self.finish(node, &Vec::from_iter(slots_of(&values)))?;
         let (mut cells, preserved) = self.defaults(table, &targets, is_upsert)?;
         for (column, value) in targets.into_iter().zip(values) {
             cells[column] = value;
         }
+
         let target = Target { id, table, alias: insert.table_alias.as_ref() };
         let on_conflict = on.as_ref().map(|on| self.on_conflict(on, target).map(Box::new)).transpose()?;
         let returning = self.returning(returning.as_deref(), target, &[])?;
@@ -207,9 +216,11 @@ impl<'a> Planner<'a> {
                 table.columns[*column].name
             )));
         }
+
         let cells = table.visible().iter().map(|it| self.default_of(it)).collect::<Result<Vec<Expr>>>()?;
         let default_bytes = |cell: &Expr| if let Expr::Literal(datum) = cell { datum.bytes() } else { 0 };
         self.state.budget.hold(cells.iter().map(default_bytes).sum())?;
+
         // An UPSERT may update an existing row, so its missing values can only be detected at run time.
         if let Some(column) = omitted
             .iter()
@@ -217,6 +228,7 @@ impl<'a> Planner<'a> {
         {
             return Err(not_null(table, &table.columns[*column]));
         }
+
         Ok((cells, if is_upsert { omitted } else { Vec::new() }))
     }
 
@@ -231,10 +243,12 @@ impl<'a> Planner<'a> {
             check_count(table, targets, row.len())
                 .map_err(|error| row.iter().fold(error, |error, cell| error.at(start_of(cell))))?;
             let cells = row.iter().zip(targets).map(|(cell, column)| (cell, &table.columns[*column]));
+
             rows.push(self.with_scope(Vec::new(), |planner| {
                 cells.map(|(cell, column)| planner.cell(cell, table, column)).collect()
             })?);
         }
+
         let slots: Vec<_> = targets.iter().map(|_| self.slot()).collect();
         let values = slots.iter().copied().map(Expr::Slot).collect();
         Ok((Node::Values { rows, slots }, values))
@@ -252,6 +266,7 @@ impl<'a> Planner<'a> {
         if !may_omit || fields.len() > targets.len() {
             check_count(table, targets, fields.len())?;
         }
+
         let values = fields
             .iter()
             .zip(targets)
@@ -269,6 +284,7 @@ impl<'a> Planner<'a> {
             }
             _ => self.expr(expr)?,
         };
+
         self.assigned(typed, table, column).map_err(|error| error.at(start_of(expr)))
     }
 
@@ -279,6 +295,7 @@ impl<'a> Planner<'a> {
         let in_column =
             |error: SqlError| SqlError { message: format!("{}: {}", column.name, error.message), ..error };
         self.name_parameter(&typed, &column.name);
+
         let is_cast = self.is_postgresql()
             || from == SqlType::Unknown
             || from > SqlType::BigInt && from.is_number() && !matches!(typed.expr, Expr::Literal(_));
@@ -312,6 +329,7 @@ impl<'a> Planner<'a> {
             return Err(expected("LIMIT after ORDER BY; without LIMIT, all matching rows would be deleted")
                 .at(start_of(&key.expr)));
         }
+
         let fields = [fields, others.fields.clone()].concat();
         let (assignments, conditions, order) = self.with_scope(fields, |planner| {
             let assignments = planner.assignments(syntax.assignments, table)?;
@@ -321,15 +339,18 @@ impl<'a> Planner<'a> {
         let computed = assignments.iter().map(|(_, value)| value).chain(order.iter().map(|key| &key.expr));
         let mut needed = slots_of(computed.chain(returning.iter().flat_map(|returning| &returning.values)));
         let mut joined = None;
+
         match syntax.others {
             [] => self.optimizer().plan_scan(&mut scan, conditions),
             _ => joined = Some(self.join_target(&mut scan, others.node, conditions, &mut needed)?),
         }
+
         scan.choose_columns(&needed);
         let limit = self.count(syntax.limit)?;
         let targets_view = table.is_view();
         let mut change = Change { scan, joined, assignments, order, limit, targets_view, is_in_place: false };
         change.is_in_place = change.joined.is_none() && change.sets_numbers_by_key(table);
+
         let action = Action::Change(Box::new(change));
         Ok(Write { table: id, verb, action, returning, frame: self.state.frame })
     }
@@ -370,6 +391,7 @@ fn columns_of<'n>(
             )
             .at(name.span));
         };
+
         if columns.contains(&column) {
             return Err(SqlError::syntax(format!(
                 "column {} is {participle} more than once",
@@ -379,6 +401,7 @@ fn columns_of<'n>(
         }
         columns.push(column);
     }
+
     Ok(columns)
 }
 

@@ -19,6 +19,7 @@ fn measure(database: &Database, text: &str) -> (String, usize) {
     let Statement::Query(query) = plan(&script, &context).unwrap().statements.remove(0) else {
         panic!("{text}")
     };
+
     let snapshot = database.stores[0].freeze();
     let mut rows = 0;
     let watch = &mut |usage: Usage| {
@@ -27,6 +28,7 @@ fn measure(database: &Database, text: &str) -> (String, usize) {
     };
     let result =
         query.execute(Partitions::Snapshots(&[&snapshot]), &mut environment(&database.ring, watch), 1_000);
+
     (result.unwrap().rows.iter().flatten().map(Datum::to_string).collect::<Vec<_>>().join("\n"), rows)
 }
 
@@ -95,9 +97,11 @@ Inner join (actual rows=10 loops=1)
     Full scan on T, in every partition (actual rows=1000 loops=1)
 Subquery, run once
   Values scan (never executed)";
+
     for options in ["ANALYZE", "(COSTS OFF, ANALYZE true, FORMAT text)"] {
         assert_eq!(measure(&database, &format!("EXPLAIN {options} {query}")).0, expected);
     }
+
     assert!(!measure(&database, &format!("EXPLAIN (ANALYZE off) {query}")).0.contains("actual"));
     assert_eq!(database.run("EXPLAIN ANALYZE DELETE FROM t", &[]).unwrap_err().kind, ErrorKind::Unsupported);
 }

@@ -43,11 +43,13 @@ fn long_and_deep_statements_run_or_hit_a_limit() {
         (&|n| format!("SELECT t.id FROM t{}", joins(n)), 99),
         (&|n| format!("WITH q0 AS (SELECT 1 x){} SELECT * FROM q{}", doubling(n), n - 1), 5),
     ];
+
     for (shape, fits) in shapes {
         database.run(&shape(fits), &[]).unwrap_or_else(|error| panic!("{error}: {}", shape(2)));
         for count in [fits + fits / 3, 2 * fits, 55, 590, 1_490] {
             drop(database.run(&shape(count), &[]));
         }
+
         assert_eq!(
             database.run(&shape(20_000), &[]).map_err(|error| error.kind),
             Err(ErrorKind::Limit),
@@ -55,6 +57,7 @@ fn long_and_deep_statements_run_or_hit_a_limit() {
             shape(2)
         );
     }
+
     let list: Vec<String> = (0..20_000).map(|id| id.to_string()).collect();
     assert_eq!(
         database.run(&format!("SELECT id FROM t WHERE id IN ({})", list.join(",")), &[]).unwrap().len(),
@@ -76,6 +79,7 @@ fn planned(text: &str, catalog: &Catalog) -> (Result<(), SqlError>, usize) {
     });
     let plans =
         Script::parse(text, &budget).and_then(|script| plan(&script.unwrap(), &PlanContext::new(catalog)));
+
     (plans.map(drop), rows.get())
 }
 
@@ -108,11 +112,13 @@ fn deep_trees_do_not_overflow_a_small_stack() {
         ] {
             assert!(database.run(&text, &[]).is_err(), "{text:.60}");
         }
+
         let deep = format!(
             "{}(SELECT 1 x) s{}",
             "(SELECT DISTINCT x + 1 x FROM ".repeat(3),
             " GROUP BY x LIMIT 1) s".repeat(3)
         );
+
         database
             .run(&format!("WITH q AS (SELECT x FROM {deep}) SELECT 1 FROM {}", list("q", 90)), &[])
             .unwrap();
@@ -177,6 +183,7 @@ fn referenced_values_count_toward_memory_limit() {
     ] {
         assert_eq!(database.run(&text, &[]).map_err(|error| error.kind), Err(ErrorKind::Limit), "{text:.60}");
     }
+
     let one_at_a_time = "SELECT sum(length(repeat('a', 1000000 - n))) FROM generate_series(1, 6) n";
     assert_eq!(database.run(one_at_a_time, &[]).unwrap()[1], "5999979");
 }
@@ -188,22 +195,27 @@ fn random_input_does_not_panic() {
          - / % ; INSERT_INTO VALUES UPDATE_t_SET DELETE_FROM AS é CAST CASE WHEN THEN END NOW DEFAULT JOIN \
          FULL_JOIN ON USING(id) UNION OVER() RANK() (SELECT_id_FROM_t) EXISTS || ::text ::date ::int[] \
          ARRAY[1] [1] ANY INTERVAL generate_series(1,3)";
+
     let words: Vec<String> =
         words.split(' ').map(|word| word.replace('_', " ").replace("generate ", "generate_")).collect();
     let mut database = database();
     let mut random = SmallRng::seed_from_u64(6);
     let mut succeeded = 0;
+
     for round in 0..20_000 {
         if round == 15_000 {
             database.conventions = crate::Conventions::PostgreSql;
         }
+
         let mut text = ["SELECT ", "SELECT name FROM t WHERE ", "SELECT id FROM t ", ""]
             .choose(&mut random)
             .unwrap()
             .to_string();
+
         for _ in 0..random.random_range(0..8) {
             text += &format!("{} ", words.choose(&mut random).unwrap());
         }
+
         text += if random.random() { "FROM t" } else { "" };
         // LIMIT and OFFSET may select different rows with and without indexes, so skip those statements.
         if !text.contains("LIMIT") && !text.contains("OFFSET") {
@@ -211,5 +223,6 @@ fn random_input_does_not_panic() {
                 u32::from(database.run(&text, &vec![Datum::Integer(3); text.matches('?').count()]).is_ok());
         }
     }
+
     assert!(succeeded > 400, "only {succeeded} random statements were valid");
 }

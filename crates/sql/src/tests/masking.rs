@@ -29,11 +29,13 @@ fn database(layout: &str, secret: usize) -> Database {
          CREATE VIEW stored AS SELECT card, COUNT(*) n, MIN(id) id FROM t GROUP BY card;
          CREATE VIRTUAL VIEW computed AS SELECT id FROM t WHERE branch = 1;"
     );
+
     let mut database = Database::new(&schema, 4);
     for id in 1..=60 {
         let hidden = id * secret % 61;
         database.run(&format!("INSERT INTO t VALUES (1, {id}, '{hidden}', {hidden})"), &[]).unwrap();
     }
+
     Database { masks_personal: true, ..database }
 }
 
@@ -46,6 +48,7 @@ fn row_order_does_not_depend_on_masked_values() {
             assert_eq!(outcome.is_err(), query.contains("CAST"), "{query}: {outcome:?}");
             assert_eq!(outcome, other.run(query, &[]), "{layout} {query}");
         }
+
         for (query, expected) in [("sum(id)", "1830"), ("count(card)", "60"), ("count(*)", "60")] {
             assert_eq!(
                 one.run(&format!("SELECT {query} FROM t WHERE branch = 1"), &[]).unwrap()[1],

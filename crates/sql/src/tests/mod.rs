@@ -66,6 +66,7 @@ impl Database {
             .iter_mut()
             .zip(0..)
             .for_each(|(store, partition)| store.set_partition(ring.clone(), partition));
+
         Database { catalog, ring, stores, conventions: Conventions::VoltDb, masks_personal: false }
     }
 
@@ -80,6 +81,7 @@ impl Database {
             PlanContext { conventions, masks_personal, values: Some(values), ..PlanContext::new(&catalog) };
         let without_indexes = plan(&script, &PlanContext { has_indexes: false, ..context })?.statements;
         let mut lines = Vec::new();
+
         for pair in plan(&script, &context)?.statements.into_iter().zip(without_indexes) {
             match pair {
                 (Statement::Query(query), Statement::Query(unindexed)) => {
@@ -100,6 +102,7 @@ impl Database {
                 _ => unreachable!("both plans are for the same statement"),
             }
         }
+
         Ok(lines)
     }
 
@@ -111,6 +114,7 @@ impl Database {
             PartitionScope::One(partition) => partition.into()..usize::from(partition) + 1,
             PartitionScope::All => 0..self.stores.len(),
         };
+
         let stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
         let snapshots: Vec<ReadSnapshot> = stores.iter().map(|store| store.freeze()).collect();
         let snapshots: Vec<&ReadSnapshot> = snapshots.iter().collect();
@@ -119,6 +123,7 @@ impl Database {
         let run_query =
             |partitions| query.execute(partitions, &mut environment(&self.ring, &mut work_limit()), 1_000);
         let result = run_query(partitions);
+
         if query.is_partitionwise() {
             assert_eq!(
                 run_query(Partitions::Sequential(&stores)),
@@ -126,6 +131,7 @@ impl Database {
                 "sequential snapshots gave a different result"
             );
         }
+
         result
     }
 
@@ -137,9 +143,11 @@ impl Database {
         };
         let mut stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
         let marks: Vec<_> = stores.iter().map(|store| store.mark()).collect();
+
         for store in stores.iter_mut() {
             store.guard(scope);
         }
+
         let counts = transaction.run(&mut stores, &mut environment(&self.ring, &mut work_limit()));
         for (store, mark) in stores.iter_mut().zip(marks) {
             assert_eq!(store.unguard(), None, "a row was written to the wrong partition");
@@ -147,6 +155,7 @@ impl Database {
                 store.rollback_to(mark);
             }
         }
+
         Ok(counts?.remove(0))
     }
 }
@@ -197,6 +206,7 @@ fn render(ResultSet { columns, rows }: ResultSet, is_ordered: bool) -> Vec<Strin
     if !is_ordered {
         rows.sort();
     }
+
     let headers: Vec<String> =
         columns.iter().map(|column| format!("{} {}", column.name, column.sql_type)).collect();
     let line = |row: Vec<Datum>| {
@@ -209,8 +219,10 @@ fn render(ResultSet { columns, rows }: ResultSet, is_ordered: bool) -> Vec<Strin
                 column.name
             );
         }
+
         row.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ")
     };
+
     std::iter::once(headers.join(" | ")).chain(rows.into_iter().map(line)).collect()
 }
 
@@ -222,6 +234,7 @@ fn run_script(script: &str) -> String {
     let mut output = script[..script.len() - statements.len()].to_string();
     let mut text = String::new();
     let mut values = Vec::new();
+
     for line in statements.lines().filter(|line| !line.starts_with('>')) {
         writeln!(output, "{line}").unwrap();
         match line.strip_prefix("-- ") {
@@ -234,16 +247,20 @@ fn run_script(script: &str) -> String {
             None if !line.is_empty() => writeln!(text, "{line}").unwrap(),
             _ => {}
         }
+
         if text.ends_with(";\n") {
             let [one, four] = databases.each_mut().map(|database| database.run(&text, &values));
             assert_eq!(one, four, "{text}");
+
             for line in one.unwrap_or_else(|error| vec![format!("error: {error}")]) {
                 writeln!(output, "{}", format!("> {line}").trim_end()).unwrap();
             }
+
             text = String::new();
             values = Vec::new();
         }
     }
+
     output
 }
 
@@ -254,6 +271,7 @@ fn literals(text: &str) -> Vec<Datum> {
     else {
         panic!("{text}")
     };
+
     query
         .execute(Partitions::Snapshots(&[]), &mut environment(&Ring::new(1), &mut |_| Ok(())), 1)
         .unwrap()
@@ -266,6 +284,7 @@ fn scripts_match_expected_output() {
     let paths = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts")).unwrap();
     let paths: Vec<_> = paths.map(|entry| entry.unwrap().path()).collect();
     assert!(paths.len() >= 5, "script files are missing");
+
     for path in paths {
         expect_test::expect_file![&path].assert_eq(&run_script(&std::fs::read_to_string(&path).unwrap()));
     }
@@ -285,6 +304,7 @@ fn parameter_types_and_names_are_inferred() {
         };
         assert_eq!(parameters.iter().map(render).collect::<Vec<_>>().join(", "), expected, "{text}");
     };
+
     check(
         "SELECT ? FROM t WHERE ? = id AND at > DATEADD(HOUR, ?, ?) LIMIT ?",
         "- VARCHAR, ID INTEGER, - BIGINT, - TIMESTAMP, rows BIGINT",
@@ -292,6 +312,7 @@ fn parameter_types_and_names_are_inferred() {
     check("UPDATE t SET worth = worth - ?, name = ? WHERE id IN ?", "- DECIMAL, NAME VARCHAR, - INTEGER[]");
     check("SELECT DATE_TRUNC($1, at) FROM t", "- VARCHAR");
     check("INSERT INTO t (at, id) VALUES ($2, $1); DELETE FROM t WHERE id = $1", "ID INTEGER, AT TIMESTAMP");
+
     check(
         "INSERT INTO t (id, worth) SELECT ?, CAST(? AS FLOAT) FROM t WHERE name LIKE ?",
         "- INTEGER, - FLOAT, - VARCHAR",
@@ -345,6 +366,7 @@ fn view_group_deletion_rolls_back_and_replicates() {
     let [mut leader, mut replica] = [(); 2].map(|()| Database::new(schema, 1));
     let sums = |database: &mut Database| database.run("SELECT * FROM sums", &[]).unwrap()[1..].join(", ");
     leader.run("INSERT INTO moves VALUES ('ann', 5), ('bob', 7), ('ann', 3)", &[]).unwrap();
+
     let before = sums(&mut leader);
     let mark = leader.stores[0].mark();
     let changes = "INSERT INTO moves VALUES ('ann', 1); DELETE FROM sums WHERE who = 'ann';
@@ -352,6 +374,7 @@ fn view_group_deletion_rolls_back_and_replicates() {
     leader.run(changes, &[]).unwrap();
     leader.stores[0].rollback_to(mark);
     assert_eq!(sums(&mut leader), before);
+
     leader.run(changes, &[]).unwrap();
     replica.stores[0].apply(&leader.stores[0].take_effects()).unwrap();
     assert_eq!([&mut leader, &mut replica].map(sums), ["ann | 1 | 9 | 9, cy | 1 | 2 | 2"; 2]);

@@ -40,6 +40,7 @@ fn check(domains: &[Domain], expressions: &str) {
         };
         rows.into_iter().flat_map(extend).collect()
     });
+
     for e in expressions.split(';') {
         let schema = format!("{table}; CREATE VIEW v (k, n) AS SELECT {e}, COUNT(*) FROM t GROUP BY {e}");
         let view = results(&schema, "SELECT k FROM v", &rows);
@@ -55,6 +56,7 @@ fn check(domains: &[Domain], expressions: &str) {
 fn results(schema: &str, text: &str, rows: &[Vec<Value>]) -> Vec<Option<String>> {
     let mut database = Database::new(schema, 1);
     assert!(database.catalog.query_views.is_empty(), "the view is not materialized: {schema}");
+
     let mut plans = Script::parse(text, &Default::default())
         .and_then(|script| plan(&script.unwrap(), &PlanContext::new(&database.catalog)))
         .unwrap_or_else(|error| panic!("{text}: {error}"));
@@ -63,10 +65,12 @@ fn results(schema: &str, text: &str, rows: &[Vec<Value>]) -> Vec<Option<String>>
         let mark = database.stores[0].mark();
         let is_inserted = dynamic::insert(&mut database.stores[0], 0, row, 0).is_ok();
         assert!(is_inserted || schema.contains("VIEW"), "{row:?} does not fit {schema}");
+
         let output = database.run_query(&query, false).ok().filter(|_| is_inserted);
         database.stores[0].rollback_to(mark);
         output.map(|output| format!("{:?}", output.rows))
     };
+
     rows.iter().map(result).collect()
 }
 
@@ -86,6 +90,7 @@ fn arithmetic_agrees() {
             &[left],
             "-a; +a; ABS(a); a + NULL; a * 1.14e0; a * -0e0; a / 3.0; 1 - a * 2 % 3; CAST(-a AS TEXT)",
         );
+
         for right in NUMBERS {
             check(&[left, right], "a + b; a - b; a * b; a / b; a % b; MOD(a, b); COALESCE(a, 1 / b)");
         }
@@ -101,6 +106,7 @@ fn conditions_agree() {
         conditions.split(';').for_each(|condition| check(&pair, &truth(condition)));
         check(&pair, "DECODE(a, b, 1, NULL, 2, 3); CASE a WHEN b THEN a ELSE b END; NVL(NULL, a, b)");
     }
+
     for condition in [
         "a = 19.99",
         "a IN (19.99, 3)",
@@ -130,6 +136,7 @@ fn date_functions_agree() {
         check(&[TIME], &format!("TIME_WINDOW({unit}, 7, a); TIME_WINDOW({unit}, 4294967295, a, END)"));
         check(&[BIG, TIME], &format!("DATEADD({unit}, a, b)"));
     }
+
     for unit in ["MICROSECOND", "MILLISECOND", "SECOND"] {
         check(&[TIME], &format!("SINCE_EPOCH({unit}, a)"));
         check(&[BIG], &format!("TO_TIMESTAMP({unit}, a); FROM_UNIXTIME(a)"));
@@ -152,6 +159,7 @@ fn negative_substring_length_fails_only_under_postgresql_conventions() {
         let query = format!("SELECT {call}");
         database.conventions = Conventions::VoltDb;
         assert!(database.run(&query, &[]).is_ok(), "{query}");
+
         database.conventions = Conventions::PostgreSql;
         assert!(database.run(&query, &[]).is_err(), "{query}");
         assert!(database.run(&query.replace("-1", "1"), &[]).is_ok(), "{query}");

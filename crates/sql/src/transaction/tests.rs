@@ -71,6 +71,7 @@ impl Fixture {
             store.set_partition(ring.clone(), partition);
             store
         };
+
         let model = TABLES.map(|table| (table, Vec::new())).into();
         Fixture { stores: (0..partitions).map(store).collect(), catalog, ring, model, last_nr: 0 }
     }
@@ -84,6 +85,7 @@ impl Fixture {
             let stores = transaction
                 .single_partition()
                 .map_or(&self.stores[..], |p| &self.stores[usize::from(p)..][..1]);
+
             transaction
                 .prescan(
                     stores.iter().map(Store::freeze).collect(),
@@ -99,9 +101,11 @@ impl Fixture {
             None => (0..self.stores.len(), Scope::All),
         };
         let mut stores: Vec<&mut Store> = self.stores[home].iter_mut().collect();
+
         for store in stores.iter_mut() {
             store.guard(scope);
         }
+
         let changed = transaction
             .run(&mut stores, &mut environment(&self.ring, &mut |_| Ok(())))
             .expect("the transaction succeeds");
@@ -109,6 +113,7 @@ impl Fixture {
             stores.iter_mut().all(|store| store.unguard().is_none()),
             "a row was written to the wrong partition"
         );
+
         changed.into_iter().map(|outcome| outcome.count as i64).collect()
     }
 
@@ -156,6 +161,7 @@ impl Fixture {
                 let keys = ["KEYED", "REPLICATED"].contains(&table);
                 let verb = if keys { "UPSERT" } else { "INSERT" };
                 let row = [id, cents, cents, nr];
+
                 (
                     format!("{verb} INTO {table} VALUES ({id}, {cents}, {cents}, {nr})"),
                     Box::new(move |rows: &mut Vec<Row>| {
@@ -166,6 +172,7 @@ impl Fixture {
                 )
             }
         };
+
         (text, table, update)
     }
 
@@ -175,15 +182,18 @@ impl Fixture {
         let texts: Vec<_> = statements.iter().map(|(text, ..)| text.as_str()).collect();
         let text = texts.join("; ");
         let mut transaction = self.plan(&text);
+
         for _ in 0..random.random_range(0..3) {
             if depth == 0 && random.random_ratio(1, 10) {
                 self.stores.iter_mut().for_each(flush);
             }
+
             self.prescan(&mut transaction);
             for _ in 0..if depth == 0 { random.random_range(0..3) } else { 0 } {
                 self.step(random, depth + 1);
             }
         }
+
         let changed = self.run(transaction);
         let expected: Vec<i64> = statements
             .iter()
@@ -204,6 +214,7 @@ impl Fixture {
         let row = |values: Vec<Value>| std::array::from_fn(|column| number(&values[column]));
         let mut rows: Vec<Row> =
             store.scan(table).map(|r| row(decode_row(self.catalog.table(table), r.row()))).collect();
+
         rows.sort_unstable();
         rows
     }
@@ -216,10 +227,12 @@ impl Fixture {
                 assert!(self.stores.iter().all(|store| self.rows(store, table) == expected), "{text}");
                 continue;
             }
+
             let mut rows: Vec<Row> = self.stores.iter().flat_map(|store| self.rows(store, table)).collect();
             rows.sort_unstable();
             assert_eq!(rows, expected, "{table} after {text}");
         }
+
         let sums = self.catalog.find("SUMS").expect("the view exists");
         let counted = self
             .stores
@@ -261,6 +274,7 @@ fn changed_row_limit_is_enforced() {
         let values = [Value::Integer(1), Value::Timestamp(0), Value::Integer(nr % 10), Value::Integer(nr)];
         dynamic::insert(&mut world.stores[0], heap, &values, 0).expect("the row is valid");
     }
+
     let mut rejection_message = |text: &str| {
         let mut transaction = world.plan(text);
         let ring = world.ring.clone();
@@ -273,12 +287,16 @@ fn changed_row_limit_is_enforced() {
             .run(&mut [&mut world.stores[0]], &mut environment(&ring, watch))
             .expect_err(text);
         assert_eq!(abort.to_string(), prescan_error.to_string());
+
         prescan_error.to_string()
     };
+
     let text = rejection_message("DELETE FROM heap");
     assert!(text.ends_with("or add LIMIT 100000 and repeat until no rows are affected"), "{text}");
+
     let text = rejection_message("TRUNCATE TABLE heap");
     assert!(text.ends_with("repeat DELETE FROM HEAP LIMIT 100000 until no rows are affected"), "{text}");
+
     rejection_message("UPDATE heap SET cents = 5");
     for expected in [limit, 1, 0] {
         let mut transaction = world.plan(&format!("DELETE FROM heap LIMIT {limit}"));

@@ -53,6 +53,7 @@ impl Write {
         else {
             return Err(SqlError::unsupported("a bulk load with this statement"));
         };
+
         let source = |cell| slots.iter().position(|slot| cell == &crate::expression::Expr::Slot(*slot));
         let cells: Vec<_> = cells.iter().map(|cell| source(cell).map_or(cell, |at| &casts[0][at])).collect();
         let table = catalog.table(self.table);
@@ -62,32 +63,38 @@ impl Write {
         let mut bulk = BulkRows::default();
         let mut values = Vec::new();
         let mut row = RowBuf::default();
+
         for (line, parameters) in rows {
             let at_line = |error: SqlError| error.within(format_args!("line {line}"));
             for (slot, value) in context.slots.iter_mut().zip(parameters) {
                 *slot = value;
             }
+
             for (cell, column) in cells.iter().zip(&table.columns) {
                 let in_column = |error: SqlError| {
                     error.within(format_args!("line {line}, column {}", column.name.to_lowercase()))
                 };
                 values.push(cell.value(context).map_err(in_column)?.to_value());
             }
+
             encode_row(table, &values, now_us, &mut row.fixed, &mut row.tail)
                 .map_err(|error| at_line(row_error(&error)))?;
             let partition = table.partition_column.map(|at| partition_of_row(&values[at], table, at, ring));
             let partition = partition.unwrap_or(Ok(0)).map_err(at_line)? as u16;
             let bytes = row.fixed.len() + row.tail.len();
+
             bulk.stored_bytes += bytes.max(ROW_BYTES_MIN) * copies;
             if bulk.stored_bytes > bytes_max {
                 return Err(at_line(too_large(bytes_max, copies)));
             }
+
             context.budget.hold(bytes + size_of::<BulkRow>())?;
             bulk.rows.push(BulkRow { line, partition, tail_bytes: row.tail.len() as u32 });
             bulk.images.fixed.append(&mut row.fixed);
             bulk.images.tail.append(&mut row.tail);
             values.clear();
         }
+
         Ok(Write { action: Action::Bulk(bulk), ..self })
     }
 }
@@ -111,6 +118,7 @@ impl BulkRows {
         let width = catalog.table(table).layout.fixed_width;
         let is_stream = catalog.table(table).is_stream();
         let copies = if catalog.is_replicated(table) { stores.len() } else { 1 };
+
         // The node notices growth only after a delay, so reserve memory for the new rows and the log record.
         let usage = Usage { rows: 0, bytes: 2 * self.stored_bytes };
         let mut tails = &self.images.tail[..];
@@ -118,6 +126,7 @@ impl BulkRows {
             if number % 1_024 == 0 {
                 (environment.watch)(usage)?;
             }
+
             let (tail, rest) = tails.split_at(*tail_bytes as usize);
             let row = RowRef { fixed: &self.images.fixed[number * width..][..width], tail };
             for store in &mut stores[usize::from(*partition)..][..copies] {
@@ -126,11 +135,14 @@ impl BulkRows {
                 } else {
                     store.insert(table, row)
                 };
+
                 stored
                     .map_err(|it| storage_error(it.into(), &catalog).within(format_args!("line {line}")))?;
             }
+
             tails = rest;
         }
+
         Ok(self.rows.len() as u64)
     }
 }

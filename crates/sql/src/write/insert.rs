@@ -85,6 +85,7 @@ impl Write {
         let mut buffered = 0;
         let mut resolution = Resolution::default();
         let mut context = Context::new(self.frame, Partitions::Stores(stores), environment);
+
         insert.source.run(&mut context, &mut |context| {
             let start = values.len();
             let mut bytes = table.layout.fixed_width;
@@ -97,10 +98,12 @@ impl Write {
                 self.check(ChangeSize { rows: 1, bytes }, table)?;
                 values.push(datum.to_value());
             }
+
             let partition = match (table.partition_column, ring) {
                 (Some(column), Some(ring)) => partition_of_row(&values[start + column], table, column, ring)?,
                 _ => 0,
             };
+
             if insert.on_conflict.is_some() || self.returning.is_some() {
                 let store = &*stores[partition];
                 let position = row_partitions.len();
@@ -110,6 +113,7 @@ impl Write {
                 {
                     row = clause.resolve((position, proposed), store, &mut resolution, context)?;
                 }
+
                 if let Some(Some(change)) = resolution.conflicts.get(&position) {
                     bytes += super::change_bytes(change);
                 }
@@ -117,6 +121,7 @@ impl Write {
                     returned.push(returning.evaluate(row.as_ref(), context)?);
                 }
             }
+
             let held = size_of_val(&values[start..]) + bytes - table.layout.fixed_width;
             buffered += held;
             context.budget.hold(held)?;
@@ -127,11 +132,13 @@ impl Write {
         })?;
         context.budget.finish()?;
         drop(context);
+
         for (number, (row, partition)) in values.chunks(insert.cells.len()).zip(&row_partitions).enumerate() {
             // Views and indexes can make a row expensive to store.
             if number % 256 == 255 {
                 (environment.watch)(Usage { rows: 0, bytes: buffered })?;
             }
+
             for store in &mut stores[*partition..][..copies] {
                 let written = match (resolution.conflicts.get(&number), self.verb) {
                     (Some(None), _) => Ok(()),
@@ -141,12 +148,14 @@ impl Write {
                     (_, Verb::Upsert) => dynamic::upsert(store, self.table, row, &insert.preserved, now_us),
                     _ => dynamic::insert(store, self.table, row, now_us),
                 };
+
                 written.map_err(|error| match storage_error(error, store.catalog()) {
                     error if row_partitions.len() > 1 => error.within(format_args!("row {}", number + 1)),
                     error => error,
                 })?;
             }
         }
+
         Ok((row_partitions.len() - resolution.conflicts.values().filter(|it| it.is_none()).count()) as u64)
     }
 }
@@ -165,6 +174,7 @@ impl Insert {
         let (Node::Values { rows, slots }, Expr::Slot(slot)) = (&self.source, &self.cells[column]) else {
             return PartitionScope::of_key(&self.cells[column], ring);
         };
+
         let Some(position) = slots.iter().position(|other| other == slot) else { return PartitionScope::All };
         rows.iter()
             .map(|row| PartitionScope::of_key(&row[position], ring))
@@ -188,6 +198,7 @@ impl OnConflict {
                 let column = KeyColumn { slot: load.location, column_type: load.column_type };
                 key::push_column(row, column, &mut key);
             }
+
             Some((position, key))
         })
     }
@@ -215,11 +226,13 @@ impl OnConflict {
             Some(is_taken) => is_taken.then_some(None),
             None => self.find(store, &key).map(Some),
         });
+
         if conflict.is_some() {
             store
                 .validate(self.existing.table, proposed.as_ref())
                 .map_err(|error| storage_error(error.into(), store.catalog()))?;
         }
+
         let updates = !self.assignments.is_empty();
         context.budget.hold(ENTRY_BYTES)?;
         let new = match conflict.as_ref().map(|old| old.as_ref().map(RowCow::row)) {
@@ -237,6 +250,7 @@ impl OnConflict {
                 let table = store.catalog().table(self.existing.table);
                 let new = updated_row(&self.assignments, &self.existing, old, table, context)?;
                 resolution.keys.extend(self.keys(old).map(|key| (key, false)));
+
                 let change = RowChange { old: old.to_buf(), new: Some(new.clone()) };
                 resolution.conflicts.insert(position, Some(change));
                 new
@@ -246,10 +260,12 @@ impl OnConflict {
                 return Ok(None);
             }
         };
+
         for key in self.keys(new.as_ref()) {
             context.budget.hold(ENTRY_BYTES + key.1.len())?;
             resolution.keys.insert(key, true);
         }
+
         Ok(Some(new))
     }
 }

@@ -56,6 +56,7 @@ impl HistoryRows {
                 let (search, chunk_ids) = directories[number];
                 self.oldest_time(chunk_ids[index]) <= times_us[search]
             });
+
         for ((search, chunk_ids), count) in directories.into_iter().zip(counts) {
             chunks[search] = chunk_ids[count.saturating_sub(1)];
         }
@@ -74,12 +75,14 @@ impl HistoryRows {
                 if oldest_us < **time_us || older == NO_CHUNK {
                     return false;
                 }
+
                 // Even if this chunk starts exactly at the timestamp, the older one may have more matching
                 // rows.
                 pages.prefetch_oldest(older);
                 if oldest_us > **time_us {
                     **chunk = older;
                 }
+
                 **chunk == older
             });
         }
@@ -103,5 +106,6 @@ fn partition_points(
             *len = half;
         }
     }
+
     ranges.into_iter().map(|(first, _)| first).collect()
 }

@@ -20,6 +20,7 @@ fn row(key: i32, time: i64, number: i32, has_tails: bool) -> RowBuf {
     if has_tails {
         row.push_tail(Some(number.to_string().as_bytes()));
     }
+
     row
 }
 
@@ -31,18 +32,22 @@ fn check(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
     for (key, rows) in model.iter().enumerate() {
         let found = key_history(history, key as i32);
         assert_eq!(found.len(), rows.len());
+
         let probe = history.keying.probe_integer(key as i64).expect("an integer key");
         assert!(rows.len() < 1000 || history.directories.get(history.head(probe)).is_some());
+
         let mut oldest_first = Vec::new();
         let end = ScanEnd { until_us: i64::MAX, more_times: 0 };
         history.scan(probe, -1, end, &mut 3, |time, row| oldest_first.push((time, row.to_buf())));
         assert_eq!(&oldest_first, rows);
+
         let mut expected = found;
         crate::History::in_memory(found).visit(|row| expected.next() == Some(row));
         assert_eq!(expected.next(), None);
         assert_eq!(found.is_empty(), rows.is_empty());
         assert!(found.eq(rows.iter().rev().map(|(_, row)| row.as_ref())));
     }
+
     check_batched_searches(history, model);
     assert_eq!(history.count(), model.iter().map(|rows| rows.len() as u64).sum::<u64>());
     assert_eq!(history.keys().count(), model.iter().filter(|rows| !rows.is_empty()).count());
@@ -54,10 +59,12 @@ fn check_batched_searches(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
     let sampled_times = |key| rows_of(key).iter().step_by(rows_of(key).len() / 7 + 1).map(|(time, _)| *time);
     let times = |key| sampled_times(key).chain([i64::MIN, i64::MAX]).map(move |time| (key, time));
     let probe = |key| history.keying.probe_integer(key as i64).expect("an integer key");
+
     for searches in (0..=model.len()).flat_map(times).collect::<Vec<_>>().chunks(RowPrefetch::KEYS) {
         let wanted: Vec<_> = searches.iter().map(|(key, time)| (probe(*key), *time)).collect();
         let found = history.up_to_each(&wanted);
         assert_eq!(found.len(), searches.len());
+
         for (found, (key, time)) in found.into_iter().zip(searches) {
             let early = rows_of(*key).iter().rev().filter(|(other, _)| other <= time);
             assert!(found.eq(early.map(|(_, row)| row.as_ref())));
@@ -72,6 +79,7 @@ fn random_operations_match_model() {
         let mut history = history(has_tails);
         let mut model: Vec<Vec<(i64, RowBuf)>> = vec![Vec::new(); 6];
         let mut undo: Vec<(usize, RowBuf, Option<usize>)> = Vec::new();
+
         for step in 0..12_000i32 {
             // One key has most of the rows.
             let key = random.random_range(0..12usize).min(5);
@@ -80,6 +88,7 @@ fn random_operations_match_model() {
             let new = row(key as i32, time, random.random_range(0..3), has_tails);
             let position = model[key].partition_point(|(other, _)| *other <= time);
             let grows = step % 4000 < 2500;
+
             match random.random_range(0..10) {
                 n if n < if grows { 7 } else { 3 } => {
                     assert!(history.insert(new.as_ref()));
@@ -109,6 +118,7 @@ fn random_operations_match_model() {
                     let at = at.expect("the row was picked from the model");
                     let position = model[key].partition_point(|(other, _)| *other <= time);
                     assert_eq!(history.remove_equal(any.as_ref()), Some(position - 1 - at));
+
                     model[key].remove(at);
                     undo.push((key, any, Some(position - 1 - at)));
                     if model[key].iter().all(|(_, other)| *other != new) {
@@ -117,10 +127,12 @@ fn random_operations_match_model() {
                 }
                 _ => {}
             }
+
             if step % 500 == 0 {
                 check(&history, &model);
             }
         }
+
         check(&history, &model);
         let late = random.random_range(0..times);
         let early = model[5].iter().rev().filter(|(time, _)| *time <= late);
@@ -136,12 +148,14 @@ fn bulk_load_matches_model() {
         let rows: Vec<RowBuf> =
             (0..key as i32 + 1).map(|n| row(key as i32, i64::from(n / 3), n, true)).collect();
         let refs: Vec<RowRef<'_>> = rows.iter().map(RowBuf::as_ref).collect();
+
         // Load in two parts, as when a key spans two snapshot sections.
         let (first, second) = refs.split_at(refs.len() - refs.len() / 3);
         assert!(history.load_key(first));
         assert!(second.is_empty() || history.load_key(second));
         key_rows.extend(rows.into_iter().map(|row| (history.time.read(&row.fixed), row)));
     }
+
     check(&history, &model);
 }
 
@@ -151,14 +165,17 @@ fn supports_maximum_row_width() {
     let width = tollgate_schema::row::HISTORY_ROW_BYTES_MAX - tollgate_schema::row::TAIL_REF_BYTES;
     let mut history = HistoryRows::new(width, true, Keying::new(vec![key]), TimeColumn { offset: 8 });
     let mut rows = Vec::new();
+
     for n in 0..20u8 {
         let mut row = RowBuf { fixed: vec![0; width], tail: vec![0; 4] };
         row.fixed[8] = n * 7 % 20;
         rows.push(row);
     }
+
     for row in rows.iter() {
         assert!(history.insert(row.as_ref()));
     }
+
     rows.sort_by_key(|row| row.fixed[8]);
     let found = history.rows_of(history.keying.probe_integer(0).expect("an integer key"));
     assert!(found.eq(rows.iter().rev().map(RowBuf::as_ref)));
@@ -178,6 +195,7 @@ fn exhausted_size_class_falls_back_to_other_classes() {
             assert!(rows.iter().skip(1).step_by(2).all(|(_, row)| history.insert(row.as_ref())));
             model.push(rows);
         }
+
         check(&history, &model);
     }
 }

@@ -73,6 +73,7 @@ impl SegmentCache {
         for table in tables.iter() {
             lock(&table.segments).report_hits(self);
         }
+
         CacheStats {
             bytes: self.bytes.load(Relaxed),
             capacity_bytes: self.capacity_bytes.load(Relaxed),
@@ -104,6 +105,7 @@ impl SegmentCache {
             if empty_tables >= tables.len() {
                 return;
             }
+
             tables.rotate_left(1);
             let table = tables[0].upgrade();
             drop(tables);
@@ -167,6 +169,7 @@ impl TableCache {
         if segments.unreported_hits == HITS_PER_REPORT {
             segments.report_hits(&self.shared);
         }
+
         Ok(segment)
     }
 
@@ -184,6 +187,7 @@ impl TableCache {
             of_key.insert(at, segment.clone());
             segments.clock.push_back(segment.clone());
         }
+
         drop(segments);
         self.shared.evict_to(self.shared.capacity_bytes.load(Relaxed));
     }
@@ -197,6 +201,7 @@ impl TableCache {
             let entry = |it: &Arc<Segment>| ((bytes_hash(&it.key), it.to_us), Arc::downgrade(it));
             listed.extend(lock(&self.segments).clock.iter().skip(first).take(LIST_BATCH).map(entry));
         }
+
         listed.sort_unstable_by_key(|(order, _)| *order);
         listed.into_iter().rev().filter_map(|(_, segment)| segment.upgrade())
     }
@@ -211,17 +216,21 @@ impl TableCache {
                 clock.push_back(segment);
                 continue;
             }
+
             let of_key = by_key.get_mut(&segment.key).expect("every segment is listed under its key");
             of_key.remove(of_key.partition_point(|other| other.to_us < segment.from_us));
             if of_key.is_empty() {
                 by_key.remove(&segment.key);
             }
+
             self.shared.evictions.fetch_add(1, Relaxed);
         }
+
         if clock.capacity() > 4 * clock.len() {
             clock.shrink_to_fit();
             by_key.shrink_to_fit();
         }
+
         true
     }
 }

@@ -130,6 +130,7 @@ impl DiskRows {
             last.clone_from(&key);
             if *misses == 0 { table.segment(&key, time_us) } else { table.read_segment_at(&key, time_us) }
         };
+
         Some((table.cache.peek(&key, time_us).unwrap_or_else(read), time_us))
     }
 
@@ -184,6 +185,7 @@ impl DiskRows {
             let columns = columns.to_vec();
             move |row: &RowCow<'_>| range.contains(&key::of_row(row.row(), &columns))
         };
+
         let rows = if starts_with(&table.clustering, columns) {
             self.rows(&range, direction)
         } else if starts_with(columns, &table.clustering) {
@@ -193,6 +195,7 @@ impl DiskRows {
                 }
                 Bound::Unbounded => bound,
             });
+
             let rows = self.rows(&KeyRange::new(from, to), direction).filter(is_within);
             sort_groups(rows, &table.clustering, order.clone(), direction)
         } else if let Some(index) = table.index(columns) {
@@ -200,6 +203,7 @@ impl DiskRows {
                 move |entry: &[u8], _: &[u8]| self.live_row(table.split_entry(&index.columns, entry).1);
             let rows =
                 Box::new(table.scan(index.space, &range, direction, row_of).flatten().map(RowCow::Computed));
+
             if index.has_overflow {
                 let long = table.scan(index.space + 1, &all, direction, |locator, _| self.live_row(locator));
                 let long = sorted(long.flatten().map(RowCow::Computed).filter(is_within), &order, direction);
@@ -210,6 +214,7 @@ impl DiskRows {
         } else {
             self.unindexed_range(columns, range, direction)
         };
+
         merge(rows, memory, order, direction)
     }
 
@@ -228,11 +233,13 @@ impl DiskRows {
             if std::mem::replace(&mut is_done, true) {
                 return None;
             }
+
             let entries = table.scan(ROWS, &KeyRange::default(), Direction::Forward, |locator, value| {
                 let mut entry = key::of_row(table.split(&table.image(value)), &columns);
                 entry.extend_from_slice(locator);
                 (entry, locator.len())
             });
+
             let mut batch = BTreeMap::new();
             let mut bytes = 0;
             let mut wanted = range.clone();
@@ -241,11 +248,13 @@ impl DiskRows {
                     bytes += entry.len();
                     batch.insert(entry, locator_bytes);
                 }
+
                 while bytes > table.cache.shared.sort_bytes() && batch.len() > 1 {
                     let is_forward = direction == Direction::Forward;
                     let (mut split, _) = if is_forward { batch.pop_last()? } else { batch.pop_first()? };
                     bytes = bytes - split.len();
                     is_done = false;
+
                     if is_forward {
                         range.from = split.clone();
                         wanted.to = Some(split);
@@ -256,8 +265,10 @@ impl DiskRows {
                     }
                 }
             }
+
             Some(direction.apply(batch.into_iter()))
         };
+
         let entries = std::iter::from_fn(next_batch).flatten();
         let rows =
             entries.filter_map(|(entry, locator_bytes)| self.live_row(&entry[entry.len() - locator_bytes..]));

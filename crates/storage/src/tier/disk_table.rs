@@ -86,6 +86,7 @@ impl DiskTable {
         let cache = TableCache::new(cache);
         let clustering =
             history_columns(table).unwrap_or_else(|| [metadata.order.as_slice(), &shape.key].concat());
+
         DiskTable {
             id,
             name,
@@ -113,6 +114,7 @@ impl DiskTable {
         if stamp.is_none_or(|stamp| stamp != metadata.stamp.to_le_bytes()) {
             return Err(format!("the data files of {} do not belong to this snapshot", table.name));
         }
+
         let digest = Arc::new(digest.map(OnceLock::from).unwrap_or_default());
         Ok(DiskTable { digest, ..DiskTable::new(id, table, metadata, view.clone(), cache) })
     }
@@ -173,8 +175,10 @@ impl DiskTable {
             for upgrade in self.metadata.upgrades.get(usize::from(u16::from_le_bytes(*version))..)? {
                 image = Cow::Owned(upgrade.apply(&image)?);
             }
+
             split_row(&self.shape, &image).ok()?.1.is_empty().then_some(image)
         };
+
         decode().unwrap_or_else(|| self.corrupt("a row does not match its layout"))
     }
 

@@ -90,11 +90,13 @@ impl DiskSweep {
         if (self.version, self.path) == (version, path) {
             return;
         }
+
         let flushed = match disk.table.last_flush {
             _ if self.version.0 == version.0 => i64::MAX,
             Some((stamp, lowest)) if self.version.0 == stamp => lowest,
             _ => i64::MIN,
         };
+
         let lowest = flushed.min(disk.restored.lowest_since(self.version.1));
         let from = match (self.path == path, is_sorted) {
             (true, true) => encode(lowest, column).min(std::mem::take(&mut self.from)),
@@ -123,20 +125,24 @@ impl Store {
         let column = disk.and_then(|disk| disk.table.expiry_column(self.catalog.table(table)));
         let Some((disk, column)) = disk.zip(column) else { return (Vec::new(), false) };
         let table = &*disk.table;
+
         // A new TTL has no index until the next flush. Until then, cycle through all rows.
         let space = table.index(&[column]).map_or(ROWS, |index| index.space);
         let is_sorted = space != ROWS || table.is_ordered_by(&[column]);
         cursor.rewind(disk, space, column, is_sorted);
+
         let mut expired = Vec::new();
         if cursor.next_value.is_some_and(|value| value >= before) {
             return (expired, false);
         }
+
         let range = KeyRange { from: cursor.from.clone(), to: None };
         let entries = table.scan(space, &range, Direction::Forward, |key, value| {
             let locator = if space == ROWS { key } else { table.split_entry(&[column], key).1 };
             let read = || if space == ROWS { table.decode(value) } else { table.row(locator) };
             (key.to_vec(), (!disk.tombstones.contains(locator)).then(read))
         });
+
         // The cursor changes only after the last read, so that a failed read skips no rows.
         let mut from = range.from.clone();
         for (examined, (key, row)) in entries.enumerate() {
@@ -149,10 +155,12 @@ impl Store {
                 let has_more = next_value.is_none() && (is_sorted || !expired.is_empty());
                 return (expired, has_more);
             }
+
             expired.extend(row.filter(|_| is_expired));
             from = key;
             from.push(0);
         }
+
         (cursor.from, cursor.next_value) =
             if is_sorted { (from, Some(i64::MAX)) } else { (Vec::new(), None) };
         (expired, false)

@@ -40,6 +40,7 @@ pub fn can_tier(catalog: &Catalog, table: TableId) -> bool {
         _ => false,
     };
     let table = catalog.table(table);
+
     matches!(table.kind, TableKind::Table(TableOrganization::Keyed | TableOrganization::History { .. }))
         && index_definitions(table).all(|(_, unique)| unique.is_none())
         && !catalog.tables.iter().any(is_stored_view)
@@ -94,6 +95,7 @@ impl ReadSnapshot {
             bytes += rows.iter().map(|row| image_bytes(*row) as u64).sum::<u64>();
             if bytes < options.bytes_min.max(1) { Ok(()) } else { Err(()) }
         };
+
         self.disk(table).is_some()
             || options.tables.contains(&table)
                 && can_tier(&self.catalog, table)
@@ -123,12 +125,14 @@ impl ReadSnapshot {
             if actual.get(&disk_key(id, STAMP, &[]))? != stamp {
                 output.repair(id..id + 1, &*actual, base.map(|base| &*base.view))?;
             }
+
             if self.is_flushed(id, options) {
                 let mut table = FlushedTable::new(id, self.reader(id), &actual, options.cache);
                 output.maintain(&mut table.disk, self.catalog.table(id))?;
                 tables.push(table);
             }
         }
+
         output.repair(count..TableId::MAX, &*actual, None)?;
         let mut rows_written = 0;
         if tables.iter().any(FlushedTable::has_changes) {
@@ -139,6 +143,7 @@ impl ReadSnapshot {
                 Ok(())
             })?;
         }
+
         let view = output.writer.view()?;
         for table in &mut tables {
             table.disk.view = view.clone();
@@ -146,6 +151,7 @@ impl ReadSnapshot {
                 table.carry_over_cache();
             }
         }
+
         Ok(Flush { rows_written, entries_deleted: output.deleted, tables })
     }
 }
@@ -172,12 +178,14 @@ impl DiskTable {
         let mut rows = Vec::from_iter(
             rows.map(|row| (Position { time_us: integer(row, time), flush, ordinal: 0 }, row)),
         );
+
         rows.reverse();
         for equals in rows.chunk_by_mut(|a, b| a.0.time_us == b.0.time_us) {
             for ((position, _), ordinal) in equals.iter_mut().zip(0..) {
                 position.ordinal = ordinal;
             }
         }
+
         rows
     }
 }
@@ -195,6 +203,7 @@ impl FlushedTable {
             let table = DiskTable::new(id, reader.definition, metadata, view.clone(), cache);
             DiskTable { digest: Arc::new(0.into()), ..table }
         };
+
         FlushedTable {
             disk: reader.disk.map_or_else(empty, |disk| DiskTable::clone(&disk.table)),
             has_long_keys: false,
@@ -225,6 +234,7 @@ impl FlushedTable {
             rows.sort_unstable();
             return rows.into_iter().try_for_each(|(locator, id)| visit(&locator, pages.row(id)));
         }
+
         self.heads.0.iter().try_for_each(|(key, head)| {
             let rows = self.disk.positions(self.rows.pages().chain(*head));
             rows.into_iter().try_for_each(|(position, row)| visit(&position.locator(key), row))
@@ -238,9 +248,11 @@ impl FlushedTable {
         let mut batch = TableBatch::new(disk, put);
         let mut changes =
             Changes { metadata: disk.metadata.clone(), digest: 0, entries: SortBuffer::default() };
+
         for locator in self.tombstones.iter() {
             changes.remove(locator, disk.row(locator).as_ref());
         }
+
         let expiry_column = disk.expiry_column(definition);
         let mut lowest = i64::MAX;
         let mut written = 0;
@@ -249,9 +261,11 @@ impl FlushedTable {
             if !disk.accepts(row) {
                 return Ok(());
             }
+
             while let Some(earlier) = deleted.next_if(|other| *other < locator) {
                 batch.put(ROWS, earlier, None)?;
             }
+
             deleted.next_if(|other| *other == locator);
             if let Some(column) = expiry_column.filter(|column| integer(row, *column) != null_of(*column)) {
                 lowest = lowest.min(integer(row, column));
@@ -259,12 +273,14 @@ impl FlushedTable {
             if let Contents::History(history) = &self.rows {
                 changes.metadata.newest_us = changes.metadata.newest_us.max(history.time.read(row.fixed));
             }
+
             written += 1;
             changes.add(locator, row);
             batch.put_row(locator, row)
         })?;
         deleted.try_for_each(|locator| batch.put(ROWS, locator, None))?;
         changes.entries.write(&mut batch)?;
+
         let digest = disk.digest.get().map(|digest| OnceLock::from(digest.wrapping_add(changes.digest)));
         self.disk.digest = Arc::new(digest.unwrap_or_default());
         self.disk.last_flush = Some((self.disk.metadata.stamp, lowest));
@@ -277,6 +293,7 @@ impl FlushedTable {
     fn carry_over_cache(&mut self) {
         let new = TableCache::new(&self.disk.cache.shared);
         let old = std::mem::replace(&mut self.disk.cache, new);
+
         // Each search continues from the previous one, because a hot key has many segments and many chunks.
         let mut previous: Option<(Arc<Segment>, _)> = None;
         for segment in old.list() {
@@ -284,6 +301,7 @@ impl FlushedTable {
             let rows = rows.unwrap_or_else(|| self.heads.rows(self.rows.pages(), &segment.key));
             let rows = rows.up_to(segment.to_us);
             previous = Some((segment.clone(), rows));
+
             let rows = rows.take_from(segment.from_us).filter(|row| self.disk.accepts(*row));
             self.disk.carry_over(&segment, &self.tombstones, self.disk.positions(rows));
         }
@@ -318,6 +336,7 @@ impl Changes {
             let (time, key) = locator.split_at(size_of::<i64>());
             self.entries.push(PRIMARY, key, is_added.then_some(time));
         }
+
         for index in &mut self.metadata.indexes {
             self.entries.push_index_entry(index, locator, row, is_added.then_some(&[]));
         }

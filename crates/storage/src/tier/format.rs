@@ -85,6 +85,7 @@ impl KeyRange {
             Bound::Included(from) => Some(from.to_vec()),
             Bound::Excluded(from) => successor(from.to_vec()),
         };
+
         let to = match to {
             _ if from.is_none() => Some(Vec::new()),
             Bound::Unbounded => None,
@@ -152,6 +153,7 @@ impl Upgrade {
         else {
             return None;
         };
+
         let mut new = RowBuf::default();
         for part in &self.parts {
             match part {
@@ -166,6 +168,7 @@ impl Upgrade {
                 Part::Tail { .. } | Part::Value { .. } => return None,
             }
         }
+
         Some([new.fixed, new.tail].concat())
     }
 }
@@ -181,21 +184,25 @@ impl Metadata {
         fn push(out: &mut Vec<u8>, numbers: &[usize]) {
             out.extend(numbers.iter().flat_map(|number| (*number as u64).to_le_bytes()));
         }
+
         let push_columns = |out: &mut Vec<u8>, columns: &[KeyColumn]| {
             push(out, &[columns.len()]);
             for column in columns.iter() {
                 push(out, &[position_of(table, column)]);
             }
         };
+
         let head = [VERSION, self.stamp, self.flushes.into(), self.rows, self.bytes, self.row_bytes_max];
         let head = head.into_iter().chain([self.newest_us as u64, digest.is_some().into()]).chain(digest);
         out.extend(head.flat_map(u64::to_le_bytes));
         push_columns(out, self.order.as_slice());
         push(out, &[self.indexes.len()]);
+
         for index in &self.indexes {
             push(out, &[index.space.into(), index.has_overflow.into()]);
             push_columns(out, &index.columns);
         }
+
         push(out, &[self.upgrades.len()]);
         for Upgrade { fixed_width, tail_columns, drops_columns, parts } in &self.upgrades {
             push(out, &[*fixed_width, *tail_columns, (*drops_columns).into(), parts.len()]);
@@ -222,6 +229,7 @@ impl Metadata {
                 .filter(|column| *column < table.columns.len())
                 .map(|column| key_column(table, column))
         };
+
         let mut metadata = Metadata {
             stamp: input.number()?,
             flushes: input.number()?,
@@ -231,6 +239,7 @@ impl Metadata {
             newest_us: input.number::<u64>()? as i64,
             ..Metadata::default()
         };
+
         let digest = input.list(Decoder::number)?.pop();
         metadata.order = input.list(column)?.pop();
         metadata.indexes = input.list(|input| {
@@ -245,6 +254,7 @@ impl Metadata {
                 parts: input.list(Decoder::part)?,
             })
         })?;
+
         input.0.is_empty().then_some((metadata, digest))
     }
 }

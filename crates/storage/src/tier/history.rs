@@ -78,6 +78,7 @@ impl<'a> DiskHistory<'a> {
             if self.left == 0 {
                 self = DiskHistory::new(self.rows, &self.segment.key, self.segment.from_us.checked_sub(1)?);
             }
+
             match self.segment.last_deleted(self.left, &self.rows.tombstones) {
                 Some(index) if index + 1 == self.left => {
                     self.left -= self.segment.deleted_run(self.left, &self.rows.tombstones);
@@ -86,6 +87,7 @@ impl<'a> DiskHistory<'a> {
                 deleted => self.live_from = deleted.map_or(0, |index| index + 1),
             }
         }
+
         Some(self)
     }
 }
@@ -124,6 +126,7 @@ impl<'a> History<'a> {
         let pages = memory.pages;
         let fixed_width = memory.pages.fixed_width();
         let mut few_bytes = FEW_ROWS * pages.row_width();
+
         loop {
             let Run { mut stored, width, mut segment } = if let Some(merged) = &mut merged {
                 let Some(run) = merged.next_run() else { return };
@@ -133,6 +136,7 @@ impl<'a> History<'a> {
                 few_bytes = few_bytes.saturating_sub(stored.len());
                 Run { stored, width: pages.row_width(), segment: None }
             };
+
             while let Some(at) = stored.len().checked_sub(width) {
                 let row = match &mut segment {
                     _ if !WITH_TAILS => RowRef { fixed: &stored[at..][..fixed_width], tail: &[] },
@@ -159,6 +163,7 @@ impl<'a> History<'a> {
             let stored = segment.prefetched_fixed(run);
             return Some(Run { stored, width: pages.fixed_width(), segment: Some((segment, end)) });
         }
+
         let stored = self.memory.next_chunk_from(self.disk.map_or(i64::MIN, DiskHistory::latest_us));
         (!stored.is_empty()).then_some(Run { stored, width: pages.row_width(), segment: None })
     }
@@ -176,6 +181,7 @@ impl<'a> History<'a> {
                 self.disk = disk.skip_deleted();
             }
         }
+
         let disk = self.disk.as_mut()?;
         let end = disk.left;
         let older = memory_us.map_or(0, |time_us| disk.segment.count_up_to(time_us));
@@ -191,6 +197,7 @@ impl<'a> History<'a> {
             count += disk.left - disk.live_from;
             next = Some(DiskHistory { left: disk.live_from, ..disk });
         }
+
         count
     }
 
@@ -207,6 +214,7 @@ impl<'a> Iterator for History<'a> {
         if self.disk.is_none() {
             return self.memory.next();
         }
+
         match self.next_disk_run(1) {
             Some((segment, run)) if !run.is_empty() => Some(segment.row(run.start)),
             _ => self.memory.next(),
@@ -222,6 +230,7 @@ impl Table {
         let Some(probe) = history.keying.probe_integer(key) else {
             return History::in_memory(history.empty());
         };
+
         let disk = self.disk.as_deref().map(|disk| DiskHistory::of_integer(disk, key));
         History { memory: history.rows_of(probe), disk }
     }
@@ -270,8 +279,10 @@ impl<'a> LocalTimeline<'a, '_> {
             }
             return i64::MAX;
         }
+
         let history = self.table.history();
         let probe = history.keying.probe_encoded(self.key);
+
         // A lower bound on the timestamp of the next row in memory.
         let mut memory_us = first_us;
         let mut next_us = Some(first_us);
@@ -287,13 +298,17 @@ impl<'a> LocalTimeline<'a, '_> {
                         return memory_us;
                     }
                 }
+
                 if !end.admits(time_us) {
                     return time_us;
                 }
+
                 visit(time_us, row);
             }
+
             next_us = segment.to_us.checked_add(1);
         }
+
         history.scan(probe, memory_us - 1, end, hint, visit)
     }
 }

@@ -40,6 +40,7 @@ impl Store {
         for table in flush.tables {
             is_complete &= self.install_table(table);
         }
+
         self.publish_disk_tables();
         self.release_installs();
         is_complete
@@ -50,21 +51,25 @@ impl Store {
         let old = self.tables.get(usize::from(id)).filter(|old| old.generation == flushed.generation);
         let Some(old) = old.filter(|_| can_tier(&self.catalog, id)) else { return false };
         let mut disk = DiskRows::new(Arc::new(flushed.disk.clone()));
+
         if let Some(old) = &old.disk {
             // If the snapshot was not committed, the flush may have deleted a row that exists again.
             if flushed.tombstones.difference(&old.tombstones).next().is_some() {
                 return false;
             }
+
             old.tombstones
                 .difference(&flushed.tombstones)
                 .for_each(|locator| disk.tombstones.insert(locator));
             disk.restored.clone_from(&old.restored);
         }
+
         let mut new = Table::new(&self.catalog, id, &self.shapes[usize::from(id)]);
         for row in flushed.later_changes(old, &mut disk.tombstones) {
             let Ok(row_id) = new.insert(id, row) else { return false };
             new.add_to_indexes(row, row_id);
         }
+
         new.disk = Some(disk);
         let mut old = self.swap_table(id, new);
         self.table_mut(id).totals.shrink_to(flushed.disk.cache.shared.bytes_per_table());
@@ -86,10 +91,12 @@ impl Store {
         while let Some((_, mut old)) = self.tier.earlier.pop_back_if(|(undo_at, _)| *undo_at >= end) {
             let flushed = *old.flushed.take().expect("a replaced table holds its flush");
             let table = self.swap_table(flushed.disk.id, old);
+
             // Sweeps may have passed rows whose deletion is being rolled back.
             if let (Some(old), Some(new)) = (&mut self.table_mut(flushed.disk.id).disk, &table.disk) {
                 old.restored.clone_from(&new.restored);
             }
+
             self.replaced.push(StoredTable { table, view: None });
             self.tier.reverted.push(flushed);
         }
@@ -100,6 +107,7 @@ impl Store {
         if !self.tier.reverted.is_empty() {
             let tables = self.tier.reverted.drain(..).rev().collect();
             self.install(Flush { rows_written: 0, entries_deleted: 0, tables });
+
             // Rows that the rollback restored in memory may now be on disk, behind a sweep.
             for disk in self.tables.iter_mut().filter_map(|table| table.disk.as_mut()) {
                 disk.restored.push(i64::MIN);
@@ -159,6 +167,7 @@ impl Store {
             let rows = if table.body.stored_rows() == 0 { 0 } else { rows + tails + lookup + indexes };
             rows + table.disk.as_deref().map_or(0, DiskRows::allocated_bytes)
         });
+
         bytes.sum()
     }
 }
@@ -176,6 +185,7 @@ impl FlushedTable {
         if self.has_long_keys || !new.clone().all(|row| accepts(&row)) {
             rows.extend(table.pages().iter().filter(|row| !accepts(row)));
         }
+
         if let Body::History(history) = &table.body {
             let groups: BTreeMap<_, _> = old.chain(new).filter(accepts).map(with_key).collect();
             for (key_and_time, row) in groups {
@@ -186,6 +196,7 @@ impl FlushedTable {
             old.filter(accepts).map(with_key).for_each(|(locator, _)| tombstones.insert(&locator));
             rows.extend(new.filter(accepts));
         }
+
         rows
     }
 
@@ -207,6 +218,7 @@ impl FlushedTable {
                 tombstones.insert(&position.locator(key));
             }
         }
+
         current.into_iter().rev()
     }
 }

@@ -92,15 +92,18 @@ impl Output<'_> {
         if wanted.is_none() && actual.peek().is_none() {
             return Ok(());
         }
+
         self.write(|put| {
             for (key, value) in wanted.into_iter().flat_map(entries) {
                 while let Some((extra, _)) = actual.next_if(|(other, _)| *other < key) {
                     put(&extra, None)?;
                 }
+
                 if actual.next_if(|(other, _)| *other == key).is_none_or(|(_, other)| other != value) {
                     put(&key, Some(&value))?;
                 }
             }
+
             actual.try_for_each(|(extra, _)| put(&extra, None))
         })
     }
@@ -111,6 +114,7 @@ impl Output<'_> {
         let all = KeyRange::default();
         let wanted = old.wanted_indexes(definition);
         let is_wanted = |index: &DiskIndex| wanted.iter().any(|columns| is_same(columns, &index.columns));
+
         for index in old.metadata.indexes.iter().filter(|index| !is_wanted(index)) {
             self.write_table(table, |batch| {
                 (index.space..index.space + 2).try_for_each(|space| {
@@ -118,12 +122,14 @@ impl Output<'_> {
                 })
             })?;
         }
+
         table.metadata.indexes.retain(is_wanted);
         for columns in wanted {
             if table.index(&columns).is_none() {
                 self.build_index(table, &old, columns)?;
             }
         }
+
         // The values of a dropped column may be personal data, so they must not stay on disk.
         let upgrades = &old.metadata.upgrades;
         if upgrades.len() >= UPGRADES_MAX || upgrades.iter().any(|upgrade| upgrade.drops_columns) {
@@ -139,6 +145,7 @@ impl Output<'_> {
             })?;
             (table.metadata.bytes, table.view) = (bytes, self.writer.view()?);
         }
+
         Ok(())
     }
 
@@ -152,6 +159,7 @@ impl Output<'_> {
         let space = (FIRST_INDEX..STAMP - 1).step_by(2).find(is_free);
         let space = space.ok_or_else(|| DiskError(format!("table {} has too many indexes", table.id)))?;
         let mut index = DiskIndex { space, columns, has_overflow: false };
+
         if old.metadata.rows > 0 {
             let decode = |locator: &[u8], value: &[u8]| (locator.to_vec(), old.decode(value));
             let mut rows = old.scan(ROWS, &KeyRange::default(), Forward, decode).peekable();
@@ -163,6 +171,7 @@ impl Output<'_> {
                 }
             }
         }
+
         table.metadata.indexes.push(index);
         Ok(())
     }
@@ -241,11 +250,13 @@ impl SortBuffer {
         for column in index.columns.iter() {
             key::push_column(row, *column, &mut self.bytes);
         }
+
         let is_too_long = self.bytes.len() - offset > COLUMNS_BYTES_MAX;
         if is_too_long {
             self.bytes.truncate(offset);
             index.has_overflow = true;
         }
+
         self.push_from(offset, index.space + Space::from(is_too_long), locator, value);
     }
 
@@ -254,6 +265,7 @@ impl SortBuffer {
         let key = |entry: &SortEntry| (entry.space, &self.bytes[entry.offset..][..entry.key_len.into()]);
         self.entries.sort_unstable_by_key(|entry| (key(entry), entry.value_len.is_none()));
         self.entries.dedup_by_key(|entry| key(entry));
+
         self.entries.iter().try_for_each(|entry| {
             let (key, rest) = self.bytes[entry.offset..].split_at(entry.key_len.into());
             batch.put(entry.space, key, entry.value_len.map(|len| &rest[..len.into()]))

@@ -65,17 +65,21 @@ impl DiskWriter for MemoryDisk {
         fill(&mut |key, value| {
             assert!(*key > *last, "the keys of a batch must be strictly ascending");
             assert!(key.len() <= usize::from(u16::MAX), "key of {} bytes is too long", key.len());
+
             key.clone_into(&mut last);
             match value {
                 Some(value) => Arc::make_mut(&mut entries).insert(key.to_vec(), value.to_vec()),
                 None => Arc::make_mut(&mut entries).remove(key),
             };
+
             Ok(())
         })?;
+
         let mut state = lock(&self.0);
         if state.fails_writes {
             return Err(DiskError("injected write failure".into()));
         }
+
         state.entries = entries;
         Ok(())
     }

@@ -24,6 +24,7 @@ pub(super) fn merge<'a>(
     let with_key = move |row: RowCow<'a>| (key::of_row(row.row(), &order), row);
     let mut older = older.map(with_key.clone()).peekable();
     let mut newer = newer.map(with_key).peekable();
+
     Box::new(from_fn(move || {
         let takes_older = match (older.peek(), newer.peek()) {
             (Some((older, _)), Some((newer, _))) => (older <= newer) == (direction == Direction::Forward),

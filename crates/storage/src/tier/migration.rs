@@ -53,17 +53,20 @@ impl Store {
         let mut disk =
             self.tables.get(usize::from(id))?.disk.as_ref().filter(|_| can_tier(next, id))?.freeze();
         disk.restored.clone_from(&self.disk(id)?.restored);
+
         let old = self.catalog.table(id);
         let new = next.table(id);
         if rows_migration(Some(old), new) == RowsMigration::Keep {
             return Some(disk);
         }
+
         let renumber = |columns: &[KeyColumn]| -> Option<Vec<KeyColumn>> {
             let names = columns.iter().map(|column| &old.columns[position_of(old, column)].name);
             names.map(|name| Some(key_column(new, new.column(name)?))).collect()
         };
         let mut metadata = disk.table.metadata.clone();
         let parts = Conversion::new(id, old, new, now_us).parts;
+
         for part in &parts {
             match part {
                 Part::Value { .. } => return None,
@@ -74,16 +77,19 @@ impl Store {
                 Part::Fixed { .. } | Part::Tail { .. } => {}
             }
         }
+
         metadata.order = renumber(metadata.order.as_slice())?.pop();
         for index in &mut metadata.indexes {
             index.columns = renumber(&index.columns).unwrap_or_default();
         }
+
         metadata.upgrades.push(Upgrade {
             fixed_width: old.layout.fixed_width,
             tail_columns: old.layout.tail_columns,
             drops_columns: old.columns.iter().any(|column| new.column(&column.name).is_none()),
             parts,
         });
+
         let table = DiskTable::new(id, new, metadata, disk.table.view.clone(), &disk.table.cache.shared);
         let is_compatible = table.shape.kind == disk.table.shape.kind
             && is_same(&table.clustering, &renumber(&disk.table.clustering)?)

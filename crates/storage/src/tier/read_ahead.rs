@@ -35,6 +35,7 @@ impl Store {
         if disk.shape.kind != ShapeKind::History {
             return disk.view.may_contain(&disk_key(table, disk.primary_space(), &key)).then_some(times);
         }
+
         let is_summarized = self.table(table).totals.covers(disk.clustering[0], &key, SUMMARIZED_ROWS_MIN);
         let times = if is_summarized { *times.end()..=*times.end() } else { times };
         (!has_segments(times.clone(), |time_us| disk.cache.peek(&key, time_us))).then_some(times)
@@ -78,6 +79,7 @@ fn encode(table: &DiskTable, key: &Value) -> Option<Vec<u8>> {
         (Value::Varbinary(bytes), None) => key::push_text(Some(bytes), &mut encoded),
         _ => push_value(&convert(key, column_type).ok()?, column_type, &mut encoded),
     }
+
     Some(encoded)
 }
 
@@ -91,5 +93,6 @@ fn has_segments(times: RangeInclusive<i64>, segment_at: impl Fn(i64) -> Option<A
         next_us = segment.from_us.checked_sub(1).map(|time_us| time_us.min(*times.end()));
         bytes += segment.bytes();
     }
+
     true
 }

@@ -141,6 +141,7 @@ impl ReadSnapshot {
         let pages = self.tables[usize::from(table)].pages();
         let disk = tier.disk.as_deref();
         let generation = &tier.generation;
+
         TableReader {
             definition: self.catalog.table(table),
             disk,
@@ -220,6 +221,7 @@ impl<'a> TableReader<'a> {
         if let Pages::Rows(_) = self.pages.0 {
             return Box::new(self.disk_rows().chain(self.pages.iter().map(RowCow::Stored)));
         }
+
         let heads = self.heads();
         let keys = direction.apply(0..heads.0.len());
         let memory = keys.flat_map(move |key| in_direction(self.pages.chain(heads.0[key].1), direction));
@@ -239,6 +241,7 @@ impl<'a> TableReader<'a> {
             }
             Source::Frozen(_) => self.heads().rows(self.pages, key).up_to(*times.end()),
         };
+
         let memory = in_direction(memory.take_from(*times.start()), direction);
         self.merge_history(memory, &KeyRange::times(key, &times), direction)
     }
@@ -257,9 +260,11 @@ impl<'a> TableReader<'a> {
                     }
                     ids
                 });
+
                 ids.find(bytes_tag(key), |id| key::equals(pages.row(id), &columns, key))
             }
         };
+
         id.map(|id| RowCow::Stored(pages.row(id))).or_else(|| self.disk?.get(key).map(RowCow::Computed))
     }
 
@@ -275,9 +280,11 @@ impl<'a> TableReader<'a> {
         if let Source::Live(table) = self.source {
             return table.index_rows(&table.indexes[index], [from, to], direction);
         }
+
         let Some((IndexKey::Columns(columns), _)) = index_definitions(self.definition).nth(index) else {
             panic!("{} has no index {index}", self.definition.name)
         };
+
         let columns = key_columns(self.definition, columns);
         let range = KeyRange::new(from, to);
         let order = [columns.clone(), history_columns(self.definition).unwrap_or_default()].concat();
@@ -285,6 +292,7 @@ impl<'a> TableReader<'a> {
             self.pages.iter().filter(|row| range.contains(&key::of_row(*row, &columns))).collect();
         let memory = sorted(direction.apply(memory.into_iter()).map(RowCow::Stored), &order, direction);
         let Some(disk) = self.disk else { return memory };
+
         disk.index_range(&columns, [from, to], direction, memory)
     }
 
@@ -303,6 +311,7 @@ impl<'a> TableReader<'a> {
                 bytes = 0;
             }
         }
+
         self.pages.visit(&mut |rows| visit(rows))
     }
 
@@ -357,8 +366,10 @@ impl Table {
                     .flatten()
                     .chain(row)
             });
+
             Box::new(rows.map(RowCow::Stored))
         };
+
         let Some(disk) = &self.disk else { return memory };
         disk.index_range(index.columns(), [from, to], direction, memory)
     }

@@ -61,11 +61,13 @@ impl Segment {
         if u32::try_from(bytes).is_err() {
             DiskError(format!("the rows of {} with one key and timestamp exceed 4 GiB", table.name)).raise();
         }
+
         let mut images = Vec::with_capacity(bytes);
         let mut tails = Vec::new();
         for (_, row) in rows.iter() {
             images.extend_from_slice(row.fixed);
         }
+
         if images.len() < bytes {
             tails.reserve_exact(rows.len() + 1);
             for (_, row) in rows {
@@ -74,12 +76,15 @@ impl Segment {
             }
             tails.push(bytes as u32);
         }
+
         let serials = rows.iter().zip(0..).map(|((at, _), index)| [index, at.flush, at.ordinal]);
         let mut serials = Vec::from_iter(serials);
         serials.dedup_by_key(|[_, flush, ordinal]| (*flush, *ordinal));
+
         let Slot::Fixed { offset } = table.clustering[1].slot else {
             unreachable!("a timestamp has a fixed width")
         };
+
         let segment = Segment {
             key: key.into(),
             from_us: *times.start(),
@@ -94,6 +99,7 @@ impl Segment {
             images: images.into(),
             cache: table.cache.shared.clone(),
         };
+
         segment.cache.bytes.fetch_add(segment.bytes() as u64, Relaxed);
         Arc::new(segment)
     }
@@ -229,12 +235,14 @@ impl DiskTable {
         if let Some(unread_us) = self.read_rows(key, from_us..=time_us, Direction::Backward, &mut rows) {
             from_us = unread_us + 1;
         }
+
         rows.places.reverse();
         if time_us < to_us.min(self.metadata.newest_us)
             && let Some(unread_us) = self.read_rows(key, time_us + 1..=to_us, Direction::Forward, &mut rows)
         {
             to_us = unread_us - 1;
         }
+
         let ReadRows { images, places } = rows;
         let rows: Vec<_> = places.into_iter().map(|(at, image)| (at, self.split(&images[image]))).collect();
         Segment::new(self, key, from_us..=to_us, &rows)
@@ -255,6 +263,7 @@ impl DiskTable {
             images.extend_from_slice(&self.image(value));
             (position, start..images.len())
         };
+
         let mut bytes_left = self.cache.shared.segment_bytes();
         for (position, image) in self.scan(ROWS, &KeyRange::times(key, &times), direction, decode) {
             if bytes_left == 0 && places.last().is_some_and(|(last, _)| last.time_us != position.time_us) {
@@ -263,6 +272,7 @@ impl DiskTable {
             bytes_left = bytes_left.saturating_sub(image.len());
             places.push((position, image));
         }
+
         None
     }
 
@@ -276,8 +286,10 @@ impl DiskTable {
         if rows.is_empty() && old.last_deleted(old.len, deleted).is_none() {
             return self.cache.insert(old);
         }
+
         rows.extend(old.live_rows(0, deleted).map(|index| (old.position(index), old.row(index))));
         rows.sort_by_key(|(position, _)| *position);
+
         // Split at the old end, so that repeated appends leave full segments behind.
         let mut starts = vec![(0, old.from_us)];
         let mut bytes = 0;
@@ -288,6 +300,7 @@ impl DiskTable {
             }
             bytes += image_bytes(*row);
         }
+
         let mut end = rows.len();
         let mut to_us = old.to_us;
         for (start, from_us) in starts.into_iter().rev().take(SPLIT_SEGMENTS_MAX) {

@@ -52,16 +52,19 @@ impl Tombstones {
     /// Adds a locator, which must be absent.
     pub(super) fn insert(&mut self, locator: &[u8]) {
         debug_assert!(!self.contains(locator), "the row is already deleted");
+
         let (leaf, count) = self.position(locator);
         if self.leaves.is_empty() {
             self.leaves.push(Arc::default());
         }
+
         let entries = Arc::make_mut(&mut self.leaves[leaf]);
         entries.insert(count, locator.into());
         if entries.len() == LEAF_ENTRIES_MAX {
             let upper = entries.split_off(LEAF_ENTRIES_MAX / 2);
             self.leaves.insert(leaf + 1, Arc::new(upper));
         }
+
         self.len += 1;
         self.bytes += ENTRY_BYTES + locator.len();
     }
@@ -71,9 +74,11 @@ impl Tombstones {
         let (leaf, count) = self.position(locator);
         let removed = Arc::make_mut(&mut self.leaves[leaf]).remove(count - 1);
         assert!(*removed == *locator, "the row is not deleted");
+
         if self.leaves[leaf].is_empty() {
             self.leaves.remove(leaf);
         }
+
         self.len -= 1;
         self.bytes -= ENTRY_BYTES + locator.len();
     }

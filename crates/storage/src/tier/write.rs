@@ -76,6 +76,7 @@ impl Store {
         {
             disk.restored.push(integer(row, column));
         }
+
         table.totals.insert(row, &table.body);
     }
 
@@ -94,6 +95,7 @@ impl Store {
                 && old.is_none_or(|old| !table.rows().same_key(old, row))
                 && table.find_matching(row).is_some()
         }
+
         let table = self.table(id);
         if table.disk.is_some() && is_duplicate(table, row, old) {
             Err(WriteError::Duplicate { table: id, key: UniqueKey::Primary })
@@ -107,6 +109,7 @@ impl Store {
         if !self.table(table).is_pinned(id) {
             return Ok(id);
         }
+
         let disk = self.table(table).disk_rows();
         let row = match disk.resolve(id) {
             Ok(row) => row.to_buf(),
@@ -117,6 +120,7 @@ impl Store {
         if self.is_recording {
             self.undo.push(Inverse::Remove, table, &[&id.to_le_bytes()]);
         }
+
         self.add_tombstone(table, row.as_ref(), &locator);
         self.table_mut(table).disk_rows_mut().moved.insert(locator, id);
         Ok(RowId(id))

@@ -132,6 +132,7 @@ mod tests {
         assert_eq!(load_nullable::<Decimal, 32>(&fixed, 8), None);
         assert_eq!(load_nullable::<f64, 32>(&fixed, 24), None);
         assert_eq!(null_check::<i64, 32>(&fixed, 0, 3, 4), Err(WriteError::NotNull { table: 3, column: 4 }));
+
         store(&mut fixed, 1, -7_i16);
         assert_eq!((load::<i16, 32>(&fixed, 1), fixed[1..3].to_vec()), (-7, vec![0xF9, 0xFF]));
     }

@@ -40,9 +40,11 @@ impl Tail {
                 self.inline_length = end;
                 return;
             }
+
             self.spilled.reserve(end);
             self.spilled.extend_from_slice(&self.inline[..self.inline_length]);
         }
+
         self.spilled.extend_from_slice(bytes);
     }
 

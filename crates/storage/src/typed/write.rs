@@ -28,6 +28,7 @@ fn insert_extended(
 ) -> Result<(), WriteError> {
     let def = store.catalog().table(table);
     let mut extended = row.to_buf();
+
     // Added columns are stored after the original ones.
     for &position in &def.layout.order {
         let column = &def.columns[usize::from(position)];
@@ -36,6 +37,7 @@ fn insert_extended(
             record::write(&default, column.column_type, &mut extended.fixed, &mut extended.tail);
         }
     }
+
     store.insert(table, extended.as_ref())
 }
 
@@ -94,6 +96,7 @@ pub fn delete_equal(store: &mut Store, table: TableId, row: RowRef<'_>) -> Resul
 fn delete_extended(store: &mut Store, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
     let is_match =
         |extended: &RowRef<'_>| extended.fixed.starts_with(row.fixed) && extended.tail.starts_with(row.tail);
+
     // History scans return each key's rows newest first, so this finds the last match, as
     // `Store::delete_equal` does.
     let found: Option<RowBuf> = store

@@ -45,21 +45,25 @@ impl DdlGenerator<'_> {
             self.types.iter().enumerate().map(|(n, column_type)| format!("c{n} {column_type} NOT NULL"));
         let columns = columns.collect::<Vec<_>>().join(", ");
         let name = self.name.clone();
+
         if is_stream {
             let partition = if self.types[0].contains("INT") { "PARTITION ON COLUMN c0" } else { "" };
             self.ddl = format!("CREATE STREAM {name} {partition} ({columns});");
             return;
         }
+
         let key = self.random.random_range(0..3) > 0;
         let key = if key { format!(", PRIMARY KEY (c0, {})", self.column()) } else { String::new() };
         self.ddl = format!("CREATE TABLE {name} ({columns}{});", key.replace("(c0, c0)", "(c0)"));
         if !["FLOAT", "DECIMAL", "TIMESTAMP"].contains(&self.types[0]) {
             self.ddl += &format!("PARTITION TABLE {name} ON COLUMN c0;");
         }
+
         for index in 0..self.random.random_range(0..3) {
             let columns = self.columns().join(", ");
             self.ddl += &format!("CREATE INDEX {name}_{index} ON {name} ({columns});");
         }
+
         // An index on the partition key and a timestamp makes a table without a primary key a history table.
         if let Some(time) =
             self.types.iter().rposition(|column_type| *column_type == "TIMESTAMP").filter(|at| *at > 0)
@@ -72,6 +76,7 @@ impl DdlGenerator<'_> {
         let mut groups = self.columns();
         groups.retain(|column| column != "c0");
         groups.insert(0, "c0".to_string());
+
         let count = if wide { 40 } else { self.random.random_range(0..5) };
         let aggregates = (0..count).map(|_| {
             let column = self.random.random_range(0..self.types.len());
@@ -82,10 +87,12 @@ impl DdlGenerator<'_> {
             let computes = is_number && self.random.random_range(0..4) == 0;
             format!(", {function}(c{column}{})", if computes { " - 1" } else { "" })
         });
+
         let aggregates: String = aggregates.collect();
         let names = (0..groups.len() + count).map(|n| format!("v{n}")).collect::<Vec<_>>().join(", ");
         let name = self.name.clone();
         let groups = groups.join(", ");
+
         self.ddl += &format!(
             "CREATE VIEW {name}_view{number} ({names}) AS SELECT {groups}{aggregates} FROM {name} GROUP BY \
              {groups};"
@@ -101,12 +108,15 @@ fn any_schema(random: &mut SmallRng) -> Catalog {
         let types = (0..count).map(|_| *TYPES.choose(random).expect("the list is not empty")).collect();
         let mut generator = DdlGenerator { random, name: format!("t{table}"), types, ddl: String::new() };
         generator.source();
+
         for view in 0..generator.random.random_range(0..3) {
             let wide = generator.random.random_range(0..6) == 0;
             generator.view(view, wide);
         }
+
         all += &generator.ddl;
     }
+
     ddl::parse(&all).unwrap_or_else(|error| panic!("{error} in {all}"))
 }
 

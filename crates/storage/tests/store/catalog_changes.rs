@@ -76,6 +76,7 @@ impl Run {
             .iter()
             .filter(|table| self.model.rows.contains_key(&table.name))
             .collect();
+
         tables.choose(&mut self.random).map(|table| (*table).clone())
     }
 
@@ -84,6 +85,7 @@ impl Run {
         let Some(table) = self.random_table() else { return self.create_table() };
         let column = table.columns.choose(&mut self.random).expect("a table has columns").name.clone();
         let table = table.name;
+
         match self.random.random_range(0..14) {
             0 | 1 => self.create_table(),
             2 => format!("DROP TABLE {table} CASCADE"),
@@ -125,6 +127,7 @@ impl Run {
         if ddl::change(&mut catalog, &statement).is_err() {
             return;
         }
+
         let catalog = Arc::new(catalog);
         let mut preparation = self.prepare(&catalog);
         let before = self.store.state_digest();
@@ -134,6 +137,7 @@ impl Run {
             Some(preparation) => self.store.change_catalog_prepared(&catalog, NOW_US, preparation),
             None => self.store.change_catalog(&catalog, NOW_US),
         };
+
         match changed {
             Ok(()) => {}
             Err(error) => {
@@ -142,21 +146,25 @@ impl Run {
                 return;
             }
         }
+
         let Some(expected) = expected else {
             panic!("{statement}: accepted by the store but rejected by the model")
         };
+
         if self.random.random_range(0..4) == 0 {
             // Write some rows under the new catalog, then roll everything back.
             let previous_model = std::mem::replace(&mut self.model, expected);
             for _ in 0..3 {
                 self.write();
             }
+
             self.store.rollback_to(mark);
             self.model = previous_model;
             assert_eq!(self.store.state_digest(), before, "state differs after rolling back {statement}");
             assert_eq!(**self.store.catalog(), *self.model.catalog);
             return;
         }
+
         self.model = expected;
     }
 
@@ -169,10 +177,12 @@ impl Run {
                 assert_eq!(self.store.change_catalog_prepared(after, NOW_US, &mut preparation), Err(error));
                 return None;
             }
+
             for _ in 0..self.random.random_range(0..9) {
                 self.write();
             }
         }
+
         self.random.random::<bool>().then_some(preparation)
     }
 
@@ -184,6 +194,7 @@ impl Run {
                 self.replica = follower.reload(&self.replica);
             }
         }
+
         let Some(table) = self.random_table() else { return };
         let id = self.model.catalog.find(&table.name).expect("the table exists");
         let rows = &self.model.rows[&table.name];
@@ -194,6 +205,7 @@ impl Run {
             self.model.rows.get_mut(&table.name).expect("the table exists").remove(position);
             return;
         }
+
         let values: Vec<Value> = table
             .visible()
             .iter()
@@ -207,6 +219,7 @@ impl Run {
                 }
             })
             .collect();
+
         if dynamic::insert(&mut self.store, id, &values, NOW_US).is_ok() {
             let all = table.columns.iter().enumerate();
             let row = all.map(|(position, column)| {
@@ -226,10 +239,12 @@ impl Run {
         assert_eq!(self.replica.catalog(), self.store.catalog());
         assert_eq!(self.replica.fingerprint(), self.store.fingerprint());
         assert_eq!(self.replica.state_digest(), self.store.state_digest());
+
         for (name, rows) in &self.model.rows {
             let id = self.model.catalog.find(name).expect("every model table is in the catalog");
             assert_eq!(stored(&self.store, id), sorted(rows.clone()), "{name}");
             assert_eq!(self.store.freeze().table_digest(id), self.replica.freeze().table_digest(id));
+
             for index in 0..self.model.catalog.table(id).indexes.len() {
                 assert_eq!(self.store.index_range(id, index, Unbounded, Unbounded).count(), rows.len());
             }
@@ -242,6 +257,7 @@ impl Run {
             sections.push((kind, bytes.to_vec()));
             Ok(())
         });
+
         written.expect("the sink never fails");
         let loaded = Store::load(self.store.catalog().clone(), sections).expect("the snapshot loads");
         assert_eq!(loaded.state_digest(), self.store.state_digest());
@@ -262,10 +278,13 @@ impl Model {
                     };
                     (column.nullable || value != Value::Null).then(|| (column.name.clone(), value))
                 });
+
                 columns.collect::<Option<Row>>()
             });
+
             Some((table.name.clone(), rows.collect::<Option<Vec<Row>>>()?))
         });
+
         Some(Model { catalog: catalog.clone(), rows: rows.collect::<Option<_>>()? })
     }
 }
@@ -300,10 +319,12 @@ fn random_schema_changes_match_model() {
             } else {
                 run.write()
             }
+
             if run.random.random_range(0..6) == 0 {
                 run.commit();
             }
         }
+
         run.commit();
         run.reload();
     }
@@ -321,14 +342,17 @@ fn rejects_new_not_null_column_without_default() {
         dynamic::insert(&mut store, 0, &[Value::Integer(1)], 0).expect("a new row");
         store
     };
+
     let mut store = with_a_row();
     let strict = with("fee INTEGER NOT NULL,");
     let error = store.change_catalog(&strict, 0).expect_err("the row has no fee");
     assert!(error.message(&strict).starts_with("existing rows of T have no value for new column FEE"));
     assert_eq!(store.catalog().table(0).columns.len(), 1);
+
     for column in ["fee INTEGER,", "fee INTEGER DEFAULT 0 NOT NULL,", "at TIMESTAMP DEFAULT NOW NOT NULL,"] {
         assert_eq!(with_a_row().change_catalog(&with(column), 0), Ok(()), "{column}");
     }
+
     // An empty table accepts the column, and a replica must apply whatever its leader committed.
     let mut empty = Store::new(with(""));
     let mut effects = Vec::new();
@@ -345,6 +369,7 @@ fn rejects_partition_key_type_that_hashes_differently() {
             format!("CREATE TABLE t (k {key} NOT NULL, PRIMARY KEY (k)); PARTITION TABLE t ON COLUMN k");
         Arc::new(ddl::parse(&text).expect("valid DDL"))
     };
+
     for (old, new, is_accepted) in [
         ("INTEGER", "BIGINT", true),
         ("VARCHAR(9)", "VARCHAR(20 BYTES)", true),
@@ -355,6 +380,7 @@ fn rejects_partition_key_type_that_hashes_differently() {
         let mut store = Store::new(with(old));
         let next = with(new);
         dynamic::insert(&mut store, 0, &[Value::from("77")], 0).expect("a new row");
+
         let message = store.change_catalog(&next, 0).err().map(|error| error.message(&next));
         assert_eq!(message.is_none(), is_accepted, "{old} to {new}");
         assert!(message.is_none_or(|message| message.contains("cannot change the partitioning of T")));
@@ -366,6 +392,7 @@ fn rejects_partition_key_type_that_hashes_differently() {
 #[test]
 fn typed_writes_preserve_added_columns() {
     use tollgate_storage::typed;
+
     let before =
         ddl::parse("CREATE TABLE t (k INTEGER NOT NULL, s VARCHAR(9), PRIMARY KEY (k))").expect("valid DDL");
     let mut after = before.clone();
@@ -374,6 +401,7 @@ fn typed_writes_preserve_added_columns() {
         "ALTER TABLE t ADD COLUMN n SMALLINT DEFAULT 4 NOT NULL; ALTER TABLE t ADD COLUMN x VARCHAR(9)",
     )
     .expect("valid DDL");
+
     let mut store = Store::new(Arc::new(after));
     let table = before.table(0);
     let compiled_row = |k: i32, s: &str| {
@@ -382,6 +410,7 @@ fn typed_writes_preserve_added_columns() {
         record::encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
         row
     };
+
     typed::insert(&mut store, 0, compiled_row(1, "one").as_ref(), 0).expect("a new row");
     let all = |store: &Store| {
         record::decode_row(store.catalog().table(0), store.scan(0).next().expect("one row").row())
@@ -389,12 +418,15 @@ fn typed_writes_preserve_added_columns() {
     let expected =
         |s: &str, n, x| vec![Value::Integer(1), Value::Varchar(s.to_owned()), Value::SmallInt(n), x];
     assert_eq!(all(&store), expected("one", 4, Value::Null));
+
     let x = Value::Varchar("x".to_owned());
     let values = [Value::Integer(1), Value::Null, Value::SmallInt(5), x.clone()];
     assert!(dynamic::update(&mut store, 0, &[Value::Integer(1)], &values, 0).expect("the row exists"));
+
     let id = store.find_int(0, 1).expect("the row exists");
     typed::update(&mut store, 0, id, compiled_row(1, "eins").as_ref()).expect("the update succeeds");
     assert_eq!(all(&store), expected("eins", 5, x.clone()));
+
     typed::update_fixed(&mut store, 0, id, &compiled_row(1, "").fixed).expect("the update succeeds");
     assert_eq!(all(&store), expected("eins", 5, x));
 }

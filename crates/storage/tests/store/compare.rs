@@ -40,6 +40,7 @@ fn check_readers(model: &Model, store: &Store, table: TableId) {
             rows.extend(bufs(batch.drain(..)));
             Ok(())
         });
+
         visited.unwrap();
         check_scan(model, table, rows.into_iter().map(RowCow::Computed));
         if let Some(primary) = &def.primary_key {
@@ -71,10 +72,12 @@ fn check_scan<'a>(model: &Model, table: TableId, rows: impl Iterator<Item = RowC
             let found = rows.map(|row| record::decode_row(def, row.row())).map(|row| format!("{row:?}"));
             let mut found: Vec<String> = found.collect();
             found.sort();
+
             let expected = model.view_rows(table).expect("no sum overflows").into_iter();
             // 0.0 and -0.0 are equal, so a view may return either.
             let mut expected: Vec<String> = expected.map(|row| format!("{row:?}")).collect();
             expected.sort();
+
             let plain = |rows: Vec<String>| rows.join("\n").replace("Float(-0.0)", "Float(0.0)");
             assert_eq!(plain(found), plain(expected), "{}", def.name);
         }
@@ -87,6 +90,7 @@ pub(crate) fn check_snapshot(model: &Model, snapshot: &ReadSnapshot) {
         if model.def(table).is_stream() {
             let stream = &model.tables[usize::from(table)];
             assert_eq!(snapshot.stream_bounds(table), (stream.first_offset, stream.appended.len() as u64));
+
             let rows = snapshot.stream_read(table, 0, usize::MAX);
             let expected = stream.appended.iter().enumerate().skip(stream.first_offset as usize);
             let expected = expected.map(|(offset, (at, row))| (offset as u64, *at, row.as_ref()));
@@ -109,18 +113,21 @@ pub(crate) fn check_store(model: &Model, store: &Store, random: &mut SmallRng) {
 fn check_table(model: &Model, store: &Store, table: TableId, random: &mut SmallRng) {
     let def = model.def(table);
     assert_eq!(store.count(table), model.rows(table).len() as u64);
+
     if let Some(primary) = &def.primary_key {
         for row in model.rows(table) {
             let id = store.find(table, &key(def, &primary.columns, row)).expect("the row is found");
             assert_eq!(store.row(table, id), row.as_ref());
         }
     }
+
     if store.has_disk_rows(table) {
         check_readers(model, store, table);
     }
     if model.history(table).is_some() {
         check_history(model, store, table, random);
     }
+
     let indexes = def.indexes.iter().map(|index| &index.columns);
     for (index, index_columns) in indexes.chain(def.uniques.iter().map(|k| &k.columns)).enumerate() {
         check_index(model, store, table, index, index_columns, random);
@@ -134,6 +141,7 @@ fn check_history(model: &Model, store: &Store, table: TableId, random: &mut Smal
         let history = store.history_bytes(table, &key_bytes);
         assert_eq!(history.len(), rows.len());
         assert!(history.eq(rows.iter().rev().map(RowBuf::as_ref)));
+
         let until = random.random_range(-2_100_000..13_000_000i64);
         let early = rows
             .iter()
@@ -142,6 +150,7 @@ fn check_history(model: &Model, store: &Store, table: TableId, random: &mut Smal
         let early: Vec<_> = early.collect();
         let found = store.history_bytes(table, &key_bytes).up_to(until);
         assert_eq!(found.len(), early.len());
+
         let mut expected = early.iter();
         found.visit(|row| {
             assert_eq!(Some(row), expected.next().map(|row| row.as_ref()));
@@ -164,6 +173,7 @@ fn check_index(
     let key_of = |row: &RowBuf| key(def, index_columns, row);
     let mut rows: Vec<(Vec<u8>, &RowBuf)> = model.rows(table).iter().map(|row| (key_of(row), row)).collect();
     rows.sort_by(|a, b| a.0.cmp(&b.0));
+
     // Like real callers, use bounds that consist of whole columns.
     let mut bound = || -> Bound<Vec<u8>> {
         let row = crate::generate::row(&model.catalog, table, random);
@@ -175,23 +185,27 @@ fn check_index(
             _ => Bound::Excluded(prefix),
         }
     };
+
     for round in 0..4 {
         let from = bound();
         let to = if round == 0 && from != Bound::Unbounded { from.clone() } else { bound() };
         let from = from.as_ref().map(Vec::as_slice);
         let to = to.as_ref().map(Vec::as_slice);
         let found = bufs(store.index_range(table, index, from, to));
+
         if store.has_disk_rows(table) {
             for reader in [store.reader(table), store.freeze().reader(table)] {
                 check_directions(&found, |direction| reader.index_range(index, from, to, direction));
             }
         }
+
         let is_within = |key: &Vec<u8>| {
             let above = match from {
                 Bound::Unbounded => true,
                 Bound::Included(from) => key.as_slice() >= from,
                 Bound::Excluded(from) => key.as_slice() > from && !key.starts_with(from),
             };
+
             above
                 && match to {
                     Bound::Unbounded => true,
@@ -199,6 +213,7 @@ fn check_index(
                     Bound::Excluded(to) => key.as_slice() < to,
                 }
         };
+
         let expected: Vec<_> = rows.iter().filter(|(key, _)| is_within(key)).collect();
         assert!(
             found.iter().map(key_of).eq(expected.iter().map(|(key, _)| key.clone())),
@@ -213,6 +228,7 @@ fn check_stream(model: &Model, store: &Store, table: TableId, random: &mut Small
     let stream = &model.tables[usize::from(table)];
     let end = stream.appended.len() as u64;
     assert_eq!(store.stream_bounds(table), (stream.first_offset, end));
+
     let from = random.random_range(0..=end + 2);
     let expected = stream.appended.iter().enumerate().skip(from.max(stream.first_offset) as usize).take(10);
     let expected = expected.map(|(offset, (at, row))| (offset as u64, *at, row.as_ref()));
@@ -229,15 +245,18 @@ fn check_slice(stream: &Rows, store: &Store, table: TableId, random: &mut SmallR
     let slice = store.stream_slice(table, from, before, bytes);
     let before = before.clamp(stream.first_offset, end);
     assert_eq!(slice.bounds(), (stream.first_offset, before));
+
     let first = from.max(stream.first_offset).min(end);
     let all = stream.appended.iter().enumerate().take(before as usize).skip(first as usize);
     let expected: Vec<_> = all.map(|(offset, (at, row))| (offset as u64, *at, row.as_ref())).collect();
     let rows: Vec<_> = slice.rows().collect();
     assert_eq!(rows, expected[..rows.len()]);
+
     let image = |row: &RowRef<'_>| 8 + row.fixed.len() + row.tail.len();
     let taken: usize = rows.iter().map(|(_, _, row)| image(row)).sum();
     let is_all = rows.len() == expected.len();
     assert!(is_all || (!rows.is_empty() && taken >= bytes), "{taken} bytes instead of {bytes}");
+
     let without_last = taken - rows.last().map_or(0, |(_, _, row)| image(row));
     assert!(
         rows.len() <= 1 || without_last < bytes,
@@ -250,6 +269,7 @@ fn check_view(model: &Model, store: &Store, table: TableId) {
     let TableKind::View(view) = &def.kind else { panic!("expected a view") };
     let groups: Vec<usize> = (0..view.groups.len()).collect();
     assert!(columns(def, &groups).len() == groups.len());
+
     for row in store.scan(table) {
         let row = row.row().to_buf();
         let found = store.view_find(table, &key(def, &groups, &row)).expect("the group is found");

@@ -20,9 +20,11 @@ fn filled(random: &mut SmallRng) -> (Store, Vec<u8>) {
             }
         }
     }
+
     for stream in ["alerts", "ticks"] {
         store.trim_stream(catalog.find(stream).expect("the table exists"), 3);
     }
+
     store.release_to(store.mark());
     let effects = store.take_effects();
     (store, effects)
@@ -34,6 +36,7 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut SmallRng) {
         if bytes.is_empty() {
             return;
         }
+
         let at = random.random_range(0..bytes.len());
         match random.random_range(0..6) {
             0 => bytes.truncate(at),
@@ -57,6 +60,7 @@ fn corrupt_effects_do_not_panic() {
     let mut whole = Store::new(full.catalog().clone());
     whole.apply(&effects).expect("the effects apply");
     assert_eq!(whole.state_digest(), full.state_digest());
+
     let mut failed = 0;
     let mut applied = 0;
     for _ in 0..3000 {
@@ -73,10 +77,12 @@ fn corrupt_effects_do_not_panic() {
             Err(_) => failed += 1,
         }
     }
+
     for _ in 0..3000 {
         let bytes: Vec<u8> = (0..random.random_range(0..60)).map(|_| random.random_range(0..12)).collect();
         let _ = Store::new(full.catalog().clone()).apply(&bytes);
     }
+
     assert!(failed > 1000 && applied > 100, "{failed} failed, {applied} applied");
 }
 
@@ -86,6 +92,7 @@ fn write(store: &Store) -> Vec<(u32, Vec<u8>)> {
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
+
     result.expect("the sink never fails");
     sections
 }
@@ -98,6 +105,7 @@ fn corrupt_sections_do_not_panic() {
     let catalog = full.catalog();
     let loaded = Store::load(catalog.clone(), sections.clone()).expect("the snapshot loads");
     assert_eq!(loaded.state_digest(), full.state_digest());
+
     let mut failed = 0;
     let mut succeeded = 0;
     for _ in 0..3000 {
@@ -112,6 +120,7 @@ fn corrupt_sections_do_not_panic() {
             }
             _ => mutate(&mut mutated[at].1, &mut random),
         }
+
         match Store::load(catalog.clone(), mutated) {
             Ok(store) => {
                 succeeded += 1;
@@ -121,6 +130,7 @@ fn corrupt_sections_do_not_panic() {
             Err(_) => failed += 1,
         }
     }
+
     assert!(failed > 1000 && succeeded > 100, "{failed} failed, {succeeded} loaded");
 }
 
@@ -130,8 +140,10 @@ fn truncated_snapshot_is_incomplete() {
     let (full, _) = filled(&mut random);
     let mut sections = write(&full);
     sections.pop();
+
     let result = Store::load(full.catalog().clone(), sections);
     assert!(matches!(result, Err(LoadError::Incomplete(_))));
+
     let none: [(u32, &[u8]); 0] = [];
     assert!(matches!(Store::load(full.catalog().clone(), none), Err(LoadError::Incomplete(_))));
 }

@@ -52,11 +52,13 @@ fn updates_preserve_row_order_on_all_replicas() {
     let mut random = SmallRng::seed_from_u64(1);
     let [mut leader, mut follower] = [(); 2].map(|()| Store::new(catalog.clone()));
     let mut model: Vec<Row> = Vec::new();
+
     for _ in 0..300 {
         let row =
             (random.random_range(0..2), random.random_range(0..4), random.random_range(0..9).to_string());
         dynamic::insert(&mut leader, 0, &values(&row), 0).unwrap();
         model.push(row);
+
         // Like a SQL statement, change either all or none of a set of identical rows.
         let notes: u32 = random.random_range(0..1 << 9);
         let changed = |(key, at, note): &Row| {
@@ -69,6 +71,7 @@ fn updates_preserve_row_order_on_all_replicas() {
             .map(|(old, new)| RowChange { old: image(&leader, old), new: Some(image(&leader, new)) })
             .collect();
         let mark = leader.mark();
+
         dynamic::change_rows(&mut leader, 0, &changes).unwrap();
         check(&leader, &next);
         if random.random_bool(0.9) {
@@ -76,6 +79,7 @@ fn updates_preserve_row_order_on_all_replicas() {
         } else {
             model = next;
         }
+
         follower.apply(&leader.take_effects()).unwrap();
         for store in [&leader, &follower] {
             check(store, &model);
@@ -90,16 +94,19 @@ fn update_does_not_rewrite_large_runs_of_equal_timestamps() {
     for number in 0..1_000 {
         dynamic::insert(&mut store, 0, &values(&row(number)), 0).unwrap();
     }
+
     // Rows with a different timestamp must still keep their order.
     let [first, second, changed] = ["a", "b", "c"].map(|note| (0, -1, note.to_string()));
     for row in [&first, &second] {
         dynamic::insert(&mut store, 0, &values(row), 0).unwrap();
     }
+
     store.take_effects();
     let change = |old, new| RowChange { old: image(&store, old), new: Some(image(&store, new)) };
     let old = row(0);
     let new = row(1_000);
     let changes = [change(&old, &new), change(&first, &changed)];
+
     dynamic::change_rows(&mut store, 0, &changes).unwrap();
     assert!(store.take_effects().len() < 400);
     check(&store, &(1..=1_000).map(row).chain([changed, second]).collect::<Vec<_>>());

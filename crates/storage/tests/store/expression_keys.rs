@@ -44,6 +44,7 @@ fn unique_expression_index_matches_brute_force() {
             encode_row(indexed.table(0), row, 0, &mut image.fixed, &mut image.tail).unwrap();
             image
         };
+
         let mut rows = Vec::<Vec<Value>>::new();
         let mut rejections = 0;
         for n in 0..600 {
@@ -60,6 +61,7 @@ fn unique_expression_index_matches_brute_force() {
                 let new = random.random_bool(0.6).then_some(new);
                 let change = RowChange { old: image(&old), new: new.as_deref().map(image) };
                 after.extend(new);
+
                 let key = [key_bytes(&old[0]), key_bytes(&old[1])].concat();
                 match (change.new.as_ref(), (seed == 0).then(|| store.find(0, &key)).flatten()) {
                     (Some(new), Some(id)) if new.tail == change.old.tail => {
@@ -72,28 +74,33 @@ fn unique_expression_index_matches_brute_force() {
                 store.insert(0, image(&new).as_ref()).is_ok()
             };
             assert_eq!(is_accepted, !has_duplicates(&after), "{keys} {after:?}");
+
             rejections += usize::from(!is_accepted);
             if is_accepted && random.random_bool(0.8) {
                 rows = after
             } else {
                 store.rollback_to(mark)
             }
+
             if n % 50 == 0 {
                 // Rebuild the index from the existing rows.
                 store.change_catalog(&plain, 0).unwrap();
                 store.change_catalog(&indexed, 0).unwrap();
             }
         }
+
         assert!(
             rejections > 20
                 && store.scan(0).all(|row| rows.contains(&decode_row(indexed.table(0), row.row())))
         );
+
         store.change_catalog(&plain, 0).unwrap();
         for (n, name) in [(-1, "x"), (-2, "X")] {
             let row =
                 [Value::Integer(0), Value::Integer(n), Value::Timestamp(7), name.into(), Value::TinyInt(1)];
             store.insert(0, image(&row).as_ref()).unwrap();
         }
+
         let message = store.change_catalog(&indexed, 0).unwrap_err().message(&indexed);
         assert!(message.contains("ONCE"), "{message}");
     }

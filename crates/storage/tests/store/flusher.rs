@@ -21,6 +21,7 @@ pub(crate) fn sections(snapshot: &ReadSnapshot, flush: &Flush) -> Vec<(u32, Vec<
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
+
     written.unwrap();
     sections
 }

@@ -124,6 +124,7 @@ pub(crate) fn row(catalog: &Catalog, table: TableId, random: &mut SmallRng) -> R
                     -2 => 2_700_000_000_000,
                     _ => random.random_range(0..24) * 500_000,
                 };
+
                 let value = if is_null { NULL_BIGINT } else { time };
                 row.fixed.extend_from_slice(&value.to_le_bytes());
             }
@@ -133,6 +134,7 @@ pub(crate) fn row(catalog: &Catalog, table: TableId, random: &mut SmallRng) -> R
                     11 => -(i64::MAX / 3),
                     _ => small,
                 };
+
                 let value = if is_null { NULL_BIGINT } else { value };
                 row.fixed.extend_from_slice(&value.to_le_bytes());
             }
@@ -144,5 +146,6 @@ pub(crate) fn row(catalog: &Catalog, table: TableId, random: &mut SmallRng) -> R
             }
         }
     }
+
     row
 }

@@ -115,6 +115,7 @@ fn effects_of_version_1_apply() {
     for (label, effects) in lines(include_str!("golden/effects-v1.txt")) {
         assert_eq!(follower.apply(&effects), Ok(()), "{label}");
     }
+
     assert_eq!(follower.state_digest(), store.state_digest());
 }
 
@@ -125,6 +126,7 @@ fn sections_are_written_as_version_1() {
         writeln!(text, "{kind}: {}", hex(bytes)).expect("writing to a string never fails");
         Ok(())
     });
+
     result.expect("the sink never fails");
     expect_file!["golden/sections-v1.txt"].assert_eq(&text);
 }

@@ -33,6 +33,7 @@ impl Pair {
         let partition = (seed % u64::from(PARTITIONS)) as u16;
         let mut guarded = Store::new(catalog.clone());
         guarded.set_partition(ring.clone(), partition);
+
         let unguarded = Store::new(catalog.clone());
         let random = SmallRng::seed_from_u64(seed);
         Pair { random, catalog, ring, partition, guarded, unguarded, first_error: None, rejections: [0; 2] }
@@ -78,12 +79,14 @@ impl Pair {
         if def.is_view() {
             return;
         }
+
         let row = generate::row(&self.catalog, table, &mut self.random);
         let expected_error = self.expected_error(scope, table, &row);
         let table_error = expected_error.filter(|error| matches!(error, WriteError::Replicated { .. }));
         if def.is_stream() {
             return self.apply_to_both(expected_error, |store| store.append(table, row.as_ref(), 7));
         }
+
         let Some(primary) = &def.primary_key else {
             return match self.random.random_range(0..3) {
                 // Deletes do not check the partition key, because a foreign row is simply not found.
@@ -94,6 +97,7 @@ impl Pair {
         let Some(old) = self.pick(table) else {
             return self.apply_to_both(expected_error, |store| store.insert(table, row.as_ref()));
         };
+
         let id = |store: &Store| -> RowId {
             store.find(table, &key(&def, &primary.columns, &old)).expect("the row exists")
         };
@@ -121,6 +125,7 @@ impl Pair {
         for _ in 0..self.random.random_range(1..8) {
             self.change(scope);
         }
+
         assert_eq!(self.guarded.unguard(), self.first_error.take());
         assert_eq!(self.guarded.unguard(), None);
     }
@@ -133,6 +138,7 @@ fn guard_rejects_exactly_out_of_scope_writes() {
         for _ in 0..1500 {
             pair.transaction();
         }
+
         assert_eq!(pair.guarded.state_digest(), pair.unguarded.state_digest(), "seed {seed}");
         assert!(pair.rejections.iter().all(|count| *count > 100), "seed {seed}: {:?}", pair.rejections);
     }
@@ -145,14 +151,17 @@ fn replay_and_rollback_are_not_guarded() {
     let mut leader = Store::new(catalog.clone());
     let mut follower = Store::new(catalog.clone());
     follower.set_partition(Arc::new(Ring::new(PARTITIONS)), 0);
+
     let mark = leader.mark();
     for _ in 0..300 {
         let table = catalog.find("cards").expect("the table exists");
         // Ignore duplicate key errors.
         let _ = leader.insert(table, generate::row(&catalog, table, &mut random).as_ref());
     }
+
     follower.apply(&leader.take_effects()).expect("the effects apply");
     assert_eq!(follower.state_digest(), leader.state_digest());
+
     leader.set_partition(Arc::new(Ring::new(PARTITIONS)), 0);
     leader.guard(Scope::One);
     leader.rollback_to(mark);

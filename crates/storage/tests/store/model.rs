@@ -82,6 +82,7 @@ impl Model {
                 }
             }
         }
+
         let before = self.tables[usize::from(table)].clone();
         let rows = &mut self.tables[usize::from(table)].rows;
         match (old, new) {
@@ -90,6 +91,7 @@ impl Model {
             (None, Some(new)) => rows.push(new),
             (None, None) => {}
         }
+
         self.check_sums(table).inspect_err(|_| self.tables[usize::from(table)] = before)
     }
 
@@ -112,6 +114,7 @@ impl Model {
                 self.view_rows(view)?;
             }
         }
+
         Ok(())
     }
 
@@ -130,9 +133,11 @@ impl Model {
         for row in self.rows(table) {
             keys.entry(key(self.def(table), &[key_column], row)).or_default().push(row.clone());
         }
+
         for rows in keys.values_mut() {
             rows.sort_by_key(|row| key(self.def(table), &[time], row));
         }
+
         keys
     }
 
@@ -150,10 +155,12 @@ impl Model {
         } else {
             self.rows(definition.source).iter().collect::<Vec<_>>()
         };
+
         let mut groups: BTreeMap<Vec<u8>, Group> = BTreeMap::new();
         if definition.groups.is_empty() {
             groups.insert(sort_key(&[]), Default::default());
         }
+
         for row in rows {
             let values = record::decode_row(source, row.as_ref());
             let Some(values) =
@@ -161,12 +168,14 @@ impl Model {
             else {
                 continue;
             };
+
             let group: Vec<Value> =
                 definition.groups.iter().map(|group| group_value(group, &values)).collect();
             let entry = groups.entry(sort_key(&group)).or_default();
             entry.0 = group;
             entry.1.push(values);
         }
+
         let rows = groups.into_values().map(|(group, rows)| view_row(definition, group, &rows));
         rows.collect::<Option<_>>().ok_or(WriteError::SumOverflow { view })
     }
@@ -187,12 +196,14 @@ fn with_computed(view: &ViewDef, mut values: Vec<Value>) -> Result<Option<Vec<Va
         }
         Ok::<_, ExpressionError>(())
     };
+
     for comparison in &view.filter {
         compute(comparison.column + 1, &mut values)?;
         if !holds(comparison, &values) {
             return Ok(None);
         }
     }
+
     compute(source_columns + view.computed.len(), &mut values)?;
     Ok(Some(values))
 }
@@ -208,6 +219,7 @@ fn holds(comparison: &Comparison, values: &[Value]) -> bool {
         CompareOp::IsNotNull => return *value != Value::Null,
         _ => {}
     }
+
     let order = compare(value, &comparison.value);
     *value != Value::Null
         && match comparison.op {
@@ -226,6 +238,7 @@ fn group_value(group: &GroupExpr, values: &[Value]) -> Value {
         Value::Timestamp(time_us) => Value::Timestamp(window(time_us)),
         _ => Value::Null,
     };
+
     match *group {
         GroupExpr::Column(column) => values[column].clone(),
         GroupExpr::Truncate { unit, column } => time(column, &|time_us| truncate(unit, time_us)),
@@ -242,6 +255,7 @@ fn view_row(view: &ViewDef, group: Vec<Value>, rows: &[Vec<Value>]) -> Option<Ve
             let values = rows.iter().map(move |row| row[column].clone());
             values.filter(|value| *value != Value::Null)
         };
+
         row.push(match *aggregate {
             Aggregate::CountAll => Value::BigInt(rows.len() as i64),
             Aggregate::Count(column) => Value::BigInt(values_of(column).count() as i64),
@@ -256,6 +270,7 @@ fn view_row(view: &ViewDef, group: Vec<Value>, rows: &[Vec<Value>]) -> Option<Ve
             Aggregate::Sum(column) => sum(values_of(column))?,
         });
     }
+
     Some(row)
 }
 
@@ -264,6 +279,7 @@ fn sum(values: impl Iterator<Item = Value>) -> Option<Value> {
     let mut floats = None::<f64>;
     let mut decimals = None::<(i128, i128)>;
     const SPLIT: i128 = 10i128.pow(30);
+
     for value in values {
         match value {
             // The generated values are chosen so that these sums are exact.
@@ -277,6 +293,7 @@ fn sum(values: impl Iterator<Item = Value>) -> Option<Value> {
             }
         }
     }
+
     Some(match (integers, floats, decimals) {
         (Some(sum), ..) => Value::BigInt(i64::try_from(sum).ok().filter(|sum| *sum != i64::MIN)?),
         (_, Some(sum), _) => Value::Float(sum),

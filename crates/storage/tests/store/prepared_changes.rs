@@ -61,6 +61,7 @@ fn copy(store: &Store) -> Store {
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
+
     written.expect("the sink never fails");
     Store::load(store.catalog().clone(), sections).expect("the snapshot loads")
 }
@@ -94,12 +95,14 @@ impl Run {
             }
             _ => record::default_value(column, NOW_US),
         });
+
         let values: Vec<Value> = values.collect();
         let converted = values.iter().zip(&definition.columns).map(|(value, column)| {
             tollgate_schema::value::convert(value, column.column_type).expect("the value converts")
         });
         let mut row = RowBuf::default();
         let values: Vec<Value> = converted.collect();
+
         record::encode_row(definition, &values, NOW_US, &mut row.fixed, &mut row.tail).expect("a row");
         row
     }
@@ -108,17 +111,20 @@ impl Run {
         if let Some(flusher) = self.flusher.as_mut().filter(|_| self.random.random_ratio(1, 4)) {
             flusher.step(&mut self.store);
         }
+
         let name =
             *["keyed", "heap", "history", "history"].choose(&mut self.random).expect("the list is not empty");
         let table = self.store.catalog().find(name).expect("the table exists");
         let row = self.row(table);
         let rows: Vec<RowBuf> = self.store.scan(table).map(|row| row.row().to_buf()).collect();
         let other = rows.choose(&mut self.random);
+
         match (self.random.random_range(0..10), other) {
             (0..4, Some(other)) => {
                 assert!(
                     dynamic::delete_row(&mut self.store, table, other.as_ref()).expect("the delete succeeds")
                 );
+
                 // Often reinsert the row, which reuses its slot or moves it after rows with the same
                 // timestamp.
                 if self.random.random() {
@@ -146,6 +152,7 @@ impl Run {
                 self.store.rollback_to(mark);
             }
         }
+
         if self.random.random() {
             self.commit();
         }
@@ -166,6 +173,7 @@ impl Run {
             self.work(20);
             preparation.catch_up(self.store.freeze(), &mut || ()).expect("all rows convert");
         }
+
         self.copy_written(preparation);
     }
 
@@ -184,6 +192,7 @@ impl Run {
             let writes = *[0, 1, 10, 100].choose(&mut self.random).expect("the list is not empty");
             self.work(writes);
         }
+
         if self.random.random() {
             self.start_tracking(preparation);
         }
@@ -197,37 +206,45 @@ impl Run {
             assert_eq!(statement, "DROP INDEX clustering", "only this change needs no preparation");
             return;
         };
+
         if preparation.needs_snapshots() {
             self.copy_snapshots(&mut preparation);
         } else {
             assert!(preparation.start_tracking(&mut self.store));
             self.copy_written(&mut preparation);
         }
+
         let mut expected = copy(&self.store);
         expected.change_catalog(&after, NOW_US).expect("all rows convert");
         let digest = self.store.state_digest();
         let mark = self.store.mark();
         let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
+
         changed.expect("all rows convert");
         assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
         assert_eq!(self.store.catalog(), &after);
+
         let is_undone = self.random.random();
         if is_undone {
             for _ in 0..30 {
                 self.write();
             }
+
             self.store.rollback_to(mark);
             assert_eq!(self.store.state_digest(), digest, "state differs after rolling back {statement}");
+
             // A preparation that was already used is ignored.
             let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
             changed.expect("all rows convert");
             assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
         }
+
         self.work(50);
         self.commit();
         let replaced = self.store.take_replaced();
         assert!(replaced.is_some() || is_undone || statement.starts_with("CREATE VIEW"), "{statement}");
         assert!(self.store.take_replaced().is_none());
+
         // Views and indexes must match freshly built ones.
         assert_eq!(copy(&self.store).state_digest(), self.store.state_digest());
         self.check_indexes();
@@ -236,6 +253,7 @@ impl Run {
     /// Checks that every index returns the same rows as a freshly built one.
     fn check_indexes(&self) {
         use std::ops::Bound::Unbounded;
+
         let catalog = self.store.catalog();
         let fresh = copy(&self.store);
         for (id, table) in (0..).zip(&catalog.tables).filter(|(_, table)| !table.is_view()) {
@@ -285,6 +303,7 @@ fn small(statement: &str) -> (Store, Arc<Catalog>, Preparation) {
     for k in [1, 2] {
         insert(&mut store, k, k.into());
     }
+
     let after = changed(store.catalog(), statement);
     let preparation =
         Preparation::new(store.catalog(), &after, NOW_US).expect("the change needs preparation");
@@ -303,6 +322,7 @@ fn incompatible_row_fails_catch_up_or_transaction() {
         ("ALTER TABLE t ALTER COLUMN n SMALLINT", 1 << 40, value),
         ("CREATE UNIQUE INDEX u ON t (n)", 2, duplicate.into()),
     ];
+
     for (statement, n, error) in cases {
         for snapshots_before in 0..2 {
             for snapshots_after in 0..2 {
@@ -310,10 +330,12 @@ fn incompatible_row_fails_catch_up_or_transaction() {
                 for _ in 0..snapshots_before {
                     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
                 }
+
                 insert(&mut store, 3, n);
                 for _ in 0..snapshots_after {
                     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Err(error));
                 }
+
                 let digest = store.state_digest();
                 let effects = store.effect_bytes();
                 assert_eq!(store.change_catalog_prepared(&after, NOW_US, &mut preparation), Err(error));
@@ -330,21 +352,26 @@ fn transient_conflicts_and_overflows_are_ignored() {
     let (mut store, after, mut preparation) =
         small("CREATE UNIQUE INDEX u ON t (n); CREATE VIEW v AS SELECT SUM(n) FROM t");
     preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
+
     let update = |store: &mut Store, k: i32, n: i64| {
         let values = [Value::Integer(k), Value::BigInt(n)];
         assert!(
             dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("the update succeeds")
         );
     };
+
     update(&mut store, 1, 2);
     update(&mut store, 2, 1);
     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
+
     update(&mut store, 1, i64::MAX);
     update(&mut store, 2, -5);
     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
+
     update(&mut store, 1, -7);
     update(&mut store, 2, i64::MAX);
     store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows convert");
+
     let view = store.catalog().find("v").expect("the table exists");
     let sum =
         record::decode_row(store.catalog().table(view), store.scan(view).next().expect("one row").row());
@@ -357,6 +384,7 @@ fn conflicting_row_is_retried() {
     let (mut store, after, mut preparation) = small("ALTER TABLE t ADD COLUMN c BIGINT DEFAULT 7 NOT NULL");
     preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
     assert!(preparation.start_tracking(&mut store), "all tables should support tracking");
+
     preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
     let update = |store: &mut Store, k: i32, new_k: i32| {
         let values = [Value::Integer(new_k), Value::BigInt(0)];
@@ -364,12 +392,15 @@ fn conflicting_row_is_retried() {
             dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("the update succeeds")
         );
     };
+
     update(&mut store, 1, 1);
     update(&mut store, 2, 3);
     update(&mut store, 1, 2);
+
     let rows = |written| RowCounts { written, unlisted: 0 };
     assert_eq!(preparation.copy_written(&mut store, rows(1)), Ok(rows(2)), "the conflicting row is requeued");
     assert_eq!(preparation.copy_written(&mut store, rows(1)), Ok(rows(1)));
+
     let mut expected = copy(&store);
     expected.change_catalog(&after, NOW_US).expect("all rows convert");
     store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows convert");
@@ -387,21 +418,26 @@ fn detects_changes_to_out_of_line_rows() {
         let n = tollgate_schema::value::convert(&Value::BigInt(n), definition.columns[1].column_type);
         let mut values = vec![n.expect("the value converts"); 301];
         values[0] = Value::Integer(k);
+
         let mut row = RowBuf::default();
         record::encode_row(&definition, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
         row
     };
+
     for k in 0..9 {
         store.insert(0, row(k, 1).as_ref()).expect("a new row");
     }
+
     let after = changed(store.catalog(), "ALTER TABLE t ADD COLUMN s VARCHAR(9) DEFAULT 's'");
     let mut preparation = Preparation::new(store.catalog(), &after, 0).expect("the change needs preparation");
     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(9));
+
     for n in 2..4 {
         let id = store.find_int(0, 5).expect("the row exists");
         store.update_fixed(0, id, &row(5, n).fixed).expect("the update succeeds");
         assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(1));
     }
+
     let mut expected = copy(&store);
     expected.change_catalog(&after, 0).expect("all rows convert");
     store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows convert");
@@ -416,6 +452,7 @@ fn adds_column_without_snapshot_during_writes() {
             .unwrap(),
     );
     let after = changed(&before, "ALTER TABLE t ADD COLUMN c BIGINT DEFAULT 3");
+
     for steps in 0..30 {
         let mut store = Store::new(before.clone());
         let mut random = SmallRng::seed_from_u64(steps);
@@ -424,27 +461,34 @@ fn adds_column_without_snapshot_during_writes() {
                 Value::Integer(random.random_range(0..4_000)),
                 Value::from(random.random::<u8>().to_string()),
             ];
+
             match random.random_range(0..3) {
                 0 => _ = dynamic::delete(store, 0, &row[..1]).unwrap(),
                 _ => dynamic::upsert(store, 0, &row, &[], NOW_US).unwrap(),
             }
         };
+
         for _ in 0..4_000 {
             write(&mut store);
         }
+
         let mut preparation = Preparation::new(&before, &after, NOW_US).unwrap();
         assert!(!preparation.needs_snapshots() && preparation.start_tracking(&mut store));
+
         let only_written = RowCounts { unlisted: 0, ..RowCounts::ALL };
         assert!(preparation.copy_written(&mut store, only_written).unwrap().unlisted > 1_000);
+
         for step in 0..steps {
             let count = [20, 400][step as usize % 2];
             let left = preparation.copy_written(&mut store, RowCounts { written: count, unlisted: count });
             let left = left.map(|left| left.written + left.unlisted).unwrap();
             assert!((step > 0 || left > 1_000) && (step != 27 || left == 0), "{left} after step {step}");
+
             for _ in 0..150 {
                 write(&mut store);
             }
         }
+
         let mut expected = copy(&store);
         expected.change_catalog(&after, NOW_US).unwrap();
         store.change_catalog_prepared(&after, NOW_US, &mut preparation).unwrap();

@@ -25,6 +25,7 @@ fn check_any(text: &str) {
         assert!(table.columns.iter().all(|column| column.default == Value::Null || !column.default_now));
         assert!(table.partition_column.is_none_or(|column| column < table.columns.len()));
     }
+
     let rendered = render(&catalog);
     let again = parse(&rendered).unwrap_or_else(|error| panic!("{error} in {rendered} of {text}"));
     assert_eq!(sorted(again), sorted(catalog), "{rendered}");
@@ -126,6 +127,7 @@ fn expression() -> impl Strategy<Value = String> {
             "SINCE_EPOCH(SECOND, {0})",
             "TO_TIMESTAMP(SECOND, {0})",
         ];
+
         (prop::sample::select(FORMS.to_vec()), prop::collection::vec(inner, 3)).prop_map(|(form, parts)| {
             parts
                 .iter()

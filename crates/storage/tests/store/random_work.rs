@@ -65,8 +65,10 @@ impl Workload {
         if self.catalog.table(table).is_stream() {
             return self.change_stream(table);
         }
+
         let row = generate::row(&self.catalog, table, &mut self.random);
         let count = self.model.rows(table).len();
+
         // Favor inserts while the table is small, and deletes once it is large.
         let deletes = if count > 80 { 5 } else { 2 };
         match self.random.random_range(0..10) {
@@ -99,10 +101,12 @@ impl Workload {
             assert_eq!(self.store.delete(table, id), expected);
             return;
         }
+
         let other = generate::row(&self.catalog, table, &mut self.random);
         if self.model.last_equal(table, &other).is_none() {
             assert_eq!(self.store.delete_equal(table, other.as_ref()), Ok(false));
         }
+
         at = self.model.last_equal(table, &row).unwrap_or(at);
         let expected = self.model.change(table, Some(at), None);
         assert_eq!(self.store.delete_equal(table, row.as_ref()), expected.map(|()| true));
@@ -117,19 +121,23 @@ impl Workload {
         if !self.is_keyed(table) {
             return;
         }
+
         let (at, old) = self.pick(table);
         let id = self.store.find(table, &self.primary(table, &old)).expect("the row is found");
         let def = self.catalog.table(table).clone();
         let primary = &def.primary_key.as_ref().expect("a keyed table").columns;
+
         if self.random.random() && primary.iter().all(|column| is_fixed(&def, *column)) {
             // Keep the first key column unchanged, as most updates do.
             let width = def.columns[primary[0]].column_type.fixed_width().expect("a fixed column");
             let Slot::Fixed { offset } = def.layout.slots[primary[0]] else {
                 panic!("expected a fixed-width column")
             };
+
             let first = offset as usize..offset as usize + width;
             row.fixed[first.clone()].copy_from_slice(&old.fixed[first]);
         }
+
         if self.random.random() {
             row.tail = old.tail;
             let expected = self.model.change(table, Some(at), Some(row.clone()));
@@ -150,6 +158,7 @@ impl Workload {
             self.store.trim_stream(stream, model_rows.first_offset);
             return;
         }
+
         let offset = model_rows.appended.len() as u64;
         let timestamp_us = self.random.random_range(0..1000);
         let row = generate::row(&self.catalog, stream, &mut self.random);
@@ -164,6 +173,7 @@ impl Workload {
         for _ in 0..self.random.random_range(1..12) {
             self.change();
         }
+
         if self.random.random_range(0..4) == 0 {
             self.store.rollback_to(mark);
             self.model = before;
@@ -175,12 +185,14 @@ impl Workload {
         for _ in 0..self.random.random_range(1..5) {
             self.transaction();
         }
+
         let mut effects = Vec::new();
         if self.random.random() {
             effects = self.store.take_effects();
         } else {
             self.store.drain_effects_into(&mut effects);
         }
+
         let digest = self.store.state_digest();
         self.blocks.push_back(Block { before, after: self.store.mark(), effects, digest });
     }
@@ -208,13 +220,16 @@ impl Workload {
             let at = self.random.random_range(0..self.frozen.len());
             let (frozen, model, digest) = self.frozen.swap_remove(at);
             check_snapshot(&model, &frozen);
+
             let loaded = reload(&self.catalog, &frozen);
             assert_eq!(loaded.state_digest(), digest);
+
             for table in
                 (0..self.catalog.tables.len() as TableId).filter(|table| frozen.has_disk_rows(*table))
             {
                 assert_eq!(frozen.table_digest(table), loaded.freeze().table_digest(table));
             }
+
             check_store(&model, &loaded, &mut self.random);
             if self.blocks.is_empty() && self.random.random() {
                 // Simulate a follower that installs a snapshot and then continues to replicate.
@@ -232,9 +247,11 @@ impl Workload {
                 check_store(&self.model, &self.store, &mut self.random);
             }
         }
+
         while !self.blocks.is_empty() {
             self.commit();
         }
+
         check_store(&self.model, &self.follower, &mut self.random);
         for (frozen, model, _) in &self.frozen {
             check_snapshot(model, frozen);
@@ -249,6 +266,7 @@ impl Workload {
                 self.follower = follower.reload(&self.follower);
             }
         }
+
         match self.random.random_range(0..20) {
             0..10 => self.block(),
             10..18 => self.commit(),
@@ -264,6 +282,7 @@ fn reload(catalog: &Arc<Catalog>, frozen: &ReadSnapshot) -> Store {
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
+
     result.expect("the sink never fails");
     Store::load(catalog.clone(), sections).expect("the snapshot loads")
 }
@@ -272,6 +291,7 @@ fn work(seed: u64, steps: u32) {
     let mut work = Workload::new(generate::catalog(), seed);
     work.run(steps);
     assert!(work.rejections > 0, "the workload should include rejected writes");
+
     let is_used = |(table, model_rows): (usize, &crate::model::Rows)| {
         matches!(work.catalog.tables[table].kind, TableKind::View(_))
             || model_rows.rows.len() + model_rows.appended.len() > 0

@@ -91,6 +91,7 @@ fn visited<'a>(store: &'a Store, text: &str, until_us: i64) -> Vec<RowRef<'a>> {
         rows.push(row);
         true
     };
+
     history.visit(&mut push);
     history.visit_without_strings(push);
     rows
@@ -103,6 +104,7 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
     let mut memory = new_store();
     let mut tiered = new_store();
     let text = |random: &mut SmallRng| texts[random.random_range(0..texts.len())];
+
     for now in (0..steps).map(|step| 4 * step) {
         let marks = (memory.mark(), tiered.mark());
         for _ in 0..writes {
@@ -118,13 +120,16 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
             });
             assert_eq!(found, expected);
         }
+
         flusher.step(&mut tiered);
         if random.random_ratio(1, 6) {
             memory.rollback_to(marks.0);
             flusher.without_reads(|| tiered.rollback_to(marks.1));
         }
+
         tiered.release_to(tiered.mark());
         assert_eq!(tiered.take_effects(), memory.take_effects());
+
         for index in [None, Some(1)] {
             let key = text(&mut random);
             let until_us = now - random.random_range(0..20);
@@ -134,6 +139,7 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
             assert!(visited(&tiered, key, until_us) == visited(&memory, key, until_us));
         }
     }
+
     assert!(tiered.is_tiered());
     for mut store in [flusher.reload(&tiered), tiered] {
         assert_eq!(store.state_digest(), memory.state_digest());
@@ -141,6 +147,7 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
         alter(&mut store, "CREATE INDEX by_z ON events (n)");
         alter(&mut memory, "DROP INDEX by_z IF EXISTS; CREATE INDEX by_z ON events (n)");
         flusher.cache.set_capacity(32 << 10);
+
         for (index, direction) in (0..3).flat_map(|n| [(n, Direction::Forward), (n, Direction::Backward)]) {
             let rows = |store: &Store| {
                 owned(store.reader(EVENTS).index_range(index, Unbounded, Unbounded, direction))
@@ -172,10 +179,12 @@ fn sweep_finds_exactly_the_expired_disk_rows() {
         let mut cursor = DiskSweep::default();
         let mut random = SmallRng::seed_from_u64(3);
         let mut expired = 0;
+
         for now in 0..200 {
             for n in 0..4 {
                 insert(&mut store, table, &format!("{now}.{n}"), now + random.random_range(-9..40))
             }
+
             flusher.step(&mut store);
             let mark = store.mark();
             let mut has_more = true;
@@ -186,6 +195,7 @@ fn sweep_finds_exactly_the_expired_disk_rows() {
                 assert!(rows.iter().all(|row| dynamic::delete_row(&mut store, table, row.as_ref()).unwrap()));
                 expired += rows.len();
             }
+
             assert!(store.reader(table).disk_rows().all(|row| row.row().integer(0, 8) >= now));
             flusher.without_reads(|| store.sweep_disk(table, &mut cursor, now, 3));
             flusher.step(&mut store);
@@ -193,6 +203,7 @@ fn sweep_finds_exactly_the_expired_disk_rows() {
                 store.rollback_to(mark);
             }
         }
+
         assert!(expired > 500, "{expired}");
     }
 }
@@ -204,6 +215,7 @@ fn spilled_events(keys: i64) -> (Store, Flusher) {
     for at in 0..2000 {
         insert(&mut store, EVENTS, &(at % keys).to_string(), at);
     }
+
     flusher.spill(&mut store);
     (store, flusher)
 }
@@ -220,10 +232,12 @@ fn rollbacks_do_not_starve_expiry() {
         for row in store.sweep_disk(EVENTS, &mut cursor, 1000, 10).0 {
             assert!(store.expire(EVENTS, row.as_ref()).unwrap());
         }
+
         let mark = store.mark();
         delete(&mut store, 1500 + step);
         store.rollback_to(mark);
     }
+
     assert_eq!(store.count(EVENTS), 1000);
 }
 
@@ -236,6 +250,7 @@ fn scattered_updates_do_not_pin_whole_histories() {
             dynamic::RowChange { old, new: Some(new) }
         })
         .collect();
+
     dynamic::change_rows(&mut store, EVENTS, &changes).unwrap();
     assert!(flusher.cache.stats().bytes < 10 * 500, "{:?}", flusher.cache.stats());
 }
@@ -248,9 +263,12 @@ fn bulk_deletes_read_segments_and_later_reads_skip_them() {
     for at in (0..2000).filter(|at| !kept.contains(at)) {
         delete(&mut store, at);
     }
+
     assert!(flusher.disk.reads() - reads < 2500, "{}", flusher.disk.reads() - reads);
+
     let times = visited(&store, "0", 2000).into_iter().map(|row| row.integer(0, 8));
     assert_eq!((Vec::from_iter(times), total(&store, None, "0", [0, 2000])), (kept.repeat(2), 4));
+
     insert(&mut store, EVENTS, "0", 2000);
     let hits = flusher.cache.stats().hits;
     store.history_bytes(EVENTS, &key("0")).visit(|_| false);
@@ -283,6 +301,7 @@ fn new_ttl_applies_before_the_next_flush() {
     for at in 0..20 {
         insert(&mut store, EVENTS, &format!("{}", at % 7), at);
     }
+
     Flusher::new(0).spill(&mut store);
     store.change_catalog(new_store().catalog(), 0).unwrap();
     let found = (0..4).flat_map(|_| store.sweep_disk(EVENTS, &mut cursor, 8, 5).0);
@@ -296,28 +315,35 @@ fn cache_is_bounded_and_survives_flushes() {
     for at in 0..5000 {
         insert(&mut store, EVENTS, if at < 10 { "small" } else { "large" }, at);
     }
+
     assert_eq!(total(&store, None, "large", [999, 4999]), 4000);
+
     let handle = store.read_ahead().clone();
     let all = i64::MIN..=i64::MAX;
     flusher.spill(&mut store);
     assert_eq!((store.memory()[0].disk_rows, store.memory()[0].copied_bytes()), (5000, 0));
     assert_eq!(store.uncached_times(EVENTS, &"large".into(), 0..=5000), Some(5000..=5000));
+
     let reads = flusher.disk.reads();
     assert_eq!(total(&store, None, "large", [1100, 4999]), 3899);
     assert!(flusher.disk.reads() - reads < 1000, "only the edges of the window should be read");
+
     for key in ["small", "absent"].map(Value::from) {
         assert!(store.uncached_times(EVENTS, &key, all.clone()) == Some(all.clone()));
         handle.load(EVENTS, &key, all.clone()).unwrap();
         assert!(store.uncached_times(EVENTS, &key, all.clone()).is_none());
     }
+
     insert(&mut store, EVENTS, "small", 6000);
     flusher.spill(&mut store);
     let len = |text| store.history_bytes(EVENTS, &key(text)).len();
     assert_eq!(flusher.without_reads(|| [len("small"), len("absent")]), [11, 0]);
     assert_eq!(len("large"), 4990);
+
     store.release_pins();
     flusher.cache.set_capacity(50_000);
     assert!((1..=50_000).contains(&flusher.cache.stats().bytes));
+
     drop(store);
     assert_eq!(flusher.cache.stats().bytes, 0);
 }
@@ -330,6 +356,7 @@ fn totals_of_disk_rows_are_limited_by_the_cache_capacity() {
         for at in 0..500 {
             insert(&mut store, EVENTS, "a", at);
         }
+
         assert_eq!(total(&store, None, "a", [0, 499]), 499);
         flusher.cache.set_capacity(capacity_bytes);
         flusher.spill(&mut store);
@@ -345,6 +372,7 @@ fn failed_disk_read_is_an_error_and_changes_nothing() {
     for table in [EVENTS, DECISIONS] {
         insert(&mut store, table, "a", 1);
     }
+
     flusher.spill(&mut store);
     let before = (store.state_digest(), store.mark());
     let operations: [fn(&mut Store); 9] = [
@@ -358,10 +386,12 @@ fn failed_disk_read_is_an_error_and_changes_nothing() {
         |store| insert(store, DECISIONS, "b", 2),
         |store| alter(store, "ALTER TABLE events ALTER COLUMN n DECIMAL"),
     ];
+
     flusher.disk.fail_reads(true);
     for (number, operation) in operations.into_iter().enumerate() {
         assert!(DiskError::catch(|| operation(&mut store)).is_err(), "operation {number}");
     }
+
     assert!(flusher.flush(&store.freeze()).is_err());
     flusher.disk.fail_reads(false);
     assert_eq!((store.state_digest(), store.mark()), before);
@@ -373,6 +403,7 @@ fn row_id_of_a_disk_row_follows_updates() {
     let mut store = new_store();
     insert(&mut store, DECISIONS, "a", 1);
     Flusher::new(0).spill(&mut store);
+
     let id = store.find(DECISIONS, &key("a")).unwrap();
     let mark = store.mark();
     let before = store.freeze();
@@ -380,11 +411,13 @@ fn row_id_of_a_disk_row_follows_updates() {
         store.update(DECISIONS, id, new.as_ref()).unwrap();
         assert_eq!((store.row(DECISIONS, id), store.count(DECISIONS)), (new.as_ref(), 1));
     }
+
     let old = row(&store, "a", 1, 1, "secret");
     assert_eq!(
         store.reader(DECISIONS).deleted_disk_rows(before.reader(DECISIONS)),
         std::slice::from_ref(&old)
     );
+
     store.rollback_to(mark);
     assert_eq!(store.row(DECISIONS, id), old.as_ref());
 }
@@ -397,10 +430,12 @@ fn deleted_and_dropped_data_leaves_the_disk() {
         |store| alter(store, "DROP TABLE events"),
         |store| alter(store, "CREATE UNIQUE INDEX u ON events (k, n)"),
     ];
+
     for change in changes {
         let mut store = new_store();
         let mut flusher = Flusher::new(0);
         insert(&mut store, EVENTS, "a", 1);
+
         let mut has_secret = |store: &mut Store| {
             flusher.spill(store);
             let entries = flusher.disk.entries();
@@ -410,6 +445,7 @@ fn deleted_and_dropped_data_leaves_the_disk() {
                 .any(|it| it == b"secret")
         };
         assert!(has_secret(&mut store));
+
         change(&mut store);
         assert!(!has_secret(&mut store));
     }
@@ -422,16 +458,20 @@ fn golden_store() -> (Store, String) {
     for table in [EVENTS, EVENTS, DECISIONS] {
         insert(&mut store, table, "a", 1);
     }
+
     flusher.spill(&mut store);
     insert(&mut store, EVENTS, "a", 1);
     flusher.without_reads(|| alter(&mut store, "ALTER TABLE events ADD COLUMN c SMALLINT DEFAULT 7"));
+
     let snapshot = store.freeze();
     let sections = sections(&snapshot, &flusher.flush(&snapshot).unwrap());
     let mut text =
         String::from_iter(sections.iter().map(|(kind, bytes)| format!("{kind}: {}\n", hex(bytes))));
+
     for (key, value) in flusher.disk.entries().iter() {
         text += &format!("entry: {:02x}{}{}\n", key.len(), hex(key), hex(value));
     }
+
     (store, text)
 }
 
@@ -458,6 +498,7 @@ fn tiered_tables_of_version_1_load_and_corruption_never_panics() {
     };
     assert_eq!(load(&golden), Some(digests(&store)));
     assert_eq!(load(&golden[..golden.len() - 1]), None, "the last stamp is missing");
+
     for (line, (_, bytes)) in golden.iter().enumerate() {
         for at in 1..bytes.len() {
             let mut corrupt = golden.clone();

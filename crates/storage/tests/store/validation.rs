@@ -52,6 +52,7 @@ fn new_constraint_covers_rows_on_disk_but_not_replay() {
     leader.insert(0, row(&[1, 0])).unwrap();
     follower.apply(&leader.take_effects()).unwrap();
     assert_eq!(follower.count(0), 1);
+
     Flusher::new(0).spill(&mut leader);
     assert!(leader.has_disk_rows(0));
     assert_eq!(leader.change_catalog(&catalog("CHECK (n <> 0)"), 0), Err(VIOLATION.into()));

@@ -11,6 +11,7 @@ fn rows_after(schema: &str, rows: &[&[Value]]) -> Vec<Vec<Value>> {
     for row in rows {
         dynamic::insert(&mut store, 0, row, 0).unwrap();
     }
+
     let last = catalog.tables.len() as u16 - 1;
     store.scan(last).map(|row| decode_row(catalog.table(last), row.row())).collect()
 }

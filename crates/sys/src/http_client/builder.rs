@@ -60,6 +60,7 @@ fn builder(url: &Url, tls: Option<&ClientConfig>, peer: Peer) -> io::Result<Clie
         .redirect(redirect::Policy::none())
         // Only the caller knows whether a request is idempotent.
         .retry(retry::never());
+
     Ok(if peer.bypasses_proxy(url) { builder.no_proxy() } else { builder })
 }
 
@@ -74,6 +75,7 @@ pub fn default_tls(url: &Url) -> io::Result<ClientConfig> {
             "no CA certificates found: install ca-certificates, or set SSL_CERT_FILE or SSL_CERT_DIR",
         ));
     }
+
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
@@ -83,9 +85,11 @@ pub fn default_tls(url: &Url) -> io::Result<ClientConfig> {
 /// the store does not require a restart.
 fn system_roots() -> Arc<RootCertStore> {
     static ROOTS: OnceLock<Arc<RootCertStore>> = OnceLock::new();
+
     if let Some(roots) = ROOTS.get() {
         return roots.clone();
     }
+
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     let roots = Arc::new(roots);

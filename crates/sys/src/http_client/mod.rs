@@ -77,6 +77,7 @@ impl From<reqwest::Error> for RequestError {
         } else {
             root_cause(&error)
         };
+
         match error.proxy_url() {
             Some(proxy) => RequestError(format!("proxy {}: {cause}", proxy.origin().ascii_serialization())),
             None => RequestError(cause),
@@ -119,13 +120,16 @@ impl Client {
         let target = url.to_reqwest().map_err(|error| RequestError(format!("the URL {error}")))?;
         let verb = method.parse().map_err(|_| RequestError(format!("invalid HTTP method {method:?}")))?;
         let mut request = client.request(verb, target);
+
         // hyper omits the length of an empty body, but some servers require it for these methods.
         if body.is_empty() && ["POST", "PUT"].contains(&method.as_str()) {
             request = request.header(header::CONTENT_LENGTH, "0");
         }
+
         for (name, value) in headers {
             request = request.header(name, value);
         }
+
         let mut response = request.body(body).send().await?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await? {
@@ -136,6 +140,7 @@ impl Client {
             }
             body.extend_from_slice(&chunk);
         }
+
         let headers = std::mem::take(response.headers_mut());
         Ok(Response { status: response.status().as_u16(), headers, body: body.into() })
     }
@@ -165,11 +170,13 @@ impl PostClient {
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let mut response = request.send().await?;
         let mut bytes = 0;
+
         while bytes < Self::DRAINED_BYTES_MAX
             && let Ok(Some(chunk)) = response.chunk().await
         {
             bytes += chunk.len();
         }
+
         let headers = std::mem::take(response.headers_mut());
         Ok(Response { status: response.status().as_u16(), headers, body: Bytes::new() })
     }

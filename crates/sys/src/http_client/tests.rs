@@ -28,6 +28,7 @@ async fn respond_once(mut stream: impl AsyncRead + AsyncWrite + Unpin, response:
     while !received.ends_with(b"body") {
         assert_ne!(stream.read_buf(&mut received).await.expect("read"), 0, "truncated request");
     }
+
     stream.write_all(response).await.expect("write");
     stream.shutdown().await.expect("shutdown");
     String::from_utf8(received).expect("valid UTF-8")
@@ -87,9 +88,11 @@ fn tls_requires_trusted_ca() {
     let private = directory.path().join("server.key");
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(["127.0.0.1".to_string()]).unwrap().self_signed(&key).unwrap();
+
     std::fs::write(&chain, certificate.pem()).unwrap();
     std::fs::write(&private, key.serialize_pem()).unwrap();
     let server = tls::server_config(&chain, &private, tls::ClientCertificates::None).unwrap();
+
     run(async {
         let (listener, address) = listen().await;
         tokio::spawn(async move {
@@ -99,8 +102,10 @@ fn tls_requires_trusted_ca() {
                 }
             }
         });
+
         let request = request(&format!("https://{address}"));
         assert_eq!(Client::new(Some(&chain)).unwrap().send(request.clone()).await.unwrap().status, 200);
+
         let error = Client::new(None).unwrap().send(request).await.unwrap_err().to_string();
         assert!(error.contains("certificate"), "expected an untrusted certificate: {error}");
     });
@@ -112,8 +117,10 @@ fn urls_are_parsed_and_validated() {
     assert_eq!((url.host.as_str(), url.port, url.query.as_str()), ("[::1]", 9000, "key=secret"));
     assert_eq!(url.to_string(), "https://[::1]:9000/base");
     assert_eq!(url.join("/a", "b=c").to_reqwest().unwrap().as_str(), "https://[::1]:9000/base/a?b=c");
+
     let usual: Url = "https://host:443".parse().unwrap();
     assert_eq!((usual.authority().as_str(), usual.to_reqwest().unwrap().path()), ("host", "/"));
+
     for (text, error) in [
         ("host:80", UrlError::Scheme),
         ("ftp://host", UrlError::Scheme),

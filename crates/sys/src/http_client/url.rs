@@ -38,17 +38,20 @@ impl FromStr for Url {
             Some(("https", _)) => true,
             _ => return Err(UrlError::Scheme),
         };
+
         let uri: Uri = text.parse().map_err(|_| UrlError::Malformed)?;
         let authority = uri.authority().filter(|found| !found.host().is_empty());
         let authority = authority.ok_or(UrlError::Malformed)?;
         if authority.as_str().contains('@') {
             return Err(UrlError::User);
         }
+
         let port = if authority.as_str() == authority.host() {
             default_port(is_https)
         } else {
             authority.port_u16().ok_or(UrlError::Malformed)?
         };
+
         let host = authority.host().to_string();
         let path = uri.path().to_string();
         Ok(Url { is_https, host, port, path, query: uri.query().unwrap_or_default().to_string() })
@@ -108,6 +111,7 @@ impl Url {
         if path.contains('\\') || path.split('/').any(|segment| matches!(segment, "." | "..")) {
             return Err(UrlError::Traversal);
         }
+
         let scheme = if self.is_https { "https" } else { "http" };
         let separator = if self.query.is_empty() { "" } else { "?" };
         let text = format!("{scheme}://{}{}{separator}{}", self.authority(), self.path, self.query);

@@ -37,16 +37,19 @@ impl<S> Checksummed<S> {
         let Some((mut header, rest)) = self.input.split_at_checked(HEADER_BYTES) else {
             return Ok(HEADER_BYTES - self.input.len());
         };
+
         let length = header.get_u32_le();
         let complement = header.get_u32_le();
         let crc = header.get_u32_le();
         if length != !complement || !(1..=CHUNK_BYTES_MAX).contains(&(length as usize)) {
             return Err(checksum_mismatch());
         }
+
         let Some(data) = rest.get(..length as usize) else { return Ok(length as usize - rest.len()) };
         if crc32c::crc32c_append(self.input_crc, data) != crc {
             return Err(checksum_mismatch());
         }
+
         self.input_crc = crc;
         self.verified_bytes = data.len();
         self.input.advance(HEADER_BYTES);
@@ -90,6 +93,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Checksummed<S> {
                 }
             }
         }
+
         Poll::Ready(Ok(()))
     }
 }
@@ -113,12 +117,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Checksummed<S> {
             for part in parts {
                 output.extend_from_slice(&part[..part.len().min(HEADER_BYTES + length - output.len())]);
             }
+
             *output_crc = crc32c::crc32c_append(*output_crc, &output[HEADER_BYTES..]);
             let header = [length as u32, !(length as u32), *output_crc].map(u32::to_le_bytes);
             output[..HEADER_BYTES].copy_from_slice(header.as_flattened());
+
             // The next write or flush sends whatever the socket does not take now.
             let _ = self.poll_flush(cx)?;
         }
+
         Poll::Ready(Ok(length))
     }
 
@@ -130,6 +137,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Checksummed<S> {
                 count => output.advance(count),
             }
         }
+
         Pin::new(socket).poll_flush(cx)
     }
 
@@ -153,6 +161,7 @@ mod tests {
             let mut far = Checksummed::new(far);
             let mut received = Vec::new();
             let send = async { near.write_all(&sent).await.and(near.shutdown().await) };
+
             tokio::try_join!(send, far.read_to_end(&mut received)).unwrap();
             assert!(received == sent);
         }
@@ -167,6 +176,7 @@ mod tests {
             let mut wire = writer.socket.clone();
             let mut received = Vec::new();
             wire[bit / 8] ^= 1 << (bit % 8);
+
             let error = Checksummed::new(&wire[..]).read_to_end(&mut received).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::InvalidData);
             assert!(received.is_empty() || received == b"first", "bit {bit}");

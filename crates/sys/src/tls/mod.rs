@@ -50,11 +50,13 @@ pub fn server_config(
     let chain = pem::certificates(certificate)?;
     let private_key = pem::private_key(key)?;
     let provider = Arc::new(ring::default_provider());
+
     // Load the key separately first, so that an invalid key is attributed to the key file.
     provider
         .key_provider
         .load_private_key(private_key.clone_key())
         .map_err(|error| TlsFault::Key(error.to_string()).in_file(key))?;
+
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13, &TLS12])
         .map_err(|error| TlsFault::Setup(error.to_string()).in_file(certificate))?;
@@ -67,6 +69,7 @@ pub fn server_config(
             builder.with_client_cert_verifier(verifier(authorities, provider, false)?)
         }
     };
+
     let config = builder.with_single_cert(chain, private_key).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             TlsFault::KeyMismatch { key: key.to_owned() }.in_file(certificate)

@@ -32,5 +32,6 @@ fn read(file: &Path) -> Result<Vec<u8>, TlsError> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(TlsFault::TooLarge { bytes_max: FILE_BYTES_MAX }.in_file(file));
     }
+
     Ok(bytes)
 }

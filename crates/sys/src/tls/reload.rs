@@ -44,6 +44,7 @@ impl<T: Clone> Reloadable<T> {
         if std::mem::replace(&mut *self.stamps.lock(), now.clone()) == now {
             return;
         }
+
         match (self.load)() {
             Ok(reloaded) => {
                 *self.current.lock() = reloaded;

@@ -11,6 +11,7 @@ pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
     let mut names = certificate.subject().iter_common_name();
     let name = names.next().filter(|_| names.next().is_none())?.attr_value();
     let utf8 = || String::from_utf8(name.data.to_vec()).ok();
+
     match name.tag() {
         Tag::Utf8String => utf8(),
         Tag::PrintableString | Tag::Ia5String | Tag::TeletexString if name.data.is_ascii() => utf8(),
@@ -35,10 +36,12 @@ mod tests {
             params.distinguished_name.push(DnType::CommonName, name);
             params
         };
+
         let authority = Issuer::new(named("admin"), KeyPair::generate().unwrap());
         let certificate = named("gate-7").signed_by(&KeyPair::generate().unwrap(), &authority).unwrap();
         let der = certificate.der().to_vec();
         assert_eq!(common_name(&der).as_deref(), Some("gate-7"));
+
         for at in 0..der.len() {
             assert_eq!(common_name(&der[..at]), None);
             for byte in [0, 0x7f, 0x80, 0x83, 0xff] {

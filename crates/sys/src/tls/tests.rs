@@ -41,6 +41,7 @@ fn files() -> Files {
         fs::write(&path, text).unwrap();
         path
     };
+
     let authority = authority();
     let (certificate, key) = signed(&authority);
     Files {
@@ -75,6 +76,7 @@ fn can_connect(
             builder.with_client_auth_cert(chain, key).unwrap()
         }
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
         let (near, far) = tokio::io::duplex(16 << 10);
@@ -84,6 +86,7 @@ fn can_connect(
             stream.write_u8(byte).await?;
             stream.flush().await
         };
+
         let request = async {
             let name = ServerName::try_from("localhost").unwrap();
             let mut stream = TlsConnector::from(Arc::new(client)).connect(name, far).await?;
@@ -91,6 +94,7 @@ fn can_connect(
             stream.flush().await?;
             stream.read_u8().await
         };
+
         let (served, echoed) = tokio::join!(serve, request);
         served.is_ok() && echoed.is_ok_and(|byte| byte == 7)
     })
@@ -103,6 +107,7 @@ fn handshakes_need_the_right_certificates() {
     let own = Some(&files.authority);
     let other = Some(&untrusted);
     let authorities = files.client_ca.as_path();
+
     for use_tls12 in [false, true] {
         for (clients, none_works, own_works, other_works) in [
             (ClientCertificates::None, true, true, true),
@@ -120,6 +125,7 @@ fn handshakes_need_the_right_certificates() {
                 own_works,
                 "{clients:?}"
             );
+
             // With `ClientCertificates::None`, the server never requests the untrusted certificate.
             assert_eq!(
                 can_connect(config.clone(), &files.authority, other, use_tls12),
@@ -144,20 +150,27 @@ fn errors_name_the_file() {
     assert!(error(garbage, key, none).ends_with("garbage.pem: no CERTIFICATE found (expected PEM)"));
     assert!(error(certificate, garbage, none).contains("garbage.pem: no PRIVATE KEY"));
     assert!(error(certificate, certificate, none).contains("server.pem: no PRIVATE KEY"));
+
     let clients = ClientCertificates::Required { authorities: garbage };
     assert!(error(certificate, key, clients).contains("garbage.pem: no CERTIFICATE"));
     assert!(error(&garbage.with_file_name("absent"), key, none).contains("absent: cannot be read"));
+
     let broken = garbage.with_file_name("broken.pem");
     fs::write(&broken, "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n").unwrap();
     assert!(error(&broken, key, none).contains("broken.pem: certificate 1: "));
+
     let clients = ClientCertificates::Optional { authorities: &broken };
     assert!(error(certificate, key, clients).contains("broken.pem: certificate 1: "));
+
     fs::write(&broken, "-----BEGIN CERTIFICATE-----\n!!!!\n-----END CERTIFICATE-----\n").unwrap();
     assert!(error(&broken, key, none).contains("broken.pem: not valid PEM: "));
+
     fs::write(&broken, "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n").unwrap();
     assert!(error(certificate, &broken, none).contains("broken.pem: the private key cannot be used"));
+
     fs::write(&broken, signed(&files.authority).1.serialize_pem()).unwrap();
     assert!(error(certificate, &broken, none).contains("server.pem: the first certificate does not match"));
+
     fs::write(&broken, vec![b'x'; (1 << 20) + 1]).unwrap();
     assert!(error(&broken, key, none).contains("larger than 1048576 bytes"));
 }

@@ -22,6 +22,7 @@ pub(super) fn libraries(release: &Release<'_>) -> Result<String> {
     write(&release.staging.join("debian/control"), "")?;
     let mut shlibdeps = Command::new("dpkg-shlibdeps");
     shlibdeps.args(["-O", "--warnings=0"]).arg(release.server()).current_dir(&release.staging);
+
     let output = capture_stdout(&mut shlibdeps)?;
     Ok(output.strip_prefix("shlibs:Depends=").context("dpkg-shlibdeps reported no dependencies")?.to_string())
 }

@@ -36,9 +36,11 @@ fn parse(tree: &str) -> Result<Graph> {
         if let Some(parent) = ancestors.last() {
             graph.entry(parent.clone()).or_default().insert(package.clone());
         }
+
         graph.entry(package.clone()).or_default();
         ancestors.push(package);
     }
+
     Ok(graph)
 }
 
@@ -46,6 +48,7 @@ fn parse(tree: &str) -> Result<Graph> {
 fn parse_line(line: &str) -> Option<(usize, Crate)> {
     let mut fields = line.split('|');
     let depth = fields.next()?.parse().ok()?;
+
     // Older manifests separate alternatives with a slash.
     let license = fields.next()?.split('/').map(str::trim).collect::<Vec<_>>().join(" OR ");
     let mut words = fields.next()?.split(' ');

@@ -54,15 +54,18 @@ fn fill(release: &Release<'_>, libraries: &str, tree: &Path) -> Result<()> {
     for (from, to) in FILES {
         copy(&release.sources.join("packaging/image").join(from), &tree.join(to))?;
     }
+
     let copy_from_host = |path: &str| copy(Path::new(path), &tree.join(path.trim_start_matches('/')));
     let loaded = capture_stdout(Command::new("ldd").arg(release.server()))?;
     ensure!(!loaded.contains("not found"), "a shared library is missing:\n{loaded}");
+
     loaded.split_whitespace().filter(|word| word.starts_with('/')).try_for_each(copy_from_host)?;
     // Use only Mozilla's certificates, because the host's bundle may include private CAs.
     let public = Path::new("/usr/share/ca-certificates/mozilla");
     let authorities = capture_stdout(Command::new("cat").args(top_entries(public)?).current_dir(public))?;
     write(&tree.join("etc/ssl/certs/ca-certificates.crt"), &format!("{authorities}\n"))?;
     copy_from_host("/usr/share/doc/ca-certificates/copyright")?;
+
     // Vulnerability scanners use these files to identify the distribution and package versions.
     copy_from_host("/etc/os-release")?;
     for package in libraries.split(", ").filter_map(|dependency| dependency.split(' ').next()) {
@@ -72,6 +75,7 @@ fn fill(release: &Release<'_>, libraries: &str, tree: &Path) -> Result<()> {
         write(&tree.join("var/lib/dpkg/status.d").join(package), &format!("{status}\n"))?;
         copy_from_host(&format!("/usr/share/doc/{package}/copyright"))?;
     }
+
     Ok(())
 }
 
@@ -81,6 +85,7 @@ fn write_index(layout: &Path, config: &Blob, layer: &Blob) -> Result<()> {
         config.descriptor, layer.descriptor
     );
     let manifest = Blob::from_text(layout, "manifest.v1+json", &manifest)?.descriptor;
+
     // containerd requires a fully qualified name, including the default registry.
     let names = format!(
         r#""org.opencontainers.image.ref.name":"{VERSION}","io.containerd.image.name":"docker.io/library/tollgate:{VERSION}""#
@@ -88,6 +93,7 @@ fn write_index(layout: &Path, config: &Blob, layer: &Blob) -> Result<()> {
     let index = format!(r#"{{"schemaVersion":2,"manifests":[{{{manifest},"annotations":{{{names}}}}}]}}"#);
     write(&layout.join("index.json"), &index)?;
     write(&layout.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
+
     // `docker load` reads `manifest.json`.
     let config = &config.path;
     let layer = &layer.path;
@@ -119,6 +125,7 @@ impl Blob {
         let path = format!("blobs/sha256/{sum}");
         fs::create_dir_all(layout.join("blobs/sha256"))?;
         fs::rename(file, layout.join(&path))?;
+
         let descriptor =
             format!(r#""mediaType":"{MEDIA_TYPE}.{kind}","digest":"sha256:{sum}","size":{size}"#);
         Ok(Blob { path, descriptor })

@@ -22,9 +22,11 @@ pub(super) fn gather(graph: &Graph) -> Result<String> {
             texts.entry(text).or_default().insert(format!("{name} v{version}"));
         }
     }
+
     for (text, names) in texts {
         all += &format!("\n==== {}\n\n{text}", Vec::from_iter(names).join(", "));
     }
+
     Ok(all)
 }
 

@@ -72,6 +72,7 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
             [first, rest @ ..] if first == "--fast" => (Compression::Fastest, rest),
             all => (Compression::Best, all),
         };
+
         match paths {
             [server] => build(workspace, Path::new(server), &workspace.target.join("packages"), compression),
             [server, output] => build(workspace, Path::new(server), Path::new(output), compression),
@@ -93,20 +94,24 @@ pub(crate) fn build(
         reported.ends_with(&format!(" {VERSION}")),
         "version mismatch: the binary reports {reported:?}, but the sources are {VERSION}"
     );
+
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => bail!("unsupported architecture {other}; expected x86_64 or aarch64"),
     };
+
     let output = std::path::absolute(output)?;
     let staging = output.join(".staging");
     if staging.exists() {
         fs::remove_dir_all(&staging)?;
     }
+
     let sources = workspace.root.as_path();
     let time = source_time(&workspace.root);
     let release = Release { sources, output, staging, compression, architecture, time };
     release.stage(workspace, server)?;
+
     let libraries = debian::libraries(&release)?;
     let files = [
         release.archive()?,
@@ -115,6 +120,7 @@ pub(crate) fn build(
         release.chart()?,
         release.sbom()?,
     ];
+
     let sums = capture_stdout(Command::new("sha256sum").args(&files).current_dir(&release.output))?;
     write(&release.output.join("SHA256SUMS"), &format!("{sums}\n"))?;
     fs::remove_dir_all(&release.staging)?;
@@ -145,12 +151,14 @@ impl Release<'_> {
         // Releases keep their symbols for backtraces and profiling.
         let strip_flag = if self.compression == Compression::Best { "--strip-debug" } else { "--strip-all" };
         run_checked(Command::new("strip").arg(strip_flag).arg(server).arg("-o").arg(self.server()))?;
+
         let share = self.usr().join("share");
         SHARED_FILES.iter().try_for_each(|(from, to)| copy(&self.sources.join(from), &share.join(to)))?;
         for (shell, path) in COMPLETIONS {
             let script = capture_stdout(Command::new(self.server()).args(["completions", shell]))?;
             write(&share.join(path), &format!("{script}\n"))?;
         }
+
         let graph = dependencies::resolve(workspace)?;
         let checksum = capture_stdout(Command::new("sha256sum").stdin(fs::File::open(self.server())?))?;
         let bundled: Vec<_> = serde_json::from_str(&console::read_vendored(workspace, "packages.json")?)?;
@@ -158,6 +166,7 @@ impl Release<'_> {
             &self.usr().join(SBOM),
             &sbom::render(&graph, &bundled, checksum.trim_end_matches([' ', '-'])),
         )?;
+
         let notices = [licenses::gather(&graph)?, console::read_vendored(workspace, "licenses.txt")?];
         write(&share.join("doc/tollgate/third-party-licenses"), &notices.join("\n"))
     }
@@ -184,6 +193,7 @@ impl Release<'_> {
             description.contains(&format!("\nversion: {VERSION}\nappVersion: {VERSION}\n")),
             "packaging/chart/Chart.yaml: set version and appVersion to {VERSION}"
         );
+
         let name = format!("tollgate-{VERSION}.tgz");
         copy(&self.sources.join("packaging/chart"), &self.staging.join("tollgate"))?;
         run_checked(self.compressing_tar(&name).arg("--directory").arg(&self.staging).arg("tollgate"))?;
@@ -195,6 +205,7 @@ impl Release<'_> {
         let path = self.sources.join("packaging").join(path);
         let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let common = [("VERSION", VERSION), ("ARCHITECTURE", self.architecture)];
+
         Ok(common
             .iter()
             .chain(values)

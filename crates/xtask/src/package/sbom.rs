@@ -10,6 +10,7 @@ pub(super) fn render(graph: &Graph, bundled: &[Value], sha256: &str) -> String {
     let mut server = component(server[0]);
     server["type"] = json!("application");
     server["hashes"] = json!([{ "alg": "SHA-256", "content": sha256 }]);
+
     let bundled: Vec<Value> = bundled.iter().map(npm_component).collect();
     let dependencies = graph.iter().map(|(package, dependencies)| {
         let mut references: Vec<Value> = dependencies.iter().map(|package| purl(package).into()).collect();
@@ -18,6 +19,7 @@ pub(super) fn render(graph: &Graph, bundled: &[Value], sha256: &str) -> String {
         }
         json!({ "ref": purl(package), "dependsOn": references })
     });
+
     let document = json!({
         "bomFormat": "CycloneDX",
         "specVersion": "1.5",
@@ -26,6 +28,7 @@ pub(super) fn render(graph: &Graph, bundled: &[Value], sha256: &str) -> String {
         "components": Value::from_iter(libraries.into_iter().map(component).chain(bundled.clone())),
         "dependencies": Value::from_iter(dependencies),
     });
+
     format!("{document:#}\n")
 }
 

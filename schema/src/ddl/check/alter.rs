@@ -26,12 +26,14 @@ impl Builder {
             let message = format!("cannot alter {}: it is a {}, not a table", table.name, table.kind_word());
             return Err(DdlError::at(alter.name.at, message));
         }
+
         if let TableChange::SetNullable { column, nullable: true } = &alter.change
             && let (Dialect::PostgreSql, Some(key)) = (self.dialect, &table.primary_key)
             && key.columns.contains(&find_column(table, column)?)
         {
             return Err(DdlError::at(column.at, format!("column {} is in the primary key", column.text)));
         }
+
         let mut statements = read::statements(&render(&self.catalog))?;
         let create = statements.iter_mut().find_map(|statement| match statement {
             Statement::CreateTable(create) if create.name.text == table.name => Some(create),
@@ -39,6 +41,7 @@ impl Builder {
         });
         let create = create.expect("the rendered catalog contains the table");
         let ttl_before = create.ttl.as_ref().map(|ttl| ttl.column.text.clone());
+
         apply(create, table, alter, self.stable_ids)?;
         if let Some(column) = create.ttl.as_ref().map(|ttl| &ttl.column.text)
             && ttl_before.as_ref() == Some(column)
@@ -48,9 +51,11 @@ impl Builder {
                 format!("cannot drop TTL column {column}; run ALTER TABLE {} DROP TTL first", table.name);
             return Err(DdlError::at(alter.name.at, message));
         }
+
         if let TableChange::AddColumn { column, .. } = &alter.change {
             self.warn_about_numeric(column);
         }
+
         self.rebuild_catalog(&statements, alter)
     }
 
@@ -66,16 +71,19 @@ impl Builder {
                 });
                 return Err(error.kind.at(alter.name.at, subject + &error.message));
             }
+
             if self.stable_ids && matches!(statement, Statement::CreateView(_)) {
                 builder.add_placeholder();
             }
         }
+
         self.assumed_unique = std::mem::take(&mut builder.assumed_unique);
         // Keep the source positions of procedures, which are compiled after the whole script is applied.
         let mut before = std::mem::replace(&mut self.catalog, builder.finish()).procedures.into_iter();
         for procedure in &mut self.catalog.procedures {
             procedure.plpgsql = before.find(|old| old.name == procedure.name).and_then(|old| old.plpgsql);
         }
+
         Ok(())
     }
 }
@@ -107,6 +115,7 @@ fn apply(
             };
             let last = table.columns.iter().map(|column| column.added).max().unwrap_or(0);
             let added = if has_rows { last.saturating_add(1) } else { last };
+
             if has_rows && !column.nullable && column.default.is_none() {
                 let message = format!(
                     "cannot add NOT NULL column {} without a DEFAULT: existing rows would have no value",
@@ -114,12 +123,14 @@ fn apply(
                 );
                 return Err(DdlErrorKind::NotNullViolation.at(column.name.at, message));
             }
+
             create.columns.insert(insert_at, Column { added, ..column.clone() });
             add_constraints(create, table, constraints)?;
         }
         TableChange::DropColumn(name) => {
             let column = find_column(table, name)?;
             create.columns.remove(column);
+
             // As in PostgreSQL, the CHECK constraints on a column are dropped with it.
             for dropped in table.checks.iter().filter(|check| check.columns(table).contains(&column)) {
                 create.checks.retain(|check| !check.is_named(&dropped.name));
@@ -160,6 +171,7 @@ fn apply(
         TableChange::SetTtl(clause) => create.ttl = clause.clone(),
         TableChange::SetTiered(tiered) => create.tiered = *tiered,
     }
+
     Ok(())
 }
 
@@ -168,6 +180,7 @@ fn add_constraints(create: &mut CreateTable, table: &TableDef, added: &Constrain
     if let Some(name) = key_names.find(|name| create.checks.iter().any(|check| check.is_named(&name.text))) {
         return Err(constraints::duplicate(table, &name.text, name.at));
     }
+
     create.keys.extend_from_slice(&added.keys);
     create.checks.extend_from_slice(&added.checks);
     Ok(())
@@ -182,6 +195,7 @@ fn set_type(column: &mut Column, name: &Name, to: DeclaredType) -> Result<(), Dd
             format!("changing {from} to {to} is not supported; add a column and fill it with UPDATE");
         return Err(DdlErrorKind::Unsupported.at(name.at, message));
     }
+
     column.column_type = to.storage;
     column.refinement = to.refinement;
     Ok(())

@@ -27,6 +27,7 @@ pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<Colum
             format!("{} must have at least one column", table_name.text),
         ));
     }
+
     for column in columns {
         let error = |message: String| Err(DdlError::at(column.name.at, message));
         if checked.iter().any(|existing| existing.name == column.name.text) {
@@ -36,6 +37,7 @@ pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<Colum
         if checked.len() == COLUMNS_MAX {
             return error(format!("too many columns: more than {COLUMNS_MAX}"));
         }
+
         match (column.hidden, checked.last().is_some_and(|before| before.hidden)) {
             (false, true) => {
                 return error("a hidden column can only be followed by hidden columns".to_string());
@@ -51,8 +53,10 @@ pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<Colum
             }
             _ => {}
         }
+
         checked.push(checked_column(column)?);
     }
+
     Ok(checked)
 }
 
@@ -76,20 +80,24 @@ pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, Ddl
                 let message = format!("cannot convert BOOLEAN to {}", column.column_type);
                 return Err(DdlError::at(literal.at, message));
             }
+
             let value = match default {
                 Default::PostgreSql(_, cast) => postgres_literal(literal, *cast, declared)?,
                 _ => literal_value(literal)?,
             };
             let value = declared.assign(&value).map_err(|error| DdlError::conversion(literal.at, &error))?;
+
             if value == Value::Null && !column.nullable {
                 return Err(DdlError::at(
                     literal.at,
                     format!("NOT NULL column {} cannot have DEFAULT NULL", column.name.text),
                 ));
             }
+
             (value, false)
         }
     };
+
     Ok(ColumnDef {
         name: column.name.text.clone(),
         column_type: column.column_type,
@@ -132,6 +140,7 @@ fn postgres_literal(
         let message = format!("invalid DEFAULT for type {column}; write a constant in its standard format");
         return Err(DdlError::at(literal.at, message));
     };
+
     wanted.assign(&value).map_err(|error| DdlError::conversion(literal.at, &error))
 }
 
@@ -169,6 +178,7 @@ pub(super) fn check_unique(
     if !lacks_partition_column(table, key_columns) {
         return Ok(());
     }
+
     let column = &table.columns[table.partition_column.expect("the table is partitioned")].name;
     let message = format!("{key_label} of {} must contain its partitioning column {column}", table.name);
     Err(DdlError::at(
@@ -184,11 +194,13 @@ pub(super) fn generated_key_name(table: &TableDef, primary: bool, key_columns: &
         name.push('_');
         name.push_str(&table.columns[*column].name);
     }
+
     // The catalog is stored as DDL, so the name must stay within the parser's length limit.
     if name.len() > NAME_BYTES_MAX {
         let suffix = format!("_{:08X}", crc32c::crc32c(name.as_bytes()));
         name.replace_range(NAME_BYTES_MAX - suffix.len().., &suffix);
     }
+
     name
 }
 

@@ -24,11 +24,13 @@ pub(super) fn generated_name(table: &TableDef, columns: &[usize], suffix: &str) 
     let prefix = [table.name.as_str()].into_iter().chain(columns).collect::<Vec<_>>().join("_");
     let mut name = format!("{prefix:.100}_{suffix}");
     let mut number = 0;
+
     while has_constraint(table, &name) {
         // Skip ahead after a few attempts, so that naming many constraints does not take quadratic time.
         number = if number < 16 { number } else { number.max(table.checks.len()) } + 1;
         name = format!("{prefix:.100}_{suffix}{number}");
     }
+
     name
 }
 
@@ -36,6 +38,7 @@ pub(super) fn add_checks(table: &mut TableDef, checks: &[Check]) -> Result<(), D
     if let Some(check) = checks.get(CHECKS_MAX) {
         return Err(DdlError::at(check.at, format!("too many CHECK constraints: more than {CHECKS_MAX}")));
     }
+
     for check in checks {
         let mut definition = CheckDef { name: String::new(), sql: check.sql.clone() };
         definition.name = match &check.name {
@@ -46,9 +49,11 @@ pub(super) fn add_checks(table: &mut TableDef, checks: &[Check]) -> Result<(), D
                 _ => generated_name(table, &[], "CHECK"),
             },
         };
+
         let position = table.checks.partition_point(|other| other.name < definition.name);
         table.checks.insert(position, definition);
     }
+
     Ok(())
 }
 
@@ -76,6 +81,7 @@ impl Precondition {
             ObjectKind::Column(owner) => table(&owner.text).map(|table| table.column(name).is_some()),
             ObjectKind::Constraint(owner) => table(&owner.text).map(|table| has_constraint(table, name)),
         };
+
         exists.is_none_or(|exists| exists == self.must_exist)
     }
 }

@@ -21,6 +21,7 @@ impl Builder {
             let message = format!("{} {}{types} does not exist", drop.kind.word(), drop.name.text);
             return if drop.if_exists { Ok(()) } else { Err(drop.kind.unknown().at(drop.name.at, message)) };
         }
+
         let is_name = |name: &str| name.eq_ignore_ascii_case(&drop.name.text);
         match drop.kind {
             DropKind::Topic => {
@@ -31,12 +32,14 @@ impl Builder {
                 let position = self.catalog.procedures.iter().position(|procedure| is_name(&procedure.name));
                 let position = position.expect("checked above");
                 self.reject_if_in_base(position < self.base.procedures, drop)?;
+
                 let calls_procedure = |task: &TaskDef| is_name(&task.procedure);
                 if let Some(task) =
                     self.catalog.tasks.iter().find(|task| calls_procedure(task) && !drop.cascade)
                 {
                     return Err(dependency_error(&format!("task {}", task.name), drop));
                 }
+
                 self.catalog.tasks.retain(|task| !calls_procedure(task));
                 self.catalog.procedures.remove(position);
                 Ok(())
@@ -94,6 +97,7 @@ impl Builder {
             );
             return Err(DdlErrorKind::Redefinition.at(drop.name.at, message));
         }
+
         Ok(())
     }
 
@@ -108,6 +112,7 @@ impl Builder {
                 *published = None;
             }
         }
+
         Ok(())
     }
 
@@ -118,6 +123,7 @@ impl Builder {
         if let (Some(dependent), false) = (dependents.first(), drop.cascade) {
             return Err(dependency_error(dependent, drop));
         }
+
         let name = self.catalog.table(id).name.clone();
         self.drop_dependent_query_views(&name, drop)?;
         let is_dependent_view = |kind: &TableKind| matches!(kind, TableKind::View(view) if view.source == id);
@@ -125,10 +131,12 @@ impl Builder {
             self.drop_dependent_query_views(&self.catalog.tables[view].name.clone(), drop)?;
             self.remove(view as TableId);
         }
+
         self.catalog.topics.retain(|topic| topic.source != TopicSource::Stream(name.clone()));
         self.catalog
             .procedures
             .retain(|procedure| procedure.partition.as_ref().is_none_or(|p| p.table != id));
+
         // A view has a higher ID than its source, so removing the views did not change `id`.
         self.remove(id);
         Ok(())
@@ -140,6 +148,7 @@ impl Builder {
         if let Some(reader) = readers.first().filter(|_| !drop.cascade) {
             return Err(dependency_error(&format!("view {reader}"), drop));
         }
+
         self.remove_query_views(|view| readers.iter().any(|reader| reader == view));
         Ok(())
     }
@@ -156,6 +165,7 @@ impl Builder {
             catalog.procedures.iter().filter(|p| p.partition.as_ref().is_some_and(|p| p.table == id));
         let views = views.map(|view| format!("view {}", view.name));
         let topics = topics.map(|topic| format!("topic {}", topic.name));
+
         views.chain(topics).chain(procedures.map(|p| format!("procedure {}", p.name))).collect()
     }
 
@@ -166,6 +176,7 @@ impl Builder {
             self.catalog.tables[usize::from(id)] = TableDef::dropped(id);
             return;
         }
+
         self.catalog.tables.remove(usize::from(id));
         let renumber = |table: &mut TableId| *table -= TableId::from(*table > id);
         for table in &mut self.catalog.tables {
@@ -173,6 +184,7 @@ impl Builder {
                 renumber(&mut view.source);
             }
         }
+
         self.catalog
             .procedures
             .iter_mut()

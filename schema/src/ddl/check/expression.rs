@@ -61,6 +61,7 @@ impl Source<'_> {
                     }
                     (column, ..) => column?,
                 };
+
                 let definition = &self.table.columns[column];
                 typed(Expression::Column(column), Some(definition.column_type), definition.nullable)
             }
@@ -96,6 +97,7 @@ impl Source<'_> {
                     of.expression = Expression::Call { function: Function::Decode, arguments };
                     of.nullable = true;
                 }
+
                 typed(Expression::Cast { of: Box::new(of.expression), to: *to }, Some(*to), of.nullable)
             }
             ExprKind::Aggregate { .. } => Err(DdlError::at(
@@ -174,6 +176,7 @@ impl Source<'_> {
             Function::SinceEpoch(_) => (one(TIME)?, Some(Type::BigInt)),
             Function::ToTimestamp(_) => (one(INTEGER)?, Some(Type::Timestamp)),
         };
+
         let nullable = argument.nullable;
         let expression = Expression::Call { function, arguments: vec![argument.expression] };
         Ok(Typed { expression, value_type, nullable, at })
@@ -196,6 +199,7 @@ impl Source<'_> {
             Function::Substring if values[0].value_type.is_some() => values[0].value_type,
             _ => Some(Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true }),
         };
+
         let nullable = values.iter().any(|value| value.nullable);
         let arguments = values.into_iter().map(|value| value.expression).collect();
         Ok(Typed { expression: Expression::Call { function, arguments }, value_type, nullable, at })
@@ -204,16 +208,19 @@ impl Source<'_> {
     fn decode(&self, arguments: &[Expr], at: Position) -> Result<Typed, DdlError> {
         let values = arguments.iter().map(|argument| self.value(argument));
         let mut values = values.collect::<Result<Vec<_>, _>>()?;
+
         // The arguments are the value, then (search, result) pairs, then an optional default.
         let has_default = values.len().is_multiple_of(2);
         let (value, rest) = values.split_first_mut().expect("the parser requires three arguments");
         let (pairs, default) = rest.as_chunks_mut::<2>();
         let mut searches = Vec::new();
         let mut results = Vec::new();
+
         for [search, result] in pairs {
             searches.push(search);
             results.push(result);
         }
+
         results.extend(default);
         for search in searches {
             let mut sides = [value.clone(), search.clone()];
@@ -221,6 +228,7 @@ impl Source<'_> {
             let [_, side] = sides;
             *search = side;
         }
+
         let value_type = unify_types(&mut results)?;
         let nullable = !has_default || results.iter().any(|result| result.nullable);
         let arguments = values.into_iter().map(|value| value.expression).collect();
@@ -242,6 +250,7 @@ impl Source<'_> {
         let nullable = otherwise.is_none() || values.iter().any(|value| value.nullable);
         let otherwise = otherwise.and_then(|_| values.pop()).map(|value| Box::new(value.expression));
         let branches = conditions.into_iter().zip(values.into_iter().map(|value| value.expression)).collect();
+
         Ok(Typed { expression: Expression::Case { branches, otherwise }, value_type, nullable, at })
     }
 }
@@ -307,6 +316,7 @@ fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
     else {
         return Ok(());
     };
+
     for value in values {
         if let Expression::Literal(literal @ Value::Varchar(_)) = &value.expression {
             let parsed = convert(literal, wanted);
@@ -315,6 +325,7 @@ fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
             value.value_type = Some(wanted);
         }
     }
+
     Ok(())
 }
 
@@ -327,6 +338,7 @@ fn check_comparable(sides: &mut [Typed; 2]) -> Result<(), DdlError> {
     if is_comparable {
         return Ok(());
     }
+
     Err(DdlError::at(
         right.at,
         format!("cannot compare {} with {}", TypeName(left_type), TypeName(right_type)),
@@ -341,6 +353,7 @@ fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
     if types.iter().all(|other| *other == first) {
         return Ok(Some(first));
     }
+
     if types.iter().all(|found| is_number(*found)) {
         let wanted = computed_type(&types.iter().copied().map(Some).collect::<Vec<_>>());
         for value in values {
@@ -352,8 +365,10 @@ fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
                 value.expression = Expression::Cast { of: Box::new(of), to };
             }
         }
+
         return Ok(wanted);
     }
+
     let mut longest = first;
     for (found, value) in types.iter().zip(values.iter().filter(|value| value.value_type.is_some())) {
         longest = match (longest, *found) {
@@ -371,5 +386,6 @@ fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
             }
         };
     }
+
     Ok(Some(longest))
 }

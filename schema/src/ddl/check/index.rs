@@ -25,22 +25,27 @@ impl Builder {
             if self.dialect == Dialect::PostgreSql {
                 return Err(DdlError::at(create.name.at, format!("cannot create an index on view {view}")));
             }
+
             self.warn(create.name.at, format!("index {index} is ignored: view {view} is not materialized"));
             return Ok(());
         }
+
         let id = self.find_modifiable(&create.table, "table or view")?;
         let table = self.catalog.table(id);
         let (index, expression_index) = self.index(create, table)?;
         self.reject_duplicate_index(None, &create.name.text, create.name.at)?;
+
         if create.unique == Some(KeyKind::Unique) {
             let part_columns = expression_index.iter().flat_map(ExpressionIndex::unique_columns);
             let key: Vec<usize> = part_columns.chain(find_columns(table, &create.columns)?).collect();
             let key_label = format!("the unique index {}", create.name.text);
             columns::check_unique(table, &key_label, &key, create.name.at)?;
         }
+
         if create.unique == Some(KeyKind::AssumeUnique) {
             self.assumed_unique.push(create.name.text.clone());
         }
+
         let table = &mut self.catalog.tables[usize::from(id)];
         table.indexes.extend(index);
         table.expression_indexes.extend(expression_index);
@@ -58,20 +63,24 @@ impl Builder {
             let message = format!("cannot create an index on stream {}", table.name);
             return Err(DdlError::at(create.table.at, message));
         }
+
         if table.is_view() && create.unique.is_some() {
             return Err(DdlError::at(
                 create.name.at,
                 "cannot create a unique index on a view; use a non-unique index",
             ));
         }
+
         let columns = find_columns(table, &create.columns)?;
         let unique = create.unique.is_some() && create.expressions.is_none();
         constraints::check_key_types(table, &columns, create.name.at)?;
+
         let nulls_distinct = unique && create.nulls_distinct;
         let index =
             (!columns.is_empty()).then(|| IndexDef { name: name.clone(), columns, unique, nulls_distinct });
         let Some(expressions) = &create.expressions else { return Ok((index, None)) };
         expressions.mentioned.iter().try_for_each(|column| find_column(table, column).map(drop))?;
+
         let unique = create
             .unique
             .map(|_| unique_expressions(table, expressions, create.nulls_distinct))
@@ -84,6 +93,7 @@ impl Builder {
             let message = "this expression is not supported in a unique index; store its value in a column";
             return Err(DdlErrorKind::Unsupported.at(create.name.at, message));
         }
+
         Ok((index, Some(ExpressionIndex { name: name.clone(), text: expressions.text.clone(), unique })))
     }
 }

@@ -65,6 +65,7 @@ impl Builder {
             tasks: catalog.tasks.len(),
             roles: catalog.roles.len(),
         };
+
         Builder {
             catalog,
             base,
@@ -93,6 +94,7 @@ impl Builder {
                 for column in create.columns.iter() {
                     self.warn_about_numeric(column);
                 }
+
                 self.add_table(&create.name, table)
             }
             Statement::PartitionTable { table, column } => self.partition_table(table, column),
@@ -137,6 +139,7 @@ impl Builder {
                 TableKind::Stream { .. } => {}
             }
         }
+
         self.catalog
     }
 
@@ -153,12 +156,14 @@ impl Builder {
             return Err(DdlErrorKind::DuplicateRelation(existing)
                 .at(name.at, format!("{kind} {} already exists", name.text)));
         }
+
         if self.catalog.tables.len() + self.catalog.query_views.len() >= TABLES_MAX {
             return Err(DdlError::at(
                 name.at,
                 format!("too many tables, streams and views: the limit is {TABLES_MAX}"),
             ));
         }
+
         Ok(())
     }
 
@@ -203,5 +208,6 @@ fn find_columns(table: &TableDef, names: &[Name]) -> Result<Vec<usize>, DdlError
         }
         columns.push(column);
     }
+
     Ok(columns)
 }

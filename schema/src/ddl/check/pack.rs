@@ -15,6 +15,7 @@ impl Builder {
             }
             files.push((name.text.clone(), text.clone()));
         }
+
         files.sort_unstable();
         Ok(PackDef { name: create.name.text.clone(), files })
     }
@@ -26,6 +27,7 @@ impl Builder {
                 DdlErrorKind::DuplicateObject.at(name.at, format!("pack {} already exists", name.text))
             );
         }
+
         let pack = self.pack(create)?;
         self.catalog.packs.push(pack);
         Ok(())

@@ -73,6 +73,7 @@ impl Builder {
             }
             Some(existing) => existing.partition = Some(clause),
         }
+
         Ok(())
     }
 
@@ -86,6 +87,7 @@ impl Builder {
             let message = format!("{} is a view; expected a table or a stream", table.name);
             return Err(DdlError::at(clause.table.at, message));
         }
+
         let column = find_column(table, &clause.column)?;
         if table.partition_column != Some(column) {
             let message = match table.partition_column {
@@ -94,6 +96,7 @@ impl Builder {
             };
             return Err(DdlError::at(clause.column.at, message));
         }
+
         Ok(PartitionClause { table: id, column, parameter: clause.parameter })
     }
 }

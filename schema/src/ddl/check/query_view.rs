@@ -42,6 +42,7 @@ impl Builder {
             Err(reason) if create.dialect == Dialect::PostgreSql => Err(reason),
             other => other?,
         };
+
         Ok(match materialized {
             Ok(view) => AnyView::Materialized(Box::new(view)),
             Err(reason) => AnyView::Query(CreateQueryView {
@@ -69,12 +70,14 @@ impl Builder {
         if sources.iter().any(|name| name.starts_with(INTERNAL_PREFIX)) {
             return error("cannot create a view on a system table".to_string());
         }
+
         let columns: Vec<String> = create.column_names.iter().map(|name| name.text.clone()).collect();
         let mut seen = FxHashSet::default();
         if let Some(name) = columns.iter().find(|name| !seen.insert(name.as_str())) {
             let message = format!("the view already has a column named {name}");
             return Err(DdlErrorKind::DuplicateColumn.at(create.name.at, message));
         }
+
         Ok(QueryView {
             name: create.name.text.clone(),
             columns,
@@ -91,6 +94,7 @@ impl Builder {
         if readers.iter().chain([&view.name]).any(|name| sources.binary_search(name).is_ok()) {
             return Err(DdlError::at(create.name.at, format!("view {} would depend on itself", view.name)));
         }
+
         self.warnings.extend(create.warning());
         self.view_readers().add(&view);
         self.catalog.query_views.push(view);
@@ -110,6 +114,7 @@ impl Builder {
             }
             self.remove(id);
         }
+
         self.apply(create)
     }
 
@@ -155,12 +160,14 @@ impl Readers {
         let mut readers = Vec::new();
         let mut seen = FxHashSet::default();
         let mut open = vec![&name];
+
         while let Some(name) = open.pop() {
             for reader in self.0.get(name).into_iter().flatten().filter(|reader| seen.insert(*reader)) {
                 readers.push(reader.clone());
                 open.push(reader);
             }
         }
+
         readers
     }
 }
@@ -169,6 +176,7 @@ impl Readers {
 fn sources_of(sql: &str) -> Vec<String> {
     const ENDS: [&str; 9] =
         ["WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "WINDOW", "UNION", "INTERSECT", "EXCEPT"];
+
     #[derive(Clone, Copy, PartialEq)]
     enum Clause {
         /// Inside parentheses without a SELECT, where FROM is part of a function call.
@@ -176,10 +184,12 @@ fn sources_of(sql: &str) -> Vec<String> {
         Select,
         From,
     }
+
     let mut sources = Vec::new();
     let mut outer = Vec::new();
     let mut clause = Clause::None;
     let mut is_source = false;
+
     for token in Lexer::new(sql) {
         let was_source = std::mem::take(&mut is_source);
         match token.text {
@@ -204,6 +214,7 @@ fn sources_of(sql: &str) -> Vec<String> {
             _ => {}
         }
     }
+
     sources.sort_unstable();
     sources.dedup();
     sources

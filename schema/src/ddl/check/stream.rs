@@ -19,6 +19,7 @@ impl Builder {
         if let (Some(topic), Some(clause)) = (topic, &create.topic) {
             self.add_topic(topic, clause.name.at)?;
         }
+
         Ok(())
     }
 
@@ -43,13 +44,16 @@ impl Builder {
             checks: Vec::new(),
             spelling: None,
         };
+
         super::constraints::add_checks(&mut stream, &create.checks)?;
         if let Some(column) = &create.partition_column {
             stream.partition_column = Some(table::partition_column(&stream, column)?);
         }
+
         let Some(clause) = &create.topic else {
             return Ok((stream, None));
         };
+
         let key = find_columns(&stream, &clause.key)?;
         let value = find_columns(&stream, &clause.value)?;
         stream.kind = TableKind::Stream { key, topic: Some(clause.name.text.clone()) };
@@ -61,9 +65,11 @@ impl Builder {
 /// they would be by `CREATE TOPIC`.
 fn exported_topic(stream: &Name, topic: &Name, value: &[Name], found: &[usize]) -> TopicDef {
     debug_assert_eq!(value.len(), found.len());
+
     let names: Vec<&str> = value.iter().map(|name| name.text.as_str()).collect();
     let properties =
         if names.is_empty() { Vec::new() } else { vec![("consumer.value".to_owned(), names.join(","))] };
+
     TopicDef {
         name: topic.text.clone(),
         source: TopicSource::Stream(stream.text.clone()),

@@ -33,6 +33,7 @@ impl Builder {
             checks: Vec::new(),
             spelling: create.spelling.clone(),
         };
+
         let mut assumed_unique = Vec::new();
         for key in &create.keys {
             let name = self.add_key(&mut table, key)?;
@@ -40,6 +41,7 @@ impl Builder {
                 assumed_unique.push(name);
             }
         }
+
         constraints::add_checks(&mut table, &create.checks)?;
         table.ttl = create.ttl.as_ref().map(|clause| ttl(&table, clause)).transpose()?;
         Ok((table, assumed_unique))
@@ -72,19 +74,23 @@ impl Builder {
             None if is_primary => constraints::generated_name(table, &[], "PKEY"),
             None => constraints::generated_name(table, &columns, "KEY"),
         };
+
         if is_primary && table.primary_key.is_some() {
             return Err(
                 DdlErrorKind::Redefinition.at(key.at, format!("{} already has a primary key", table.name))
             );
         }
+
         self.reject_duplicate_index(Some(table), &name, key.at)?;
         if !is_primary {
             table.uniques.push(KeyDef { name: name.clone(), columns, nulls_distinct });
             return Ok(name);
         }
+
         for column in &columns {
             table.columns[*column].nullable = false;
         }
+
         table.primary_key = Some(KeyDef { name: name.clone(), columns, nulls_distinct });
         Ok(name)
     }
@@ -97,30 +103,36 @@ impl Builder {
                 format!("cannot use PARTITION TABLE on {}: it is a {}", name.text, table.kind_word());
             return Err(DdlError::at(name.at, message));
         }
+
         if table.partition_column.is_some() {
             return Err(
                 DdlErrorKind::Redefinition.at(name.at, format!("{} is already partitioned", name.text))
             );
         }
+
         table.partition_column = Some(partition_column(&table, column)?);
         if let Some(key) = &table.primary_key {
             columns::check_unique(&table, columns::PRIMARY_KEY_LABEL, &key.columns, column.at)?;
         }
+
         for key in table.uniques.iter().filter(|key| !self.assumed_unique.contains(&key.name)) {
             columns::check_unique(&table, &columns::describe_key(key), &key.columns, column.at)?;
         }
+
         for index in
             table.indexes.iter().filter(|index| index.unique && !self.assumed_unique.contains(&index.name))
         {
             let key_label = format!("the unique index {}", index.name);
             columns::check_unique(&table, &key_label, &index.columns, column.at)?;
         }
+
         for index in &table.expression_indexes {
             if index.unique.is_some() && !self.assumed_unique.contains(&index.name) {
                 let key_label = format!("the unique index {}", index.name);
                 columns::check_unique(&table, &key_label, &index.unique_columns(), column.at)?;
             }
         }
+
         self.catalog.tables[usize::from(id)] = table;
         Ok(())
     }
@@ -136,6 +148,7 @@ impl Builder {
             let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.name);
             keys.chain(index_names(table)).any(|existing| existing == name)
         });
+
         if existing {
             Err(DdlErrorKind::DuplicateRelation(None).at(at, format!("index or key {name} already exists")))
         } else {
@@ -159,6 +172,7 @@ pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, D
         let message = format!("the partitioning column {} must be NOT NULL", column.name);
         return Err(DdlError::at(name.at, message));
     }
+
     let is_text = matches!(column.column_type, Type::Varchar { .. } | Type::Varbinary { .. } | Type::Uuid);
     if !is_text && !column.column_type.is_integer() {
         let message = format!(
@@ -167,6 +181,7 @@ pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, D
         );
         return Err(DdlError::at(name.at, message));
     }
+
     Ok(position)
 }
 
@@ -175,6 +190,7 @@ fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
     let declared = table.columns[column].declared_type();
     let column_type = declared.storage;
     let is_time = matches!(declared.refinement, Some(Refinement::Time(_)));
+
     if is_time || column_type != Type::Timestamp && !column_type.is_integer() {
         let message = format!(
             "the TTL column {} is {declared}; expected TIMESTAMP or an integer type",
@@ -182,6 +198,7 @@ fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
         );
         return Err(DdlError::at(clause.column.at, message));
     }
+
     let period_us = i64::try_from(clause.period).ok().and_then(|period| period.checked_mul(clause.unit_us));
     let period_us = period_us
         .filter(|period_us| *period_us > 0)
@@ -189,6 +206,7 @@ fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
     let unit_us = if column_type == Type::Timestamp { 1 } else { clause.unit_us };
     let batch_size = clause.batch_size;
     let max_frequency = clause.max_frequency;
+
     Ok(Ttl { period_us, column, unit_us, batch_size, max_frequency })
 }
 
@@ -197,10 +215,12 @@ pub(super) fn organization(table: &TableDef) -> TableOrganization {
     if table.primary_key.is_some() {
         return TableOrganization::Keyed;
     }
+
     let Some(key) = table.partition_column.filter(|_| table.layout.stored_width() <= HISTORY_ROW_BYTES_MAX)
     else {
         return TableOrganization::Heap;
     };
+
     let mut times = table.indexes.iter().filter_map(|index| match index.columns[..] {
         [first, second, ..] if first == key && table.columns[second].column_type == Type::Timestamp => {
             Some(second)

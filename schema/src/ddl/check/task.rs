@@ -28,6 +28,7 @@ impl Builder {
             return Err(DdlErrorKind::DuplicateObject
                 .at(create.name.at, format!("task {} already exists", create.name.text)));
         }
+
         let task = self.task(create)?;
         self.catalog.tasks.push(task);
         Ok(())
@@ -39,6 +40,7 @@ impl Builder {
             return Err(DdlErrorKind::UnknownObject
                 .at(alter.name.at, format!("task {} does not exist", alter.name.text)));
         };
+
         task.is_enabled = alter.is_enabled.unwrap_or(task.is_enabled);
         task.on_error = alter.on_error.unwrap_or(task.on_error);
         Ok(())
@@ -52,6 +54,7 @@ impl Builder {
             "COMPOUNDPROC" => "",
             other => other,
         });
+
         let mut permissions: Vec<String> =
             permissions.filter(|name| !name.is_empty()).map(String::from).collect();
         permissions.sort_unstable();
@@ -65,6 +68,7 @@ impl Builder {
             return Err(DdlErrorKind::DuplicateObject
                 .at(create.name.at, format!("role {} already exists", role.name)));
         }
+
         self.catalog.roles.push(role);
         Ok(())
     }

@@ -40,6 +40,7 @@ impl Builder {
                 if !stream.is_stream() {
                     return error(&format!("{} is not a stream", stream.name));
                 }
+
                 TopicSource::Stream(stream.name.clone())
             }
             (Some(procedure), false, false) => {
@@ -56,6 +57,7 @@ impl Builder {
         if !create.keys.is_empty() && !create.using_stream {
             return error("KEYS requires USING STREAM");
         }
+
         Ok(TopicDef {
             name: create.name.text.clone(),
             source,
@@ -70,6 +72,7 @@ impl Builder {
         let Some((table, verb)) = procedure.text.split_once('.') else {
             return Ok(());
         };
+
         if !DEFAULT_PROCEDURES.iter().any(|known| known.eq_ignore_ascii_case(verb)) {
             let message =
                 format!("expected {table}.insert, upsert, update or delete, found `{}`", procedure.text);
@@ -84,10 +87,12 @@ impl Builder {
         let TableKind::Stream { topic: published, .. } = &table.kind else {
             return Err(DdlError::at(create.name.at, format!("{} is not a stream", table.name)));
         };
+
         if let Some(known) = published {
             return Err(DdlErrorKind::Redefinition
                 .at(create.name.at, format!("{} is already published as topic {known}", table.name)));
         }
+
         let key = find_columns(table, &key_columns(create))?;
         let topic = Some(create.name.text.clone());
         self.catalog.tables[usize::from(stream)].kind = TableKind::Stream { key, topic };
@@ -104,6 +109,7 @@ fn key_columns(create: &CreateTopic) -> Vec<Name> {
     if !create.keys.is_empty() {
         return create.keys.clone();
     }
+
     let property = create.properties.iter().find(|property| is_key_property(&property.name));
     let names = property.into_iter().flat_map(|property| {
         property.value.split(',').map(|name| Name { text: name.trim().to_ascii_uppercase(), at: property.at })

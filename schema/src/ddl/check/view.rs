@@ -41,15 +41,18 @@ impl Builder {
             let message = "an aggregate inside an expression is not supported in a materialized view";
             return Ok(Err(DdlErrorKind::Unsupported.at(inner.at, message)));
         }
+
         let source_id = self.find(&create.source, "table or stream")?;
         let source = self.catalog.table(source_id);
         if source.is_internal() {
             return Err(DdlError::at(create.source.at, "cannot create a view on a system table"));
         }
+
         let items = create.items.iter().map(|item| &item.expr).skip(COLUMNS_MAX);
         if let Some(item) = items.chain(create.groups.iter().skip(COLUMNS_MAX)).next() {
             return Err(DdlError::at(item.at, format!("too many columns: more than {COLUMNS_MAX}")));
         }
+
         let view = ViewDef {
             source: source_id,
             computed: Vec::new(),
@@ -57,21 +60,25 @@ impl Builder {
             aggregates: Vec::new(),
             filter: Vec::new(),
         };
+
         let name = &create.source_alias.as_ref().unwrap_or(&create.source).text;
         let mut scope = Scope { source: Source { table: source, name }, create, view };
         scope.filter()?;
         scope.groups()?;
+
         if create.is_live
             && let Some(condition) = create.filter.iter().find(|expr| scope.loses_precision(expr))
         {
             let message = "a materialized view rounds this FLOAT literal: write CAST(literal AS FLOAT)";
             return Ok(Err(DdlError::at(condition.at, message)));
         }
+
         if let Some(at) = scope.aggregates()? {
             let message = "a materialized view must select all GROUP BY expressions in order, followed by its \
                  aggregates";
             return Ok(Err(DdlError::at(at, message)));
         }
+
         let columns = scope.columns()?;
         let view = scope.view;
         let computes = !view.computed.is_empty();
@@ -90,6 +97,7 @@ impl Builder {
             checks: Vec::new(),
             spelling: None,
         };
+
         // The canonical DDL may add casts and parentheses, and must still fit within the parser's limits.
         let parses_as_materialized =
             |text: &str| matches!(read::statements(text).as_deref(), Ok([Statement::CreateView(_)]));
@@ -99,6 +107,7 @@ impl Builder {
                 "the view's expressions are too long, or nested too deeply",
             ));
         }
+
         Ok(Ok(table))
     }
 }
@@ -130,6 +139,7 @@ impl<'a> Scope<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -161,6 +171,7 @@ impl<'a> Scope<'a> {
                 _ => return Ok(Some(item.expr.at)),
             }
         }
+
         Ok(self.create.groups.get(self.create.items.len()).map(|group| group.at))
     }
 
@@ -201,9 +212,11 @@ impl<'a> Scope<'a> {
         if let Expression::Column(column) = typed.expression {
             return Ok(column);
         }
+
         let Typed { expression, value_type: Some(column_type), nullable, .. } = typed else {
             return Err(DdlError::at(expr.at, "cannot determine the type of NULL; use CAST(NULL AS type)"));
         };
+
         Ok(self.computed(Computed { expression, column_type, nullable }))
     }
 
@@ -232,6 +245,7 @@ impl<'a> Scope<'a> {
             };
             self.view.filter.push(comparison);
         }
+
         Ok(())
     }
 
@@ -253,6 +267,7 @@ impl<'a> Scope<'a> {
         let ExprKind::Compare { operands, .. } = &condition.kind else { return false };
         let right = self.source.value(&operands[1]).map(|typed| typed.expression);
         let Ok(Expression::Literal(Value::Float(float))) = right else { return false };
+
         // The view and the query agree if the converted literal is the only value of its type that converts
         // back to this FLOAT. Checking its two neighbors is enough.
         let neighbors = match self.literal(operands) {
@@ -277,11 +292,13 @@ impl<'a> Scope<'a> {
         let create = self.create;
         let table = self.source.table;
         let is_portable = |filter: &Expr| self.source.condition(filter).is_ok_and(|it| it.is_portable(table));
+
         // A number in GROUP BY is a position in PostgreSQL.
         let has_position = create.groups.iter().any(|group| matches!(group.kind, ExprKind::Literal(_)));
         if self.view.has_portable_columns(table) && create.filter.iter().all(is_portable) && !has_position {
             return Ok(());
         }
+
         let message = "these expressions are not supported in a materialized view with PostgreSQL conventions; \
              use `tollgate sql --voltdb` to create it with VoltDB's";
         Err(DdlErrorKind::Unsupported.at(create.name.at, message))
@@ -292,6 +309,7 @@ impl<'a> Scope<'a> {
         if is_postgresql {
             self.check_portable()?;
         }
+
         let names = &self.create.column_names;
         if !names.is_empty() && names.len() != self.create.items.len() {
             let message = format!(
@@ -301,6 +319,7 @@ impl<'a> Scope<'a> {
             );
             return Err(DdlError::at(self.create.name.at, message));
         }
+
         let types = self.view.groups.iter().map(|group| self.group_type(group));
         let types = types.chain(self.view.aggregates.iter().map(|aggregate| self.aggregate_type(aggregate)));
         let mut columns: Vec<ColumnDef> = Vec::new();
@@ -325,6 +344,7 @@ impl<'a> Scope<'a> {
                 return Err(DdlErrorKind::DuplicateColumn
                     .at(item.expr.at, format!("the view already has a column named {name}")));
             }
+
             columns.push(ColumnDef {
                 name,
                 column_type,
@@ -338,6 +358,7 @@ impl<'a> Scope<'a> {
                 added: 0,
             });
         }
+
         Ok(columns)
     }
 
@@ -355,6 +376,7 @@ impl<'a> Scope<'a> {
             let (column_type, nullable) = self.view.column(self.source.table, *column);
             (column_type, nullable || self.view.groups.is_empty())
         };
+
         match aggregate {
             Aggregate::CountAll | Aggregate::Count(_) | Aggregate::CountDistinct(_) => (Type::BigInt, false),
             Aggregate::Min(column) | Aggregate::Max(column) => type_of(column),

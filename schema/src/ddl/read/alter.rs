@@ -14,6 +14,7 @@ pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
     if !tokens.accept("TABLE") {
         return Err(tokens.expected("TABLE or TASK"));
     }
+
     let name = tokens.name("a table name")?;
     let change = change(tokens)?;
     Ok(Statement::AlterTable(AlterTable { name, change, cascade: tokens.accept("CASCADE") }))
@@ -40,6 +41,7 @@ fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if tokens.is_next("USING TTL") {
         return ttl(tokens);
     }
+
     if !tokens.accept("COLUMN") && table::begins_constraint(tokens) {
         let mut constraints = Constraints::default();
         table::constraint(tokens, &mut constraints)?;
@@ -67,6 +69,7 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if tokens.accept("TTL") {
         return Ok(TableChange::SetTtl(None));
     }
+
     tokens.accept("COLUMN");
     Ok(TableChange::DropColumn(tokens.name("a column name")?))
 }
@@ -76,6 +79,7 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if tokens.is_next("USING TTL") {
         return ttl(tokens);
     }
+
     tokens.accept("COLUMN");
     if !tokens.peek_second().is("SET") {
         let mut constraints = Constraints::default();
@@ -84,18 +88,22 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
             let message = "a constraint in ALTER COLUMN is ignored: use ADD CONSTRAINT";
             tokens.warn(column.name.at, message.to_owned());
         }
+
         return Ok(TableChange::AlterColumn(column));
     }
+
     let column = tokens.name("a column name")?;
     tokens.take();
     if tokens.accept("DEFAULT") {
         let default = if tokens.accept("NULL") { None } else { Some(columns::default(tokens)?) };
         return Ok(TableChange::SetDefault { column, default });
     }
+
     let is_enabled = !tokens.accept("NOT");
     if tokens.accept("PERSONAL") {
         return Ok(TableChange::SetPersonal { column, personal: is_enabled });
     }
+
     tokens.expect("NULL")?;
     Ok(TableChange::SetNullable { column, nullable: is_enabled })
 }

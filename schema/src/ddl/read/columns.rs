@@ -15,6 +15,7 @@ use crate::{
 /// Parses a column definition and appends its inline constraints to `constraints`.
 pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> Result<Column, DdlError> {
     const CLAUSES: [&str; 6] = ["NOT", "DEFAULT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "PERSONAL"];
+
     let (name, spelling) = tokens.spelled_name("a column name")?;
     let declared = postgres_types::declared_type(tokens)?;
     let mut column = Column {
@@ -28,6 +29,7 @@ pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> 
         personal: false,
         added: 0,
     };
+
     loop {
         let at = tokens.at();
         let name = constraint_name(tokens)?;
@@ -140,6 +142,7 @@ fn geography(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     let max = if tokens.is_next("GEOGRAPHY") { 32_768 } else { 128 };
     tokens.warn(tokens.at(), message);
     tokens.take();
+
     let declared =
         (tokens.is_next("(")).then(|| tokens.parenthesized_list(|tokens| length(tokens, VALUE_BYTES_MAX)));
     Ok(Type::Varchar {
@@ -165,15 +168,18 @@ pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>, DdlEr
 pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     const TYPES: &str = "a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, TEXT, \
          VARBINARY, TIMESTAMP, BOOLEAN or UUID)";
+
     if tokens.is_next("GEOGRAPHY") || tokens.is_next("GEOGRAPHY_POINT") {
         return geography(tokens);
     }
     if tokens.is_next("DATE") {
         return Err(tokens.unsupported(&format!("the type {}", tokens.found())));
     }
+
     let Some(name) = upper_name(&tokens.peek()) else {
         return Err(tokens.expected(TYPES));
     };
+
     let plain = match name.as_str() {
         "TINYINT" => Type::TinyInt,
         "SMALLINT" | "INT2" => Type::SmallInt,
@@ -193,6 +199,7 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         "MONEY" => return Err(unsupported_type(tokens, "DECIMAL")),
         _ => return Err(tokens.expected(TYPES)),
     };
+
     tokens.take();
     if plain == Type::Timestamp {
         skip_precision(tokens)?;
@@ -205,9 +212,11 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     } else if plain == VARCHAR_DEFAULT {
         tokens.accept("VARYING");
     }
+
     if !tokens.is_next("(") {
         return Ok(plain);
     }
+
     match plain {
         Type::Varchar { .. } => varchar_length(tokens),
         Type::Varbinary { .. } => {
@@ -243,6 +252,7 @@ fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     if !tokens.accept(")") {
         return Err(tokens.expected(if in_bytes { "`)`" } else { "BYTES or `)`" }));
     }
+
     if max > VARCHAR_CHARACTERS_MAX && !in_bytes {
         tokens.warn(
             at,
@@ -252,6 +262,7 @@ fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
             ),
         );
     }
+
     Ok(Type::varchar(max, in_bytes))
 }
 
@@ -269,12 +280,14 @@ fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     let precision = tokens.number("38")?;
     let scale = if tokens.accept(",") { tokens.number("12")? } else { 0 };
     tokens.expect(")")?;
+
     if (precision, scale) != (38, 12) {
         let message = format!(
             "DECIMAL({precision}, {scale}) is treated as DECIMAL(38, 12): precision and scale are fixed"
         );
         tokens.warn(at, message);
     }
+
     Ok(Type::Decimal)
 }
 
@@ -282,6 +295,7 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     if tokens.is_postgresql() {
         return postgres_types::default(tokens);
     }
+
     let at = tokens.at();
     if tokens.accept("NOW") || tokens.accept("CURRENT_TIMESTAMP") {
         if tokens.accept("(") {
@@ -289,26 +303,31 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
         }
         return Ok(Default::Now(at));
     }
+
     let truth = tokens.accept("TRUE");
     if truth || tokens.accept("FALSE") {
         return Ok(Default::Literal(Literal { kind: LiteralKind::Boolean(truth), at }));
     }
+
     let value = literal(tokens)?;
     // pg_dump casts string defaults to the column's type.
     if matches!(value.kind, LiteralKind::Text(_) | LiteralKind::Null) && tokens.accept("::") {
         column_type(tokens)?;
     }
+
     Ok(Default::Literal(value))
 }
 
 /// Parses a signed number, a string, NULL or `x'…'`.
 pub(super) fn literal(tokens: &mut Tokens<'_>) -> Result<Literal, DdlError> {
     const LITERAL: &str = "a number, a single-quoted string, or NULL";
+
     let at = tokens.at();
     let negative = tokens.accept("-");
     if !negative {
         tokens.accept("+");
     }
+
     let token = tokens.peek();
     let kind = match token.hex_digits() {
         None if token.kind == Kind::Number => {
@@ -324,6 +343,7 @@ pub(super) fn literal(tokens: &mut Tokens<'_>) -> Result<Literal, DdlError> {
         _ if tokens.is_next("NULL") => LiteralKind::Null,
         _ => return Err(tokens.expected(LITERAL)),
     };
+
     tokens.take();
     Ok(Literal { kind, at })
 }

@@ -64,6 +64,7 @@ fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Exp
     if depth > NESTING_MAX {
         return Err(DdlError::at(tokens.at(), "the expression is nested too deeply"));
     }
+
     let at = tokens.at();
     let mut left = if above <= NOT && tokens.accept("NOT") {
         let of = subexpression(tokens, NOT, depth + 1)?;
@@ -71,6 +72,7 @@ fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Exp
     } else {
         signed(tokens, depth)?
     };
+
     loop {
         let at = tokens.at();
         if let Some((op, precedence)) = arithmetic_op(tokens).filter(|(_, precedence)| *precedence > above) {
@@ -148,11 +150,13 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
         let right = subexpression(tokens, COMPARISON, depth + 1)?;
         return compare(op, left, right, at);
     }
+
     if tokens.accept("IS") {
         let is_not = tokens.accept("NOT");
         tokens.expect("NULL")?;
         return negated(is_not, Expr::new(ExprKind::IsNull(Box::new(left)), at)?);
     }
+
     let is_not = tokens.accept("NOT");
     let condition = if tokens.accept("BETWEEN") {
         let low = subexpression(tokens, COMPARISON, depth + 1)?;
@@ -164,6 +168,7 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
         if tokens.peek_second().is("SELECT") {
             return Err(tokens.unsupported("a subquery in a materialized view or unique index"));
         }
+
         let mut size = 0;
         let any = tokens.parenthesized_list(|tokens| {
             let item = subexpression(tokens, COMPARISON, depth + 1)?;
@@ -175,12 +180,15 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
                     format!("expression is too complex: more than {SIZE_MAX} nodes"),
                 ));
             }
+
             compare(CompareOp::Equal, left.copy(tokens)?, item, at)
         })?;
+
         Expr::new(ExprKind::Or(any), at)?
     } else {
         return Err(tokens.unsupported(&format!("{} in a materialized view or unique index", tokens.found())));
     };
+
     negated(is_not, condition)
 }
 
@@ -200,6 +208,7 @@ fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
         tokens.accept("+");
         return primary(tokens, depth + 1);
     }
+
     let of = subexpression(tokens, SIGN, depth + 1)?;
     match of.kind {
         ExprKind::Literal(LiteralKind::Number(digits)) if !digits.starts_with('-') => {
@@ -220,10 +229,12 @@ fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
         if tokens.is_next("SELECT") {
             return Err(tokens.unsupported("a subquery in a materialized view or unique index"));
         }
+
         let inner = subexpression(tokens, 0, depth + 1)?;
         tokens.expect(")")?;
         return Ok(inner);
     }
+
     let kind = match tokens.peek().kind {
         Kind::Number | Kind::String => literal(tokens)?,
         _ if tokens.is_next("NULL") => literal(tokens)?,
@@ -231,6 +242,7 @@ fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
         _ if tokens.peek().is_name() && tokens.peek_second().is("(") => call(tokens, depth)?,
         _ => ExprKind::Column(column_ref(tokens)?),
     };
+
     Expr::new(kind, at)
 }
 
@@ -244,6 +256,7 @@ fn literal(tokens: &mut Tokens<'_>) -> Result<ExprKind, DdlError> {
         let message = format!("a materialized view rounds {digits:.40} to 12 places: append e0 for a FLOAT");
         tokens.query_mismatch = Some(DdlError::at(at, message));
     }
+
     Ok(ExprKind::Literal(kind))
 }
 
@@ -261,6 +274,7 @@ fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let value = if tokens.is_next("WHEN") { None } else { Some(subexpression(tokens, 0, depth + 1)?) };
     let mut branches = Vec::new();
     let mut size = 0;
+
     while tokens.accept("WHEN") {
         let at = tokens.at();
         let mut when = subexpression(tokens, 0, depth + 1)?;
@@ -274,12 +288,15 @@ fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
             }
             when = compare(CompareOp::Equal, value.copy(tokens)?, when, at)?;
         }
+
         tokens.expect("THEN")?;
         branches.push([when, subexpression(tokens, 0, depth + 1)?]);
     }
+
     if branches.is_empty() {
         return Err(tokens.expected("WHEN"));
     }
+
     let otherwise =
         if tokens.accept("ELSE") { Some(Box::new(subexpression(tokens, 0, depth + 1)?)) } else { None };
     tokens.expect("END")?;
@@ -320,6 +337,7 @@ fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let Some(name) = upper_name(&tokens.peek()) else { return Err(unknown) };
     tokens.take();
     tokens.expect("(")?;
+
     let kind = if let Some((_, function)) = AGGREGATES.into_iter().find(|(word, _)| *word == name) {
         aggregate(tokens, function, depth)?
     } else if let Some((_, part)) = PARTS.into_iter().find(|(word, _)| *word == name) {
@@ -327,6 +345,7 @@ fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     } else {
         function(tokens, &name, unknown, depth)?
     };
+
     tokens.expect(")")?;
     Ok(kind)
 }
@@ -339,6 +358,7 @@ fn aggregate(
     if function == AggregateFunction::Count && tokens.accept("*") {
         return Ok(ExprKind::Aggregate { function, of: None });
     }
+
     let is_distinct = function == AggregateFunction::Count && tokens.accept("DISTINCT");
     let function = if is_distinct { AggregateFunction::CountDistinct } else { function };
     Ok(ExprKind::Aggregate { function, of: Some(Box::new(subexpression(tokens, 0, depth + 1)?)) })
@@ -410,6 +430,7 @@ fn function(
             if !tokens.accept("FROM") {
                 tokens.expect(",")?;
             }
+
             unary_call(tokens, Function::Extract(part), depth)
         }
         "SINCE_EPOCH" | "TO_TIMESTAMP" => {
@@ -432,10 +453,12 @@ fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError
     if !tokens.accept("FROM") {
         tokens.expect(",")?;
     }
+
     arguments.push(subexpression(tokens, 0, depth + 1)?);
     if tokens.accept("FOR") || tokens.accept(",") {
         arguments.push(subexpression(tokens, 0, depth + 1)?);
     }
+
     Ok(ExprKind::Call { function: Function::Substring, arguments })
 }
 
@@ -456,6 +479,7 @@ fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         let message = "a materialized view ignores the length after VARYING: write VARCHAR(n)";
         tokens.query_mismatch = Some(DdlError::at(at, message));
     }
+
     Ok(match columns::column_type(tokens)? {
         Type::Varchar { .. } if is_plain => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
         Type::Varbinary { .. } if is_plain => Type::Varbinary { max: VALUE_BYTES_MAX },
@@ -470,6 +494,7 @@ fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlErr
     let error = tokens.expected("a positive integer");
     let count =
         u32::try_from(tokens.number("a positive integer")?).ok().filter(|count| *count > 0).ok_or(error)?;
+
     tokens.expect(",")?;
     let arguments = vec![subexpression(tokens, 0, depth + 1)?];
     let mut end = false;
@@ -479,6 +504,7 @@ fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlErr
             return Err(tokens.expected("START or END"));
         }
     }
+
     Ok(ExprKind::Call { function: Function::TimeWindow { unit, count, end }, arguments })
 }
 
@@ -506,6 +532,7 @@ fn time_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
         ("QUARTER", TimeUnit::Quarter),
         ("YEAR", TimeUnit::Year),
     ];
+
     let is_next = |word: &str| match tokens.peek().plain_string() {
         Some(text) => text.eq_ignore_ascii_case(word),
         _ => tokens.is_next(word),
@@ -513,6 +540,7 @@ fn time_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
     let Some((_, unit)) = units.into_iter().find(|(word, _)| is_next(word)) else {
         return Err(tokens.expected("a unit of time (MICROSECOND to YEAR)"));
     };
+
     tokens.take();
     Ok(unit)
 }

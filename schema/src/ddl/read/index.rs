@@ -22,10 +22,12 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
     let is_unnamed = tokens.is_postgresql() && tokens.is_next("ON");
     let name = (!is_unnamed).then(|| tokens.name("an index name")).transpose()?;
     tokens.expect("ON")?;
+
     let table = tokens.name("a table or view name")?;
     if tokens.is_postgresql() && tokens.accept("USING") && !tokens.accept("BTREE") {
         return Err(tokens.unsupported(&format!("the index method {}", tokens.found())));
     }
+
     let start = tokens.mark();
     let mut columns = Vec::new();
     let mut mentioned = Vec::new();
@@ -43,10 +45,12 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
                 return Ok(());
             }
         }
+
         tokens.rewind(part);
         is_plain = false;
         skip_expression(tokens, &mut mentioned)
     })?;
+
     let mut text = tokens.stored_text_from(start)?;
     let nulls_distinct = unique.is_some_and(|kind| nulls_distinct(tokens, kind));
     let filter_start = tokens.mark();
@@ -54,6 +58,7 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         is_plain = false;
         skip_expression(tokens, &mut mentioned)?;
     }
+
     text += if nulls_distinct { " NULLS DISTINCT " } else { " " };
     let text = (text + &tokens.stored_text_from(filter_start)?).trim_end().to_owned();
     let name = name.unwrap_or_else(|| {
@@ -61,6 +66,7 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
             [&table].into_iter().chain(&columns).chain(&mentioned).map(|it| &*it.text).collect();
         Name { text: format!("{:.59}_IDX", parts.join("_")), at: table.at }
     });
+
     let mut expressions =
         (!is_plain).then(|| IndexExpressions { text, mentioned, parts: Vec::new(), filter: None });
     if let Some(expressions) = expressions.as_mut().filter(|_| unique.is_some()) {
@@ -71,6 +77,7 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         tokens.rewind(filter_start);
         expressions.filter = tokens.accept("WHERE").then(|| expression(tokens)).transpose()?;
     }
+
     Ok(Statement::CreateIndex(CreateIndex { name, table, columns, expressions, unique, nulls_distinct }))
 }
 
@@ -96,7 +103,9 @@ fn skip_expression(tokens: &mut Tokens<'_>, columns: &mut Vec<Name>) -> Result<(
             }
             _ => {}
         }
+
         tokens.take();
     }
+
     if tokens.mark() == start { Err(tokens.expected("a column or an expression")) } else { Ok(()) }
 }

@@ -42,11 +42,13 @@ pub(super) fn script<'a>(
     if !is_script {
         check_length(text)?;
     }
+
     let text = unsupported_objects.skipped.extract_ddl(text, is_script);
     let all = tokenize(&text)?;
     let mut tokens = Tokens::new(&text, &all);
     tokens.is_live = !is_script;
     tokens.dialect = dialect;
+
     let statements = read(&mut tokens, Some(&mut unsupported_objects))?;
     let mut warnings = tokens.into_warnings();
     warnings.extend(unsupported_objects.skipped.into_warnings());
@@ -55,6 +57,7 @@ pub(super) fn script<'a>(
         let message = format!("this clause is not supported; remove it (with VoltDB conventions, {message})");
         return Err(DdlErrorKind::Unsupported.at(*at, message));
     }
+
     Ok((statements, warnings))
 }
 
@@ -68,6 +71,7 @@ fn read(
         if tokens.at_end() {
             return Ok(statements);
         }
+
         if tokens.is_postgresql()
             && let Some(parsed) = postgres::statements(tokens)?
         {
@@ -75,6 +79,7 @@ fn read(
             end_statement(tokens)?;
             continue;
         }
+
         statements.extend(next_statement(tokens, unsupported_objects.as_deref_mut())?);
     }
 }
@@ -94,6 +99,7 @@ fn next_statement(
         }
         None => Some(statement(tokens)?),
     };
+
     end_statement(tokens).map(|()| statement)
 }
 
@@ -121,6 +127,7 @@ fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     if procedure::is_replacement(tokens) {
         return procedure::create_procedure(tokens);
     }
+
     reject_other_dialects(tokens)?;
     if tokens.accept("TABLE") {
         table::create_table(tokens)
@@ -175,6 +182,7 @@ fn reject_other_dialects(tokens: &Tokens<'_>) -> Result<(), DdlError> {
         }
         _ => return Ok(()),
     };
+
     Err(DdlErrorKind::Unsupported.at(tokens.at(), advice))
 }
 
@@ -184,6 +192,7 @@ fn partition(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
         let name = procedure::unqualified_name(&tokens.dotted_name("a procedure name")?)?;
         return Ok(Statement::PartitionProcedure { name, partition: procedure::partition_on(tokens, None)? });
     }
+
     tokens.expect("TABLE")?;
     let table = tokens.name("a table name")?;
     tokens.expect("ON")?;
@@ -207,6 +216,7 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let Some((_, kind)) = kinds.into_iter().find(|(word, _)| tokens.accept(word)) else {
         return Err(tokens.expected("TABLE, VIEW, STREAM, TOPIC, PROCEDURE, INDEX, TASK, ROLE or PACK"));
     };
+
     let mut if_exists = tokens.accept("IF EXISTS");
     let name = match kind {
         DropKind::Procedure => procedure::unqualified_name(&tokens.dotted_name("a procedure name")?)?,
@@ -214,6 +224,7 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     };
     let signature = if kind == DropKind::Procedure { plpgsql::signature(tokens)? } else { None };
     let mut cascade = false;
+
     loop {
         if tokens.accept("IF") {
             tokens.expect("EXISTS")?;

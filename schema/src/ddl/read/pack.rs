@@ -16,9 +16,11 @@ pub(super) fn create_pack(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
         tokens.expect("AS")?;
         files.push((Name { text: file, at }, text(tokens, "the quoted file contents")?));
     }
+
     if files.is_empty() {
         return Err(tokens.expected("FILE"));
     }
+
     Ok(Statement::CreatePack(CreatePack { name, files }))
 }
 

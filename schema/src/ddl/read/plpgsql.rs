@@ -16,10 +16,12 @@ pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlE
     if !tokens.accept("(") {
         return Ok(None);
     }
+
     while !tokens.accept(")") {
         if !parameters.is_empty() && !tokens.accept(",") {
             return Err(tokens.expected("`,` or `)`"));
         }
+
         let at = tokens.at();
         let parameter = parameter(tokens, parameters.len() + 1)?;
         let problem = if parameters.len() == PARAMETERS_MAX {
@@ -39,6 +41,7 @@ pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlE
         };
         return Err(DdlError::at(at, format!("parameter {} {problem}", parameter.name)));
     }
+
     let origin = if tokens.is_live { Origin::Request } else { Origin::Catalog };
     let body = Fragment { text: String::new(), at: tokens.at() };
     Ok(Some(Plpgsql { parameter_list: tokens.text_from(start).to_string(), parameters, body, origin }))
@@ -48,6 +51,7 @@ fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, Dd
     if tokens.is_next("VARIADIC") {
         return Err(DdlErrorKind::Unsupported.at(tokens.at(), "VARIADIC is not supported; pass an array"));
     }
+
     let leading_mode = mode(tokens);
     let second = tokens.peek_second();
     let is_named =
@@ -57,6 +61,7 @@ fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, Dd
     let type_name = fragment(tokens, "a type", &["=", "DEFAULT"])?;
     let has_default = tokens.accept("DEFAULT") || tokens.accept("=");
     let default = has_default.then(|| fragment(tokens, "a default value", &[])).transpose()?;
+
     Ok(ParameterDecl { name, mode, type_name, default })
 }
 
@@ -91,9 +96,11 @@ fn fragment(tokens: &mut Tokens<'_>, description: &str, ends: &[&str]) -> Result
         }
         tokens.take();
     }
+
     if tokens.start_byte() == start {
         return Err(tokens.expected(description));
     }
+
     Ok(Fragment { text: tokens.text_from(start).to_string(), at })
 }
 
@@ -104,6 +111,7 @@ pub(super) fn body(tokens: &mut Tokens<'_>, procedure: &mut Plpgsql) -> Result<S
     let Some(text) = tokens.peek().plain_string() else {
         return Err(tokens.expected("a PL/pgSQL body in dollar quotes, as in $$ BEGIN … END $$"));
     };
+
     tokens.take();
     let quoted = tokens.text_from(start);
     let tag = quoted.strip_prefix('$').and_then(|rest| rest.chars().position(|letter| letter == '$'));

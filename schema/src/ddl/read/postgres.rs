@@ -30,14 +30,17 @@ pub(super) fn statements(tokens: &mut Tokens<'_>) -> Result<Option<Vec<Statement
                 .at(tokens.at(), format!("CREATE {word} is not supported; {remedy}")));
         }
     }
+
     for kind in [DropKind::Table, DropKind::View, DropKind::Index] {
         if tokens.accept(&format!("DROP {}", kind.word())) {
             return drop_list(tokens, kind).map(Some);
         }
     }
+
     if tokens.accept("ALTER TABLE") {
         return alter_table(tokens).map(Some);
     }
+
     let unique = tokens.accept("CREATE UNIQUE INDEX").then_some(KeyKind::Unique);
     let statement = if unique.is_some() || tokens.accept("CREATE INDEX") {
         // Every index is built without blocking writes.
@@ -53,6 +56,7 @@ pub(super) fn statements(tokens: &mut Tokens<'_>) -> Result<Option<Vec<Statement
     } else {
         return Ok(None);
     };
+
     Ok(Some(vec![statement]))
 }
 
@@ -82,6 +86,7 @@ fn drop_list(tokens: &mut Tokens<'_>, kind: DropKind) -> Result<Vec<Statement>, 
     let mut if_exists = tokens.accept("IF EXISTS");
     let names = view::comma_separated(tokens, |tokens| tokens.name(&format!("the {} name", kind.word())))?;
     if_exists |= tokens.accept("IF EXISTS");
+
     let cascade = cascade(tokens);
     Ok(names
         .into_iter()
@@ -95,6 +100,7 @@ fn alter_table(tokens: &mut Tokens<'_>) -> Result<Vec<Statement>, DdlError> {
     tokens.accept("ONLY");
     let name = tokens.name("a table name")?;
     let exists = Precondition { kind: ObjectKind::Relation, name: name.clone(), must_exist: true };
+
     view::comma_separated(tokens, |tokens| {
         let start = tokens.mark();
         let (change, precondition) = match action(tokens, &name)? {
@@ -104,6 +110,7 @@ fn alter_table(tokens: &mut Tokens<'_>) -> Result<Vec<Statement>, DdlError> {
                 (alter::change(tokens)?, None)
             }
         };
+
         let alter = AlterTable { name: name.clone(), change, cascade: cascade(tokens) };
         Ok(Statement::AlterTable(alter).only_if(precondition).only_if(if_exists.then(|| exists.clone())))
     })
@@ -121,17 +128,21 @@ fn action(
             precondition,
         )));
     }
+
     if tokens.is_next("RENAME") {
         let message = "RENAME is not supported; create the new table or column and copy the values";
         return Err(DdlErrorKind::Unsupported.at(tokens.at(), message));
     }
+
     let Some(verb) = ["ADD", "DROP", "ALTER"].into_iter().find(|verb| tokens.accept(verb)) else {
         return Ok(None);
     };
+
     tokens.accept("COLUMN");
     if verb == "ALTER" {
         return Ok(alter_column(tokens)?.map(|change| (change, None)));
     }
+
     let precondition = precondition(tokens, ObjectKind::Column(table.clone()), verb == "DROP")?;
     let change = match verb {
         _ if precondition.is_none() => return Ok(None),

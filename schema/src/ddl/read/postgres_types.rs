@@ -20,6 +20,7 @@ pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType, Ddl
     if !tokens.accept_schema("pg_catalog") && !tokens.is_postgresql() {
         return columns::column_type(tokens).map(DeclaredType::from);
     }
+
     let start = tokens.mark();
     let declared = match distinct_type(tokens)? {
         Some(declared) => declared,
@@ -32,6 +33,7 @@ pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType, Ddl
         return Err(DdlErrorKind::Unsupported
             .at(tokens.at(), "an array column is not supported; use JSONB or another table"));
     }
+
     Ok(declared)
 }
 
@@ -42,6 +44,7 @@ fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlErr
     if matches!(name.as_str(), "CHAR" | "CHARACTER") && tokens.accept("VARYING") {
         name = "VARCHAR".to_owned();
     }
+
     let unsupported = |name: &str, alternative: &str| {
         Err(DdlErrorKind::Unsupported
             .at(at, format!("the column type {name} is not supported; use {alternative}")))
@@ -77,6 +80,7 @@ fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlErr
         "XML" | "MACADDR" | "BIT" | "VARBIT" | "TSVECTOR" | "NAME" => return unsupported(&name, "TEXT"),
         _ => return Ok(None),
     };
+
     Ok(Some(refinement.into()))
 }
 
@@ -117,11 +121,13 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
 
 fn default_term(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     const NOW: [&str; 4] = ["NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP", "TRANSACTION_TIMESTAMP"];
+
     let at = tokens.at();
     let mut depth = 0_usize;
     while tokens.accept("(") {
         depth += 1;
     }
+
     let mut default = if NOW.iter().any(|word| tokens.accept(word)) {
         depth += usize::from(tokens.accept("("));
         Default::Now(at)
@@ -134,15 +140,18 @@ fn default_term(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
         let cast = is_typed.then(|| declared_type(tokens)).transpose()?;
         Default::PostgreSql(columns::literal(tokens)?, cast)
     };
+
     loop {
         if let Default::PostgreSql(_, cast @ None) = &mut default
             && tokens.accept("::")
         {
             *cast = Some(declared_type(tokens)?);
         }
+
         if depth == 0 {
             return Ok(default);
         }
+
         tokens.expect(")")?;
         depth -= 1;
     }

@@ -21,6 +21,7 @@ pub(super) fn is_replacement(tokens: &Tokens<'_>) -> bool {
 pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let replaces = tokens.accept("OR") && tokens.accept("REPLACE");
     let mut directed = tokens.accept("DIRECTED");
+
     // Compound procedures are treated like any other class-based procedure.
     tokens.accept("COMPOUND");
     tokens.expect("PROCEDURE")?;
@@ -30,11 +31,13 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
         || tokens.is_next("DIRECTED FROM")
         || tokens.is_next("DIRECTED ALLOW")
         || (tokens.is_next("ALLOW") && tokens.peek_second().is_name());
+
     // Skip a Java-style package prefix.
     while !unnamed && tokens.peek_second().is(".") {
         tokens.name("a procedure name")?;
         tokens.take();
     }
+
     let mut name = if unnamed { None } else { Some(tokens.name_as_written("a procedure name")?) };
     let mut partition = None;
     let mut allow = Vec::new();
@@ -42,6 +45,7 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
     let mut sql = None;
     let mut plpgsql = plpgsql::signature(tokens)?;
     let mut has_language = false;
+
     loop {
         if tokens.accept("PARTITION") {
             partition = Some(partition_on(tokens, plpgsql.as_ref())?);
@@ -75,6 +79,7 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
             return Err(tokens.expected("PARTITION ON, ALLOW, FROM CLASS, AS or `;`"));
         }
     }
+
     let is_quoted = tokens.is_live && sql.as_ref().is_some_and(|sql| sql.starts_with('$'));
     if plpgsql.as_ref().map_or(has_language || is_quoted, |_| !has_language || sql.is_none()) {
         return Err(DdlError::at(start, "expected name(parameters) LANGUAGE plpgsql AS $$ … $$"));
@@ -83,14 +88,17 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
         let message = "a DIRECTED procedure cannot have a PARTITION ON clause";
         return Err(DdlError::at(start, message));
     }
+
     if name.is_none()
         && let Some(class) = &class
     {
         name = Some(unqualified_name(class)?);
     }
+
     let Some(name) = name else {
         return Err(DdlError::at(start, "expected a procedure name; it can be omitted only with FROM CLASS"));
     };
+
     let class = class.map(|class| class.text);
     let create = CreateProcedure { name, directed, partition, allow, class, sql, plpgsql, replaces };
     Ok(Statement::CreateProcedure(create))
@@ -112,6 +120,7 @@ pub(super) fn partition_on(
     tokens.expect("TABLE")?;
     let table = tokens.name("a table name")?;
     tokens.expect("COLUMN")?;
+
     let column = tokens.name("a column name")?;
     let mut parameter = 0;
     let has_parameter = tokens.accept("PARAMETER");
@@ -124,12 +133,14 @@ pub(super) fn partition_on(
         parameter = signature.inputs().position(|input| input.name == name).ok_or(error)? as u64;
     } else if has_parameter {
         const PARAMETERS_MAX: u64 = 1025;
+
         let error = tokens.expected("a zero-based parameter index");
         parameter = tokens.number("a zero-based parameter index")?;
         if parameter >= PARAMETERS_MAX {
             return Err(error);
         }
     }
+
     Ok(PartitionOn { table, column, parameter: parameter as usize })
 }
 
@@ -144,6 +155,7 @@ fn body(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
             if tokens.at_end() {
                 return Err(tokens.expected("END"));
             }
+
             match tokens.peek().text {
                 "(" => brackets += 1,
                 ")" => brackets = brackets.saturating_sub(1),
@@ -154,11 +166,14 @@ fn body(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
             }
             tokens.take();
         }
+
         return Ok(tokens.text_from(start).to_owned());
     }
+
     tokens.skip_statement();
     if tokens.start_byte() == start {
         return Err(tokens.expected("SQL"));
     }
+
     Ok(tokens.text_from(start).to_owned())
 }

@@ -24,11 +24,13 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
     let tokens = &mut Tokens::new(&text, &all);
     let mut attempts = Vec::new();
     let mut failures = 0;
+
     loop {
         while tokens.accept(";") {}
         if tokens.at_end() || failures == errors_max {
             return Ok(attempts);
         }
+
         let words = tokens.statement().filter_map(upper_name);
         let words = Vec::from_iter(words);
         let start = tokens.mark();
@@ -39,6 +41,7 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
             if tokens.is_next("CREATE TABLE") || tokens.is_next("CREATE STREAM") {
                 column_errors(tokens, &mut errors, errors_max);
             }
+
             skip_to_next_statement(tokens);
             errors
         });
@@ -68,6 +71,7 @@ fn column_errors(tokens: &mut Tokens<'_>, errors: &mut Vec<DdlError>, errors_max
             }
             _ => {}
         }
+
         if depth == 0 && is_past_first {
             return;
         }

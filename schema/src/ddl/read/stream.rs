@@ -27,10 +27,12 @@ pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErr
             break;
         }
     }
+
     let (columns, Constraints { keys, checks }) = table::column_list(tokens)?;
     if let Some(key) = keys.first() {
         return Err(DdlError::at(key.at, "a stream cannot have a primary key or unique constraint"));
     }
+
     Ok(Statement::CreateStream(CreateStream { name, partition_column, topic, checks, columns }))
 }
 
@@ -45,6 +47,7 @@ fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>, DdlError> {
     if !tokens.accept("TOPIC") {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
+
     let name = tokens.name_as_written("a topic name")?;
     let mut key = Vec::new();
     let mut value = Vec::new();
@@ -58,5 +61,6 @@ fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>, DdlError> {
     if with && key.is_empty() && value.is_empty() {
         return Err(tokens.expected("KEY or VALUE"));
     }
+
     Ok(Some(ExportTopic { name, key, value }))
 }

@@ -17,6 +17,7 @@ pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
         return Err(DdlErrorKind::Unsupported
             .at(name.at, format!("schema {} is not supported; use public", name.text)));
     }
+
     let mut migrates = destination(tokens, &name)?;
     let (columns, Constraints { keys, checks }) = column_list(tokens)?;
     let tiered = tokens.accept("TIERED");
@@ -33,19 +34,23 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
     if !migrates && !tokens.accept("EXPORT") {
         return Ok(false);
     }
+
     tokens.expect("TO")?;
     if !tokens.accept("TARGET") && !tokens.accept("TOPIC") {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
+
     let table = &table.text;
     let target = tokens.name("a target name")?.text;
     while tokens.accept("ON") || tokens.accept(",") {
         tokens.name("INSERT, DELETE, UPDATE, UPDATE_OLD or UPDATE_NEW")?;
     }
+
     tokens.accept("WITH");
     while tokens.accept("KEY") || tokens.accept("VALUE") {
         column_names(tokens)?;
     }
+
     let message = if migrates {
         format!("MIGRATE TO {target} and the TTL are ignored: rows of {table} remain until you delete them")
     } else {
@@ -54,6 +59,7 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
              as well"
         )
     };
+
     tokens.warn(at, message);
     Ok(migrates)
 }
@@ -82,6 +88,7 @@ pub(super) fn list_item(
 
 pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {
     const WORDS: [&str; 7] = ["CONSTRAINT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "FOREIGN", "CHECK", "LIMIT"];
+
     // Most of these words are also valid column names, so check the token that follows.
     tokens.peek().is_any(&WORDS)
         && (tokens.peek_second().is("(")
@@ -105,9 +112,11 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints)
         columns::skip_constraint(tokens, &[]);
         return Ok(());
     }
+
     let Some(kind) = columns::key_kind(tokens)? else {
         return Err(tokens.expected("PRIMARY KEY, UNIQUE or ASSUMEUNIQUE"));
     };
+
     let nulls_distinct = columns::nulls_distinct(tokens, kind);
     let dialect = tokens.dialect;
     constraints.keys.push(Key { kind, nulls_distinct, dialect, name, columns: column_names(tokens)?, at });
@@ -120,15 +129,18 @@ pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
     let at = tokens.at();
     let period = tokens.number("a number")?;
     const UNITS: [(&str, i64); 4] = [("SECOND", 1), ("MINUTE", 60), ("HOUR", 3600), ("DAY", 86_400)];
+
     let unit = UNITS.into_iter().find(|(unit, _)| tokens.accept(unit) || tokens.accept(&format!("{unit}S")));
     let unit_us = unit.map_or(1, |(_, seconds)| seconds) * 1_000_000;
     if unit.is_none() && !tokens.is_next("ON") {
         return Err(tokens.expected("SECONDS, MINUTES, HOURS, DAYS or ON"));
     }
+
     tokens.expect("ON")?;
     tokens.expect("COLUMN")?;
     let column = tokens.name("a column name")?;
     let (mut batch_size, mut max_frequency) = Ttl::DEFAULT_PACE;
+
     loop {
         if tokens.accept("BATCH_SIZE") {
             batch_size = positive(tokens)?;

@@ -15,6 +15,7 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
     let name = tokens.name("a task name")?;
     tokens.expect("ON")?;
     tokens.expect("SCHEDULE")?;
+
     let schedule = schedule(tokens)?;
     tokens.expect("PROCEDURE")?;
     let procedure = tokens.dotted_name("the name of a non-system procedure")?;
@@ -28,6 +29,7 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
         user: None,
         is_enabled: true,
     };
+
     loop {
         if tokens.accept("WITH") {
             task.parameters = tokens.parenthesized_list(columns::literal)?;
@@ -53,10 +55,12 @@ pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError>
     let name = tokens.name("a task name")?;
     let is_enabled = enable_or_disable(tokens);
     tokens.accept("ALTER");
+
     let on_error = on_error(tokens)?;
     if is_enabled.is_none() && on_error.is_none() {
         return Err(tokens.expected("ENABLE, DISABLE or ALTER ON ERROR"));
     }
+
     Ok(Statement::AlterTask(AlterTask { name, is_enabled, on_error }))
 }
 
@@ -69,6 +73,7 @@ fn on_error(tokens: &mut Tokens<'_>) -> Result<Option<ErrorAction>, DdlError> {
     if !tokens.accept("ON") {
         return Ok(None);
     }
+
     tokens.expect("ERROR")?;
     let action = ErrorAction::ALL.into_iter().find(|action| tokens.accept(action.word()));
     action.map(Some).ok_or_else(|| tokens.expected("LOG, IGNORE or STOP"))
@@ -84,23 +89,27 @@ fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule, DdlError> {
     if !tokens.accept("CRON") {
         return Err(tokens.expected("DELAY, EVERY or CRON"));
     }
+
     let at = tokens.at();
     let start = tokens.start_byte();
     while !tokens.is_next("PROCEDURE") && !matches!(tokens.peek().text, ";" | "") {
         tokens.take();
     }
+
     let cron = Cron::parse(tokens.text_from(start).trim_matches('\''));
     cron.map(Schedule::Cron).map_err(|reason| DdlError::at(at, reason))
 }
 
 fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
     const MS_MAX: u64 = 100 * 366 * 86_400_000;
+
     let at = tokens.at();
     let count = tokens.number("a number")?;
     let is_next = |unit: &str| tokens.is_next(unit) || tokens.is_next(unit.trim_end_matches('S'));
     let Some((_, unit_ms)) = Schedule::UNITS.into_iter().find(|(unit, _)| is_next(unit)) else {
         return Err(tokens.expected("MILLISECONDS, SECONDS, MINUTES, HOURS or DAYS"));
     };
+
     tokens.take();
     let ms = count.checked_mul(unit_ms as u64).filter(|ms| (1..=MS_MAX).contains(ms));
     ms.map(|ms| ms as i64)
@@ -117,5 +126,6 @@ pub(super) fn create_role(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
             permissions.push(tokens.name("a permission")?);
         }
     }
+
     Ok(Statement::CreateRole(CreateRole { name, permissions }))
 }

@@ -14,11 +14,13 @@ pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
     let opaque = tokens.accept("OPAQUE");
     let partitioned = opaque && tokens.accept("PARTITIONED");
     tokens.expect("TOPIC")?;
+
     let using_stream = tokens.is_next("USING STREAM");
     if using_stream {
         tokens.take();
         tokens.take();
     }
+
     let name = tokens.name_as_written("a topic name")?;
     let mut topic = CreateTopic {
         name,
@@ -31,6 +33,7 @@ pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
         keys: Vec::new(),
         properties: Vec::new(),
     };
+
     while clause(tokens, &mut topic)? {}
     Ok(Statement::CreateTopic(topic))
 }
@@ -56,6 +59,7 @@ fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool, DdlE
     } else {
         return Ok(false);
     }
+
     Ok(true)
 }
 
@@ -67,12 +71,15 @@ fn property(tokens: &mut Tokens<'_>) -> Result<Property, DdlError> {
         tokens.take();
         return Ok(Property { name: name.text, value, at: name.at });
     }
+
     let start = tokens.start_byte();
     while !matches!(tokens.peek().text, "," | ")" | ";" | "") {
         tokens.take();
     }
+
     if tokens.start_byte() == start {
         return Err(tokens.expected("a property value"));
     }
+
     Ok(Property { name: name.text, value: tokens.text_from(start).to_owned(), at: name.at })
 }

@@ -73,9 +73,11 @@ impl UnsupportedObjects {
         } else {
             return Ok(false);
         };
+
         for _ in 0..words {
             tokens.take();
         }
+
         if words > 0 {
             let name = tokens.dotted_name("a name")?.text.to_ascii_uppercase();
             let subject = tokens.normalized_text_from(start);
@@ -86,6 +88,7 @@ impl UnsupportedObjects {
                 _ => {}
             }
         }
+
         tokens.skip_statement();
         Ok(true)
     }
@@ -126,6 +129,7 @@ impl UnsupportedObjects {
             }
             _ => {}
         }
+
         Some(statement)
     }
 
@@ -148,6 +152,7 @@ impl UnsupportedObjects {
             (left, right) => (left.is("MIGRATE") && right.is("FROM"))
                 .then(|| ("MIGRATE".to_string(), "row migration is not supported")),
         });
+
         let Some((needed, effect)) = need else { return Some(()) };
         self.record_skipped(kind, name, name.at, &format!(", which uses {needed},"), effect);
         None

@@ -19,10 +19,12 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
     let column_names = if tokens.is_next("(") { column_names(tokens)? } else { Vec::new() };
     let is_marked = is_virtual && tokens.accept("USING POSTGRESQL");
     let dialect = if is_marked { Dialect::PostgreSql } else { tokens.dialect };
+
     tokens.expect("AS")?;
     if !tokens.is_next("SELECT") && !tokens.is_next("WITH") && !tokens.is_next("(") {
         return Err(tokens.expected("SELECT"));
     }
+
     let mark = tokens.mark();
     let start = tokens.start_byte();
     let reason = match (!is_virtual).then(|| materialized_view(tokens, name.clone(), column_names.clone())) {
@@ -30,6 +32,7 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
         Some(Err(reason)) => Some(reason),
         None => None,
     };
+
     tokens.rewind(mark);
     tokens.skip_statement();
     let sql = tokens.text_from(start).to_owned();
@@ -47,10 +50,12 @@ fn materialized_view(
     if tokens.is_postgresql() && tokens.statement().any(|it| it.is("CAST") || mixed_case(it).is_some()) {
         return Err(tokens.unsupported("a cast or a mixed-case name in a materialized view"));
     }
+
     tokens.expect("SELECT")?;
     if tokens.is_next("DISTINCT") {
         return Err(tokens.unsupported("SELECT DISTINCT in a materialized view (use GROUP BY instead)"));
     }
+
     let items = comma_separated(tokens, item)?;
     tokens.expect("FROM")?;
     let source = tokens.name("a table or stream name")?;
@@ -64,6 +69,7 @@ fn materialized_view(
         tokens.expect("BY")?;
         groups = comma_separated(tokens, expression)?;
     }
+
     let sql = tokens.text_from(start).to_owned();
     if tokens.accept("USING") {
         let at = table::ttl(tokens)?.at;
@@ -72,6 +78,7 @@ fn materialized_view(
     if !matches!(tokens.peek().text, ";" | "") {
         return Err(tokens.unsupported(&format!("{} in a materialized view", tokens.found())));
     }
+
     match tokens.query_mismatch.take() {
         Some(mismatch) if tokens.is_live => return Err(mismatch),
         // For a schema file, only warn. The file is read again at every start, and an error here would turn
@@ -79,6 +86,7 @@ fn materialized_view(
         Some(mismatch) => tokens.warn(name.at, mismatch.message),
         None => {}
     }
+
     Ok(CreateView {
         name,
         column_names,
@@ -107,12 +115,14 @@ pub(super) fn comma_separated<T>(
 fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
     const JOINS: [&str; 6] = ["JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS"];
     const CLAUSES: [&str; 6] = ["WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "UNION"];
+
     let has_alias = tokens.accept("AS")
         || tokens.peek().is_name() && !JOINS.iter().chain(&CLAUSES).any(|word| tokens.is_next(word));
     let alias = has_alias.then(|| tokens.name("an alias")).transpose()?;
     if tokens.is_next(",") || tokens.peek().is_any(&JOINS) {
         return Err(tokens.unsupported("a materialized view over more than one table"));
     }
+
     Ok(alias)
 }
 

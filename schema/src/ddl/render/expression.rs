@@ -33,6 +33,7 @@ pub(super) fn write_expression(out: &mut String, expression: &Expression, source
                 ArithmeticOp::Divide => " / ",
                 ArithmeticOp::Remainder => " % ",
             })?;
+
             write_operand(out, right, precedence + 1, source)
         }
         Expression::Call { function, arguments } => write_call(out, *function, arguments, source),
@@ -44,10 +45,12 @@ pub(super) fn write_expression(out: &mut String, expression: &Expression, source
                 out.write_str(" THEN ")?;
                 write_expression(out, value, source)?;
             }
+
             if let Some(otherwise) = otherwise {
                 out.write_str(" ELSE ")?;
                 write_expression(out, otherwise, source)?;
             }
+
             out.write_str(" END")
         }
         Expression::Cast { of, to } => {
@@ -105,10 +108,12 @@ fn write_call(
         Function::SinceEpoch(unit) => write!(out, "SINCE_EPOCH({}, ", unit_word(unit))?,
         Function::ToTimestamp(unit) => write!(out, "TO_TIMESTAMP({}, ", unit_word(unit))?,
     }
+
     for (position, argument) in arguments.iter().enumerate() {
         out.write_str(separator(position))?;
         write_expression(out, argument, source)?;
     }
+
     out.write_str(match function {
         Function::TimeWindow { end: true, .. } => ", END)",
         Function::TimeWindow { end: false, .. } => ", START)",
@@ -125,6 +130,7 @@ fn write_condition(out: &mut String, condition: &Condition, source: &TableDef) -
         }
         out.write_char(')')
     };
+
     match condition {
         Condition::And(conditions) => all(conditions, " AND "),
         Condition::Or(conditions) => all(conditions, " OR "),

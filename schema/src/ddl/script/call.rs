@@ -34,6 +34,7 @@ pub fn parse_call(text: &str) -> Result<(&str, Vec<Value>), CallSyntaxError> {
             _ => arguments.push((token, token.end())),
         }
     }
+
     let mut arguments = arguments.into_iter().map(|(first, end)| (first, &text[first.start..end]));
     let (_, name) = arguments.next().ok_or(CallSyntaxError::MissingName)?;
     let values = arguments.map(|(first, word)| match word.parse::<i64>() {
@@ -46,6 +47,7 @@ pub fn parse_call(text: &str) -> Result<(&str, Vec<Value>), CallSyntaxError> {
         _ if first.kind == Kind::String && first.text == word => Value::Varchar(first.value()),
         _ => Value::from(word),
     });
+
     Ok((name, values.collect()))
 }
 

@@ -95,12 +95,15 @@ impl SkippedStatements {
                 self.add(&format!("Groovy procedure {name:.128}"), REASON_UNSUPPORTED_CODE, piece.at);
                 return false;
             }
+
             let Some(effect) = skip_reason(piece).filter(|_| is_script) else { return true };
             for effect in effect {
                 self.add(&piece.word(), effect, piece.at);
             }
+
             false
         });
+
         join_preserving_positions(&retained)
     }
 }
@@ -115,13 +118,16 @@ pub fn join_preserving_positions(statements: &[Piece<'_>]) -> String {
             text.extend((at.line..piece.at.line).map(|_| '\n'));
             at.column = 1;
         }
+
         text.extend((at.column..piece.at.column).map(|_| ' '));
         text.push_str(piece.text);
         text.push_str(if piece.is_complete { ";" } else { "" });
+
         let lines = piece.text.matches('\n').count() as u32;
         let last = piece.text.rsplit_once('\n');
         let (column, last) = last.map_or((piece.at.column, piece.text), |(_, last)| (1, last));
         at = Position { line: piece.at.line + lines, column: column + last.chars().count() as u32 + 1 };
     }
+
     text
 }

@@ -59,6 +59,7 @@ impl<'a> Piece<'a> {
         if self.kind != PieceKind::Command || self.word() != "FILE" || self.batch_end().is_some() {
             return Vec::new();
         }
+
         let names = self.rest().split('\'').enumerate().flat_map(|(number, part)| match number % 2 {
             0 => part.split_whitespace().filter(|word| !word.eq_ignore_ascii_case("-BATCH")).collect(),
             _ => vec![part],
@@ -96,12 +97,14 @@ pub fn pieces(text: &str) -> Vec<Piece<'_>> {
                 splitter.statement(first),
             )
         };
+
         let start = first.start;
         let at = locator.position(first.start);
         let piece = Piece { kind, text: text[start..end].trim_end(), start, at, is_complete };
         splitter.batch_end = piece.batch_end().or(splitter.batch_end);
         pieces.push(piece);
     }
+
     pieces
 }
 
@@ -129,6 +132,7 @@ impl<'a> Splitter<'a> {
             .and_then(|word| text[token.start..].strip_prefix(word))
             .map(|after| after.trim_start_matches(blank))
             .filter(|after| after.is_empty() || after.starts_with(['\n', ';']));
+
         let Some(after) = after else { return false };
         self.lexer.seek(text.len() - after.len());
         self.batch_end = None;
@@ -152,18 +156,22 @@ impl<'a> Splitter<'a> {
         if first.is_any(&["\\", "ECHO", "ECHOERROR"]) {
             return self.skip_line();
         }
+
         loop {
             let text = self.lexer.text();
             let end = self.lexer.offset();
+
             // A file name may contain two hyphens.
             if first.is("FILE") && text[end..].starts_with("--") {
                 return text[..self.skip_line()].trim_end().trim_end_matches(';').len();
             }
+
             // A wildcard in a path, as in `lib/*.jar`, does not start a comment.
             if first.is_any(&["FILE", "LOAD"]) && text[end..].starts_with("/*.") {
                 self.lexer.seek(end + 2);
                 continue;
             }
+
             // An unterminated token becomes a statement, so that it is reported.
             let is_argument = |token: &Token<'_>| {
                 !token.is(";") && token.kind != Kind::Unterminated && !text[end..token.end()].contains('\n')
@@ -183,6 +191,7 @@ impl<'a> Splitter<'a> {
             }
             last = token;
         }
+
         (last.end(), false)
     }
 }
@@ -210,6 +219,7 @@ CREATE PROCEDURE p AS BEGIN SELECT CASE WHEN 1 = 1 THEN TIME_WINDOW(DAY, 1, t, E
 DROP TABLE t\n E \n// it's a comment\necho it's; all\nFILE -batch 'a b.sql' c.sql; exec P 1\n 2;;\\timing\nSELECT 'open;";
         let pieces = pieces(text);
         let line = |p: &Piece<'_>| format!("{} {:?} {} {}\n", p.at, p.kind, p.is_complete, p.text);
+
         expect![[r#"
             line 1, column 1 Command true load classes a.jar
             line 2, column 1 Command true file -inlinebatch E

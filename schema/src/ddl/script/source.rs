@@ -71,15 +71,18 @@ impl Source {
                 );
                 return Err((name.to_string(), DdlError::at(piece.at, message)));
             }
+
             self.push(name, at, &text[start..piece.start]);
             for (name, text) in found {
                 self.add(&name, &text, find, depth + 1)?;
                 // The included file may not end with a semicolon.
                 self.push(&name, piece.at, ";");
             }
+
             start = piece.start + piece.text.len();
             at = Position { column: piece.at.column + piece.text.chars().count() as u32, ..piece.at };
         }
+
         self.push(name, at, &text[start..]);
         Ok(())
     }
@@ -88,6 +91,7 @@ impl Source {
         if !self.parts.is_empty() {
             self.text.push('\n');
         }
+
         self.parts.push(Part { file: file.to_string(), line: self.lines + 1, line_in_file: at.line });
         self.text.extend(std::iter::repeat_n(' ', at.column as usize - 1));
         self.text.push_str(text);
@@ -101,11 +105,13 @@ impl Source {
             let (file, at) = self.locate(Position { line: error.line, column: error.column });
             (file, error.kind.at(at, error.message))
         })?;
+
         for procedure in catalog.procedures.iter_mut().skip(existing).filter_map(|it| it.plpgsql.as_mut()) {
             let (file, at) = self.locate(procedure.body.at);
             let lines_before = procedure.body.at.line.saturating_sub(at.line);
             procedure.origin = Origin::File { name: file.to_string(), lines_before };
         }
+
         let locate =
             |DdlWarning { at, message }| (self.locate(at).0, DdlWarning { at: self.locate(at).1, message });
         Ok(warnings.into_iter().map(locate).collect())

@@ -69,6 +69,7 @@ fn syntax_errors() {
 #[test]
 fn table_errors() {
     const T: &str = "CREATE TABLE t (a INTEGER NOT NULL, b INTEGER, c FLOAT NOT NULL, PRIMARY KEY (a)); ";
+
     let check = |text: &str, expect: Expect| check_error(&format!("{T}{text}"), expect);
     check("CREATE TABLE T (a INTEGER)", expect!["line 1, column 97: table T already exists"]);
     check(
@@ -120,6 +121,7 @@ fn table_errors() {
             "line 1, column 133: the TTL column A is VARCHAR(2048); expected TIMESTAMP or an integer type"
         ],
     );
+
     check(
         "CREATE TABLE u (a BIGINT) USING TTL 9223372036854775807 DAYS ON COLUMN a",
         expect!["line 1, column 120: TTL must be between 1 second and 292,000 years"],
@@ -180,6 +182,7 @@ fn view_errors() {
         "a FROM s GROUP BY a HAVING a > 1",
         expect!["line 2, column 45: `HAVING` in a materialized view is not supported"],
     );
+
     check_error(
         &format!("{S}CREATE VIEW v (x, y) AS SELECT a FROM s GROUP BY a"),
         expect!["line 2, column 13: the view specifies 2 column names, but its query returns 1 columns"],
@@ -237,6 +240,7 @@ fn expression_errors() {
         "a FROM s WHERE a IN (SELECT a FROM s) GROUP BY a",
         expect!["line 2, column 45: a subquery in a materialized view or unique index is not supported"],
     );
+
     let many = |count: usize, of: &str| format!("a, SUM({}) FROM s GROUP BY a", vec!["a"; count].join(of));
     check(&many(200, " + "), expect!["line 2, column 630: expression is too complex: more than 300 nodes"]);
     let deep = format!("a, SUM({}a{}) FROM s GROUP BY a", "(".repeat(100), ")".repeat(100));
@@ -284,6 +288,7 @@ fn stream_topic_and_procedure_errors() {
         "CREATE PROCEDURE p AS BEGIN SELECT 1;",
         expect!["line 2, column 38: expected END, found end of input"],
     );
+
     check(
         "CREATE PROCEDURE ALLOW admin",
         expect!["line 2, column 18: expected a procedure name; it can be omitted only with FROM CLASS"],
@@ -302,6 +307,7 @@ fn rejects_excessively_expensive_ddl() {
         error(&format!("CREATE UNIQUE INDEX i ON t (s) WHERE '{literal}' IN ({list})")).contains("expand to")
     );
     assert!(error(&"ALTER TABLE t ALTER COLUMN s SET NULL;".repeat(20_000)).contains("20000 ALTER"));
+
     let chain: String = (0..1_000)
         .map(|n| format!("CREATE VIRTUAL VIEW v{n} AS SELECT * FROM v{};", (n + 1) % 1_000))
         .collect();
@@ -317,8 +323,10 @@ CREATE TABLE c (x INT);
 CREATE PROCEDURE 1 AS BEGIN SELECT 1; SELECT 2; END;
 PARTITION TABLE c ON COLUMN x;
 CREATE INDEX i ON c (y)";
+
     let errors = crate::ddl::errors(&Catalog::default(), text);
     assert_eq!(errors[0], parse(text).unwrap_err());
+
     let positions: Vec<_> = errors.iter().map(|error| (error.line, error.column)).collect();
     assert_eq!(positions, [(1, 19), (1, 45), (3, 32), (3, 50), (5, 18), (6, 29), (7, 22)], "{errors:#?}");
     assert_eq!(crate::ddl::errors(&Catalog::default(), &"CREATE TABLE;".repeat(99)).len(), 50);

@@ -36,14 +36,17 @@ fn check_error(text: &str, expect: Expect) {
 fn metro() {
     let catalog = parse(METRO).unwrap();
     assert_eq!(sorted(parse(&render(&catalog)).unwrap()), sorted(catalog.clone()));
+
     let names: Vec<&str> = catalog.tables.iter().map(|table| table.name.as_str()).collect();
     expect![[r#"["STATIONS", "TRAINS", "TRAIN_EVENTS", "CARDS", "CARD_EVENTS", "CARD_HISTORY_SECOND", "CARD_ALERT_EXPORT", "CARD_EXPORT_STATS", "FRAUD", "TRIPS"]"#]].assert_eq(&format!("{names:?}"));
     let kind = |name: &str| catalog.table(catalog.find(name).unwrap()).kind.clone();
     assert_eq!(kind("cards"), TableKind::Table(TableOrganization::Keyed));
     assert_eq!(kind("card_events"), TableKind::Table(TableOrganization::History { key: 0, time: 1 }));
     assert_eq!(kind("fraud"), TableKind::Stream { key: vec![0], topic: Some("FRAUD".to_owned()) });
+
     let events = catalog.table(catalog.find("card_events").unwrap());
     assert_eq!((events.layout.fixed_width, events.layout.tail_columns), (24, 0));
+
     let procedures: Vec<&str> = catalog.procedures.iter().map(|procedure| procedure.name.as_str()).collect();
     assert_eq!(procedures, ["ValidateEntry", "ProcessExit", "RechargeCard"]);
     assert_eq!(catalog.topics[0].source, TopicSource::Procedure("train_events.insert".to_owned()));
@@ -126,6 +129,7 @@ fn views() {
             CREATE VIEW C (NAME, C2, C3) AS SELECT NAME, MIN(AT), MAX(NAME) FROM T GROUP BY NAME;
         "#]],
     );
+
     let catalog = parse(
         "CREATE TABLE t (k INTEGER NOT NULL, v SMALLINT);
          CREATE VIEW a AS SELECT v, k, SUM(v) FROM t GROUP BY v, k;
@@ -147,6 +151,7 @@ fn views() {
 fn views_with_expressions() {
     const T: &str = "CREATE TABLE t (k INTEGER NOT NULL, kind TINYINT, cents INTEGER, price DECIMAL, rate FLOAT, at \
          TIMESTAMP, name VARCHAR(9)); ";
+
     let check = |text: &str, expect: Expect| check(&format!("{T}CREATE VIEW v AS SELECT {text}"), expect);
     check(
         "TRUNCATE(MINUTE, at) m, COUNT(*) n, SUM(DECODE(kind, 1, cents, 0)) paid, SUM(cents * -1) owed
@@ -176,6 +181,7 @@ fn views_with_expressions() {
             CREATE VIEW V (C1, C2, C3, C4, C5, C6, C7) AS SELECT TRUNCATE(HOUR, TO_TIMESTAMP(SECOND, K)), EXTRACT(HOUR FROM AT), SUM(CAST(NAME AS BIGINT) / SINCE_EPOCH(MILLISECOND, AT)), MAX(CAST(K AS VARCHAR(1048576 BYTES))), MAX(K % 7), MIN(TRUNCATE(DAY, AT)), MIN(TIME_WINDOW(HOUR, 2, AT, END)) FROM T WHERE K > 1 AND CASE WHEN K + CENTS > 2.500000000000 THEN 1 ELSE 0 END = 1 AND CASE WHEN (KIND = 1 OR KIND = 2 OR (CENTS >= 3 AND CENTS <= K)) THEN 1 ELSE 0 END = 1 AND NAME IS NOT NULL GROUP BY TRUNCATE(HOUR, TO_TIMESTAMP(SECOND, K)), EXTRACT(HOUR FROM AT);
         "#]],
     );
+
     check(
         "COUNT(*), SUM(k), MIN(k) FROM t WHERE k <> cents",
         expect![[r#"
@@ -218,6 +224,7 @@ fn extend_cannot_modify_existing_objects() {
         let error = extend(catalog, text).expect_err("the DDL should be rejected");
         expect.assert_eq(&error.to_string());
     };
+
     check(
         &mut catalog,
         "CREATE TABLE extra (a INTEGER); DROP TABLE cards IF EXISTS CASCADE",
@@ -234,6 +241,7 @@ fn extend_cannot_modify_existing_objects() {
         expect!["line 1, column 14: topic fraud already exists"],
     );
     assert_eq!(catalog, before);
+
     extend(&mut catalog, "CREATE TABLE extra (a INTEGER); DROP TABLE extra; CREATE TABLE more (a INTEGER)")
         .unwrap();
     assert_eq!(catalog.tables[..before.tables.len()], before.tables);
@@ -245,11 +253,13 @@ fn difference_describes_first_mismatch() {
     let mut catalog = parse(METRO).unwrap();
     extend(&mut catalog, "CREATE PROCEDURE q AS SELECT 1; CREATE TOPIC USING STREAM fraud_2; ").unwrap_err();
     extend(&mut catalog, "CREATE PROCEDURE q AS SELECT 1").unwrap();
+
     let same = |text: &str| assert_eq!(difference(&catalog, text), Ok(None), "{text}");
     same(&render(&catalog));
     METRO.split(';').filter(|statement| !statement.contains("DROP")).for_each(same);
     same("create table TRAINS (train_id smallint not null primary key, name varchar(25) default null)");
     same("DROP TABLE unknown IF EXISTS");
+
     let check = |text: &str, expect: Expect| {
         let difference = difference(&catalog, text).unwrap_or_else(|error| panic!("{error}: {text}"));
         expect.assert_eq(&difference.unwrap_or_default());
@@ -330,7 +340,9 @@ fn warns_about_ignored_or_adjusted_statements() {
         expect.assert_eq(&warnings.concat());
         assert_eq!(catalog, parse(ddl).unwrap());
     };
+
     const TILL: &str = "CREATE TABLE till (nr INTEGER NOT NULL, cents INTEGER, PRIMARY KEY (nr));";
+
     check(
         "CREATE TABLE a (b VARCHAR(262144),\n c VARCHAR(500000));",
         "CREATE TABLE a (b VARCHAR(262144), c VARCHAR(500000 BYTES));",
@@ -355,6 +367,7 @@ fn warns_about_ignored_or_adjusted_statements() {
             line 13, column 1: FILE is ignored: the included file was not found relative to this file
         "#]],
     );
+
     let procedure =
         "CREATE PROCEDURE p AS BEGIN\nSELECT 1;\nINSERT INTO t VALUES (1, 'a\nLOAD it'); /*\nSHOW */ END;";
     check(procedure, procedure, expect![]);
@@ -372,9 +385,11 @@ exec;';",
                        show nothing; -- ''';
         "#]],
     );
+
     let mut catalog = parse("CREATE PACK p FILE 'a' AS ''; CREATE TABLE t (a INTEGER)").unwrap();
     change(&mut catalog, "DROP PACK P; CREATE PACK p FILE 'a' AS 'new'").unwrap();
     assert_eq!(catalog.packs, [PackDef { name: "p".into(), files: vec![("a".into(), "new".into())] }]);
+
     check_error(
         "CREATE PACK p FILE 'a' AS '' FILE 'a' AS ''",
         expect!["line 1, column 35: file a is specified more than once"],
@@ -406,6 +421,7 @@ fn quoted_class_name_cannot_inject_ddl() {
         let error = parse(&format!("CREATE PROCEDURE FROM CLASS {class};")).unwrap_err();
         assert!(error.message.starts_with("invalid procedure name"), "{class}: {error}");
     }
+
     let catalog = parse(r#"CREATE PROCEDURE FROM CLASS "a; b".c."d$E";"#).unwrap();
     assert_eq!(catalog.procedures[0].name, "E");
     assert_eq!(parse(&render(&catalog)), Ok(catalog));

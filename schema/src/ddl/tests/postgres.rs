@@ -21,6 +21,7 @@ fn stored_form_keeps_the_meaning() {
         CREATE VIEW daily AS SELECT c, sum(a) FROM sales GROUP BY c; CREATE VIEW half AS SELECT 1 / 2.0"#,
     );
     assert_eq!(parse(&render(&catalog)), Ok(catalog.clone()));
+
     let mut migrated = Catalog::default();
     let statements = migration(&migrated, &catalog, false).statements.join("\n");
     change(&mut migrated, &statements).unwrap();
@@ -50,6 +51,7 @@ fn declaration_replaces_its_own_checks_and_keeps_the_others() {
     let mut data = declared("CHECK (a > 0)");
     let known = declarations(&data);
     change(&mut data, "ALTER TABLE t ADD CHECK (a < 9)").unwrap();
+
     for (checks, expected) in
         [("", &["a < 9"][..]), ("CHECK (a > 1) CHECK (a <> 5)", &["a > 1", "a <> 5", "a < 9"])]
     {

@@ -17,6 +17,7 @@ fn check_more(text: &str, expect: Expect) {
     let rendered = render(&catalog);
     let lines = rendered.lines().filter(|line| !base.contains(line)).map(String::from);
     let lines: Vec<String> = warnings.iter().map(ToString::to_string).chain(lines).collect();
+
     expect.assert_eq(&(lines.join("\n") + "\n"));
     assert_eq!(parse(&rendered).unwrap(), catalog);
     assert_eq!(difference(&catalog, &rendered), Ok(None));
@@ -119,6 +120,7 @@ DROP INDEX w",
         &format!("{SHOPS}CREATE INDEX i ON shops (LOWER(city)); ALTER TABLE shops DROP city"),
         expect!["line 3, column 52: the change would invalidate index I: SHOPS has no column CITY"],
     );
+
     check_error(
         "CREATE TABLE t (a INTEGER, at TIMESTAMP NOT NULL) USING TTL 1 DAYS ON COLUMN at;\nALTER TABLE t DROP at",
         expect!["line 2, column 13: cannot drop TTL column AT; run ALTER TABLE T DROP TTL first"],
@@ -158,6 +160,7 @@ CREATE ROLE gone; DROP ROLE GONE; DROP TASK IF EXISTS gone;",
         "CREATE PROCEDURE p; CREATE TASK t ON SCHEDULE DELAY 1 DAY PROCEDURE p; DROP PROCEDURE p",
         expect!["line 1, column 87: task T depends on p; drop the dependent object first, or use CASCADE"],
     );
+
     check(
         "CREATE ROLE a",
         expect![[r#"
@@ -228,17 +231,21 @@ fn expands_file_includes() {
             };
             Some((name.to_string(), text.to_string()))
         };
+
         Source::with_files("main", main, &mut find)
     };
+
     let source = read("file tables; CREATE INDEX i ON u (a);\nfile lost\nexec P 1;").unwrap();
     let mut catalog = Catalog::default();
     let warnings = source.extend(&mut catalog).unwrap();
     let locations: Vec<_> = warnings.iter().map(|(file, warning)| (*file, warning.at.line)).collect();
     assert_eq!((locations, catalog.table(1).indexes.len()), (vec![("tables", 2), ("main", 2)], 1));
+
     let rows: Vec<_> =
         source.row_statements().iter().map(|row| (source.locate(row.at), row.word())).collect();
     let at = |line, column| Position { line, column };
     assert_eq!(rows, [(("rows", at(2, 3)), "INSERT".into()), (("main", at(3, 1)), "EXEC".into())]);
+
     let wrong = read("\nfile rows; DROP TABLE x").unwrap();
     let (file, error) = wrong.extend(&mut Catalog::default()).unwrap_err();
     assert_eq!(format!("{file}: {error}"), "main: line 2, column 23: table X does not exist");
@@ -262,15 +269,18 @@ fn migrates_between_all_schema_pairs() {
         table("b FLOAT)", "CREATE STREAM s (a BIGINT); CREATE VIEW v AS SELECT COUNT(*) FROM s; CREATE TOPIC USING \
              STREAM s"),
     ];
+
     let schemas = schemas.map(|text| parse(&text).unwrap_or_else(|error| panic!("{error}: {text}")));
     let canonical_ddl = |catalog: &Catalog| {
         let mut all = public_statements(catalog);
         for text in all.iter_mut() {
             *text = text.replace(" ADDED 1", "").replace(" ADDED 2", "");
         }
+
         all.sort();
         all
     };
+
     for (from, to) in schemas.iter().flat_map(|from| schemas.iter().map(move |to| (from, to))) {
         let mut migrated = from.clone();
         let text = migration(from, to, true).statements.join("\n");
@@ -279,9 +289,11 @@ fn migrates_between_all_schema_pairs() {
         assert_eq!(canonical_ddl(&migrated), canonical_ddl(to), "{text}");
         assert_eq!(migration(&migrated, to, true), Migration::default());
     }
+
     let Migration { statements, retained } = migration(&schemas[1], &schemas[3], false);
     assert_eq!(retained[..3], ["task K", "procedure p", "index I"]);
     assert!(retained.contains(&"column T.A".to_string()), "{retained:?}");
+
     let drops: Vec<_> = statements.iter().filter(|statement| statement.contains("DROP")).collect();
     assert_eq!(drops, ["DROP VIEW V CASCADE;"], "without may_drop, only recomputable views are dropped");
 }
@@ -299,6 +311,7 @@ fn live_ddl_does_not_materialize_inexact_expressions() {
         for warnings in [change(&mut live, &view), extend(&mut file, &view)] {
             assert!(warnings.unwrap().iter().any(|warning| warning.message.contains("a materialized view")));
         }
+
         assert!(live.find("V").is_none() && live.query_view("V").is_some());
         assert!(file.find("V").is_some());
     }

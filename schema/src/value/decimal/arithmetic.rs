@@ -77,12 +77,14 @@ pub(in crate::value) fn ratio(left: u128, right: u128, divisor: u128) -> Option<
     if let Some(product) = left.checked_mul(right) {
         return Some((product / divisor, product % divisor));
     }
+
     // Shift and add over the bits of `right`, most significant first. The partial product is always
     // `quotient * divisor + remainder`.
     let whole = left / divisor;
     let part = left % divisor;
     let mut quotient = 0_u128;
     let mut remainder = 0;
+
     for digit in (0..u128::BITS - right.leading_zeros()).rev() {
         let is_set = right >> digit & 1 == 1;
         for (quotient_step, remainder_step) in
@@ -94,6 +96,7 @@ pub(in crate::value) fn ratio(left: u128, right: u128, divisor: u128) -> Option<
             quotient = quotient.checked_add(quotient_step)?.checked_add(u128::from(carried))?;
         }
     }
+
     Some((quotient, remainder))
 }
 
@@ -217,6 +220,7 @@ mod tests {
                 carry = sum / 10;
                 sum % 10
             });
+
             Natural::new(digits.collect())
         }
 
@@ -251,8 +255,10 @@ mod tests {
                     remainder = remainder.minus(divisor);
                     times += 1;
                 }
+
                 quotient.insert(0, times);
             }
+
             (Natural::new(quotient), remainder)
         }
 
@@ -295,6 +301,7 @@ mod tests {
             let limit = 10_i128.pow(places);
             1 - limit..limit
         });
+
         prop_oneof![
             8 => places.prop_map(Decimal),
             1 => (-3_i64..4).prop_map(Decimal::from),
@@ -336,10 +343,12 @@ mod tests {
         let price = Decimal::new(450, 2);
         let mut total = price * 3 + Decimal::ONE / 3;
         assert_eq!(total.to_string(), "13.833333333333");
+
         total -= 13;
         total *= Decimal::from(2);
         assert_eq!(total, Decimal::new(1_666_666_666_666, 12));
         assert!(total > 1 && total < 2_i64 && total != 0 && -total < 0);
+
         let sum: Decimal = [price; 2].into_iter().sum();
         assert_eq!([price, price].iter().sum::<Decimal>(), sum);
         assert_eq!(

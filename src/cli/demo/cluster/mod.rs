@@ -76,22 +76,26 @@ impl ClusterDemo {
         let Rate::PerSecond(rate) = self.rate else {
             bail!("--rate max cannot be used with --nodes; specify a number")
         };
+
         let stop = StopSignal::on_signals()?;
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         for line in replaced.iter() {
             eprintln!("{line}");
         }
+
         let directory = PathBuf::from(format!(
             "{}-cluster-{}",
             self.data_dir.components().as_path().display(),
             std::process::id()
         ));
+
         fs::create_dir(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
         eprintln!("starting {} nodes in temporary directory {}", self.nodes, directory.display());
         let cluster =
             DemoCluster { nodes: nodes::start(&directory, self.nodes, &listen)?, fault: None, faults: 0 };
         let (results, faults) = self.run_workload(cluster, rate, &stop)?;
         let AuditResults { seen, found, twice, .. } = results;
+
         if self.json {
             let mut line = serde_json::to_value(results)?;
             line["faults"] = faults.into();
@@ -104,11 +108,13 @@ impl ClusterDemo {
                 grouped(found)
             ))?;
         }
+
         ensure!(
             results.is_consistent(),
             "the stored data does not match the responses (data preserved in {}): {results:?}",
             directory.display()
         );
+
         fs::remove_dir_all(&directory)?;
         Ok(ExitCode::SUCCESS)
     }
@@ -124,6 +130,7 @@ impl ClusterDemo {
         let ports: Vec<ServerAddress> =
             cluster.nodes.iter().map(|node| node.config.listen.volt.into()).collect();
         drive::line::create(&ports[0]).context("cannot create stations and trains")?;
+
         let created = create_cards(
             &DriverContext { server: ports[0].clone(), stop: stop.clone(), end: None, window: 10_000 },
             self.cards,
@@ -131,6 +138,7 @@ impl ClusterDemo {
         if stop.is_stopped() {
             return Ok((AuditResults::default(), 0));
         }
+
         created?;
         let mut audit = Audit::start(&ports, rate, self.cards);
         self.watch(&mut cluster, &audit, stop)?;
@@ -145,6 +153,7 @@ impl ClusterDemo {
         let end = self.seconds.end();
         let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{msg}")?);
         let mut pending_fault = None;
+
         for step in (1..).take_while(|_| !stop.wait_until(clock::now() + STEP) && !stop::has_passed(end)) {
             cluster.tick(step)?;
             pending_fault = pending_fault
@@ -152,6 +161,7 @@ impl ClusterDemo {
             if self.chaos && cluster.fault.is_none() && step % (2 * STEPS_PER_FRAME) == 0 {
                 pending_fault = Some(&FAULTS[cluster.faults % FAULTS.len()]);
             }
+
             if let Some((_, fault, done)) = pending_fault
                 && let Some(name) = cluster.inject(*fault)
             {
@@ -160,10 +170,12 @@ impl ClusterDemo {
                 });
                 pending_fault = None;
             }
+
             if step % STEPS_PER_FRAME == 0 {
                 draw(&bar, cluster.report().as_ref(), audit);
             }
         }
+
         Ok(())
     }
 }
@@ -175,6 +187,7 @@ impl DemoCluster {
         let reports = (0..self.nodes.len())
             .filter(is_unaffected)
             .filter_map(|node| report(&self.nodes[node].config.listen.http.into()).ok());
+
         reports.max_by_key(|report| {
             (report.term, report.leader().is_some_and(|leader| leader.view == report.nodes[0].view))
         })
@@ -194,6 +207,7 @@ impl DemoCluster {
             );
             std::thread::park_timeout(5 * STEP);
         }
+
         Ok(())
     }
 
@@ -212,9 +226,11 @@ impl DemoCluster {
         let Some((fault, victim, _)) = self.fault.filter(|&(.., end)| clock::now() < end) else {
             return self.heal();
         };
+
         if let Some(process) = &mut self.nodes[victim].process {
             process.set_paused(fault == Fault::Pause || !step.is_multiple_of(4));
         }
+
         Ok(())
     }
 
@@ -250,6 +266,7 @@ fn draw(bar: &ProgressBar, report: Option<&ClusterReport>, audit: &Audit) {
         let leader = report.and_then(ClusterReport::leader).map_or("none", |leader| &leader.view.name);
         return eprintln!("leader: {leader}; {taps}; {}", client_stats_text(seen));
     }
+
     let nodes = report.map(status_text).unwrap_or_default();
     let keys = "k kills the leader, p pauses it, s slows it; Ctrl-C verifies all decisions and exits";
     bar.set_message(format!("\n{nodes}\n\n{taps}\n{}\n\n{keys}", client_stats_text(seen)));

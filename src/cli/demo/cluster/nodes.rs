@@ -26,6 +26,7 @@ pub(super) fn start(directory: &Path, count: u8, first: &Listen) -> Result<Vec<D
     let mut free = candidates.filter(|address: &SocketAddr| TcpListener::bind(address).is_ok());
     let seeds: Vec<String> = free.by_ref().take(count.into()).map(|address| address.to_string()).collect();
     let mut nodes = Vec::new();
+
     for (peers, name) in seeds.iter().zip('a'..) {
         let mut port = |preferred: SocketAddr| {
             Some(preferred)
@@ -33,6 +34,7 @@ pub(super) fn start(directory: &Path, count: u8, first: &Listen) -> Result<Vec<D
                 .or_else(|| free.next())
                 .context("no port is free")
         };
+
         let volt = port(first.volt)?;
         let http = port(first.http)?;
         let kafka = port(first.kafka)?;
@@ -43,6 +45,7 @@ pub(super) fn start(directory: &Path, count: u8, first: &Listen) -> Result<Vec<D
              {postgres}\n[cluster]\nname = \"{name}\"\nlisten = \"{peers}\"\nseeds = {seeds:?}\n"
         );
         let directory = directory.join(name.to_string());
+
         fs::create_dir(&directory).and_then(|()| fs::write(directory.join("tollgate.toml"), &text))?;
         nodes.push(DemoNode {
             config: Config { data_dir: directory.join("data"), ..Config::parse(&text)? },
@@ -50,6 +53,7 @@ pub(super) fn start(directory: &Path, count: u8, first: &Listen) -> Result<Vec<D
             process: None,
         });
     }
+
     joining::init_cluster(&nodes[0].config)?;
     nodes.iter_mut().try_for_each(DemoNode::start)?;
     Ok(nodes)
@@ -59,6 +63,7 @@ impl DemoNode {
     pub(super) fn start(&mut self) -> Result<()> {
         let log = File::options().create(true).append(true).open(self.log_path())?;
         let mut command = Command::new(std::env::current_exe()?);
+
         // Overrides that are meant for a real server must not redirect the demo to its data or ports.
         let inherited =
             std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with(VARIABLE_PREFIX));
@@ -71,6 +76,7 @@ impl DemoNode {
             .stdout(Stdio::null())
             .stderr(log);
         self.process = Some(ChildProcess::start(&mut command).context("a node could not be started")?);
+
         Ok(())
     }
 
@@ -83,6 +89,7 @@ impl DemoNode {
             self.config.cluster.name,
             self.log_path().display()
         );
+
         Ok(())
     }
 

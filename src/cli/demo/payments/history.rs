@@ -29,11 +29,13 @@ pub(super) fn generate(config: &Config, registry: Arc<Registry>, days: u8, stop:
         listen: Listen { volt: any, http: any, kafka: any, postgres: Some(any), names: Vec::new() },
         ..config.clone()
     };
+
     let result =
         replay(config, registry, days.into(), stop).and_then(|()| Ok(fs::rename(&staging, data_dir)?));
     if result.is_err() {
         let _ = fs::remove_dir_all(&staging);
     }
+
     result.context("cannot generate the history")
 }
 
@@ -52,6 +54,7 @@ fn replay(config: Config, registry: Arc<Registry>, days: i64, stop: &StopSignal)
             Ok(())
         })
     });
+
     bar.finish_and_clear();
     node.stop();
     result

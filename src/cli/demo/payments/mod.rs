@@ -92,12 +92,14 @@ impl PaymentsDemo {
     pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
         start_logging("warn", tollgate_config::LogFormat::Text)?;
         let stop = StopSignal::on_signals()?;
+
         // An empty directory counts as new. `remove_dir` fails for any other.
         let is_new = !self.data_dir.exists() || fs::remove_dir(&self.data_dir).is_ok();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         for line in replaced.iter() {
             eprintln!("{line}");
         }
+
         let pack_dir = self.data_dir.parent().unwrap_or(Path::new("")).join(PACK_DIRECTORY);
         packs::write(&pack_dir, PAYMENTS)?;
         let pack = packs::read(&pack_dir)?.name;
@@ -108,25 +110,30 @@ impl PaymentsDemo {
             packs: vec![pack_dir.clone()],
             ..Config::default()
         };
+
         let registry = Arc::new(with_packs(registry, &config.packs)?);
         if is_new && self.history_days > 0 {
             history::generate(&config, registry.clone(), self.history_days, &stop)?;
         }
+
         config.security.admits_simulators = true;
         let node = Node::start(config, registry)?;
         announce(&node, &self.data_dir, is_new);
         eprintln!("{}", deploy_instructions(&pack_dir, node.http_address));
+
         let chargebacks_file = is_new.then(|| pack_dir.with_file_name(CHARGEBACKS));
         let outcome =
             prepare(&node, &pack, chargebacks_file).and_then(|()| self.simulate(&node, &pack, &stop));
         eprintln!("stopping the server");
         node.stop();
+
         let (stats, run_result) = outcome?;
         if self.json {
             print_json(&Json::Object(stats.json()))?;
         } else {
             print_line(stats.text().trim_end())?;
         }
+
         run_result?;
         Ok(ExitCode::SUCCESS)
     }
@@ -147,14 +154,17 @@ impl PaymentsDemo {
         let simulators = run.start(&drive, node, self.rate, self.kafka_rate)?;
         let mut view = View::new();
         let mut next = run.began();
+
         loop {
             next += REDRAW_INTERVAL;
             let stopped = stop.wait_until(stop::earlier(next, drive.end));
             if stopped || stop::has_passed(drive.end) {
                 break;
             }
+
             view.draw(run.stats(node), run.take_interval());
         }
+
         view.end();
         stop.stop();
         let seconds = run.began().elapsed().as_secs_f64();
@@ -170,6 +180,7 @@ fn prepare(node: &Node, pack: &str, chargebacks: Option<PathBuf>) -> Result<()> 
     let server = node.volt_address.into();
     let http = node.http_address.into();
     drive::payments::prepare(&server, &http)?;
+
     let Some(file) = chargebacks else { return Ok(()) };
     // Failure is not fatal, because rules edited in an earlier run may not accept these payments.
     match drive::payments::load_history(&server, &http, pack) {
@@ -180,6 +191,7 @@ fn prepare(node: &Node, pack: &str, chargebacks: Option<PathBuf>) -> Result<()> 
         }
         Err(error) => eprintln!("cannot generate past payments: {error:#}"),
     }
+
     Ok(())
 }
 
@@ -189,6 +201,7 @@ fn deploy_instructions(pack_dir: &Path, http: SocketAddr) -> String {
     let path = pack_dir.display();
     let is_default = http.port() == HTTP_PORT && std::env::var_os(URL_VARIABLE).is_none();
     let server = if is_default { String::new() } else { format!(" --url http://{http}") };
+
     format!(
         "the rules are in {path}: edit {path}/assess.toml, then run `{program} rules deploy \
          {path}{server}` in a second terminal\nthe console is at http://{http}/"

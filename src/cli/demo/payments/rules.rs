@@ -58,9 +58,11 @@ impl ActiveRules {
                 }
             }
         }
+
         for ((.., hits), earlier) in rules.iter_mut().zip(&self.earlier_hits) {
             *hits -= earlier;
         }
+
         rules.into_iter().map(|(_, rule, hits)| (rule.to_string(), hits)).collect()
     }
 
@@ -107,10 +109,12 @@ mod tests {
             let policy = registry.get(id).policy.clone().expect("the procedure should have a policy");
             policy.stats.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[rule]);
         };
+
         let first = registry(("", ""));
         hit(&first, 3);
         rules.begin(&first, began);
         assert!(rules.text(began).ends_with("unchanged"));
+
         hit(&first, 3);
         // Remove the first row of the decision table, which shifts the indexes of the other rules.
         let second = registry(("> 50000,30,Very large amount,Manual review\n", ""));
@@ -118,9 +122,11 @@ mod tests {
         rules.observe(&second, began + Duration::from_secs(2));
         hit(&second, 2);
         hit(&first, 3);
+
         let hits: Vec<(String, u64)> = rules.hits().into_iter().filter(|(_, hits)| *hits > 0).collect();
         assert_eq!(hits, [("day_count".to_string(), 3)]);
         assert_eq!(rules.rulesets().len(), 2);
+
         let text = rules.text(began + Duration::from_secs(5));
         assert!(text.contains(&format!("deployed 4 s ago, replacing {}", rules.rulesets()[0])), "{text}");
     }

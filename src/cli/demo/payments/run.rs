@@ -53,6 +53,7 @@ impl Run {
             #[serde(rename = "DECISION")]
             action: String,
         }
+
         let decisions = self.decisions.clone();
         move |record| {
             let action = serde_json::from_slice(record).map(|Decision { action }| action);
@@ -70,6 +71,7 @@ impl Run {
     ) -> Result<Simulators> {
         self.began = clock::now();
         self.rules.begin(&node.router().registry(), self.began);
+
         // A unique prefix prevents ID collisions with earlier runs on the same data.
         let run = format!("{:x}", clock::wall_us());
         let payments =
@@ -78,9 +80,11 @@ impl Run {
         let http = node.http_address.into();
         let tally = self.assessments.clone();
         let generator = payments("h");
+
         simulators.spawn("payments over HTTP", drive, move |drive| {
             drive::payments::payments(drive, &http, rate, generator, &tally)
         })?;
+
         let kafka = node.kafka_address.to_string();
         let tally = self.transactions.clone();
         let generator = payments("k");
@@ -91,6 +95,7 @@ impl Run {
             let http = node.http_address.into();
             simulators.spawn("marketplace", drive, move |drive| drive::shop::checkouts(drive, &http))?;
         }
+
         Ok(simulators)
     }
 

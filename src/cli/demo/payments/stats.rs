@@ -42,6 +42,7 @@ impl PaymentStats {
         let verdicts = self.assessments.verdicts().into_iter();
         counts
             .extend(verdicts.map(|verdict| (format!("{} {}", verdict.level, verdict.action), verdict.count)));
+
         let hit = self.rule_hits.iter().filter(|(_, hits)| *hits > 0);
         counts.extend(hit.map(|(rule, hits)| (format!("rule {rule}"), *hits)));
         counts.extend(self.decisions.iter().map(|(action, count)| (format!("Kafka {action}"), *count)));
@@ -82,6 +83,7 @@ impl PaymentStats {
         for (name, count) in self.counts() {
             grid.row(vec![name, grouped(count)]);
         }
+
         let lost = if self.errors() == 0 { "no call was lost" } else { "calls failed" };
         [
             format!("{:.1} s, {} payments per second\n", self.seconds, grouped(self.per_second() as u64)),
@@ -126,6 +128,7 @@ impl PaymentStats {
         }) else {
             unreachable!("the literal is an object")
         };
+
         line.extend(self.node.json());
         line
     }

@@ -54,6 +54,7 @@ impl Frame<'_> {
             let now = per_second(count - before, self.now.seconds - self.last.seconds);
             (name, now, per_second(count, self.now.seconds))
         });
+
         rates.collect()
     }
 
@@ -66,14 +67,17 @@ impl Frame<'_> {
             rates.map(|(name, now, all)| [name, rate_text(now), rate_text(all)]).collect();
         let latency =
             [("p50 ms", self.interval.p50_ms, total.p50_ms), ("p99 ms", self.interval.p99_ms, total.p99_ms)];
+
         // Show the latencies directly below the payments row.
         rows.splice(
             1..1,
             latency.map(|(name, now, all)| [name.to_string(), format!("{now:.3}"), format!("{all:.3}")]),
         );
+
         for row in rows {
             grid.row(row.into());
         }
+
         format!(
             "{}\nrules    {}\nHTTP     {}\nKafka    {}\nlog      {}\nmemory   {}",
             grid.render(),
@@ -122,6 +126,7 @@ mod tests {
             node: NodeStats { log_bytes: 65 << 20, log_segments: 2, ..NodeStats::default() },
             ..PaymentStats::default()
         };
+
         for (count, score, level, action) in
             [(rejected, 80, "HIGH", "REJECT"), (approved, 0, "MINIMAL", "APPROVE")]
         {
@@ -132,6 +137,7 @@ mod tests {
                 stats.assessments.add(Assessment::from_response(&response), Duration::from_millis(2));
             }
         }
+
         stats
     }
 
@@ -157,6 +163,7 @@ mod tests {
             log      65.0 MiB in 2 segments, 0 syncs of 0.00 ms, 0 snapshots
             memory   0 bytes resident, 0 rows"#]]
         .assert_eq(&frame.table());
+
         expect![
             "10 s: payments 100, MINIMAL APPROVE 70, HIGH REJECT 30, rule amount_1 30, Kafka PASS 100, p50 \
              0.500 p99 1.000 ms, errors 0, rules shop 1b47, deployed 1 s ago, replacing 22ca"

@@ -152,6 +152,7 @@ impl FileSummary<'_> {
         }) else {
             unreachable!("the literal is an object")
         };
+
         line
     }
 
@@ -164,12 +165,15 @@ impl FileSummary<'_> {
             grouped(survey.bus_routes.len() as u64),
             grouped(survey.cards().len() as u64)
         );
+
         for (error, (count, first)) in &survey.invalid_lines {
             text.push_str(&format!("skipped: {} x {error}, first on line {first}\n", grouped(*count)));
         }
+
         if let Some(truncation) = &self.truncation {
             text.push_str(&format!("the file is truncated: {truncation}\n"));
         }
+
         text + &unknown_text(&self.unknown.by_name)
     }
 }
@@ -178,6 +182,7 @@ fn unknown_text(by_name: &BTreeMap<String, u64>) -> String {
     if by_name.is_empty() {
         return String::new();
     }
+
     let mut names: Vec<_> = by_name.iter().collect();
     names.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
     let taps: u64 = by_name.values().sum();
@@ -186,6 +191,7 @@ fn unknown_text(by_name: &BTreeMap<String, u64>) -> String {
         .take(NAMES_SHOWN_MAX)
         .map(|(name, count)| format!("{name} {}", grouped(**count)))
         .collect();
+
     let more = names.len().saturating_sub(NAMES_SHOWN_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     format!(

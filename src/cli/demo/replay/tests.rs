@@ -27,8 +27,10 @@ fn server() -> (tollgate_client::ServerAddress, Calls) {
             row.put_i8(1).put_str("");
         });
         response::write_success(out, call.handle, Tables { count: 1, bytes: &table });
+
         true
     });
+
     (address, calls)
 }
 
@@ -46,6 +48,7 @@ fn replay(
         server: VoltPort::at(server),
         json: true,
     };
+
     tfl.run(&StopSignal::default())
 }
 
@@ -56,10 +59,12 @@ fn taps_are_sent_in_file_order() {
     let text = "Sun,04:31,BUSTRIP,9,LTB,TKT,N,0,0,N15,X\nSun,05:23,BEGINTRIP,5,HEX,Osterley\n\
                 Sun,05:24,BEGINTRIP,6,HEX,Moon\nSun,05:54,ENDTRIP,5,HEX,Bank,-,PPY,N,110,110,PAYG\nSun,05:5";
     std::fs::write(&file, text).unwrap();
+
     let stations = temporary.path().join("stations.csv");
     std::fs::write(&stations, "Station\nBank\nOsterley\n").unwrap();
     let (address, calls) = server();
     assert_eq!(replay(address, file, Some(stations)).unwrap(), ExitCode::SUCCESS);
+
     let calls = calls.lock();
     let actual: Vec<(&str, i64)> = calls.iter().map(|(name, first)| (name.as_str(), *first)).collect();
     assert_eq!(
@@ -108,8 +113,10 @@ fn tfl_dataset_is_parsed() {
     assert_eq!((survey.lines, truncation), (400_000, None));
     assert_eq!((survey.stations.len(), survey.bus_routes.len()), (428, 715));
     assert_eq!(survey.cards().len(), 312_908);
+
     let defects: u64 = survey.invalid_lines.values().map(|(count, _)| count).sum();
     assert!(defects <= 1, "{:?}", survey.invalid_lines);
+
     let known = file::station_names(&data.join("stations.csv")).unwrap();
     let locations = Locations::new(&survey.stations, &survey.bus_routes, Some(&known));
     let unknown = survey

@@ -95,26 +95,31 @@ impl Scaffold {
         let directory = self.directory.display();
         let file = self.from.display();
         fs::create_dir_all(&self.directory).with_context(|| format!("cannot create {directory}"))?;
+
         for (name, text) in &pack.files {
             let path = self.directory.join(name);
             let written = fs::File::create_new(&path).and_then(|mut file| file.write_all(text.as_bytes()));
             written.with_context(|| format!("cannot write {}", path.display()))?;
         }
+
         let mut grid = Grid::new(&["option", "value", "source"]);
         for (option, value, is_given) in self.choices(options) {
             grid.row(vec![format!("--{option}"), value, if is_given { "given" } else { "guessed" }.into()]);
         }
+
         let rows = counted(grouped(rows), "row");
         print_line(&format!("Created {directory} from {rows} of {file}.\n\n{}", grid.render().trim_end()))?;
         for warning in warnings.iter() {
             print_warning(warning);
         }
+
         let program = program();
         let name = &pack.name;
         let [directory, file] = [directory, file].map(|path| match path.to_string() {
             path if path.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) => path,
             path => format!("'{}'", path.replace('\'', r"'\''")),
         });
+
         print_line(&format!(
             "\nIf a guess is wrong, delete the directory and pass that option. Next steps:\n  \
              {program} rules backtest {directory} --events {file}\n  \
@@ -129,12 +134,14 @@ impl Scaffold {
         let directory = &self.directory;
         let is_free = fs::read_dir(directory).map_or(!directory.exists(), |mut all| all.next().is_none());
         ensure!(is_free, "{} already exists; specify a new or empty directory", directory.display());
+
         let name = packs::name_of(&directory.canonicalize().unwrap_or_else(|_| directory.clone()));
         ensure!(
             tollgate_rules::is_name(&name),
             "invalid pack name {name:?}; start with a letter, and use only letters, digits, - and _"
         );
         ensure!(self.from.is_file(), "{} is not a file; specify a CSV or Parquet file", self.from.display());
+
         let source = FileSource { path: &self.from, header: DataFile::open(&self.from)? };
         let profile = FileProfile::read(&source, self.time_format.as_deref())?;
         scaffold::generate(&name, &source, profile, &self.options())
@@ -144,6 +151,7 @@ impl Scaffold {
         let column =
             |name: &Option<String>| name.clone().map(|it| if it == "none" { String::new() } else { it });
         let entities = self.entity.iter().filter(|name| *name != "none").cloned();
+
         PackOptions {
             id: column(&self.id),
             time: column(&self.time),
@@ -170,6 +178,7 @@ impl Scaffold {
             ("time-format", chosen.time_format, self.time_format.is_some()),
             ("time-unit", chosen.time_unit, self.time_unit.is_some()),
         ];
+
         all.extend(
             chosen.entities.into_iter().flatten().map(|it| ("entity", Some(it), !self.entity.is_empty())),
         );
@@ -182,6 +191,7 @@ impl Scaffold {
             ("label-time", chosen.label_time, self.label_time.is_some()),
             ("label-delay", chosen.label_delay, self.label_delay.is_some()),
         ]);
+
         let shown = |value: String| if value.is_empty() { "none".to_owned() } else { value };
         all.into_iter()
             .filter_map(|(option, value, is_given)| Some((option, shown(value?), is_given)))

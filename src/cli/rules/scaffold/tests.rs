@@ -27,16 +27,19 @@ fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String 
     let Generated { pack, warnings: notes, .. } = scaffold.generate().unwrap();
     let (registry, warnings) = check_pack(&Registry::new(), &pack).unwrap();
     assert_eq!(warnings, []);
+
     let policies = registry.policies();
     let outcomes = pack_tests::run(&registry, &pack).unwrap();
     let policy = policies.of_pack("shop").next().unwrap();
     assert_eq!(outcomes.len(), policy.logic.rules.len());
     assert!(outcomes.iter().all(|outcome| outcome.failure.is_none()), "{outcomes:?}");
+
     let mut data = DataFile::open(&scaffold.from).unwrap();
     let defaults = ImportDefaults::default();
     let mapping = ColumnMapping::new(policy, policies, registry.catalog(), &data.headers, &defaults).unwrap();
     let mut times_us = Vec::new();
     let mut frauds = 0;
+
     while data.advance().unwrap() {
         if let Ok(event) = mapping.read(policy, None, data.line(), |index| data.cell(index), Vec::new()) {
             assert_eq!(event.action, None);
@@ -44,6 +47,7 @@ fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String 
             frauds += u32::from(event.label.is_some_and(|it| policy.event.fraud.contains(&it.to_string())));
         }
     }
+
     let summary = format!("{} events, {frauds} frauds, second at {}", times_us.len(), iso(times_us[1]));
     let texts = pack.files.iter().map(|(_, text)| text).chain(&notes).chain([&summary]);
     texts.flat_map(|text| text.split_whitespace()).collect::<Vec<_>>().join(" ")
@@ -71,8 +75,10 @@ fn infers_types_and_roles_despite_awkward_headers_and_bad_rows() {
             n % 2 == 0,
             n % 100 / 49
         );
+
         if n == 5 { "cut,short".to_owned() } else { row }
     };
+
     let text = generate(header, row, "");
     assert!(!text.contains("secret") && !text.contains("aaaaaaaa"));
     assert_contains(
@@ -97,6 +103,7 @@ fn supplies_ids_and_times_for_simulated_data() {
     let text = generate("step,amount,nameOrig,nameDest,isFraud,isFlaggedFraud", row, "--label-delay 1d");
     assert_contains(&text, &["ON COLUMN name_orig;", "(name_dest, at)", "omitted isFlaggedFraud"]);
     assert_contains(&text, &["200 events, 10 frauds, second at 2000-01-01T01:00:00"]);
+
     let text = generate("Time,V1,Amount,Class", |n| format!("{n}.0,-1e-3,{n},0"), "");
     assert_contains(&text, &["pass --entity", "200 events, 0 frauds, second at 2000-01-01T00:00:01"]);
 }
@@ -110,6 +117,7 @@ fn accepts_guest_payments_and_dispute_dates() {
             if n < 50 { "" } else { "A@b.example" }
         )
     };
+
     let text = generate("id,Created (UTC),Amount,Customer Email,Dispute Reason,Dispute Date (UTC)", row, "");
     assert_contains(
         &text,
@@ -133,6 +141,7 @@ fn reads_local_dates_and_amounts() {
         |n| format!("{}/03/2026 10:00;{};-{n},5;{}", n % 28 + 1, n % 9, ["it's bad", "x"][n as usize % 2]);
     let text = generate("Datum;Kunde;Betrag;Urteil", row, "--entity kunde --label Urteil");
     assert_contains(&text, &["math.abs(betrag) > 200", "200 events, 100 frauds, second at 2026-03-02T10:00"]);
+
     let text = generate("date,time,user,label", |n| format!("2026-03-02,10:30,{n},gift"), "");
     assert_contains(&text, &["source_label TEXT", "200 events, 0 frauds, second at 2026-03-02T10:30"]);
 }

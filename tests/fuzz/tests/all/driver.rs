@@ -35,6 +35,7 @@ pub(super) fn run(decoder: &Decoder) {
     if let Some(directory) = std::env::var_os("TOLLGATE_FUZZ_CORPUS") {
         return write_seeds(decoder, Path::new(&directory));
     }
+
     let seed = env_number("TOLLGATE_SEED").map_or(0, |seed| seed as u64);
     let time = Duration::from_secs_f64(env_number("TOLLGATE_FUZZ_SECONDS").unwrap_or(SECONDS));
     let mut corpus = (decoder.seeds)();
@@ -42,6 +43,7 @@ pub(super) fn run(decoder: &Decoder) {
         let outcome = attempt(decoder, input).unwrap_or_else(|error| fail(decoder, "a seed", input, &error));
         assert_eq!(outcome, ACCEPTED, "{} rejected one of its seeds", decoder.name);
     }
+
     let mut rng = SmallRng::seed_from_u64(seed);
     for number in 0..AMPLIFIED_INPUTS {
         let input = mutate::amplified(&mut rng, &corpus, decoder.dictionary);
@@ -49,11 +51,13 @@ pub(super) fn run(decoder: &Decoder) {
             fail(decoder, &format!("amplified input {number} of seed {seed}"), &input, &error);
         }
     }
+
     let mut fingerprints = FxHashSet::default();
     let mut tried = 0u64;
     let mut accepted = 0u64;
     let seeds = corpus.len();
     let start = clock::now();
+
     // The minimum count ensures that some inputs are rejected, even on a busy machine.
     while tried < 200 || start.elapsed() < time {
         let input = mutate::mutated(&mut rng, &corpus, seeds, decoder.dictionary);
@@ -61,6 +65,7 @@ pub(super) fn run(decoder: &Decoder) {
             .unwrap_or_else(|error| fail(decoder, &format!("input {tried} of seed {seed}"), &input, &error));
         tried += 1;
         accepted += u64::from(outcome == ACCEPTED);
+
         if fingerprints.insert(fingerprint(&outcome))
             && corpus.len() < seeds + CORPUS_ADDITIONS_MAX
             && input.len() < CORPUS_INPUT_BYTES_MAX
@@ -68,6 +73,7 @@ pub(super) fn run(decoder: &Decoder) {
             corpus.push(input);
         }
     }
+
     println!(
         "{}: {tried} inputs, {accepted} accepted, {} distinct outcomes",
         decoder.name,
@@ -82,6 +88,7 @@ pub(super) fn attempt(decoder: &Decoder, input: &[u8]) -> Result<String, String>
         std::fs::write(&file, format!("{}\n{}\n", decoder.name, hex(input)))
             .expect("the trace can be written");
     }
+
     let mut outcome = Err(String::new());
     let memory::Cost { peak_bytes: peak, total_bytes } = memory::measure(input, || {
         outcome = catch_unwind(AssertUnwindSafe(|| (decoder.target)(input))).map_err(|panic| {
@@ -90,6 +97,7 @@ pub(super) fn attempt(decoder: &Decoder, input: &[u8]) -> Result<String, String>
             format!("panicked: {}", text.unwrap_or_default())
         });
     });
+
     let limit = decoder.memory_limit(input.len());
     if outcome.is_ok() && peak > limit {
         return Err(format!("peak of {peak} bytes for {} bytes of input; the limit is {limit}", input.len()));
@@ -97,6 +105,7 @@ pub(super) fn attempt(decoder: &Decoder, input: &[u8]) -> Result<String, String>
     if outcome.is_ok() && total_bytes > TOTAL_ALLOCATION_FACTOR * limit {
         return Err(format!("allocated {total_bytes} bytes in total for {} bytes of input", input.len()));
     }
+
     outcome
 }
 
@@ -109,6 +118,7 @@ fn fingerprint(outcome: &str) -> u64 {
             word.hash(&mut hasher);
         }
     }
+
     hasher.finish()
 }
 
@@ -130,13 +140,16 @@ fn shrink(decoder: &Decoder, mut input: Vec<u8>, expected: u64) -> Vec<u8> {
             if attempts > SHRINKS_MAX {
                 return input;
             }
+
             match attempt(decoder, &shorter) {
                 Err(error) if fingerprint(&error) == expected => input = shorter,
                 _ => at += length,
             }
         }
+
         length /= 2;
     }
+
     input
 }
 
@@ -184,6 +197,7 @@ mod tests {
         assert_eq!(attempt(b"p and more"), Err("panicked: for ex".to_string()));
         assert_eq!(attempt(b"m"), Err("peak of 10485768".to_string()));
         assert_eq!(attempt(b"w"), Err("allocated 200000".to_string()));
+
         let error = super::attempt(&FAULTY, b"m and p").expect_err("the memory limit is exceeded");
         let failure = catch_unwind(|| fail(&FAULTY, "here", b"m and p", &error)).expect_err("`fail` panics");
         let failure = failure.downcast_ref::<String>().expect("the panic payload is a string");

@@ -90,6 +90,7 @@ fn libfuzzer_has_every_decoder() {
             entry.expect("readable directory entry").file_name().into_string().expect("ASCII file name")
         })
         .collect();
+
     targets.sort();
     let mut expected: Vec<String> =
         tollgate_fuzz::DECODERS.iter().map(|decoder| format!("{}.rs", decoder.name)).collect();

@@ -33,6 +33,7 @@ fn count(bytes: isize) {
     if MEASURED_THREADS.load(Ordering::Relaxed) == 0 {
         return;
     }
+
     let _ = ALLOCATED.try_with(|total| total.set(total.get() + bytes.max(0) as usize));
     let held = HELD.try_with(|held| {
         held.set(held.get() + bytes);
@@ -48,12 +49,14 @@ fn should_reject(bytes: usize) -> bool {
     if bytes < ABORT_THRESHOLD_BYTES as usize {
         return false;
     }
+
     let Ok(Some(input)) = INPUT.try_with(Cell::get) else { return false };
     let mut error = std::io::stderr();
     let _ = writeln!(error, "a decoder tried to allocate {bytes} bytes for this input:");
     for byte in input {
         let _ = write!(error, "{byte:02x}");
     }
+
     let _ = writeln!(error);
     true
 }
@@ -67,6 +70,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
         if should_reject(layout.size()) {
             return std::ptr::null_mut();
         }
+
         count(layout.size() as isize);
         // SAFETY: the caller upholds the `GlobalAlloc` contract, which is all that `System` requires.
         unsafe { System.alloc(layout) }
@@ -76,6 +80,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
         if should_reject(layout.size()) {
             return std::ptr::null_mut();
         }
+
         count(layout.size() as isize);
         // SAFETY: as above.
         unsafe { System.alloc_zeroed(layout) }
@@ -91,9 +96,11 @@ unsafe impl GlobalAlloc for CountingAllocator {
         if should_reject(size) {
             return std::ptr::null_mut();
         }
+
         // The old and new allocations coexist during the copy.
         count(size as isize);
         count(-(layout.size() as isize));
+
         // SAFETY: as above.
         unsafe { System.realloc(pointer, layout, size) }
     }
@@ -116,6 +123,7 @@ pub(super) fn measure(input: &[u8], work: impl FnOnce()) -> Cost {
             MEASURED_THREADS.fetch_sub(1, Ordering::Relaxed);
         }
     }
+
     // SAFETY: `MeasurementGuard` clears the reference before this function returns or unwinds, so it never
     // outlives `input`.
     #[allow(unsafe_code, reason = "the allocator can only reach the input through a thread-local")]
@@ -127,6 +135,7 @@ pub(super) fn measure(input: &[u8], work: impl FnOnce()) -> Cost {
     ALLOCATED.set(0);
     work();
     drop(guard);
+
     Cost { peak_bytes: usize::try_from(PEAK.get() - before).unwrap_or(0), total_bytes: ALLOCATED.get() }
 }
 

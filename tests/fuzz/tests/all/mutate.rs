@@ -37,13 +37,16 @@ pub(super) fn mutated(rng: &mut SmallRng, corpus: &[Vec<u8>], seeds: usize, dict
     if rng.random_ratio(1, 64) {
         return (0..rng.random_range(0..256)).map(|_| rng.random()).collect();
     }
+
     let origins = if rng.random() { &corpus[..seeds] } else { corpus };
     let mut bytes = origins.choose(rng).expect("every decoder has seeds").clone();
+
     // Prefer one or two mutations, because the first error masks later ones.
     let changes = 1 << rng.random_range(0..4u32).min(rng.random_range(0..4));
     for _ in 0..changes {
         mutate_once(rng, &mut bytes, corpus, dictionary);
     }
+
     bytes.truncate(INPUT_BYTES_MAX);
     bytes
 }
@@ -61,6 +64,7 @@ pub(super) fn amplified(rng: &mut SmallRng, seeds: &[Vec<u8>], dictionary: &[&[u
         let repeated = unit.repeat(INPUT_BYTES_MAX / 2 / unit.len().max(1));
         bytes.splice(end..end, repeated);
     }
+
     bytes
 }
 
@@ -110,6 +114,7 @@ fn set_number(rng: &mut SmallRng, bytes: &mut [u8]) {
         1 => rng.random_range(0..300),
         _ => *BOUNDARY_VALUES.choose(rng).expect("the list is not empty"),
     };
+
     let width = *[1, 2, 4, 8].choose(rng).expect("the list is not empty");
     let encoded = if rng.random() {
         number.to_le_bytes()[..width].to_vec()
@@ -133,6 +138,7 @@ fn repeat_range(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
     if chosen.is_empty() {
         return;
     }
+
     let times = if rng.random_ratio(1, 24) { rng.random_range(1..20_000) } else { rng.random_range(1..4) };
     let times = times.min(INPUT_BYTES_MAX / chosen.len());
     let repeated = bytes[chosen.clone()].repeat(times);

@@ -62,6 +62,7 @@ impl Selector {
         let [name] = params[..] else {
             return Err(SystemError::graceful("@SystemCatalog takes one parameter, the selector"));
         };
+
         let name = name.as_str().unwrap_or(name.type_name());
         NAMES
             .into_iter()
@@ -158,12 +159,14 @@ fn topics(catalog: &Catalog) -> ResultTables {
         ("STREAM_NAME", STRING),
         ("PROCEDURE_NAME", STRING),
     ];
+
     ResultTables::new().with(&columns, &catalog.topics, |r, topic| {
         let (opaque, stream, procedure) = match &topic.source {
             TopicSource::Stream(stream) => (false, Some(stream.as_str()), None),
             TopicSource::Procedure(procedure) => (false, None, Some(procedure.as_str())),
             TopicSource::Opaque { .. } => (true, None, None),
         };
+
         let single = matches!(topic.source, TopicSource::Opaque { partitioned: false });
         r.put_str(&topic.name).put_i32(i32::from(single)).put_i32(i32::from(opaque));
         r.put_opt_str(stream).put_opt_str(procedure);
@@ -181,6 +184,7 @@ mod tests {
             let result = respond(selector, &Catalog::default(), &[], &[]);
             assert_eq!(result.tables().count, 1, "{name}");
         }
+
         assert!(Selector::read(&string_params(&["MOON"])).unwrap_err().text.contains("MOON"));
         assert!(Selector::read(&string_params(&[])).is_err());
     }

@@ -20,6 +20,7 @@ pub(super) fn procedures(procedures: &[ProcedureInfo]) -> ResultTables {
         ("PROCEDURE_TYPE", SMALLINT),
         ("SPECIFIC_NAME", STRING),
     ];
+
     ResultTables::new().with(&columns, procedures, |r, procedure| {
         r.put_null().put_null().put_str(&procedure.name).put_null().put_null().put_null();
         // 0 is JDBC's `procedureResultUnknown`.
@@ -37,9 +38,11 @@ fn remarks(procedure: &ProcedureInfo) -> String {
             Some((parameter as i64, code))
         }
     };
+
     let partition_text = partition.map_or(String::new(), |(parameter, code)| {
         format!("\"partitionParameter\":{parameter},\"partitionParameterType\":{code},")
     });
+
     format!(
         "{{\"readOnly\":{},\"singlePartition\":{},{partition_text}\"compound\":false}}",
         procedure.read_only,
@@ -70,6 +73,7 @@ pub(super) fn procedure_columns(procedures: &[ProcedureInfo]) -> ResultTables {
         ("IS_NULLABLE", STRING),
         ("SPECIFIC_NAME", STRING),
     ];
+
     let rows = procedures.iter().flat_map(|p| p.params.iter().enumerate().map(move |(i, q)| (p, i, q)));
     ResultTables::new().with(&columns, rows, |r, (procedure, position, param)| {
         let jdbc = jdbc::describe(param.param_type);
@@ -79,8 +83,10 @@ pub(super) fn procedure_columns(procedures: &[ProcedureInfo]) -> ResultTables {
             _ if param.has_postgres_input => Some("POSTGRESQL_INPUT"),
             _ => None,
         };
+
         let length = param.param_type.fixed_width().map_or(jdbc.size, |width| width as i32);
         r.put_null().put_null().put_str(&procedure.name).put_str(&param.name);
+
         // 1 is JDBC's `procedureColumnIn`. The 2 written for `NULLABLE` below is `procedureNullableUnknown`.
         r.put_i16(1).put_i32(jdbc.code).put_str(jdbc.name).put_i32(jdbc.size).put_i32(length);
         for number in [jdbc.scale, jdbc.radix] {
@@ -89,16 +95,19 @@ pub(super) fn procedure_columns(procedures: &[ProcedureInfo]) -> ResultTables {
                 None => r.put_null(),
             };
         }
+
         // JDBC reports a default that it cannot represent as TRUNCATED.
         r.put_i16(2)
             .put_opt_str(remarks)
             .put_opt_str(param.has_default.then_some("TRUNCATED"))
             .put_null()
             .put_null();
+
         match jdbc.octets {
             Some(octets) => r.put_i32(octets),
             None => r.put_null(),
         };
+
         r.put_i32(position as i32 + 1).put_str("").put_str(&procedure.name);
     })
 }
@@ -118,6 +127,7 @@ mod tests {
             has_default: false,
             has_postgres_input: false,
         };
+
         let names = param("names", Type::Varchar { max: 9, in_bytes: true }, true);
         let params = vec![param("voter", Type::BigInt, false), names];
         let procedure = |name: &str, read_only, routing, params| ProcedureInfo {
@@ -126,6 +136,7 @@ mod tests {
             routing,
             params,
         };
+
         vec![
             procedure("Vote", false, Routing::Partitioned { parameter: 0 }, params),
             procedure("Count", true, Routing::Everywhere, vec![]),

@@ -48,6 +48,7 @@ pub(super) fn tables(catalog: &Catalog) -> ResultTables {
         ("SELF_REFERENCING_COL_NAME", STRING),
         ("REF_GENERATION", STRING),
     ];
+
     let stored = user_tables(catalog).map(|table| {
         let kind = match table.kind {
             TableKind::Table(_) => "TABLE",
@@ -56,6 +57,7 @@ pub(super) fn tables(catalog: &Catalog) -> ResultTables {
         };
         (&table.name, kind, remarks(catalog, table))
     });
+
     let rows = stored.chain(catalog.query_views.iter().map(|view| (&view.name, "VIEW", None)));
     ResultTables::new().with(&columns, rows, |r, (name, kind, remarks)| {
         nulls(r, 2).put_str(name).put_str(kind).put_opt_str(remarks.as_deref());
@@ -73,6 +75,7 @@ fn remarks(catalog: &Catalog, table: &TableDef) -> Option<String> {
     if let TableKind::View(view) = &table.kind {
         remarks.insert("sourceTable".into(), json!(catalog.table(view.source).name));
     }
+
     (!remarks.is_empty()).then(|| serde_json::Value::Object(remarks).to_string())
 }
 
@@ -102,6 +105,7 @@ pub(super) fn columns(catalog: &Catalog) -> ResultTables {
         ("SOURCE_DATA_TYPE", SMALLINT),
         ("IS_AUTOINCREMENT", STRING),
     ];
+
     let rows = stored_columns(catalog).chain(computed_columns(catalog));
     ResultTables::new().with(&columns, rows, |r, column| {
         let jdbc = jdbc::describe(column.column_type);
@@ -167,6 +171,7 @@ fn default_text(column: &ColumnDef) -> Option<String> {
     if column.default_now {
         return Some("CURRENT_TIMESTAMP".to_owned());
     }
+
     Some(match &column.default {
         Value::Null => return None,
         Value::TinyInt(v) => v.to_string(),
@@ -204,14 +209,17 @@ pub(super) fn index_info(catalog: &Catalog) -> ResultTables {
         ("PAGES", INTEGER),
         ("FILTER_CONDITION", STRING),
     ];
+
     let rows = user_tables(catalog).flat_map(|table| {
         let unique = table.primary_key.iter().chain(&table.uniques);
         let unique = unique.map(|k| (&k.name, &k.columns, true));
         let indexes = unique.chain(table.indexes.iter().map(|i| (&i.name, &i.columns, i.unique)));
+
         indexes.flat_map(move |(name, columns, unique)| {
             columns.iter().enumerate().map(move |(i, column)| (table, name, unique, i, *column))
         })
     });
+
     ResultTables::new().with(&columns, rows, |r, (table, name, unique, position, column)| {
         nulls(r, 2).put_str(&table.name).put_i8(i8::from(!unique)).put_null().put_str(name);
         r.put_i16(INDEX_OTHER).put_i16(position as i16 + 1).put_str(&table.columns[column].name);
@@ -228,12 +236,14 @@ pub(super) fn primary_keys(catalog: &Catalog) -> ResultTables {
         ("KEY_SEQ", SMALLINT),
         ("PK_NAME", STRING),
     ];
+
     let rows = user_tables(catalog).flat_map(|table| {
         let columns = |key: &'_ KeyDef| key.columns.clone();
         let key = table.primary_key.as_ref();
         let name = key.map_or("", |k| k.name.as_str());
         key.map(columns).unwrap_or_default().into_iter().enumerate().map(move |(i, c)| (table, name, i, c))
     });
+
     ResultTables::new().with(&columns, rows, |r, (table, name, position, column)| {
         nulls(r, 2).put_str(&table.name).put_str(&table.columns[column].name);
         r.put_i16(position as i16 + 1).put_str(name);
@@ -273,6 +283,7 @@ mod tests {
             column("NAME", Type::Varchar { max: 25, in_bytes: false }, true, Value::Varchar("it's".into())),
             column("LIMIT_", Type::Decimal, true, Value::Decimal(Decimal(-1_500_000_000_000))),
         ];
+
         let layout = Layout::new(columns.iter().map(|c| c.column_type));
         let cards = TableDef {
             name: "CARDS".into(),
@@ -294,6 +305,7 @@ mod tests {
             checks: Vec::new(),
             spelling: None,
         };
+
         let view = TableDef {
             name: "NAMES".into(),
             columns: vec![cards.columns[1].clone()],
@@ -309,6 +321,7 @@ mod tests {
             indexes: vec![],
             ..cards.clone()
         };
+
         let system_table = TableDef { name: "TOLLGATE_SESSIONS".into(), ..cards.clone() };
         Catalog { tables: vec![cards, view, system_table], ..Catalog::default() }
     }

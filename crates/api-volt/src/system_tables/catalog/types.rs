@@ -41,6 +41,7 @@ pub(super) fn type_info() -> ResultTables {
         ("SQL_DATETIME_SUB", INTEGER),
         ("NUM_PREC_RADIX", INTEGER),
     ];
+
     ResultTables::new().with(&columns, TYPES, |r, column_type| {
         let jdbc = jdbc::describe(column_type);
         let is_text = matches!(column_type, Type::Varchar { .. });
@@ -49,16 +50,19 @@ pub(super) fn type_info() -> ResultTables {
             Type::Varbinary { .. } => (Some("x'"), Some("'")),
             _ => (None, None),
         };
+
         r.put_str(jdbc.name).put_i32(jdbc.code).put_i32(jdbc.size).put_opt_str(prefix).put_opt_str(suffix);
         r.put_opt_str(jdbc.octets.map(|_| "max_length")).put_i16(1).put_i8(i8::from(is_text));
         r.put_i16(if is_text { SEARCH_ALL } else { SEARCH_BUT_NOT_LIKE });
         r.put_i8(0).put_i8(i8::from(jdbc.scale.is_some())).put_i8(0).put_str(jdbc.name);
+
         for _ in 0..2 {
             match jdbc.scale {
                 Some(scale) => r.put_i16(scale as i16),
                 None => r.put_null(),
             };
         }
+
         r.put_null().put_null();
         match jdbc.radix {
             Some(radix) => r.put_i32(radix),
@@ -75,9 +79,11 @@ mod tests {
     fn one_row_for_each_type() {
         let rendered = render(&type_info());
         assert_eq!(rendered.lines().count(), 1 + TYPES.len());
+
         let decimal = "  DECIMAL | 3 | 38 | NULL | NULL | NULL | 1 | 0 | 2 | 0 | 1 | 0 | DECIMAL | 12 | 12 | NULL | \
              NULL | 10";
         assert!(rendered.lines().any(|l| l == decimal), "{rendered}");
+
         let varchar = "  VARCHAR | 12 | 1048576 | ' | ' | max_length | 1 | 1 | 3 | 0 | 0 | 0 | VARCHAR | NULL | NULL \
              | NULL | NULL | NULL";
         assert!(rendered.lines().any(|l| l == varchar), "{rendered}");

@@ -16,6 +16,7 @@ pub(super) fn live_clients(stats: &NodeStats) -> ResultTables {
         ("OUTSTANDING_RESPONSE_MESSAGES", BIGINT),
         ("OUTSTANDING_TRANSACTIONS", BIGINT),
     ];
+
     prefixed(stats, &columns, &stats.connections, |r, c| {
         r.put_i64(c.connection_id).put_str(&c.hostname).put_i8(i8::from(c.is_admin));
         r.put_i64(big(c.request_bytes_waiting))
@@ -33,6 +34,7 @@ pub(super) fn limits(stats: &NodeStats) -> ResultTables {
         ("ACCEPTED_CONNECTIONS", INTEGER),
         ("DROPPED_CONNECTIONS", INTEGER),
     ];
+
     prefixed(stats, &columns, [stats.limits], |r, l| {
         r.put_i32(int(l.files_max)).put_i32(int(l.files_open));
         r.put_i32(int(l.connections_max)).put_i32(int(l.connections_open));
@@ -49,6 +51,7 @@ pub(super) fn io(stats: &NodeStats) -> ResultTables {
         ("BYTES_WRITTEN", BIGINT),
         ("MESSAGES_WRITTEN", BIGINT),
     ];
+
     prefixed(stats, &columns, &stats.connections, |r, c| {
         r.put_i64(c.connection_id).put_str(&c.hostname).put_i64(big(c.bytes_read));
         r.put_i64(big(c.messages_read)).put_i64(big(c.bytes_written)).put_i64(big(c.messages_written));
@@ -70,6 +73,7 @@ pub(super) fn queue(stats: &NodeStats) -> ResultTables {
         ("AVG_WAIT", BIGINT),
         ("MAX_WAIT", BIGINT),
     ];
+
     prefixed(stats, &columns, &stats.executors, |r, e| {
         r.put_i32(i32::from(e.partition)).put_i32(int(e.queue_depth)).put_i64(big(e.polls));
         r.put_i64(big(e.mean_wait_us)).put_i64(big(e.max_wait_us));
@@ -87,6 +91,7 @@ pub(super) fn idle_time(stats: &NodeStats) -> ResultTables {
         ("MAX", BIGINT),
         ("STDDEV", BIGINT),
     ];
+
     prefixed(stats, &columns, &stats.executors, |r, e| {
         r.put_i32(i32::from(e.partition)).put_i64(big(e.idle_count)).put_f64(e.idle_percent);
         r.put_i64(big(e.mean_idle_us)).put_i64(big(e.min_idle_us)).put_i64(big(e.max_idle_us));
@@ -121,6 +126,7 @@ mod tests {
             cpu_percent: 40,
             ..NodeStats::default()
         };
+
         let all = live_clients(&stats).and(limits(&stats)).and(io(&stats));
         expect![[r#"
             TIMESTAMP | HOST_ID | HOSTNAME | CONNECTION_ID | CLIENT_HOSTNAME | ADMIN | OUTSTANDING_REQUEST_BYTES | OUTSTANDING_RESPONSE_MESSAGES | OUTSTANDING_TRANSACTIONS
@@ -131,6 +137,7 @@ mod tests {
               0 | 0 |  | 4 | gate | 100 | 0 | 0 | 3
         "#]]
         .assert_eq(&render(&all));
+
         expect![[r#"
             TIMESTAMP | HOST_ID | HOSTNAME | PERCENT_USED
               0 | 0 |  | 40

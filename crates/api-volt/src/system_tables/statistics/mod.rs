@@ -92,6 +92,7 @@ impl Request {
                 )));
             }
         };
+
         let name = selector.as_str().unwrap_or(selector.type_name());
         let Some((_, selector)) = NAMES.into_iter().find(|(known, _)| name.eq_ignore_ascii_case(known))
         else {
@@ -102,6 +103,7 @@ impl Request {
             );
             return Err(SystemError::graceful(text));
         };
+
         Ok(Request { selector, flag: flag.and_then(|f| f.as_integer()) == Some(1) })
     }
 }
@@ -181,6 +183,7 @@ mod tests {
         let read = |values: &[&str]| Request::read(&string_params(values));
         assert_eq!(read(&["topo"]), Ok(Request { selector: Selector::Topo, flag: false }));
         assert_eq!(read(&["StarVation"]), Ok(Request { selector: Selector::IdleTime, flag: false }));
+
         let mut params = Vec::new();
         let mut writer = tollgate_schema::codec::ParamWriter::new(&mut params);
         writer.put_str("TOPO").put_i32(1);
@@ -195,6 +198,7 @@ mod tests {
             assert_eq!(error.status, Status::GracefulFailure);
             assert!(error.text.starts_with(prefix), "{}", error.text);
         };
+
         check(&[], "Incorrect number of arguments to @Statistics (expects 2, received 0)");
         check(&["A", "B", "C"], "Incorrect number of arguments to @Statistics (expects 2, received 3)");
         check(&["XDCR"], "First argument to @Statistics must be a valid STRING selector, instead was XDCR");
@@ -210,6 +214,7 @@ mod tests {
                 assert!(!render(&result).is_empty(), "{name}");
             }
         }
+
         let request = Request { selector: Selector::Management, flag: false };
         let management = respond(request, &ClusterInfo::default(), &ring, &NodeStats::default());
         assert_eq!(management.tables().count, 9);

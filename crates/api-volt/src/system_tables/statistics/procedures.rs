@@ -28,6 +28,7 @@ pub(super) fn procedure(stats: &NodeStats) -> ResultTables {
         ("TRANSACTIONAL", TINYINT),
         ("COMPOUND", TINYINT),
     ];
+
     prefixed(stats, &columns, &stats.procedures, |r, p| {
         r.put_i32(i32::from(p.partition)).put_i32(i32::from(p.partition)).put_str(&p.name);
         r.put_i64(big(p.calls)).put_i64(big(p.timed_calls));
@@ -35,6 +36,7 @@ pub(super) fn procedure(stats: &NodeStats) -> ResultTables {
         for size in [p.result_bytes, p.parameter_bytes] {
             r.put_i32(int(size.min)).put_i32(int(size.max)).put_i32(int(size.mean));
         }
+
         r.put_i64(big(p.aborts)).put_i64(big(p.failures)).put_i8(i8::from(p.transactional)).put_i8(0);
     })
 }
@@ -66,6 +68,7 @@ pub(super) fn profile(stats: &NodeStats) -> ResultTables {
             profiles.len() - 1
         });
         let profile = &mut profiles[at].1;
+
         profile.calls += p.calls;
         profile.timed_calls += p.timed_calls;
         profile.total_ns += p.total_ns;
@@ -75,6 +78,7 @@ pub(super) fn profile(stats: &NodeStats) -> ResultTables {
         profile.aborts += p.aborts;
         profile.failures += p.failures;
     }
+
     let all_ns: u128 = profiles.iter().map(|(_, p)| p.cost_ns).sum();
     profiles.sort_by(|a, b| b.1.cost_ns.cmp(&a.1.cost_ns).then(a.0.cmp(b.0)));
     let columns = [
@@ -88,6 +92,7 @@ pub(super) fn profile(stats: &NodeStats) -> ResultTables {
         ("ABORTS", BIGINT),
         ("FAILURES", BIGINT),
     ];
+
     ResultTables::new().with(&columns, profiles, |r, (name, p)| {
         let percent = (p.cost_ns * 100).checked_div(all_ns).unwrap_or(0);
         r.put_i64(stats.now_ms).put_str(name).put_i64(percent as i64).put_i64(big(p.calls));
@@ -111,6 +116,7 @@ pub(super) fn initiator(stats: &NodeStats) -> ResultTables {
         ("ABORTS", BIGINT),
         ("FAILURES", BIGINT),
     ];
+
     prefixed(stats, &columns, &stats.initiators, |r, i| {
         r.put_i32(0).put_i64(i.connection_id).put_str(&i.hostname).put_str(&i.procedure);
         r.put_i64(big(i.calls)).put_i32(int(i.mean_ms)).put_i32(int(i.min_ms)).put_i32(int(i.max_ms));
@@ -135,6 +141,7 @@ pub(super) fn latency(stats: &NodeStats) -> ResultTables {
         ("P99.999", BIGINT),
         ("MAX", BIGINT),
     ];
+
     ResultTables::new().with(&columns, &stats.latency, |r, l| {
         let per_second = (l.calls * 1000).checked_div(u64::from(l.interval_ms)).unwrap_or(0);
         r.put_i64(l.at_ms).put_i32(stats.host_id).put_str(&stats.hostname);
@@ -177,6 +184,7 @@ mod tests {
             ],
             ..NodeStats::default()
         };
+
         expect![[r#"
             TIMESTAMP | PROCEDURE | WEIGHTED_PERC | INVOCATIONS | AVG | MIN | MAX | ABORTS | FAILURES
               5 | ValidateEntry | 75 | 200 | 750 | 699 | 801 | 2 | 0

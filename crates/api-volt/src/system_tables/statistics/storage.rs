@@ -22,6 +22,7 @@ pub(super) fn table(stats: &NodeStats) -> ResultTables {
         ("DR", STRING),
         ("EXPORT", STRING),
     ];
+
     prefixed(stats, &columns, &stats.tables, |r, t| {
         r.put_i32(i32::from(t.partition)).put_i64(i64::from(t.partition)).put_str(&t.name);
         r.put_str(if t.is_stream { "StreamedTable" } else { "PersistentTable" });
@@ -44,6 +45,7 @@ pub(super) fn index(stats: &NodeStats) -> ResultTables {
         ("ENTRY_COUNT", BIGINT),
         ("MEMORY_ESTIMATE", BIGINT),
     ];
+
     prefixed(stats, &columns, &stats.indexes, |r, i| {
         r.put_i32(i32::from(i.partition)).put_i64(i64::from(i.partition));
         r.put_str(&i.name).put_str(&i.table);
@@ -68,6 +70,7 @@ pub(super) fn memory(stats: &NodeStats) -> ResultTables {
         ("PHYSICALMEMORY", BIGINT),
         ("JAVAMAXHEAP", INTEGER),
     ];
+
     prefixed(stats, &columns, [stats.memory], |r, m| {
         r.put_i32(int(kilobytes(m.resident_bytes))).put_i32(0).put_i32(0);
         r.put_i64(kilobytes(m.fixed_bytes)).put_i64(kilobytes(m.allocated_bytes));
@@ -84,6 +87,7 @@ pub(super) fn command_log(stats: &NodeStats) -> ResultTables {
         ("SEGMENT_COUNT", INTEGER),
         ("FSYNC_INTERVAL", INTEGER),
     ];
+
     prefixed(stats, &columns, [stats.log], |r, log| {
         r.put_i64(big(log.bytes_waiting)).put_i64(big(log.calls_waiting));
         r.put_i32(int(log.segments_in_use)).put_i32(int(log.segments)).put_i32(int(log.sync_interval_ms));
@@ -107,6 +111,7 @@ pub(super) fn snapshot_status(stats: &NodeStats) -> ResultTables {
         ("RESULT", STRING),
         ("TYPE", STRING),
     ];
+
     prefixed(stats, &columns, &stats.snapshots, |r, s| {
         let end_ms = if s.end_ms == 0 { stats.now_ms } else { s.end_ms };
         let duration_ms = (end_ms - s.start_ms).max(0);
@@ -132,6 +137,7 @@ pub(super) fn ttl(stats: &NodeStats) -> ResultTables {
         ("ROWS_REMAINING", BIGINT),
         ("LAST_DELETE_TIMESTAMP", BIGINT),
     ];
+
     prefixed(stats, &columns, &stats.ttl, |r, t| {
         r.put_str(&t.table).put_i32(i32::from(t.partition));
         r.put_i64(big(t.rows_deleted)).put_i64(big(t.rows_deleted_last_round));
@@ -172,11 +178,13 @@ mod tests {
             }],
             ..stats()
         };
+
         expect![[r#"
             TIMESTAMP | HOST_ID | HOSTNAME | SITE_ID | PARTITION_ID | TABLE_NAME | TABLE_TYPE | TUPLE_COUNT | TUPLE_ALLOCATED_MEMORY | TUPLE_DATA_MEMORY | STRING_DATA_MEMORY | TUPLE_LIMIT | PERCENT_FULL | DR | EXPORT
               9000 | 3 | north | 1 | 1 | CARDS | PersistentTable | 10 | 4 | 2 | 1 | NULL | 0 | false | false
         "#]]
         .assert_eq(&render(&table(&stats)));
+
         expect![[r#"
             TIMESTAMP | HOST_ID | HOSTNAME | SITE_ID | PARTITION_ID | INDEX_NAME | TABLE_NAME | INDEX_TYPE | IS_UNIQUE | IS_COUNTABLE | ENTRY_COUNT | MEMORY_ESTIMATE
               9000 | 3 | north | 1 | 1 | PK | CARDS | HASH_TABLE | 1 | 0 | 10 | 2
@@ -204,6 +212,7 @@ mod tests {
             succeeded: end_ms > 0,
             ..SnapshotStats::default()
         };
+
         let stats = NodeStats { snapshots: vec![snapshot(0), snapshot(7_000)], ..stats() };
         expect![[r#"
             TIMESTAMP | HOST_ID | HOSTNAME | TABLE | PATH | FILENAME | NONCE | TXNID | START_TIME | END_TIME | SIZE | DURATION | THROUGHPUT | RESULT | TYPE

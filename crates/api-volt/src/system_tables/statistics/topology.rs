@@ -92,9 +92,11 @@ mod tests {
         let table = result.tables().iter().nth(1).unwrap().unwrap().to_values().unwrap();
         let Value::Varbinary(config) = &table[0][1] else { panic!("{table:?}") };
         let mut json = String::new();
+
         flate2::read::GzDecoder::new(&config[..]).read_to_string(&mut json).unwrap();
         let read: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&json).unwrap();
         assert_eq!(read.len(), 16_384);
+
         for (token, partition) in ring.tokens() {
             assert_eq!(read[&token.to_string()], partition);
         }

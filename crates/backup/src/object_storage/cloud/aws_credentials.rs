@@ -56,6 +56,7 @@ impl Profiles {
         });
         let is_configured = !configured.as_os_str().is_empty();
         let files = if is_configured { vec![configured.to_path_buf()] } else { shared.collect() };
+
         Profiles {
             selected: environment.get("AWS_PROFILE").unwrap_or("default").to_string(),
             files,
@@ -69,6 +70,7 @@ impl Profiles {
         for path in &self.files {
             let text =
                 std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+
             // Lines that are indented below a key without a value are nested settings.
             let mut is_selected = false;
             let mut parent_indent = None;
@@ -90,6 +92,7 @@ impl Profiles {
                 }
             }
         }
+
         Ok(profile)
     }
 
@@ -98,6 +101,7 @@ impl Profiles {
         let mut take = |key: &str| {
             profile.remove(key).with_context(|| format!("missing key `{key}` in AWS profile [{name}]"))
         };
+
         Ok(AwsCredential {
             key_id: take("aws_access_key_id")?,
             secret_key: take("aws_secret_access_key")?,
@@ -129,9 +133,12 @@ impl Chain<'_> {
         if let Some(provider) = self.profile(selected, 0)? {
             return Ok(provider);
         }
+
         ensure!(!is_configured, "s3.credentials_file has no credentials in profile [{selected}]");
+
         let exists = selected == "default" || !self.profiles.read(selected)?.is_empty();
         ensure!(exists, "AWS_PROFILE is {selected:?}, but there is no such profile");
+
         if let Some(file) = self.environment.get("AWS_WEB_IDENTITY_TOKEN_FILE") {
             return self.web_identity(
                 file,
@@ -139,6 +146,7 @@ impl Chain<'_> {
                 self.environment.get("AWS_ROLE_SESSION_NAME"),
             );
         }
+
         self.container()?.map_or_else(|| self.instance(), Ok)
     }
 
@@ -190,6 +198,7 @@ impl Chain<'_> {
                     let token = token.parse().context("invalid AWS_CONTAINER_AUTHORIZATION_TOKEN")?;
                     request.headers_mut().insert("authorization", token);
                 }
+
                 self.custom(Source::Container(request))
             }
             (relative, full, token_file) => self.built_in(&[
@@ -206,6 +215,7 @@ impl Chain<'_> {
         let is_disabled =
             get("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
         ensure!(!is_disabled, self.connector.no_credentials);
+
         let url = get("AWS_EC2_METADATA_SERVICE_ENDPOINT").or(get("AWS_METADATA_ENDPOINT"));
         self.built_in(&[(Key::MetadataEndpoint, url.map(|url| url.trim_end_matches('/')))])
     }
@@ -216,9 +226,11 @@ impl Chain<'_> {
             depth < ROLE_CHAIN_MAX,
             "the source_profile chain of AWS profile [{name}] is circular or too long"
         );
+
         let profile = self.profiles.read(name)?;
         let get = |key: &str| profile.get(key).map(String::as_str);
         let has_keys = get("aws_access_key_id").or(get("aws_secret_access_key")).is_some();
+
         // The keys of a source profile take precedence over its role, so a profile can be its own source.
         let provider = if let Some(role) = get("role_arn").filter(|_| depth == 0 || !has_keys) {
             match get("web_identity_token_file") {
@@ -238,6 +250,7 @@ impl Chain<'_> {
         } else {
             return Ok(None);
         };
+
         Ok(Some(provider))
     }
 
@@ -250,6 +263,7 @@ impl Chain<'_> {
             (None, Some("Ec2InstanceMetadata")) => Some(self.instance()?),
             _ => None,
         };
+
         let signer = signer.with_context(|| {
             format!("AWS profile [{name}] has a role_arn, but no usable source_profile or credential_source")
         })?;
@@ -261,6 +275,7 @@ impl Chain<'_> {
             ("ExternalId", get("external_id")),
             ("DurationSeconds", get("duration_seconds")),
         ];
+
         let fields = fields.into_iter().filter_map(|(key, value)| Some((key, value?)));
         let form: String = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let mut request = HttpRequest::new(form.into());
@@ -311,6 +326,7 @@ impl CredentialProvider for Provider {
         if let Some(keys) = valid_for(&cached, RENEWAL_MARGIN_US) {
             return Ok(keys);
         }
+
         match self.fetch().await {
             Ok(renewed) => Ok(cached.insert(renewed).0.clone()),
             Err(error) => valid_for(&cached, 0).ok_or_else(|| {
@@ -346,6 +362,7 @@ impl Provider {
                 request
             }
         };
+
         let body = self.http.execute(request).await?.into_body().bytes().await?;
         parse(&body).context("invalid response from the credential service")
     }
@@ -361,6 +378,7 @@ fn parse(body: &[u8]) -> Result<Expiring> {
         secret_key: field("SecretAccessKey").context("SecretAccessKey is missing")?,
         token: field("SessionToken").or_else(|| field("Token")),
     };
+
     let expires_us = field("Expiration").map_or(Some(i64::MAX), |time| timestamp::parse_iso8601(&time));
     Ok((Arc::new(keys), expires_us.context("Expiration is not a timestamp")?))
 }

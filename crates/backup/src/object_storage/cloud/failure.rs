@@ -56,6 +56,7 @@ impl Failure {
             _ if status == 403 => ": check the permissions (see docs/operations/object-storage.md)",
             _ => "",
         };
+
         failure.message.push_str(remedy);
         failure
     }
@@ -101,11 +102,13 @@ impl From<object_store::Error> for Failure {
         if let Some(failure) = find_cause::<Failure>(&error) {
             return failure.clone();
         }
+
         let (status, text) = match error {
             object_store::Error::Generic { source, .. } => (0, source.to_string()),
             object_store::Error::NotImplemented { .. } => (501, error.to_string()),
             _ => (0, error.to_string()),
         };
+
         // Parsers quote their input, which may be a key or a response body.
         let end = ["string \"", "<"].iter().filter_map(|quote| text.find(quote)).min().unwrap_or(text.len());
         let message: String = text[..end].trim_end_matches([':', ' ']).chars().take(400).collect();

@@ -65,6 +65,7 @@ impl CloudBucket {
         std::thread::Builder::new()
             .name("object-store".to_string())
             .spawn(move || driver.block_on(dropped))?;
+
         Ok(CloudBucket { location: location.clone(), store, retries, runtime, _running: running })
     }
 
@@ -94,22 +95,27 @@ impl CloudBucket {
         let depth = key.parts().count();
         let mut found = Vec::new();
         let mut token = None;
+
         for _ in 0..PAGES_MAX {
             let delimiter = Some("/".into());
             let page_token = token.clone();
             let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
             let page = self.run(self.store.list_paginated(Some(&prefix), options))?;
+
             // This skips the placeholder object that web consoles create for the directory itself.
             found.extend(page.result.objects.iter().filter_map(|object| {
                 Some((format!("{directory}/{}", object.location.parts().nth(depth)?.as_ref()), object.size))
             }));
+
             let Some(next) = page.page_token.filter(|next| !next.is_empty()) else {
                 found.sort_unstable();
                 return Ok(found);
             };
+
             ensure!(token.as_ref() != Some(&next), "the store returned the same page twice");
             token = Some(next);
         }
+
         bail!("the listing exceeds the limit of {PAGES_MAX} pages")
     }
 }
@@ -147,6 +153,7 @@ impl Target for CloudBucket {
                 outcome => outcome,
             }
         };
+
         match self.run(request) {
             Err(failure) if failure.is_missing() => Ok(()),
             Err(failure) if failure.is_refusal() => Err(Protected(failure.to_string()).into()),

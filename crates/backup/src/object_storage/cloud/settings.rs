@@ -62,6 +62,7 @@ pub(super) fn build(
          variables (see docs/operations/object-storage.md)",
         location.provider.name()
     );
+
     let (max_retries, timeout_s) = match retries {
         Retries::Command => (usize::MAX, 60),
         Retries::Background(_) => (3, 20),
@@ -71,6 +72,7 @@ pub(super) fn build(
         max_backoff: Duration::from_secs(4),
         base: 3.0,
     };
+
     let retry = RetryConfig { backoff, max_retries, retry_timeout: Duration::from_secs(timeout_s) };
     Ok(match location.provider {
         StorageProvider::S3 => Box::new(s3(&location.name, config, retry, environment)?),
@@ -156,23 +158,28 @@ fn google(bucket: &str, retry: RetryConfig, environment: &Environment) -> Result
     for (key, value) in environment.settings("GOOGLE_") {
         builder = builder.with_config(key, value);
     }
+
     if let Some(url) = environment.get("GOOGLE_BASE_URL") {
         builder = builder.with_base_url(&endpoint(url)?);
     }
+
     let connector = Connector { tls: None, no_credentials: NO_GOOGLE_CREDENTIALS };
     Ok(builder.with_bucket_name(bucket).with_http_connector(connector).build().map_err(Failure::from)?)
 }
 
 fn azure(container: &str, retry: RetryConfig, environment: &Environment) -> Result<MicrosoftAzure> {
     use AzureConfigKey::{AccessKey, AccountName, Endpoint, MsiEndpoint, SasKey, UseEmulator};
+
     let connection = |name: &str| {
         let pairs = environment.get("AZURE_STORAGE_CONNECTION_STRING")?.split(';');
         let mut pairs = pairs.filter_map(|pair| pair.trim().split_once('='));
         pairs.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     };
+
     let host = connection("AccountName").zip(connection("EndpointSuffix"));
     let url = host.map(|(account, suffix)| format!("https://{account}.blob.{suffix}"));
     let account_in_url = || connection("BlobEndpoint")?.split_once("://")?.1.split('.').next();
+
     // The library does not read the variables of the Azure CLI.
     let aliases = [
         (
@@ -185,17 +192,20 @@ fn azure(container: &str, retry: RetryConfig, environment: &Environment) -> Resu
         (UseEmulator, connection("UseDevelopmentStorage")),
         (MsiEndpoint, environment.get("IDENTITY_ENDPOINT")),
     ];
+
     let aliases = aliases.into_iter().filter_map(|(key, value)| Some((key, value?)));
     let mut builder = MicrosoftAzureBuilder::new().with_retry(retry);
     for (key, value) in aliases.chain(environment.settings("AZURE_")) {
         builder =
             builder.with_config(key, if key == Endpoint { endpoint(value)? } else { value.to_string() });
     }
+
     if builder.get_config_value(&UseEmulator).as_deref() == Some("false") {
         builder
             .get_config_value(&AccountName)
             .context("no storage account; set AZURE_STORAGE_ACCOUNT_NAME")?;
     }
+
     let connector = Connector { tls: None, no_credentials: NO_AZURE_CREDENTIALS };
     Ok(builder
         .with_container_name(container)

@@ -39,11 +39,13 @@ impl Stub {
                 let mut stream = BufReader::new(stream.unwrap());
                 let mut request = String::new();
                 while stream.read_line(&mut request).unwrap() > 2 {}
+
                 let length =
                     request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
                 let mut body = vec![0; length.unwrap_or(0)];
                 stream.read_exact(&mut body).unwrap();
                 request += &String::from_utf8_lossy(&body[..body.len().min(500)]);
+
                 let (status, body) = respond(&request);
                 requests.lock().push(request);
                 let headers = "Connection: close\r\nETag: x\r\nLast-Modified: Thu, 01 Jan 2026 00:00:00 GMT";
@@ -54,6 +56,7 @@ impl Stub {
                 let _ = stream.get_mut().write_all(response.as_bytes());
             }
         });
+
         stub
     }
 
@@ -74,6 +77,7 @@ impl Stub {
             ("GOOGLE_BEARER_TOKEN", "hidden"),
             ("AZURE_STORAGE_CONNECTION_STRING", &azure),
         ];
+
         bucket(location, &S3Config::default(), &[&defaults[..], variables].concat()).unwrap()
     }
 
@@ -195,6 +199,7 @@ fn stop_signal_cancels_a_request() {
     let stop = Arc::new(StopSignal::default());
     let stub = Stub { url: format!("http://{}", silent.local_addr().unwrap()), requests: Arc::default() };
     stop.stop();
+
     let bucket = CloudBucket { retries: Retries::Background(Some(stop)), ..stub.bucket("s3://b", &[]) };
     assert_fails(bucket.list("d"), "canceled");
 }
@@ -218,6 +223,7 @@ fn existing_objects_are_not_replaced() {
         assert!(!create(&bucket, 1).unwrap());
         assert_fails(create(&bucket, 1), "409");
     }
+
     for (existing, is_new) in [("d/a", false), ("d/b", true)] {
         let stub = Stub::script([error(501, "NotImplemented"), listing(&[existing], "")]);
         assert_eq!(create(&stub.bucket("s3://b", &[]), 1).unwrap(), is_new);
@@ -239,6 +245,7 @@ fn large_object_is_uploaded_in_parts_or_aborted() {
         let stub = Stub::script([started, ok(""), listing(&[existing], ""), ok(""), completed]);
         assert_eq!(create(&stub.bucket("gs://b", &[]), upload::PART_BYTES + 3).unwrap(), is_new);
         assert_contains(&stub.requests.lock().pop().unwrap(), &[last, "uploadId=u"]);
+
         let requests = stub.take();
         assert_contains(&requests, &[&format!("content-length: {}\r", upload::PART_BYTES)]);
         assert_eq!(requests.contains("content-length: 3\r"), is_new);
@@ -253,6 +260,7 @@ fn each_aws_role_source_signs_requests_and_is_cached() {
         _ if request.contains("/api/token ") || request.contains("credentials/ ") => ok("name"),
         _ => ok(ROLE_JSON),
     });
+
     let directory = tempfile::tempdir().unwrap();
     let [token, keys, config] =
         ["token", "keys", "config"].map(|name| format!("{}/{name}", directory.path().display()));
@@ -262,9 +270,11 @@ fn each_aws_role_source_signs_requests_and_is_cached() {
          [profile chained]\nrole_arn = r\nsource_profile = base\nexternal_id = e\n\
          [profile base]\naws_access_key_id = base\naws_secret_access_key = s"
     );
+
     for (path, content) in [(&token, "jwt"), (&keys, ROLE_JSON), (&config, &profiles)] {
         fs::write(path, content).unwrap();
     }
+
     let container = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*roles.url);
     let sources: [(Variables<'_>, &[&str]); 7] = [
         (&[("AWS_WEB_IDENTITY_TOKEN_FILE", &token), ("AWS_ROLE_ARN", "r")], &["WebIdentityToken=jwt"]),
@@ -275,12 +285,14 @@ fn each_aws_role_source_signs_requests_and_is_cached() {
         (&[("AWS_PROFILE", "process")], &[]),
         (&[("AWS_PROFILE", "chained")], &["Credential=base/", "Action=AssumeRole&", "ExternalId=e"]),
     ];
+
     for (variables, expected) in sources {
         let common = [("AWS_CONFIG_FILE", &*config), ("AWS_ENDPOINT_URL_STS", &*roles.url)];
         let bucket = bucket("s3://b", &store.as_endpoint(), &[&common[..], variables].concat()).unwrap();
         bucket.put("d/a", b"").unwrap();
         assert_contains(&store.take(), &["Credential=role/", "x-amz-security-token: hidden"]);
         assert_contains(&roles.take(), expected);
+
         bucket.put("d/a", b"").unwrap();
         assert_eq!((store.take().is_empty(), &*roles.take()), (false, ""));
     }
@@ -293,6 +305,7 @@ fn credentials_file_takes_precedence_and_is_reloaded() {
     let text = "[default] # keys\nregion = eu-west-1\ns3 =\n  region = nested\naws_access_key_id = old\n\
                 aws_secret_access_key = s=\n[half]\naws_secret_access_key = hidden\n\
                 [loop]\nrole_arn = r\nsource_profile = loop\n[sso]\nsso_session = s";
+
     fs::write(&file, text).unwrap();
     let config = S3Config { credentials_file: file.path().into(), ..store.as_endpoint() };
     let opened = bucket("s3://b", &config, &[("AWS_ACCESS_KEY_ID", "e")]).unwrap();
@@ -301,6 +314,7 @@ fn credentials_file_takes_precedence_and_is_reloaded() {
         opened.put("d/a", b"").unwrap();
         assert_contains(&store.take(), &[&format!("Credential={key}/"), "/eu-west-1/s3/"]);
     }
+
     for (profile, part) in [
         ("half", "missing key"),
         ("loop", "circular"),
@@ -328,5 +342,6 @@ fn missing_or_invalid_settings_are_explained() {
         let opened = bucket(location, &S3Config::default(), &[variable, ("IDENTITY_ENDPOINT", &no_role.url)]);
         assert_fails(opened.and_then(|bucket| bucket.get("d/a")), part);
     }
+
     assert_fails(bucket("gs://b", &no_role.as_endpoint(), &[]), "apply only to s3://");
 }

@@ -88,6 +88,7 @@ impl From<HttpError> for AttemptError {
         if let Some(proxy) = cause.and_then(|cause| cause.proxy_url()) {
             reason = format!("proxy {}: {reason}", proxy.origin().ascii_serialization());
         }
+
         match error.kind() {
             _ if cause.is_some_and(reqwest::Error::is_connect) => {
                 AttemptError::Unreachable(Failure::new(format!("cannot connect: {reason}")))
@@ -113,6 +114,7 @@ impl HttpService for Transport {
         })?;
         let origin = Url { path: "/".to_string(), ..url };
         let first_attempt = *self.first_attempt.get_or_init(clock::now);
+
         self.attempt(&origin, request).await.map_err(|error| {
             let is_absent =
                 !self.has_responded.load(Relaxed) && first_attempt.elapsed() >= FIRST_CONTACT_PERIOD;
@@ -121,6 +123,7 @@ impl HttpService for Transport {
                 AttemptError::Transient(failure) => (!(is_absent && self.is_metadata), failure),
                 AttemptError::Permanent(failure) => (false, failure),
             };
+
             let failure = failure.map_message(|reason| {
                 if self.is_metadata {
                     format!("{} (metadata service {origin}: {reason})", self.settings.no_credentials)
@@ -128,6 +131,7 @@ impl HttpService for Transport {
                     format!("{origin}: {reason}")
                 }
             });
+
             HttpError::new(if retry { HttpErrorKind::Request } else { HttpErrorKind::Unknown }, failure)
         })
     }
@@ -140,6 +144,7 @@ impl Transport {
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
+
         let builder =
             http_client::service_builder(origin, self.settings.tls.as_deref()).map_err(permanent)?;
         let builder = builder.user_agent(concat!("tollgate/", env!("CARGO_PKG_VERSION")));
@@ -153,14 +158,17 @@ impl Transport {
             let uri = format!("{resource}?{}", query.replace('+', "%20"));
             *request.uri_mut() = uri.parse().map_err(|_| permanent("the URL is too long"))?;
         }
+
         let upload_s = (request.body().content_length() / BYTES_PER_SECOND_MIN) as u64;
         let timeout = if self.is_metadata && !self.has_responded.load(Relaxed) {
             METADATA_PROBE_TIMEOUT
         } else {
             RESPONSE_TIMEOUT + Duration::from_secs(upload_s)
         };
+
         let client = self.client(origin)?;
         let (head, body) = within(timeout, client.call(request)).await??.into_parts();
+
         // A gateway may respond with an error in place of an absent metadata service.
         self.has_responded.fetch_or(!self.is_metadata || head.status.is_success(), Relaxed);
         let download = async {
@@ -173,8 +181,10 @@ impl Transport {
                 }
                 body.extend_from_slice(&chunk);
             }
+
             Ok(body)
         };
+
         let body = within(DOWNLOAD_TIMEOUT, download).await??;
         if !head.status.is_success() {
             return Err(match Failure::of_response(head.status.as_u16(), &head.headers, &body) {
@@ -182,9 +192,11 @@ impl Transport {
                 failure => AttemptError::Permanent(failure),
             });
         }
+
         if is_listing && !is_complete_listing(&String::from_utf8_lossy(&body)) {
             return Err(permanent("the response is not a valid object listing; check the endpoint"));
         }
+
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }

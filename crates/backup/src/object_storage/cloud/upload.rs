@@ -47,14 +47,17 @@ impl<'a> Upload<'a> {
                 Err(failure) => return Err(failure.into()),
             }
         }
+
         // Without a conditional write, check first. A listing does not require permission to read objects.
         if bucket.objects(&self.directory)?.iter().any(|(name, _)| *name == self.name) {
             return Ok(false);
         }
+
         match &mut self.parts {
             Some(parts) => bucket.run(parts.put_part(content)).and_then(|()| bucket.run(parts.complete()))?,
             None => bucket.run(bucket.store.put(&self.key, content))?,
         };
+
         self.parts = None;
         Ok(true)
     }
@@ -70,6 +73,7 @@ impl Write for Upload<'_> {
             self.send_part()
                 .map_err(|failure| io::Error::other(format!("{}: {failure}", self.error_context())))?;
         }
+
         let count = bytes.len().min(PART_BYTES - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..count]);
         Ok(count)

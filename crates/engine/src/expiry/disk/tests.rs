@@ -31,16 +31,19 @@ impl World {
         let files = vec![("p.toml".into(), policy.into()), ("schema.sql".into(), schema.into())];
         let registry = Registry::new().pack(&PackDef { name: "p".into(), files }).unwrap();
         let mut database = Database::new(registry.bind(registry.catalog().clone()));
+
         for id in 0..EVENTS as i64 {
             let [at, due] = [0, id % 21 - 10].map(|days| Value::Timestamp(database.now_us + days * DAY_US));
             database.call("p", (1, at, id, due)).unwrap();
         }
+
         let ddl = format!("ALTER TABLE e ALTER USING TTL {days} DAYS ON COLUMN due");
         database.change(SchemaChange::by_ddl(database.registry(), &ddl, database.now_us).unwrap().0);
         let catalog = database.catalog();
         let snapshots = database.read_snapshots();
         let tables = ["E", "TOLLGATE_DECISIONS", "TOLLGATE_REVIEWS"].map(|name| catalog.find(name).unwrap());
         let mut stores = [(); 2].map(|()| (Store::new(catalog.clone()), Expiry::new(&catalog)));
+
         for (store, _) in &mut stores {
             for table in tables {
                 for row in snapshots.iter().flat_map(|snapshot| snapshot.scan(table)) {
@@ -49,6 +52,7 @@ impl World {
             }
             store.release_to(store.mark());
         }
+
         let mut disk = MemoryDisk::default();
         let store = &mut stores[1].0;
         let options = FlushOptions { tables: &tables.into(), bytes_min: 0, cache: &SegmentCache::new(0) };

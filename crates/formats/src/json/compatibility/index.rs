@@ -22,6 +22,7 @@ pub(super) fn build(document: &Document) -> Result<Index<'_>, String> {
         resources.entry(uri.clone()).or_insert(schema);
         pending.push((schema, name, uri));
     }
+
     let mut index = Index::new();
     let mut unresolved = Vec::new();
     loop {
@@ -29,6 +30,7 @@ pub(super) fn build(document: &Document) -> Result<Index<'_>, String> {
             if index.contains_key(&ptr::from_ref(schema)) {
                 continue;
             }
+
             index.insert(schema, None);
             if index.len() > SUBSCHEMAS_MAX {
                 return Err(format!("the schema has more than {SUBSCHEMAS_MAX} subschemas"));
@@ -36,15 +38,18 @@ pub(super) fn build(document: &Document) -> Result<Index<'_>, String> {
             if !schema.is_object() && !schema.is_boolean() {
                 return Err(format!("the schema at '{name:.80}' must be an object or a boolean"));
             }
+
             if let Some(id) = id(schema) {
                 let uri = join(&base, id)?;
                 resources.entry(uri.clone()).or_insert(schema);
                 base = split_fragment(&uri).0.into();
             }
+
             for (keyword, value) in entries(schema) {
                 if let Some(expected) = violation(keyword, value) {
                     return Err(format!("'{keyword}' at '{name:.80}' must be {expected}"));
                 }
+
                 match (keyword, value.as_str()) {
                     ("$ref", Some(reference)) => unresolved.push((schema, reference, base.clone())),
                     ("$anchor" | "$dynamicAnchor", Some(anchor)) => {
@@ -56,6 +61,7 @@ pub(super) fn build(document: &Document) -> Result<Index<'_>, String> {
                 }
             }
         }
+
         let Some((schema, reference, base)) = unresolved.pop() else { return Ok(index) };
         // A registered reference is also found by its name, whatever the `$id` of the referring schema is.
         let fallback = if reference.starts_with('#') { &base } else { &root_uri };
@@ -66,6 +72,7 @@ pub(super) fn build(document: &Document) -> Result<Index<'_>, String> {
             let target = resources.get(location).and_then(|resource| resource.pointer(&pointer));
             Some((target.or(resources.get(uri).copied())?, location))
         });
+
         let (target, location) = found.ok_or_else(|| {
             format!("cannot resolve $ref '{reference}'; define it or add it to the schema's references")
         })?;
@@ -101,10 +108,12 @@ fn join(base: &str, reference: &str) -> Result<Rc<str>, String> {
             }
         }
     }
+
     let uri = format!("{}#{fragment}", segments.join("/"));
     if uri.len() > URI_BYTES_MAX {
         return Err(format!("URI '{uri:.80}...' is longer than {URI_BYTES_MAX} bytes"));
     }
+
     Ok(uri.trim_end_matches('#').into())
 }
 
@@ -168,5 +177,6 @@ fn violation(keyword: &str, value: &Value) -> Option<&'static str> {
         ),
         _ => return None,
     };
+
     (!is_valid).then_some(expected)
 }

@@ -15,6 +15,7 @@ fn parse(text: &str) -> Document {
     };
     static WORD: std::sync::LazyLock<regex::Regex> =
         std::sync::LazyLock::new(|| regex::Regex::new(r"[^ ,:{}\[\]]+").unwrap());
+
     Document {
         root: serde_json::from_str(&WORD.replace_all(text, quote)).expect(text),
         references: Vec::new(),
@@ -60,11 +61,13 @@ fn widening_is_compatible_and_narrowing_is_not() {
         {unevaluatedProperties:false} | {} | 'unevaluatedProperties';
         {items:{$ref:#},maxItems:1} | {items:{$ref:#}} | 'maxItems';
         {$ref:#/x/a%20b,x:{a\\u0020b:{const:1}}} | {$ref:#n,$defs:{a:{$anchor:n,type:number}}} | 'const'";
+
     for case in cases.split(';') {
         let parts: Vec<_> = case.split('|').map(str::trim).collect();
         let narrow = parse(parts[0]);
         let wide = parse(parts[1]);
         assert_eq!(incompatibilities(&wide, &narrow).concat(), "", "{case}");
+
         let problem = incompatibilities(&narrow, &wide).concat();
         assert!(problem.contains(parts[2]), "{case}: {problem}");
     }
@@ -96,6 +99,7 @@ fn malformed_schemas_are_rejected() {
     ] {
         assert!(validate(&parse(schema)).unwrap_err().contains(expected), "{schema}");
     }
+
     assert_eq!(validate(&parse("{properties:{$ref:{const:{$ref:x}}}}")), Ok(()));
 }
 
@@ -106,6 +110,7 @@ fn work_and_recursion_are_bounded() {
         let links: String = (0..length).map(link).collect();
         parse(&format!("{{$ref:#/$defs/d0,$defs:{{{links}d{length}:{{type:{last}}}}}}}"))
     };
+
     for (link, length, expected) in [
         ("{properties:{a:@,b:@}}", 40, ""),
         ("{properties:{a:@}}", 60, TOO_COMPLEX),
@@ -120,12 +125,14 @@ fn work_and_recursion_are_bounded() {
 #[test]
 fn comparisons_share_a_work_limit() {
     use crate::schema::{Comparisons, Schema, SchemaSource, SchemaType};
+
     let schema =
         |json: Value| Schema::parse(&SchemaSource::new(SchemaType::Json, &json.to_string())).unwrap();
     let reader = schema(json!({"patternProperties": {"a".repeat(500): true}}));
     let writer = schema(json!({"properties": {"b": true}}));
     let mut comparisons = Comparisons::default();
     assert_eq!(comparisons.incompatibilities(&reader, &writer), []);
+
     let first = (0..100).find_map(|_| comparisons.incompatibilities(&reader, &writer).pop());
     assert_eq!(first.unwrap().kind, "TOO_COMPLEX");
 }

@@ -21,12 +21,14 @@ pub fn create(drive: &DriverContext, count: i32, progress: &mut dyn FnMut(i32)) 
     if card_exists(&mut connection, count)? {
         return Ok(false);
     }
+
     let tally = Arc::new(Mutex::new(CallTally::default()));
     let counted = tally.clone();
     let mut pipeline = Pipeline::open(&drive.server, drive.window, move |(), reply| {
         // An interrupted run may have created some of the cards.
         counted.lock().add_insert(&reply);
     })?;
+
     // The last card marks the set as complete, so it is inserted only after all others have succeeded.
     for card_id in 1..count {
         if card_id % PROGRESS_EVERY == 0 {
@@ -35,16 +37,19 @@ pub fn create(drive: &DriverContext, count: i32, progress: &mut dyn FnMut(i32)) 
         }
         insert(&mut pipeline, &cards::card(card_id))?;
     }
+
     pipeline.finish(DRAIN_TIMEOUT)?;
     if let Some(reason) = tally.lock().failures.reasons.keys().next() {
         bail!("cards could not be created: {reason}");
     }
+
     let mut last = Pipeline::open(&drive.server, 1, move |(), reply| {
         tally.lock().add(&reply);
     })?;
     insert(&mut last, &cards::card(count))?;
     last.finish(DRAIN_TIMEOUT)?;
     ensure!(card_exists(&mut connection, count)?, "the last card could not be created");
+
     progress(count);
     Ok(true)
 }
@@ -93,12 +98,14 @@ impl RechargeSchedule {
         if !drive.wait_until(self.watch.at(self.pacer.next_us())) {
             return None;
         }
+
         let now_us = self.watch.now_us();
         let mut batch = Vec::new();
         while let Some(due_us) = self.pacer.take(now_us) {
             let station = self.stations.draw(&mut self.random).id;
             batch.push((cards::recharge(self.cards, station, &mut self.random), self.watch.at(due_us)));
         }
+
         Some(batch)
     }
 }
@@ -116,6 +123,7 @@ pub fn recharges(
         counted.lock().add(&reply);
     })?;
     let mut due = RechargeSchedule::new(per_second, cards, random);
+
     while let Some(batch) = due.next(drive) {
         for (recharge, due) in batch {
             pipeline.call("RechargeCard", (), due, |params| {
@@ -125,6 +133,7 @@ pub fn recharges(
         }
         pipeline.flush()?;
     }
+
     pipeline.finish(DRAIN_TIMEOUT)
 }
 
@@ -151,6 +160,7 @@ mod tests {
             let card_id = params.next_param().unwrap().unwrap().as_integer().unwrap();
             let mut table = Vec::new();
             let header = TableHeader::new([("CARD_ID", Type::Integer)]);
+
             match call.name {
                 "CARDS.select" if cards.lock().contains(&card_id) => {
                     header.one_row(&mut table, |row| {
@@ -164,6 +174,7 @@ mod tests {
                 }
                 _ => response::write_success(out, call.handle, Tables::default()),
             }
+
             true
         })
     }
@@ -186,6 +197,7 @@ mod tests {
         let server = server(&cards, 2);
         let stop = Arc::new(StopSignal::default());
         stop.stop();
+
         let drive = DriverContext { server, stop, end: None, window: 16 };
         assert!(create(&drive, 2_500, &mut |_| ()).is_err());
         assert!(!cards.lock().contains(&2_500));

@@ -45,6 +45,7 @@ pub fn credentials(node: &ServerAddress) -> Result<Credentials> {
              kafka-tls`, or connect without credentials and TLS"
         );
     }
+
     Ok(credentials)
 }
 
@@ -67,6 +68,7 @@ pub fn client_config(address: &str, node: &ServerAddress) -> Result<ClientConfig
         config.set("ssl.certificate.location", certificate.to_string_lossy());
         config.set("ssl.key.location", key.to_string_lossy());
     }
+
     Ok(config)
 }
 
@@ -117,6 +119,7 @@ impl Sender {
         config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "5");
         config.set("message.timeout.ms", DELIVERY_MAX_MS);
         config.set("queue.buffering.max.messages", window.to_string());
+
         let producer = ThreadedProducer::from_config_and_context(&config, Counter(tally.clone()));
         let producer = producer.with_context(|| format!("cannot create a producer for {kafka}"))?;
         Ok(Sender { producer, topic, tally: tally.clone() })
@@ -152,6 +155,7 @@ pub fn trains(drive: &DriverContext, kafka: &str, speed: f64, tally: &Arc<Mutex<
             sender.send(&train_text(&event, time_us), due)?;
         }
     }
+
     sender.finish()
 }
 
@@ -171,6 +175,7 @@ pub fn recharges(
             sender.send(&recharge_text(&recharge), due)?;
         }
     }
+
     sender.finish()
 }
 
@@ -192,6 +197,7 @@ pub fn payments(
             sender.send(&record, watch.at(due_us))?;
         }
     }
+
     sender.finish()
 }
 

@@ -16,9 +16,11 @@ pub fn create(server: &ServerAddress) -> Result<()> {
         "the simulators need a server with the metro's schema: TRAINS.select: {}",
         response.status_text
     );
+
     if !response.into_first_table().rows.is_empty() {
         return Ok(());
     }
+
     for station in &STATIONS {
         let row = [
             Value::SmallInt(station.id),
@@ -28,9 +30,11 @@ pub fn create(server: &ServerAddress) -> Result<()> {
         ];
         upsert(&mut connection, "STATIONS.upsert", &row)?;
     }
+
     for (id, name) in (1..).zip(TRAINS) {
         upsert(&mut connection, "TRAINS.upsert", &[Value::SmallInt(id), Value::Varchar(name.to_string())])?;
     }
+
     Ok(())
 }
 

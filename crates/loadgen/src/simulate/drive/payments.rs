@@ -46,6 +46,7 @@ pub fn prepare(server: &ServerAddress, http: &ServerAddress) -> Result<()> {
     let request =
         ListChangeRequest { put: payments::blocked_users().map(entry).collect(), remove: Vec::new() };
     post(http, BLOCKED_USERS, &request).context("cannot fill the blocklist")?;
+
     let tagged = call_each(server, "RISK_TAGS.upsert", payments::risk_tags(), |(account, level), params| {
         params.put_str(account).put_i8(*level);
     });
@@ -60,6 +61,7 @@ pub fn load_history(server: &ServerAddress, http: &ServerAddress, pack: &str) ->
         params.put_str(&payment.transaction_id).put_str(&payment.account_id);
         params.put_str(&payment.amount.to_string()).put_timestamp(now_us - payment.age_us);
     })?;
+
     let (reported, unreported): (Vec<PastTransaction>, _) = payments::past_month()
         .filter(|payment| payment.is_fraud)
         .partition(|payment| payment.age_us > CHARGEBACK_DELAY_US);
@@ -93,9 +95,11 @@ fn call_each<T>(
     let mut pipeline = Pipeline::open(server, SETUP_CALLS_IN_FLIGHT, move |(), reply| {
         counted.lock().add(&reply);
     })?;
+
     for item in items {
         pipeline.call(procedure, (), clock::now(), |params| write(&item, params))?;
     }
+
     pipeline.finish(DRAIN_TIMEOUT)?;
     let tally = tally.lock();
     tally.failures.reasons.keys().next().map_or(Ok(()), |reason| Err(anyhow!("{reason}")))
@@ -116,6 +120,7 @@ pub fn payments(
     let schedule = Mutex::new(Schedule { payments, pacer, watch: Stopwatch::start() });
     let client = HttpClient::new(http, &Credentials::from_env()?)?;
     let sender = Sender { drive, client, schedule, tally };
+
     std::thread::scope(|scope| {
         for number in 0..CONNECTIONS {
             let thread = std::thread::Builder::new().name(format!("payments-{number}"));
@@ -145,10 +150,12 @@ impl Schedule {
                 if !drive.wait_until(due) {
                     return None;
                 }
+
                 pacer.take(due_us);
                 due
             }
         };
+
         Some((self.payments.payment(), due))
     }
 }
@@ -167,6 +174,7 @@ impl Sender<'_> {
             let next = self.schedule.lock().next(self.drive);
             let Some((payment, due)) = next else { return };
             self.tally.lock().sent += 1;
+
             let body = serde_json::to_vec(&payment).expect("a payment is serializable");
             let response = self.send(&body).map_err(anyhow::Error::from);
             let outcome = response.and_then(|response| Assessment::from_response(&response));
@@ -186,6 +194,7 @@ impl Sender<'_> {
             if is_final || gives_up() {
                 return response;
             }
+
             self.tally.lock().retries += 1;
         }
     }
@@ -221,6 +230,7 @@ mod tests {
                     count => request.extend_from_slice(&bytes[..count]),
                 }
             }
+
             let request = String::from_utf8(request).expect("text");
             let body = request.split_once("\r\n\r\n").expect("a body").1;
             let payment: serde_json::Value = serde_json::from_str(body).expect("JSON");
@@ -231,20 +241,24 @@ mod tests {
                 *times += 1;
                 *times
             };
+
             let response = match times {
                 1 => return,
                 2 => "HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n",
                 _ => "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}",
             };
+
             let _ = stream.write_all(response.as_bytes());
             if requests.lock().values().filter(|times| **times > 2).count() >= 20 {
                 stopper.stop();
             }
         });
+
         let tally = Arc::new(Mutex::new(AssessmentTally::default()));
         let drive = DriverContext { server: http.clone(), stop, end: None, window: 1 };
         let random = SmallRng::seed_from_u64(1);
         payments(&drive, &http, Rate::PerSecond(1000.0), Payments::new("run", random), &tally).expect("done");
+
         let tally = tally.lock();
         assert_eq!(tally.sent, tally.answered + tally.failures.count);
         assert!(tally.answered >= 20, "{} answered, {:?}", tally.answered, tally.failures);

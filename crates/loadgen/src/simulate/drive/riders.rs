@@ -38,14 +38,17 @@ pub fn riders(drive: &DriverContext, rate: Rate, mut riders: Riders, tallies: &R
         Rate::PerSecond(per_second) => Some(Pacer::new(per_second, 0)),
         Rate::Max => None,
     };
+
     while drive.is_running() {
         let now_us = watch.now_us();
         for tap in std::mem::take(&mut *entered.lock()) {
             riders.entered(tap, now_us);
         }
+
         while let Some((tap, due_us)) = riders.exit(now_us) {
             pipeline.call("ProcessExit", Ride::Exit, watch.at(due_us), |params| put_tap(params, tap, -1))?;
         }
+
         let mut enter = |pipeline: &mut Pipeline<Ride>, due| {
             let tap = riders.entry();
             pipeline.call("ValidateEntry", Ride::Entry(tap), due, |params| put_tap(params, tap, 1))
@@ -56,13 +59,16 @@ pub fn riders(drive: &DriverContext, rate: Rate, mut riders: Riders, tallies: &R
             }
             continue;
         };
+
         while let Some(due_us) = pacer.take(now_us) {
             enter(&mut pipeline, watch.at(due_us))?;
         }
+
         pipeline.flush()?;
         let wake_us = pacer.next_us().min(now_us + POLL_INTERVAL_US);
         drive.wait_until(watch.at(riders.next_exit_us().map_or(wake_us, |exit_us| wake_us.min(exit_us))));
     }
+
     pipeline.finish(DRAIN_TIMEOUT)
 }
 
@@ -78,6 +84,7 @@ pub fn copied_card(drive: &DriverContext, tallies: &RideTallies) -> DriverResult
     pipeline.call("RechargeCard", Ride::Recharge, clock::now(), |params| {
         params.put_i32(COPIED_CARD).put_i32(2_000).put_i32(1);
     })?;
+
     let now_ms = clock::wall_us() / 1000;
     for (minutes, station_id) in COPIED_ENTRIES {
         let entry = Ride::Entry(Tap { card_id: COPIED_CARD, station_id: station_id as i16 });
@@ -86,6 +93,7 @@ pub fn copied_card(drive: &DriverContext, tallies: &RideTallies) -> DriverResult
             params.put_i8(1).put_i32(0);
         })?;
     }
+
     pipeline.finish(DRAIN_TIMEOUT)
 }
 

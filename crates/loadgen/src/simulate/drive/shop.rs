@@ -69,6 +69,7 @@ impl<'a> Replay<'a> {
         let random = SmallRng::seed_from_u64(0);
         let mut replay = Replay { client, pack, end_us, steps: BTreeMap::new(), random };
         let start_us = end_us - days * DAY_US;
+
         for ((note, edits), elapsed_percent) in VERSIONS.into_iter().zip([0, 30, 80]) {
             let files = replay.files(edits);
             let body = to_value(PackDeployment {
@@ -80,6 +81,7 @@ impl<'a> Replay<'a> {
             })?;
             replay.schedule(start_us + days * DAY_US / 100 * elapsed_percent, Step::Post("packs/shop", body));
         }
+
         for (list, customers, reason) in [
             ("lists/blocked_accounts", &shop::BLOCKED[..], "Repeated chargebacks"),
             ("lists/trusted_accounts", &shop::TRUSTED[..], "Verified business customer"),
@@ -90,12 +92,15 @@ impl<'a> Replay<'a> {
                 reason: Some(reason.to_string()),
                 author: Some(analyst(1).0),
             };
+
             let change = ListChangeRequest { put: customers.iter().map(entry).collect(), remove: Vec::new() };
             replay.schedule(start_us, Step::Post(list, to_value(change)?));
         }
+
         for (at_us, checkout) in Shop::new(0).history(days, end_us) {
             replay.schedule(at_us, Step::Checkout(checkout));
         }
+
         Ok(replay)
     }
 
@@ -140,6 +145,7 @@ impl<'a> Replay<'a> {
                 } else {
                     ("genuine", "Customer confirmed it")
                 };
+
                 let body = to_value(ReviewRequest {
                     id: Some(id.clone()),
                     state: ReviewState::Closed,
@@ -147,6 +153,7 @@ impl<'a> Replay<'a> {
                     verdict: Some(verdict.to_string()),
                     note: Some(note.to_string()),
                 })?;
+
                 (HOUR_US..8 * HOUR_US, Step::Post("packs/shop/policies/checkout/reviews", body))
             }
             "ALLOW" if checkout.is_fraud => (DAY_US..6 * DAY_US, label("chargeback")?),
@@ -183,6 +190,7 @@ pub fn checkouts(drive: &DriverContext, http: &ServerAddress) -> Result<()> {
         if let Err(error) = request(&client, "POST", CHECKOUTS, &shop.ordinary()) {
             tracing::warn!("{error:#}");
         }
+
         let interval = Duration::from_micros(shop.interval_us(clock::wall_us()).unsigned_abs());
         if !drive.wait_until(clock::now() + interval) {
             return Ok(());

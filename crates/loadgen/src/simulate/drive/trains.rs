@@ -39,12 +39,14 @@ impl Timetable {
         if !drive.wait_until(self.watch.at(self.real_us(self.trains.next_us()))) {
             return None;
         }
+
         let now_us = (self.watch.now_us() as f64 * self.speed) as u64;
         let mut events = Vec::new();
         while let Some(event) = self.trains.take(now_us) {
             let due_us = self.real_us(event.time_us);
             events.push((event, self.wall_start_us + due_us as i64, self.watch.at(due_us)));
         }
+
         Some(events)
     }
 }
@@ -56,6 +58,7 @@ pub fn trains(drive: &DriverContext, speed: f64, tally: &Arc<Mutex<CallTally>>) 
         counted.lock().add(&reply);
     })?;
     let mut timetable = Timetable::new(speed);
+
     while let Some(events) = timetable.next(drive) {
         for (event, time_us, due) in events {
             pipeline.call("TRAIN_EVENTS.insert", (), due, |params| {
@@ -65,6 +68,7 @@ pub fn trains(drive: &DriverContext, speed: f64, tally: &Arc<Mutex<CallTally>>) 
         }
         pipeline.flush()?;
     }
+
     pipeline.finish(DRAIN_TIMEOUT)
 }
 
@@ -90,22 +94,27 @@ mod tests {
             let stop = stop.clone();
             testing::serve(move |call, out| {
                 assert_eq!(call.name, "TRAIN_EVENTS.insert");
+
                 let params = ParamReader::new(call.params).unwrap();
                 seen.lock()
                     .push(params.map(|p: Result<RawParam<'_>, _>| p.unwrap().to_value().unwrap()).collect());
                 if seen.lock().len() == 50 {
                     stop.stop();
                 }
+
                 response::write_success(out, call.handle, Tables::default());
                 true
             })
         };
+
         let tally = Arc::new(Mutex::new(CallTally::default()));
         let before_us = clock::wall_us();
         trains(&DriverContext { server, stop, end: None, window: 100 }, 1_000.0, &tally).unwrap();
+
         let seen = seen.lock();
         assert!(seen.len() >= 50);
         assert_eq!(tally.lock().done, seen.len() as u64);
+
         for event in seen.iter() {
             let [
                 Value::Integer(1..=8),

@@ -47,6 +47,7 @@ fn run(tier: &DiskTier, requests: &Receiver<Request>) {
             Ok(Request::Check) | Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
+
         is_busy = false;
         failed.retain(|_, at| at.elapsed() < RETRY_DELAY);
         for (partition, tree) in tier.trees() {
@@ -63,6 +64,7 @@ fn run(tier: &DiskTier, requests: &Receiver<Request>) {
                 }
             }
         }
+
         if let Some((mut partitions, reply)) = purge.take() {
             match purge_next(tier, &mut partitions) {
                 Ok(has_purged) if !partitions.is_empty() => {
@@ -84,6 +86,7 @@ fn purge_next(tier: &DiskTier, partitions: &mut Vec<PartitionId>) -> io::Result<
             return Ok(false);
         }
     }
+
     partitions.pop();
     Ok(true)
 }

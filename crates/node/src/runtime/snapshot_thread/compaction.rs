@@ -28,6 +28,7 @@ impl Snapshots {
         let (snapshot_bytes, is_recent) =
             self.last.map_or((0, false), |(bytes, at)| (bytes, at.elapsed() < RECLAIM_DELAY));
         let replaced_bytes = self.files.directory.tier.replaced_bytes() - self.replaced_bytes[0];
+
         !is_recent
             && self.memory.is_idle()
             && replaced_bytes > GAIN_BYTES_MIN.max(stats.bytes / 8).max(4 * snapshot_bytes)
@@ -39,6 +40,7 @@ impl Snapshots {
         let source = &self.source;
         let row_bytes = source.board.row_bytes() + source.board.sum_tables(|table| table.disk_bytes);
         self.peak_row_bytes = self.peak_row_bytes.max(row_bytes);
+
         let (scrub, (committed_index, _)) =
             source.replication.read(|consensus| (consensus.scrub(), consensus.committed_and_last_index()));
         if self.has_disk_space(0)
@@ -47,6 +49,7 @@ impl Snapshots {
         {
             return;
         }
+
         let files = fs::read_dir(source.config.data_dir.join("log")).into_iter().flatten().flatten();
         let log_bytes: u64 = files.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
         let deleted_bytes = self.peak_row_bytes - row_bytes;
@@ -73,6 +76,7 @@ pub(super) fn check_log_reserve(config: &Config) -> io::Result<()> {
     if free_bytes >= log_reserve_bytes(config.limits.disk_free_bytes) {
         return Ok(());
     }
+
     let text =
         format!("the last {free_bytes} free bytes are reserved for the log: delete data or enlarge the disk");
     Err(io::Error::new(io::ErrorKind::StorageFull, text))

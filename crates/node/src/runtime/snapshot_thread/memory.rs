@@ -89,6 +89,7 @@ impl Snapshots {
         let mut wake_bytes = u64::MAX;
         let mut stall_bytes = u64::MAX;
         let mut unflushed_bytes = 0;
+
         self.memory.is_short = false;
         if !tables.is_empty() || stats.files > 0 {
             unflushed_bytes = self.measure_unflushed(&tables);
@@ -98,8 +99,10 @@ impl Snapshots {
             let other =
                 used.saturating_sub(unflushed_bytes + stats.cache_bytes) + tier.block_cache_capacity();
             let budget = Budget::new(limit, other);
+
             tier.cache.set_capacity(budget.cache_bytes);
             self.memory.is_short = unflushed_bytes >= budget.flush_bytes;
+
             // Waiting is pointless while snapshots fail.
             if self.retry_at.is_none() {
                 let remaining = budget.flush_bytes.saturating_sub(unflushed_bytes);
@@ -107,6 +110,7 @@ impl Snapshots {
                 stall_bytes = usage.live_bytes + (limit / 20 * 17).saturating_sub(used);
             }
         }
+
         tier.select(tables, if self.memory.is_short { 0 } else { self.source.config.snapshot.inline_bytes });
         self.source.backpressure.set_thresholds(wake_bytes, stall_bytes);
         let stalled_ms = self.source.backpressure.stalled_ms();
@@ -121,6 +125,7 @@ impl Snapshots {
             state.measured_at = [state.measured_at[1], now];
             state.tables = Arc::new(tables.clone());
             state.unflushed_bytes.resize(partitions.into(), 0);
+
             let (reply, sizes) = crossbeam::channel::unbounded();
             for id in 0..partitions {
                 let reply = reply.clone();
@@ -130,9 +135,11 @@ impl Snapshots {
                     has_unbuilt_indexes.fetch_or(it.store().has_unbuilt_indexes(), Relaxed);
                     _ = reply.send((id, it.store().flushable_bytes(&tables)));
                 };
+
                 // This fails only at shutdown.
                 let _ = self.source.executors.visit(id, measure);
             }
+
             let deadline = clock::now() + MEASURE_TIMEOUT;
             for _ in 0..partitions {
                 match sizes.recv_deadline(deadline) {
@@ -141,6 +148,7 @@ impl Snapshots {
                 }
             }
         }
+
         state.unflushed_bytes.iter().sum()
     }
 
@@ -150,9 +158,11 @@ impl Snapshots {
         if has_flushed && self.source.config.memory.ready_bytes == 0 {
             allocator::purge();
         }
+
         self.memory.measured_at = [None; 2];
         self.memory.has_unbuilt_indexes = Arc::default();
         self.balance_memory();
+
         let is_futile = !has_flushed && self.retry_at.is_none();
         self.memory.futile_bytes = is_futile.then(|| self.memory.unflushed_bytes.iter().sum());
     }
@@ -169,13 +179,16 @@ pub(super) fn install(executors: &Executors, partition: PartitionId, flush: Flus
             // After a timeout, the tables are dropped here.
             let _ = reply.send(partition.store_mut().take_replaced());
         })?;
+
         anyhow::Ok(replaced.recv_timeout(READ_SNAPSHOT_TIMEOUT)?.is_some())
     };
+
     let has_rows = flush.rows_written > 0;
     if !visit(Some(flush))? && has_rows {
         // The store retains the old tables until the writes in flight have committed.
         executors.freeze(partition, Freshness::Local, READ_SNAPSHOT_TIMEOUT)?;
         visit(None)?;
     }
+
     Ok(())
 }

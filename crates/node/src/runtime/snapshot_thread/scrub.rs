@@ -47,6 +47,7 @@ pub(super) fn read(data_dir: &Path) -> Result<Scrub> {
     let path = data_dir.join(FILE);
     let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(&path)?)?);
     let scrub = path.try_exists()?.then(read).transpose();
+
     Ok(scrub
         .with_context(|| format!("cannot read {} (it can be deleted)", path.display()))?
         .unwrap_or_default())
@@ -58,6 +59,7 @@ impl Snapshots {
         let replication = self.source.replication.clone();
         let (scrub, (committed_index, last_index)) =
             replication.read(|consensus| (consensus.scrub(), consensus.committed_and_last_index()));
+
         // A scrubbing member needs two snapshots at different log positions. Only the leader can advance the
         // log, so it appends an empty block while any member is scrubbing.
         let is_any_scrubbing = |consensus: &Consensus| {
@@ -69,15 +71,18 @@ impl Snapshots {
         {
             self.source.executors.advance(0)?;
         }
+
         if scrub.done_index >= scrub.wanted_index || committed_index < scrub.wanted_index {
             return Ok(());
         }
+
         let seal = match self.seal {
             // A tail that was not committed may have been replaced by a shorter one.
             Some(seal) => Seal { last_index: seal.last_index.min(last_index), ..seal },
             // The log may have grown since `last_index` was read, so do not clamp a new seal to it.
             None => self.seal_log(scrub)?,
         };
+
         self.seal = Some(seal);
         self.source.spares.remove_discarded()?;
         if self.files.cut_index() < Some(seal.last_index) {
@@ -92,6 +97,7 @@ impl Snapshots {
             self.purge = None;
             tracing::info!("purged deleted rows from the log and the snapshots");
         }
+
         Ok(())
     }
 
@@ -115,6 +121,7 @@ impl Snapshots {
                     self.source.board.snapshots.lock().failed += 1;
                     return Err(error.into());
                 }
+
                 tier.incoming.lock().clear();
                 let newest = (0..self.source.config.partitions).map(|id| self.files.newest_index(id));
                 let last_index = newest.max().unwrap_or(0);
@@ -130,6 +137,7 @@ impl Snapshots {
                 }
             }
         }
+
         Ok(false)
     }
 
@@ -145,6 +153,7 @@ impl Snapshots {
         {
             self.save_scrub(Scrub { wanted_index: scrub.done_index + 1, ..scrub })?;
         }
+
         Ok(())
     }
 
@@ -152,6 +161,7 @@ impl Snapshots {
         self.save_scrub(scrub)?;
         let (reply, segment) = crossbeam::channel::bounded(1);
         self.source.replication.send_to_log(log_thread::Request::Seal(reply));
+
         let segment = segment.recv().context("the log thread has stopped")?;
         let (_, last_index) = self.source.replication.read(Consensus::committed_and_last_index);
         Ok(Seal { wanted_index: scrub.wanted_index, segment, last_index })

@@ -49,6 +49,7 @@ impl Snapshots {
         let preallocator = &self.source.spares;
         let has_written_much = before_bytes > preallocator.segment_bytes() / 2;
         let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
+
         // Growth from before this spare was started does not count toward its fill rate.
         let counted_from = if spare.is_some() { before_bytes } else { self.appended_bytes() };
         loop {
@@ -56,17 +57,20 @@ impl Snapshots {
             let is_idle = appended_bytes == before_bytes;
             let is_wanted =
                 || preallocator.is_low() || is_idle && has_written_much && !preallocator.is_full();
+
             // Recheck, because old segments may have been recycled or the disk may have filled up.
             spare =
                 spare.filter(|spare| !preallocator.is_full() && self.has_disk_space(spare.remaining_bytes()));
             if spare.is_none() && is_wanted() && self.has_disk_space(preallocator.segment_bytes()) {
                 spare = Some(preallocator.begin()?);
             }
+
             let is_due = is_idle || pace.spent < FILL_RATE_FACTOR * (appended_bytes - counted_from);
             let is_due = is_due && !self.source.backpressure.is_active();
             let Some(unfinished) = spare.take_if(|_| is_due && clock::now() < until) else {
                 return Ok(spare);
             };
+
             spare = unfinished.fill_step()?;
             pace.spend(NewSpare::STEP_BYTES)?;
         }

@@ -51,6 +51,7 @@ impl fmt::Debug for Exchange {
             State::Challenged(_) => "challenged",
             State::Finished => "over",
         };
+
         let mechanism = self.mechanism.name();
         out.debug_struct("Exchange").field("mechanism", &mechanism).field("state", &state).finish()
     }
@@ -98,6 +99,7 @@ impl Exchange {
         if client_bytes.len() > MESSAGE_BYTES_MAX {
             return Err(SaslError::TooLong { length: client_bytes.len(), bytes_max: MESSAGE_BYTES_MAX });
         }
+
         let text = std::str::from_utf8(client_bytes).map_err(|_| SaslError::NotUtf8)?;
         let server_nonce = match state {
             State::Start { server_nonce } => server_nonce,
@@ -107,6 +109,7 @@ impl Exchange {
             }
             State::Finished => return Err(SaslError::Finished),
         };
+
         let hash = match self.mechanism {
             Mechanism::Plain => {
                 let user = plain::authenticate(users, text)?;
@@ -115,6 +118,7 @@ impl Exchange {
             Mechanism::ScramSha256 => Hash::Sha256,
             Mechanism::ScramSha512 => Hash::Sha512,
         };
+
         let (challenged, challenge) =
             scram::challenge(users, hash, &server_nonce, text, self.user.as_deref())?;
         self.state = State::Challenged(Box::new(challenged));

@@ -35,6 +35,7 @@ pub(super) fn client_first<'a>(text: &'a str, named: Option<&str>) -> Result<Cli
         _ if flag.starts_with("p=") => return Err(SaslError::ChannelBinding),
         _ => return Err(SaslError::Character { field: "gs2-header" }),
     }
+
     let (authzid, bare) = rest.split_once(',').ok_or(SaslError::Missing { field: "authzid" })?;
     let gs2_header = &text[..text.len() - bare.len()];
     let mut fields = bare.split(',');
@@ -42,17 +43,21 @@ pub(super) fn client_first<'a>(text: &'a str, named: Option<&str>) -> Result<Cli
     if first.starts_with("m=") {
         return Err(SaslError::MandatoryExtension);
     }
+
     let user = match named {
         Some(user) if first.starts_with("n=") => user.to_owned(),
         _ => sasl_name(value(Some(first), "n=", "username")?, "username")?,
     };
     let nonce = value(fields.next(), "r=", "nonce")?;
+
     check_nonce(nonce)?;
     fields.try_for_each(check_extension)?;
+
     // Like Kafka brokers, require the authorization identity to match the user.
     if !authzid.is_empty() && sasl_name(value(Some(authzid), "a=", "authzid")?, "authzid")? != user {
         return Err(SaslError::OtherIdentity { user });
     }
+
     Ok(ClientFirst { gs2_header, bare, user, nonce })
 }
 
@@ -62,6 +67,7 @@ pub(super) fn client_final(text: &str) -> Result<ClientFinal<'_>, SaslError> {
     let mut fields = without_proof.split(',');
     let channel_binding = base64(value(fields.next(), "c=", "channel-binding")?, "channel-binding")?;
     let nonce = value(fields.next(), "r=", "nonce")?;
+
     fields.try_for_each(check_extension)?;
     Ok(ClientFinal { channel_binding, nonce, proof, without_proof })
 }
@@ -80,6 +86,7 @@ fn sasl_name(value: &str, field: &'static str) -> Result<String, SaslError> {
     if value.contains('\0') {
         return Err(SaslError::Character { field });
     }
+
     let mut parts = value.split('=');
     let mut name = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -93,9 +100,11 @@ fn sasl_name(value: &str, field: &'static str) -> Result<String, SaslError> {
             return Err(SaslError::Escape { field });
         }
     }
+
     if name.len() > NAME_BYTES_MAX {
         return Err(SaslError::FieldTooLong { field, length: name.len(), bytes_max: NAME_BYTES_MAX });
     }
+
     Ok(name)
 }
 
@@ -108,6 +117,7 @@ fn check_nonce(nonce: &str) -> Result<(), SaslError> {
     if !nonce.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',') {
         return Err(SaslError::Character { field: "nonce" });
     }
+
     Ok(())
 }
 
@@ -122,6 +132,7 @@ fn check_extension(part: &str) -> Result<(), SaslError> {
     if value.is_empty() || value.contains('\0') {
         return Err(SaslError::Extension);
     }
+
     match attribute {
         "m" => Err(SaslError::MandatoryExtension),
         "tokenauth" if !value.eq_ignore_ascii_case("false") => Err(SaslError::DelegationToken),

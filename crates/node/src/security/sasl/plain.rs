@@ -17,6 +17,7 @@ pub(super) fn authenticate(users: &impl Users, text: &str) -> Result<String, Sas
     if !authzid.is_empty() && authzid != user {
         return Err(SaslError::OtherIdentity { user: user.to_owned() });
     }
+
     if users.admits_password(user, password) {
         Ok(user.to_owned())
     } else {

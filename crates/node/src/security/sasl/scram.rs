@@ -36,6 +36,7 @@ pub(super) fn challenge(
     let client_nonce_bytes = first.nonce.len();
     let challenged =
         Challenged { hash, user: first.user, keys, gs2_header, nonce, client_nonce_bytes, auth_message };
+
     Ok((challenged, server_first.into_bytes()))
 }
 
@@ -50,6 +51,7 @@ pub(super) fn check(
     if last.channel_binding != gs2_header {
         return Err(SaslError::ChannelBindingChanged);
     }
+
     // librdkafka before 2.6.1 prepends the client nonce a second time. Accepting that is safe, because the
     // proof still covers the server nonce.
     let client_nonce = &nonce[..client_nonce_bytes];
@@ -59,6 +61,7 @@ pub(super) fn check(
     if last.proof.len() != hash.bytes() {
         return Err(SaslError::ProofLength { length: last.proof.len(), needed: hash.bytes() });
     }
+
     auth_message.push_str(last.without_proof);
     // The password may have changed, or the user may have been replaced, since the challenge.
     let is_current = users.scram_keys(hash, &user) == keys;

@@ -66,6 +66,7 @@ impl Client {
         let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
         let server_key = self.hash.hmac(&salted, &[b"Server Key"]);
         let response = STANDARD.encode(self.hash.hmac(&server_key, &[auth_message.as_bytes()]));
+
         (format!("{without_proof},p={}", STANDARD.encode(proof)), format!("v={response}"))
     }
 }
@@ -78,6 +79,7 @@ fn rfc_7677_example() {
     let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     let challenge = expect_challenge(exchange.step(&users, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO"));
     assert_eq!(challenge, format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"));
+
     let last = format!("c=biws,r={nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
     let bytes = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
     assert_eq!(exchange.step(&users, last.as_bytes()), Step::Done { user: "user".into(), bytes });
@@ -120,6 +122,7 @@ fn random_users_authenticate_only_with_correct_password() {
         let password = text();
         let other = text() + "x";
         let users = OneUser::new(&user, &password, SALT);
+
         for mechanism in SCRAM {
             for header in ["n,,", "y,,"] {
                 let client = Client::new(mechanism, header, &user, &password);
@@ -128,12 +131,14 @@ fn random_users_authenticate_only_with_correct_password() {
                 let done = Step::Done { user: user.clone(), bytes: response.into_bytes() };
                 assert_eq!(exchange.step(&users, last.as_bytes()), done);
             }
+
             // A wrong password and an unknown user get the same responses.
             let responses = [(&user, &other), (&other, &password)].map(|(user, password)| {
                 let client = Client::new(mechanism, "n,,", user, password);
                 let mut exchange = Exchange::new(mechanism, [round; NONCE_BYTES]);
                 let challenge = expect_challenge(exchange.step(&users, &client.first()));
                 let (last, _) = client.last(&challenge);
+
                 match exchange.step(&users, last.as_bytes()) {
                     Step::Refused { reason: SaslError::Credentials { .. }, bytes } => {
                         (challenge.len(), bytes)
@@ -144,12 +149,14 @@ fn random_users_authenticate_only_with_correct_password() {
             assert_eq!(responses[0], responses[1]);
             assert_eq!(responses[0].1, b"e=invalid-proof");
         }
+
         let plain = |message: String| {
             Exchange::new(Mechanism::Plain, [0; NONCE_BYTES]).step(&users, message.as_bytes())
         };
         let done = Step::Done { user: user.clone(), bytes: Vec::new() };
         assert_eq!(plain(format!("\0{user}\0{password}")), done);
         assert_eq!(plain(format!("{user}\0{user}\0{password}")), done);
+
         let reason = SaslError::OtherIdentity { user: user.clone() };
         assert_eq!(expect_rejection(plain(format!("{other}\0{user}\0{password}"))), reason);
         assert_eq!(
@@ -174,6 +181,7 @@ fn truncated_and_changed_messages_do_not_authenticate() {
         let challenge = expect_challenge(start().step(&users, &first));
         let last = client.last(&challenge).0.into_bytes();
         let mut attempts: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
+
         attempts.extend((0..first.len()).map(|length| (first[..length].to_vec(), last.clone())));
         attempts.extend((0..last.len()).map(|length| (first.clone(), last[..length].to_vec())));
         for _ in 0..2000 {
@@ -184,6 +192,7 @@ fn truncated_and_changed_messages_do_not_authenticate() {
             changed[at] ^= random.random_range(1..=255u8);
             attempts.push((first, last));
         }
+
         for (first, last) in attempts {
             let mut exchange = start();
             let step = exchange.step(&users, &first);
@@ -191,10 +200,12 @@ fn truncated_and_changed_messages_do_not_authenticate() {
             let step = exchange.step(&users, &last);
             assert!(matches!(step, Step::Refused { .. }), "{step:?}");
         }
+
         // Replay the proof in an exchange with a different nonce.
         let mut exchange = Exchange::new(mechanism, [6; NONCE_BYTES]);
         exchange.step(&users, &first);
         assert_eq!(expect_rejection(exchange.step(&users, &last)), SaslError::Nonce);
+
         let mut exchange = Exchange::new(mechanism, [6; NONCE_BYTES]);
         let other = expect_challenge(exchange.step(&users, &first));
         let nonce = |text: &str| text.split(',').next().unwrap().to_owned();
@@ -216,9 +227,11 @@ fn repeated_client_nonce_of_old_librdkafka_is_accepted() {
             let (last, response) = client.last_with_nonce(&challenge, &format!("r={nonce}"));
             (exchange.step(&users, last.as_bytes()), response)
         };
+
         let (step, response) = finish(|nonce| format!("clientnonce{nonce}"));
         let bytes = response.into_bytes();
         assert_eq!(step, Step::Done { user: "ann".into(), bytes });
+
         // Any other nonce is rejected, even with a valid proof.
         let others: [fn(&str) -> String; 5] = [
             |nonce| format!("clientnonceclientnonce{nonce}"),
@@ -227,6 +240,7 @@ fn repeated_client_nonce_of_old_librdkafka_is_accepted() {
             |nonce| format!("x{nonce}"),
             |_| "clientnonce".to_string(),
         ];
+
         for other in others {
             assert_eq!(expect_rejection(finish(other).0), SaslError::Nonce);
         }
@@ -259,12 +273,14 @@ fn errors_name_invalid_field() {
         let reason = expect_rejection(exchange.step(&users, message.as_bytes())).to_string();
         assert!(reason.starts_with(text), "{message}: {reason}");
     }
+
     let mut exchange = Exchange::new(Mechanism::ScramSha512, [0; NONCE_BYTES]);
     expect_challenge(exchange.step(&users, b"n,a=ann,n=ann,r=x,e=1"));
     assert_eq!(
         expect_rejection(exchange.step(&users, b"c=biws,r=x,p=AA==")),
         SaslError::ChannelBindingChanged
     );
+
     for (message, text) in
         [("ann", "authcid: missing"), ("\0ann\0", "passwd: empty"), ("\0a\0b\0c", "message: 1 extra")]
     {
@@ -280,9 +296,11 @@ fn truncated_and_changed_plain_messages_do_not_authenticate() {
     let valid = b"ann\0ann\0pencil";
     let step = |bytes: &[u8]| Exchange::new(Mechanism::Plain, [0; NONCE_BYTES]).step(&users, bytes);
     assert!(matches!(step(valid), Step::Done { .. }));
+
     for length in 0..valid.len() {
         expect_rejection(step(&valid[..length]));
     }
+
     for _ in 0..2000 {
         let mut changed = valid.to_vec();
         changed[random.random_range(0..valid.len())] ^= random.random_range(1..=255u8);

@@ -54,10 +54,12 @@ impl Exporter {
         let client = service_builder(url, tls_config(config, variables)?.as_deref())?.timeout(timeout);
         let client = blocking::ClientBuilder::from(client).timeout(timeout).build()?;
         let transport = Arc::new(Transport { client, failure: Mutex::default() });
+
         // The library reads the header and compression variables itself, but does not warn.
         variables.parse(&variables.exporter("COMPRESSION"), "gzip or none", |name| {
             matches!(&*name.to_lowercase(), "gzip" | "none").then_some(())
         });
+
         // The library percent-decodes header values, but those in the configuration are literal.
         let headers =
             config.headers.iter().map(|(name, value)| (name.clone(), value.reveal().replace('%', "%25")));
@@ -70,6 +72,7 @@ impl Exporter {
             .with_timeout(timeout)
             .with_retry_policy(RetryPolicy::recommended().with_max_retries(usize::MAX))
             .build()?;
+
         Ok(Exporter { otlp, transport, url: url.clone(), is_failing: false.into(), progress: Arc::default() })
     }
 }
@@ -87,6 +90,7 @@ impl SpanExporter for Exporter {
             (Ok(()), true) => tracing::info!("resumed exporting spans to {}", self.url),
             _ => {}
         }
+
         let counter = if result.is_ok() { &self.progress.sent } else { &self.progress.dropped };
         counter.fetch_add(count as u64, Relaxed);
         result
@@ -106,6 +110,7 @@ fn protocol(config: &TracesConfig, variables: Variables<'_>) -> Protocol {
             "http/json" => Some(Protocol::HttpJson),
             _ => None,
         });
+
     // Protobuf is the standard default, but existing configurations may rely on JSON.
     chosen.unwrap_or(if config.endpoint.is_empty() { Protocol::HttpBinary } else { Protocol::HttpJson })
 }

@@ -58,6 +58,7 @@ impl Tracer {
             .with_max_export_batch_size(number(variables, "OTEL_BSP_MAX_EXPORT_BATCH_SIZE", BATCH_SPANS))
             .with_scheduled_delay(Duration::from_millis(delay_ms as u64));
         let mut processor = BatchSpanProcessor::new(exporter, batches.build());
+
         processor.set_resource(&resource(config, variables));
         let sampling = Sampling::new(config.traces.sample, variables);
         tracing::info!("exporting traces to {url} with sampling ratio {}", sampling.ratio);
@@ -112,10 +113,12 @@ fn resource(config: &Config, variables: Variables<'_>) -> Resource {
     let instance =
         if config.cluster.is_enabled() { config.cluster.name.clone() } else { process::hostname() };
     let detected = EnvResourceDetector::new().detect();
+
     // The SDK omits the percent-decoding that the specification requires.
     let decoded = detected.iter().map(|(key, value)| {
         KeyValue::new(key.clone(), percent_decode_str(&value.as_str()).decode_utf8_lossy().into_owned())
     });
+
     Resource::builder()
         .with_service_name("tollgate")
         .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
@@ -133,6 +136,7 @@ fn span_data(span: Span) -> SpanData {
     });
     let span_id = RandomIdGenerator::default().new_span_id();
     let state = span.trace_state.parse().unwrap_or_default();
+
     SpanData {
         span_context: SpanContext::new(span.trace_id.into(), span_id, TraceFlags::SAMPLED, false, state),
         parent_span_id: span.parent_id.unwrap_or(0).into(),
@@ -164,6 +168,7 @@ impl Sampling {
     /// Reads `OTEL_TRACES_SAMPLER`. The SDK's parser would silently trace every call after a typing error.
     fn new(default_ratio: f64, variables: Variables<'_>) -> Sampling {
         const ARGUMENT: &str = "OTEL_TRACES_SAMPLER_ARG";
+
         let expected =
             "always_on, always_off or traceidratio with a valid ratio, optionally prefixed with parentbased_";
         let chosen = variables.parse("OTEL_TRACES_SAMPLER", expected, |name| {
@@ -178,8 +183,10 @@ impl Sampling {
                 "always_on" | "traceidratio" => 1.0,
                 _ => return None,
             };
+
             Some(Sampling { is_parent_based: root.is_some(), ratio })
         });
+
         chosen.unwrap_or(Sampling { is_parent_based: true, ratio: default_ratio })
     }
 
@@ -190,6 +197,7 @@ impl Sampling {
             Some(parent) => parent.trace_id.into(),
             None => RandomIdGenerator::default().new_trace_id(),
         };
+
         let result = Sampler::TraceIdRatioBased(self.ratio).should_sample(
             None,
             id,
@@ -198,6 +206,7 @@ impl Sampling {
             &[],
             &[],
         );
+
         (result.decision == SamplingDecision::RecordAndSample).then(|| u128::from_be_bytes(id.to_bytes()))
     }
 }
@@ -227,6 +236,7 @@ mod tests {
                 [None, parent(false), parent(true)].map(|parent| sampling.sample(parent).is_some());
             assert_eq!(decisions, expected, "{pairs}");
         }
+
         let tenth = Sampling { is_parent_based: true, ratio: 0.1 };
         let sampled = (0..10_000).filter_map(|_| tenth.sample(None)).count();
         assert!((700..1300).contains(&sampled), "ten standard deviations");

@@ -65,6 +65,7 @@ impl Group {
             metadata: protocol.map(|name| member.metadata(name)).unwrap_or_default(),
             assignment: protocol.map(|_| member.assignment.clone()).unwrap_or_default(),
         });
+
         Description {
             state: self.state(),
             generation: self.generation,

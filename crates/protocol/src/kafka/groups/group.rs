@@ -143,10 +143,12 @@ impl Group {
         if protocol_type.is_empty() || protocols.is_empty() {
             return false;
         }
+
         let others = || self.members.values().filter(|member| member.id != member_id);
         if others().next().is_none() {
             return true;
         }
+
         protocol_type == self.protocol_type
             && protocols.iter().any(|(name, _)| others().all(|member| member.supports(name)))
     }
@@ -158,6 +160,7 @@ impl Group {
         let candidates: Vec<&str> =
             leader.protocols.iter().map(|(name, _)| name.as_str()).filter(|name| common(name)).collect();
         let mut votes = vec![0usize; candidates.len()];
+
         for member in self.members.values() {
             let preferred = member
                 .protocols
@@ -167,6 +170,7 @@ impl Group {
                 *vote += 1;
             }
         }
+
         let (_, chosen) = votes.iter().zip(&candidates).rev().max_by_key(|(count, _)| **count)?;
         Some((*chosen).to_owned())
     }
@@ -218,6 +222,7 @@ impl Group {
         if self.is_leader(member_id) {
             self.leader = self.members.keys().next().cloned();
         }
+
         true
     }
 

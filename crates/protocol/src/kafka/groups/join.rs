@@ -27,6 +27,7 @@ pub(super) fn check(request: &JoinGroup, config: &Config) -> Result<(), GroupErr
     if !(config.session_timeout_min_ms..=config.session_timeout_max_ms).contains(&timeout_ms) {
         return Err(GroupError::InvalidSessionTimeout);
     }
+
     let instance_id = request.instance_id.as_deref();
     let names_fit = request.protocols.iter().all(|(name, _)| name.len() <= limits::PROTOCOL_NAME_BYTES_MAX);
     let fits = request.client_id.len() <= limits::CLIENT_ID_BYTES_MAX
@@ -36,6 +37,7 @@ pub(super) fn check(request: &JoinGroup, config: &Config) -> Result<(), GroupErr
         && request.protocols.len() <= limits::PROTOCOLS_MAX
         && names_fit
         && total_bytes(&request.protocols) <= limits::METADATA_BYTES_MAX;
+
     if fits { Ok(()) } else { Err(GroupError::InvalidRequest) }
 }
 
@@ -68,6 +70,7 @@ impl Group {
         if !self.is_compatible(&existing_id, &request.protocol_type, &request.protocols) {
             return Err(reject(GroupError::InconsistentGroupProtocol));
         }
+
         let others = self.members.values().filter(|member| member.id != existing_id);
         let others_bytes: usize = others.map(Member::metadata_bytes).sum();
         if others_bytes.saturating_add(total_bytes(&request.protocols)) > limits::GROUP_BYTES_MAX {
@@ -76,11 +79,13 @@ impl Group {
         if request.member_id.is_empty() {
             return self.join_without_id(request, &existing_id, context, out);
         }
+
         if self.pending.contains_key(&request.member_id) && request.instance_id.is_none() {
             self.pending.remove(&request.member_id);
             self.add(request, request.member_id.clone(), context, out);
             return Ok(());
         }
+
         self.check_member(&request.member_id, request.instance_id.as_deref()).map_err(reject)?;
         self.rejoin(request, context, out).map_err(reject)
     }
@@ -105,11 +110,13 @@ impl Group {
         if self.members.len() + self.pending.len() >= context.config.members_max {
             return Err((GroupError::GroupMaxSizeReached, String::new()));
         }
+
         if request.requires_known_member_id && request.instance_id.is_none() {
             let timeout_ms = u64::try_from(request.session_timeout_ms).unwrap_or(0);
             self.pending.insert(member_id.clone(), context.now_ms.saturating_add(timeout_ms));
             return Err((GroupError::MemberIdRequired, member_id));
         }
+
         self.add(request, member_id, context, out);
         Ok(())
     }
@@ -129,6 +136,7 @@ impl Group {
             is_new: true,
             deadline_ms: 0,
         };
+
         update(&mut member, request, context.now_ms);
         if self.members.is_empty() {
             self.protocol_type.clone_from(&request.protocol_type);
@@ -136,6 +144,7 @@ impl Group {
         if let Some(instance_id) = &member.instance_id {
             self.instances.insert(instance_id.clone(), member_id.clone());
         }
+
         self.leader.get_or_insert_with(|| member_id.clone());
         self.members.insert(member_id, member);
         match &mut self.phase {
@@ -169,10 +178,12 @@ impl Group {
             // A leader rejoins to request a rebalance, for example after topic metadata has changed.
             Phase::Stable => unchanged && !is_leader,
         };
+
         update(member, request, context.now_ms);
         if alone {
             self.protocol_type.clone_from(&request.protocol_type);
         }
+
         if is_retry && member.join_waiter.is_none() {
             // The member can send heartbeats after this response, so the normal session timeout applies.
             member.is_new = false;
@@ -180,11 +191,13 @@ impl Group {
             out.joined(context.waiter, self.join_result(&request.member_id));
             return Ok(());
         }
+
         member.set_join_waiter(context.waiter, out);
         match self.phase {
             Phase::Preparing { .. } => self.try_complete_join(context.now_ms, out),
             _ => self.prepare_rebalance(context.config, context.now_ms, out),
         }
+
         Ok(())
     }
 
@@ -203,6 +216,7 @@ impl Group {
         let was_leader = self.is_leader(replaced_id);
         let leader_before = self.leader.clone().unwrap_or_default();
         member.id.clone_from(&member_id);
+
         // The member continues the previous instance's session, so it does not count as new.
         member.is_new = false;
         member.join_waiter = Some(context.waiter);
@@ -219,6 +233,7 @@ impl Group {
         if self.members.is_empty() {
             self.protocol_type.clone_from(&request.protocol_type);
         }
+
         self.members.insert(member_id.clone(), member);
         match self.phase {
             Phase::Preparing { .. } => self.try_complete_join(context.now_ms, out),
@@ -232,6 +247,7 @@ impl Group {
                     response.leader = leader_before;
                     response.members = Vec::new();
                 }
+
                 let change = out.persist(&self.id, Some(state::write(self)), true);
                 self.takeovers.push(Takeover { change, member_id, response });
             }
@@ -255,6 +271,7 @@ impl Group {
             }
             return;
         }
+
         member.fail_pending(GroupError::CoordinatorNotAvailable, out);
         self.prepare_rebalance(context.config, context.now_ms, out);
     }

@@ -25,10 +25,12 @@ impl Group {
         if identity.generation < 0 && self.members.is_empty() {
             return Ok(());
         }
+
         self.renew_session(identity, now_ms)?;
         if self.phase == Phase::Completing {
             return Err(GroupError::RebalanceInProgress);
         }
+
         Ok(())
     }
 
@@ -37,11 +39,13 @@ impl Group {
         if identity.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
+
         let member = self.members.get_mut(&identity.member_id).ok_or(GroupError::UnknownMemberId)?;
         // A new member keeps its own, longer deadline.
         if !member.is_new {
             member.reset_deadline(now_ms);
         }
+
         Ok(())
     }
 
@@ -62,12 +66,14 @@ impl Group {
                 result,
             });
         }
+
         if any_removed {
             self.on_members_removed(config, now_ms, out);
         } else {
             // The join phase may have been waiting only for a pending member that just left.
             self.try_complete_join(now_ms, out);
         }
+
         results
     }
 
@@ -80,6 +86,7 @@ impl Group {
         if leaving.instance_id.is_none() && self.pending.remove(&leaving.member_id).is_some() {
             return Ok(());
         }
+
         let member_id = match &leaving.instance_id {
             // Admin clients identify a static member by its instance ID alone.
             Some(instance_id) if leaving.member_id.is_empty() => {
@@ -87,6 +94,7 @@ impl Group {
             }
             _ => leaving.member_id.clone(),
         };
+
         self.check_member(&member_id, leaving.instance_id.as_deref())?;
         *any_removed |= self.remove_member(&member_id, GroupError::UnknownMemberId, out);
         Ok(())

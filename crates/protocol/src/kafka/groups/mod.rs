@@ -74,9 +74,11 @@ impl Groups {
         if let Err(error) = self.ensure_group(&request) {
             return self.out.join_failed(waiter, error, &request.member_id);
         }
+
         let Some(entry) = self.groups.get_mut(&request.group) else {
             return self.out.join_failed(waiter, GroupError::UnknownMemberId, &request.member_id);
         };
+
         let context = JoinContext { config: &self.config, suffix, waiter, now_ms };
         entry.group.join(&request, &context, &mut self.out);
         self.reschedule(&request.group);
@@ -87,9 +89,11 @@ impl Groups {
         if let Err(error) = join::check_group_id(&request.group) {
             return self.out.synced(waiter, Err(error));
         }
+
         let Some(entry) = self.groups.get_mut(&request.group) else {
             return self.out.synced(waiter, Err(GroupError::UnknownMemberId));
         };
+
         entry.group.sync(&request, waiter, now_ms, &mut self.out);
         self.reschedule(&request.group);
     }
@@ -118,6 +122,7 @@ impl Groups {
                 leaving.into_iter().map(reject).collect()
             }
         };
+
         self.out.effects.push(Effect::Left { waiter, members });
         self.reschedule(group);
     }
@@ -156,6 +161,7 @@ impl Groups {
         if !entry.group.members.is_empty() {
             return Err(GroupError::NonEmptyGroup);
         }
+
         self.remove(group);
         self.out.persist(group, None, false);
         Ok(())
@@ -190,6 +196,7 @@ impl Groups {
             let context = JoinContext { config: &self.config, suffix: 0, waiter: 0, now_ms };
             state.on_takeover_persisted(takeover, ok, &context, &mut self.out);
         }
+
         self.reschedule(group);
     }
 
@@ -206,6 +213,7 @@ impl Groups {
         if self.groups.len() >= self.config.groups_max {
             return Err(StateError::TooManyGroups);
         }
+
         let restored = state::read(group, state, now_ms)?;
         self.groups.insert(group.to_owned(), Entry { group: restored, deadline_ms: None });
         self.reschedule(group);
@@ -230,6 +238,7 @@ impl Groups {
             }
             due.push(group);
         }
+
         for group in due {
             if let Some(entry) = self.groups.get_mut(&group) {
                 entry.deadline_ms = None;
@@ -258,6 +267,7 @@ impl Groups {
         if self.groups.len() >= self.config.groups_max {
             return Err(GroupError::GroupMaxSizeReached);
         }
+
         let entry = Entry { group: Group::new(&request.group), deadline_ms: None };
         self.groups.insert(request.group.clone(), entry);
         Ok(())
@@ -270,6 +280,7 @@ impl Groups {
             self.remove(group);
             return;
         }
+
         let deadline_ms = entry.group.next_deadline_ms();
         if entry.deadline_ms == deadline_ms {
             return;
@@ -277,6 +288,7 @@ impl Groups {
         if let Some(before_ms) = entry.deadline_ms {
             self.deadlines.remove(&(before_ms, group.to_owned()));
         }
+
         entry.deadline_ms = deadline_ms;
         self.deadlines.extend(deadline_ms.map(|deadline_ms| (deadline_ms, group.to_owned())));
     }

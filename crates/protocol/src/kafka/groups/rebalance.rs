@@ -21,6 +21,7 @@ impl Group {
                 member.complete_sync(Err(GroupError::RebalanceInProgress), out);
             }
         }
+
         // An in-flight assignment may still become durable. That is harmless, because no member has received
         // it.
         self.pending_assignment = None;
@@ -28,12 +29,14 @@ impl Group {
         self.takeovers.clear();
         self.unsynced.clear();
         self.sync_deadline_ms = None;
+
         let timeout_ms = self.rebalance_timeout_ms();
         if self.phase != Phase::Empty {
             let deadline_ms = now_ms.saturating_add(timeout_ms);
             self.phase = Phase::Preparing { deadline_ms, initial: None };
             return self.try_complete_join(now_ms, out);
         }
+
         let delay_ms = u64::from(config.initial_rebalance_delay_ms).min(timeout_ms);
         let initial = InitialDelay { remaining_ms: timeout_ms - delay_ms, member_added: false };
         self.phase =
@@ -60,10 +63,12 @@ impl Group {
             let delay_ms = u64::from(config.initial_rebalance_delay_ms).min(initial.remaining_ms);
             initial.member_added = false;
             initial.remaining_ms -= delay_ms;
+
             // Extend from the previous deadline, so that late ticks do not increase the total delay.
             *deadline_ms = deadline_ms.saturating_add(delay_ms).max(now_ms.saturating_add(1));
             return;
         }
+
         self.complete_join(now_ms, out);
     }
 
@@ -76,24 +81,29 @@ impl Group {
             .filter(|member| member.join_waiter.is_none() && !member.is_static())
             .map(|member| member.id.clone())
             .collect();
+
         for member_id in absent {
             self.remove_member(&member_id, GroupError::UnknownMemberId, out);
         }
+
         if !self.elect_leader() {
             // Only absent static members remain. Wait until one rejoins or all their sessions expire.
             let deadline_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
             self.phase = Phase::Preparing { deadline_ms, initial: None };
             return;
         }
+
         self.unsynced.clear();
         self.sync_deadline_ms = None;
         if self.members.is_empty() {
             return self.became_empty(out);
         }
+
         let next = self.next_generation();
         if next > self.generation_reserved {
             return self.reserve_generations(next, now_ms, out);
         }
+
         self.generation = next;
         self.protocol_name = self.select_protocol();
         self.phase = Phase::Completing;
@@ -106,6 +116,7 @@ impl Group {
         self.phase = Phase::Empty;
         self.protocol_name = None;
         self.leader = None;
+
         // A group that never had a generation does not need to be persisted.
         if self.generation > 0 {
             self.generation = self.next_generation();
@@ -147,6 +158,7 @@ impl Group {
             self.generation_reserved = reserved;
             return self.complete_join(now_ms, out);
         }
+
         for member in self.members.values_mut() {
             if !member.is_new {
                 member.reset_deadline(now_ms);
@@ -161,6 +173,7 @@ impl Group {
             let response = self.join_result(&member_id);
             let Some(member) = self.members.get_mut(&member_id) else { continue };
             member.assignment = Bytes::new();
+
             let Some(waiter) = member.join_waiter.take() else { continue };
             member.is_new = false;
             member.reset_deadline(now_ms);

@@ -42,6 +42,7 @@ pub(super) fn write(group: &Group) -> Vec<u8> {
     let reserved = reserved.max(group.generation_reserved).max(reserving);
     let mut out = header(group, reserved);
     let protocol = group.protocol_name.as_deref();
+
     put_optional(&mut out, protocol);
     put_optional(&mut out, group.leader.as_deref());
     out.put_u32(group.members.len() as u32);
@@ -55,6 +56,7 @@ pub(super) fn write(group: &Group) -> Vec<u8> {
         put_blob(&mut out, &member.metadata(protocol.unwrap_or_default()));
         put_blob(&mut out, &member.assignment);
     }
+
     out
 }
 
@@ -101,16 +103,19 @@ pub(super) fn read(id: &str, state: &[u8], now_ms: u64) -> Result<Group, StateEr
     if version != VERSION {
         return Err(StateError::Version(version));
     }
+
     let mut group = Group::new(id);
     group.generation = reader.not_negative("generation")?;
     group.generation_reserved = reader.not_negative("generation_reserved")?;
     if group.generation_reserved < group.generation {
         return Err(StateError::Inconsistent { field: "generation_reserved" });
     }
+
     group.generation_floor = group.generation_reserved.saturating_add(1);
     group.protocol_type = reader.text("protocol_type", limits::PROTOCOL_NAME_BYTES_MAX)?;
     group.protocol_name = reader.optional("protocol_name", limits::PROTOCOL_NAME_BYTES_MAX)?;
     group.leader = reader.optional("leader", limits::MEMBER_ID_BYTES_MAX)?;
+
     let count = reader.u32("members")?;
     reader.check_limit("members", count, limits::MEMBERS_MAX)?;
     let protocol = group.protocol_name.clone().unwrap_or_default();
@@ -122,13 +127,16 @@ pub(super) fn read(id: &str, state: &[u8], now_ms: u64) -> Result<Group, StateEr
         {
             return Err(StateError::Duplicate { field: "instance_id" });
         }
+
         if group.members.insert(member.id.clone(), member).is_some() {
             return Err(StateError::Duplicate { field: "member_id" });
         }
     }
+
     if !reader.0.is_empty() {
         return Err(StateError::Trailing { left: reader.0.len() });
     }
+
     check(&group)?;
     group.phase = if group.members.is_empty() { Phase::Empty } else { Phase::Stable };
     Ok(group)
@@ -139,6 +147,7 @@ fn check(group: &Group) -> Result<(), StateError> {
     if group.protocol_name.is_none() != empty || (!empty && group.protocol_type.is_empty()) {
         return Err(StateError::Inconsistent { field: "protocol_name" });
     }
+
     let leader_fits = match &group.leader {
         Some(leader) => group.members.contains_key(leader),
         None => empty,
@@ -202,6 +211,7 @@ impl<'a> Reader<'a> {
         if id.is_empty() {
             return Err(StateError::Inconsistent { field: "member_id" });
         }
+
         Ok(Member {
             id,
             instance_id: self.optional("instance_id", limits::INSTANCE_ID_BYTES_MAX)?,

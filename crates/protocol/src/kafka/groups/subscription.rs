@@ -17,6 +17,7 @@ impl Group {
         if self.protocol_type != CONSUMER {
             return Err(GroupError::NonEmptyGroup);
         }
+
         let Some(protocol) = &self.protocol_name else { return Err(GroupError::SubscribedToTopic) };
         let subscribes = |metadata: &[u8]| topics(metadata).is_none_or(|topics| topics.contains(&topic));
         let is_subscribed = self.members.values().any(|member| subscribes(&member.metadata(protocol)));
@@ -35,6 +36,7 @@ fn topics(mut metadata: &[u8]) -> Option<Vec<&str>> {
         topics.push(std::str::from_utf8(name).ok()?);
         metadata = rest;
     }
+
     Some(topics)
 }
 
@@ -49,9 +51,11 @@ mod tests {
     fn parses_topics_and_rejects_malformed_metadata() {
         assert_eq!(topics(METADATA), Some(vec!["a", "bc"]));
         assert_eq!(topics(b"\0\0\0\0\0\0"), Some(Vec::new()));
+
         for length in 0..13 {
             assert_eq!(topics(&METADATA[..length]), None, "{length} bytes");
         }
+
         assert_eq!(topics(b"\0\0\x7f\xff\xff\xff\0\x01a"), None);
         assert_eq!(topics(b"\0\0\0\0\0\x01\0\x01\xff"), None);
     }

@@ -32,6 +32,7 @@ impl Group {
         if request.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
+
         let differs = |requested: &Option<String>, current: Option<&str>| {
             requested.as_deref().is_some_and(|requested| current.is_some_and(|current| current != requested))
         };
@@ -40,11 +41,13 @@ impl Group {
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
+
         match self.phase {
             Phase::Empty => return Err(GroupError::UnknownMemberId),
             Phase::Preparing { .. } => return Err(GroupError::RebalanceInProgress),
             Phase::Completing | Phase::Stable => {}
         }
+
         // Only the leader's first assignment in each generation is used.
         let assigns = self.phase == Phase::Completing
             && self.pending_assignment.is_none()
@@ -52,20 +55,24 @@ impl Group {
         if assigns {
             check_sizes(&request.assignments)?;
         }
+
         self.mark_synced(&request.member_id);
         let Some(member) = self.members.get_mut(&request.member_id) else {
             return Err(GroupError::UnknownMemberId);
         };
+
         // A sync proves that the member knows its ID, even if its join response was lost.
         member.is_new = false;
         member.reset_deadline(now_ms);
         if self.phase == Phase::Stable {
             return Ok(self.members.get(&request.member_id).map(|member| self.sync_result(member)));
         }
+
         member.set_sync_waiter(waiter, out);
         if assigns {
             self.assign(&request.assignments, out);
         }
+
         Ok(None)
     }
 
@@ -94,6 +101,7 @@ impl Group {
             let reserved = self.generation.saturating_add(GENERATIONS_RESERVED);
             self.generation_reserved = self.generation_reserved.max(reserved);
         }
+
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for member_id in ids {
             let synced = self.members.get(&member_id).map(|member| self.sync_result(member));
@@ -101,9 +109,11 @@ impl Group {
             if member.sync_waiter.is_some() {
                 member.reset_deadline(now_ms);
             }
+
             let result = synced.filter(|_| ok).ok_or(GroupError::CoordinatorNotAvailable);
             member.complete_sync(result, out);
         }
+
         if !ok {
             self.prepare_rebalance(config, now_ms, out);
         }
@@ -118,5 +128,6 @@ fn check_sizes(assignments: &[(String, Bytes)]) -> Result<(), GroupError> {
             return Err(GroupError::InvalidRequest);
         }
     }
+
     Ok(())
 }

@@ -23,15 +23,18 @@ impl Group {
             expired.extend(std::mem::take(&mut self.unsynced));
             self.sync_deadline_ms = None;
         }
+
         let mut any_removed = false;
         for member_id in expired {
             any_removed |= self.remove_member(&member_id, GroupError::UnknownMemberId, out);
         }
+
         if any_removed {
             self.on_members_removed(config, now_ms, out);
         } else if self.pending.len() < pending_before {
             self.try_complete_join(now_ms, out);
         }
+
         if let Phase::Preparing { deadline_ms, .. } = self.phase
             && deadline_ms <= now_ms
         {

@@ -215,6 +215,7 @@ impl<T: Field> Field for Option<Vec<T>> {
         let element_bytes_min = T::bytes_min(reader.version(), reader.is_flexible());
         let field = reader.field();
         let elements = reader.nullable_array(element_bytes_min, T::read);
+
         // Reading the elements changed the current field name, so restore it.
         reader.enter(field);
         elements

@@ -46,6 +46,7 @@ impl FindCoordinatorResponse {
         if version >= BATCHED_FROM {
             return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
         }
+
         let Coordinator { node_id, host, port, error, error_message, .. } =
             coordinators.into_iter().next().unwrap_or_default();
         FindCoordinatorResponse {

@@ -73,19 +73,23 @@ pub fn read_header(frame: Bytes) -> Result<(RequestHeader, Reader), HeaderError>
     reader.enter("RequestHeader.request_api_key");
     let key = reader.int16()?;
     reader.enter("RequestHeader.request_api_version");
+
     let version = reader.int16()?;
     reader.enter("RequestHeader.correlation_id");
     let correlation_id = reader.int32()?;
     let Some(api) = ApiKey::of_key(key) else {
         return Err(HeaderError::UnknownApi { key, version, correlation_id });
     };
+
     if !api.advertised().contains(version) {
         return Err(HeaderError::UnsupportedVersion { api, version, correlation_id });
     }
+
     reader.enter("RequestHeader.client_id");
     let client_id = reader.nullable_string()?;
     let body = frame.slice(frame.len() - reader.left()..);
     let mut reader = Reader::new(body, version, api.is_flexible(version));
+
     // Skip the header's tagged fields.
     reader.tagged_fields()?;
     Ok((RequestHeader { api, version, correlation_id, client_id }, reader))
@@ -108,6 +112,7 @@ pub fn write_response(
     if response.api() != api {
         return Err(ProtocolError::OtherApi { written: response.api(), expected: api });
     }
+
     write_frame(out, |out| {
         let mut writer = Writer::new(out, version, api.response_header_version(version) >= 1);
         writer.int32(correlation_id);
@@ -134,6 +139,7 @@ pub fn write_request(
         writer.nullable_string(client_id);
         writer.finish()?;
         Writer::new(out, version, request.api().is_flexible(version)).tagged_fields();
+
         request.write(version, out)
     })
 }
@@ -146,10 +152,12 @@ fn write_frame(
     let before = out.len();
     let at = out.bytes.len();
     out.bytes.extend_from_slice(&[0; 4]);
+
     let written = write(out).and_then(|()| {
         let length = out.len() - before - 4;
         i32::try_from(length).map_err(|_| ProtocolError::TooLong { field: "frame", length })
     });
+
     match written {
         Ok(length) => {
             out.bytes[at..at + 4].copy_from_slice(&length.to_be_bytes());

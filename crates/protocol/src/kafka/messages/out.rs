@@ -38,6 +38,7 @@ impl Out {
             *self = other;
             return;
         }
+
         let before = self.bytes.len();
         self.pieces.extend(other.pieces.into_iter().map(|(at, piece)| (before + at, piece)));
         self.piece_bytes += other.piece_bytes;
@@ -65,6 +66,7 @@ impl Out {
             parts.push_back(piece);
             from = at;
         }
+
         parts.push_back(bytes.slice(from..));
         parts.retain(|part| !part.is_empty());
         Parts { parts, left: bytes.len() + self.piece_bytes }
@@ -150,9 +152,12 @@ mod tests {
                         continue;
                     }
                 }
+
                 model.extend_from_slice(&bytes);
             }
+
             assert_eq!(out.len(), model.len());
+
             let mut parts = out.into_parts();
             let mut sent = Vec::new();
             while parts.has_remaining() {
@@ -160,10 +165,12 @@ mod tests {
                 let count = parts.chunks_vectored(&mut slices);
                 let all: Vec<u8> = slices[..count].iter().flat_map(|slice| slice.to_vec()).collect();
                 assert!(all.starts_with(parts.chunk()) && !parts.chunk().is_empty());
+
                 let taken = random.random_range(1..=all.len());
                 sent.extend_from_slice(&all[..taken]);
                 parts.advance(taken);
             }
+
             assert_eq!(sent, model);
         }
     }

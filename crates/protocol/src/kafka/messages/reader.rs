@@ -115,11 +115,13 @@ impl Reader {
             if shift == 28 && byte > 0x0f {
                 break;
             }
+
             value |= bits << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
+
         Err(ProtocolError::VariableLength { field: self.field })
     }
 
@@ -159,6 +161,7 @@ impl Reader {
         let Some(length) = self.string_length()? else {
             return Ok(None);
         };
+
         let bytes = self.take(length)?;
         self.string_bytes += length;
         match std::str::from_utf8(&bytes) {
@@ -195,19 +198,23 @@ impl Reader {
         let Some(count) = self.length()? else {
             return Ok(None);
         };
+
         let field = self.field;
         let left = self.rest.len();
         if count > left / element_bytes_min.max(1) {
             return Err(ProtocolError::Count { field, count, left });
         }
+
         self.elements_left = self
             .elements_left
             .checked_sub(count)
             .ok_or(ProtocolError::Elements { field, max: ELEMENTS_MAX })?;
+
         let mut elements = Vec::with_capacity(count.min(PREALLOCATE_MAX));
         for _ in 0..count {
             elements.push(read(self)?);
         }
+
         Ok(Some(elements))
     }
 
@@ -221,6 +228,7 @@ impl Reader {
         if !self.flexible {
             return Ok(());
         }
+
         self.field = "tagged fields";
         // Each field consumes at least two bytes, so the input size bounds this loop.
         for _ in 0..self.unsigned_varint()? {
@@ -228,6 +236,7 @@ impl Reader {
             let length = self.unsigned_varint()? as usize;
             self.take(length)?;
         }
+
         Ok(())
     }
 }

@@ -74,6 +74,7 @@ impl<'out> Writer<'out> {
         let Some(length) = length else {
             return self.unsigned_varint(0);
         };
+
         // A length that fits in an `i32` cannot overflow a `u32` when incremented.
         match i32::try_from(length) {
             Ok(length) => self.unsigned_varint(length.unsigned_abs() + 1),
@@ -85,6 +86,7 @@ impl<'out> Writer<'out> {
         if self.flexible {
             return self.compact_length(length);
         }
+
         match length.map(i16::try_from) {
             None => self.int16(-1),
             Some(Ok(length)) => self.int16(length),
@@ -96,6 +98,7 @@ impl<'out> Writer<'out> {
         if self.flexible {
             return self.compact_length(length);
         }
+
         match length.map(i32::try_from) {
             None => self.int32(-1),
             Some(Ok(length)) => self.int32(length),

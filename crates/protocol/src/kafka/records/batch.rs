@@ -99,6 +99,7 @@ impl Batch {
         let attributes = self.head.attributes | LOG_APPEND_TIME;
         bytes[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
         bytes[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&time_ms.to_be_bytes());
+
         let crc = crc32c::crc32c(&bytes[CHECKED_FROM..]);
         bytes[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
         Batch { head: read_header(&bytes), bytes: bytes.freeze() }
@@ -113,6 +114,7 @@ impl Batch {
                 value: i64::from(last_offset_delta),
             });
         }
+
         Ok(())
     }
 }
@@ -132,11 +134,13 @@ impl Batches {
         if left < HEADER_BYTES {
             return Err(RecordsError::Truncated { field: "batch", needed: HEADER_BYTES, left });
         }
+
         let length = i32::from_be_bytes(fixed(&self.rest, 8));
         let total = usize::try_from(length).ok().and_then(|length| length.checked_add(LENGTH_FROM));
         let Some(total) = total.filter(|&total| total >= HEADER_BYTES) else {
             return Err(RecordsError::Value { field: "batch length", value: i64::from(length) });
         };
+
         // Check the format version first, because it determines the position of the checksum.
         let magic = self.rest[MAGIC_AT] as i8;
         if magic != MAGIC {
@@ -145,12 +149,14 @@ impl Batches {
         if total > left {
             return Err(RecordsError::Truncated { field: "batch", needed: total, left });
         }
+
         let bytes = self.rest.split_to(total);
         let stored = u32::from_be_bytes(fixed(&bytes, CRC_AT));
         let computed = crc32c::crc32c(&bytes[CHECKED_FROM..]);
         if stored != computed {
             return Err(RecordsError::Checksum { stored, computed });
         }
+
         Ok(Batch { head: read_header(&bytes), bytes })
     }
 }
@@ -162,10 +168,12 @@ impl Iterator for Batches {
         if self.rest.is_empty() {
             return None;
         }
+
         let batch = self.read();
         if batch.is_err() {
             self.rest.clear();
         }
+
         Some(batch)
     }
 }

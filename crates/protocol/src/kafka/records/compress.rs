@@ -52,6 +52,7 @@ pub(super) fn decompress(
         // Some decoders would accept empty input as a valid empty stream.
         return Err(RecordsError::Truncated { field: "records", needed: 1, left: 0 });
     }
+
     let plain = match compression {
         Compression::None if bytes.len() > bytes_max => return Err(RecordsError::TooLarge { bytes_max }),
         Compression::None => return Ok(bytes),
@@ -72,6 +73,7 @@ pub(super) fn decompress(
     if plain.len() > bytes_max {
         return Err(RecordsError::TooLarge { bytes_max });
     }
+
     Ok(plain.into())
 }
 
@@ -96,6 +98,7 @@ fn snappy(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, RecordsError> {
         snappy_block(bytes, bytes_max, &mut plain)?;
         return Ok(plain);
     }
+
     let needed = XERIAL_HEADER_BYTES;
     let truncated = |needed, left| RecordsError::Truncated { field: "snappy block", needed, left };
     let mut rest = bytes.get(needed..).ok_or_else(|| truncated(needed, bytes.len()))?;
@@ -105,9 +108,11 @@ fn snappy(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, RecordsError> {
         let length = usize::try_from(value)
             .map_err(|_| RecordsError::Value { field: "snappy block", value: i64::from(value) })?;
         let (block, next) = after.split_at_checked(length).ok_or_else(|| truncated(length, after.len()))?;
+
         snappy_block(block, bytes_max, &mut plain)?;
         rest = next;
     }
+
     Ok(plain)
 }
 
@@ -122,6 +127,7 @@ fn snappy_block(block: &[u8], bytes_max: usize, plain: &mut Vec<u8>) -> Result<(
     if length > block.len().saturating_mul(SNAPPY_RATIO_MAX) {
         return Err(failed(format!("a block of {} bytes cannot decompress to {length} bytes", block.len())));
     }
+
     plain.resize(start + length, 0);
     let written = snap::raw::Decoder::new().decompress(block, &mut plain[start..]);
     written.map_err(|error| failed(error.to_string()))?;

@@ -32,19 +32,23 @@ impl<'a> Cursor<'a> {
     /// Reads a zigzag-encoded 64-bit varint.
     pub(super) fn varlong(&mut self, field: &'static str) -> Result<i64, RecordsError> {
         const BYTES_MAX: usize = 10;
+
         let mut bits = 0u64;
         for number in 0..BYTES_MAX {
             let byte = self.u8(field)?;
             let part = u64::from(byte & 0x7f);
+
             // The tenth byte may contribute only one bit.
             if number == BYTES_MAX - 1 && part > 1 {
                 break;
             }
+
             bits |= part << (7 * number);
             if byte & 0x80 == 0 {
                 return Ok((bits >> 1) as i64 ^ -((bits & 1) as i64));
             }
         }
+
         Err(RecordsError::Varint { field, bytes_max: BYTES_MAX })
     }
 
@@ -62,6 +66,7 @@ impl<'a> Cursor<'a> {
         if length > self.left() {
             return Err(RecordsError::Truncated { field, needed: length, left: self.left() });
         }
+
         Ok(length)
     }
 

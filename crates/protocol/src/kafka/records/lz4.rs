@@ -22,6 +22,7 @@ pub(super) fn check_complete(frame: &[u8]) -> Result<(), RecordsError> {
     if magic != MAGIC {
         return Err(RecordsError::Value { field: "lz4 magic", value: i64::from(magic) });
     }
+
     // The descriptor holds the flags, the maximum block size, optional fields and a checksum byte.
     let flags = *rest.first().ok_or(RecordsError::Truncated { field: "lz4 flags", needed: 1, left: 0 })?;
     let has = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
@@ -31,6 +32,7 @@ pub(super) fn check_complete(frame: &[u8]) -> Result<(), RecordsError> {
         if length == 0 {
             return skip(&mut rest, has(CONTENT_CHECKSUM, CHECKSUM_BYTES), "lz4 content checksum");
         }
+
         let length = (length & !UNCOMPRESSED) as usize;
         skip(&mut rest, length, "lz4 block")?;
         skip(&mut rest, has(BLOCK_CHECKSUM, CHECKSUM_BYTES), "lz4 block checksum")?;

@@ -65,6 +65,7 @@ impl Records {
         if left == 0 {
             Cursor::new(&plain).end("records")?;
         }
+
         Ok(Records { plain, at: 0, left, previous_delta: -1, last_delta })
     }
 
@@ -80,11 +81,13 @@ impl Records {
         if *left == 0 {
             return None;
         }
+
         let mut cursor = Cursor::new(&plain[*at..]);
         let record = read(&mut cursor, left, previous_delta, *last_delta);
         if record.is_err() {
             *left = 0;
         }
+
         *at = plain.len() - cursor.left();
         Some(record)
     }
@@ -102,11 +105,13 @@ fn read<'a>(
         let value = i64::from(record.offset_delta);
         return Err(RecordsError::Value { field: "offset delta", value });
     }
+
     *previous_delta = record.offset_delta;
     *left -= 1;
     if *left == 0 {
         cursor.end("records")?;
     }
+
     Ok(record)
 }
 
@@ -117,6 +122,7 @@ impl Iterator for Records {
         let plain = self.plain.clone();
         let share = |bytes: &[u8]| plain.slice_ref(bytes);
         let record = self.next_ref()?;
+
         Some(record.map(|record| {
             Record {
                 offset_delta: record.offset_delta,
@@ -148,6 +154,7 @@ fn read_record(mut cursor: Cursor<'_>) -> Result<RecordRef<'_>, RecordsError> {
     if count > HEADERS_MAX {
         return Err(RecordsError::TooManyHeaders { count, max: HEADERS_MAX });
     }
+
     let mut headers = Vec::with_capacity(count);
     for _ in 0..count {
         let length = cursor.length("header key")?;
@@ -155,8 +162,10 @@ fn read_record(mut cursor: Cursor<'_>) -> Result<RecordRef<'_>, RecordsError> {
         if std::str::from_utf8(key).is_err() {
             return Err(RecordsError::NotUtf8 { field: "header key" });
         }
+
         headers.push((key, cursor.nullable("header value")?));
     }
+
     cursor.end("record")?;
     Ok(RecordRef { offset_delta, timestamp_delta_ms, key, value, headers })
 }

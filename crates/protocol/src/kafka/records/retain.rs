@@ -42,12 +42,14 @@ pub fn retain(
             count += 1;
         }
     }
+
     if count == batch.head.record_count {
         return Ok(Retained::All);
     }
     if count == 0 {
         return Ok(Retained::Nothing);
     }
+
     let compression = batch.head.compression()?;
     let failed = |error: std::io::Error| RecordsError::Decompress {
         name: "the original codec",
@@ -55,11 +57,13 @@ pub fn retain(
     };
     let body = compress::compress(compression, &records).map_err(failed)?;
     let mut out = BytesMut::with_capacity(HEADER_BYTES + body.len());
+
     out.extend_from_slice(&batch.bytes[..HEADER_BYTES]);
     out.extend_from_slice(&body);
     let length = i32::try_from(out.len() - LENGTH_FROM).expect("the batch length fits in an i32");
     out[8..LENGTH_FROM].copy_from_slice(&length.to_be_bytes());
     out[COUNT_AT..HEADER_BYTES].copy_from_slice(&count.to_be_bytes());
+
     let crc = crc32c::crc32c(&out[CHECKED_FROM..]);
     out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
     Ok(Retained::Some(out.freeze()))
@@ -72,6 +76,7 @@ fn write(record: &Record, out: &mut Vec<u8>) {
     put_nullable(out, record.key.as_deref());
     put_nullable(out, record.value.as_deref());
     put_varlong(out, record.headers.len() as i64);
+
     for header in &record.headers {
         put_nullable(out, Some(&header.key));
         put_nullable(out, header.value.as_deref());
@@ -99,6 +104,7 @@ mod tests {
                     headers: if rng.random() { headers } else { &[] },
                 });
             }
+
             let producer = Some(Producer { id: 7, epoch: 1, base_sequence: 3 });
             let bytes = Bytes::from(writer.finish(compression, producer).unwrap());
             let batch = Batches::new(bytes).next().unwrap().unwrap();
@@ -109,6 +115,7 @@ mod tests {
             let retained = retain(&batch, 1 << 20, |_| *choices.next().unwrap()).unwrap();
             let expected: Vec<Record> =
                 before.into_iter().zip(&keep).filter(|(_, keep)| **keep).map(|(r, _)| r).collect();
+
             match retained {
                 Retained::All => assert_eq!(expected.len(), keep.len()),
                 Retained::Nothing => assert!(expected.is_empty()),
@@ -116,11 +123,13 @@ mod tests {
                     let left = Batches::new(bytes).next().unwrap().unwrap();
                     let head = left.head;
                     assert_eq!(head.record_count as usize, expected.len());
+
                     let count = batch.head.record_count;
                     assert_eq!(
                         crate::kafka::records::BatchHeader { record_count: count, ..head },
                         batch.head
                     );
+
                     let after: Vec<Record> = left.records(1 << 20).unwrap().map(Result::unwrap).collect();
                     assert_eq!(after, expected);
                 }

@@ -26,6 +26,7 @@ fn write(records: &[OwnedRecord], compression: Compression, producer: Option<Pro
             headers: &headers,
         });
     }
+
     let batch = writer.finish(compression, producer).expect("compression succeeds");
     BytesMut::from(&batch[..])
 }
@@ -34,6 +35,7 @@ fn read(bytes: &[u8]) -> Result<(BatchHeader, Vec<OwnedRecord>), RecordsError> {
     let batches: Vec<Batch> = Batches::new(Bytes::copy_from_slice(bytes)).collect::<Result<_, _>>()?;
     let [batch] = &batches[..] else { panic!("one batch, not {}", batches.len()) };
     batch.check_dense()?;
+
     let own = |bytes: Option<Bytes>| bytes.map(|bytes| bytes.to_vec());
     let records = batch.records(BYTES_MAX)?.map(|record| {
         let record = record?;
@@ -45,6 +47,7 @@ fn read(bytes: &[u8]) -> Result<(BatchHeader, Vec<OwnedRecord>), RecordsError> {
             headers: record.headers.into_iter().map(|h| (text(h.key), own(h.value))).collect(),
         })
     });
+
     Ok((batch.head, records.collect::<Result<_, _>>()?))
 }
 
@@ -66,6 +69,7 @@ fn random_records(rng: &mut SmallRng) -> Vec<OwnedRecord> {
             .map(|_| (format!("h{}", rng.random_range(0..2)), random_bytes(rng)))
             .collect(),
     };
+
     (0..rng.random_range(1..40)).map(|_| one(rng)).collect()
 }
 
@@ -79,11 +83,13 @@ fn batches_round_trip() {
         let mut batch = write(&records, compression, Some(producer));
         let offset = rng.random();
         let epoch = rng.random();
+
         set_log_position(&mut batch, offset, epoch);
         let (head, decoded) = read(&batch).unwrap_or_else(|error| panic!("{compression:?}: {error}"));
         assert_eq!(decoded, records);
         assert_eq!((head.base_offset, head.leader_epoch), (offset, epoch));
         assert_eq!(head.compression(), Ok(compression));
+
         let decoded_producer =
             Producer { id: head.producer_id, epoch: head.producer_epoch, base_sequence: head.base_sequence };
         assert_eq!(decoded_producer, producer);
@@ -110,9 +116,11 @@ fn push_with_matches_push() {
             let timestamp_ms = rng.random::<i64>() >> rng.random_range(0..64);
             let key = key.as_deref();
             let headers = &[][..];
+
             whole.push(&NewRecord { timestamp_ms, key, value: Some(&value), headers });
             in_place.push_with(timestamp_ms, key, |out| out.extend_from_slice(&value));
         }
+
         let finish = |writer: BatchWriter| writer.finish(Compression::None, None).expect("not compressed");
         assert!(finish(whole) == finish(in_place));
     }
@@ -127,6 +135,7 @@ fn encoding_matches_golden_bytes() {
         value: Some(b"v".to_vec()),
         headers: vec![("h".to_string(), None)],
     };
+
     let batch = write(&[record], Compression::None, None);
     let mut expected = Vec::new();
     expected.extend([0; 8]); // base offset
@@ -139,6 +148,7 @@ fn encoding_matches_golden_bytes() {
     expected.extend([0, 0, 0, 0, 0, 0, 3, 232, 0, 0, 0, 0, 0, 0, 3, 232]); // base and max timestamp
     expected.extend([255; 8 + 2 + 4]); // no producer
     expected.extend([0, 0, 0, 1]); // records
+
     // In zigzag encoding, a length n becomes 2n, and null (-1) becomes 1.
     expected.extend([22, 0, 0, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1]);
     let crc = crc32c::crc32c(&expected[21..]);
@@ -155,6 +165,7 @@ fn reads_concatenated_batches() {
         set_log_position(&mut batch, base_offset, 1);
         bytes.extend_from_slice(&batch);
     }
+
     let offsets = Batches::new(bytes.into()).map(|batch| batch.expect("valid batch").head.base_offset);
     assert_eq!(offsets.collect::<Vec<_>>(), [7, 100, 1000]);
     assert!(Batches::new(Bytes::new()).next().is_none());
@@ -195,11 +206,13 @@ fn batch_with_body(compression: Compression, count: i32, body: &[u8]) -> Batch {
     let mut bytes = write(&[record], Compression::None, None);
     bytes.truncate(HEADER_BYTES);
     bytes.extend_from_slice(body);
+
     let length = (bytes.len() - 12) as i32;
     bytes[8..12].copy_from_slice(&length.to_be_bytes());
     bytes[22] = compression as u8;
     bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
     bytes[57..61].copy_from_slice(&count.to_be_bytes());
+
     let crc = crc32c::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     Batches::new(bytes.freeze()).next().expect("one batch").expect("valid header")
@@ -219,6 +232,7 @@ fn decompression_bomb_is_rejected() {
             1,
             &compress::compress(compression, &zeros).expect("compression succeeds"),
         );
+
         let error = bomb.records(1 << 20).map(|_| ()).expect_err("the limit is exceeded");
         assert_eq!(error, RecordsError::TooLarge { bytes_max: 1 << 20 }, "{compression:?}");
         assert_eq!(error.kind(), RecordsErrorKind::TooLarge);
@@ -228,16 +242,19 @@ fn decompression_bomb_is_rejected() {
 /// Returns LZ4 frames for every combination of block mode, checksums and content size.
 fn lz4_frames(plain: &[u8]) -> Vec<Vec<u8>> {
     use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+
     let make = |choice: u32| {
         let mut info = FrameInfo::new().block_size(BlockSize::Max64KB);
         info.block_mode = if choice & 1 == 0 { BlockMode::Independent } else { BlockMode::Linked };
         info.block_checksums = choice & 2 != 0;
         info.content_checksum = choice & 4 != 0;
         info.content_size = (choice & 8 != 0).then_some(plain.len() as u64);
+
         let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
         std::io::Write::write_all(&mut encoder, plain).expect("compression succeeds");
         encoder.finish().expect("compression succeeds")
     };
+
     (0..16).map(make).collect()
 }
 
@@ -250,6 +267,7 @@ fn truncated_compressed_data_is_rejected() {
             let whole = Bytes::from(compress::compress(compression, plain).expect("compression succeeds"));
             let decoded = compress::decompress(compression, whole.clone(), BYTES_MAX).expect("valid input");
             assert_eq!(decoded, plain);
+
             for length in 0..whole.len() {
                 let cut = compress::decompress(compression, whole.slice(..length), BYTES_MAX);
                 assert!(cut.is_err(), "{length} of {} bytes of {compression:?}", whole.len());
@@ -268,11 +286,13 @@ fn lz4_frame_truncated_between_blocks_is_rejected() {
         let frame = Bytes::from(frame);
         let decoded = compress::decompress(Compression::Lz4, frame.clone(), BYTES_MAX).expect("valid frame");
         assert_eq!(decoded, plain, "choice {choice}");
+
         for length in 0..frame.len() {
             let error = lz4::check_complete(&frame[..length]).expect_err("the frame is truncated");
             assert!(matches!(error, RecordsError::Truncated { .. }), "{length} of choice {choice}: {error}");
         }
     }
+
     let error = lz4::check_complete(&[0x02, 0x21, 0x4c, 0x18, 0, 0, 0, 0]).expect_err("legacy frame format");
     assert_eq!(error, RecordsError::Value { field: "lz4 magic", value: 0x184c_2102 });
 }
@@ -283,17 +303,20 @@ fn snappy_accepts_raw_and_xerial_framing() {
     let raw = snap::raw::Encoder::new().compress_vec(&plain).expect("compression succeeds");
     let plain_read = |body: &[u8]| first_error(&batch_with_body(Compression::Snappy, 1, body), BYTES_MAX);
     assert_eq!(plain_read(&raw), "1 records");
+
     let mut blocks = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1].to_vec();
     for part in [&plain[..3], &plain[3..]] {
         let block = snap::raw::Encoder::new().compress_vec(part).expect("compression succeeds");
         blocks.extend((block.len() as i32).to_be_bytes());
         blocks.extend(block);
     }
+
     assert_eq!(plain_read(&blocks), "1 records");
     for (cut, expected) in [(9, "snappy block: expected 16 bytes"), (18, "snappy block: expected 4 bytes")] {
         let error = plain_read(&blocks[..cut]);
         assert!(error.starts_with(expected), "{error}");
     }
+
     // This block declares an uncompressed size of 16 MiB.
     let error = plain_read(&[0x80, 0x80, 0x80, 0x08, 0]);
     assert_eq!(
@@ -321,6 +344,7 @@ fn malformed_record_error_names_field() {
     check(1, &[14, 0, 0, 0, 1, 1, 2, 0], "header count: expected 2 bytes, found 1");
     check(1, &[18, 0, 0, 0, 1, 1, 2, 2, 255, 1], "header key: not valid UTF-8");
     check(1, &[16, 0, 0, 0, 1, 1, 2, 1, 1], "header key: invalid value -1");
+
     let two = [12, 0, 0, 0, 1, 1, 0, 12, 0, 0, 0, 1, 1, 0];
     check(2, &two, "offset delta: invalid value 0");
 }
@@ -331,6 +355,7 @@ fn unsupported_version_and_codec_are_rejected() {
     batch[16] = 1;
     let error = read(&batch).map(|_| ()).expect_err("unsupported version");
     assert_eq!((error.kind(), error), (RecordsErrorKind::Version, RecordsError::Magic(1)));
+
     let unknown = batch_with_body(Compression::None, 1, &[]).head;
     let unknown = BatchHeader { attributes: 5, ..unknown };
     let error = unknown.compression().expect_err("unknown codec");
@@ -343,6 +368,7 @@ fn offset_gaps_are_readable_but_not_dense() {
     let body = [12, 0, 0, 2, 1, 1, 0];
     let mut batch = batch_with_body(Compression::None, 1, &body);
     batch.head.last_offset_delta = 3;
+
     let records =
         batch.records(BYTES_MAX).expect("valid batch").collect::<Result<Vec<_>, _>>().expect("valid records");
     assert_eq!(records[0].offset_delta, 1);
@@ -361,6 +387,7 @@ fn varint_boundaries() {
     assert_eq!(number(&[0x80; 11]), None);
     assert_eq!((number(&[0]), number(&[1]), number(&[2])), (Some(0), Some(-1), Some(1)));
     assert_eq!((number(&[0x80, 1]), number(&[0x80])), (Some(64), None));
+
     let mut wide = Cursor::new(&[0x80, 0x80, 0x80, 0x80, 0x20]);
     assert!(wide.varint("n").is_err(), "33 bits");
 }
@@ -371,9 +398,11 @@ fn log_append_time_applies_to_all_records() {
     for timestamp_ms in [5, 9] {
         writer.push(&NewRecord { timestamp_ms, value: Some(b"v"), ..NewRecord::default() });
     }
+
     let bytes = Bytes::from(writer.finish(Compression::Gzip, None).unwrap());
     let sent = Batches::new(bytes).next().unwrap().unwrap();
     assert_eq!([sent.head.time_ms(0), sent.head.time_ms(4)], [5, 9]);
+
     let appended = sent.appended_at(77);
     let read = Batches::new(appended.bytes.clone()).next().unwrap().expect("valid checksum");
     assert_eq!(read, appended);

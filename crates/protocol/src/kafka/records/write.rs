@@ -66,16 +66,19 @@ impl BatchWriter {
             + varlong_bytes(header_count)
             + headers.map(|(k, v)| nullable_bytes(Some(k.as_bytes())) + nullable_bytes(*v)).sum::<usize>();
         let out = &mut self.bytes;
+
         out.reserve(VARLONG_BYTES_MAX + length);
         put_varlong(out, length as i64);
         let start = out.len();
         put_prefix(out, timestamp_delta, offset_delta, record.key);
         put_nullable(out, record.value);
         put_varlong(out, header_count);
+
         for (key, value) in record.headers {
             put_nullable(out, Some(key.as_bytes()));
             put_nullable(out, *value);
         }
+
         assert_eq!(out.len() - start, length, "record length differs from the computed length");
         self.count += 1;
     }
@@ -86,6 +89,7 @@ impl BatchWriter {
     pub fn push_with(&mut self, timestamp_ms: i64, key: Option<&[u8]>, write: impl FnOnce(&mut Vec<u8>)) {
         let timestamp_delta = self.begin(timestamp_ms);
         let offset_delta = i64::from(self.count);
+
         // The two length varints before the value depend on its size. Assume that they are as wide as for the
         // previous value, and move the value afterward if they are not.
         let prefix = prefix_bytes(timestamp_delta, offset_delta, key);
@@ -94,6 +98,7 @@ impl BatchWriter {
         let guessed = start + head(self.last_value_bytes);
         self.bytes.resize(guessed, 0);
         write(&mut self.bytes);
+
         let end = self.bytes.len();
         let value_bytes = end.checked_sub(guessed).expect("`write` must only append");
         let value_at = start + head(value_bytes);
@@ -102,11 +107,13 @@ impl BatchWriter {
             self.bytes.copy_within(guessed..end, value_at);
             self.bytes.truncate(value_at + value_bytes);
         }
+
         let mut out = &mut self.bytes[start..value_at];
         put_varlong(&mut out, record_length(prefix, value_bytes) as i64);
         put_prefix(&mut out, timestamp_delta, offset_delta, key);
         put_varlong(&mut out, value_bytes as i64);
         assert!(out.is_empty(), "record prefix differs from the computed length");
+
         self.bytes.push(NO_HEADERS);
         self.last_value_bytes = value_bytes;
         self.count += 1;
@@ -119,6 +126,7 @@ impl BatchWriter {
             self.max_timestamp_ms = timestamp_ms;
             self.bytes.resize(HEADER_BYTES, 0);
         }
+
         self.max_timestamp_ms = self.max_timestamp_ms.max(timestamp_ms);
         // Wrap on overflow, which Kafka clients undo when they add the base timestamp.
         timestamp_ms.wrapping_sub(self.base_timestamp_ms)
@@ -135,6 +143,7 @@ impl BatchWriter {
     /// Panics if the batch is empty or its length exceeds `i32::MAX`.
     pub fn finish(self, compression: Compression, producer: Option<Producer>) -> io::Result<Vec<u8>> {
         assert!(self.count > 0, "a batch must have at least one record");
+
         let mut out = match compression {
             Compression::None => self.bytes,
             _ => {
@@ -142,6 +151,7 @@ impl BatchWriter {
                 [&self.bytes[..HEADER_BYTES], &body].concat()
             }
         };
+
         let producer = producer.unwrap_or(Producer { id: -1, epoch: -1, base_sequence: -1 });
         let length = i32::try_from(out.len() - LENGTH_FROM).expect("the batch length fits in an i32");
         let mut head = &mut out[..HEADER_BYTES];
@@ -159,6 +169,7 @@ impl BatchWriter {
         head.put_i32(producer.base_sequence);
         head.put_i32(self.count);
         assert!(head.is_empty(), "the batch header must be fully written");
+
         let crc = crc32c::crc32c(&out[CHECKED_FROM..]);
         out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
         Ok(out)

@@ -37,6 +37,7 @@ pub(super) fn make_date(year: i64, month: i64, day: i64) -> Result<i64> {
             format!("date field value out of range: year {year}, month {month}, day {day}"),
         ));
     }
+
     midnight(date.to_days())
 }
 
@@ -70,6 +71,7 @@ pub fn add(mut micros: i64, interval: Interval, zone: &TimeZone) -> Result<i64> 
         let day = i64::from(date.day).min(month_length(date_of(first)));
         micros = to_utc(first.saturating_add((day - 1) * DAY + local.rem_euclid(DAY)), zone);
     }
+
     if interval.days != 0 {
         let local = i128::from(to_local(micros, zone)) + i128::from(interval.days) * i128::from(DAY);
         micros = to_utc(checked(local)?, zone);
@@ -82,6 +84,7 @@ pub(super) fn age(end: i64, start: i64, zone: &TimeZone) -> Result<Interval> {
     if end < start {
         return age(start, end, zone)?.negated();
     }
+
     let end = to_local(end, zone);
     let start = to_local(start, zone);
     let last = date_of(end);
@@ -90,6 +93,7 @@ pub(super) fn age(end: i64, start: i64, zone: &TimeZone) -> Result<Interval> {
     let days = i64::from(last.day) - i64::from(first.day) + time.div_euclid(DAY);
     let borrowed = i64::from(days < 0);
     let months = last.to_months() - first.to_months() - borrowed;
+
     Interval::checked(months, days + borrowed * month_length(first), time.rem_euclid(DAY))
 }
 
@@ -98,10 +102,12 @@ pub(super) fn bin(stride: Interval, micros: i64, origin: i64) -> Result<i64> {
     if stride.months != 0 {
         return Err(SqlError::coded("0A000", "the stride cannot contain months or years; use date_trunc"));
     }
+
     let stride = i64::try_from(stride.length_us()).map_err(|_| overflow("interval"))?;
     if stride <= 0 {
         return Err(SqlError::coded("22008", "stride must be greater than zero"));
     }
+
     let distance = micros.checked_sub(origin).ok_or_else(|| overflow("interval"))?;
     checked(micros.saturating_sub(distance.rem_euclid(stride)))
 }

@@ -92,6 +92,7 @@ impl Unit {
             Unit::Millennium => (12_000, 0, 0),
             _ => (0, 0, 0),
         };
+
         Interval { months, days, micros }
     }
 
@@ -180,6 +181,7 @@ fn field(unit: Unit, value: &Datum, from: SqlType, zone: &TimeZone) -> Result<(i
             time_field(unit, local.rem_euclid(DAY)).or_else(|| date_field(unit, local.div_euclid(DAY)))
         }
     };
+
     let scale = if unit <= Unit::Second { unit.length().micros.ilog10() as u16 } else { 0 };
     Ok((number.ok_or_else(|| unit.unsupported(from))?.into(), scale))
 }
@@ -194,6 +196,7 @@ pub(super) fn date_part(unit: &str, value: &Datum, from: SqlType, zone: &TimeZon
     let (number, scale) = field(unit, value, from, zone)?;
     let divisor = f64::from(10_u32.pow(scale.into()));
     let fraction = number % i128::from(SECOND);
+
     // The parts are converted separately, which determines the last digit.
     Ok(Datum::Float(match (unit, value) {
         (Unit::Epoch, Datum::Interval(interval)) => calendar_seconds(*interval)
@@ -233,6 +236,7 @@ pub(super) fn truncate(unit: &str, micros: i64, zone: &TimeZone) -> Result<i64> 
             make_date(months.div_euclid(12), months.rem_euclid(12) + 1, 1)?
         }
     };
+
     checked(to_utc(start, zone))
 }
 

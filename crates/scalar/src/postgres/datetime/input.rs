@@ -19,6 +19,7 @@ pub fn input(text: &str, to: SqlType, zone: &TimeZone) -> Result<Datum> {
     if to == SqlType::Interval {
         return parse_interval(text, [Unit::Second; 2]).map(Datum::Interval);
     }
+
     let lowercase = text.trim_ascii().to_ascii_lowercase();
     let remedy = match (lowercase.as_str(), to == SqlType::Time) {
         ("epoch", false) | ("allballs", true) => return Ok(Datum::Timestamp(0)),
@@ -30,6 +31,7 @@ pub fn input(text: &str, to: SqlType, zone: &TimeZone) -> Result<Datum> {
             return fields.resolve(to, zone)?.map(Datum::Timestamp).ok_or_else(|| malformed(text, to));
         }
     };
+
     Err(SqlError::coded("0A000", format!("the special value '{lowercase}' is not supported; {remedy}")))
 }
 
@@ -41,6 +43,7 @@ pub(super) fn malformed(text: &str, to: SqlType) -> SqlError {
         SqlType::Timestamp => "2024-03-05 14:30:00+01",
         _ => "2024-03-05 14:30:00",
     };
+
     let name = to.postgres_name();
     let message =
         format!("invalid input syntax for type {name}: \"{text:.60}\"; expected a value such as '{example}'");
@@ -152,6 +155,7 @@ impl<'t> Fields<'t> {
                 _ => return None,
             },
         }
+
         *rest = after;
         Some(())
     }
@@ -165,6 +169,7 @@ impl<'t> Fields<'t> {
                 None => set(&mut self.month, position(&MONTHS, part)?)?,
             }
         }
+
         (is_first && self.date_parts() == 3).then_some(())
     }
 
@@ -184,6 +189,7 @@ impl<'t> Fields<'t> {
             _ if word == "at" || position(&WEEKDAYS, word).is_some() => {}
             _ => return set(&mut self.zone, find_zone(take(rest, is_in_name)).ok()?),
         }
+
         *rest = after;
         Some(())
     }
@@ -198,6 +204,7 @@ impl<'t> Fields<'t> {
             (&[day, year], Some(month)) => (year, month, day),
             _ => return None,
         };
+
         let year = match (digits(year)?, self.is_bc == Some(true)) {
             (number, false) if year.len() <= 2 => 1970 + (number + 30) % 100,
             (0, _) => return None,
@@ -215,6 +222,7 @@ impl<'t> Fields<'t> {
             Some(is_pm) => hour % 12 + 12 * i64::from(is_pm),
             None => hour,
         };
+
         let time = make_time(hour, minute, micros)?;
         let date = self.calendar_date().map(|[year, month, day]| make_date(year, month, day)).transpose()?;
         Ok(match (to, date) {
@@ -237,5 +245,6 @@ pub(super) fn offset(rest: &mut &str) -> Option<TimeZone> {
         Some(number) if text.len() > 2 => make_time(number / 100, number % 100, 0).ok()?,
         _ => parse_offset(text)?,
     };
+
     fixed(sign * offset).filter(|_| offset < 16 * HOUR)
 }

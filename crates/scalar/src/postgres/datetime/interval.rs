@@ -59,6 +59,7 @@ impl Interval {
         if micros.is_nan() {
             return Err(overflow("interval"));
         }
+
         Interval::checked(months as i128, days as i128, micros as i128)
     }
 

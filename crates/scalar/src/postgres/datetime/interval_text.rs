@@ -17,6 +17,7 @@ pub fn parse_interval(text: &str, qualifier: [Unit; 2]) -> Result<Interval> {
         Some(designators) => sum.add_iso8601(designators),
         None => sum.add_words(&text.trim_ascii().to_ascii_lowercase(), qualifier),
     };
+
     parsed.filter(|()| sum.units != 0).ok_or_else(|| malformed(text, SqlType::Interval))?;
     let interval = Interval::checked(sum.months, sum.days, sum.micros)?;
     if qualifier[1] == Unit::Second { Ok(interval) } else { truncate_interval(qualifier[1], interval) }
@@ -46,6 +47,7 @@ impl Sum {
         self.months += i128::from(whole) * i128::from(months);
         self.days += i128::from(whole) * i128::from(days);
         self.micros += i128::from(whole) * i128::from(micros);
+
         if unit >= Unit::Year {
             self.months += (fraction * f64::from(months / 12) * 12.0).round_ties_even() as i128;
         } else {
@@ -54,6 +56,7 @@ impl Sum {
             self.days += days as i128;
             self.micros += if micros.fract().abs() > 0.5 { micros.round() } else { micros } as i128;
         }
+
         Some(())
     }
 
@@ -63,6 +66,7 @@ impl Sum {
             let number = take(&mut rest, |character| matches!(character, '0'..='9' | '.' | '-'));
             let designator;
             (designator, rest) = rest.split_at_checked(1)?;
+
             let unit = match (designator, is_time) {
                 ("T", _) if number.is_empty() => {
                     is_time = true;
@@ -72,9 +76,11 @@ impl Sum {
                 ("Y" | "W" | "D", false) | ("H" | "M" | "S", true) => Unit::named(designator).ok()?,
                 _ => return None,
             };
+
             let number: f64 = number.parse().ok()?;
             self.add(number as i64, number.fract(), unit)?;
         }
+
         Some(())
     }
 
@@ -92,6 +98,7 @@ impl Sum {
                 let lacks_hours = qualifier == [Unit::Minute, Unit::Second] && word.matches(':').count() == 1;
                 let [hours, minutes, micros] =
                     if lacks_hours { clock(&format!("0:{word}")) } else { clock(word) }?;
+
                 // PostgreSQL would discard the fraction of a day that follows the time.
                 let is_valid = minutes < 60 && micros < 61 * SECOND && self.micros == 0;
                 self.claim(Unit::Microsecond, Unit::Hour).filter(|()| is_valid)?;
@@ -110,11 +117,13 @@ impl Sum {
                 unit = if unit == Unit::Hour { Unit::Day } else { unit };
             }
         }
+
         if is_ago {
             self.months = -self.months;
             self.days = -self.days;
             self.micros = -self.micros;
         }
+
         Some(())
     }
 }
@@ -127,6 +136,7 @@ fn words(mut rest: &str) -> Option<Vec<(i64, &str)>> {
         if rest.is_empty() {
             return Some(words);
         }
+
         let sign = if rest.starts_with('-') { -1 } else { 1 };
         let mut word = take(&mut rest, |character| character.is_ascii_alphabetic());
         if word.is_empty() {
@@ -139,6 +149,7 @@ fn words(mut rest: &str) -> Option<Vec<(i64, &str)>> {
             // Only the shortest unit names can directly precede a number, as in `1h30m`.
             return None;
         }
+
         words.push((!word.is_empty()).then_some((sign, word))?);
     }
 }

@@ -228,6 +228,7 @@ fn zone_argument(argument: &Datum, call: &mut Call<'_, '_>) -> Result<Cow<'stati
     let Datum::Interval(Interval { months, days, micros }) = *argument else {
         return find_zone(argument.as_str());
     };
+
     let zone = zone::fixed(micros).filter(|_| (months, days) == (0, 0)).map(Cow::Owned);
     zone.ok_or_else(|| {
         SqlError::coded("22023", "a time zone interval must be under 26 hours, without months or days")
@@ -269,6 +270,7 @@ fn make_timestamptz(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datu
         }
         Some(_) => zone_argument(&arguments[6], call)?,
     };
+
     make_timestamp(arguments, &zone)
 }
 
@@ -295,6 +297,7 @@ fn overlaps(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
             _ => return Ok(Datum::Null),
         };
     }
+
     periods.sort_unstable();
     Ok(match periods {
         [(first, Some(end)), (second, _)] if first == second || second < end => true.into(),
@@ -311,6 +314,7 @@ fn series(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<RowIterator> {
     if direction.is_eq() {
         return Err(SqlError::coded("22023", "step size cannot equal zero"));
     }
+
     let all =
         std::iter::successors(Some(arguments[0].integer()), move |micros| add(*micros, step, &zone).ok());
     let within = all.take_while(move |micros| micros.cmp(&last) != direction);
@@ -327,6 +331,7 @@ pub fn apply_modifier(datum: &Datum, sql_type: SqlType, precision: i32) -> Resul
     if let Datum::Interval(Interval { months, days, micros }) = *datum {
         return Interval::checked(months.into(), days.into(), round(micros, 0)).map(Datum::Interval);
     }
+
     checked(round(datum.integer(), if sql_type == SqlType::Time { 0 } else { EPOCH_US }))
         .map(Datum::Timestamp)
 }

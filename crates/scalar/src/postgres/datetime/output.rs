@@ -30,10 +30,12 @@ fn format_value(datum: &Datum, from: SqlType, zone: &TimeZone, is_json: bool) ->
             if from != SqlType::Date {
                 push_time(&mut out, if is_json { "T" } else { " " }, local.rem_euclid(DAY));
             }
+
             out.extend(offset.map(|offset| format_offset(offset, 1 + usize::from(is_json))));
             out.extend((date.year <= 0).then_some(" BC"));
         }
     }
+
     out
 }
 
@@ -47,6 +49,7 @@ fn push_number(out: &mut String, prefix: &str, number: i64, width: usize) {
         digits[start] += (rest % 10) as u8;
         rest /= 10;
     }
+
     out.push_str(prefix);
     out.extend(digits[start.min(20 - width)..].iter().copied().map(char::from));
 }
@@ -80,6 +83,7 @@ fn push_interval(out: &mut String, Interval { months, days, micros }: Interval) 
             plus = if count < 0 { "+" } else { "" };
         }
     }
+
     if micros != 0 || out.is_empty() {
         push_time(out, if micros < 0 { "-" } else { plus }, micros);
     } else {

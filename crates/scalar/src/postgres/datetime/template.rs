@@ -64,6 +64,7 @@ fn read_field<'t>(rest: &mut &'t str) -> Option<Field<'t>> {
             spelling == name || is_lowercase(spelling) || matches!(spelling, "Month" | "Mon" | "Day" | "Dy");
         is_valid.then_some((name, digits, spelling))
     })?;
+
     *rest = &rest[name.len()..];
     let is_trimmed = matches!((prefix, name), ("FM" | "fm", _) | ("TM" | "tm", "MONTH" | "DAY"));
     let suffix = strip(rest, &["TH", "th", "SP"]).trim_start_matches("SP");
@@ -81,6 +82,7 @@ pub(super) fn items(mut rest: &str) -> impl Iterator<Item = Item<'_>> {
             if !is_quoted && let Some(field) = read_field(&mut rest) {
                 return Some(Item::Field(field));
             }
+
             let mut characters = rest.chars();
             let first = characters.next()?;
             let is_escape = first == '\\' && (is_quoted || characters.as_str().starts_with('"'));
@@ -89,6 +91,7 @@ pub(super) fn items(mut rest: &str) -> impl Iterator<Item = Item<'_>> {
             if first != '"' {
                 return Some(Item::Literal { character, is_quoted });
             }
+
             is_quoted = !is_quoted;
         }
     })
@@ -150,6 +153,7 @@ impl Parts<'_> {
             "HH12" | "HH" => field.digits + usize::from(self.time <= -HOUR),
             _ => field.digits + usize::from(number < 0),
         };
+
         let suffix = match (number.abs() / 10 % 10, number.abs() % 10) {
             _ if field.suffix.is_empty() => "",
             (1, _) | (_, 0 | 4..) => "TH",
@@ -157,6 +161,7 @@ impl Parts<'_> {
             (_, 2) => "ND",
             _ => "RD",
         };
+
         Some(in_case_of(field.suffix, format!("{number:0width$}{suffix}")))
     }
 
@@ -183,6 +188,7 @@ impl Parts<'_> {
             "OF" if !field.is_trimmed => (&offset[..if self.offset % HOUR == 0 { 3 } else { 6 }], 0),
             _ => return None,
         };
+
         let width = if field.is_trimmed { 0 } else { width };
         let text = format!("{text:width$}");
         Some(if field.spelling == "TZ" { text } else { in_case_of(field.spelling, text) })
@@ -216,6 +222,7 @@ pub(super) fn to_char(value: &Datum, template: &str, zone: Option<&TimeZone>) ->
             [date.year.into(), date.month.into(), date.day.into(), date.days_since_new_year() + 1, time];
         (fields, Some(local.div_euclid(DAY)))
     };
+
     let parts = Parts { year, month, day, day_of_year, time, days, offset, abbreviation };
     let mut out = String::new();
     for item in items(template) {
@@ -233,7 +240,9 @@ pub(super) fn to_char(value: &Datum, template: &str, zone: Option<&TimeZone>) ->
                 })?;
             }
         }
+
         check_length(out.len())?;
     }
+
     Ok((!template.is_empty()).then_some(out).into())
 }

@@ -21,6 +21,7 @@ pub(super) fn parse(text: &str, template: &str) -> Result<(i64, Option<i64>)> {
     if matches!(items.peek(), Some(Item::Literal { .. })) {
         reader.skip_spaces();
     }
+
     while let Some(item) = items.next().filter(|_| !reader.rest.is_empty()) {
         match item {
             Item::Literal { character, is_quoted } => reader.literal(!is_quoted && is_separator(character)),
@@ -36,6 +37,7 @@ pub(super) fn parse(text: &str, template: &str) -> Result<(i64, Option<i64>)> {
             }
         }
     }
+
     let offset = reader.bounded("TZH", 16)? * HOUR + reader.bounded("TZM", 60)? * MINUTE;
     let sign = reader.values.get("sign").or(reader.values.get("TZM").and(Some(&1)));
     Ok((checked(reader.date()?.saturating_add(reader.time()?))?, sign.map(|sign| sign * offset)))
@@ -88,6 +90,7 @@ impl Reader<'_> {
                 return Ok(index as i64);
             }
         }
+
         Err(self.mismatch(field))
     }
 
@@ -99,12 +102,14 @@ impl Reader<'_> {
             "TZH" => 2,
             _ => field.digits,
         };
+
         let number = self.rest.get(..length).and_then(|digits| digits.parse::<i32>().ok());
         let number = number.ok_or_else(|| self.mismatch(field))?;
         self.rest = &self.rest[length..];
         for _ in field.suffix.chars() {
             self.skip_character();
         }
+
         Ok((number.into(), length))
     }
 
@@ -133,6 +138,7 @@ impl Reader<'_> {
                 if field.name == "FF3" && length > 3 {
                     return Err(SqlError::unsupported("reading more than three digits with FF3"));
                 }
+
                 let micros = number * 10_i64.pow(6 - length.min(field.digits) as u32);
                 (if field.name == "MS" { "MS" } else { "US" }, micros)
             }
@@ -146,6 +152,7 @@ impl Reader<'_> {
             }
             name => return Err(SqlError::unsupported(format_args!("parsing with the pattern {name}"))),
         };
+
         match self.values.insert(key, value) {
             Some(old) if old != 0 && old != value => {
                 Err(invalid(format!("conflicting values for pattern {}", field.name)))
@@ -170,6 +177,7 @@ impl Reader<'_> {
                 "a template cannot mix Gregorian and ISO week dates; use IYYY with IW and ID",
             ));
         }
+
         let written = self.get("YYYY").or(self.get("IYYY")).unwrap_or(0);
         let year = if self.get("BC").is_some() { -written } else { written };
         let year = year + i64::from(year < 0);
@@ -182,6 +190,7 @@ impl Reader<'_> {
             };
             return Ok((first - days_since_monday(first) + (week - 1) * 7 + day).saturating_mul(DAY));
         }
+
         let mut month = self.get("MM").unwrap_or(1);
         let mut day = self.get("DD").unwrap_or(1);
         if self.get("DDD").is_some() {
@@ -189,9 +198,11 @@ impl Reader<'_> {
             if year == 0 || i64::from(date.year) != year {
                 return Err(invalid("the pattern DDD requires a year that has this day"));
             }
+
             month = if month > 1 { month } else { date.month.into() };
             day = if day > 1 { day } else { date.day.into() };
         }
+
         make_date(year, month, day)
     }
 
@@ -203,6 +214,7 @@ impl Reader<'_> {
                 return Err(invalid(format!("hour {hour} is invalid for the 12-hour clock; use HH24")));
             }
         };
+
         let millis = self.bounded("MS", SECOND)?;
         let micros = self.bounded("SS", 60)? * SECOND + millis + self.bounded("US", SECOND - millis)?;
         Ok(hour * HOUR + self.bounded("MI", 60)? * MINUTE + micros)

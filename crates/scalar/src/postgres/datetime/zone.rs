@@ -71,6 +71,7 @@ pub(super) fn parse_offset(text: &str) -> Option<i64> {
     for (unit, part) in [HOUR, MINUTE, SECOND].into_iter().zip(&mut parts) {
         offset += unit * super::input::digits(part).filter(|count| *count < 60)?;
     }
+
     parts.next().is_none().then_some(if text.starts_with('-') { -offset } else { offset })
 }
 
@@ -80,6 +81,7 @@ fn posix(text: &str) -> Option<TimeZone> {
         Some(quoted) => quoted.split_once('>')?.1,
         None => text.trim_start_matches(|character: char| character.is_ascii_alphabetic()),
     };
+
     // jiff keeps the abbreviation, but it accepts fewer spellings of it.
     TimeZone::posix(&text.to_ascii_uppercase()).ok().or_else(|| fixed(-parse_offset(offset)?))
 }
@@ -106,6 +108,7 @@ pub fn session_zone(value: &str) -> Result<(TimeZone, String)> {
     if let Some(zone) = named(&lowercase) {
         return Ok((zone.clone(), zone.iana_name().unwrap_or(value).to_string()));
     }
+
     let offset = match lowercase.strip_prefix("interval") {
         Some(quoted) => Some(parse_interval(quoted.trim().trim_matches('\''), [Unit::Second; 2])?)
             .filter(|interval| (interval.months, interval.days) == (0, 0))
@@ -114,6 +117,7 @@ pub fn session_zone(value: &str) -> Result<(TimeZone, String)> {
             value.parse::<f64>().ok().filter(|hours| hours.is_finite()).map(|hours| (hours * 3600.0) as i64)
         }
     };
+
     let name = match offset.map(|seconds| seconds.saturating_mul(SECOND)) {
         Some(offset) => {
             let east = format_offset(offset, 1);
@@ -121,6 +125,7 @@ pub fn session_zone(value: &str) -> Result<(TimeZone, String)> {
         }
         None => value.to_ascii_uppercase(),
     };
+
     Ok((posix(&name).ok_or_else(|| unknown_zone(value))?, name))
 }
 
@@ -163,5 +168,6 @@ pub(super) fn to_utc(local: i64, zone: &TimeZone) -> i64 {
             | AmbiguousOffset::Fold { after: offset, .. } => offset,
         }
     });
+
     local.saturating_sub(i64::from(offset.seconds()) * SECOND)
 }

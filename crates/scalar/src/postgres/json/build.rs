@@ -71,6 +71,7 @@ impl JsonAggregate {
             value if self.is_multiline && index > 0 && !row[1].is_null() => Ok(format!("\n {value}")),
             value => Ok(value),
         });
+
         finish(
             &join(parts, if self.is_object { ["{ ", ", ", " }"] } else { ["[", ", ", "]"] })?,
             self.result(),
@@ -123,6 +124,7 @@ fn build_object(arguments: &[Datum], [colon, comma]: [&str; 2], call: &mut Call<
     if arguments.len() % 2 == 1 {
         return Err(SqlError::coded("22023", "the last key has no value; pass alternating keys and values"));
     }
+
     let members = arguments.chunks(2).zip(call.types.chunks(2)).map(|(pair, types)| {
         Ok(key(&pair[0], types[0], call.zone)? + colon + &to_json(&pair[1], types[1], call.zone)?)
     });

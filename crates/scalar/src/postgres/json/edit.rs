@@ -76,6 +76,7 @@ fn edit(arguments: &[Datum], edit: Edit, budget: &mut Budget<'_>) -> Result<Datu
     if root.children.is_empty() && matches!(edit, Edit::Remove | Edit::Replace) {
         return Ok(arguments[0].clone());
     }
+
     let mut json = &mut root;
     for (position, step) in (1..).zip(path) {
         let key = step.as_str();
@@ -88,6 +89,7 @@ fn edit(arguments: &[Datum], edit: Edit, budget: &mut Budget<'_>) -> Result<Datu
                 format!("path element {position} must be an integer, found '{key:.40}'"),
             ));
         }
+
         let replaced = match (json.step(key), edit) {
             (Some(index), _) if position < path.len() => {
                 json = &mut json.children[index];
@@ -108,8 +110,10 @@ fn edit(arguments: &[Datum], edit: Edit, budget: &mut Budget<'_>) -> Result<Datu
             (None, _) if subscript(key) < Some(0) => 0..0,
             (None, _) => json.children.len()..json.children.len(),
         };
+
         let new = arguments.get(2).map(|new| Json::of(new, budget)).transpose()?;
         json.children.splice(replaced, new.map(|new| Json { key: key.into(), ..new }));
     }
+
     root.into_jsonb()
 }

@@ -49,6 +49,7 @@ impl Jsonb {
                 Ok(json) => write_key(&json, &mut key),
                 Err(_) => key.extend(self.bytes()),
             }
+
             key.into()
         })
     }
@@ -89,6 +90,7 @@ pub(super) fn contains(whole: &Json<'_>, part: &Json<'_>, budget: &mut Budget<'_
         budget.spend((whole.text.len() + part.text.len()) / 8)?;
         return Ok(significant(whole) == significant(part));
     }
+
     'parts: for wanted in &part.children {
         for child in &whole.children {
             budget.spend(2 + wanted.key.len() / 8)?;
@@ -98,5 +100,6 @@ pub(super) fn contains(whole: &Json<'_>, part: &Json<'_>, budget: &mut Budget<'_
         }
         return Ok(false);
     }
+
     Ok(true)
 }

@@ -141,6 +141,7 @@ impl<'t> Json<'t> {
                     self.children.sort_by(|a, b| (a.key.len(), &a.key).cmp(&(b.key.len(), &b.key)));
                     self.children.dedup_by(|a, b| a.key == b.key);
                 }
+
                 let new_line =
                     |depth| (style == Style::Indented).then(|| format!("\n{}", "    ".repeat(depth)));
                 out.push(if is_object { '{' } else { '[' });
@@ -150,13 +151,16 @@ impl<'t> Json<'t> {
                     if is_object {
                         out.extend([&*quote(&child.key), if style == Style::Compact { ":" } else { ": " }]);
                     }
+
                     child.write(style, depth + 1, out)?;
                 }
+
                 out.extend(new_line(depth));
                 out.push(if is_object { '}' } else { ']' });
             }
             _ => *out += self.text,
         }
+
         check_length(out.len())
     }
 }
@@ -208,6 +212,7 @@ impl<'t> Parser<'t> {
             Kind::Number => after_number(start)?,
             Kind::Array | Kind::Object => &start[1..],
         };
+
         let children = if kind.is_scalar() { Vec::new() } else { self.children(kind == Kind::Object)? };
         Some(Json { kind, text: &start[..start.len() - self.rest.len()], key: "".into(), children })
     }
@@ -217,6 +222,7 @@ impl<'t> Parser<'t> {
         if self.depth > DEPTH_MAX {
             return None;
         }
+
         let mut children = Vec::with_capacity(2);
         while !self.skip(if is_object { '}' } else { ']' }) {
             (children.is_empty() || self.skip(',')).then_some(())?;
@@ -225,8 +231,10 @@ impl<'t> Parser<'t> {
                 (child.kind == Kind::String && self.skip(':')).then_some(())?;
                 child = Json { key: unquote(child.text)?, ..self.value()? };
             }
+
             children.push(child);
         }
+
         self.depth -= 1;
         Some(children)
     }
@@ -250,6 +258,7 @@ pub(super) fn after_number(text: &str) -> Option<&str> {
     fn after_digits(text: &str) -> Option<&str> {
         Some(text.trim_start_matches(|c: char| c.is_ascii_digit())).filter(|rest| rest.len() < text.len())
     }
+
     let rest = text.strip_prefix('-').unwrap_or(text);
     let rest = rest.strip_prefix('0').or_else(|| after_digits(rest))?;
     let rest = rest.strip_prefix('.').map_or(Some(rest), after_digits)?;

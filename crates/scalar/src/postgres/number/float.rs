@@ -106,6 +106,7 @@ pub(super) fn arithmetic(op: ArithmeticOp, sql_type: SqlType, left: &Datum, righ
         Divide => (x / y, x == 0.0 || y.is_infinite()),
         Remainder => (x % y, true),
     };
+
     let result = if sql_type == Real { (result as f32).into() } else { result };
     checked(result, x.is_infinite() || y.is_infinite(), may_be_zero)
 }
@@ -143,6 +144,7 @@ pub(super) fn input(text: &str, to: SqlType) -> Result<Datum> {
         let message = format!("\"{text:.60}\" is out of range for type {}", to.postgres_name());
         return Err(SqlError::coded("22003", message));
     }
+
     Ok(Datum::Float(number))
 }
 
@@ -151,6 +153,7 @@ pub(super) fn output(number: f64, from: SqlType) -> String {
     if !number.is_finite() {
         return if number.is_nan() { "NaN".to_string() } else { format!("{sign}Infinity") };
     }
+
     let text = shortest(number.abs(), from);
     let (mantissa, exponent) = text.split_once('e').expect("scientific notation has an exponent");
     let exponent: i32 = exponent.parse().expect("an exponent is an integer");
@@ -175,6 +178,7 @@ fn shortest(number: f64, from: SqlType) -> String {
     if !is_large && places < reliable_digits(from) {
         return text;
     }
+
     let exact = |float: f64| format!("{float:.0}").parse::<Numeric>();
     let is_midpoint = |text: &str, neighbor: f64| -> Result<bool> {
         Ok(text.parse::<Numeric>()?.times(&2.into())? == exact(number)?.plus(&exact(neighbor)?)?)
@@ -185,5 +189,6 @@ fn shortest(number: f64, from: SqlType) -> String {
     };
     let rounded = |places: usize| format!("{number:.places$e}");
     let mut candidates = [rounded(places), text].into_iter().chain((places + 1..16).map(rounded));
+
     candidates.find(is_valid).unwrap_or_else(|| rounded(16))
 }

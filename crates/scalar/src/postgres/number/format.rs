@@ -49,6 +49,7 @@ fn float_to_char(arguments: &[Datum], sql_type: SqlType) -> Result<Datum> {
     if !number.is_finite() {
         return Err(SqlError::unsupported("to_char of NaN or infinity"));
     }
+
     let places = reliable_digits(sql_type).saturating_sub(format!("{:.0}", number.abs()).len());
     template.render(&format!("{number:.*}", places.min(template.places)))
 }
@@ -61,6 +62,7 @@ impl Template {
                 format!("number format exceeds {TEMPLATE_BYTES_MAX} bytes"),
             ));
         }
+
         let mut template = Template::default();
         let mut rest = text;
         let mut is_quoted = false;
@@ -69,6 +71,7 @@ impl Template {
                 let lowercase = pattern.bytes().map(|byte| byte.to_ascii_lowercase());
                 !is_quoted && (rest.starts_with(pattern) || lowercase.eq(rest.bytes().take(pattern.len())))
             };
+
             if let Some(pattern) = PATTERNS.into_iter().find(is_next) {
                 template.push(pattern).ok_or_else(|| {
                     SqlError::unsupported(format_args!("{pattern} in the number format '{text:.40}'"))
@@ -76,6 +79,7 @@ impl Template {
                 rest = &rest[pattern.len()..];
                 continue;
             }
+
             rest = &rest[first.len_utf8()..];
             match (first, rest.chars().next()) {
                 ('"', _) => is_quoted = !is_quoted,
@@ -86,9 +90,11 @@ impl Template {
                 _ => template.items.push(Item::Literal(first)),
             }
         }
+
         if template.width == 0 && template.items.iter().any(|item| !matches!(item, Item::Literal(_))) {
             return Err(SqlError::unsupported("a number format without a digit before the decimal point"));
         }
+
         Ok(template)
     }
 
@@ -119,6 +125,7 @@ impl Template {
             }
             _ => return None,
         }
+
         Some(())
     }
 
@@ -131,6 +138,7 @@ impl Template {
         if has_overflow {
             digits = "#".repeat(self.width + fraction.len());
         }
+
         // The digits in `start..end` are printed. A lone zero before the fraction is not.
         let (first_zero, last_zero) = self.zeros.unwrap_or((usize::MAX, 0));
         let needed = digits.trim_end_matches('0').len().max(self.width).max(last_zero + 1);
@@ -141,6 +149,7 @@ impl Template {
         let padding = |text: &'static str| if self.is_compact { text.trim() } else { text };
         let (prefix, suffix) = self.signs.unwrap_or([(" ", ""), ("-", "")])[sign];
         let mut tail = self.items.iter().skip_while(|item| **item != Item::Point);
+
         // PostgreSQL drops the end of such a result, even if it holds the sign.
         if fraction.is_empty()
             && tail.next().is_some()
@@ -150,6 +159,7 @@ impl Template {
                            from the format, or cast the value to numeric";
             return Err(SqlError::coded("0A000", message));
         }
+
         let mut out = String::new();
         let mut position = 0;
         let mut suffix_at = None;
@@ -167,13 +177,16 @@ impl Template {
                     continue;
                 }
             };
+
             out.extend([if is_number && suffix_at.is_none() { padding(prefix) } else { "" }, text]);
             suffix_at = if is_number { Some(out.len()) } else { suffix_at };
             position += usize::from(*item == Item::Digit);
         }
+
         if let Some(at) = suffix_at {
             out.insert_str(at, padding(suffix));
         }
+
         Ok(out.into())
     }
 }

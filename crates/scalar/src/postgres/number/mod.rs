@@ -130,6 +130,7 @@ pub fn arithmetic(op: ArithmeticOp, result: SqlType, left: &Datum, right: &Datum
         (_, ArithmeticOp::Divide) => Numeric::divided_by,
         (_, ArithmeticOp::Remainder) => Numeric::remainder,
     };
+
     exact(&left.numeric(), &right.numeric()).map(Datum::Decimal)
 }
 
@@ -153,6 +154,7 @@ fn gcd(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Numeric> {
         budget.spend(8 + right.extra_bytes())?;
         (right, left) = (left.remainder(&right)?, right);
     }
+
     // Adding the final zero gives the result the larger of the two scales.
     left.abs().plus(&right)
 }
@@ -162,6 +164,7 @@ fn lcm(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Numeric> {
     if divisor.signum() == 0 {
         return Ok(divisor);
     }
+
     let multiple = arguments[0].numeric().quotient(&divisor, 0, ToZero)?.times(&arguments[1].numeric())?;
     multiple.abs().round(divisor.scale().into(), ToZero)
 }
@@ -175,6 +178,7 @@ fn width_bucket(arguments: &[Datum], inside: impl FnOnce() -> Result<Option<i64>
     if count <= 0 || start == end {
         return Err(SqlError::coded("2201G", "width_bucket requires different bounds and a positive count"));
     }
+
     let before = start.cmp(end);
     match (value.cmp(start) == before, value.cmp(end) == before) {
         (true, _) => Ok(Datum::Integer(0)),
@@ -190,6 +194,7 @@ fn series(arguments: &[Datum], sql_type: SqlType) -> Result<RowIterator> {
     if direction.is_eq() {
         return Err(SqlError::coded("22023", "step size cannot equal zero"));
     }
+
     let next = move |datum: &Datum| arithmetic(ArithmeticOp::Add, sql_type, datum, &step).ok();
     let series = std::iter::successors(Some(arguments[0].clone()), next);
     Ok(Box::new(series.take_while(move |datum| datum.cmp(&last) != direction).map(|datum| vec![datum])))

@@ -39,6 +39,7 @@ impl PowerSums {
         if spread.signum() == 0 {
             return Ok(Numeric::ZERO.into());
         }
+
         let variance = spread.divided_by(&count.times(&degrees.into())?)?;
         Ok(Datum::Decimal(if is_root {
             variance.sqrt_at(variance.scale().into(), budget)?
@@ -85,12 +86,14 @@ impl Moments {
             self.sums[variable] += value;
             deviations[variable] =
                 if is_infinite { f64::NAN } else { value * self.count - self.sums[variable] };
+
             let square = deviations[variable] * deviations[variable];
             self.squares[variable] +=
                 if values.len() == 1 { square / weight } else { square * (1.0 / weight) };
             checked(self.sums[variable], is_infinite, true)?;
             checked(self.squares[variable], false, true)?;
         }
+
         self.products += deviations[0] * deviations[1] * (1.0 / weight);
         Ok(())
     }
@@ -106,6 +109,7 @@ impl Moments {
             checked(self.sums[variable], !gap.is_finite(), true)?;
             checked(self.squares[variable], false, true)?;
         }
+
         self.products += other.products + weight * gaps[0] * gaps[1];
         self.count += other.count;
         Ok(())

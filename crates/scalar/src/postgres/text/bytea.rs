@@ -109,12 +109,14 @@ fn decode_hex(text: &str) -> Result<Datum> {
             format!("invalid hexadecimal data '{text:.40}'; expected two digits per byte"),
         )
     };
+
     let mut bytes = Vec::new();
     let mut digits = text.chars();
     while let Some(high) = digits.find(|c| !SPACE.contains(c)) {
         let pair = high.to_digit(16).zip(digits.next().and_then(|low| low.to_digit(16)));
         bytes.push(pair.map(|(high, low)| (16 * high + low) as u8).ok_or_else(invalid)?);
     }
+
     binary(&bytes)
 }
 
@@ -127,6 +129,7 @@ fn encode_escape(bytes: &[u8]) -> String {
             _ => encoded += &format!("\\{byte:03o}"),
         }
     }
+
     encoded
 }
 
@@ -143,6 +146,7 @@ fn decode_escape(text: &str) -> Result<Datum> {
             [b'\\', ..] => return Err(invalid_input(SqlType::Binary, text)),
             [byte, ..] => (byte, 1),
         };
+
         bytes.push(byte);
         rest = &rest[length..];
     }

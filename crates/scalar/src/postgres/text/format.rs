@@ -66,6 +66,7 @@ fn parse_ident(name: &str) -> Result<Datum> {
             (Kind::QuotedName, [b'"', _, _, ..]) => token.value(),
             _ => return Err(invalid()),
         }))?;
+
         match tokens.next() {
             None => return Ok(parts.finish()),
             Some(separator) if separator.is(".") => {}
@@ -89,6 +90,7 @@ fn pretty_size(arguments: &[Datum]) -> Result<Datum> {
     if bytes.unsigned_abs() < 10_240 {
         return text(&format!("{exact} bytes"));
     }
+
     let size = |unit: usize| (bytes / (512 << (10 * unit)) + bytes.signum()) / 2;
     let unit = (0..4).find(|unit| size(*unit).abs() < 10_240).unwrap_or(4);
     text(&format!("{} {}", size(unit), ["kB", "MB", "GB", "TB", "PB"][unit]))
@@ -112,6 +114,7 @@ fn format(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
             None => Err(invalid("too few arguments for format()")),
         }
     };
+
     while let Some((literal, specifier)) = rest.split_once('%') {
         result += literal;
         rest = specifier;
@@ -119,15 +122,18 @@ fn format(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
             result.push('%');
             continue;
         }
+
         let position = number(&mut rest, "$");
         let is_left_aligned = rest.starts_with('-');
         rest = rest.trim_start_matches('-');
+
         let width = if skip(&mut rest, '*') {
             let width = argument(number(&mut rest, "$"))?.map_or(Ok(0), |width| width.trim().parse::<i32>());
             i64::from(width.map_err(|_| invalid("a width in format() must be an integer"))?)
         } else {
             number(&mut rest, "").unwrap_or(0) as i64
         };
+
         let value = if skip(&mut rest, 's') {
             argument(position)?.unwrap_or_default().into_owned()
         } else if skip(&mut rest, 'L') {
@@ -138,11 +144,13 @@ fn format(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
         } else {
             return Err(invalid("unrecognized format() specifier; expected %s, %I, %L or %%"));
         };
+
         let spaces = (width.abs() - length(&value)).max(0) as usize;
         check_length(result.len() + value.len() + spaces)?;
         let fill = " ".repeat(spaces);
         result.extend(if is_left_aligned || width < 0 { [value, fill] } else { [fill, value] });
     }
+
     text(&(result + rest))
 }
 

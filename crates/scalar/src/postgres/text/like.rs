@@ -25,6 +25,7 @@ pub(super) fn checked_like(
 fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>) -> Result<bool> {
     let mut text = text.chars();
     let mut pattern = pattern.chars();
+
     // The backtracking point: the positions in the string and the pattern after the last `%`.
     let mut retry = None;
     loop {
@@ -40,11 +41,13 @@ fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>
             None if text.as_str().is_empty() => return Ok(true),
             None => false,
         };
+
         if !is_match {
             let Some((from, rest)) = &mut retry else { return Ok(false) };
             if from.next().is_none() {
                 return Ok(false);
             }
+
             text = from.clone();
             pattern = rest.clone();
         }
@@ -81,14 +84,17 @@ mod tests {
                     .map(|_| characters[rng.random_range(0..characters.len())])
                     .collect()
             };
+
             let text = random(&['a', 'b', 'é'], 8);
             let pattern = random(&['a', 'b', 'é', '%', '_'], 6);
             let expected = naive(&text, &pattern);
             matched += u32::from(expected);
+
             let text: String = text.iter().collect();
             let pattern: String = pattern.iter().collect();
             assert_eq!(like(&text, &pattern, None), expected, "{text} LIKE {pattern}");
         }
+
         assert!(matched > 1_000);
     }
 

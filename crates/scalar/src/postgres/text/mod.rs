@@ -111,6 +111,7 @@ const METERED: &[MeteredEntry] = &[
             budget.spend(8)?;
             replacements.entry(from).or_insert(to.next());
         }
+
         budget.spend(2 * a[0].as_str().len())?;
         let translate = |c| replacements.get(&c).copied().unwrap_or(Some(c));
         text(&String::from_iter(a[0].as_str().chars().filter_map(translate)))
@@ -173,6 +174,7 @@ fn overlay_bounds(arguments: &[Datum], new_length: i64) -> Result<(i64, i64)> {
     if from < 1 {
         return Err(SqlError::coded("22011", "OVERLAY position must be greater than zero"));
     }
+
     Ok((from - 1, super::checked_integer(from.checked_add(count), SqlType::Integer)?.integer()))
 }
 
@@ -234,6 +236,7 @@ mod tests {
         let Some(Resolved::Scalar(function)) = resolve(name, &vec![sql_type; arguments.len()], &UTC)? else {
             panic!("{name} is not a scalar function");
         };
+
         let arguments =
             arguments.iter().map(|text| input(text, sql_type, &UTC)).collect::<Result<Vec<_>>>()?;
         let mut rows = 0;
@@ -241,12 +244,14 @@ mod tests {
             rows += usage.rows;
             if rows > 20_000 { Err(SqlError::value("canceled")) } else { Ok(()) }
         };
+
         (function.code)(&arguments, &mut Budget::new(usize::MAX, watch))
     }
 
     #[test]
     fn expensive_calls_are_interrupted_or_rejected() {
         use SqlType::{Jsonb, Text};
+
         let long = &*"a".repeat(20_000);
         let numbers = &*format!("{:?}", Vec::from_iter(0..5_000));
         for (name, sql_type, arguments, expected) in [
@@ -265,6 +270,7 @@ mod tests {
             let error = call(name, sql_type, arguments).unwrap_err();
             assert!(error.message.contains(expected), "{name}: {error}");
         }
+
         assert_eq!(call("~", Text, &[long, "(a*)*b"]), Ok(false.into()));
     }
 }

@@ -49,6 +49,7 @@ pub(super) const METERED: &[MeteredEntry] = &[
         while matches.next(budget)?.is_some() {
             count += 1;
         }
+
         Ok(Datum::Integer(count))
     }),
     ("regexp_substr", "text, text, int4?, int4?, text?, int4? -> text", |a, budget| {
@@ -77,6 +78,7 @@ pub(super) const SETS: &[SetEntry] = &[
                 break;
             }
         }
+
         array::rows(all.finish(), call.budget)
     }),
 ];
@@ -117,6 +119,7 @@ fn with_backslashes(pattern: &str, escape: Option<char>) -> String {
             _ => rewritten.push(character),
         }
     }
+
     rewritten
 }
 
@@ -124,6 +127,7 @@ fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>
     if pattern.chars().rev().take_while(|c| Some(*c) == escape).count() % 2 == 0 {
         return checked_like(text, pattern, escape, budget);
     }
+
     // An incomplete escape sequence is an error only if matching reaches it.
     let mut prefix = with_backslashes(pattern, escape);
     prefix.pop();
@@ -144,6 +148,7 @@ fn similar(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
     let mut brackets = 0;
     let too_many =
         || SqlError::coded("2200C", "a SIMILAR pattern can have at most two escaped double quotes");
+
     while let Some(character) = characters.next() {
         match (character, brackets) {
             ('\\', 0) if characters.next_if_eq(&'"').is_some() => {
@@ -165,6 +170,7 @@ fn similar(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
             }
         }
     }
+
     Regex::cached(&(regex + ")$"), Flags::default(), budget)
 }
 
@@ -204,6 +210,7 @@ fn locate(arguments: &[Datum], flags: usize, budget: &mut Budget<'_>) -> Result<
         regex(arguments, flags, budget)?.matches(arguments[0].as_str(), start(arguments.get(2))?);
     let mut remaining = at_least(1, arguments.get(3), "the match number")?;
     let group = at_least(0, arguments.get(flags + 1), "the group number")?;
+
     while let Some(found) = matches.next(budget)? {
         remaining -= 1;
         if remaining == 0 {
@@ -214,6 +221,7 @@ fn locate(arguments: &[Datum], flags: usize, budget: &mut Budget<'_>) -> Result<
                 .flatten());
         }
     }
+
     Ok(None)
 }
 
@@ -226,20 +234,24 @@ fn replace(
 ) -> Result<Datum> {
     let [whole, pattern, template] = [0, 1, 2].map(|index| arguments[index].as_str());
     let flags = Flags::parse(flags.map_or("", Datum::as_str))?;
+
     // Match number 0 selects all matches.
     let default = Datum::Integer((!flags.is_global).into());
     let wanted = at_least(0, selection.get(1).or(Some(&default)), "the match number")?;
     let mut matches = Regex::cached(pattern, flags, budget)?.matches(whole, start(selection.first())?);
     let mut replaced = String::new();
     let mut end = 0;
+
     for number in (1..).take_while(|number| wanted == 0 || *number <= wanted) {
         let Some(found) = matches.next(budget)? else { break };
         if number < wanted {
             continue;
         }
+
         budget.spend(template.len())?;
         replaced += &whole[end..found.start];
         end = found.end;
+
         let groups = if template.contains('\\') { matches.groups(found, budget)? } else { Vec::new() };
         let mut characters = template.chars().peekable();
         while let Some(character) = characters.next() {
@@ -253,6 +265,7 @@ fn replace(
             check_length(replaced.len())?;
         }
     }
+
     text(&(replaced + &whole[end..]))
 }
 
@@ -261,6 +274,7 @@ fn split(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
     let mut parts = Builder::default();
     let mut end = 0;
     let mut matches = regex(arguments, 2, budget)?.matches(whole, 0);
+
     while let Some(found) = matches.next(budget)? {
         // An empty match does not count at either end of the string or directly after another match.
         if found.start < whole.len() && found.end > end {
@@ -268,6 +282,7 @@ fn split(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
             end = found.end;
         }
     }
+
     parts.push(whole[end..].into())?;
     Ok(parts.finish())
 }

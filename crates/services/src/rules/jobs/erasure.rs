@@ -71,6 +71,7 @@ impl Job {
                     self.call(Erase { fingerprint, matches: batch.to_vec() })?;
                     batch.iter().try_for_each(|_| self.step())?;
                 }
+
                 for (table, rows) in in_tables {
                     *deleted.entry(table).or_default() += rows;
                 }
@@ -90,6 +91,7 @@ impl Job {
                 });
             }
         }
+
         bail!("new events keep arriving for this {}; stop them and run the erasure again", request.entity)
     }
 
@@ -111,6 +113,7 @@ impl Job {
             .cluster
             .as_deref()
             .map_or_else(|| settings::retention(&self.service.config), Cluster::retention);
+
         retention
             .exports
             .into_iter()
@@ -126,12 +129,14 @@ impl Job {
         let failures_before = failures();
         let index = service.replication.change(Consensus::request_scrub);
         self.begin("replacing the log and the snapshots", None);
+
         loop {
             std::thread::park_timeout(PROGRESS_INTERVAL);
             let pending = service.replication.read(|consensus| consensus.unscrubbed_members(index));
             if !pending.iter().any(|member| member.is_in_progress) {
                 return Ok(pending.into_iter().map(|member| member.name).collect());
             }
+
             ensure!(
                 failures() == failures_before,
                 "the rows were deleted, but remain on disk until a snapshot succeeds; see the server log \

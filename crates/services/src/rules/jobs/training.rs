@@ -31,6 +31,7 @@ impl Job {
         } else {
             SchemaChange::by_pack(&registry, candidate, 0)?.0.after().clone()
         };
+
         let policies = catalog.policies();
         let set = &TrainingSet::new(select_policy(&policies, &candidate.name, policy)?)?;
         let fields: Vec<_> = set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)).collect();
@@ -41,6 +42,7 @@ impl Job {
         let warnings = export.run(&HistorySnapshot::new(&views, self.scratch()), self, &mut |row| {
             writer.push(&mut group, row).map_err(|error| Abort::user(error.to_string()))
         })?;
+
         self.check_revoked()?;
         writer.write(&mut group)?;
         Ok(writer.finish(set.metadata(&warnings))?)

@@ -25,6 +25,7 @@ pub(super) fn request(bytes: &[u8]) -> Result<(), String> {
     let mut registry = Registry::default();
     let schema = br#"{"schema":"{\"type\":\"record\",\"name\":\"r\",\"fields\":[]}"}"#;
     registry.handle("POST", "/subjects/s/versions", "", schema).expect("the first registration succeeds");
+
     let (line, body) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len()));
     let line = String::from_utf8_lossy(line);
     let mut words = line.split(' ');
@@ -36,6 +37,7 @@ pub(super) fn request(bytes: &[u8]) -> Result<(), String> {
     assert!((200..500).contains(&response.status));
     assert!(serde_json::from_str::<serde_json::Value>(&response.body).is_ok());
     assert!(response.status == 200 || response.change.is_none());
+
     if response.status == 200 { Ok(()) } else { Err(response.body) }
 }
 
@@ -43,6 +45,7 @@ pub(super) fn request(bytes: &[u8]) -> Result<(), String> {
 pub(super) fn change(bytes: &[u8]) -> Result<(), ChangeError> {
     let change = Change::from_bytes(bytes)?;
     assert_eq!(Change::from_bytes(&change.to_bytes()), Ok(change.clone()));
+
     let mut registry = Registry::default();
     let applied = registry.apply(&change);
     assert_eq!(registry.changes(), u64::from(applied.is_ok()));

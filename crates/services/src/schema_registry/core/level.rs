@@ -57,10 +57,12 @@ impl Level {
             Level::Forward | Level::ForwardTransitive => (false, true),
             Level::Full | Level::FullTransitive => (true, true),
         };
+
         let mut found = if backward { comparisons.incompatibilities(new, earlier) } else { Vec::new() };
         if forward {
             found.extend(comparisons.incompatibilities(earlier, new));
         }
+
         found
     }
 }

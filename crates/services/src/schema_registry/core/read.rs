@@ -47,6 +47,7 @@ impl Registry {
         let prefix = query.text("subjectPrefix").unwrap_or_default();
         let mut list = Vec::new();
         let mut bytes = 0;
+
         for (name, subject) in self.subjects.iter().filter(|(name, _)| name.starts_with(&prefix)) {
             let shown: Vec<(u32, Version)> = subject.visible(deleted).collect();
             let first = if latest { shown.len().saturating_sub(1) } else { 0 };
@@ -58,9 +59,11 @@ impl Registry {
                         "the list exceeds {LIST_BYTES_MAX} bytes; narrow it with subjectPrefix or latestOnly"
                     )));
                 }
+
                 list.push(self.entry(name, *number, *version, Query(""))?);
             }
         }
+
         respond(Json::Array(list))
     }
 
@@ -83,6 +86,7 @@ impl Registry {
             let descriptor = descriptor.map_err(|error| Rejection::InvalidSchema(error.to_string()))?;
             formatted.text = BASE64_STANDARD.encode(descriptor);
         }
+
         Ok(formatted)
     }
 
@@ -129,6 +133,7 @@ impl Registry {
             #[serde(flatten)]
             definition: Definition,
         }
+
         let definition = self.formatted(self.definition(version), query)?;
         Ok(json!(Entry { subject, version: number, id: version.id, definition }))
     }
@@ -154,6 +159,7 @@ impl Registry {
                 version.map(|version| (number, *version))
             }
         };
+
         found.ok_or_else(|| Rejection::NoVersion(version.to_owned()))
     }
 }
@@ -163,6 +169,7 @@ fn version_number(version: &str) -> Result<Option<u32>, Rejection> {
     if version == "latest" || version == "-1" {
         return Ok(None);
     }
+
     let number = version.parse::<i32>().ok().filter(|number| *number > 0);
     match number {
         Some(number) => Ok(Some(number.unsigned_abs())),

@@ -92,12 +92,14 @@ impl Resolver {
             let expected = self.source.schema_type.name();
             return Err(format!("reference {:.100} has type {found}; expected {expected}", reference.name));
         }
+
         self.bytes += found.text.len();
         if self.names.len() > REFERENCES_MAX || self.bytes > TOTAL_BYTES_MAX {
             return Err(format!(
                 "the references exceed the limit of {REFERENCES_MAX} schemas or {TOTAL_BYTES_MAX} bytes"
             ));
         }
+
         self.pending.push(Step::Add(reference.name, found.text));
         self.pending.extend(found.references.into_iter().rev().map(Step::LookUp));
         Ok(())

@@ -19,6 +19,7 @@ pub(super) fn segments(path: &str) -> Option<Vec<String>> {
     if path.split('/').count() > SEGMENTS_MAX {
         return None;
     }
+
     path.split('/')
         .map(|segment| Some(percent_decode_str(segment).decode_utf8().ok()?.into_owned()))
         .collect()

@@ -19,6 +19,7 @@ impl Registry {
             }
             None => Err(Rejection::NoSuchPath),
         };
+
         Response::from(outcome)
     }
 
@@ -63,6 +64,7 @@ impl Registry {
         if method != "GET" {
             return Err(Rejection::Method);
         }
+
         match segments {
             [] => self.list_schemas(query),
             ["types"] => respond(

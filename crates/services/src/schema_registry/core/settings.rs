@@ -45,6 +45,7 @@ impl Registry {
                 "at most {LEVELS_MAX} subjects can have their own compatibility level"
             )));
         }
+
         let given: LevelBody = body(bytes)?;
         let level =
             given.compatibility.as_deref().and_then(Level::from_name).ok_or(Rejection::InvalidLevel)?;

@@ -148,6 +148,7 @@ impl Registry {
             }
             Change::SetLevel { subject: Some(subject), level: None } => drop(self.levels.remove(subject)),
         }
+
         self.changes += 1;
         Ok(())
     }
@@ -168,16 +169,19 @@ impl Registry {
         if self.schemas.get(&id).is_some_and(|stored| stored.identity != identity) {
             return Err(invalid("the ID belongs to another schema".to_owned()));
         }
+
         if self.subjects.get(subject).is_some_and(|known| known.last_version >= version) {
             let subject = subject.to_owned();
             let reason = "the version number was already used";
             return Err(ChangeError::Version { subject, version, reason });
         }
+
         self.schemas
             .entry(id)
             .or_insert_with(|| Arc::new(StoredSchema { definition: definition.clone(), identity }));
         self.ids.entry(identity).or_insert(id);
         self.last_id = self.last_id.max(id);
+
         let subject = self.subjects.entry(subject.to_owned()).or_default();
         subject.last_version = version;
         subject.versions.insert(version, Version { id, is_deleted: false });
@@ -193,11 +197,13 @@ impl Registry {
             found.is_deleted = true;
             return Ok(());
         }
+
         subject.versions.remove(&version);
         if subject.versions.is_empty() {
             self.subjects.remove(name);
             self.levels.remove(name);
         }
+
         self.remove_unused_schemas();
         Ok(())
     }

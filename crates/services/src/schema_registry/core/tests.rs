@@ -73,20 +73,25 @@ fn register_and_look_up_schemas() {
     assert_eq!(server.register("t%2Fu", A), (200, json!({ "id": 1 })), "subjects share schema IDs");
     assert_eq!(server.register("key", "\"int\""), (200, json!({ "id": 3 })));
     assert_eq!(server.register("key", r#"{"type":"int"}"#), (200, json!({ "id": 3 })));
+
     server.check("GET", "/subjects", "", json!(["key", "s-value", "t/u"]));
     server.check("GET", "/subjects?subjectPrefix=s", "", json!(["s-value"]));
     server.check("GET", "/subjects/s-value/versions", "", json!([1, 2]));
+
     let second = json!({ "subject": "s-value", "version": 2, "id": 2, "schema": A_WITH_B });
     for version in ["2", "latest", "-1"] {
         server.check("GET", &format!("/subjects/s-value/versions/{version}"), "", second.clone());
     }
+
     server.check("POST", "/subjects/s-value", &schema_body(A_WITH_B), second);
     server.check("GET", "/subjects/s-value/versions/1/schema", "", serde_json::from_str(A).unwrap());
     server.check("GET", "/schemas/ids/1", "", json!({ "schema": A }));
     server.check("GET", "/schemas/ids/1/subjects", "", json!(["s-value", "t/u"]));
+
     let uses = json!([{ "subject": "s-value", "version": 1 }, { "subject": "t/u", "version": 1 }]);
     server.check("GET", "/schemas/ids/1/versions", "", uses);
     server.check("GET", "/subjects/s-value/versions/1/referencedby", "", json!([]));
+
     let latest = server.request("GET", "/schemas?latestOnly=true", "").1;
     assert_eq!(latest.as_array().map(Vec::len), Some(3));
     assert_eq!(server.registry.schema(2), Some(A_WITH_B));
@@ -105,11 +110,13 @@ fn equivalent_schemas_share_an_id() {
         ride(r#""name":"metro.ride""#, ""),
     ];
     assert_eq!(server.register("s", &plain), (200, json!({ "id": 1 })));
+
     let entry = json!({ "subject": "s", "version": 1, "id": 1, "schema": plain });
     for other in &others {
         assert_eq!(server.register("s", other), (200, json!({ "id": 1 })));
         server.check("POST", "/subjects/s", &schema_body(other), entry.clone());
     }
+
     let documented = ride(r#""name":"metro.ride","doc":"a ride""#, "");
     assert_eq!(server.register("s", &documented), (200, json!({ "id": 2 })));
 }
@@ -126,13 +133,16 @@ fn invalid_requests_return_confluent_error_codes() {
     server.check_error("GET", "/nothing", "", 404, "HTTP 404 Not Found");
     server.check_error("GET", "/subjects/%ff/versions", "", 404, "HTTP 404 Not Found");
     server.check_error("PATCH", "/subjects", "", 405, "HTTP 405 Method Not Allowed");
+
     let version = "The specified version '0' is not a valid version id. Allowed values are between [1, 2^31-1] and \
          the string \"latest\"";
     server.check_error("GET", "/subjects/s/versions/0", "", 42202, version);
+
     let empty = "Invalid schema: the schema is empty";
     server.check_error("POST", "/subjects/s/versions", "{}", 42201, empty);
     let missing = "Invalid schema: unknown type \"x\"";
     server.check_error("POST", "/subjects/s/versions", &schema_body("\"x\""), 42201, missing);
+
     for (member, value) in
         [("schemaType", json!("XML")), ("references", json!([{ "name": "x", "subject": "s", "version": 2 }]))]
     {
@@ -141,8 +151,10 @@ fn invalid_requests_return_confluent_error_codes() {
         let (status, response) = server.request("POST", "/subjects/s/versions", &body.to_string());
         assert_eq!((status, &response["error_code"]), (422, &json!(42201)));
     }
+
     let (status, response) = server.request("POST", "/subjects/s/versions", "{");
     assert_eq!((status, &response["error_code"]), (422, &json!(422)));
+
     let (status, response) = server.request("POST", "/subjects/%00/versions", &schema_body(A));
     assert_eq!((status, &response["error_code"]), (422, &json!(42208)));
     assert_eq!(server.stored.len(), 1);
@@ -210,9 +222,11 @@ fn soft_and_permanent_deletion() {
     let mut server = Server::default();
     server.register("s", A);
     server.register("s", A_WITH_B);
+
     let live = "Subject 's' Version 1 was not deleted first before being permanently deleted";
     server.check_error("DELETE", "/subjects/s/versions/1?permanent=true", "", 40407, live);
     server.check("DELETE", "/subjects/s/versions/1", "", json!(1));
+
     let gone = "Subject 's' Version 1 was soft deleted.Set permanent=true to delete permanently";
     server.check_error("DELETE", "/subjects/s/versions/1", "", 40406, gone);
     server.check("GET", "/subjects/s/versions", "", json!([2]));
@@ -220,14 +234,17 @@ fn soft_and_permanent_deletion() {
     server.check("GET", "/schemas/ids/1", "", json!({ "schema": A }));
     server.check("DELETE", "/subjects/s/versions/1?permanent=true", "", json!(1));
     server.check_error("GET", "/schemas/ids/1", "", 40403, "Schema 1 not found");
+
     let live = "Subject 's' was not deleted first before being permanently deleted";
     server.check_error("DELETE", "/subjects/s?permanent=true", "", 40405, live);
     server.check("DELETE", "/subjects/s", "", json!([2]));
+
     let gone = "Subject 's' was soft deleted.Set permanent=true to delete permanently";
     server.check_error("DELETE", "/subjects/s", "", 40404, gone);
     server.check_error("GET", "/subjects/s/versions", "", 40401, "Subject 's' not found.");
     server.check("GET", "/subjects?deleted=true", "", json!(["s"]));
     assert_eq!(server.register("s", A_WITH_B), (200, json!({ "id": 2 })), "a deleted schema keeps its ID");
+
     server.check("GET", "/subjects/s/versions", "", json!([3]));
     server.check("DELETE", "/subjects/s", "", json!([3]));
     server.check("DELETE", "/subjects/s?permanent=true", "", json!([2, 3]));
@@ -250,10 +267,12 @@ fn replaying_changes_restores_the_registry() {
             let path = subject.replace(' ', "%20");
             let version = pick(&["1", "2", "3", "latest"]);
             let permanent = pick(&["", "?permanent=true"]);
+
             match pick(&["register", "register", "register", "version", "subject", "level"]) {
                 "register" => {
                     let (status, response) = server.register(&path, schema);
                     assert!(status == 200 || status == 409, "{response}");
+
                     if status == 200 {
                         let given = response["id"].to_string();
                         model.retain(|(id, _)| *id != given);
@@ -276,6 +295,7 @@ fn replaying_changes_restores_the_registry() {
                 }
             }
         }
+
         for (id, schema) in &model {
             let (status, response) = server.request("GET", &format!("/schemas/ids/{id}"), "");
             assert!(
@@ -283,14 +303,17 @@ fn replaying_changes_restores_the_registry() {
                 "an ID always refers to the same schema"
             );
         }
+
         let changes = server.stored.iter().map(|bytes| Change::from_bytes(bytes).unwrap());
         let mut replayed = Server::replay(changes);
         assert_eq!(replayed.registry.changes(), server.stored.len() as u64);
+
         let paths =
             ["/subjects", "/subjects?deleted=true", "/schemas?deleted=true", "/config/s", "/config/t"];
         for path in paths {
             assert_eq!(replayed.request("GET", path, ""), server.request("GET", path, ""), "{path}");
         }
+
         assert_eq!(replayed.register("w", A), server.register("w", A));
     }
 }
@@ -305,11 +328,14 @@ fn invalid_changes_are_rejected() {
         definition: avro(schema),
         identity: None,
     };
+
     registry.apply(&change(1, 1, A)).unwrap();
     for wrong in [change(1, 2, A_WITH_B), change(2, 1, A_WITH_B), change(2, 2, "x")] {
         assert!(registry.apply(&wrong).is_err());
     }
+
     assert_eq!(registry.changes(), 1);
+
     let missing = Change::DeleteVersion { subject: "s".to_owned(), version: 2, permanent: true };
     assert_eq!(registry.apply(&missing).unwrap_err().to_string(), "subject s: version 2: version not found");
     assert!(
@@ -327,19 +353,23 @@ fn mutated_input_does_not_panic() {
         "PUT /config/s \n{\"compatibility\":\"FULL\"}".to_owned(),
         "GET /schemas/ids/1/versions deleted=true\n".to_owned(),
     ];
+
     let stored = [
         Change::Register { subject: "s".to_owned(), version: 1, id: 1, definition: avro(A), identity: None },
         Change::SetLevel { subject: None, level: Some(Level::Full) },
     ];
+
     for round in 0..3_000 {
         let mut bytes = match round % 2 {
             0 => requests[random.random_range(0..requests.len())].clone().into_bytes(),
             _ => stored[random.random_range(0..stored.len())].to_bytes(),
         };
+
         for _ in 0..random.random_range(0..4) {
             let at = random.random_range(0..bytes.len());
             bytes[at] = random.random();
         }
+
         let _ = fuzz::request(&bytes);
         let _ = fuzz::change(&bytes);
     }
@@ -385,6 +415,7 @@ fn schema_types_have_separate_ids_and_are_incompatible() {
 fn stored_schemas_load_without_being_parsed() {
     let avro = br#"{"change":"register","subject":"a","version":1,"id":1,"schema":"\"int\""}"#;
     assert_eq!(Change::from_bytes(avro).unwrap().to_bytes(), avro);
+
     let protobuf = json!({
         "change": "register", "subject": "p", "version": 1, "id": 2, "schemaType": "PROTOBUF",
         "schema": "edition 2099", "identity": vec![0; 32],

@@ -54,6 +54,7 @@ fn compact(text: &str) -> String {
                 is_escaped = !is_escaped && *c == '\\';
                 return true;
             }
+
             in_string = *c == '"';
             !c.is_ascii_whitespace()
         })
@@ -69,11 +70,13 @@ impl Registry {
         let schema_type = schema_type.ok_or_else(|| {
             invalid(format!("unknown schemaType {type_name:.40}; use AVRO, JSON or PROTOBUF"))
         })?;
+
         if request.id.is_some_and(|id| id > 0) {
             return Err(Rejection::NotPermitted(
                 "schema IDs are assigned by the registry; IMPORT mode is not supported".to_owned(),
             ));
         }
+
         let text =
             request.schema.filter(|text| !text.is_empty()).ok_or_else(|| invalid("the schema is empty"))?;
         if text.len() > SCHEMA_BYTES_MAX {
@@ -82,19 +85,23 @@ impl Registry {
                 text.len()
             )));
         }
+
         // Escaping would make these six times larger.
         if text.chars().any(|c| c < ' ' && !c.is_ascii_whitespace()) {
             return Err(invalid("the schema contains a control character"));
         }
+
         let references = self.pin_references(request.references.unwrap_or_default()).map_err(invalid)?;
         let mut definition = Definition { schema_type, references, text };
         let source = self.source(&definition).map_err(invalid)?;
         let schema = Schema::parse(&source).map_err(invalid)?;
         schema.validate().map_err(invalid)?;
+
         let identity = identify(&source, &definition.references).map_err(invalid)?;
         if schema_type != SchemaType::Protobuf {
             definition.text = compact(&definition.text);
         }
+
         Ok(NewSchema { definition, schema, identity })
     }
 
@@ -107,6 +114,7 @@ impl Registry {
                 "the limit is {REFERENCES_MAX} references, with {REFERENCE_NAME_BYTES_MAX} bytes per name"
             ));
         }
+
         for reference in &mut references {
             let found = self.find_version(&reference.subject, &reference.version.to_string(), false);
             reference.version = found.map_err(|_| reference.not_found())?.0.into();
@@ -124,6 +132,7 @@ impl Registry {
         {
             return respond(json!({ "id": version.id }));
         }
+
         let version_count = subject.map_or(0, |subject| subject.versions.len());
         if (subject.is_none() && self.subjects.len() >= SUBJECTS_MAX) || version_count >= VERSIONS_MAX {
             return Err(Rejection::NotPermitted(format!(
@@ -131,10 +140,12 @@ impl Registry {
                  are allowed"
             )));
         }
+
         let level = self.level_of(name);
         if let Some((version, found)) = self.conflict(level, &new.schema, &live) {
             return Err(Rejection::Incompatible(self.explain(name, level, version, &found)));
         }
+
         let id = known_id.unwrap_or(self.last_id.saturating_add(1));
         let version = subject.map_or(0, |subject| subject.last_version).saturating_add(1);
         let identity = (new.definition.schema_type == SchemaType::Protobuf).then_some(new.identity);
@@ -153,6 +164,7 @@ impl Registry {
         if level == Level::None {
             return None;
         }
+
         let first = if level.is_transitive() { 0 } else { earlier.len().saturating_sub(1) };
         let mut comparisons = Comparisons::default();
         earlier[first..].iter().rev().find_map(|entry| {
@@ -176,6 +188,7 @@ impl Registry {
         details.push(format!("{{oldSchemaVersion: {}}}", earlier.0));
         details.push(format!("{{oldSchema: '{}'}}", self.schema(earlier.1.id).unwrap_or_default()));
         details.push(format!("{{compatibility: '{}'}}", level.name()));
+
         format!(
             "Schema being registered is incompatible with an earlier schema for subject \"{subject}\", \
              details: [{}]",
@@ -219,10 +232,12 @@ impl Registry {
         if !permanent && !is_live {
             return Err(Rejection::SubjectSoftDeleted(name.to_owned()));
         }
+
         // A soft-deleted schema is still readable by ID, so it prevents permanent deletion.
         if let Some(referrer) = self.referrers(name, permanent).find(|referrer| referrer.subject != name) {
             return Err(Rejection::Referenced(name.to_owned(), referrer.target));
         }
+
         let numbers: Json = subject.visible(permanent).map(|(number, _)| json!(number)).collect();
         Ok((numbers, Some(Change::DeleteSubject { subject: name.to_owned(), permanent })))
     }
@@ -241,6 +256,7 @@ impl Registry {
         if self.referrers(name, permanent).any(|referrer| referrer.target == number) {
             return Err(Rejection::Referenced(name.to_owned(), number));
         }
+
         let change = Change::DeleteVersion { subject: name.to_owned(), version: number, permanent };
         Ok((json!(number), Some(change)))
     }

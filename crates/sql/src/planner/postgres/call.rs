@@ -22,6 +22,7 @@ impl<'a> Planner<'a> {
         if let Some(typed) = self.datetime_call(name, arguments)? {
             return Ok(Some(typed));
         }
+
         Ok(Some(match (name, arguments.len()) {
             ("pg_typeof", 1) => self.type_of(arguments.remove(0))?,
             ("nullif", 2) => self.null_if(arguments.remove(0), arguments.remove(0))?,
@@ -38,6 +39,7 @@ impl<'a> Planner<'a> {
             Function::typed("pg_typeof", &[value.sql_type], SqlType::Text, move |_, _| Ok(name.clone()));
         let call = Expr::Call(Arc::new(Function { takes_nulls: true, ..function }), vec![value.expr]);
         let name = Typed::new(call, SqlType::Text);
+
         match self.context.extension.and_then(|extension| extension.cast(SqlType::Text, "regtype")) {
             Some(cast) if value.sql_type != SqlType::Unknown => self.invoke(cast, vec![name]),
             _ => Ok(name),
@@ -56,6 +58,7 @@ impl<'a> Planner<'a> {
         let value = Typed::new(self.convert(value, sql_type)?, sql_type);
         let copy = self.copy(&value)?;
         let is_equal = Expr::Compare(CompareOp::Equal, self.comparison_operands(copy, other)?);
+
         self.build_case(vec![is_equal], vec![Typed::literal(Datum::Null), value])
     }
 
@@ -71,6 +74,7 @@ impl<'a> Planner<'a> {
         {
             arguments = arguments.into_iter().map(|typed| self.displayed(typed)).collect::<Result<_>>()?;
         }
+
         let types: Vec<SqlType> = arguments.iter().map(|argument| argument.sql_type).collect();
         let function = match postgres::resolve(name, &types, self.context.time_zone)? {
             Some(Resolved::Scalar(function)) => function,
@@ -85,6 +89,7 @@ impl<'a> Planner<'a> {
                 Err(error) => return Err(postgres::mismatch(name, &types).unwrap_or(error)),
             },
         };
+
         self.invoke_operator(name, function, arguments)
     }
 
@@ -133,6 +138,7 @@ impl<'a> Planner<'a> {
             E::Position { expr, r#in } => self.exprs([&**r#in, expr])?,
             _ => return Ok(None),
         };
+
         self.apply(name, arguments).map(Some)
     }
 
@@ -145,6 +151,7 @@ impl<'a> Planner<'a> {
             }
             _ => return Ok(None),
         };
+
         match chain {
             _ if value.sql_type == SqlType::Jsonb => {
                 let key = |access: &'a AccessExpr| match access {
@@ -153,6 +160,7 @@ impl<'a> Planner<'a> {
                     }
                     _ => Err(SqlError::coded("42804", "jsonb subscripts do not support slices or fields")),
                 };
+
                 let path = Expr::Array(chain.iter().map(key).collect::<Result<_>>()?);
                 self.apply("#>", vec![value, Typed::new(path, SqlType::Text.array())])
             }
@@ -229,5 +237,6 @@ fn with_voltdb_integers(mut function: Function) -> Function {
         }
         code(arguments, budget)
     });
+
     function
 }

@@ -21,11 +21,13 @@ impl<'a> Planner<'a> {
         if !self.is_postgresql() {
             return self.convert(typed, to);
         }
+
         let typed = self.adopt_type(typed, to)?;
         let typed = if to.is_string() { self.displayed(typed)? } else { typed };
         let from = self.infer_parameter(&typed, to);
         let zone = self.context.time_zone;
         let Some(function) = postgres::cast_function(from, to, context, zone)? else { return Ok(typed.expr) };
+
         if let Expr::Literal(datum) = &typed.expr {
             self.spend(datum.bytes())?;
             match postgres::cast(datum.clone(), from, to, context, zone) {
@@ -35,6 +37,7 @@ impl<'a> Planner<'a> {
                 Err(_) => {}
             }
         }
+
         Ok(Expr::Call(Arc::new(function), vec![typed.expr]))
     }
 
@@ -70,11 +73,13 @@ impl<'a> Planner<'a> {
             if elements.iter().any(|typed| typed.sql_type.element().is_some()) {
                 return Err(SqlError::unsupported("an array of arrays"));
             }
+
             let elements = elements.into_iter().map(|typed| self.convert(typed, *element));
             Typed::new(Expr::Array(elements.collect::<Result<_>>()?), to)
         } else {
             self.expr(operand)?
         };
+
         self.cast_to_name(operand, type_name)
     }
 

@@ -38,6 +38,7 @@ impl<'a> Planner<'a> {
         self.spend(self.scopes.iter().map(|scope| scope.fields.len()).sum())?;
         let fields = self.fields_of(name);
         let mut all = self.scopes.iter().flat_map(|scope| &scope.fields);
+
         match fields.first().map(|field| field.whole_row) {
             _ if all.any(|field| field.name.eq_ignore_ascii_case(&name.value)) => return Ok(None),
             None | Some(WholeRow::Scalar) => return Ok(None),
@@ -48,11 +49,13 @@ impl<'a> Planner<'a> {
             }
             Some(WholeRow::Record) => {}
         }
+
         let members = fields
             .iter()
             .flat_map(|field| [Typed::literal(field.name.as_str()), field.typed()])
             .collect::<Vec<_>>();
         self.grow(members.len())?;
+
         let members = members.into_iter().map(|typed| self.displayed(typed)).collect::<Result<Vec<_>>>()?;
         let (types, exprs): (Vec<_>, _) =
             members.into_iter().map(|typed| (typed.sql_type, typed.expr)).unzip();
@@ -70,6 +73,7 @@ impl<'a> Planner<'a> {
         else {
             return Ok(None);
         };
+
         match self.row_to_json(row)? {
             Some(json) if name == "to_jsonb" => self.apply(name, vec![json]).map(Some),
             None if name == "row_to_json" => {
@@ -100,10 +104,12 @@ impl<'a> Planner<'a> {
                 ));
             }
         };
+
         let row = self.row_to_json(value)?;
         let is_row = row.is_some();
         let value = row.map_or_else(|| self.expr(value), Ok)?;
         aggregate.is_multiline = is_row || value.sql_type.element().is_some();
+
         let key = match key {
             key if !is_distinct => key.unwrap_or(Typed::literal(Datum::Null)),
             None if !is_row => self.copy(&value)?,
@@ -120,10 +126,12 @@ impl<'a> Planner<'a> {
                 "an aggregate with DISTINCT can only be ordered by its arguments",
             ));
         }
+
         let is_column = |slot: &usize| *slot >= self.state.parameters.len();
         if aggregate.kind == AggregateKind::Text && aggregate.arguments[1].slots().iter().any(is_column) {
             return Err(SqlError::unsupported("string_agg with DISTINCT and a variable delimiter"));
         }
+
         let expr = self.copy(&Typed::new(aggregate.arguments[0].clone(), SqlType::Unknown))?.expr;
         aggregate.order.push(SortKey { expr, is_descending: false, has_nulls_first: false });
         Ok(())

@@ -23,6 +23,7 @@ impl<'a> Planner<'a> {
                 "INTERVAL requires a string constant; for a variable length, write n * INTERVAL '1 day'",
             ));
         };
+
         let first = interval.leading_field.as_ref().map_or(Ok(Unit::Second), qualifier)?;
         let last = interval.last_field.as_ref().map_or(Ok(first), qualifier)?;
         let is_range = first > last && (first >= Unit::Month) == (last >= Unit::Month);
@@ -33,6 +34,7 @@ impl<'a> Planner<'a> {
                 "invalid interval qualifier; expected one such as DAY TO SECOND(3)",
             ));
         }
+
         let precision =
             interval.fractional_seconds_precision.or(interval.leading_precision).map_or(6, |it| it.min(6));
         let value = Datum::Interval(parse_interval(&text, [first, last])?);
@@ -59,6 +61,7 @@ impl<'a> Planner<'a> {
             }
             _ => return Ok(None),
         };
+
         let precision = match arguments.first().map(|argument| &argument.expr) {
             None => None,
             Some(&Expr::Literal(Datum::Integer(digits @ 0..))) => {
@@ -70,6 +73,7 @@ impl<'a> Planner<'a> {
                 )));
             }
         };
+
         self.current_time(to, precision).map(Some)
     }
 
@@ -80,12 +84,14 @@ impl<'a> Planner<'a> {
     /// Plans `make_interval`, whose arguments can be named and default to zero.
     pub(in crate::planner) fn make_interval(&mut self, arguments: &'a [ast::FunctionArg]) -> Result<Typed> {
         use ast::{FunctionArg, FunctionArgExpr};
+
         let invalid = || {
             let names = INTERVAL_PARAMETERS.join(", ");
             SqlError::syntax(format!("make_interval takes each of these arguments at most once: {names}"))
         };
         let mut values = INTERVAL_PARAMETERS.map(|_| None);
         let mut has_names = false;
+
         for (position, argument) in arguments.iter().enumerate() {
             let (position, value) = match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) if !has_names => (Some(position), value),
@@ -98,9 +104,11 @@ impl<'a> Planner<'a> {
                 }
                 _ => return Err(invalid()),
             };
+
             let slot = position.and_then(|position| values.get_mut(position)).filter(|slot| slot.is_none());
             *slot.ok_or_else(invalid)? = Some(self.expr(value)?);
         }
+
         let zero = || Typed::new(Expr::Literal(Datum::Integer(0)), SqlType::Integer);
         self.apply("make_interval", values.map(|value| value.unwrap_or_else(zero)).into())
     }
@@ -108,6 +116,7 @@ impl<'a> Planner<'a> {
 
 fn qualifier(field: &DateTimeField) -> Result<Unit> {
     use DateTimeField::{Day, Hour, Minute, Month, Second, Year};
+
     match field {
         Year | Month | Day | Hour | Minute | Second => Unit::named(&field.to_string()),
         // PostgreSQL reads any other word as a column alias.

@@ -26,6 +26,7 @@ impl<'a> Planner<'a> {
             self.state.budget.hold(datum.bytes())?;
             return Ok(Some(self.constant(datum)));
         }
+
         Ok(Some(match expr {
             E::Value(value) if matches!(value.value, Value::HexStringLiteral(_)) => {
                 let message = "bit strings are not supported; write a bytea value as '\\x1f'";
@@ -81,6 +82,7 @@ impl<'a> Planner<'a> {
                 return Ok(found.next().is_none().then(|| field.typed()));
             }
         }
+
         let mut aliases =
             self.scopes.last().filter(|_| table.is_none()).into_iter().flat_map(|scope| &scope.aliases);
         let found = aliases.find(|(alias, _)| *alias == name).cloned();

@@ -26,6 +26,7 @@ impl<'a> Planner<'a> {
             if matches!(left, E::BinaryOp { op, .. } if comparison_of(&op.to_string()).is_some()) {
                 return Err(SqlError::syntax("comparisons cannot be chained; use AND or parentheses"));
             }
+
             let left = self.exprs(row_of(left))?;
             let right = self.exprs(row_of(right))?;
             self.compare(comparison, left, right).map(Typed::boolean)
@@ -39,6 +40,7 @@ impl<'a> Planner<'a> {
             self.call_with(name, [left, right])
                 .map(|typed| Typed { expr: typed.expr.negated_if(is_negated), ..typed })
         };
+
         planned.map_err(|error| error.at(start_of(right)))
     }
 
@@ -54,6 +56,7 @@ impl<'a> Planner<'a> {
         if left.len() != right.len() {
             return Err(SqlError::syntax("cannot compare rows of different lengths"));
         }
+
         let pairs = self.exprs(left)?.into_iter().zip(self.exprs(right)?);
         let all = pairs.map(|(left, right)| self.comparison_operands(left, right).map(Expr::Identical));
         all.collect::<Result<_>>().map(|all| joined(all, Expr::And))
@@ -65,6 +68,7 @@ impl<'a> Planner<'a> {
         let weight = operands.len().min(CONCATENATIONS_MAX) / 4;
         let mut operands = self.nested(weight, |planner| planner.exprs(operands))?.into_iter().peekable();
         let mut value = operands.next().expect("a chain has operands");
+
         for _ in 0..=CONCATENATIONS_MAX {
             let Some(next) = operands.next() else { return Ok(value) };
             let is_scalar = |typed: &Typed| !matches!(typed.sql_type, SqlType::Array(_));
@@ -79,6 +83,7 @@ impl<'a> Planner<'a> {
             };
             value = fold_constants(call?, &self.state.budget)?;
         }
+
         Err(too_large(&format!("concatenates more than {CONCATENATIONS_MAX} values that are not strings")))
     }
 
@@ -179,6 +184,7 @@ impl<'a> Planner<'a> {
         else {
             return Err(SqlError::unsupported(format_args!("{symbol} with ANY or ALL")));
         };
+
         let name = format!("{symbol} {}", if is_any { "ANY" } else { "ALL" });
         let types = [SqlType::Text, SqlType::Text.array()];
         let function = Function::typed(&name, &types, SqlType::Boolean, move |a, budget| {
@@ -193,8 +199,10 @@ impl<'a> Planner<'a> {
                     return Ok(is_any.into());
                 }
             }
+
             Ok(outcome.into())
         });
+
         let operands = [value, patterns].into_iter().zip(types);
         let operands = operands.map(|(typed, to)| self.coerce(typed, to, postgres::Coercion::Implicit));
         Ok(Expr::Call(Arc::new(Function { takes_nulls: true, ..function }), operands.collect::<Result<_>>()?))

@@ -40,6 +40,7 @@ impl<'a> Planner<'a> {
                 field.table = name.clone();
             }
         }
+
         Ok((scan, fields))
     }
 
@@ -61,12 +62,14 @@ impl<'a> Planner<'a> {
                 _ => return Err(expected("SET column = value or SET (column, …) = (value, …)")),
             }
         }
+
         if self.is_postgresql() && pairs.iter().any(|(name, _)| name.0.len() > 1) {
             return Err(SqlError::coded(
                 "42703",
                 "a column in SET cannot be qualified; remove the table name",
             ));
         }
+
         let names = pairs.iter().map(|(name, _)| Ok(split_name(name)?.1)).collect::<Result<Vec<_>>>()?;
         let columns = columns_of(table, names, "assigned")?.into_iter().zip(pairs);
         columns.map(|(at, (_, value))| Ok((at, self.cell(value, table, &table.columns[at])?))).collect()
@@ -87,6 +90,7 @@ impl<'a> Planner<'a> {
                 planner.add_item(item, &mut outputs).and_then(|()| check_width(outputs.len()))
             })
         })?;
+
         let mut columns = Vec::new();
         let mut values = Vec::new();
         for (name, typed) in outputs {
@@ -95,9 +99,11 @@ impl<'a> Planner<'a> {
                 None => typed,
             };
             let sql_type = resolve_unknown(typed.sql_type);
+
             columns.push(Column { declared: typed.declared, ..Column::new(name, sql_type) });
             values.push(typed.expr);
         }
+
         row.choose_columns(&slots_of(&values));
         Ok(Some(Box::new(Returning { row, columns, values })))
     }
@@ -106,24 +112,29 @@ impl<'a> Planner<'a> {
         let ast::OnInsert::OnConflict(ast::OnConflict { conflict_target, action }) = on else {
             return Err(expected("ON CONFLICT instead of ON DUPLICATE KEY"));
         };
+
         let (mut existing, fields) = self.target_row(target)?;
         let (mut excluded, proposed) =
             self.target_row(Target { alias: Some(&ast::Ident::new("excluded")), ..target })?;
         let mut assignments = Vec::new();
+
         if let ast::OnConflictAction::DoUpdate(update) = action {
             if conflict_target.is_none() {
                 return Err(SqlError::syntax(
                     "ON CONFLICT DO UPDATE requires a conflict target, such as ON CONFLICT (id)",
                 ));
             }
+
             (assignments, existing.conditions) = self.with_scope([fields, proposed].concat(), |planner| {
                 let assignments = planner.assignments(&update.assignments, target.table)?;
                 Ok((assignments, planner.conditions(update.selection.as_ref())?))
             })?;
         }
+
         let needed = slots_of(assignments.iter().map(|(_, value)| value).chain(&existing.conditions));
         existing.choose_columns(&needed);
         excluded.choose_columns(&needed);
+
         let arbiters = arbiters(target.table, conflict_target.as_ref())?;
         Ok(OnConflict { arbiters, excluded, existing, assignments })
     }
@@ -140,6 +151,7 @@ impl<'a> Planner<'a> {
         let foreign = others.written();
         let mut lookup = scan.clone();
         self.optimizer().plan_scan(&mut lookup, conditions.clone());
+
         let is_outer = !slots_of(lookup.access.keys.iter().map(|(key, _)| key)).is_disjoint(&foreign);
         // The inner side evaluates the conditions that read both sides.
         let (of_target, of_others): (Vec<_>, _) = conditions.into_iter().partition(|it| {
@@ -147,6 +159,7 @@ impl<'a> Planner<'a> {
         });
         needed.extend(slots_of(of_target.iter().chain(&of_others)));
         self.optimizer().plan_scan(scan, of_target);
+
         let node = self.finish(others.filter(of_others), &needed.iter().copied().collect::<Vec<_>>())?;
         Ok(Joined { node, is_outer })
     }
@@ -186,6 +199,7 @@ fn arbiters(table: &TableDef, target: Option<&ast::ConflictTarget>) -> Result<Ve
             })?]
         }
     };
+
     let arbiter = |(name, index, columns): (_, _, &Vec<usize>)| match table.partition_column {
         Some(column) if !columns.contains(&column) => Err(expected(&format!(
             "a conflict target with the partitioning column; {name} is unique only within a partition"

@@ -26,6 +26,7 @@ impl Generator {
         if depth == 0 || self.one_in(2) {
             return self.leaf(scope, kind);
         }
+
         let part = |this: &mut Self, kind| this.value(scope, kind, depth - 1);
         let one = part(self, kind);
         match (self.below(12), kind) {
@@ -78,6 +79,7 @@ impl Generator {
             (2, _) => this.literal(kind),
             _ => this.term(others, kind),
         };
+
         match self.below(10) {
             0 => format!("{text} BETWEEN {} AND {}", other(self), other(self)),
             1 => format!("{text} IN ({})", self.list(3, other)),
@@ -92,6 +94,7 @@ impl Generator {
         let inner = depth.saturating_sub(1);
         let part = |this: &mut Self| this.value(scope, kind, inner);
         let not = self.pick(&["", "NOT "]);
+
         match self.below(16) {
             0..3 if depth > 0 => {
                 let one = self.condition(scope, inner);
@@ -112,6 +115,7 @@ impl Generator {
                 let value = part(self);
                 let list = self.list(3, part);
                 let end = self.pick(&["", "", ", NULL"]);
+
                 format!(
                     "{value} {not}IN ({list}{})",
                     if list.starts_with("(SELECT") { ", NULL" } else { end }
@@ -147,6 +151,7 @@ impl Generator {
                          IS {truth})"
                     )
                 };
+
                 let theirs = format!(
                     "CASE WHEN {} THEN {decisive} WHEN {} THEN NULL ELSE NOT {decisive} END",
                     any(decisive),
@@ -175,6 +180,7 @@ impl Generator {
         let value = self.local_value(scope, kind);
         let any = self.pick(scope).text;
         let call = |name: &str, argument: &str| format!("{name}({distinct}{argument}){filter}{over}");
+
         match (self.below(7), kind) {
             (0 | 1, Kind::Integer) => format!("COUNT(*){filter}{over}"),
             (2, Kind::Integer) => call("COUNT", &any),
@@ -207,6 +213,7 @@ impl Generator {
         } else {
             format!("PARTITION BY {} ", self.list(2, |this| this.pick(scope).text))
         };
+
         let first = self.pick(scope);
         let order = format!("{partition}ORDER BY {}{}", first.text, self.direction());
         let start = self.pick(&["UNBOUNDED PRECEDING", "2 PRECEDING", "1 PRECEDING", "CURRENT ROW"]);
@@ -216,6 +223,7 @@ impl Generator {
             1 => "BETWEEN 1 FOLLOWING AND 2 FOLLOWING".to_string(),
             _ => format!("BETWEEN {start} AND {end}"),
         };
+
         if may_count_rows && self.one_in(2) {
             let order = scope.iter().fold(order, |order, term| format!("{order}, {}", term.text));
             let value = self.term(scope, kind);
@@ -234,6 +242,7 @@ impl Generator {
                 _ => self.aggregate(scope, kind, &format!(" OVER ({order} ROWS {frame})")),
             };
         }
+
         match self.below(4) {
             0 if kind == Kind::Integer => format!("{}() OVER ({order})", self.pick(&["RANK", "DENSE_RANK"])),
             1 if first.kind == Kind::Integer => {

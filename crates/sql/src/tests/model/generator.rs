@@ -110,5 +110,6 @@ pub(super) fn dialects(text: &str) -> [String; 2] {
             (_, None) => texts.iter_mut().for_each(|text| text.push(character)),
         }
     }
+
     texts
 }

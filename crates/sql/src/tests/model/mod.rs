@@ -74,6 +74,7 @@ impl Outcome {
             Datum::Text(text) => Cell::Text(text.to_string()),
             number => Cell::Number(number.float()),
         };
+
         match rows {
             Ok(rows) => Outcome::Rows(rows.iter().map(|row| row.iter().map(cell).collect()).collect()),
             Err(error) if matches!(error.kind, ErrorKind::Constraint(_)) => Outcome::Violation,
@@ -119,6 +120,7 @@ impl Pair<'_> {
                 }
             }
         }
+
         Ok(expected)
     }
 
@@ -151,15 +153,18 @@ fn run(seed: u64, sqlite: &mut Sqlite, stats: &mut Stats) {
     let partitions = generator.pick(&[1, 2, 3, 5]);
     let ddl = schema.ours.join(";\n");
     sqlite.reset();
+
     for statement in schema.theirs.iter() {
         drop(sqlite.run(statement));
     }
+
     let mut pair = Pair { ours: Database::new(&ddl, partitions), theirs: sqlite };
     let mut rows = [0; 3];
     for number in 0..STATEMENTS_PER_SEED {
         if seed % 2 == 1 && number % 16 == 15 {
             pair.ours.stores.iter_mut().for_each(super::flush);
         }
+
         let is_change = number < INITIAL_WRITES || generator.one_in(5);
         let outcome = if is_change {
             let at = generator.below(rows.len());
@@ -170,11 +175,13 @@ fn run(seed: u64, sqlite: &mut Sqlite, stats: &mut Stats) {
             let (text, is_ordered) = generator.top_level_query();
             stats.queries += 1;
             let result = pair.compare(&text, is_ordered, &[true, false]);
+
             result.map(|result| match result {
                 Outcome::Rows(rows) => stats.queries_with_rows += usize::from(!rows.is_empty()),
                 _ => stats.over_limit += 1,
             })
         };
+
         let Err(difference) = outcome else { continue };
         let tables = ["ta", "tb", "tc"].map(|name| pair.ours.run(&format!("SELECT * FROM {name}"), &[]));
         let tables = tables.map(|lines| lines.unwrap_or_default().join("\n")).join("\n");
@@ -203,12 +210,14 @@ fn random_statements_match_sqlite() {
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, &mut sqlite, &mut stats)));
         ran.unwrap_or_else(|_| panic!("seed {seed} panicked"));
     }
+
     let Stats { queries, queries_with_rows, over_limit, changes, mut differences } = stats;
     println!(
         "{queries} queries, {queries_with_rows} of them with rows and {over_limit} too large, and \
          {changes} changes"
     );
     differences.sort_by_key(|(difference, _)| difference.find('\n'));
+
     let shortest =
         differences.iter().take(10).map(|(difference, context)| format!("{difference}\n{context}\n\n"));
     assert!(

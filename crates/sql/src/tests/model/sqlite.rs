@@ -34,12 +34,14 @@ impl Sqlite {
             .expect("the SQLite process accepts input");
         line.clear();
         self.responses.read_line(&mut line).expect("the SQLite process responds");
+
         let response: Json = serde_json::from_str(&line).expect("the response is valid JSON");
         let cell = |json: &Json| match json {
             Json::String(text) => Cell::Text(text.clone()),
             other => other.as_f64().map_or(Cell::Null, Cell::Number),
         };
         let row = |row: &Json| row.as_array().expect("a row").iter().map(cell).collect();
+
         match response["rows"].as_array() {
             Some(rows) => Outcome::Rows(rows.iter().map(row).collect()),
             None if response["is_constraint"] == true => Outcome::Violation,

@@ -16,6 +16,7 @@ impl Generator {
         let is_ordered = self.one_in(3);
         let end = if is_ordered { self.order(kinds.len()) } else { String::new() };
         let limit = if is_ordered && self.one_in(2) { self.limit() } else { String::new() };
+
         (format!("{with}{query}{end}{limit}"), is_ordered)
     }
 
@@ -34,6 +35,7 @@ impl Generator {
             let query = self.query(&[], &kinds);
             ("WITH", kinds, query)
         };
+
         self.named_queries.push(Table::of_query("w".to_string(), &kinds));
         self.reads_left = self.reads_left.clamp(1, 2);
         format!("{word} w AS ({query}) ")
@@ -75,9 +77,11 @@ impl Generator {
         if self.reads_left < 2 || !self.one_in(6) {
             return self.select(outer, kinds);
         }
+
         self.reads_left -= 1;
         let left = self.select(outer, kinds);
         self.reads_left += 1;
+
         let right = self.select(outer, kinds);
         let operator =
             self.pick(&["UNION", "UNION ALL", "INTERSECT", "EXCEPT", "INTERSECT ALL", "EXCEPT ALL"]);
@@ -85,6 +89,7 @@ impl Generator {
         let Some(plain) = operator.strip_suffix(" ALL").filter(|plain| *plain != "UNION") else {
             return ours;
         };
+
         // SQLite lacks INTERSECT ALL and EXCEPT ALL. Emulate them by numbering duplicates to make them
         // distinct.
         let names = Table::of_query(String::new(), kinds).column_names();
@@ -99,6 +104,7 @@ impl Generator {
             (groups, own) = self.groups(&own, kinds);
             scope = own.clone();
         }
+
         let has_windows = self.one_in(6);
         let mut columns = Vec::new();
         for (at, &kind) in kinds.iter().enumerate() {
@@ -112,10 +118,12 @@ impl Generator {
             };
             columns.push(format!("{value} AS c{at}"));
         }
+
         // HAVING without GROUP BY needs an aggregate in the select list.
         if groups.starts_with(" HAVING") {
             columns[0] = format!("{} AS c0", own[0].text);
         }
+
         let distinct = if self.one_in(8) { "DISTINCT " } else { "" };
         format!("SELECT {distinct}{} FROM {source}{groups}", columns.join(", "))
     }
@@ -132,9 +140,11 @@ impl Generator {
                 key.text = format!("({} % 2)", key.text);
                 key.is_column = false;
             }
+
             keys.push(key.text.clone());
             terms.push(key);
         }
+
         let having = self.one_in(3).then(|| self.condition(&terms, 1));
         let text = match (keys.join(", "), having) {
             (keys, having) if keys.is_empty() => format!(" HAVING {}", having.as_deref().unwrap_or("1 = 1")),
@@ -154,12 +164,14 @@ impl Generator {
         if !outer.is_empty() && !self.one_in(4) {
             conditions.push(self.plain_condition(&own, &outer));
         }
+
         if self.reads_left > 0 && self.one_in(8) {
             let (other, terms) = self.relation(&outer);
             text = format!("{text}, {other}");
             conditions.push(self.plain_condition(&terms, &own));
             own.extend(terms);
         }
+
         let scope = [&own[..], &outer].concat();
         (text + &where_clause(&conditions), own, scope)
     }
@@ -182,6 +194,7 @@ impl Generator {
             } else {
                 self.relation(outer)
             };
+
             let mut on = vec![self.plain_condition(&terms, &own)];
             own.extend(terms);
             if self.one_in(3) {
@@ -190,11 +203,13 @@ impl Generator {
                 let all = on.join(" AND ");
                 on = vec![either(&all, &format!("({all}) IS TRUE"))];
             }
+
             text += &match self.pick(&["", "", "", " LEFT", " LEFT", " LEFT", " RIGHT", " FULL", " CROSS"]) {
                 " CROSS" => format!(" CROSS JOIN {right}"),
                 kind => format!("{kind} JOIN {right} ON {}", on.join(" AND ")),
             };
         }
+
         (text, own)
     }
 
@@ -209,6 +224,7 @@ impl Generator {
             let named = self.named_queries.first().cloned().filter(|_| !self.one_in(3));
             named.unwrap_or_else(|| self.tables[number].clone())
         };
+
         let alias = self.alias();
         (format!("{} {alias}", table.name), table.terms(&alias))
     }
@@ -220,6 +236,7 @@ impl Generator {
         self.reads_left = self.reads_left.min(3);
         let name = &table.name;
         let own = table.terms(&table.name);
+
         // In SQLite, subqueries see their own statement's writes, so SQLite writes to a copy of the table.
         let target = either(name, &format!("next.{name} AS {name}"));
         let goal = 4 + self.below(8);
@@ -231,6 +248,7 @@ impl Generator {
                 if other.name != column.name {
                     set = format!("{set}, {}", self.assignment(&other, &own));
                 }
+
                 format!("UPDATE {target} SET {set}{}", where_clause(&self.conditions(&own, &own)))
             }
             _ if rows > goal => {
@@ -245,6 +263,7 @@ impl Generator {
                 let values = values.join(", ");
                 let order = self.order(kinds.len());
                 let limit = 1 + self.below(3);
+
                 format!("INSERT INTO {target} SELECT {values} FROM ({query}) q{order} LIMIT {limit}")
             }
             _ => {
@@ -271,6 +290,7 @@ impl Generator {
                 self.literal(column.kind)
             }
         };
+
         format!("({})", table.columns.iter().map(value).collect::<Vec<_>>().join(", "))
     }
 }

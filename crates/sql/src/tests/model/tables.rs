@@ -54,9 +54,11 @@ impl Generator {
         for name in ["ta", "tb", "tc"] {
             self.table(name, &mut schema);
         }
+
         for name in ["va", "vb"] {
             self.view(name, &mut schema);
         }
+
         schema
     }
 
@@ -66,6 +68,7 @@ impl Generator {
         let mut ours = Vec::new();
         let mut theirs = Vec::new();
         let more = [("i", Kind::Integer), ("j", Kind::Integer), ("f", Kind::Fraction), ("s", Kind::Text)];
+
         for (name, kind) in [("k", key_kind), ("t", Kind::Time)].into_iter().chain(more) {
             let is_nullable = columns.len() >= 2 && !self.one_in(6);
             let (our_type, their_type) = match kind {
@@ -74,20 +77,24 @@ impl Generator {
                 Kind::Text => (self.pick(&["VARCHAR(4)", "VARCHAR(200)"]), "TEXT"),
                 Kind::Time => ("TIMESTAMP", "INT"),
             };
+
             let null = if is_nullable { "" } else { " NOT NULL" };
             ours.push(format!("{name} {our_type}{null}"));
             theirs.push(format!("{name} {their_type}{null}"));
             columns.push(Column { name: name.to_string(), kind, is_nullable });
         }
+
         let key_columns = self.pick(&[0, 0, 0, 1, 1, 2]);
         let key = ["", ", PRIMARY KEY (k)", ", PRIMARY KEY (k, t)"][key_columns];
         schema.ours.push(format!("CREATE TABLE {name} ({}{key})", ours.join(", ")));
         for database in ["main", "next"] {
             schema.theirs.push(format!("CREATE TABLE {database}.{name} ({}{key})", theirs.join(", ")));
         }
+
         if !self.one_in(3) {
             schema.ours.push(format!("PARTITION TABLE {name} ON COLUMN k"));
         }
+
         // An index on (k, t) turns a table without a primary key into a history table.
         let mut indexes = if key_columns == 0 && !self.one_in(3) { vec!["k, t"] } else { Vec::new() };
         let others = ["i", "s", "f", "t", "i, j", "j, s", "k, i", "s, t", "i, f, k"];
@@ -95,6 +102,7 @@ impl Generator {
         for (number, columns) in indexes.iter().enumerate() {
             schema.ours.push(format!("CREATE INDEX {name}_{number} ON {name} ({columns})"));
         }
+
         self.tables.push(Table { name: name.to_string(), columns, key_columns });
     }
 
@@ -113,9 +121,11 @@ impl Generator {
             ("MAX(s)", Kind::Text),
             ("MAX(t)", Kind::Time),
         ];
+
         let first = self.pick(&aggregates[..3]);
         let second = self.pick(&aggregates[3..]);
         kinds.extend([Kind::Integer, first.1, second.1]);
+
         let view = Table::of_query(name.to_string(), &kinds);
         let groups = groups.join(", ");
         let create = format!(
@@ -125,6 +135,7 @@ impl Generator {
             second.0,
             source.name
         );
+
         schema.ours.push(create.clone());
         schema.theirs.push(create);
         self.tables.push(view);

@@ -97,6 +97,7 @@ pub(super) fn heartbeat(groups: &mut Groups, identity: &Identity, now_ms: u64) -
     let [Effect::Heartbeat { waiter: 9_999, result }] = &effects[..] else {
         panic!("expected one response: {effects:?}")
     };
+
     *result
 }
 
@@ -122,6 +123,7 @@ pub(super) fn stable(groups: &mut Groups, count: u64, now_ms: u64) -> (i32, Vec<
     for number in 2..=count {
         groups.join(join_request(""), u128::from(number), number, now_ms);
     }
+
     // Existing members rejoin so that all end up in the same generation.
     if count > 1 {
         groups.join(join_request(&id(1)), 0, 1, now_ms);
@@ -129,22 +131,27 @@ pub(super) fn stable(groups: &mut Groups, count: u64, now_ms: u64) -> (i32, Vec<
             groups.join(join_request(&id(u128::from(number))), 0, number, now_ms);
         }
     }
+
     groups.drain();
     let generation = groups.describe("g").expect("the group exists").generation;
     assert_eq!(state_of(groups), "CompletingRebalance");
+
     for number in 2..=count {
         groups.sync(sync_request(generation, &id(u128::from(number)), &[]), number, now_ms);
     }
+
     let parts: Vec<(String, String)> =
         (1..=count).map(|number| (id(u128::from(number)), number.to_string())).collect();
     let parts: Vec<(&str, &str)> = parts.iter().map(|(id, part)| (id.as_str(), part.as_str())).collect();
     groups.sync(sync_request(generation, &id(1), &parts), 1, now_ms);
+
     let (change, state) = persist(&groups.drain()).expect("the leader's sync is persisted");
     groups.persisted("g", change, true, now_ms);
     let effects = groups.drain();
     for number in 1..=count {
         assert_eq!(synced(&effects, number), Some(Ok(Bytes::from(number.to_string()))));
     }
+
     assert_eq!(state_of(groups), "Stable");
     (generation, state.expect("the change includes a state"))
 }

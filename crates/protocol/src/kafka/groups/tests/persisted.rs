@@ -7,6 +7,7 @@ fn example() -> Vec<u8> {
     let mut groups = groups();
     let request = JoinGroup { client_host: "h".into(), ..static_join("i") };
     groups.join(request, 0xabc, 1, 0);
+
     let member_id = format!("i-{:032x}", 0xabc);
     groups.sync(sync_request(1, &member_id, &[(&member_id, "p0")]), 2, 0);
     persist(&groups.drain()).unwrap().1.unwrap()
@@ -39,12 +40,14 @@ fn restored_group_does_not_rebalance() {
     let mut groups = groups();
     groups.restore("g", &state, 50_000).unwrap();
     assert_eq!(groups.describe("g"), before.describe("g"));
+
     for number in 1..=3u64 {
         let member_id = id(u128::from(number));
         heartbeat(&mut groups, &identity(generation, &member_id), 51_000).unwrap();
         groups.sync(sync_request(generation, &member_id, &[]), number, 52_000);
         assert_eq!(synced(&groups.drain(), number), Some(Ok(Bytes::from(number.to_string()))));
     }
+
     assert_eq!(state_of(&groups), "Stable");
     groups.tick(62_000);
     assert_ne!(state_of(&groups), "Stable", "restored sessions must expire");
@@ -56,17 +59,21 @@ fn restored_group_reserves_generation_before_use() {
     let (generation, state) = stable(&mut groups, 1, 0);
     let mut highest = generation;
     let mut durable = state;
+
     for _ in 0..3 {
         groups = Groups::new(config(0));
         groups.restore("g", &durable, 0).unwrap();
         let known = groups.describe("g").unwrap().members.first().map(|member| member.member_id.clone());
         groups.join(join_request(&known.unwrap_or_default()), 77, 5, 0);
+
         let effects = groups.drain();
         assert_eq!(joined(&effects, 5), None);
+
         let (change, state) = persist(&effects).expect("a reservation is persisted");
         // The join keeps waiting even if its deadline passes while the write is in flight.
         groups.tick(20_000);
         assert!(groups.drain().is_empty());
+
         durable = state.unwrap();
         groups.persisted("g", change, true, 20_000);
         let response = joined(&groups.drain(), 5).unwrap().unwrap();
@@ -83,9 +90,11 @@ fn failed_reservation_is_retried() {
     groups = Groups::new(config(0));
     groups.restore("g", &state, 0).unwrap();
     groups.join(join_request(&id(1)), 0, 5, 0);
+
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.persisted("g", change, false, 0);
     assert_eq!(join_error(&groups.drain(), 5), GroupError::CoordinatorNotAvailable);
+
     groups.join(join_request(&id(1)), 0, 6, 100);
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.persisted("g", change, true, 100);
@@ -100,12 +109,15 @@ fn later_change_preserves_reservation() {
     groups = Groups::new(config(0));
     groups.restore("g", &state, 0).unwrap();
     groups.join(join_request(&id(1)), 0, 5, 0);
+
     let (change, reservation) = persist(&groups.drain()).unwrap();
     // The group becomes empty while the reservation is in flight.
     let (_, effects) = leave(&mut groups, &id(1), 100);
     assert_eq!(join_error(&effects, 5), GroupError::UnknownMemberId);
+
     let (_, empty) = persist(&effects).unwrap();
     assert!(reserved(&empty.unwrap()) >= reserved(&reservation.unwrap()));
+
     groups.persisted("g", change, true, 100);
     assert!(groups.drain().is_empty());
 }
@@ -126,9 +138,11 @@ fn corrupt_state_error_names_field() {
     for length in 0..good.len() {
         assert!(restore(&good[..length]).is_err(), "truncated to {length} bytes");
     }
+
     let mut longer = good.clone();
     longer.push(0);
     assert_eq!(restore(&longer), Err(StateError::Trailing { left: 1 }));
+
     let with = |position: usize, byte: u8| {
         let mut state = good.clone();
         state[position] = byte;
@@ -142,6 +156,7 @@ fn corrupt_state_error_names_field() {
     assert!(matches!(with(19, 2), Err(StateError::Value { field: "protocol_name", .. })));
     assert!(matches!(with(30, b'j'), Err(StateError::Inconsistent { field: "leader" })));
     assert!(matches!(with(64, 0xff), Err(StateError::TooLarge { field: "members", .. })));
+
     let [member_from, count_at] = [68, 67];
     let mut twice = good.clone();
     twice.extend_from_slice(&good[member_from..]);
@@ -160,6 +175,7 @@ fn mutated_state_does_not_panic() {
             let position = rng.random_range(0..state.len());
             state[position] = rng.random();
         }
+
         let mut groups = groups();
         if groups.restore("g", &state, 0).is_ok() {
             accepted += 1;
@@ -169,5 +185,6 @@ fn mutated_state_does_not_panic() {
             groups.drain();
         }
     }
+
     assert!(accepted > 1_000, "too few mutated states were accepted: {accepted}");
 }

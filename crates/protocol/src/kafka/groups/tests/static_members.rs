@@ -10,9 +10,11 @@ fn with_static(groups: &mut Groups, leads: bool) -> i32 {
     groups.join(first.clone(), 1, 1, 0);
     groups.join(second, 2, 2, 0);
     groups.join(JoinGroup { member_id: first_id.clone(), ..first }, 0, 3, 0);
+
     let generation = joined(&groups.drain(), 2).unwrap().unwrap().generation;
     groups.sync(sync_request(generation, &second_id, &[]), 4, 0);
     groups.sync(sync_request(generation, &first_id, &[(&first_id, "one"), (&second_id, "two")]), 5, 0);
+
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.persisted("g", change, true, 0);
     groups.drain();
@@ -29,6 +31,7 @@ fn static_member_restarts_without_rebalance() {
     let mut groups = groups();
     let generation = with_static(&mut groups, false);
     groups.join(static_join("i"), 9, 10, 1_000);
+
     let (change, state) = persist(&groups.drain()).expect("the new member ID is persisted first");
     groups.persisted("g", change, true, 1_100);
     let response = joined(&groups.drain(), 10).unwrap().unwrap();
@@ -37,16 +40,20 @@ fn static_member_restarts_without_rebalance() {
         (generation, &instance(9), &id(1))
     );
     assert_eq!(state_of(&groups), "Stable");
+
     let mut sync = sync_request(generation, &instance(9), &[]);
     sync.instance_id = Some("i".into());
     groups.sync(sync, 11, 1_200);
     assert_eq!(synced(&groups.drain(), 11), Some(Ok(Bytes::from_static(b"two"))));
+
     // The previous instance is rejected whether or not it sends its instance ID.
     let mut earlier = identity(generation, &instance(2));
     assert_eq!(heartbeat(&mut groups, &earlier, 1_300), Err(GroupError::UnknownMemberId));
+
     earlier.instance_id = Some("i".into());
     assert_eq!(heartbeat(&mut groups, &earlier, 1_300), Err(GroupError::FencedInstanceId));
     assert_eq!(groups.check_commit(&earlier, 1_300), Err(GroupError::FencedInstanceId));
+
     let mut later = super::groups();
     later.restore("g", &state.unwrap(), 0).unwrap();
     assert_eq!(later.describe("g"), groups.describe("g"));
@@ -58,10 +65,12 @@ fn restarted_static_leader_skips_assignment() {
         let mut groups = groups();
         with_static(&mut groups, true);
         groups.join(JoinGroup { supports_skip_assignment, ..static_join("i") }, 9, 10, 1_000);
+
         let (change, _) = persist(&groups.drain()).unwrap();
         groups.persisted("g", change, true, 1_000);
         let response = joined(&groups.drain(), 10).unwrap().unwrap();
         assert_eq!(response.skip_assignment, supports_skip_assignment);
+
         // A client that cannot skip assignment must not be named as the leader.
         let leader = if supports_skip_assignment { instance(9) } else { instance(1) };
         assert_eq!(response.leader, leader);
@@ -74,6 +83,7 @@ fn takeover_fails_if_not_persisted() {
     let mut groups = groups();
     with_static(&mut groups, false);
     groups.join(static_join("i"), 9, 10, 1_000);
+
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.persisted("g", change, false, 1_000);
     assert_eq!(join_error(&groups.drain(), 10), GroupError::CoordinatorNotAvailable);
@@ -85,10 +95,12 @@ fn rebalance_completes_pending_takeover() {
     let mut groups = groups();
     let generation = with_static(&mut groups, false);
     groups.join(static_join("i"), 9, 10, 1_000);
+
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.join(join_request(&id(1)), 0, 11, 1_000);
     let response = joined(&groups.drain(), 10).unwrap().unwrap();
     assert_eq!((response.generation, response.member_id), (generation + 1, instance(9)));
+
     groups.persisted("g", change, true, 1_000);
     assert!(groups.drain().is_empty());
 }
@@ -98,10 +110,12 @@ fn takeover_persisted_during_rebalance_waits_for_next_generation() {
     let mut groups = groups();
     let generation = with_static(&mut groups, false);
     groups.join(static_join("i"), 9, 10, 1_000);
+
     let (change, _) = persist(&groups.drain()).unwrap();
     groups.join(join_request(""), 3, 11, 1_000);
     groups.persisted("g", change, true, 1_000);
     assert!(groups.drain().is_empty(), "the join must not complete with the old generation");
+
     groups.join(join_request(&id(1)), 0, 12, 1_500);
     assert_eq!(joined(&groups.drain(), 10).unwrap().unwrap().generation, generation + 1);
 }
@@ -112,8 +126,10 @@ fn duplicate_instance_id_fences_previous_member() {
     groups.join(static_join("i"), 1, 1, 0);
     groups.join(static_join("i"), 2, 2, 100);
     assert_eq!(join_error(&groups.drain(), 1), GroupError::FencedInstanceId);
+
     groups.tick(3_000);
     assert_eq!(joined(&groups.drain(), 2).unwrap().unwrap().member_id, instance(2));
+
     groups.join(JoinGroup { member_id: instance(1), ..static_join("i") }, 0, 3, 3_100);
     assert_eq!(join_error(&groups.drain(), 3), GroupError::FencedInstanceId);
 }
@@ -128,10 +144,12 @@ fn absent_static_member_survives_rebalance() {
     groups.drain();
     groups.join(join_request(&id(1)), 0, 4, 1_000);
     groups.drain();
+
     let leader_changed =
         JoinGroup { protocols: vec![("range".into(), Bytes::from_static(b"more"))], ..join_request(&id(1)) };
     groups.join(leader_changed, 0, 5, 1_000);
     groups.tick(21_000);
+
     let response = joined(&groups.drain(), 5).unwrap().unwrap();
     assert_eq!(response.members.len(), 2);
     assert_eq!(response.members[1].instance_id.as_deref(), Some("i"));
@@ -145,6 +163,7 @@ fn static_member_can_be_removed_by_instance_id() {
         member_id: member_id.into(),
         instance_id: Some(instance_id.into()),
     };
+
     groups.leave("g", vec![leaving("", "other"), leaving("x", "i"), leaving("", "i")], 20, 0);
     let effects = groups.drain();
     let Some(Effect::Left { members, .. }) = effects.last() else { panic!("{effects:?}") };

@@ -42,6 +42,7 @@ fn invalid_lengths_at_every_offset() {
         &[0xff, 0xff, 0xff, 0xff, 0x0f],
         &[0xff, 0xff, 0xff, 0xff, 0xff],
     ];
+
     let mut rejected = 0;
     for (_, _, frame) in frames() {
         for invalid_length in invalid_lengths {
@@ -52,6 +53,7 @@ fn invalid_lengths_at_every_offset() {
             }
         }
     }
+
     assert!(rejected > 10_000, "{rejected}");
 }
 
@@ -72,6 +74,7 @@ fn mutated_and_random_bytes() {
         }
         read += usize::from(read_any(Bytes::from(bytes)).is_ok());
     }
+
     assert!(read > 1_000, "{read}");
     for _ in 0..30_000 {
         let length = rng.random_range(0..60);
@@ -79,6 +82,7 @@ fn mutated_and_random_bytes() {
         if let Some(key) = bytes.first_chunk_mut::<4>() {
             *key = [0, rng.random_range(0..62), 0, rng.random_range(0..18)];
         }
+
         let _any = read_any(Bytes::from(bytes));
     }
 }
@@ -97,14 +101,17 @@ fn counts_are_checked_before_allocation() {
     let metadata = ApiKey::Metadata;
     assert_eq!(body(metadata, 1, &[0x7f, 0xff, 0xff, 0xff]), count_error(0x7fff_ffff, 0));
     assert_eq!(body(metadata, 12, &[0xff, 0xff, 0xff, 0xff, 0x0f]), count_error(0xffff_fffe, 0));
+
     // In version 1, a topic is a string of at least two bytes.
     assert_eq!(body(metadata, 1, &[0, 0, 0, 3, 0, 0, 0, 0, 0]), count_error(3, 5));
     // In version 12, a topic is an ID, a string and a tagged field count.
     assert_eq!(body(metadata, 12, &[[3].as_slice(), &[0; 35]].concat()), count_error(2, 35));
     assert!(body(metadata, 12, &[[3].as_slice(), &[0; 36 + 3]].concat()).is_ok());
+
     let value = |value| Err(ProtocolError::Value { field: "MetadataRequest.topics", value });
     assert_eq!(body(metadata, 1, &[0xff, 0xff, 0xff, 0xfe]), value(-2));
     assert_eq!(body(metadata, 1, &[0x80, 0, 0, 0]), value(i64::from(i32::MIN)));
+
     let too_long = Err(ProtocolError::VariableLength { field: "MetadataRequest.topics" });
     assert_eq!(body(metadata, 12, &[0xff, 0xff, 0xff, 0xff, 0x1f]), too_long);
     assert_eq!(body(metadata, 12, &[0xff; 9]), too_long);
@@ -121,6 +128,7 @@ fn lengths_of_strings_and_bytes() {
     assert_eq!(body(sync, 4, &[0xff, 0xff, 0xff, 0xff, 0x0f]), truncated(group, 0xffff_fffe, 0));
     assert_eq!(body(sync, 4, &[0]), Err(ProtocolError::Null { field: group }));
     assert_eq!(body(sync, 4, &[3, 0xc3, 0x28]), Err(ProtocolError::Text { field: group }));
+
     let authenticate = ApiKey::SaslAuthenticate;
     let bytes = "SaslAuthenticateRequest.auth_bytes";
     assert_eq!(body(authenticate, 0, &[0x7f, 0xff, 0xff, 0xff]), truncated(bytes, 0x7fff_ffff, 0));
@@ -133,6 +141,7 @@ fn tagged_fields_are_bounded() {
     let with = |tags: &[u8]| body(ApiKey::Heartbeat, 4, &[&heartbeat, tags].concat());
     let plain = with(&[0]).unwrap();
     assert_eq!(with(&[2, 0, 3, 1, 2, 3, 9, 0]).unwrap(), plain);
+
     let truncated = |needed, left| Err(ProtocolError::Truncated { field: "tagged fields", needed, left });
     assert_eq!(with(&[]), truncated(1, 0));
     assert_eq!(with(&[0xff, 0xff, 0xff, 0xff, 0x0f]), truncated(1, 0));
@@ -152,6 +161,7 @@ fn element_count_is_limited() {
         body(ApiKey::DeleteGroups, 2, &bytes)
     };
     assert!(groups(ELEMENTS_MAX as u32).is_ok());
+
     let error = ProtocolError::Elements { field: "DeleteGroupsRequest.groups_names", max: ELEMENTS_MAX };
     assert_eq!(groups(ELEMENTS_MAX as u32 + 1), Err(error));
 }
@@ -162,16 +172,20 @@ fn invalid_headers_are_rejected() {
         Err(ReadError::Head(error)) => error,
         other => panic!("{other:?}"),
     };
+
     // These errors are detected without reading past the correlation ID.
     assert_eq!(
         head(b"\x03\xe7\0\x01\0\0\0\x09"),
         HeaderError::UnknownApi { key: 999, version: 1, correlation_id: 9 }
     );
+
     let fetch = HeaderError::UnsupportedVersion { api: ApiKey::Fetch, version: 18, correlation_id: 9 };
     assert_eq!(head(b"\0\x01\0\x12\0\0\0\x09\xff"), fetch);
     assert!(fetch.response_frame().is_none());
+
     let negative = HeaderError::UnsupportedVersion { api: ApiKey::Metadata, version: -1, correlation_id: 9 };
     assert_eq!(head(b"\0\x03\xff\xff\0\0\0\x09\xff"), negative);
+
     let field = "RequestHeader.client_id";
     let truncated = HeaderError::Malformed(ProtocolError::Truncated { field, needed: 32767, left: 0 });
     assert_eq!(head(b"\0\x12\0\0\0\0\0\x09\x7f\xff"), truncated);
@@ -183,6 +197,7 @@ fn failed_write_leaves_output_unchanged() {
     let mut out = Out::from(vec![1, 2, 3]);
     write_response(&mut out, ApiKey::SyncGroup, 5, 1, &long.into()).unwrap();
     assert!(out.len() > 40_000);
+
     let handshake = super::super::sasl_handshake::SaslHandshakeResponse {
         mechanisms: vec!["m".repeat(40_000)],
         ..Default::default()
@@ -192,6 +207,7 @@ fn failed_write_leaves_output_unchanged() {
     let field = "SaslHandshakeResponse.mechanisms";
     assert_eq!(error, Err(ProtocolError::TooLong { field, length: 40_000 }));
     assert_eq!(out.len(), 3);
+
     let error = write_response(&mut out, ApiKey::Heartbeat, 1, 1, &handshake.into());
     assert_eq!(
         error,

@@ -31,6 +31,7 @@ fn request_header_without_tagged_fields() {
     let (head, request) = read(b"\0\x0c\0\x03\0\0\0\x07\0\x02id\0\x01g\0\0\0\x05\0\x01m\xff\xff");
     let client_id = Some("id".to_owned());
     assert_eq!(head, RequestHeader { api: ApiKey::Heartbeat, version: 3, correlation_id: 7, client_id });
+
     let expected = HeartbeatRequest {
         group_id: "g".to_owned(),
         generation_id: 5,
@@ -47,6 +48,7 @@ fn request_header_with_tagged_fields() {
         head,
         RequestHeader { api: ApiKey::ApiVersions, version: 3, correlation_id: 7, client_id: None }
     );
+
     let expected = ApiVersionsRequest {
         client_software_name: "java".to_owned(),
         client_software_version: "4.3".to_owned(),
@@ -59,6 +61,7 @@ fn response_headers() {
     let response = HeartbeatResponse { throttle_time_ms: 3, error: ErrorCode::RebalanceInProgress };
     let old = b"\0\0\0\x0a\0\0\0\x07\0\0\0\x03\0\x1b";
     assert_eq!(written(3, response.clone().into()), old);
+
     // Both the header and the body end with an empty set of tagged fields.
     let new = b"\0\0\0\x0c\0\0\0\x07\0\0\0\0\x03\0\x1b\0";
     assert_eq!(written(4, response.into()), new);
@@ -75,6 +78,7 @@ fn api_versions_response_uses_header_v0() {
         }],
         throttle_time_ms: 0,
     };
+
     let expected = b"\0\0\0\x13\0\0\0\x07\0\0\x02\0\x03\0\0\0\x0d\0\0\0\0\0\0";
     assert_eq!(written(4, response.into()), expected);
 }
@@ -87,6 +91,7 @@ fn oldest_produce_requests() {
         b"\0\0\0\x01\0\0\0\x07\xff\xff\0\x01\0\0\0\x64\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02\0\0\0\x03abc",
         b"\0\0\0\x02\0\0\0\x07\xff\xff\0\x01\0\0\0\x64\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02\0\0\0\x03abc",
     ];
+
     let response_frames: [&'static [u8]; 3] = [
         b"\0\0\0\x1d\0\0\0\x07\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02\0\x23\xff\xff\xff\xff\xff\xff\xff\xff",
         b"\0\0\0\x21\0\0\0\x07\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02\0\x23\xff\xff\xff\xff\xff\xff\xff\xff\
@@ -94,10 +99,12 @@ fn oldest_produce_requests() {
         b"\0\0\0\x29\0\0\0\x07\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02\0\x23\xff\xff\xff\xff\xff\xff\xff\xff\
             \xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0",
     ];
+
     for (version, (frame, response_frame)) in (0..).zip(frames.into_iter().zip(response_frames)) {
         let (head, request) = read(frame);
         assert_eq!(head.version, version);
         assert!(!head.is_served());
+
         let Request::Produce(request) = request else { panic!("{request:?}") };
         let records = Some(Bytes::from_static(b"abc"));
         let expected = ProduceRequest {
@@ -110,12 +117,14 @@ fn oldest_produce_requests() {
             }],
         };
         assert_eq!(request, expected);
+
         let rejected = PartitionProduceResponse {
             index: 2,
             error: ErrorCode::UnsupportedVersion,
             base_offset: -1,
             ..PartitionProduceResponse::default()
         };
+
         let responses =
             vec![TopicProduceResponse { name: "t".to_owned(), partition_responses: vec![rejected] }];
         let response = ProduceResponse { responses, throttle_time_ms: 0 };
@@ -130,8 +139,10 @@ fn records_are_not_copied_when_read() {
             \0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02\0\0\0\x03abc"
             .to_vec(),
     );
+
     let (head, mut reader) = read_header(frame.clone()).unwrap();
     assert!(head.is_served());
+
     let Request::Produce(request) = Request::read(head.api, &mut reader).unwrap() else { panic!() };
     let records = request.topic_data[0].partition_data[0].records.clone().unwrap();
     assert_eq!(records, "abc");
@@ -146,10 +157,12 @@ fn pieces_are_concatenated() {
         let responses = vec![FetchableTopicResponse { partitions, ..FetchableTopicResponse::default() }];
         Response::from(FetchResponse { responses, ..FetchResponse::default() })
     };
+
     for version in [4, 17] {
         assert_eq!(written(version, fetched(&["ab", "", "cde"])), written(version, fetched(&["abcde"])));
         assert_eq!(written(version, fetched(&[])), written(version, fetched(&[""])));
     }
+
     assert!(written(4, fetched(&["ab", "cde"])).ends_with(b"\0\0\0\x05abcde"));
     // An empty list encodes as empty bytes rather than null.
     assert!(written(4, fetched(&[])).ends_with(b"\0\0\0\0"));

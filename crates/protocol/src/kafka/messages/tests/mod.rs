@@ -17,6 +17,7 @@ fn frames() -> Vec<(ApiKey, i16, Bytes)> {
             frames.push((api, version, frame(version, &request)));
         }
     }
+
     frames
 }
 

@@ -34,6 +34,7 @@ fn empty_responses_round_trip() {
             let mut reader = Reader::new(Bytes::from(bytes), version, api.is_flexible(version));
             let read = Response::read(api, &mut reader).unwrap();
             assert_eq!(reader.left(), 0);
+
             if version == api.served().max {
                 assert_eq!(read, Response::empty(api));
             }
@@ -62,6 +63,7 @@ fn null_is_written_as_empty_in_non_nullable_versions() {
         let bytes = out.into_vec();
         let flexible = ApiKey::JoinGroup.is_flexible(version);
         let mut reader = Reader::new(Bytes::from(bytes), version, flexible);
+
         match Response::read(ApiKey::JoinGroup, &mut reader).unwrap() {
             Response::JoinGroup(response) => response.protocol_name,
             other => panic!("{other:?}"),
@@ -76,6 +78,7 @@ fn error_codes_round_trip() {
     for &code in ErrorCode::ALL {
         assert_eq!(ErrorCode::of_code(code.code()), Some(code));
     }
+
     assert_eq!(ErrorCode::default(), ErrorCode::None);
     assert_eq!(ErrorCode::of_code(35), Some(ErrorCode::UnsupportedVersion));
     assert_eq!(ErrorCode::of_code(-1), Some(ErrorCode::UnknownServerError));
@@ -93,6 +96,7 @@ fn one_or_many_coordinators() {
     };
     assert_eq!(request.clone().into_keys(3), ["a"]);
     assert_eq!(request.into_keys(4), ["b", "c"]);
+
     let found = vec![Coordinator { port: 9, error: ErrorCode::NotCoordinator, ..Coordinator::default() }];
     let old = FindCoordinatorResponse::new(3, found.clone());
     assert_eq!((old.port, old.error, old.coordinators.len()), (9, ErrorCode::NotCoordinator, 0));
@@ -105,6 +109,7 @@ fn one_or_many_groups() {
     let groups = request.clone().into_groups(7);
     assert_eq!((groups.len(), groups[0].group_id.as_str(), &groups[0].topics), (1, "g", &None));
     assert_eq!(request.into_groups(8), []);
+
     let group = OffsetFetchResponseGroup { error: ErrorCode::NotCoordinator, ..Default::default() };
     assert_eq!(OffsetFetchResponse::new(7, vec![group.clone()]).error, ErrorCode::NotCoordinator);
     assert_eq!(OffsetFetchResponse::new(8, vec![group.clone()]).groups, [group]);
@@ -116,8 +121,10 @@ fn one_or_many_members() {
     let member = MemberIdentity { member_id: "m".to_owned(), ..Default::default() };
     assert_eq!(request.clone().into_members(2), [member]);
     assert_eq!(request.into_members(3), []);
+
     let gone = MemberResponse { error: ErrorCode::UnknownMemberId, ..Default::default() };
     assert_eq!(LeaveGroupResponse::new(2, vec![gone.clone()]).error, ErrorCode::UnknownMemberId);
+
     let many = LeaveGroupResponse::new(3, vec![gone.clone()]);
     assert_eq!((many.error, many.members), (ErrorCode::None, vec![gone]));
 }

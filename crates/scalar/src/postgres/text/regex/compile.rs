@@ -26,9 +26,11 @@ pub(super) fn compile(pattern: &str, flags: Flags, budget: &mut Budget<'_>) -> R
         is_in_look: false,
         budget,
     };
+
     compiler.check_limit(pattern.len(), PATTERN_BYTES_MAX, "bytes")?;
     compiler.budget.spend(8 * pattern.len())?;
     compiler.options()?;
+
     let root = if compiler.flags.is_literal {
         compiler.rest.chars().try_for_each(|c| compiler.single(Item::Character(c)).map(drop))?;
         Node::default()
@@ -95,6 +97,7 @@ impl<'a> Compiler<'a, '_> {
         if count <= max {
             return Ok(());
         }
+
         let message =
             format!("the regular expression '{:.40}' is too complex: use at most {max} {unit}", self.pattern);
         Err(SqlError::new(ErrorKind::Limit, message))
@@ -147,6 +150,7 @@ impl<'a> Compiler<'a, '_> {
             self.flags.is_literal = true;
             return Ok(());
         }
+
         self.skip("***:");
         if let Some((letters, rest)) = self.rest.strip_prefix("(?").and_then(|rest| rest.split_once(')'))
             && letters.starts_with(char::is_alphabetic)
@@ -156,6 +160,7 @@ impl<'a> Compiler<'a, '_> {
             self.flags = letters.chars().try_fold(self.flags, Flags::with)?;
             self.rest = rest;
         }
+
         Ok(())
     }
 
@@ -168,12 +173,14 @@ impl<'a> Compiler<'a, '_> {
         let mut branches = Vec::new();
         let mut jumps = Vec::new();
         let mut branch = self.branch()?;
+
         while self.skip("|") {
             self.states.insert(self.states.len() - branch.length, State::Fork(branch.length as isize + 2));
             jumps.push(self.states.len());
             self.emit(&[State::Jump(0)])?;
             branches.push(std::mem::replace(&mut branch, self.branch()?));
         }
+
         self.depth -= 1;
         self.flags = outer_flags;
         if end.is_empty() != self.rest.is_empty() || !self.skip(end) {
@@ -182,9 +189,11 @@ impl<'a> Compiler<'a, '_> {
         if branches.is_empty() {
             return Ok(branch);
         }
+
         for index in jumps {
             self.states[index] = State::Jump((self.states.len() - index) as isize);
         }
+
         branches.push(branch);
         Ok(Node::composed(self.states.len() - start, Some(true), branches, Shape::Branches))
     }
@@ -195,17 +204,20 @@ impl<'a> Compiler<'a, '_> {
         let mut parts = Vec::new();
         let mut plain = Node::default();
         self.skip_ignored();
+
         while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
             let next = match self.constraint()? {
                 Some(length) => Node { length, ..Node::default() },
                 None => self.atom().and_then(|atom| self.quantified(atom))?,
             };
+
             match plain.then(&next) {
                 both if !both.is_mixed && next.shape.is_none() => plain = both,
                 _ => parts.extend([std::mem::take(&mut plain), next]),
             }
             self.skip_ignored();
         }
+
         parts.push(plain);
         Ok(Node::composed(self.states.len() - start, None, parts, Shape::Sequence))
     }
@@ -223,6 +235,7 @@ impl<'a> Compiler<'a, '_> {
             );
             return Ok(Some(length + 1));
         }
+
         let (kind, length) = match *self.rest.as_bytes() {
             [kind @ (b'^' | b'$'), ..] if self.flags.anchors_at_newline => (kind, 1),
             [b'^', ..] => (b'A', 1),
@@ -235,6 +248,7 @@ impl<'a> Compiler<'a, '_> {
             _ if self.rest.starts_with("[[:>:]]") => (b'M', 7),
             _ => return Ok(None),
         };
+
         self.rest = &self.rest[length..];
         self.emit(&[State::Constraint(kind.into())]).map(|()| Some(1))
     }
@@ -243,6 +257,7 @@ impl<'a> Compiler<'a, '_> {
         if self.quantifier()?.is_some() {
             return Err(self.invalid("a quantifier has nothing to repeat"));
         }
+
         match self.character()? {
             '(' if self.flags.is_perl && self.skip("?") => self.perl_group(),
             '(' if self.skip("?:") || self.is_in_look => self.branches(")"),
@@ -277,11 +292,13 @@ impl<'a> Compiler<'a, '_> {
                 let has_comma = self.skip(",");
                 let max = if has_comma { self.number(10, 1, 9) } else { Some(min) };
                 let limit = if self.flags.is_perl { 65_535 } else { 255 };
+
                 if !self.skip("}") || !(min..=limit).contains(&max.unwrap_or(min)) {
                     return Err(
                         self.invalid(&format!("expected a bound such as {{2,5}}, with counts up to {limit}"))
                     );
                 }
+
                 (min as usize, max.map(|max| max as usize), has_comma)
             }
             _ if self.skip("*") => (0, None, true),
@@ -289,6 +306,7 @@ impl<'a> Compiler<'a, '_> {
             _ if self.skip("?") => (0, Some(1), true),
             _ => return Ok(None),
         };
+
         let is_greedy = !self.skip("?");
         Ok(Some(Quantifier { min, max, is_greedy: has_preference.then_some(is_greedy) }))
     }
@@ -299,6 +317,7 @@ impl<'a> Compiler<'a, '_> {
         let start = self.states.len() - atom.length;
         let stride = atom.length as isize + 1;
         let body = self.states.split_off(start);
+
         // If there are groups, one required copy comes last and sets them.
         let trailing = usize::from(min > 0 && atom.shape.is_some());
         (trailing..min).try_for_each(|_| self.emit(&body))?;
@@ -306,9 +325,11 @@ impl<'a> Compiler<'a, '_> {
             self.emit(&[State::Fork(remaining * stride + isize::from(max.is_none()))])?;
             self.emit(&body)?;
         }
+
         if max.is_none() {
             self.emit(&[State::Jump(-stride)])?;
         }
+
         let all =
             Node { length: self.states.len() - start, ..Node { is_greedy, ..Node::default() }.then(&atom) };
         Ok(match (min, max) {
@@ -345,6 +366,7 @@ impl<'a> Compiler<'a, '_> {
             }
             _ => Some(letter as u32),
         };
+
         let item = code.and_then(char::from_u32).map(Item::Character);
         item.ok_or_else(|| self.invalid(&format!("invalid escape \\{letter}")))
     }
@@ -370,6 +392,7 @@ impl<'a> Compiler<'a, '_> {
                     _ => return Err(self.invalid("invalid character range")),
                 };
             }
+
             self.add(&mut set, item)?;
             if self.skip("]") {
                 return self.consume(set, is_negated);
@@ -405,6 +428,7 @@ impl<'a> Compiler<'a, '_> {
                     "characters in case-insensitive ranges",
                 )?;
                 set.add_range(first, last, self.flags.ignores_case);
+
                 self.budget.spend(8 * folded)
             }
             Item::Property(class) => {

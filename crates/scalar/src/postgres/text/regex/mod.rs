@@ -54,6 +54,7 @@ impl Flags {
             }
             _ => return Err(SqlError::coded("22023", format!("invalid regular expression flag '{letter}'"))),
         }
+
         Ok(self)
     }
 }
@@ -126,11 +127,13 @@ impl Regex {
     /// Returns the compiled pattern, from this thread's cache if possible.
     pub(super) fn cached(pattern: &str, flags: Flags, budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
         type Cached = (Flags, String, Rc<Regex>);
+
         thread_local!(static CACHE: RefCell<VecDeque<Cached>> = const { RefCell::new(VecDeque::new()) });
         let find = |cached: &Cached| (cached.0 == flags && cached.1 == pattern).then(|| cached.2.clone());
         if let Some(regex) = CACHE.with_borrow(|cache| cache.iter().find_map(find)) {
             return Ok(regex);
         }
+
         let regex = Rc::new(compile::compile(pattern, flags, budget)?);
         CACHE.with_borrow_mut(|cache| {
             cache.truncate(CACHED_MAX - 1);
@@ -172,6 +175,7 @@ impl Matches<'_> {
                     + if found.start == found.end { text[found.end..].chars().next()?.len_utf8() } else { 0 },
             )
         });
+
         Ok(found)
     }
 
@@ -207,6 +211,7 @@ impl Search<'_, '_> {
         let Threads { current, next, pending, visited, generation } = &mut threads;
         visited.resize(visited.len().max(states.len() + 1), 0);
         current.clear();
+
         while at < cutoff || !current.is_empty() {
             // Skip the offsets at which no match can start.
             match states.first().filter(|_| current.is_empty()) {
@@ -219,6 +224,7 @@ impl Search<'_, '_> {
                 }
                 _ => {}
             }
+
             let character = self.text[at..range.end].chars().next();
             *generation += 1;
             current.push((0, at));
@@ -229,6 +235,7 @@ impl Search<'_, '_> {
                     if start >= cutoff || std::mem::replace(&mut visited[index], *generation) == *generation {
                         continue;
                     }
+
                     match states.get(index) {
                         None => cutoff = cutoff.min(accept(start..at)),
                         Some(State::Consume(set)) => {
@@ -246,10 +253,12 @@ impl Search<'_, '_> {
                     }
                 }
             }
+
             let Some(character) = character else { break };
             at += character.len_utf8();
             std::mem::swap(current, next);
         }
+
         self.regex.spare.borrow_mut().push(threads);
         self.budget.spend(8)
     }
@@ -291,6 +300,7 @@ impl Search<'_, '_> {
         if !is_behind {
             return self.any(states, at..self.text.len(), at + 1, |_| true);
         }
+
         self.budget.spend(states.len())?;
         let has_loop = states.iter().any(|state| matches!(state, State::Jump(..0)));
         let from =
@@ -314,11 +324,13 @@ impl Search<'_, '_> {
         if is_greedy == Some(false) {
             ends.reverse();
         }
+
         while let Some(end) = ends.pop() {
             if ends.is_empty() || self.matches_exactly(tail, end..range.end)? {
                 return Ok(end);
             }
         }
+
         Ok(range.end)
     }
 
@@ -353,6 +365,7 @@ impl Search<'_, '_> {
                     if is_last || self.matches_exactly(own, range.clone())? {
                         return self.divide(branch, own, range, groups);
                     }
+
                     states = &states[branch.length + 2..];
                 }
             }
@@ -363,6 +376,7 @@ impl Search<'_, '_> {
                 {
                     return Ok(());
                 }
+
                 // Only the last iteration sets the groups.
                 while let Some(tail) = states.get(if *is_loop { 0 } else { body.length + 1 }..) {
                     match self.boundary([own, tail], body.is_greedy, range.clone(), range.start + 1)? {
@@ -375,6 +389,7 @@ impl Search<'_, '_> {
                 }
             }
         }
+
         Ok(())
     }
 }

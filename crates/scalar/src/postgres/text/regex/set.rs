@@ -41,6 +41,7 @@ impl Set {
         });
         self.is_negated = is_negated;
         self.ascii = (0..128_u8).map(|code| u128::from(self.search(code.into())) << code).sum();
+
         self
     }
 

@@ -79,6 +79,7 @@ impl Client {
             | GroupError::NotCoordinator => {}
             other => panic!("unexpected error for a well-behaved client: {other}"),
         }
+
         self.state = ClientState::WaitingToJoin { at_ms: now_ms + 100 };
     }
 }

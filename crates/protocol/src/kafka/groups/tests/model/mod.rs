@@ -14,11 +14,13 @@ fn run(seed: u64, chaos: Chaos) -> World {
     while world.now_ms < 200_000 {
         world.step();
     }
+
     world.stop_faults();
     let end_ms = world.now_ms + CONVERGENCE_MS;
     while world.now_ms < end_ms {
         world.step();
     }
+
     world.check_converged();
     world
 }
@@ -42,6 +44,7 @@ fn group_stays_safe_and_converges_under_faults() {
         restarts += world.restarts;
         generations += world.generations_started;
     }
+
     // Check that the simulation exercised enough events to be meaningful.
     assert!(syncs > 5_000 && restarts > 300 && generations > 3_000, "{syncs} {restarts} {generations}");
 }

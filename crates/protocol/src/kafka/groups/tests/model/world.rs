@@ -89,6 +89,7 @@ impl World {
         let mut rng = SmallRng::seed_from_u64(seed);
         let delay_ms = if rng.random_ratio(1, 2) { 0 } else { 3_000 };
         let count = rng.random_range(1..6);
+
         World {
             now_ms: 0,
             syncs_completed: 0,
@@ -123,28 +124,35 @@ impl World {
         if self.happens(self.chaos.restart) {
             self.restart();
         }
+
         for client in 0..self.clients.len() {
             self.act(client);
         }
+
         let (due, later) =
             std::mem::take(&mut self.requests).into_iter().partition(|entry| entry.0 <= self.now_ms);
         self.requests = later;
+
         let due: Vec<(u64, u64, Request)> = due;
         for (_, waiter, request) in due {
             self.arrive(waiter, request);
             self.take_effects();
         }
+
         while self.persists.front().is_some_and(|(due_ms, ..)| *due_ms <= self.now_ms) {
             self.persist_next();
         }
+
         if self.groups.next_deadline_ms().is_some_and(|deadline_ms| deadline_ms <= self.now_ms) {
             self.groups.tick(self.now_ms);
             self.take_effects();
             assert!(self.groups.next_deadline_ms().is_none_or(|deadline_ms| deadline_ms > self.now_ms));
         }
+
         let (due, later) =
             std::mem::take(&mut self.responses).into_iter().partition(|entry| entry.0 <= self.now_ms);
         self.responses = later;
+
         let due: Vec<(u64, Effect)> = due;
         for (_, effect) in due {
             self.deliver(effect);
@@ -157,6 +165,7 @@ impl World {
         if self.happens(self.chaos.lose) {
             return waiter;
         }
+
         // Some requests arrive long after the client has given up on them.
         let late = self.chaos.lose > 0 && self.rng.random_ratio(1, 50);
         let delay_ms = if late { self.rng.random_range(0..40_000) } else { self.rng.random_range(0..300) };
@@ -174,6 +183,7 @@ impl World {
             client.member_id.clear();
             client.state = ClientState::Down { until_ms };
         }
+
         let change = self.happens(self.chaos.change);
         let leave = self.happens(self.chaos.leave);
         let client = &mut self.clients[index];
@@ -181,6 +191,7 @@ impl World {
             client.metadata += 1;
             client.state = ClientState::WaitingToJoin { at_ms: now_ms };
         }
+
         if leave && !client.member_id.is_empty() && matches!(client.state, ClientState::Working { .. }) {
             let leaving = LeavingMember {
                 member_id: client.member_id.clone(),
@@ -191,6 +202,7 @@ impl World {
             self.send(index, Request::Leave(leaving));
             return;
         }
+
         match client.state {
             ClientState::Down { until_ms } if until_ms <= now_ms => {
                 client.state = ClientState::WaitingToJoin { at_ms: now_ms }
@@ -229,6 +241,7 @@ impl World {
     fn persist_next(&mut self) {
         let Some((_, change, state)) = self.persists.pop_front() else { return };
         let ok = !self.happens(self.chaos.fail_persist);
+
         // A write that reports failure may still have become durable.
         if ok || self.rng.random_ratio(1, 2) {
             if let Some(state) = &state {
@@ -236,6 +249,7 @@ impl World {
             }
             self.durable = state;
         }
+
         self.groups.persisted("g", change, ok, self.now_ms);
         self.take_effects();
     }
@@ -250,6 +264,7 @@ impl World {
             }
             self.durable = state;
         }
+
         self.groups = Groups::new(config(if self.rng.random_ratio(1, 2) { 0 } else { 3_000 }));
         match &self.durable {
             Some(state) => {
@@ -263,11 +278,13 @@ impl World {
                 self.accepted.clear();
             }
         }
+
         // The restart closes all connections, which drops every message in transit.
         self.pending.clear();
         self.requests.clear();
         self.responses.clear();
         self.recipients.clear();
+
         for client in &mut self.clients {
             if matches!(client.state, ClientState::Joining { .. } | ClientState::Syncing { .. }) {
                 client.state = ClientState::WaitingToJoin { at_ms: self.now_ms + 500 };
@@ -291,6 +308,7 @@ impl World {
                 | Effect::Heartbeat { waiter, .. }
                 | Effect::Left { waiter, .. } => *waiter,
             };
+
             let pending =
                 self.pending.remove(&waiter).unwrap_or_else(|| panic!("unexpected response for {waiter}"));
             match (&effect, &pending.request) {
@@ -306,9 +324,11 @@ impl World {
                 | (Effect::Left { .. }, Request::Leave(_)) => {}
                 _ => panic!("response does not match the request type: {effect:?}"),
             }
+
             if self.happens(self.chaos.lose) {
                 continue;
             }
+
             self.recipients.insert(waiter, pending.client);
             self.responses.push((self.now_ms + self.rng.random_range(0..300), effect));
         }
@@ -321,9 +341,11 @@ impl World {
             self.current_generation = joined.generation;
             self.highest_generation = joined.generation;
         }
+
         if let Some(instance_id) = &request.instance_id {
             self.instances.insert(joined.member_id.clone(), instance_id.clone());
         }
+
         if joined.leader == joined.member_id {
             assert!(joined.members.iter().any(|member| member.member_id == joined.member_id));
         } else {
@@ -338,6 +360,7 @@ impl World {
             self.durable_generations.contains(&generation),
             "generation {generation} was synced before it was durable"
         );
+
         let accepted = self.accepted.get(&generation).copied();
         if synced.assignment.is_empty() {
             if let Some(number) = accepted {
@@ -348,9 +371,11 @@ impl World {
             }
             return;
         }
+
         let text = std::str::from_utf8(&synced.assignment).expect("valid UTF-8");
         let number: usize = text.split('/').next().expect("non-empty").parse().expect("proposal index");
         assert_eq!(accepted.unwrap_or(number), number, "generation {generation} has two assignments");
+
         self.accepted.insert(generation, number);
         assert_eq!(self.proposals[number].generation, generation, "assignment is from another generation");
         assert_eq!(
@@ -365,6 +390,7 @@ impl World {
         let assignments = &self.proposals[number].assignments;
         let instance = self.instances.get(member_id);
         let same = |other: &String| instance.is_some() && self.instances.get(other) == instance;
+
         assignments
             .get(member_id)
             .or_else(|| assignments.iter().find(|(other, _)| same(other)).map(|(_, assignment)| assignment))
@@ -380,6 +406,7 @@ impl World {
                 {
                     return;
                 }
+
                 match result {
                     Ok(joined) => self.sync(index, &joined),
                     Err(rejection) => {
@@ -397,6 +424,7 @@ impl World {
                 {
                     return;
                 }
+
                 match result {
                     Ok(synced) => {
                         client.assignment = synced.assignment;
@@ -424,10 +452,12 @@ impl World {
         let client = &mut self.clients[index];
         client.member_id.clone_from(&joined.member_id);
         client.generation = joined.generation;
+
         let mut request = sync_request(joined.generation, &joined.member_id, &[]);
         request.instance_id.clone_from(&client.instance_id);
         request.protocol_type = Some(joined.protocol_type.clone());
         request.protocol_name = Some(joined.protocol_name.clone());
+
         if joined.leader == joined.member_id && !joined.skip_assignment {
             let number = self.proposals.len();
             for member in &joined.members {
@@ -440,9 +470,11 @@ impl World {
                     self.instances.insert(member.member_id.clone(), instance_id.clone());
                 }
             }
+
             let assignments = request.assignments.iter().cloned().collect();
             self.proposals.push(Proposal { generation: joined.generation, assignments });
         }
+
         let waiter = self.send(index, Request::Sync(request));
         self.clients[index].state = ClientState::Syncing { waiter, since_ms: self.now_ms };
     }
@@ -455,12 +487,14 @@ impl World {
         let group = self.groups.describe("g").expect("the group exists");
         assert_eq!(group.state, GroupState::Stable, "{group:?} {:?}", self.clients);
         assert_eq!(group.members.len(), self.clients.len(), "{group:?} {:?}", self.clients);
+
         for client in &self.clients {
             assert!(matches!(client.state, ClientState::Working { .. }), "{client:?}");
             assert_eq!(client.generation, group.generation, "{client:?}");
             let member = group.members.iter().find(|member| member.member_id == client.member_id);
             assert_eq!(member.expect("the client is a member").assignment, client.assignment);
         }
+
         let waiting = self
             .pending
             .values()
