@@ -96,7 +96,7 @@ pub(crate) fn origin(context: &HttpContext, headers: &HeaderMap, identity: &Clie
         let line = headers.get_all("x-forwarded-for").into_iter().next_back()?;
         line.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
     };
-    let client = is_proxy(&context.config.security.proxy, identity).then(forwarded).flatten();
+    let client = if is_proxy(&context.config.security.proxy, identity) { forwarded() } else { None };
     Origin::new("http", client.unwrap_or(identity.address.ip()))
 }
 
@@ -110,6 +110,7 @@ pub(crate) async fn identify(
     let security = &context.security;
     let proxy = &context.config.security.proxy;
     let origin = origin(context, headers, identity);
+
     let caller = if !proxy.user_header.is_empty() && headers.contains_key(&proxy.user_header) {
         // A repeated header may include a value that the client supplied and the proxy did not verify.
         let is_single = |name: &str| name.is_empty() || headers.get_all(name).iter().count() <= 1;
@@ -153,11 +154,12 @@ async fn authenticate_header(
     if is_bearer && token.trim().starts_with(KEY_PREFIX) {
         return Ok(security.log_in_with_api_key(token.trim(), origin).await?);
     }
-    if let Some(provider) = security.provider.as_ref().filter(|_| is_bearer) {
+    if is_bearer && let Some(provider) = &security.provider {
         return sign_on(security, provider.bearer(token.trim()).await, origin, "a bearer token");
     }
 
-    let decoded = STANDARD.decode(token.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
+    let is_basic = scheme.eq_ignore_ascii_case("basic");
+    let decoded = if is_basic { STANDARD.decode(token.trim()).ok() } else { None };
     let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
     let Some((user, password)) = decoded.split_once(':') else {
         let reason = "invalid Authorization header; use Basic with user:password, or Bearer with an API key \

@@ -90,7 +90,9 @@ async fn show(
     budget::offload_handler().await;
     let registry = context.router.registry();
     let name = &params.policy;
-    let found = (registry.policies().iter())
+    let found = registry
+        .policies()
+        .iter()
         .filter(|policy| [&policy.id.name, &policy.id.full_name].contains(&name))
         .find_map(|policy| Some((policy, activity::reader_of(registry.mask_context(), policy)?)));
     let Some((policy, reader)) = found else {
@@ -151,8 +153,9 @@ async fn count(
         from_us = unfinished.map_or(range.start, |at_us| from_us.min(at_us + (-at_us).rem_euclid(SECOND_US)));
         for second in pending.extract_if(.., |second| unfinished.is_none() || second.at_us >= from_us) {
             let key = (second.at_us.div_euclid(interval_us), second.source, second.outcome);
-            let total = totals.entry(key).or_default();
-            *total = (total.0 + u64::from(second.count), total.1.saturating_add(second.amount));
+            let (count, amount) = totals.entry(key).or_default();
+            *count += u64::from(second.count);
+            *amount = amount.saturating_add(second.amount);
         }
     }
 

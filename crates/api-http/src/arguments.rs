@@ -85,10 +85,10 @@ impl TryFrom<String> for Author {
 
     fn try_from(name: String) -> Result<Author, &'static str> {
         let name = name.trim();
-        (1..=128)
-            .contains(&name.len())
-            .then(|| Author(name.to_string()))
-            .ok_or("name must be 1 to 128 bytes long")
+        if !(1..=128).contains(&name.len()) {
+            return Err("name must be 1 to 128 bytes long");
+        }
+        Ok(Author(name.to_string()))
     }
 }
 

@@ -44,8 +44,8 @@ pub(crate) async fn decide(
     let events = message
         .prepared_events(policy, context.router.token_key(), clock::wall_us())
         .map_err(AdmissionError::from)?;
-    let mut rows = Vec::new();
 
+    let mut rows = Vec::new();
     for event in &events {
         let fallback = decide::fallback_response(policy, event, clock::wall_us(), PAST_DEADLINE);
         rows.push((policy.clone(), fallback.map_err(AdmissionError::from)?));
@@ -55,7 +55,6 @@ pub(crate) async fn decide(
     let mut calls = Vec::new();
     let time_left =
         || deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
-
     for parameters in events {
         let call = SingleCall { procedure, parameters, destination: None, identity: None };
         calls.push(call::submit_prepared(context, call, time_left()).await?);

@@ -103,6 +103,7 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
     let slot = Arc::new(slot);
     let disconnect = Disconnect::of(&stream);
     let guarded = GuardedStream::new(stream, slot.clone(), service.memory_pool.clone());
+
     let service = &*service;
     let identity = &identity;
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
@@ -117,7 +118,7 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
         let budget = Budget::new(&service.memory_pool, slot.clone(), disconnect, request.method().is_safe());
 
         async move {
-            let relayed = is_relayed.then(|| relay::client_identity(request.headers())).flatten();
+            let relayed = if is_relayed { relay::client_identity(request.headers()) } else { None };
             let mut response = if is_allowed {
                 let handler = pin!(service.handle(
                     &route,

@@ -36,7 +36,7 @@ static ASSETS: [OnceLock<Asset>; FILES.len()] = [const { OnceLock::new() }; FILE
 
 /// The directory that a debug build serves in place of the embedded files, so that edits need no rebuild.
 static DIRECTORY: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
-    std::env::var_os("TOLLGATE_CONSOLE_DIR").filter(|_| cfg!(debug_assertions)).map(PathBuf::from)
+    if cfg!(debug_assertions) { std::env::var_os("TOLLGATE_CONSOLE_DIR").map(PathBuf::from) } else { None }
 });
 
 /// A file that is ready to be served.

@@ -292,12 +292,14 @@ mod tests {
 
         let aborted = Failure::new(FailureKind::Aborted, "no such card");
         check(aborted, (409, "aborted", "no such card", None));
+
         let parameter = Some(InvalidParameter { name: "card_id".to_string(), position: 0 });
         let wrong = Failure { parameter, ..Failure::new(FailureKind::Parameter, "must not be NULL") };
         check(wrong, (422, "invalid_parameter", "must not be NULL", Some("card_id")));
 
         let text = "duplicate key in CARDS violates unique constraint PK";
         check(Failure::new(FailureKind::Constraint, text), (409, "constraint_violation", text, None));
+
         let unavailable = Failure::new(FailureKind::Unavailable, "not applied: x");
         check(unavailable, (503, "unavailable", "not applied: x", None));
         check(Failure::new(FailureKind::Internal, "panic"), (500, "internal_error", "panic", None));

@@ -42,8 +42,9 @@ impl Handlers {
         let response = result.unwrap_or_else(|error| route.properties.protocol.error_response(error));
 
         // Unauthenticated clients must not be able to create traces.
-        if let Some((tracer, span)) =
-            tracer.zip(span).filter(|_| response.status() != StatusCode::UNAUTHORIZED)
+        if let Some(tracer) = tracer
+            && let Some(span) = span
+            && response.status() != StatusCode::UNAUTHORIZED
         {
             spans::end(tracer, span, response.status());
         }
@@ -166,7 +167,9 @@ impl Handlers {
 }
 
 fn with_challenge(mut response: Response, challenge: Option<HeaderValue>) -> Response {
-    if let Some(challenge) = challenge.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+    if let Some(challenge) = challenge
+        && response.status() == StatusCode::UNAUTHORIZED
+    {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
     }
     response

@@ -124,7 +124,9 @@ impl ImportResult {
         }
 
         self.labeled += u64::from(is_labeled);
-        self.rejected.extend(error.map(|error| RejectedRow { row, error }));
+        if let Some(error) = error {
+            self.rejected.push(RejectedRow { row, error });
+        }
     }
 }
 
@@ -154,7 +156,7 @@ impl ImportRequest {
             return Err(format!("{} fields, {} expected", cells.len(), self.columns.len()));
         }
 
-        let event = mapping.read(policy, key, number, |at| Some(&*cells[at].as_ref()?.0), Vec::new());
+        let event = mapping.read(policy, key, number, |column| Some(&*cells[column].as_ref()?.0), Vec::new());
         let event = event.map_err(|error| error.to_string())?;
         if warnings.len() < WARNINGS_MAX {
             warnings.extend(import::event_warnings(policy, &event));
@@ -202,6 +204,7 @@ async fn handle(
     // In a file without a header, the column names are the values of the first event.
     let mapping =
         mapping.map_err(|error| ApiError::parameter("columns", masked(&policy.event, error.to_string())))?;
+
     let warnings =
         mapping.warnings.iter().cloned().chain(import::warning(policy, policies, catalog, &mapping));
     let mut result = ImportResult {

@@ -2,7 +2,7 @@
 
 use crate::{
     HttpContext,
-    arguments::{Json, JsonBody, QueryParams},
+    arguments::{Json, JsonBody, QueryParams, TimestampArg},
     error::ApiError,
     masking::masked_entries,
     route,
@@ -18,7 +18,6 @@ use tollgate_rules::{
     model::{self, iso},
     runtime::lists::{self, ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
 };
-use tollgate_schema::value::timestamp::parse_iso8601;
 use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
@@ -177,19 +176,12 @@ async fn change(
     // Also remove the raw value, which may have been added before the list's match mode was set.
     let remove =
         remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();
-    let entry = |put: NewListEntry| -> Result<ListEntry, ApiError> {
-        let until_us = put.until.as_deref().map(|until| {
-            parse_iso8601(until.trim()).ok_or_else(|| {
-                ApiError::parameter(
-                    "until",
-                    format!("invalid timestamp '{until}'; expected a value such as 2026-03-02 10:00:00"),
-                )
-            })
-        });
 
+    let entry = |put: NewListEntry| -> Result<ListEntry, ApiError> {
+        let until_us = put.until.map(|until| TimestampArg::try_from(until).map(|time| time.0));
         Ok(ListEntry {
             entry: stored(&put.entry.0).map_err(|reason| ApiError::parameter("entry", reason))?,
-            until_us: until_us.transpose()?,
+            until_us: until_us.transpose().map_err(|reason| ApiError::parameter("until", reason))?,
             reason: put.reason,
             author: caller.author(put.author),
             at_us: 0,

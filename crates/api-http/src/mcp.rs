@@ -110,11 +110,12 @@ async fn handle(
     let ok = |response: &McpResponse| json_response(StatusCode::OK, to_json(response)?);
     let reject =
         |id, code, text: &str| json_response(StatusCode::BAD_REQUEST, to_json(&error(id, code, text))?);
+
     let Ok(message) = serde_json::from_slice::<Value>(&body::read(body).await?) else {
         return reject(Value::Null, PARSE_ERROR, "request body is not valid JSON");
     };
 
-    let message = Some(message).filter(Value::is_object).and_then(|json| McpRequest::deserialize(json).ok());
+    let message = if message.is_object() { McpRequest::deserialize(message).ok() } else { None };
     let Some(McpRequest { id, method, params, .. }) = message.filter(|message| message.jsonrpc == "2.0")
     else {
         return reject(
@@ -125,8 +126,10 @@ async fn handle(
     };
 
     let Some(id) = id else { return Ok(StatusCode::ACCEPTED.into_response()) };
-    let version = headers.get("mcp-protocol-version").filter(|_| method != "initialize");
-    if version.is_some_and(|version| VERSIONS.iter().all(|known| version != known)) {
+    if method != "initialize"
+        && let Some(version) = headers.get("mcp-protocol-version")
+        && VERSIONS.iter().all(|known| version != known)
+    {
         return reject(
             id,
             INVALID_REQUEST,
@@ -161,7 +164,11 @@ async fn handle(
 
             // Report a failure as a tool error, which clients show to the assistant so that it can fix its
             // query. Clients do not show protocol errors to the assistant.
-            let (is_error, text) = outcome.map_or_else(|text| (true, text), |json| (false, json.to_string()));
+            let is_error = outcome.is_err();
+            let text = match outcome {
+                Ok(json) => json.to_string(),
+                Err(message) => message,
+            };
             json!({ "content": [{ "type": "text", "text": text }], "isError": is_error })
         }
         _ => return ok(&error(id, METHOD_NOT_FOUND, &format!("unknown method {method:.80}"))),
@@ -233,7 +240,7 @@ fn describe_table(catalog: &Catalog, arguments: &Value) -> Result<Value, String>
 
     let Arguments { table: name } = parse_arguments(arguments)?;
     if let Some(view) = catalog.query_views.iter().find(|view| view.name.eq_ignore_ascii_case(&name)) {
-        let names = Some(&view.columns).filter(|names| !names.is_empty());
+        let names = (!view.columns.is_empty()).then_some(&view.columns);
         return Ok(json!({ "name": view.name, "kind": "view", "column_names": names, "query": view.sql }));
     }
 
@@ -284,8 +291,8 @@ fn truncated_result(mut result: ResultSet) -> Value {
         bytes <= MCP_RESULT_BYTES_MAX
     };
     let shown = result.rows.iter().take(MCP_RESULT_ROWS_MAX).take_while(fits).count();
-
     result.rows.truncate(shown);
+
     let mut json = json!(JsonResult(&result, TimeFormat::Text));
     json["row_count"] = row_count.into();
     if shown < row_count {

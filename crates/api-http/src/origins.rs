@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn host_must_be_ip_address_or_configured_name() {
-        let own = [
+        let known_hosts = [
             "127.0.0.1:8080",
             "10.1.2.3",
             "[::1]:8080",
@@ -233,8 +233,7 @@ mod tests {
             "risk-1.example:80",
             "Risk-1.Example.",
         ];
-
-        for host in own {
+        for host in known_hosts {
             assert_eq!(status_for(&policy(false), HEALTH, &[("host", host)]), 200, "{host}");
         }
 
@@ -251,7 +250,7 @@ mod tests {
     #[test]
     fn cross_origin_requests_are_rejected() {
         let origin = |scheme: &str, rest: &str| format!("{scheme}://{rest}");
-        let own = origin("http", "127.0.0.1:8080");
+        let same_origin = origin("http", "127.0.0.1:8080");
         let others = [
             origin("http", "evil.example"),
             origin("http", "127.0.0.1:9000"),
@@ -265,7 +264,7 @@ mod tests {
             [HEALTH, CALL, "GET /metrics", "GET /api/2.0/", "GET /subjects", "GET /nothing", "OPTIONS /"]
         {
             assert_eq!(status_for(&policy(false), request, &[HOST, json]), 200, "a non-browser client");
-            assert_eq!(status_for(&policy(false), request, &[HOST, json, ("origin", &own)]), 200);
+            assert_eq!(status_for(&policy(false), request, &[HOST, json, ("origin", &same_origin)]), 200);
 
             for other in &others {
                 assert_eq!(
@@ -329,10 +328,8 @@ mod tests {
     fn jsonp_allows_cross_origin_reads_when_enabled() {
         let script = [HOST, (SEC_FETCH_SITE, "cross-site"), (SEC_FETCH_DEST, "script")];
         let read = "GET /api/1.0/?Procedure=P&jsonp=f";
-        assert_eq!(
-            (status_for(&policy(false), read, &script), status_for(&policy(true), read, &script)),
-            (403, 200)
-        );
+        assert_eq!(status_for(&policy(false), read, &script), 403);
+        assert_eq!(status_for(&policy(true), read, &script), 200);
 
         for other in ["GET /api/1.0/?Procedure=P", "POST /api/1.0/?jsonp=f", "GET /metrics?jsonp=f"] {
             assert_eq!(status_for(&policy(true), other, &script), 403, "{other}");

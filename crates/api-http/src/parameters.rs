@@ -70,9 +70,9 @@ impl<'a> RawParameters<'a> {
             return Err(ApiError::malformed("too many parameters for this procedure"));
         }
 
-        let values = supplied.iter().enumerate().map(|(n, raw)| {
+        let values = supplied.iter().enumerate().map(|(index, raw)| {
             json::infer_value(raw.get(), "a parameter")
-                .map_err(|reason| ApiError::parameter(&format!("#{n}"), reason))
+                .map_err(|reason| ApiError::parameter(&format!("#{index}"), reason))
         });
         values.collect()
     }
@@ -95,9 +95,9 @@ impl<'a> RawParameters<'a> {
             RawParameters::Positional(supplied) => in_order(procedure, supplied)?,
             RawParameters::Named(supplied) => by_name(procedure, supplied)?,
         };
+
         let mut writer = ParamWriter::new(out);
         let mut inputs = procedure.signature.iter().flat_map(|signature| signature.inputs());
-
         for (parameter, raw) in procedure.parameters.iter().zip(values) {
             let input = inputs.next();
             let value = match raw {
@@ -152,9 +152,11 @@ fn by_name<'a>(
 ) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
     let mut values: Vec<Option<&'a RawValue>> = vec![None; procedure.parameters.len()];
     for (name, raw) in supplied {
-        let index = procedure.parameters.iter().position(|p| p.name.eq_ignore_ascii_case(name));
+        let index =
+            procedure.parameters.iter().position(|parameter| parameter.name.eq_ignore_ascii_case(name));
         let Some(index) = index else {
-            let names: Vec<_> = procedure.parameters.iter().map(|p| p.name.as_str()).collect();
+            let names: Vec<_> =
+                procedure.parameters.iter().map(|parameter| parameter.name.as_str()).collect();
             let hint = match did_you_mean(name, names.iter().copied()) {
                 hint if hint.is_empty() && !names.is_empty() => format!("; it takes {}", names.join(", ")),
                 hint => hint,
@@ -349,6 +351,7 @@ mod tests {
         );
         check(r#"{"parameters": {"id": 1, "ID": 1}}"#, 422, "ID", "is specified more than once");
         check(r#"{"parameters": {"id": 1}}"#, 422, "tiny", "is missing");
+
         check(
             r#"{"parameters": [1, 128, 0, 0, "", null, null]}"#,
             422,
@@ -361,6 +364,7 @@ mod tests {
             "id",
             "cannot convert '1.5' to BIGINT",
         );
+
         check(r#"{"parameters": [null, 1, 0, 0, "", null, null]}"#, 422, "id", "must not be null");
         check(
             r#"{"parameters": [[1], 1, 0, 0, "", null, null]}"#,
@@ -369,7 +373,6 @@ mod tests {
             "expected BIGINT, found an array",
         );
         check(r#"{"parameters": [true, 1, 0, 0, "", null, null]}"#, 422, "id", "expected BIGINT, found true");
-
         check(
             r#"{"parameters": [1, 1, 0, 0, 5, null, null]}"#,
             422,

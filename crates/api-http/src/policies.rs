@@ -109,8 +109,10 @@ pub(crate) async fn decide(
     started: Instant,
 ) -> Result<PolicyResponse, ApiError> {
     let is_dry_run = is_dry_run(uri)?;
-    let identity = identity(headers)?.filter(|_| !is_dry_run);
+    let identity = identity(headers)?;
+    let identity = if is_dry_run { None } else { identity };
     let deadline = deadline(headers, started)?;
+
     loop {
         caller.check_call(&context.router.registry(), procedure)?;
         if policy.trigger.http.as_ref().is_some_and(|endpoint| !matches!(endpoint.format, Format::Json)) {
@@ -145,12 +147,13 @@ pub(crate) async fn decide(
         };
 
         // If the policy was redeployed concurrently, retry, because the new version may accept the request.
-        let current = policy_at(context, uri)?;
-        if !error.status.is_client_error() || Arc::ptr_eq(&current.1, &policy) {
+        let (current_procedure, current_policy) = policy_at(context, uri)?;
+        if !error.status.is_client_error() || Arc::ptr_eq(&current_policy, &policy) {
             return Err(error);
         }
 
-        (procedure, policy) = current;
+        procedure = current_procedure;
+        policy = current_policy;
     }
 }
 
@@ -221,8 +224,8 @@ async fn evaluate(
     let max_wait =
         deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
     let pending = call::submit_prepared(context, call, max_wait).await?;
-    let Some(deadline) = deadline else { return Ok(Some(call::reply(pending).await?)) };
 
+    let Some(deadline) = deadline else { return Ok(Some(call::reply(pending).await?)) };
     Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
 }
 
@@ -243,7 +246,7 @@ fn encode_event(
     )
     .map_err(|error| parse_error(policy, error))?;
 
-    for warning in warning.iter() {
+    if let Some(warning) = warning {
         context.router.log_misspelling(policy, warning);
     }
 
@@ -311,13 +314,18 @@ pub(crate) fn decode_reply(
     };
 
     let names = || table.columns().take(fields).map(|(name, _)| name);
-    let matches = |policy: &Arc<Policy>| policy.outputs.has_response_columns(names());
-    let policy =
-        Some(policy).filter(matches).or_else(|| Some(policy_at(context, uri).ok()?.1).filter(matches));
-    let shape = policy
-        .map_or_else(|| ReplyShape::Historical(names().map(String::from).collect()), ReplyShape::Current);
-    let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(malformed)?;
+    let matches = |policy: &Policy| policy.outputs.has_response_columns(names());
+    let shape = if matches(&policy) {
+        ReplyShape::Current(policy)
+    } else if let Ok((_, newer)) = policy_at(context, uri)
+        && matches(&newer)
+    {
+        ReplyShape::Current(newer)
+    } else {
+        ReplyShape::Historical(names().map(String::from).collect())
+    };
 
+    let row = table.rows().next().and_then(|row| row.ok()?.to_values().ok()).ok_or_else(malformed)?;
     Ok((shape, row))
 }
 
@@ -330,7 +338,8 @@ fn respond(status: StatusCode, policy: &Policy, row: &[Value], started: Instant)
 /// Replaces the parameter name in an error with the name of the request field that the caller sent.
 fn with_field_name(policy: &Policy, mut error: ApiError) -> ApiError {
     // A field can have the name of a column that is mapped to another field.
-    if let (Some(parameter), Some(http)) = (&mut error.parameter, &policy.trigger.http)
+    if let Some(parameter) = &mut error.parameter
+        && let Some(http) = &policy.trigger.http
         && !error.is_message_path
     {
         *parameter = policy.event.path_of(&http.inputs, parameter);

@@ -58,10 +58,10 @@ async fn call(
 ) -> Result<Response, ApiError> {
     let procedure = context.router.admit(&name)?;
     caller.check_call(&context.router.registry(), procedure)?;
+
     let identity = identity(&headers)?;
     let body = body::read(body).await?;
     let mut parameters = Vec::with_capacity(body.len() + 16);
-
     {
         let registry = context.router.registry();
         let registered = registry.get(procedure);
@@ -75,6 +75,7 @@ async fn call(
     budget::set_read_only(context.router.registry().get(procedure).procedure.read_only);
     let destination = destination.partition;
     let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
+
     let is_replayed = reply.is_replayed;
     let types = context.router.registry().get(procedure).procedure.result_types.clone();
     let json = reply.encode_with(move |reply| {

@@ -20,7 +20,10 @@ pub(crate) fn check(route: &MatchedRoute<'_>, uri: &Uri) -> Result<(), ApiError>
     let mut is_seen = vec![false; valid.len()];
     for (name, _) in form_urlencoded::parse(query.as_bytes()) {
         let problem = match valid.iter().position(|valid| *valid == name) {
-            Some(index) if !std::mem::replace(&mut is_seen[index], true) => continue,
+            Some(index) if !is_seen[index] => {
+                is_seen[index] = true;
+                continue;
+            }
             Some(_) if protocol == Protocol::SchemaRegistry && schemas::LIST_PARAMETERS.contains(&&*name) => {
                 continue;
             }

@@ -235,6 +235,7 @@ impl Relay {
         let id = request.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()?.parse().ok());
         let id = id.ok_or_else(|| ApiError::malformed(format!("the header {REQUEST_ID} is missing")))?;
         let Some(admission) = self.cluster.admit(channel).await else { return closed() };
+
         let attempt = forwarded::Request::new(channel, id, None);
         let work = Box::pin(self.handle_locally(route, admission, request, identity, handlers));
         let Some(outcome) = forwarded::scope(Some(attempt.clone()), work).await.transpose() else {
@@ -355,9 +356,9 @@ impl Relay {
             self.cluster.open_upstream(Service::Http, None, ticket.receipts(), since).await?;
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = handshake.map_err(|error| NoRoute::Unreachable(error.to_string()))?;
+
         let cluster = self.cluster.clone();
         let leader = upstream.leader;
-
         tokio::spawn(async move {
             tokio::select! {
                 _ = connection => {}

@@ -40,7 +40,7 @@ impl<'a> ProcedureResult<'a> {
         let notices: Vec<_> = notices.filter_map(|notice| serde_json::from_str(notice).ok()).collect();
         ProcedureResult {
             status: "ok",
-            app_status: Some(response.app_status).filter(|status| *status != APP_STATUS_NOT_SET),
+            app_status: (response.app_status != APP_STATUS_NOT_SET).then_some(response.app_status),
             notices: (!notices.is_empty()).then_some(notices),
             results: TypedTables(response.tables, types),
         }
@@ -50,7 +50,9 @@ impl<'a> ProcedureResult<'a> {
 /// Returns the column types of a response that describes its own tables.
 pub(crate) fn described_types(response: &Response<'_>) -> Option<Vec<Vec<Type>>> {
     let text = response.app_status_text?;
-    let physical = |table: TableReader<'_>| table.columns().filter_map(|(_, it)| code::to_type(it)).collect();
+    let physical = |table: TableReader<'_>| {
+        table.columns().filter_map(|(_, type_code)| code::to_type(type_code)).collect()
+    };
     let mut types: Vec<Vec<Type>> = response.tables.iter().flatten().map(physical).collect();
     for (name, table, column) in response::typed_columns(text) {
         *types.get_mut(table)?.get_mut(column)? = if name == "UUID" { Type::Uuid } else { Type::Boolean };
@@ -267,8 +269,8 @@ mod tests {
     #[test]
     fn truncated_tables_return_errors() {
         let mut bytes = table();
-        let at = bytes.len() - 20;
-        bytes[at] ^= 0x55;
+        let offset = bytes.len() - 20;
+        bytes[offset] ^= 0x55;
 
         let tables = Tables { count: 1, bytes: &bytes };
         for cut in 0..bytes.len() {

@@ -96,11 +96,11 @@ async fn handle(State(context): State<Arc<HttpContext>>, method: Method, uri: Ur
         Ok(body) => body,
         Err(rejection) => return error_response(&rejection),
     };
+
     let path = uri.path().to_string();
     let query = uri.query().unwrap_or_default().to_string();
     let request = Request { method: method.to_string(), path, query, body };
     let is_read_only = method.is_safe() || uri.path().starts_with("/compatibility/");
-
     budget::set_read_only(is_read_only);
     let result = tokio::select! {
         result = context.schemas.handle(request) => result,

@@ -36,8 +36,9 @@ pub(crate) fn begin(
     let text = |text: &str| Attribute::Text(text.to_string());
     span.attributes = vec![("http.request.method", text(method)), ("http.route", text(path))];
 
-    let name = procedure.map(|procedure| text(&registry.get(procedure).procedure.name));
-    span.attributes.extend(name.map(|name| ("db.stored_procedure.name", name)));
+    if let Some(procedure) = procedure {
+        span.attributes.push(("db.stored_procedure.name", text(&registry.get(procedure).procedure.name)));
+    }
     Some(span)
 }
 

@@ -100,7 +100,9 @@ impl ResponseFormat {
             Some((ResponseFormat::ALL[MEDIA_TYPES.iter().position(matches)?], quality))
         });
 
-        let best = offers.filter(|offer| offer.1 > 0.0).min_by(|a, b| b.1.total_cmp(&a.1));
+        let best = offers
+            .filter(|(_, quality)| *quality > 0.0)
+            .min_by(|(_, left), (_, right)| right.total_cmp(left));
         best.map(|(format, _)| format).ok_or_else(|| {
             let text = format!("Accept must include one of {}", MEDIA_TYPES.join(", "));
             ApiError::new(StatusCode::NOT_ACCEPTABLE, "not_acceptable", text)
@@ -149,7 +151,10 @@ async fn handle(
         return Err(ApiError::parameter("Idempotency-Key", reason));
     }
 
-    let format = format.map_or_else(|| ResponseFormat::from_accept(&headers), Ok)?;
+    let format = match format {
+        Some(format) => format,
+        None => ResponseFormat::from_accept(&headers)?,
+    };
     let (statement_results, notices) = run(&context, &caller, statements, max_age).await?;
 
     // Only a CALL can have no results, and it may have written.
@@ -172,10 +177,16 @@ async fn handle(
     let (sender, bytes) = tokio::sync::oneshot::channel();
 
     // Send the response before freeing the rows. Sending fails only if the client has disconnected.
-    let work = move || drop(sender.send(response_body(buffer, &statement_results, &notices, format, age_ms)));
-    tokio::task::spawn_blocking(
-        move || if row_count < MANY_ROWS { work() } else { drop(run_at_low_priority(work)) },
-    );
+    let work = move || {
+        let _ = sender.send(response_body(buffer, &statement_results, &notices, format, age_ms));
+    };
+    tokio::task::spawn_blocking(move || {
+        if row_count < MANY_ROWS {
+            work();
+        } else {
+            let _ = run_at_low_priority(work);
+        }
+    });
 
     let bytes = bytes.await.map_err(|_| ApiError::internal("cannot encode the response"))??;
     let headers = [("content-type", format.content_type().to_string()), (AGE_HEADER, age_ms.to_string())];
@@ -219,6 +230,7 @@ pub(crate) async fn run(
         let reason = "a parameter must be a number, string, boolean, null, or an array of these";
         datum.ok_or_else(|| ApiError::parameter(&format!("parameters[{position}]"), reason))
     };
+
     let request = Request {
         values: parameters.iter().map(Box::as_ref).enumerate().map(value).collect::<Result<_, _>>()?,
         conventions: Conventions::PostgreSql,
@@ -231,10 +243,10 @@ pub(crate) async fn run(
         rows_max: usize::MAX,
         ..Request::new(sql)
     };
+
     let cancellation = request.cancellation.clone();
     let notices = request.notices.clone();
     let mut results = cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?;
-
     for result in &mut results {
         if let StatementResult::Rows { rows, .. } = result {
             narrow_integers(rows).await;
@@ -328,7 +340,8 @@ fn response_body(
     let mut rejection = None;
     let body = buffer.fill(|out| {
         encode(results, notices, format, age_ms, out).inspect_err(|error| {
-            if let Some(ColumnarError::Column { .. }) = error.get_ref().and_then(|it| it.downcast_ref()) {
+            if let Some(ColumnarError::Column { .. }) = error.get_ref().and_then(|cause| cause.downcast_ref())
+            {
                 rejection = Some(ApiError::parameter("sql", error.to_string()));
             }
         })

@@ -92,6 +92,7 @@ async fn read(
         ApiError::not_found(format!("stream {name} does not exist{hint}"))
     })?;
     let stream = catalog.table(id);
+
     let Query(from) = from.map_err(query_error)?;
     let partitions = context.config.partitions;
     let partition = match from.partition {
@@ -147,12 +148,12 @@ async fn read_replica(
         let rows = view.map_err(|error| ApiError::unavailable("unavailable", format!("{error:#}")))?.rows;
         let stream = rows.catalog().find(&name).filter(|id| rows.catalog().table(*id).is_readable_stream());
         let stream = stream.ok_or_else(|| ApiError::not_found(format!("stream {name} does not exist")))?;
+
         let mut tables = Vec::new();
         let mut frame = Vec::new();
         let mut results = Results::new(&mut tables);
         let bounds = rows.stream_bounds(stream);
         let page = rows.stream_read(stream, offset, limit);
-
         streams::write_page(rows.catalog().table(stream), bounds, page, &mut results);
         response::write_success(&mut frame, 0, Tables { count: results.tables(), bytes: &tables });
         Ok(Reply::from_frame(frame))
@@ -240,11 +241,9 @@ impl Serialize for Rows<'_> {
         let mut list = serializer.serialize_seq(None)?;
         for row in self.0.rows() {
             let mut cells = row.map_err(S::Error::custom)?;
-            let offset = next_integer(&mut cells);
-            let timestamp_us = next_integer(&mut cells);
-            let (Some(offset), Some(timestamp_us)) = (offset, timestamp_us) else {
-                return Err(S::Error::custom("stream row is missing its offset or timestamp"));
-            };
+            let missing = || S::Error::custom("stream row is missing its offset or timestamp");
+            let offset = next_integer(&mut cells).ok_or_else(missing)?;
+            let timestamp_us = next_integer(&mut cells).ok_or_else(missing)?;
 
             list.serialize_element(&StreamRow {
                 offset,
@@ -318,7 +317,8 @@ async fn list(
         let all = StreamBounds::read(reply.success()?.tables).map_err(malformed)?;
         for stream in &mut streams {
             let bounds = all.iter().find(|bounds| bounds.stream == stream.name);
-            let (first_offset, next_offset) = bounds.map_or((0, 0), |it| (it.first_offset, it.next_offset));
+            let (first_offset, next_offset) =
+                bounds.map_or((0, 0), |bounds| (bounds.first_offset, bounds.next_offset));
             stream.partitions.push(StreamOffsets { partition, first_offset, next_offset });
         }
     }
@@ -336,7 +336,7 @@ fn stream_info(def: &TableDef) -> StreamInfo {
 
     let columns = def.visible().iter();
     let columns = columns
-        .map(|c| StreamColumn { name: c.name.clone(), column_type: c.column_type.to_string() })
+        .map(|column| StreamColumn { name: column.name.clone(), column_type: column.column_type.to_string() })
         .collect();
     let partition_column = def.partition_column.as_ref().map(name_of);
     StreamInfo { name: def.name.clone(), partition_column, key, topic, columns, partitions: Vec::new() }

@@ -172,6 +172,7 @@ async fn handle(api: &Arc<VoltJson>, caller: Caller, form: Form, request: Reques
     let may_write = head.method == Method::POST;
     let query = head.uri.query().unwrap_or_default();
     let body = body::read(body).await?;
+
     let admitted = async {
         let fields = fields(query.as_bytes(), &body)?;
         let caller = log_in(api, caller, &fields).await.map_err(|error| (error.status, error.message))?;
@@ -204,10 +205,12 @@ async fn handle(api: &Arc<VoltJson>, caller: Caller, form: Form, request: Reques
 /// Authenticates with the credentials in the form, or else keeps the caller from the HTTP headers.
 async fn log_in(api: &VoltJson, caller: Caller, fields: &Fields) -> Result<Caller, ApiError> {
     let security = &api.context.security;
-    match fields.user.as_deref().zip(fields.password).filter(|_| !security.is_auth_disabled()) {
-        Some((user, password)) => access::log_in(security, user, password, caller.origin).await,
-        None if caller.is_admitted() => Ok(caller),
-        None => Err(access::login_required(security, caller.origin)),
+    match fields.user.as_deref().zip(fields.password) {
+        Some((user, password)) if !security.is_auth_disabled() => {
+            access::log_in(security, user, password, caller.origin).await
+        }
+        _ if caller.is_admitted() => Ok(caller),
+        _ => Err(access::login_required(security, caller.origin)),
     }
 }
 
@@ -281,7 +284,7 @@ async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result
     let mut frame = Vec::new();
     let values = RawParameters::from_json(&fields.parameters)?.untyped()?;
     Invocation::new(&fields.procedure, 0, &[]).write_with(&mut frame, |parameters| {
-        for value in values.iter() {
+        for value in &values {
             parameters.put_value(value);
         }
     });
@@ -303,13 +306,10 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
         Ok(call) => call,
         Err(error) => return bad(&error.to_string()),
     };
-    let callback = call.jsonp.filter(|name| !name.is_empty());
 
-    if !callback
-        .iter()
-        .flat_map(|name| name.bytes())
-        .all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'$')
-    {
+    let callback = call.jsonp.filter(|name| !name.is_empty());
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_$".contains(&byte);
+    if callback.as_ref().is_some_and(|name| !name.bytes().all(is_name_byte)) {
         return bad("Invalid jsonp callback function name");
     }
 
@@ -336,8 +336,9 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
 
 fn hashed_password(digits: &str) -> Option<PasswordHash> {
     let byte = |pair: &[u8]| {
-        let [high, low] = [*pair.first()?, *pair.get(1)?].map(|digit| char::from(digit).to_digit(16));
-        Some((high? << 4 | low?) as u8)
+        let high = char::from(*pair.first()?).to_digit(16)?;
+        let low = char::from(*pair.get(1)?).to_digit(16)?;
+        Some((high << 4 | low) as u8)
     };
     let bytes: Vec<u8> = digits.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
     bytes[..].try_into().map(PasswordHash::Sha1).or(bytes[..].try_into().map(PasswordHash::Sha256)).ok()

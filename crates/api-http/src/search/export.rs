@@ -129,7 +129,8 @@ impl Export {
 
         let keys = self.entities.iter().map(|name| decision.about.get(name).unwrap_or(&Value::Null));
         let fields = fields.as_array().into_iter().flatten().chain(keys);
-        out.extend([&Vec::from_iter(fields.map(field)).join(","), "\r\n"]);
+        out.push_str(&Vec::from_iter(fields.map(field)).join(","));
+        out.push_str("\r\n");
     }
 }
 
@@ -142,7 +143,7 @@ pub fn field(value: &Value) -> String {
     };
 
     let is_negative =
-        text.strip_prefix('-').is_some_and(|it| it.bytes().all(|it| b"0123456789.".contains(&it)));
+        text.strip_prefix('-').is_some_and(|rest| rest.bytes().all(|byte| b"0123456789.".contains(&byte)));
     let is_formula = text.starts_with(['\t', '\r', '\n'])
         || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_negative;
 

@@ -84,10 +84,10 @@ async fn list(
     budget::offload_handler().await;
     let as_of = iso(clock::wall_us());
     let (mut filter, warnings) = filter.resolve(&context, &caller)?;
+
     let parse =
         |text| Position::parse(text).ok_or_else(|| invalid("cursor", "use the next_cursor of a response"));
     let cursor = page.cursor.as_deref().map(parse).transpose()?;
-
     filter.from_us = filter.from_us.max(page.after.map_or(i64::MIN, |after_us| after_us.saturating_add(1)));
     let mut search = Search::new(context, filter, cursor);
     let hits = search.next_page(page.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX)).await?;

@@ -88,7 +88,7 @@ impl Search {
         let mut results = calls.submit(RunOn::Owner).await?.results().await?;
         for (source, handle) in handles {
             let matches = results.take(handle)?;
-            work = work + matches.work;
+            work += matches.work;
             self.read_us = self.read_us.min(matches.read_us);
             self.merge.supply(source, matches);
         }
@@ -109,13 +109,16 @@ impl Search {
         let mut summaries = masked_for(&self.context, &registry, caller, summaries, source).await?;
 
         // A key can be personal in an earlier ruleset only. A match must not reveal it either.
-        if let Some(entity) =
-            self.filter.entity.as_ref().filter(|_| !caller.privileges().has(Permission::Personal))
+        if let Some(entity) = &self.filter.entity
+            && !caller.privileges().has(Permission::Personal)
         {
             summaries.retain(|DecisionSummary { decision, .. }| {
                 registry.policies().get(&decision.pack, &decision.policy).is_some_and(|policy| {
                     let shown = |index: usize| decision.about.get(&policy.sources.entities[index].name);
-                    entity.keys(policy).iter().any(|(at, key)| shown(*at) == Some(&explanation::json_of(key)))
+                    entity
+                        .keys(policy)
+                        .iter()
+                        .any(|(index, key)| shown(*index) == Some(&explanation::json_of(key)))
                 })
             });
         }
@@ -141,14 +144,18 @@ fn summarize(
             summary.decision.id = id;
             summary.what = hit.description;
         }
-        None => summary.grounds = policy.and_then(|it| explanation::effective_reasons_for(it, &decision)),
+        None => {
+            summary.grounds = policy.and_then(|policy| explanation::effective_reasons_for(policy, &decision))
+        }
     }
 
     summary.label = hit.label;
     summary.is_fraud = hit.is_fraud;
-    if summary.label.is_some() && policy.is_none_or(|it| is_personal(registry, it, it.event.label)) {
+    if summary.label.is_some()
+        && policy.is_none_or(|policy| is_personal(registry, policy, policy.event.label))
+    {
         if caller.privileges().has(Permission::Personal) {
-            caller.audit_personal_read(source)
+            caller.audit_personal_read(source);
         } else {
             summary.label = Some(STARS.to_string());
             summary.is_fraud = None;

@@ -84,14 +84,14 @@ impl FilterParams {
         let mut warnings = BTreeSet::new();
 
         // A policy's own name can contain a period.
-        let may_be_qualified = |name: &&str| registry.policies().iter().all(|it| it.id.name != *name);
+        let may_be_qualified = |name: &&str| registry.policies().iter().all(|policy| policy.id.name != *name);
         let qualified = self.policy.as_deref().filter(may_be_qualified);
         let (pack, policy) = match qualified.and_then(|name| name.split_once('.')) {
             Some((pack, policy)) => (Some(pack.to_string()), Some(policy.to_string())),
             None => (self.pack.clone(), self.policy),
         };
-
         require(self.pack.is_none() || self.pack == pack, "pack", "it must agree with the pack in 'policy'")?;
+
         let mut filter = Filter {
             from_us: self.from.map_or(EARLIEST_US, |from| from.0),
             to_us: self.to.map_or(LATEST_US, |to| to.0),
@@ -115,7 +115,8 @@ impl FilterParams {
             let classes = LABEL_CLASSES.map(|(name, _)| name).join(", ");
             let is_known = filter.label_states().is_some() || !label.starts_with(':');
             require(is_known, "label", format_args!("expected a label or one of {classes}"))?;
-            for policy in selected(&registry, &filter).filter(|it| is_personal(&registry, it, it.event.label))
+            for policy in selected(&registry, &filter)
+                .filter(|policy| is_personal(&registry, policy, policy.event.label))
             {
                 caller.require(
                     Permission::Personal,
@@ -146,7 +147,9 @@ impl FilterParams {
                 } else if let Err(remedy) = entity.check_token(&key) {
                     let is_meant =
                         self.entity_type.is_some() || key.bytes().filter(u8::is_ascii_digit).count() >= 8;
-                    warnings.extend(is_meant.then(|| remedy.to_string()));
+                    if is_meant {
+                        warnings.insert(remedy.to_string());
+                    }
                 } else {
                     entities.push(format!("{policy_name}.{name}"));
                 }

@@ -149,6 +149,7 @@ async fn totals(
     let (filter, mut warnings) = filter.resolve(&context, &caller)?;
     let now_us = clock::wall_us();
     let (query, by_policy) = groups.query(filter, now_us)?;
+
     let registry = context.router.registry();
     let is_custom = query.filter.policy.is_some()
         && selected(&registry, &query.filter).any(|policy| policy.trigger.is_custom_procedure);
@@ -162,9 +163,9 @@ async fn totals(
     let policies = BTreeSet::from_iter(cells.iter().map(|cell| cell.policy)).into_iter();
     let views =
         policies.map(|name| (name, PolicyView::new(&registry, &caller, name, &mut warnings))).collect();
+
     let key = |cell: &Cell<'_>| (cell.start_us, cell.outcome as u8);
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-
     for cell in cells.iter() {
         let names = (by_policy.then_some(cell.policy), cell.action, query.by_rule.then_some(cell.name));
         groups.entry((key(&cell), names)).or_default().push(cell);
@@ -268,7 +269,7 @@ async fn read_stored(
             sum.extend(cells::decode(&part.cells).map_err(internal)?);
             check_size(&sum)?;
             positions[usize::from(partition)] = part.to_us;
-            is_complete = is_complete && part.is_complete;
+            is_complete &= part.is_complete;
         }
     }
 
@@ -295,9 +296,12 @@ async fn count_matches(
         }
     }
 
-    warnings.extend(search.cursor().map(|position| {
-        format!("this filter was counted only back to {}; use a shorter range", iso(position.at_us))
-    }));
+    if let Some(position) = search.cursor() {
+        warnings.push(format!(
+            "this filter was counted only back to {}; use a shorter range",
+            iso(position.at_us)
+        ));
+    }
     Ok(sum)
 }
 
@@ -327,9 +331,9 @@ impl<'a> PolicyView<'a> {
 
             let is_allowed = caller.privileges().has(Permission::Personal);
             if is_allowed {
-                caller.audit_personal_read(format_args!("the totals of {name}"))
+                caller.audit_personal_read(format_args!("the totals of {name}"));
             } else {
-                warnings.push(format!("the {what} of {name} require the PERSONAL permission"))
+                warnings.push(format!("the {what} of {name} require the PERSONAL permission"));
             }
 
             is_allowed
@@ -361,13 +365,17 @@ fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow 
         match cell.measure {
             Measure::Decisions | Measure::Rule => {
                 let currency =
-                    Some(cell.currency).filter(|it| !it.is_empty()).or(views[cell.policy].currency);
+                    if cell.currency.is_empty() { views[cell.policy].currency } else { Some(cell.currency) };
                 let sums = amounts.entry((cell.policy, currency)).or_default();
 
                 // The three sums are of all decisions, the labeled ones and the frauds.
-                let included = cell.is_fraud.map_or(1, |is_fraud| 2 + usize::from(is_fraud));
+                let included = match cell.is_fraud {
+                    None => 1,
+                    Some(false) => 2,
+                    Some(true) => 3,
+                };
                 for (count, sum) in counts.iter_mut().zip(sums).take(included) {
-                    *count = *count + cell.count;
+                    *count += cell.count;
                     *sum = sum.saturating_add(cell.amount);
                 }
             }
@@ -382,25 +390,32 @@ fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow 
     for ((name, currency), sums) in amounts.into_iter().filter(|((name, _), _)| views[name].shows_amounts) {
         let (pack, policy) = split_name(name);
         let [amount, labeled, fraud] = sums.map(number);
-        let [labeled, fraud] = [labeled, fraud].map(|sum| views[name].shows_labels.then_some(sum));
-
         row.amounts.push(TotalsAmount {
             pack,
             policy,
             currency: currency.map(String::from),
             amount,
-            labeled,
-            fraud,
+            labeled: views[name].shows_labels.then_some(labeled),
+            fraud: views[name].shows_labels.then_some(fraud),
         });
     }
 
-    let [labeled, fraud] = [counts[1], counts[2]].map(|count| shows_labels.then_some(count.max(0)));
-    TotalsRow { count: counts[0], labeled, fraud, ..row }
+    let [count, labeled, fraud] = counts;
+    TotalsRow {
+        count,
+        labeled: shows_labels.then_some(labeled.max(0)),
+        fraud: shows_labels.then_some(fraud.max(0)),
+        ..row
+    }
 }
 
 fn number(scaled: i128) -> Number {
-    let whole = i64::try_from(scaled / AMOUNT_SCALE).ok().filter(|_| scaled % AMOUNT_SCALE == 0);
+    if scaled % AMOUNT_SCALE == 0
+        && let Ok(whole) = i64::try_from(scaled / AMOUNT_SCALE)
+    {
+        return whole.into();
+    }
+
     // Unlike a division, parsing rounds only once.
-    let nearest = || Number::from_f64(format!("{scaled}e-12").parse().ok()?);
-    whole.map(Number::from).or_else(nearest).expect("the number is finite")
+    format!("{scaled}e-12").parse().ok().and_then(Number::from_f64).expect("the number is finite")
 }
