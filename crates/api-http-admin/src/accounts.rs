@@ -151,17 +151,16 @@ async fn put_user(
         Some(password) => Some(security::new_verifier(password).await?),
         None => None,
     };
+
+    let exists = context.security.accounts().users.contains_key(&name);
     let changes = [
-        Some(
-            if context.security.accounts().users.contains_key(&name) { "changed" } else { "created" }
-                .to_string(),
-        ),
+        Some(if exists { "changed" } else { "created" }.to_string()),
         verifier.is_some().then(|| "password set".to_string()),
         roles.as_ref().map(|roles| format!("roles [{}]", roles.join(", "))),
         disabled.map(|is_disabled| if is_disabled { "disabled" } else { "enabled" }.to_string()),
     ];
-
     let subject = format!("user {name}: {}", changes.into_iter().flatten().collect::<Vec<_>>().join(", "));
+
     let change = Change::PutUser { name: name.clone(), verifier, roles, disabled };
     context.security.administer(&caller, change, subject).await?;
     user(&context.security.accounts(), &name).map(Json).ok_or_else(|| removed_concurrently(&name))
@@ -283,6 +282,7 @@ async fn audit_log(
 ) -> Result<Json<AuditLogPage>, ApiError> {
     caller.audit_personal_read(audit::STREAM);
     context.security.audit.flush().await;
+
     let read = AuditRead { from: page.from, limit: page.limit.unwrap_or(DEFAULT_AUDIT_LIMIT).max(1) };
     let rows = system::call(&context.router, Some(0), read).await?;
     Ok(Json(AuditLogPage { rows: rows.into_iter().map(AuditLogRow::from).collect() }))

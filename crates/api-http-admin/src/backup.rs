@@ -110,15 +110,16 @@ async fn send(
         Ok(source) => source.map_err(|error| ApiError::internal(format!("{error:#}")))?,
         Err(_) => return Err(AdmissionError::Stopping.into()),
     };
+
     let (sender, chunks) = mpsc::channel(limits::BACKUP_CHUNKS_WAITING_MAX);
     let work = move || {
         let _permit = permit;
         lower_priority();
         source.send(bytes_per_second, &mut |chunk| sender.blocking_send(Bytes::from(chunk)).is_ok());
     };
-
     let thread = std::thread::Builder::new().name("backup".to_string()).spawn(work);
     thread.map_err(|error| ApiError::internal(format!("cannot start the backup thread: {error}")))?;
+
     let head = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((head, Body::new(Chunks(chunks))).into_response())
 }

@@ -59,7 +59,9 @@ fn authorize(
     let registry = context.router.registry();
     let selected = queues(registry.policies()).filter(|policy| filter.includes(policy));
     let personal = Vec::from_iter(selected.map(|policy| PersonalFields::of(policy, registry.catalog())));
-    if let Some(queue) = filter.queue.as_ref().filter(|_| personal.is_empty()) {
+    if let Some(queue) = &filter.queue
+        && personal.is_empty()
+    {
         let queue = format!("{queue:.200}");
         let hint = did_you_mean(&queue, queues(registry.policies()).map(|policy| &*policy.id.full_name));
         let reason =
@@ -71,7 +73,8 @@ fn authorize(
         require_personal(caller, "look up", "cases by customer")?;
     }
 
-    let hides_amounts = personal.iter().any(|it| it.amount) && !caller.privileges().has(Permission::Personal);
+    let hides_amounts =
+        personal.iter().any(|fields| fields.amount) && !caller.privileges().has(Permission::Personal);
     if hides_amounts && sort == Some(CaseSort::Amount) {
         require_personal(caller, "sort", "cases by amount")?;
     }
@@ -162,9 +165,9 @@ async fn list(
     let sort = authorize(&context, &caller, &filter, query.sort)?;
     let invalid = || ApiError::parameter("cursor", "must be the next_cursor of a page with the same sort");
     let cursor = query.cursor.map(|text| CaseCursor::parse(&text, sort).ok_or_else(invalid)).transpose()?;
+
     let mut page =
         system::call_on_executor(&context.router, None, CasesList { filter, sort, cursor, limit }).await?;
-
     mask(&context, &caller, &mut page.cases);
     Ok(Json(page))
 }
@@ -265,7 +268,8 @@ async fn assign(
     Path(id): Path<String>,
     JsonBody(request): JsonBody<CaseAssignment>,
 ) -> Result<Json<CaseSummary>, ApiError> {
-    let [assignee, previous] = [request.assignee, request.previous].map(|name| name.map(|name| name.0));
+    let assignee = request.assignee.map(|name| name.0);
+    let previous = request.previous.map(|name| name.0);
     let call =
         CaseAssign { id: id.clone(), assignee, previous, author: required_author(&caller, request.author)? };
     let mut case =
@@ -372,8 +376,9 @@ async fn close(
 
         if let Some(Extension(record)) = record {
             let closed = results.iter().filter(|result| result.closed > 0);
-            record
-                .describe(|| closed.map(|it| format!("verdict {verdict:.100} on case {}", it.id)).collect());
+            record.describe(|| {
+                closed.map(|result| format!("verdict {verdict:.100} on case {}", result.id)).collect()
+            });
         }
 
         let failed = results.iter().filter(|result| result.error.is_some()).count();

@@ -230,7 +230,6 @@ async fn add_entry(
     let author = author_of(&caller, entry.author);
     let call =
         |holding| LedgerGive { holding, points, lasts_us: duration_us, reason, author, idempotency_key };
-
     run_holding_call(node, &caller, holding, call).await
 }
 
@@ -447,7 +446,9 @@ async fn label(
         authorize_key_lookup(&context, &caller, &policy)?;
     }
 
-    if let Some(LabelEntry(id, ..)) = request.labels.iter().find(|it| it.1.is_none() && it.2.is_some()) {
+    if let Some(LabelEntry(id, ..)) =
+        request.labels.iter().find(|entry| entry.1.is_none() && entry.2.is_some())
+    {
         let reason =
             format!("removing the label of {id} takes no time; to change it at that time, send a new label");
         return Err(ApiError::parameter("labels", reason));
@@ -477,8 +478,9 @@ async fn label(
     }
 
     let registry = context.router.registry();
-    let policy = registry.policies().find(&policy).ok().filter(|_| request.column.is_none());
+    let policy = if request.column.is_none() { registry.policies().find(&policy).ok() } else { None };
     let labels: BTreeSet<&str> = request.labels.iter().filter_map(|entry| entry.1.as_deref()).collect();
+
     let label_warnings = labels.iter().filter_map(|label| policy?.event.label_warning(label));
     let warnings = label_warnings.chain(ambiguous.iter().map(|id| format!("{id}: {AMBIGUOUS}"))).collect();
     let labeled = request.labels.len() - unknown.len() - ambiguous.len();

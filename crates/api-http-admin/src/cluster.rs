@@ -39,7 +39,6 @@ fn cluster(context: &AdminContext) -> Result<Arc<Cluster>, ApiError> {
             "this node is not part of a cluster: cluster.name is not set (see docs/operations/cluster.md)",
         )
     };
-
     context.cluster.clone().ok_or_else(standalone)
 }
 

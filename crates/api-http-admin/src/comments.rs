@@ -86,6 +86,7 @@ async fn run<C: SystemCall<Answer = Option<CommentThread>>>(
     let subject = subject_of(context, caller, query)?;
     let thread = system::call_on_executor(&context.router, None, call(subject.clone())).await?;
     let mut thread = thread.ok_or_else(|| unknown_case(&subject.key))?;
+
     let registry = context.router.registry();
     let is_related = |policy: &Policy| match &subject.entity {
         Some(entity) => policy.sources.entities.iter().any(|path| path.name == *entity),
@@ -96,13 +97,13 @@ async fn run<C: SystemCall<Answer = Option<CommentThread>>>(
         && registry
             .policies()
             .iter()
-            .any(|it| is_related(it) && masking::reads_personal(it, registry.catalog()))
+            .any(|policy| is_related(policy) && masking::reads_personal(policy, registry.catalog()))
     {
         if caller.privileges().has(Permission::Personal) {
             caller.audit_personal_read("comments");
         } else {
-            for it in thread.comments.iter_mut().filter(|it| !it.public) {
-                it.text = STARS.into();
+            for comment in thread.comments.iter_mut().filter(|comment| !comment.public) {
+                comment.text = STARS.into();
             }
         }
     }

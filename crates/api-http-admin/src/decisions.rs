@@ -93,13 +93,14 @@ async fn explain(
         |(id, decision): &_| explanation::summary(id, decision, active_policy(&registry, decision).as_ref());
     let same_id = (found.len() > 1).then(|| found.iter().map(summary).collect());
     let (id, decision) = found.swap_remove(choose(&found, &id, number)?);
+
     let active = active_policy(&registry, &decision);
     let policy = match active.clone().filter(|policy| explanation::can_explain(policy, &decision)) {
         Some(policy) => policy,
         None => historical_policy(&context, &registry, decision.clone()).await?,
     };
-    let mut explained = explanation::explain(&id, &decision, &policy);
 
+    let mut explained = explanation::explain(&id, &decision, &policy);
     explained.same_id = same_id;
     if let Some(current) = active.filter(|current| current.event.table_name == policy.event.table_name)
         && let Some(key) = first_key(&current.event, &current.sources, &decision)
@@ -158,7 +159,6 @@ async fn find(
         .tables
         .iter()
         .filter(|table| table.partition_column.is_some() && !table.is_internal());
-
     let mut ids: Vec<DecisionId> = tables.map(|table| decision_id(&table.name, text)).collect();
     ids.extend(
         registry.policies().iter().map(|policy| policy.event.decision_id_of_text(text)).chain(parse_id(text)),
@@ -271,6 +271,7 @@ async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Json<Decisio
     let entries =
         policies.map(|policy| totals(policy, policy.stats.counters.outcomes(), policy.stats.counters.hits()));
     let policies: Vec<PolicyTotals> = entries.chain(compiled_procedure_totals(&context, &registry)).collect();
+
     let total: u64 = policies.iter().map(|policy| policy.decisions_total).sum();
     let latency = context.latency.last_interval(clock::wall_us() / 1000).histogram;
     let ms = |quantile| latency.value_at_quantile(quantile) as f64 / 1000.0;
@@ -288,8 +289,8 @@ fn totals(
     outcomes: [u64; Outcome::ALL.len()],
     hits: impl Iterator<Item = u64>,
 ) -> PolicyTotals {
-    let [accept, review, reject, block] =
-        [Outcome::Accept, Outcome::Review, Outcome::Reject, Outcome::Block].map(|it| outcomes[it as usize]);
+    let [accept, review, reject, block] = [Outcome::Accept, Outcome::Review, Outcome::Reject, Outcome::Block]
+        .map(|outcome| outcomes[outcome as usize]);
     let rules = policy.logic.rules.iter().zip(hits);
     let entities = policy.sources.entities.iter();
     let entities =

@@ -135,15 +135,15 @@ impl<'a> Drafts<'a> {
 
     /// Returns a draft and all of its files.
     async fn read(&self, name: &str) -> Result<(Draft, Files), ApiError> {
-        let (pack, call) =
-            (&self.pack.name, DraftRead { pack: self.pack.name.clone(), name: checked(name)? });
+        let pack = &self.pack.name;
+        let call = DraftRead { pack: pack.clone(), name: checked(name)? };
         let draft = system::call(&self.context.router, Some(0), call).await?;
         let draft =
             draft.ok_or_else(|| ApiError::not_found(format!("pack {pack} has no draft named {name}")))?;
         let changes: Changes =
             serde_json::from_str(&draft.changes).map_err(|error| ApiError::internal(error.to_string()))?;
-        let mut files = self.base_files(Ruleset(draft.base)).await?;
 
+        let mut files = self.base_files(Ruleset(draft.base)).await?;
         files.retain(|name, _| !changes.contains_key(name));
         files.extend(changes.into_iter().filter_map(|(name, text)| Some((name, text?))));
         Ok((draft, files))
@@ -162,6 +162,7 @@ impl<'a> Drafts<'a> {
         let router = &self.context.router;
         let changed = before.keys().chain(files.keys()).filter(|name| before.get(*name) != files.get(*name));
         let changes: Changes = changed.map(|name| (name.clone(), files.get(name).cloned())).collect();
+
         let mut draft = Draft {
             pack: self.pack.name.clone(),
             name: checked(name)?,
@@ -181,7 +182,7 @@ impl<'a> Drafts<'a> {
 
         // An uploaded model would otherwise expire before the draft. A missing one is a validation error.
         let models: Vec<_> =
-            changes.values().flatten().filter_map(|it| model_store::referenced_hash(it)).collect();
+            changes.values().flatten().filter_map(|text| model_store::referenced_hash(text)).collect();
         for hash in models.into_iter().take(limits::PACK_MODEL_REFERENCES_MAX) {
             let _ = system::call(router, Some(0), ModelRetain { sha256: hash.to_string() }).await;
         }

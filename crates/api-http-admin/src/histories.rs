@@ -103,22 +103,21 @@ async fn show(
     let matches =
         |filter: &Option<String>, name: &String| filter.as_ref().is_none_or(|filter| filter == name);
     let registry = context.router.registry();
+
     let mut histories = Vec::new();
     let mut token_check = Ok(());
     let policies = registry.policies().iter().filter(|policy| policy.trigger.schedule.is_none());
-
     for policy in policies.filter(|policy| {
         [&policy.id.name, &policy.id.full_name].into_iter().any(|name| matches(&filter.policy, name))
     }) {
-        for entity in (0..policy.sources.entities.len())
-            .filter(|index| matches(&filter.kind, &policy.sources.entities[*index].name))
-        {
-            let kind = &policy.sources.entities[entity].name;
-            if !caller.may_look_up(policy, registry.catalog(), kind) {
+        for (entity, path) in policy.sources.entities.iter().enumerate() {
+            if !matches(&filter.kind, &path.name)
+                || !caller.may_look_up(policy, registry.catalog(), &path.name)
+            {
                 continue;
             }
 
-            token_check = token_check.and_then(|()| policy.sources.entities[entity].check_token(&key));
+            token_check = token_check.and_then(|()| path.check_token(&key));
             let history = read(&context, policy, entity, &key, page).await?;
             if let Some(history) = history.filter(|history| has_data(history) || history.is_partial) {
                 histories.push(explanation::history(policy, registry.catalog(), entity, &history));

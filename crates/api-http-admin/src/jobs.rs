@@ -132,11 +132,14 @@ async fn backtest(
     let runtime = tokio::runtime::Handle::current();
 
     stream_job(&context, &lock, caller, format, move |job| {
-        let baseline = request.baseline;
-        let ranking = request.ranking;
-        let (result, changes) =
-            job.backtest(&pack, request.reinstate, period, ranking, baseline, request.store_changes)?;
-
+        let (result, changes) = job.backtest(
+            &pack,
+            request.reinstate,
+            period,
+            request.ranking,
+            request.baseline,
+            request.store_changes,
+        )?;
         Ok(BacktestResult {
             id: changes.map(|changes| stored.add(node, &runtime, pack.name, changes)),
             ..result
@@ -370,9 +373,12 @@ impl<T: Serialize + Send + 'static> IntoResponse for JobStream<T> {
         let JobStream { first: mut next, mut events, format } = self;
         let (lines, body) = mpsc::channel(1);
         tokio::spawn(async move {
-            while let Some(line) =
-                next.map_or(Some(String::new()), |event| event.map(|event| line(event, format)))
-            {
+            loop {
+                let line = match next {
+                    Ok(Some(event)) => line(event, format),
+                    Ok(None) => return,
+                    Err(_) => String::new(),
+                };
                 if lines.send(format!("{line}\n").into()).await.is_err() {
                     return;
                 }

@@ -31,8 +31,11 @@ pub(crate) fn routes() -> Routes {
 }
 
 fn check_name(name: &str) -> Result<(), ApiError> {
-    let reason = || format!("invalid pack name '{name:.130}': {}", tollgate_rules::NAME_RULE);
-    tollgate_rules::is_name(name).then_some(()).ok_or_else(|| ApiError::parameter("pack", reason()))
+    if !tollgate_rules::is_name(name) {
+        let reason = format!("invalid pack name '{name:.130}': {}", tollgate_rules::NAME_RULE);
+        return Err(ApiError::parameter("pack", reason));
+    }
+    Ok(())
 }
 
 /// A sample of a file of past events.
@@ -123,9 +126,11 @@ async fn generate(
 ) -> Result<Json<GeneratedPack>, ApiError> {
     check_name(&name)?;
     sample.check_sizes()?;
+
     let table = scaffold::table_name(&name);
     let is_taken =
         context.router.registry().catalog().find(&table).is_some() && deployed_pack(&context, &name).is_err();
+
     let generated = analyze(move || {
         let profile = FileProfile::read(&sample, sample.options.time_format.as_deref())?;
         let mut response = GeneratedPack { columns: profile.describe(), ..GeneratedPack::default() };

@@ -249,6 +249,7 @@ async fn pull(
 ) -> Result<Json<PullResult>, ApiError> {
     let pack = deployed_pack(&context, &name)?.name;
     let history = system::call(&context.router, Some(0), DeploymentsRead { pack }).await?;
+
     let registry = context.router.registry();
     let pack = active_pack(&registry, &name)?;
     let ruleset = active_ruleset(&registry, pack);
@@ -256,6 +257,7 @@ async fn pull(
         Some(base) => version(&context.rules, pack, base).await?.files.into_iter().collect(),
         None => Files::new(),
     };
+
     let pulled = select_version(&context, pack, "ruleset", request.ruleset).await?;
     let (ruleset, files) = analyze(move || (tollgate_rules::ruleset(&pulled), files_of(&pulled))).await?;
     let version = versions::read(&context, &pack.name).await?.number(ruleset);
@@ -431,7 +433,6 @@ async fn deploy(
         terms,
         ..deploy_request((&context, &name), &caller, &headers, request.author, request.note).await?
     };
-
     deployment.skips_tests = request.skip_tests;
     if let Some(bases) = request.bases {
         let bases = parse_bases(&bases)?;
@@ -504,8 +505,8 @@ pub(crate) fn check_files(registry: &Registry, pack: &PackDef) -> (PackCheck, Op
         Ok((after, warnings)) => (Some(after), warnings),
         Err(findings) => (None, findings),
     };
-    let mut costs = Vec::new();
 
+    let mut costs = Vec::new();
     for policy in after.iter().flat_map(|after| after.policies().of_pack(&pack.name)) {
         costs.extend(costs::rule_costs(policy).into_iter().map(|cost| RuleCost {
             policy: policy.id.name.clone(),

@@ -130,7 +130,9 @@ async fn log_out(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Result<(SetCookie, Json<SessionInfo>), ApiError> {
-    if let Some(cookie) = access::cookie(&headers, SESSION_COOKIE).filter(|_| caller.name().is_some()) {
+    if let Some(cookie) = access::cookie(&headers, SESSION_COOKIE)
+        && caller.name().is_some()
+    {
         context.security.end_session(&caller, cookie).await?;
     }
     let response = describe(&context, &context.security.anonymous(caller.origin));
@@ -168,7 +170,6 @@ async fn change_password(
             "this node has no users; create one with `tollgate user add`",
         )
     };
-
     let name = caller.name().ok_or_else(no_users)?.to_string();
     let verified = access::log_in(security, &name, PasswordHash::of(&old), caller.origin).await;
 
@@ -258,11 +259,14 @@ async fn finish_sign_on(
     let security = &context.security;
     let provider = provider(&context)?;
     let pending = access::cookie(&headers, SIGN_ON_COOKIE).and_then(|cookie| cookie.split_once('.'));
-    let (Some((secret, next)), Some(code), Some(state)) = (pending, code, state) else {
+    let rejected = || {
         let reason = "the identity provider rejected the login, or the login was not started in this browser; log \
              in again";
-        return Err(security.reject_login("", anonymous.origin, reason).into());
+        security.reject_login("", anonymous.origin, reason)
     };
+    let (secret, next) = pending.ok_or_else(rejected)?;
+    let code = code.ok_or_else(rejected)?;
+    let state = state.ok_or_else(rejected)?;
 
     let oidc_user = provider.finish_login(secret, &state, &code).await;
     let caller = access::sign_on(security, oidc_user, anonymous.origin, "single sign-on")?;

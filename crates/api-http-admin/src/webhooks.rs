@@ -139,7 +139,13 @@ fn unknown(name: &str) -> ApiError {
 }
 
 async fn find(context: &WebhookContext, name: &str) -> Result<WebhookStatus, ApiError> {
-    context.webhooks.list().await?.into_iter().find(|it| it.webhook.name == name).ok_or_else(|| unknown(name))
+    context
+        .webhooks
+        .list()
+        .await?
+        .into_iter()
+        .find(|status| status.webhook.name == name)
+        .ok_or_else(|| unknown(name))
 }
 
 /// Validates, audits and applies a change.
@@ -263,7 +269,7 @@ async fn delete(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<Json<DeletedWebhook>, ApiError> {
-    let delete = async { context.webhooks.delete(&name).await?.then_some(()).ok_or_else(|| unknown(&name)) };
+    let delete = async { if context.webhooks.delete(&name).await? { Ok(()) } else { Err(unknown(&name)) } };
     caller.begin_change(format!("webhook {name:.64}: deleted")).around(delete).await?;
     Ok(Json(DeletedWebhook { name, deleted: true }))
 }
@@ -373,17 +379,19 @@ async fn messages(
 ) -> Result<Json<UndeliveredPage>, ApiError> {
     find(&context, &name).await?;
     caller.audit_personal_read(format_args!("messages of webhook {name}"));
+
     let states = filter.state.map_or(DeliveryState::ALL.into(), |state| vec![state]);
     let call = WebhookQueue { name, states, offset: filter.offset.unwrap_or(0), limit: PAGE_MAX + 1 };
     let found = system::call_on_executor(&context.http.router, None, call).await?;
+
     let has_more = found.len() > PAGE_MAX as usize;
-    let messages = found.into_iter().take(PAGE_MAX as usize).map(|it| UndeliveredMessage {
-        id: it.id,
-        state: it.state,
-        attempts: it.attempts,
-        next_attempt_at: (it.state == DeliveryState::Retrying).then(|| iso(it.due_us)),
-        last_error: it.error,
-        payload: serde_json::from_str(&it.body).unwrap_or_default(),
+    let messages = found.into_iter().take(PAGE_MAX as usize).map(|message| UndeliveredMessage {
+        id: message.id,
+        state: message.state,
+        attempts: message.attempts,
+        next_attempt_at: (message.state == DeliveryState::Retrying).then(|| iso(message.due_us)),
+        last_error: message.error,
+        payload: serde_json::from_str(&message.body).unwrap_or_default(),
     });
 
     Ok(Json(UndeliveredPage { messages: messages.collect(), has_more }))

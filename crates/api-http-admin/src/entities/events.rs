@@ -97,8 +97,8 @@ async fn list(
         return Err(ApiError::parameter("limit", format!("expected a number from 1 to {LIMIT_MAX}")));
     }
 
-    let from_us = filter.from.map_or(-i64::MAX, |it| it.0);
-    let to_us = filter.to.map_or(i64::MAX, |it| it.0);
+    let from_us = filter.from.map_or(-i64::MAX, |time| time.0);
+    let to_us = filter.to.map_or(i64::MAX, |time| time.0);
     if from_us > to_us {
         return Err(ApiError::parameter("from", "must not be later than `to`"));
     }
@@ -111,9 +111,9 @@ async fn list(
     let directory = Directory::new(&context, &caller).in_policy(filter.policy.as_deref())?;
     let (key, sources) = directory.resolve(&filter.entity_type, &filter.key)?;
     let mut warnings = directory.hidden_warnings(|source| source.name() == filter.entity_type);
+
     let mut policies = Vec::new();
     let mut pages = Vec::new();
-
     for source in distinct_events(&sources) {
         for partition in directory.partitions(source, std::slice::from_ref(&key)) {
             let policy = (&*source.policy).into();
@@ -122,7 +122,9 @@ async fn list(
             let call = TimelineRead { policy, entity, key: key.clone(), start, from_us, limit, outcomes };
             let page = system::call(&context.router, Some(partition), call).await?;
 
-            warnings.extend(source.index_warning().filter(|_| page.is_partial));
+            if page.is_partial {
+                warnings.extend(source.index_warning());
+            }
             policies.push(&source.policy);
             pages.push(page);
         }

@@ -75,10 +75,12 @@ pub(crate) async fn search(
     let mut directory = Directory::new(context, caller).in_policy(filter.policy.as_deref())?;
     let (key, _) = directory.resolve(&filter.entity_type, &filter.key)?;
     if let Some(types) = &filter.types {
-        types.split(',').try_for_each(|name| directory.of_type("types", name).map(drop))?;
+        for name in types.split(',') {
+            directory.of_type("types", name)?;
+        }
         for sources in [&mut directory.sources, &mut directory.hidden] {
-            sources.retain(|it| {
-                it.name() == filter.entity_type || types.split(',').any(|name| name == it.name())
+            sources.retain(|source| {
+                source.name() == filter.entity_type || types.split(',').any(|name| name == source.name())
             });
         }
     }

@@ -221,7 +221,10 @@ fn plan(
     let mut used = BTreeSet::new();
     let is_chosen = |rule: &&ListRule| {
         effect.is_none_or(|effect| rule.effect == effect && rule.writable)
-            && request.lists.as_ref().map_or(rule.default || effect.is_none(), |it| it.contains(&rule.list))
+            && request
+                .lists
+                .as_ref()
+                .map_or(rule.default || effect.is_none(), |lists| lists.contains(&rule.list))
     };
 
     for EntityIdentifier { entity_type, key: EntryText(key) } in &request.entities {
@@ -229,14 +232,15 @@ fn plan(
         let sources = all.iter().filter(|(source, _)| source.name() == entity_type);
         let sources: Vec<_> =
             sources.filter_map(|(source, rules)| Some((source, rules, source.key(key)?))).collect();
-        let chosen =
-            BTreeSet::from_iter(sources.iter().flat_map(|it| it.1).filter(is_chosen).map(|rule| &rule.list));
+        let chosen = BTreeSet::from_iter(
+            sources.iter().flat_map(|(_, rules, _)| *rules).filter(is_chosen).map(|rule| &rule.list),
+        );
         if chosen.is_empty() {
             return Err(no_list(entity_type, effect, request.lists.is_some()));
         }
 
         for (source, rules, key) in
-            sources.iter().filter(|it| it.1.iter().any(|rule| chosen.contains(&rule.list)))
+            sources.iter().filter(|(_, rules, _)| rules.iter().any(|rule| chosen.contains(&rule.list)))
         {
             plan.policies.insert(source.policy.id.full_name.clone());
             for rule in rules.iter().filter(|rule| rule.writable) {
@@ -329,10 +333,12 @@ async fn apply(
 
     let added = changes.iter().map(|change| change.put.len()).sum();
     let removed = system::call(&directory.context.router, None, ListsChange { changes }).await?;
-    let entities: Vec<_> = request.entities.iter().map(|it| (&*it.entity_type, &*it.key.0)).collect();
-    let mut warnings = directory.hidden_warnings(|source| entities.iter().any(|it| it.0 == source.name()));
-    let listings = read(directory, &entities).await?;
 
+    let entities: Vec<_> =
+        request.entities.iter().map(|entity| (&*entity.entity_type, &*entity.key.0)).collect();
+    let mut warnings =
+        directory.hidden_warnings(|source| entities.iter().any(|(name, _)| *name == source.name()));
+    let listings = read(directory, &entities).await?;
     for ((entity_type, key), (status, lists)) in entities.iter().zip(listings) {
         let state = match status {
             Some(EntityStatus::Blocked) if effect != Some(ListEffect::Block) => "blocked",
@@ -340,8 +346,11 @@ async fn apply(
             _ => continue,
         };
 
-        let lists =
-            lists.iter().map(|it| format!("{} on {}", it.entry, it.list)).collect::<Vec<_>>().join(", ");
+        let lists = lists
+            .iter()
+            .map(|member| format!("{} on {}", member.entry, member.list))
+            .collect::<Vec<_>>()
+            .join(", ");
         warnings.insert(format!("The {entity_type} {key} is still {state}. It matches {lists}."));
     }
 

@@ -70,7 +70,10 @@ impl<'a> Directory<'a> {
         }
 
         if self.sources.is_empty() && self.hidden.is_empty() {
-            let hint = did_you_mean(name, self.registry.policies().iter().map(|it| it.id.full_name.as_str()));
+            let hint = did_you_mean(
+                name,
+                self.registry.policies().iter().map(|policy| policy.id.full_name.as_str()),
+            );
             return Err(ApiError::parameter("policy", format!("no policy {name} has entities{hint}")));
         }
 
@@ -104,8 +107,9 @@ impl<'a> Directory<'a> {
         let keys: Vec<_> = sources.iter().filter_map(|source| source.key(key)).collect();
 
         // `007` stays as it is if any policy has string keys.
-        let Some(canonical) = keys.iter().find(|it| *it == key).or(keys.first()) else {
-            let path = sources.iter().find(|it| it.policy.stores_decisions()).unwrap_or(&sources[0]).path();
+        let Some(canonical) = keys.iter().find(|candidate| *candidate == key).or(keys.first()) else {
+            let path =
+                sources.iter().find(|source| source.policy.stores_decisions()).unwrap_or(&sources[0]).path();
             let invalid = format!("invalid {entity_type} key; expected a non-empty {}", path.key_type);
             return Err(ApiError::parameter(
                 "key",
@@ -187,7 +191,6 @@ async fn types(State(context): State<Arc<HttpContext>>) -> Result<Json<EntityTyp
         let name = source.name().to_string();
         let known = types.entry(name.clone()).or_insert(EntityType { name, policies: vec![], lists: vec![] });
         known.lists.extend(list_rules(&source));
-
         known.policies.push(EntityDeclaration {
             pack: source.policy.id.pack.clone(),
             policy: source.policy.id.name.clone(),
@@ -271,12 +274,13 @@ async fn show(
         Some(name) => vec![directory.resolve(name, &key)?],
         None => directory.types().into_iter().filter_map(|name| directory.resolve(name, &key).ok()).collect(),
     };
+
     let mut entities = Vec::new();
     let mut has_data = false;
-
     for (key, sources) in found {
         let entity = summarize(&directory, key, &sources, &mut warnings).await?;
-        let is_known = !entity.records.is_empty() || entity.lists.as_ref().is_some_and(|it| !it.is_empty());
+        let is_known =
+            !entity.records.is_empty() || entity.lists.as_ref().is_some_and(|lists| !lists.is_empty());
         has_data |= is_known;
         if is_known || wanted.is_some() {
             directory.audit(&sources, &format!("an entity of type {}", entity.entity_type));
@@ -286,7 +290,9 @@ async fn show(
 
     // Reject an untokenized card number, because an empty result could be mistaken for a clean history.
     if !has_data && key.bytes().filter(u8::is_ascii_digit).count() >= crate::histories::NUMBER_DIGITS_MIN {
-        for source in directory.sources.iter().filter(|it| wanted.is_none_or(|name| name == it.name())) {
+        for source in
+            directory.sources.iter().filter(|source| wanted.is_none_or(|name| name == source.name()))
+        {
             source.path().check_token(&key).map_err(|reason| ApiError::parameter("key", reason))?;
         }
     }
@@ -318,13 +324,18 @@ async fn summarize(
             continue;
         };
 
-        warnings.extend(source.index_warning().filter(|_| history.is_partial));
+        if history.is_partial {
+            warnings.extend(source.index_warning());
+        }
         if crate::histories::has_data(&history) {
             let page = explanation::history(&source.policy, registry.catalog(), source.entity, &history);
-            let pack = page.pack;
-            let policy = page.policy;
-            let description = page.description;
-            records.push(EntityRecord { pack, policy, description, row: page.row, ledgers: page.ledgers });
+            records.push(EntityRecord {
+                pack: page.pack,
+                policy: page.policy,
+                description: page.description,
+                row: page.row,
+                ledgers: page.ledgers,
+            });
         }
     }
 

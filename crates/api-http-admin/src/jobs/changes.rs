@@ -58,9 +58,11 @@ impl StoredBacktests {
         let name = BacktestName { pack, id: random_secret() };
         let id = name.id.clone();
         let stored = self.clone();
+
         let mut all = self.0.lock();
         all.push_front((name.clone(), changes));
         all.truncate(BACKTESTS_MAX);
+
         runtime.spawn(async move {
             for _ in 0..RETENTION_SECONDS {
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -81,7 +83,9 @@ impl StoredBacktests {
 
     fn get(&self, name: &BacktestName) -> Result<ChangeLog, ApiError> {
         let all = self.0.lock();
-        let found = all.iter().find(|(it, _)| it.id == name.id && it.pack.eq_ignore_ascii_case(&name.pack));
+        let found = all
+            .iter()
+            .find(|(stored, _)| stored.id == name.id && stored.pack.eq_ignore_ascii_case(&name.pack));
         found.map(|(_, changes)| changes.clone()).ok_or_else(|| {
             ApiError::not_found("the changed decisions of this backtest are no longer stored; run it again")
         })
@@ -143,7 +147,8 @@ async fn list(
         return Err(ApiError::parameter("limit", format!("use a number from 1 to {PAGE_ROWS_MAX}")));
     }
 
-    let parse = |cursor: String| u128::from_str_radix(&cursor, 16).ok().filter(|_| cursor.len() == 32);
+    let parse =
+        |cursor: String| if cursor.len() == 32 { u128::from_str_radix(&cursor, 16).ok() } else { None };
     let position = paging.cursor.map_or(Some(0), parse);
     let position =
         position.ok_or_else(|| ApiError::parameter("cursor", "use the next_cursor of the previous page"))?;
@@ -175,6 +180,7 @@ async fn export(
     stored.get(&name)?;
     caller.audit_personal_read(format_args!("the changed decisions of a backtest of {}", name.pack));
     let disposition = format!("attachment; filename=\"{}-changes.csv\"", name.pack);
+
     let (sender, chunks) = mpsc::channel(1);
     let (end, events) = mpsc::channel(1);
     let filter = Arc::new(filter);
@@ -212,7 +218,9 @@ fn csv_line(change: &ChangedDecision) -> String {
         format!("{},{score},{}", csv_text(&side.action), csv_text(&side.rules.join(" ")))
     });
 
-    let [event, currency, label] = [&change.event_id, &change.currency, &change.label].map(optional);
+    let event = optional(&change.event_id);
+    let currency = optional(&change.currency);
+    let label = optional(&change.label);
     let ChangedDecision { id, at, policy, fraud, .. } = change;
     let entity = csv_text(&change.entity);
     format!("{id},{event},{at},{policy},{entity},{amount},{currency},{label},{fraud},{before},{after}\r\n")

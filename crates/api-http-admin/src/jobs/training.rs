@@ -77,6 +77,7 @@ async fn export(
 ) -> Result<Response, ApiError> {
     let pack = candidate(deployed_pack(&context, &pack)?.name, request.files)?;
     caller.audit_personal_read(format_args!("a training set of {}", pack.name));
+
     let (sender, chunks) = mpsc::channel(4);
     let period = period(request.since, request.until);
     let out = ChunkWriter { sender, runtime: Handle::current(), buffer: Vec::new() };

@@ -7,12 +7,12 @@ pub(super) fn write(out: &mut Exposition, status: &NodeStatus) {
     let tables = &status.storage.tables;
     let tier = &status.disk_tier;
     let mut rows = out.gauge("tollgate_table_disk_rows", "Rows of a table that are in the disk tier.");
-    for table in tables.iter() {
+    for table in tables {
         rows.sample(&[("table", &table.name)], table.disk_rows);
     }
 
     let mut bytes = out.gauge("tollgate_table_disk_bytes", "Uncompressed size of a table's rows on disk.");
-    for table in tables.iter() {
+    for table in tables {
         bytes.sample(&[("table", &table.name)], table.disk_bytes);
     }
 
@@ -42,7 +42,6 @@ pub(super) fn write(out: &mut Exposition, status: &NodeStatus) {
         "tollgate_time_until_full_seconds",
         "Projected time until writes are rejected, by resource; +Inf if the data is not growing.",
     );
-
     for (resource, projection) in [("memory", status.capacity.memory), ("disk", status.capacity.disk)] {
         let seconds = projection.full_in_s.map_or("+Inf".to_string(), |seconds| seconds.to_string());
         full.sample(&[("resource", resource)], seconds);

@@ -58,8 +58,8 @@ impl Family<'_> {
 
     pub(super) fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.text.push_str(self.name);
-        for (n, (name, label)) in labels.iter().enumerate() {
-            let before = if n == 0 { '{' } else { ',' };
+        for (index, (name, label)) in labels.iter().enumerate() {
+            let before = if index == 0 { '{' } else { ',' };
             let escaped = label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             write!(self.text, "{before}{name}=\"{escaped}\"").expect("writing to a String cannot fail");
         }

@@ -50,8 +50,7 @@ fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -
     tables(&mut out, &status.storage.tables);
     capacity::write(&mut out, status);
     replication(&mut out, &status.service.partitions);
-
-    for report in status.cluster.iter() {
+    if let Some(report) = &status.cluster {
         cluster(&mut out, report);
     }
 
@@ -61,8 +60,7 @@ fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -
     kafka::write(&mut out, lags);
     log(&mut out, &status.log);
     snapshots(&mut out, status);
-
-    for status in status.backup.iter() {
+    if let Some(status) = &status.backup {
         backup(&mut out, status);
     }
 
@@ -79,6 +77,7 @@ fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -
         .value(status.process.dropped_log_lines);
     limits(&mut out, &status.ports);
     security(&mut out, &status.security);
+
     out.gauge("tollgate_writes_refused", "1 while writes are rejected because memory or disk space is low.")
         .value(u8::from(status.service.writes_refused.is_some()));
     out.gauge(
@@ -88,12 +87,14 @@ fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -
     .value(status.service.clock.jump_seconds);
     out.gauge("tollgate_clock_behind_data_seconds", "How far the latest transaction is ahead of node time.")
         .value(status.service.clock.transactions_ahead_seconds);
+
     out.gauge("tollgate_memory_used_bytes", "Memory that counts against the limit; excludes freed memory.")
         .value(status.process.memory_used_bytes);
     out.gauge("tollgate_memory_limit_bytes", "Process memory above which writes are rejected.")
         .value(status.process.memory_limit_bytes);
     out.gauge("tollgate_disk_free_bytes", "Free space in the file system of the data directory.")
         .value(status.machine.disk_free_bytes);
+
     request_memory(&mut out, &status.process);
     process(&mut out, &status.process);
 
@@ -124,7 +125,6 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
             ("failed", procedure.failed),
             ("repeated", procedure.repeated),
         ];
-
         for (outcome, count) in outcomes {
             calls.sample(&[("procedure", &procedure.name), ("outcome", outcome)], count);
         }
@@ -145,8 +145,7 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
         ("rejected", decided.rejected),
         ("fraud", decided.blocked),
     ];
-
-    for (outcome, count) in outcomes.iter() {
+    for (outcome, count) in outcomes {
         decisions.sample(&[("outcome", outcome)], count);
     }
 
@@ -170,7 +169,7 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
 
 fn tables(out: &mut Exposition, tables: &[TableStatus]) {
     let mut rows = out.gauge("tollgate_table_rows", "Rows in a table, stream or view, in both tiers.");
-    for table in tables.iter() {
+    for table in tables {
         rows.sample(&[("table", &table.name)], table.rows);
     }
 
@@ -179,10 +178,9 @@ fn tables(out: &mut Exposition, tables: &[TableStatus]) {
         "Memory used by a table, stream or view on this node, by kind: rows, tails (variable-length data) \
          or indexes.",
     );
-
     for table in tables {
         let kinds = [("rows", table.row_bytes), ("tails", table.tail_bytes), ("indexes", table.index_bytes)];
-        for (kind, count) in kinds.iter() {
+        for (kind, count) in kinds {
             bytes.sample(&[("table", &table.name), ("kind", kind)], count);
         }
     }
@@ -197,14 +195,16 @@ fn tables(out: &mut Exposition, tables: &[TableStatus]) {
 }
 
 fn replication(out: &mut Exposition, partitions: &[PartitionRole]) {
-    let labels: Vec<String> = partitions.iter().map(|role| role.partition.to_string()).collect();
-    let each = || labels.iter().map(String::as_str).zip(partitions);
     let mut leader = out.gauge("tollgate_partition_leader", "1 if this node is the partition's leader.");
-    each().for_each(|(label, role)| leader.sample(&[("partition", label)], u8::from(role.leads)));
+    for role in partitions {
+        leader.sample(&[("partition", &role.partition.to_string())], u8::from(role.leads));
+    }
 
     let mut applied =
         out.gauge("tollgate_partition_applied_index", "Last log index applied to the partition.");
-    each().for_each(|(label, role)| applied.sample(&[("partition", label)], role.applied_index));
+    for role in partitions {
+        applied.sample(&[("partition", &role.partition.to_string())], role.applied_index);
+    }
 }
 
 fn cluster(out: &mut Exposition, report: &ClusterReport) {
@@ -250,46 +250,40 @@ fn exports(out: &mut Exposition, partition_exports: &[PartitionExportStatus]) {
 
     type Value = fn(&PartitionExportStatus) -> u64;
 
-    let each = |mut family: Family<'_>, value: Value| {
-        for partition_export in partition_exports {
-            let partition = partition_export.partition.to_string();
-            let labels = [
-                ("export", partition_export.export.as_str()),
-                ("stream", &partition_export.stream),
-                ("partition", &partition),
-            ];
-            family.sample(&labels, value(partition_export));
+    let write_samples = |mut family: Family<'_>, value: Value| {
+        for status in partition_exports {
+            let partition = status.partition.to_string();
+            let labels =
+                [("export", status.export.as_str()), ("stream", &status.stream), ("partition", &partition)];
+            family.sample(&labels, value(status));
         }
     };
 
     let lag = out.gauge("tollgate_export_lag_rows", "Stream rows not yet delivered to the export target.");
-    each(lag, |partition_export| partition_export.lag_rows);
+    write_samples(lag, |status| status.lag_rows);
+
     let running =
         out.gauge("tollgate_export_running", "1 while the export is running or idle; 0 after an error.");
-    each(running, |partition_export| u64::from(partition_export.state == ExportState::Running));
+    write_samples(running, |status| u64::from(status.state == ExportState::Running));
 
     let counters: [(&str, &str, Value); 5] = [
-        ("tollgate_export_files_total", "Files written to the data lake.", |partition_export| {
-            partition_export.lake.as_ref().map_or(0, |lake| lake.files)
+        ("tollgate_export_files_total", "Files written to the data lake.", |status| {
+            status.lake.as_ref().map_or(0, |lake| lake.files)
         }),
-        ("tollgate_export_rows_total", "Rows delivered to the export target.", |partition_export| {
-            partition_export.rows
-        }),
-        ("tollgate_export_errors_total", "Export errors that caused a retry.", |partition_export| {
-            partition_export.errors
-        }),
-        ("tollgate_export_dead_letters_total", "Rows rejected by the export target.", |partition_export| {
-            partition_export.dead_letters
+        ("tollgate_export_rows_total", "Rows delivered to the export target.", |status| status.rows),
+        ("tollgate_export_errors_total", "Export errors that caused a retry.", |status| status.errors),
+        ("tollgate_export_dead_letters_total", "Rows rejected by the export target.", |status| {
+            status.dead_letters
         }),
         (
             "tollgate_export_lost_rows_total",
             "Rows removed by stream retention before they were exported.",
-            |partition_export| partition_export.lost_rows,
+            |status| status.lost_rows,
         ),
     ];
 
     for (name, help, value) in counters {
-        each(out.counter(name, help), value);
+        write_samples(out.counter(name, help), value);
     }
 }
 
@@ -337,7 +331,6 @@ fn backup(out: &mut Exposition, backup: &BackupStatus) {
     out.gauge("tollgate_backup_failing", "1 while writing or pruning backups fails.")
         .value(u8::from(backup.error.is_some() || backup.pruning_error.is_some()));
     out.counter("tollgate_backup_failures_total", "Failed backup attempts.").value(backup.failures);
-
     out.counter(
         "tollgate_backup_written_bytes_total",
         "Write-ahead log and snapshot bytes copied to the backup.",
@@ -355,7 +348,6 @@ fn limits(out: &mut Exposition, ports: &PortsStatus) {
         "tollgate_connections_refused_total",
         "Connections rejected or terminated, by protocol and reason.",
     );
-
     for port in ports.all() {
         for by_reason in &port.refused {
             let labels = [("protocol", port.protocol.as_str()), ("reason", by_reason.reason.as_str())];

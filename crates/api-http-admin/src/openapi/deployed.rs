@@ -88,7 +88,9 @@ impl Builder<'_> {
             // `TABLE.update` takes its key twice by position, but only once by name.
             if !properties.contains_key(&parameter.name) {
                 properties.insert(parameter.name.clone(), schema.clone());
-                required.extend((!is_optional(procedure, parameter)).then_some(&parameter.name));
+                if !is_optional(procedure, parameter) {
+                    required.push(&parameter.name);
+                }
             }
         }
 
@@ -97,11 +99,10 @@ impl Builder<'_> {
         let count_min =
             parameters.iter().rposition(|parameter| !parameter.omittable).map_or(0, |last| last + 1);
         let mut by_position = json!({ "type": "array", "minItems": count_min, "maxItems": parameters.len() });
-
         if parameters.is_empty() {
-            by_position["items"] = json!({})
+            by_position["items"] = json!({});
         } else {
-            by_position["prefixItems"] = schemas.into()
+            by_position["prefixItems"] = schemas.into();
         }
 
         let body = json!({
@@ -110,9 +111,12 @@ impl Builder<'_> {
             "required": Vec::from_iter((count_min > 0).then_some("parameters")),
             "additionalProperties": false,
         });
-
         let body = self.add_schema(&format!("{name} call"), body);
-        let mut options = Vec::from_iter((!procedure.read_only).then(idempotency_key));
+
+        let mut options = Vec::new();
+        if !procedure.read_only {
+            options.push(idempotency_key());
+        }
         if procedure.kind == Kind::Directed {
             let schema = json!({ "type": "integer", "minimum": 0 });
             options.push(json!({ "name": "partition", "in": "query", "required": true, "schema": schema }));
@@ -157,7 +161,6 @@ impl Builder<'_> {
             "description": "The number of milliseconds after which you receive a fallback decision",
             "schema": { "type": "integer", "minimum": 1 },
         })];
-
         options.push(json!({
             "name": tollgate_api_http::policies::DRY_RUN,
             "in": "query",
@@ -200,29 +203,34 @@ impl Builder<'_> {
     ) -> Value {
         let mut properties = Map::new();
         let mut required = Vec::new();
-        while let Some(&(_, first)) = inputs.first().filter(|_| depth < DEPTH_MAX) {
+        while depth < DEPTH_MAX
+            && let Some(&(_, first)) = inputs.first()
+        {
             let field = &first.path[depth];
             // Several columns can read one field, as in `given(location)` and `location.country`.
             let readers: Vec<_> = inputs.extract_if(.., |(_, input)| input.path[depth] == *field).collect();
             let is_required = readers.iter().any(|(index, input)| {
                 input.conversion != Conversion::Given && !event.fields()[*index].nullable
             });
+
             let (nested, direct): (Vec<_>, Vec<_>) =
                 readers.into_iter().partition(|(_, input)| input.path.len() > depth + 1);
             let strictest = direct.into_iter().min_by_key(|(_, input)| {
                 (input.conversion == Conversion::Given, input.conversion != Conversion::Value)
             });
-            let schema = match strictest.filter(|_| nested.is_empty()) {
-                Some((index, input)) => values::event_field(
+            let schema = match strictest {
+                Some((index, input)) if nested.is_empty() => values::event_field(
                     input.conversion,
                     event.fields()[index].column_type,
                     event.field_bounds(index),
                 ),
-                None => self.add_event(&format!("{name} {field:.64}"), event, nested, depth + 1),
+                _ => self.add_event(&format!("{name} {field:.64}"), event, nested, depth + 1),
             };
 
             properties.insert(field.clone(), values::nullable_if(!is_required, schema));
-            required.extend(is_required.then_some(field));
+            if is_required {
+                required.push(field);
+            }
         }
 
         let mut schema = json!({ "type": "object", "properties": properties, "required": required });
@@ -239,6 +247,7 @@ impl Builder<'_> {
             .map(|(name, field)| (name.clone(), values::decision_field(*field, &policy.event)))
             .collect();
         let mut schema = json!({ "type": "object", "properties": properties, "required": Vec::from_iter(properties.keys()) });
+
         let features = policy.logic.features.iter().map(|feature| {
             (
                 feature.name.clone(),
@@ -250,7 +259,6 @@ impl Builder<'_> {
             json!({ "properties": Map::from_iter(features) }),
             json!({ "additionalProperties": { "type": ["number", "null"] } }),
         ];
-
         for (name, mut detail) in
             DETAIL_COLUMNS.into_iter().zip(details).filter(|(name, _)| !properties.contains_key(*name))
         {
@@ -281,7 +289,9 @@ fn words(name: &str) -> Vec<String> {
     let mut spaced = String::new();
     let mut previous = ' ';
     for letter in name.chars() {
-        spaced.extend((previous.is_ascii_lowercase() && letter.is_ascii_uppercase()).then_some(' '));
+        if previous.is_ascii_lowercase() && letter.is_ascii_uppercase() {
+            spaced.push(' ');
+        }
         spaced.push(if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { ' ' });
         previous = letter;
     }

@@ -46,6 +46,7 @@ fn document(routes: &RouteTable, registry: &Registry) -> Value {
             add_access_and_errors(operation, routes.find(&method, path).properties.requirement);
         }
     }
+
     webhooks::add_messages(&mut document);
     document["security"] = json!(credentials());
     document["components"]["securitySchemes"] = security_schemes();

@@ -20,16 +20,17 @@ pub(super) fn parameters(procedure: &tollgate_procedures::Procedure) -> Vec<Valu
     use tollgate_sql::SqlType;
 
     let mut inputs = procedure.signature.iter().flat_map(|signature| signature.inputs());
-    let schemas = procedure.parameters.iter().map(|declared| match inputs.next().map(|it| it.sql_type) {
-        Some(SqlType::Json | SqlType::Jsonb) => {
-            json!({ "description": "A JSON value, or its text as a string" })
-        }
-        Some(SqlType::Array(element)) => {
-            let items = nullable_if(true, request_value(element.column_type()));
-            nullable_if(true, json!({ "type": "array", "items": items }))
-        }
-        _ => parameter(declared),
-    });
+    let schemas =
+        procedure.parameters.iter().map(|declared| match inputs.next().map(|input| input.sql_type) {
+            Some(SqlType::Json | SqlType::Jsonb) => {
+                json!({ "description": "A JSON value, or its text as a string" })
+            }
+            Some(SqlType::Array(element)) => {
+                let items = nullable_if(true, request_value(element.column_type()));
+                nullable_if(true, json!({ "type": "array", "items": items }))
+            }
+            _ => parameter(declared),
+        });
 
     schemas.collect()
 }
@@ -101,11 +102,14 @@ pub(super) fn decision_field(field: OutputField, event: &EventTable) -> Value {
 }
 
 pub(super) fn nullable_if(is_nullable: bool, mut schema: Value) -> Value {
-    if is_nullable && schema.get("$ref").is_some() {
+    if !is_nullable {
+        return schema;
+    }
+    if schema.get("$ref").is_some() {
         return json!({ "oneOf": [schema, { "type": "null" }] });
     }
 
-    match schema.get_mut("type").filter(|_| is_nullable) {
+    match schema.get_mut("type") {
         Some(Value::Array(types)) => types.push("null".into()),
         Some(single) => *single = json!([single, "null"]),
         None => {}

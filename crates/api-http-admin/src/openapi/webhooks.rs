@@ -23,13 +23,12 @@ fn add<Data: ToSchema>(document: &mut Value, event_type: &str, summary: &str) {
         ("webhook-timestamp", "The time of this attempt, in seconds since the Unix epoch"),
         ("webhook-signature", "Standard Webhooks `v1` signatures, separated by spaces"),
     ];
-
     let headers = headers.map(|(name, description)| {
         let schema = json!({ "type": "string" });
         json!({ "name": name, "in": "header", "required": true, "description": description, "schema": schema })
     });
-    let name = format!("{}Message", Data::name());
 
+    let name = format!("{}Message", Data::name());
     document["components"]["schemas"][&name] = json!({
         "type": "object",
         "required": ["type", "timestamp", "data"],
