@@ -77,7 +77,7 @@ fn may_read(broker: &KafkaBroker, caller: &Caller, name: &str) -> bool {
 }
 
 fn check_read(broker: &KafkaBroker, caller: &Caller, name: &str) -> Result<(), PermissionDenied> {
-    may_read(broker, caller, name).then_some(()).ok_or_else(|| caller.deny_reading(name))
+    if may_read(broker, caller, name) { Ok(()) } else { Err(caller.deny_reading(name)) }
 }
 
 /// Returns whether the caller may see a topic's metadata and offsets.
@@ -92,7 +92,7 @@ pub(crate) fn check_describe(
     caller: &Caller,
     name: &str,
 ) -> Result<(), PermissionDenied> {
-    may_describe(broker, caller, name).then_some(()).ok_or_else(|| caller.deny_reading(name))
+    if may_describe(broker, caller, name) { Ok(()) } else { Err(caller.deny_reading(name)) }
 }
 
 /// Authorizes reading a topic. Returns a mask if the caller may not see its personal columns.
@@ -166,11 +166,12 @@ pub(crate) fn check(
     let require = |permission, code| {
         caller.require(permission, format_args!("send {api}")).map_err(|denial| AccessError(code, denial))
     };
-    let each = |names: &mut dyn Iterator<Item = &String>,
-                check: fn(&KafkaBroker, &Caller, &str) -> Result<(), PermissionDenied>| {
-        let denial = names.filter_map(|name| check(broker, caller, name).err()).next();
-        denial.map_or(Ok(None), |denial| Err(AccessError(TopicAuthorizationFailed, denial)))
-    };
+    let check_topics =
+        |names: &mut dyn Iterator<Item = &String>,
+         check: fn(&KafkaBroker, &Caller, &str) -> Result<(), PermissionDenied>| {
+            let denial = names.filter_map(|name| check(broker, caller, name).err()).next();
+            denial.map_or(Ok(None), |denial| Err(AccessError(TopicAuthorizationFailed, denial)))
+        };
 
     let change = |permission, code, names: &mut dyn Iterator<Item = &String>| {
         let names: Vec<String> = names.take(10).map(|name| format!("{name:.80}")).collect();
@@ -188,16 +189,16 @@ pub(crate) fn check(
 
     match request {
         Request::ListOffsets(request) => {
-            each(&mut request.topics.iter().map(|topic| &topic.name), check_describe)
+            check_topics(&mut request.topics.iter().map(|topic| &topic.name), check_describe)
         }
         Request::OffsetForLeaderEpoch(request) => {
-            each(&mut request.topics.iter().map(|topic| &topic.topic), check_describe)
+            check_topics(&mut request.topics.iter().map(|topic| &topic.topic), check_describe)
         }
         Request::OffsetCommit(request) => {
-            each(&mut request.topics.iter().map(|topic| &topic.name), check_read)
+            check_topics(&mut request.topics.iter().map(|topic| &topic.name), check_read)
         }
         Request::OffsetDelete(request) => {
-            each(&mut request.topics.iter().map(|topic| &topic.name), check_read)?;
+            check_topics(&mut request.topics.iter().map(|topic| &topic.name), check_read)?;
             Ok(Some(format!("{api} {:.255}", request.group_id)))
         }
         Request::JoinGroup(_) | Request::SyncGroup(_) | Request::Heartbeat(_) | Request::LeaveGroup(_) => {
@@ -210,12 +211,11 @@ pub(crate) fn check(
             change(Permission::Admin, GroupAuthorizationFailed, &mut request.groups_names.iter())
         }
         // ADMIN is not required, because stream processors create their own internal topics.
-        Request::CreateTopics(request) => change(
-            Permission::StreamWrite,
-            TopicAuthorizationFailed,
-            &mut request.topics.iter().map(|topic| &topic.name),
-        )
-        .map(|subject| subject.filter(|_| !request.validate_only)),
+        Request::CreateTopics(request) => {
+            let mut names = request.topics.iter().map(|topic| &topic.name);
+            let subject = change(Permission::StreamWrite, TopicAuthorizationFailed, &mut names)?;
+            Ok(if request.validate_only { None } else { subject })
+        }
         Request::DeleteTopics(request) => alter(
             &mut request.topics.iter().filter_map(|topic| topic.name.as_ref()).chain(&request.topic_names),
         ),
@@ -269,7 +269,10 @@ pub(crate) async fn record_outcome(record: ChangeRecord, api: &str, response: &R
         Response::IncrementalAlterConfigs(body) => {
             body.responses.iter().map(|item| (&*item.resource_name, item.error)).collect()
         }
-        Response::OffsetDelete(body) => return record.finish(!body.error.is_error()).await,
+        Response::OffsetDelete(body) => {
+            record.finish(!body.error.is_error()).await;
+            return;
+        }
         _ => Vec::new(),
     };
 
@@ -292,7 +295,7 @@ macro_rules! with {
     }};
 }
 
-fn each<A, B>(items: Vec<A>, to_result: impl Fn(A) -> B) -> Vec<B> {
+fn map_vec<A, B>(items: Vec<A>, to_result: impl Fn(A) -> B) -> Vec<B> {
     items.into_iter().map(to_result).collect()
 }
 
@@ -309,20 +312,20 @@ impl AccessError {
             Request::OffsetDelete(_) => with!(offset_delete::OffsetDeleteResponse { error }).into(),
             Request::DescribeLogDirs(_) => with!(describe_log_dirs::DescribeLogDirsResponse { error }).into(),
             Request::DescribeGroups(request) => {
-                let groups = each(request.groups, |group_id| {
+                let groups = map_vec(request.groups, |group_id| {
                     with!(describe_groups::DescribedGroup { group_id, error })
                 });
                 with!(describe_groups::DescribeGroupsResponse { groups }).into()
             }
             Request::DeleteGroups(request) => {
-                let results = each(request.groups_names, |group_id| delete_groups::DeletableGroupResult {
+                let results = map_vec(request.groups_names, |group_id| delete_groups::DeletableGroupResult {
                     group_id,
                     error,
                 });
                 with!(delete_groups::DeleteGroupsResponse { results }).into()
             }
             Request::OffsetFetch(request) => {
-                let groups = each(request.into_groups(version), |group| {
+                let groups = map_vec(request.into_groups(version), |group| {
                     with!(offset_fetch::OffsetFetchResponseGroup { group_id: group.group_id, error })
                 });
                 offset_fetch::OffsetFetchResponse::new(version, groups).into()
@@ -335,9 +338,9 @@ impl AccessError {
         let error = self.0;
         match request {
             Request::ListOffsets(request) => {
-                let topics = each(request.topics, |topic| list_offsets::ListOffsetsTopicResponse {
+                let topics = map_vec(request.topics, |topic| list_offsets::ListOffsetsTopicResponse {
                     name: topic.name,
-                    partitions: each(topic.partitions, |item| {
+                    partitions: map_vec(topic.partitions, |item| {
                         with!(list_offsets::ListOffsetsPartitionResponse {
                             partition_index: item.partition_index,
                             error
@@ -349,9 +352,9 @@ impl AccessError {
             }
             Request::OffsetForLeaderEpoch(request) => {
                 let topics =
-                    each(request.topics, |topic| offset_for_leader_epoch::OffsetForLeaderTopicResult {
+                    map_vec(request.topics, |topic| offset_for_leader_epoch::OffsetForLeaderTopicResult {
                         topic: topic.topic,
-                        partitions: each(topic.partitions, |item| {
+                        partitions: map_vec(topic.partitions, |item| {
                             with!(offset_for_leader_epoch::EpochEndOffset {
                                 partition: item.partition,
                                 error
@@ -362,23 +365,27 @@ impl AccessError {
                 with!(offset_for_leader_epoch::OffsetForLeaderEpochResponse { topics }).into()
             }
             Request::OffsetCommit(request) => {
-                let topics = each(request.topics, |topic| offset_commit::OffsetCommitResponseTopic {
+                let topics = map_vec(request.topics, |topic| offset_commit::OffsetCommitResponseTopic {
                     name: topic.name,
-                    partitions: each(topic.partitions, |item| offset_commit::OffsetCommitResponsePartition {
-                        partition_index: item.partition_index,
-                        error,
+                    partitions: map_vec(topic.partitions, |item| {
+                        offset_commit::OffsetCommitResponsePartition {
+                            partition_index: item.partition_index,
+                            error,
+                        }
                     }),
                 });
 
                 with!(offset_commit::OffsetCommitResponse { topics }).into()
             }
             Request::DeleteRecords(request) => {
-                let topics = each(request.topics, |topic| delete_records::DeleteRecordsTopicResult {
+                let topics = map_vec(request.topics, |topic| delete_records::DeleteRecordsTopicResult {
                     name: topic.name,
-                    partitions: each(topic.partitions, |item| delete_records::DeleteRecordsPartitionResult {
-                        partition_index: item.partition_index,
-                        low_watermark: -1,
-                        error,
+                    partitions: map_vec(topic.partitions, |item| {
+                        delete_records::DeleteRecordsPartitionResult {
+                            partition_index: item.partition_index,
+                            low_watermark: -1,
+                            error,
+                        }
                     }),
                 });
 
@@ -393,7 +400,7 @@ impl AccessError {
         let text = || Some(self.1.to_string());
         match request {
             Request::CreateTopics(request) => {
-                let topics = each(request.topics, |topic| {
+                let topics = map_vec(request.topics, |topic| {
                     with!(create_topics::CreatableTopicResult {
                         name: topic.name,
                         error,
@@ -404,7 +411,7 @@ impl AccessError {
                 with!(create_topics::CreateTopicsResponse { topics }).into()
             }
             Request::DeleteTopics(request) => {
-                let responses = each(
+                let responses = map_vec(
                     request.into_topics(version),
                     |delete_topics::DeleteTopicState { name, topic_id }| {
                         delete_topics::DeletableTopicResult { name, topic_id, error, error_message: text() }
@@ -413,30 +420,33 @@ impl AccessError {
                 with!(delete_topics::DeleteTopicsResponse { responses }).into()
             }
             Request::CreatePartitions(request) => {
-                let results = each(request.topics, |topic| create_partitions::CreatePartitionsTopicResult {
-                    name: topic.name,
-                    error,
-                    error_message: text(),
-                });
+                let results =
+                    map_vec(request.topics, |topic| create_partitions::CreatePartitionsTopicResult {
+                        name: topic.name,
+                        error,
+                        error_message: text(),
+                    });
                 with!(create_partitions::CreatePartitionsResponse { results }).into()
             }
             Request::AlterConfigs(request) => {
-                let responses = each(request.resources, |item| alter_configs::AlterConfigsResourceResponse {
-                    error,
-                    error_message: text(),
-                    resource_type: item.resource_type,
-                    resource_name: item.resource_name,
-                });
-                with!(alter_configs::AlterConfigsResponse { responses }).into()
-            }
-            Request::IncrementalAlterConfigs(request) => {
                 let responses =
-                    each(request.resources, |item| incremental_alter_configs::AlterConfigsResourceResponse {
+                    map_vec(request.resources, |item| alter_configs::AlterConfigsResourceResponse {
                         error,
                         error_message: text(),
                         resource_type: item.resource_type,
                         resource_name: item.resource_name,
                     });
+                with!(alter_configs::AlterConfigsResponse { responses }).into()
+            }
+            Request::IncrementalAlterConfigs(request) => {
+                let responses = map_vec(request.resources, |item| {
+                    incremental_alter_configs::AlterConfigsResourceResponse {
+                        error,
+                        error_message: text(),
+                        resource_type: item.resource_type,
+                        resource_name: item.resource_name,
+                    }
+                });
 
                 with!(incremental_alter_configs::IncrementalAlterConfigsResponse { responses }).into()
             }

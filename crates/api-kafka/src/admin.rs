@@ -33,6 +33,13 @@ const PARTITIONS_MAX: i32 = 1000;
 /// An error code with a human-readable message.
 pub(crate) type AdminError = (ErrorCode, String);
 
+pub(crate) fn error_fields(result: Result<(), AdminError>) -> (ErrorCode, Option<String>) {
+    match result {
+        Ok(()) => (ErrorCode::None, None),
+        Err((error, text)) => (error, Some(text)),
+    }
+}
+
 fn call_error(error: &CallError) -> AdminError {
     let code = if error.is_temporary() { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError };
     (code, error.to_string())
@@ -138,7 +145,7 @@ fn new_id() -> TopicId {
 pub(crate) async fn create(broker: &Arc<KafkaBroker>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut counts = BTreeMap::<&str, usize>::new();
-    for topic in request.topics.iter() {
+    for topic in &request.topics {
         *counts.entry(&topic.name).or_default() += 1;
     }
 
@@ -222,10 +229,7 @@ pub(crate) async fn delete(
             Ok(topic) => (Some(topic.name.clone()), topic.id, remove(broker, &topic).await),
             Err(error) => (name, id, Err(error)),
         };
-        let (error, error_message) = match result {
-            Ok(()) => (ErrorCode::None, None),
-            Err((error, text)) => (error, Some(text)),
-        };
+        let (error, error_message) = error_fields(result);
         responses.push(DeletableTopicResult { name, topic_id, error, error_message });
     }
 
@@ -251,10 +255,7 @@ pub(crate) async fn create_partitions(
     let mut results = Vec::with_capacity(request.topics.len());
     for requested in request.topics {
         let result = add_partitions(broker, &requested.name, requested.count, request.validate_only).await;
-        let (error, error_message) = match result {
-            Ok(()) => (ErrorCode::None, None),
-            Err((error, text)) => (error, Some(text)),
-        };
+        let (error, error_message) = error_fields(result);
         results.push(CreatePartitionsTopicResult { name: requested.name, error, error_message });
     }
 

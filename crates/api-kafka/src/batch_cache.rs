@@ -88,13 +88,13 @@ mod tests {
     fn oldest_batches_are_evicted() {
         let cache = BatchCache::default();
         let batch = Bytes::from(vec![0; 1 << 20]);
-        for n in 0..100 {
-            let cached = CachedBatch { next_offset: n * 10 + 10, batch: batch.clone() };
-            cache.put((1, 2), n * 10, cached.clone());
-            cache.put((1, 2), n * 10, cached.clone());
-            assert_eq!(cache.get((1, 2), n * 10 + 9), Some(cached));
-            assert_eq!(cache.get((1, 2), n * 10 + 10), None);
-            assert_eq!(cache.get((1, 3), n * 10), None);
+        for index in 0..100 {
+            let cached = CachedBatch { next_offset: index * 10 + 10, batch: batch.clone() };
+            cache.put((1, 2), index * 10, cached.clone());
+            cache.put((1, 2), index * 10, cached.clone());
+            assert_eq!(cache.get((1, 2), index * 10 + 9), Some(cached));
+            assert_eq!(cache.get((1, 2), index * 10 + 10), None);
+            assert_eq!(cache.get((1, 3), index * 10), None);
         }
 
         assert_eq!(cache.get((1, 2), 0), None);

@@ -66,8 +66,8 @@ impl KafkaBroker {
         let exported = exports.iter().filter(|export| !export.is_lake()).flat_map(|export| &export.streams);
         let exported =
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());
-
         topics.add_export_errors(exported, context.config.partitions);
+
         let groups = Coordinator::new(&context.config.kafka);
         let broker = KafkaBroker {
             context,
@@ -75,10 +75,8 @@ impl KafkaBroker {
             groups,
             batch_cache: BatchCache::default(),
             recent_failures: RecentFailures::default(),
-
             producer_ids: Mutex::new(0..0),
             admin_lock: tokio::sync::Mutex::default(),
-
             deletion_lock: tokio::sync::RwLock::default(),
             removals: Removals::default(),
             is_closed: tokio::sync::watch::Sender::default(),
@@ -86,10 +84,10 @@ impl KafkaBroker {
 
         broker.load_topics().await.context("cannot load Kafka topics")?;
         broker.groups.load(&broker.context.router).await.context("cannot load consumer groups")?;
+
         let broker = Arc::new(broker);
         let dependent: Weak<dyn SchemaDependent> =
             Arc::downgrade(&(broker.clone() as Arc<dyn SchemaDependent>));
-
         broker.context.schema_changes.add_dependent(dependent);
         Ok(broker)
     }

@@ -124,12 +124,16 @@ pub(crate) async fn compact(
                 Ok(Retained::All) | Err(_) => continue,
             };
 
-            let count =
-                Batches::new(retained.clone()).next().and_then(Result::ok).map_or(0, |b| b.head.record_count);
-            let topic = topic.number();
-            let next_offset = stored.next_offset();
-            let call = LogReplace { topic, part, next_offset, batch: retained };
-
+            let count = Batches::new(retained.clone())
+                .next()
+                .and_then(Result::ok)
+                .map_or(0, |batch| batch.head.record_count);
+            let call = LogReplace {
+                topic: topic.number(),
+                part,
+                next_offset: stored.next_offset(),
+                batch: retained,
+            };
             system::call(&broker.context.router, Some(broker.data_partition(part)), call).await?;
             removed += (stored.batch.head.record_count - count) as u64;
         }

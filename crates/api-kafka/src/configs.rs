@@ -1,7 +1,7 @@
 //! Handlers for DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and DescribeLogDirs.
 
 use crate::{
-    admin,
+    admin::{self, error_fields},
     broker::KafkaBroker,
     settings::{Settings, TOPIC_SETTINGS},
 };
@@ -184,13 +184,6 @@ async fn alter_one(
     admin::alter_topic(broker, &topic, topic.partitions, settings).await
 }
 
-fn error_fields(result: Result<(), admin::AdminError>) -> (ErrorCode, Option<String>) {
-    match result {
-        Ok(()) => (ErrorCode::None, None),
-        Err((error, text)) => (error, Some(text)),
-    }
-}
-
 pub(crate) async fn alter(
     broker: &Arc<KafkaBroker>,
     request: alter_configs::AlterConfigsRequest,
@@ -207,14 +200,12 @@ pub(crate) async fn alter(
         let target = (requested.resource_type, requested.resource_name.as_str());
         let result = alter_one(broker, target, true, changes, request.validate_only).await;
         let (error, error_message) = error_fields(result);
-        let resource_type = requested.resource_type;
-        let resource_name = requested.resource_name;
 
         responses.push(alter_configs::AlterConfigsResourceResponse {
             error,
             error_message,
-            resource_type,
-            resource_name,
+            resource_type: requested.resource_type,
+            resource_name: requested.resource_name,
         });
     }
 
@@ -237,14 +228,12 @@ pub(crate) async fn alter_incrementally(
         let target = (requested.resource_type, requested.resource_name.as_str());
         let result = alter_one(broker, target, false, changes, request.validate_only).await;
         let (error, error_message) = error_fields(result);
-        let resource_type = requested.resource_type;
-        let resource_name = requested.resource_name;
 
         responses.push(incremental_alter_configs::AlterConfigsResourceResponse {
             error,
             error_message,
-            resource_type,
-            resource_name,
+            resource_type: requested.resource_type,
+            resource_name: requested.resource_name,
         });
     }
 

@@ -72,13 +72,10 @@ pub(crate) async fn run(client: Client, broker: Arc<KafkaBroker>) -> io::Result<
     let local = stream.socket().local_addr()?;
     let disconnect = Disconnect::of(&stream);
     let (mut read, write) = stream.into_split();
+
     let advertised = broker.context.cluster.as_ref().map(|cluster| &cluster.own.kafka_advertised);
-    let address = match advertised.map(|advertised| (&*advertised.host, advertised.port)).or(broker
-        .context
-        .config
-        .kafka
-        .advertised_parts())
-    {
+    let advertised = advertised.map(|advertised| (&*advertised.host, advertised.port));
+    let address = match advertised.or(broker.context.config.kafka.advertised_parts()) {
         Some((host, port)) => Address { host: host.to_string(), port },
         None => Address { host: local.ip().to_string(), port: local.port() },
     };
@@ -249,11 +246,8 @@ async fn begin(session: &mut Session, frame: Bytes, memory: &mut Reservation) ->
         return Ok(session.login_token(&frame).await);
     }
 
-    let invalid_data =
-        |error: &dyn std::fmt::Display| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
-    match offload::when(frame.len() > limits::KAFKA_INLINE_PLAIN_BYTES_MAX, async { read_header(frame) })
-        .await
-    {
+    let is_large = frame.len() > limits::KAFKA_INLINE_PLAIN_BYTES_MAX;
+    match offload::when(is_large, async { read_header(frame) }).await {
         Ok((head, body)) => {
             if !Login::is_pre_auth_api(head.api) {
                 session.slot.record_call();
@@ -262,7 +256,7 @@ async fn begin(session: &mut Session, frame: Bytes, memory: &mut Reservation) ->
         }
         Err(error) => match error.response_frame() {
             Some(response) => Ok(Disposition::Now(response)),
-            None => Err(invalid_data(&error)),
+            None => Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string())),
         },
     }
 }
@@ -334,14 +328,14 @@ async fn write_responses(
                 }
                 out = response.await;
             }
-            None if out.is_empty() => return drop(write.shutdown().await),
+            None if out.is_empty() => break,
             None => {}
         }
 
         drop(admission);
         if let Err(error) = unsent.try_resize(out.len()) {
             slot.refuse(Reason::Memory, &error.to_string());
-            return drop(write.shutdown().await);
+            break;
         }
         if out.len() < WRITE_BYTES && !is_last && !outgoing.is_empty() {
             continue;
@@ -356,10 +350,11 @@ async fn write_responses(
         }
 
         if !is_sent || is_last {
-            let _ = write.shutdown().await;
-            return;
+            break;
         }
     }
+
+    let _ = write.shutdown().await;
 }
 
 /// Writes `out` to the client. Returns `false` on an error or timeout.

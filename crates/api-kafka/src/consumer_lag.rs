@@ -30,7 +30,7 @@ impl KafkaBroker {
         };
 
         let mut ends: Vec<End> = partitions.iter().map(end_of).collect();
-        ends.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        ends.sort_by(|left, right| (&left.topic, left.partition).cmp(&(&right.topic, right.partition)));
         for commit in &mut committed {
             let key = (&commit.topic, commit.partition);
             let end = ends.binary_search_by(|end| (&end.topic, end.partition).cmp(&key)).ok();
@@ -52,9 +52,9 @@ impl KafkaBroker {
             partitions.map(|partition| calls.add(Some(partition), &call)).collect();
         let handles = handles?;
         let mut results = calls.run().await?;
+
         let mut committed = Vec::new();
         let mut unread = 0;
-
         for handle in handles {
             let page = results.take(handle)?;
             unread += page.count.saturating_sub(page.offsets.len() as u64);
@@ -67,7 +67,9 @@ impl KafkaBroker {
             committed.extend(commits.filter(exists));
         }
 
-        committed.sort_by(|a, b| (&a.group, &a.topic, a.partition).cmp(&(&b.group, &b.topic, b.partition)));
+        committed.sort_by(|left, right| {
+            (&left.group, &left.topic, left.partition).cmp(&(&right.group, &right.topic, right.partition))
+        });
         Ok((committed, unread))
     }
 
@@ -79,7 +81,6 @@ impl KafkaBroker {
         let all = all.flat_map(|topic| (0..topic.partitions).map(move |part| (topic.clone(), part)));
         let (mut first, rest): (Vec<_>, Vec<_>) =
             all.partition(|(topic, part)| consumed.contains(&(topic.name.as_str(), *part)));
-
         first.extend(rest);
         first
     }

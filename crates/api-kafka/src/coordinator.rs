@@ -113,12 +113,10 @@ impl Coordinator {
                 let has_members = self.with_groups(|groups| groups.has_members(&group));
                 if !has_members && empty_since_us.is_none() {
                     let call = GroupSave { group: group.clone(), state: Some(state), has_members };
-                    let stored = system::call(router, None, call).await;
-
-                    // A failure only delays the group's expiration.
-                    stored.unwrap_or_else(
-                        |error| tracing::debug!(group, %error, "cannot mark consumer group as empty"),
-                    );
+                    if let Err(error) = system::call(router, None, call).await {
+                        // A failure only delays the group's expiration.
+                        tracing::debug!(group, %error, "cannot mark consumer group as empty");
+                    }
                 }
             }
         }
@@ -184,9 +182,8 @@ impl Coordinator {
 
         let persisting = async {
             while let Some(Change { group, number, state, has_members }) = pending_changes.recv().await {
-                let name = group.clone();
-                let state = state.map(Bytes::from);
-                let stored = system::call(router, None, GroupSave { group: name, state, has_members }).await;
+                let call = GroupSave { group: group.clone(), state: state.map(Bytes::from), has_members };
+                let stored = system::call(router, None, call).await;
                 if let Err(error) = &stored {
                     tracing::warn!(group, %error, "cannot persist consumer group change");
                 }
@@ -204,8 +201,8 @@ impl Coordinator {
 
     /// Returns the member count of each group.
     pub(crate) fn members(&self) -> BTreeMap<String, usize> {
-        let only_offsets = self.with_offsets.lock().keys().map(|group| (group.clone(), 0)).collect();
-        let mut all: BTreeMap<String, usize> = only_offsets;
+        let mut all: BTreeMap<String, usize> =
+            self.with_offsets.lock().keys().map(|group| (group.clone(), 0)).collect();
         all.extend(
             self.with_groups(|groups| groups.list()).into_iter().map(|listed| (listed.group, listed.members)),
         );
@@ -216,9 +213,10 @@ impl Coordinator {
     pub(crate) fn record_commit(&self, group: &str) {
         let number = self.last_commit.fetch_add(1, Ordering::Relaxed) + 1;
         let mut known = self.with_offsets.lock();
-        match known.get_mut(group) {
-            Some(last) => *last = number,
-            None => drop(known.insert(group.to_string(), number)),
+        if let Some(last) = known.get_mut(group) {
+            *last = number;
+        } else {
+            known.insert(group.to_string(), number);
         }
     }
 

@@ -97,6 +97,7 @@ pub(crate) async fn begin(
             let mut caller = session.caller.clone();
             let api = head.api;
             let disconnect = session.disconnect;
+
             let respond = Box::pin(async move {
                 // The request may have been queued behind a long poll.
                 caller.refresh();

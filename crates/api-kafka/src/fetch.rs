@@ -82,7 +82,9 @@ pub(crate) async fn handle(
 
         // Subscribe before reading, so that no append is missed.
         let mut notifications: Vec<_> = topics.iter().map(|topic| Box::pin(appended(topic))).collect();
-        notifications.iter_mut().for_each(|appended| _ = appended.as_mut().enable());
+        for notification in &mut notifications {
+            notification.as_mut().enable();
+        }
 
         // Another thread may have deleted a topic just before the subscription.
         if topics.iter().any(|topic| broker.topics.with_id(&topic.id).is_none()) {
@@ -179,7 +181,8 @@ fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
 
 fn distinct_topics(fetches: &[PartitionFetch]) -> Vec<Arc<Topic>> {
     let mut topics: Vec<Arc<Topic>> = Vec::new();
-    for topic in fetches.iter().filter(|fetch| fetch.data.is_none()).filter_map(|w| w.topic.as_ref()) {
+    for topic in fetches.iter().filter(|fetch| fetch.data.is_none()).filter_map(|fetch| fetch.topic.as_ref())
+    {
         if !topics.iter().any(|known| Arc::ptr_eq(known, topic)) {
             topics.push(topic.clone());
         }
@@ -270,7 +273,9 @@ fn at_end(broker: &KafkaBroker, fetch: &mut PartitionFetch) -> bool {
         let part = fetch.request.partition;
         let offset = fetch.request.fetch_offset;
         let end = broker.high_watermark(topic, part);
-        fetch.data = (end == offset).then(|| partition_data(part, end, Vec::new()));
+        if end == offset {
+            fetch.data = Some(partition_data(part, end, Vec::new()));
+        }
     }
 
     fetch.data.is_some()
@@ -288,6 +293,7 @@ async fn start(
     let offset = fetch.request.fetch_offset;
     let byte_limit =
         (fetch.request.partition_max_bytes.max(0) as usize).min(PART_BYTES_MAX).min(budget.bytes);
+
     let (source, byte_limit) = match &topic.content {
         Content::Stream(stream) => {
             if !schemas::ensure_registered(broker, &topic).await {
@@ -300,7 +306,6 @@ async fn start(
             } else {
                 cached_batches(broker, stream, part, offset, byte_limit)
             };
-
             if !batches.is_empty() {
                 let data = partition_data(part, broker.high_watermark(&topic, part), batches);
                 budget.bytes = budget.bytes.saturating_sub(bytes_of(&data));
@@ -475,8 +480,8 @@ async fn encode_rows(
 
         let masked = mask.as_ref().map(|mask| mask.row(row));
         let row = masked.as_ref().map_or(row, |masked| masked.as_ref());
-        key.clear();
 
+        key.clear();
         let has_key = encoder.key(row, &mut key);
         let timestamp_ms = time_us.div_euclid(1000);
         writer.push_with(timestamp_ms, has_key.then_some(&key), |out| encoder.value(row, out));
@@ -489,11 +494,12 @@ async fn encode_rows(
         if writer.bytes() >= BATCH_BYTES.min(*encode_bytes_left) || rows.len() == 0 {
             let yields_before = yield_count(*encode_bytes_left);
             *encode_bytes_left = encode_bytes_left.saturating_sub(writer.bytes());
+
             let full = std::mem::take(&mut writer);
             let next_offset = base_offset + i64::from(full.count());
             let mut batch = full.finish(Compression::None, None).expect("an uncompressed batch cannot fail");
-
             set_log_position(&mut batch, base_offset, LEADER_EPOCH);
+
             let cached = CachedBatch { next_offset, batch: batch.into() };
             if mask.is_none() {
                 broker.batch_cache.put((stream.serial, request.partition), base_offset, cached.clone());

@@ -36,13 +36,16 @@ impl GroupRetention {
         let mut outcome = Ok(());
         for (result, after) in results.into_iter().zip(&mut self.after) {
             // Process the results of the other partitions even if one has failed.
-            outcome = outcome.and(result.map(|expired| {
-                for group in &expired.deleted {
-                    tracing::info!(group, "deleted expired consumer group");
-                    broker.groups.record_group_deleted(group, last_commit);
+            match result {
+                Ok(expired) => {
+                    for group in &expired.deleted {
+                        tracing::info!(group, "deleted expired consumer group");
+                        broker.groups.record_group_deleted(group, last_commit);
+                    }
+                    *after = expired.last.unwrap_or_default();
                 }
-                *after = expired.last.unwrap_or_default();
-            }));
+                Err(error) => outcome = outcome.and(Err(error)),
+            }
         }
 
         outcome

@@ -44,7 +44,7 @@ pub(crate) async fn join(
     broker: &KafkaBroker,
     request: JoinGroupRequest,
     version: i16,
-    client: (&str, String),
+    (client_id, client_host): (&str, String),
 ) -> JoinGroupResponse {
     let member_id = request.member_id.clone();
     let failed = |error, member_id| JoinGroupResponse {
@@ -64,14 +64,18 @@ pub(crate) async fn join(
         member_id: request.member_id,
         instance_id: request.group_instance_id,
         protocol_type: request.protocol_type,
-        protocols: request.protocols.into_iter().map(|p| (p.name, retain(broker, &p.metadata))).collect(),
+        protocols: request
+            .protocols
+            .into_iter()
+            .map(|protocol| (protocol.name, retain(broker, &protocol.metadata)))
+            .collect(),
         session_timeout_ms: request.session_timeout_ms,
         rebalance_timeout_ms: match version {
             0 => request.session_timeout_ms,
             _ => request.rebalance_timeout_ms,
         },
-        client_id: client.0.to_string(),
-        client_host: client.1,
+        client_id: client_id.to_string(),
+        client_host,
         requires_known_member_id: version >= 4,
         supports_skip_assignment: version >= 9,
     };
@@ -116,7 +120,7 @@ pub(crate) async fn sync(broker: &KafkaBroker, request: SyncGroupRequest) -> Syn
         assignments: request
             .assignments
             .into_iter()
-            .map(|a| (a.member_id, retain(broker, &a.assignment)))
+            .map(|member| (member.member_id, retain(broker, &member.assignment)))
             .collect(),
     };
 
@@ -210,8 +214,10 @@ pub(crate) fn list(broker: &KafkaBroker, request: &ListGroupsRequest) -> ListGro
         }
     }
 
-    let [states, types] = [&request.states_filter, &request.types_filter]
-        .map(|filter| BTreeSet::from_iter(filter.iter().map(|value| value.to_ascii_lowercase())));
+    let lowercase =
+        |filter: &[String]| BTreeSet::from_iter(filter.iter().map(|value| value.to_ascii_lowercase()));
+    let states = lowercase(&request.states_filter);
+    let types = lowercase(&request.types_filter);
     let matches = |filter: &BTreeSet<String>, value: &str| {
         filter.is_empty() || filter.contains(&value.to_ascii_lowercase())
     };
@@ -268,8 +274,10 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: DeleteGroupsRequest) -
 }
 
 async fn delete_one(broker: &KafkaBroker, group: &str) -> Result<(), ErrorCode> {
-    let (has_offsets, last_commit) =
-        (broker.groups.with_offsets.lock().contains_key(group), broker.groups.last_commit());
+    let (has_offsets, last_commit) = {
+        let with_offsets = broker.groups.with_offsets.lock();
+        (with_offsets.contains_key(group), broker.groups.last_commit())
+    };
     match broker.groups.with_groups(|groups| groups.delete(group)) {
         Ok(()) => {}
         Err(GroupError::GroupIdNotFound) if has_offsets => {}
@@ -294,13 +302,16 @@ pub(crate) async fn commit(
     offsets: Vec<CommittedOffset>,
 ) -> Result<(), CallError> {
     let mut calls = SystemCalls::new(&broker.context.router);
-    let commit = |committed| GroupCommit { group: group.to_string(), committed };
-    let handles: Result<Vec<_>, _> =
-        offsets.into_iter().map(|offset| calls.add(None, &commit(offset))).collect();
-    let handles = handles?;
-    let mut results = calls.run().await?;
+    let mut handles = Vec::with_capacity(offsets.len());
+    for committed in offsets {
+        handles.push(calls.add(None, &GroupCommit { group: group.to_string(), committed })?);
+    }
 
-    handles.into_iter().try_for_each(|handle| results.take(handle))?;
+    let mut results = calls.run().await?;
+    for handle in handles {
+        results.take(handle)?;
+    }
+
     broker.groups.record_commit(group);
     Ok(())
 }

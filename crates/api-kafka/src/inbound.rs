@@ -103,8 +103,8 @@ impl<'a> IngestBatches<'a> {
             writers => &mut writers[usize::from(record.partition)].1,
         };
         let writer = writer.get_or_insert_with(|| IngestWriter::new(&self.head));
-        let before = writer.bytes.len();
 
+        let before = writer.bytes.len();
         writer.push(record);
         self.unreserved_bytes += writer.bytes.len() - before;
     }
@@ -149,6 +149,7 @@ impl Inbound<'_> {
         let registry = context.router.registry();
         let registered = registry.get(self.procedure.procedure);
         let reader = RecordReader::new(&context.router, self.procedure, &self.decoder, &registry, home)?;
+
         let mut batches =
             IngestBatches::new(self.head(home), registered.procedure.kind, context.config.partitions);
         let unknown_schemas = self.distribute(&reader, &mut batches, calls.record_count(), budget).await?;
@@ -225,9 +226,11 @@ impl Inbound<'_> {
 
             // A source field or a plaintext card number could appear anywhere in the record.
             // The key, value and headers are then not retained for a dead letter.
-            for (key, value) in record.headers.iter().filter(|_| !is_secret) {
-                ingest_batch::put(&mut headers, Some(key));
-                ingest_batch::put(&mut headers, *value);
+            if !is_secret {
+                for (key, value) in record.headers.iter() {
+                    ingest_batch::put(&mut headers, Some(key));
+                    ingest_batch::put(&mut headers, *value);
+                }
             }
 
             let (key, value) = if is_secret { (None, None) } else { (record.key, record.value) };
@@ -240,18 +243,14 @@ impl Inbound<'_> {
                         for (partition, set) in events {
                             let call = IngestCall::Parameters(&set);
                             let json = json_response::event_json(&policy.event, &set);
-                            let key = None;
-                            let value = Some(&json[..]);
-                            let headers = &[];
-
                             batches.push(&IngestRecord {
                                 partition,
                                 offset_delta,
                                 timestamp_ms,
                                 call,
-                                key,
-                                value,
-                                headers,
+                                key: None,
+                                value: Some(&json[..]),
+                                headers: &[],
                             });
                         }
 
@@ -280,8 +279,15 @@ impl Inbound<'_> {
                 }
             };
 
-            let headers = &headers;
-            batches.push(&IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers });
+            batches.push(&IngestRecord {
+                partition,
+                offset_delta,
+                timestamp_ms,
+                call,
+                key,
+                value,
+                headers: &headers,
+            });
         }
 
         if !unknown_schemas.is_empty() || rejected.is_empty() {
@@ -334,9 +340,11 @@ impl<'a> RecordReader<'a> {
                 || policy.trigger.kafka.iter().any(|endpoint| !matches!(endpoint.format, Format::Json))
         });
         let key_parameter = policy.map(Policy::home).or_else(|| {
-            let declaration = registry.catalog().procedures.iter().find(|it| it.name == procedure.name)?;
+            let declaration =
+                registry.catalog().procedures.iter().find(|declared| declared.name == procedure.name)?;
             // After a replacement, this declares the new procedure, which may have more parameters.
-            Some(declaration.partition.as_ref()?.parameter).filter(|it| *it < procedure.parameters.len())
+            let position = declaration.partition.as_ref()?.parameter;
+            (position < procedure.parameters.len()).then_some(position)
         });
 
         Ok(RecordReader {
@@ -357,10 +365,9 @@ impl<'a> RecordReader<'a> {
     /// Appends the parameter set of a record, using the policy's field mapping if it has one. Appends nothing
     /// on error.
     fn decode(&self, key: Option<&[u8]>, value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
-        let Some((policy, endpoint)) = self
-            .decoder_policy
-            .or(self.policy)
-            .and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)))
+        let policy = self.decoder_policy.or(self.policy);
+        let Some((policy, endpoint)) =
+            policy.and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)))
         else {
             return self.decoder.decode(key, value, out);
         };
@@ -376,11 +383,17 @@ impl<'a> RecordReader<'a> {
             json_event::convert(members.iter().map(|member| Ok(member.as_deref())), inputs, parameters, out)
         } else {
             let json = split_header(value).map_or(value, |(_, data)| data);
-            json_event::read(json, inputs, parameters, policy.event.unknown_fields, out)
-                .map(|warning| warning.iter().for_each(|it| self.router.log_misspelling(policy, it)))
+            let result = json_event::read(json, inputs, parameters, policy.event.unknown_fields, out);
+            if let Ok(Some(warning)) = &result {
+                self.router.log_misspelling(policy, warning);
+            }
+            result.map(drop)
         };
 
-        result.inspect_err(|_| out.truncate(start)).map_err(decode_error)
+        if result.is_err() {
+            out.truncate(start);
+        }
+        result.map_err(decode_error)
     }
 
     /// Checks the schema of a record for unknown fields, once per batch.
@@ -391,11 +404,16 @@ impl<'a> RecordReader<'a> {
             return result.clone();
         }
 
-        let result = self.decoder.declared_fields(record_type).iter().try_for_each(|fields| {
-            let names = fields.names.iter().map(String::as_str);
-            unknown_fields::check(policy.event.unknown_fields, inputs, &fields.parent, names)
-                .map(|warning| warning.iter().for_each(|it| self.router.log_misspelling(policy, it)))
-        });
+        let result: Result<(), MessageError> =
+            self.decoder.declared_fields(record_type).iter().try_for_each(|fields| {
+                let names = fields.names.iter().map(String::as_str);
+                if let Some(warning) =
+                    unknown_fields::check(policy.event.unknown_fields, inputs, &fields.parent, names)?
+                {
+                    self.router.log_misspelling(policy, &warning);
+                }
+                Ok(())
+            });
         checked.entry(record_type.to_vec()).or_insert(result).clone()
     }
 

@@ -93,7 +93,7 @@ impl KafkaPort {
 
     /// Stops reading requests. Producers still get responses to requests that were already read.
     pub fn close(&self) {
-        for broker in self.broker.lock().take().iter() {
+        if let Some(broker) = self.broker.lock().take() {
             broker.close();
         }
     }

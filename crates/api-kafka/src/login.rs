@@ -82,7 +82,9 @@ impl Session {
     ) -> SaslHandshakeResponse {
         let context = &self.broker.context;
         let mut offered = context.config.kafka.mechanisms(context.config.is_encrypted());
-        offered.retain(|_| !context.security.is_auth_disabled());
+        if context.security.is_auth_disabled() {
+            offered.clear();
+        }
 
         let mechanisms = offered.iter().map(|mechanism| mechanism.name().to_string()).collect();
         let chosen = Mechanism::from_name(&request.mechanism).filter(|chosen| offered.contains(chosen));

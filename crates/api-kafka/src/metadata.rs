@@ -56,8 +56,8 @@ pub(crate) async fn handle(
     let with_operations = request.include_topic_authorized_operations;
     let brokers = brokers(broker, address);
     let nodes: Vec<i32> = brokers.iter().map(|node| node.node_id).collect();
-    let mut topics = Vec::new();
 
+    let mut topics = Vec::new();
     if lists_all {
         let mut all = broker.topics.all();
         all.retain(|topic| access::may_describe(broker, caller, &topic.name));
@@ -71,31 +71,24 @@ pub(crate) async fn handle(
             Some(name) if access::check_describe(broker, caller, name).is_err() => {
                 unknown(entry.name.clone(), entry.topic_id, ErrorCode::TopicAuthorizationFailed)
             }
-            Some(name) => match broker
-                .get_or_create_topic(
-                    caller,
-                    name,
-                    request.allow_auto_topic_creation && access::may_write(broker, caller, name),
-                )
-                .await
-            {
-                Some(topic) => describe(&topic, &nodes, with_operations),
-                None => unknown(
-                    entry.name.clone(),
-                    entry.topic_id,
-                    match check_name(name) {
-                        Ok(()) => ErrorCode::UnknownTopicOrPartition,
-                        Err(_) => ErrorCode::InvalidTopic,
-                    },
-                ),
-            },
-            None => match broker
-                .topics
-                .with_id(&entry.topic_id)
-                .filter(|topic| access::may_describe(broker, caller, &topic.name))
-            {
-                Some(topic) => describe(&topic, &nodes, with_operations),
-                None => unknown(None, entry.topic_id, ErrorCode::UnknownTopicId),
+            Some(name) => {
+                let may_create = request.allow_auto_topic_creation && access::may_write(broker, caller, name);
+                match broker.get_or_create_topic(caller, name, may_create).await {
+                    Some(topic) => describe(&topic, &nodes, with_operations),
+                    None => {
+                        let error = match check_name(name) {
+                            Ok(()) => ErrorCode::UnknownTopicOrPartition,
+                            Err(_) => ErrorCode::InvalidTopic,
+                        };
+                        unknown(entry.name.clone(), entry.topic_id, error)
+                    }
+                }
+            }
+            None => match broker.topics.with_id(&entry.topic_id) {
+                Some(topic) if access::may_describe(broker, caller, &topic.name) => {
+                    describe(&topic, &nodes, with_operations)
+                }
+                _ => unknown(None, entry.topic_id, ErrorCode::UnknownTopicId),
             },
         });
     }

@@ -42,9 +42,9 @@ pub(crate) async fn commit(broker: &KafkaBroker, request: OffsetCommitRequest) -
     // Block topic deletion, so that a new topic with the same name cannot inherit these offsets.
     let _deletion_guard = broker.deletion_lock.read().await;
     let rejection = broker.groups.check_commit(&identity).err().map(code);
+
     let mut committed = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
-
     for topic in request.topics {
         let known = broker.topics.named(&topic.name);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -78,9 +78,11 @@ pub(crate) async fn commit(broker: &KafkaBroker, request: OffsetCommitRequest) -
     }
 
     if !committed.is_empty() && groups::commit(broker, &request.group_id, committed).await.is_err() {
-        let all = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        all.filter(|part| part.error == ErrorCode::None)
-            .for_each(|part| part.error = ErrorCode::CoordinatorNotAvailable);
+        for part in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            if part.error == ErrorCode::None {
+                part.error = ErrorCode::CoordinatorNotAvailable;
+            }
+        }
     }
 
     OffsetCommitResponse { throttle_time_ms: 0, topics }
@@ -93,6 +95,7 @@ pub(crate) async fn fetch(
 ) -> OffsetFetchResponse {
     let mut requested = request.into_groups(version);
     deduplicate(&mut requested, |group| group.group_id.clone());
+
     let mut groups = Vec::with_capacity(requested.len());
     for group in requested {
         groups.push(fetch_group(broker, group.group_id, group.topics).await);
@@ -161,10 +164,10 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -
     let failed = |error| OffsetDeleteResponse { error, ..OffsetDeleteResponse::default() };
     let group = &request.group_id;
     let last_commit = broker.groups.last_commit();
+
     let mut calls = SystemCalls::new(&broker.context.router);
     let mut handles = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
-
     for topic in request.topics {
         // Yield between topics, because each check parses the subscriptions of all members.
         tokio::task::yield_now().await;
@@ -176,12 +179,13 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -
         };
 
         let indexes = topic.partitions.iter().map(|part| part.partition_index);
-        for index in indexes.clone().filter(|_| !error.is_error()) {
-            let group = group.clone();
-            let topic = topic.name.clone();
-            match calls.add(None, &GroupDeleteOffset { group, topic, part: index }) {
-                Ok(handle) => handles.push(handle),
-                Err(_) => return failed(ErrorCode::CoordinatorNotAvailable),
+        if !error.is_error() {
+            for part in indexes.clone() {
+                let call = GroupDeleteOffset { group: group.clone(), topic: topic.name.clone(), part };
+                match calls.add(None, &call) {
+                    Ok(handle) => handles.push(handle),
+                    Err(_) => return failed(ErrorCode::CoordinatorNotAvailable),
+                }
             }
         }
 

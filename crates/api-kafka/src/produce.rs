@@ -140,7 +140,9 @@ pub(crate) async fn start(
     for data in request.topic_data {
         let access = access::check_write(broker, caller, &data.name);
         let topic = broker.get_or_create_topic(caller, &data.name, access.is_ok()).await;
-        if let (Ok(()), Some(topic)) = (&access, &topic) {
+        if access.is_ok()
+            && let Some(topic) = &topic
+        {
             access::audit_write(broker, caller, topic);
         }
 
@@ -211,6 +213,7 @@ async fn add_partition_calls(
     let batch = single_batch(data.records)?;
     let mut append_time_ms = None;
     let mut procedure_calls = 0;
+
     let (calls, offset_call_index) = match &topic.content {
         Content::Stream(_) => {
             let text = format!("topic {} is read-only; only procedures can write to its stream", topic.name);
@@ -226,8 +229,8 @@ async fn add_partition_calls(
                 (settings.compacts(), settings.uses_append_time())
             };
             let records = budget.decompress(&batch).await?;
-
             offload::when(is_large(&records), async { inbound::check_records(records, compacts) }).await?;
+
             append_time_ms = uses_append_time.then(|| clock::wall_us() / 1000);
             let batch = append_time_ms.map_or(batch.clone(), |time_ms| batch.appended_at(time_ms));
             let call = append(broker, calls, topic, data.index, &batch)?;
@@ -294,7 +297,6 @@ fn single_batch(records: Option<Bytes>) -> Result<Batch, ProduceError> {
     let batch = batches
         .next()
         .ok_or_else(|| ProduceError::new(ErrorCode::InvalidRecord, "record batch is missing"))??;
-
     if batches.next().is_some() {
         return Err(ProduceError::new(
             ErrorCode::InvalidRecord,
@@ -431,13 +433,16 @@ impl PartitionProduce {
                     Err(rejection) => return error_response(self.index, rejection),
                 };
 
-                // A duplicate batch keeps its original append time.
                 let is_new = assigned.admission == Admission::New;
-                *total_calls = total_calls.saturating_add(if is_new { procedure_calls } else { 0 });
+                if is_new {
+                    *total_calls = total_calls.saturating_add(procedure_calls);
+                }
+
                 PartitionProduceResponse {
                     index: self.index,
                     base_offset: assigned.base_offset,
-                    log_append_time_ms: append_time_ms.filter(|_| is_new).unwrap_or(-1),
+                    // A duplicate batch keeps its original append time.
+                    log_append_time_ms: if is_new { append_time_ms.unwrap_or(-1) } else { -1 },
                     log_start_offset: assigned.first_offset,
                     ..PartitionProduceResponse::default()
                 }

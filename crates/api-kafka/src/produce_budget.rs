@@ -48,7 +48,6 @@ impl ProduceBudget {
         let mut limit = limits::KAFKA_INLINE_PLAIN_BYTES_MAX;
         let reserved = self.memory.bytes();
         let mut records = batch.records(limit);
-
         if matches!(records, Err(RecordsError::TooLarge { .. })) {
             limit = limits::KAFKA_PLAIN_BYTES_MAX;
             self.reserve(limit).await?;

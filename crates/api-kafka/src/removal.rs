@@ -63,6 +63,7 @@ pub(crate) async fn remove(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(
     let removal = Removal::new(&topic.name, topic.id);
     let call = TopicRemove { name: topic.name.clone(), tombstone: Some(removal.row()) };
     system::call(&broker.context.router, Some(0), call).await?;
+
     broker.removals.0.lock().push(removal.clone());
     broker.topics.remove(topic);
     topic.log.wake();
@@ -111,7 +112,7 @@ async fn delete_offsets(broker: &KafkaBroker, removal: &Removal) -> Result<(), C
         loop {
             let call = GroupsDeleteTopic { after, topic: removal.name.clone() };
             let deleted = system::call(&broker.context.router, Some(partition), call).await?;
-            for group in deleted.deleted.iter() {
+            for group in &deleted.deleted {
                 broker.groups.record_offsets_deleted(group, last_commit);
             }
 

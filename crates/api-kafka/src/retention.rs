@@ -102,7 +102,8 @@ async fn enforce_retention(broker: &Arc<KafkaBroker>, topic: &Topic) -> Result<(
 
     let (retention_ms, retention_bytes) = {
         let settings = topic.settings.read();
-        (settings.retention_ms().filter(|_| clock::is_trusted()), settings.retention_bytes())
+        let retention_ms = if clock::is_trusted() { settings.retention_ms() } else { None };
+        (retention_ms, settings.retention_bytes())
     };
     if retention_ms.is_none() && retention_bytes.is_none() {
         return Ok(());

@@ -182,12 +182,14 @@ impl Settings {
 
     /// Returns the retention time in milliseconds, or `None` if it is unlimited.
     pub(crate) fn retention_ms(&self) -> Option<i64> {
-        Some(self.number("retention.ms")).filter(|&ms| ms >= 0 && self.deletes())
+        let ms = self.number("retention.ms");
+        (ms >= 0 && self.deletes()).then_some(ms)
     }
 
     /// Returns the size limit per partition, or `None` if it is unlimited.
     pub(crate) fn retention_bytes(&self) -> Option<i64> {
-        Some(self.number("retention.bytes")).filter(|&bytes| bytes >= 0 && self.deletes())
+        let bytes = self.number("retention.bytes");
+        (bytes >= 0 && self.deletes()).then_some(bytes)
     }
 
     /// Returns the retention time of tombstones in milliseconds.
@@ -207,7 +209,8 @@ impl Settings {
 
     /// Returns how far ahead of the clock a producer's timestamp may be, in milliseconds (KIP-937).
     pub(crate) fn timestamp_after_max_ms(&self) -> Option<i64> {
-        Some(self.number("message.timestamp.after.max.ms")).filter(|&ms| ms >= 0 && !self.uses_append_time())
+        let ms = self.number("message.timestamp.after.max.ms");
+        (ms >= 0 && !self.uses_append_time()).then_some(ms)
     }
 
     fn policy_has(&self, name: &str) -> bool {

@@ -170,14 +170,14 @@ impl Topic {
 
 impl StreamTopic {
     fn new(table: TableId, ends: Arc<StreamWatermarks>, draft: Encoder) -> StreamTopic {
+        static NEXT_SERIAL: AtomicI64 = AtomicI64::new(0);
+
         let encoder = OnceLock::new();
         if !draft.has_schemas() {
             let _ = encoder.set(draft.clone());
         }
 
         let register_not_before = tokio::sync::Mutex::new(clock::now());
-        static NEXT_SERIAL: AtomicI64 = AtomicI64::new(0);
-
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
         StreamTopic { table, serial, ends, encoder, draft, register_not_before }
     }
@@ -316,12 +316,12 @@ impl Topics {
             }
 
             let missing = missing_procedure(registry, &def, may_lack_procedure(&def));
-            let (content, mut count) = match missing.filter(|_| config.is_none()) {
-                Some(reason) => (Content::MissingProcedure(reason), partitions.into()),
-                None => self.content_of(registry, &def, partitions).map_err(failed)?,
+            let (content, count) = match missing {
+                Some(reason) if config.is_none() => (Content::MissingProcedure(reason), partitions.into()),
+                _ => self.content_of(registry, &def, partitions).map_err(failed)?,
             };
+            let count = config.and_then(|config| config.partitions).unwrap_or(count);
 
-            count = config.and_then(|config| config.partitions).unwrap_or(count);
             let takes_dead_letters = matches!(def.source, TopicSource::Procedure(_));
             let mut settings = Settings::from_declaration(&def);
             for (name, value) in config.into_iter().flat_map(|config| &config.settings) {
@@ -363,10 +363,14 @@ impl Topics {
         let catalog = registry.catalog();
         let known = self.known.read();
         let created = known.by_name.values().filter(|topic| !topic.is_declared()).map(|topic| &topic.name);
-        let declared = catalog.topics.iter().map(|it| &it.name).chain(configured.iter().map(|it| &it.name));
-        let mut streams = tollgate_rules::runtime::notifications::streams_in_use(registry.policies());
+        let declared =
+            catalog.topics.iter().map(|topic| &topic.name).chain(configured.iter().map(|topic| &topic.name));
 
-        created.chain(declared).for_each(|name| streams.retain(|stream| !name.eq_ignore_ascii_case(stream)));
+        let mut streams = tollgate_rules::runtime::notifications::streams_in_use(registry.policies());
+        for name in created.chain(declared) {
+            streams.retain(|stream| !name.eq_ignore_ascii_case(stream));
+        }
+
         let topics =
             streams.into_iter().filter(|stream| catalog.find(stream).is_some()).map(|stream| TopicDef {
                 name: stream.to_string(),
@@ -505,10 +509,10 @@ impl Topics {
                 let on_error = topic_endpoint
                     .and_then(|endpoint| endpoint.on_error)
                     .unwrap_or(on_error(&def.properties)?);
+
                 let decoder = RwLock::new(Arc::new(decoder));
                 let topic =
                     ProcedureTopic { procedure, policy: policy.cloned(), decoder, on_error, dead_letters };
-
                 Ok((Content::Procedure(topic), all))
             }
         }
@@ -535,10 +539,10 @@ impl Topics {
 }
 
 fn on_error(properties: &[(String, String)]) -> Result<OnError, String> {
-    let given = properties.iter().find(|(name, _)| name.eq_ignore_ascii_case("on_error"));
-    given.map_or(Ok(OnError::DeadLetter), |(_, value)| {
-        value.parse::<OnError>().map_err(|error| error.to_string())
-    })
+    match properties.iter().find(|(name, _)| name.eq_ignore_ascii_case("on_error")) {
+        Some((_, value)) => value.parse::<OnError>().map_err(|error| error.to_string()),
+        None => Ok(OnError::DeadLetter),
+    }
 }
 
 /// Maximum length of a topic name, as in Kafka.
@@ -609,8 +613,8 @@ mod tests {
         let topics = declared(before).expect("valid topics");
         let client_created =
             Topic::new("made", [7; 16], 1, Content::Log { client_created: true }, Settings::default());
-
         topics.put(client_created);
+
         let unchanged = topics.named("s").expect("it is declared");
         let after =
             registry("CREATE STREAM s (a INTEGER); CREATE TOPIC USING STREAM s; CREATE OPAQUE TOPIC u;");
@@ -626,16 +630,16 @@ mod tests {
 
     #[test]
     fn only_existing_topics_may_lack_their_procedure() {
-        let over = |ddl: &str| Registry::new().bind(registry(ddl).catalog().clone());
+        let bind = |ddl: &str| Registry::new().bind(registry(ddl).catalog().clone());
         let old = "CREATE TOPIC old EXECUTE PROCEDURE Gone;";
-        let topics = declared_by(&over(old), &[], 2).expect("the server starts");
+        let topics = declared_by(&bind(old), &[], 2).expect("the server starts");
         assert!(matches!(topics.named("old").unwrap().content, Content::MissingProcedure(_)));
         assert!(topics.named("old.errors").is_some());
-        assert!(topics.check(&over(&format!("{old} CREATE OPAQUE TOPIC new;")), &[], 2).is_ok());
+        assert!(topics.check(&bind(&format!("{old} CREATE OPAQUE TOPIC new;")), &[], 2).is_ok());
 
-        let typo = over(&format!("{old} CREATE TOPIC new EXECUTE PROCEDURE Nobody;"));
+        let typo = bind(&format!("{old} CREATE TOPIC new EXECUTE PROCEDURE Nobody;"));
         assert_eq!(topics.check(&typo, &[], 2).unwrap_err().topic, "new");
-        assert!(topics.check(&over("CREATE TOPIC old EXECUTE PROCEDURE Nobody;"), &[], 2).is_err());
+        assert!(topics.check(&bind("CREATE TOPIC old EXECUTE PROCEDURE Nobody;"), &[], 2).is_err());
     }
 
     #[test]
@@ -670,12 +674,12 @@ mod tests {
             ..Default::default()
         };
 
-        let of = |configured: &[TopicConfig]| declared_by(&tollgate_metro::registry(), configured, 2);
-        let topics = of(&[plain.clone(), json]).expect("valid topics");
+        let declare = |configured: &[TopicConfig]| declared_by(&tollgate_metro::registry(), configured, 2);
+        let topics = declare(&[plain.clone(), json]).expect("valid topics");
         assert_eq!(topics.named("plain").map(|topic| topic.partitions), Some(7));
         assert!(topics.named("recharges.json.errors").is_some_and(|topic| topic.is_declared()));
 
-        let rejection = |config: TopicConfig| of(&[config]).err().map(|error| error.to_string());
+        let rejection = |config: TopicConfig| declare(&[config]).err().map(|error| error.to_string());
         let fraud = TopicConfig { name: "Fraud".to_string(), ..plain.clone() };
         assert_eq!(rejection(fraud).as_deref(), Some("topic Fraud: a topic with this name already exists"));
 
