@@ -59,21 +59,28 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
     let router = &sink.context.router;
     let id = match volt::admit(router, caller, call.name) {
         Ok((id, ..)) => id,
-        Err(error) => return sink.reject(vec![(call.handle, error)]),
+        Err(error) => {
+            sink.reject(vec![(call.handle, error)]);
+            return;
+        }
     };
 
     // The rows are copied into parameter sets, and then into the executors' batches.
     let mut memory = sink.context.memory_pool.reservation();
     if let Err(error) = memory.resize(3 * body.len()).await {
-        return reject(error.into());
+        reject(error.into());
+        return;
     }
 
     let rows = match parameter_sets(call.params) {
         Ok(rows) => rows,
-        Err(text) => return reject(SystemError::graceful(text)),
+        Err(text) => {
+            reject(SystemError::graceful(text));
+            return;
+        }
     };
-    let count = rows.len();
 
+    let count = rows.len();
     memory.force_resize(memory.bytes() + count * (size_of::<Call>() + size_of::<RowResult>()));
     sink.metrics.call_stats.record_read(received_us, vec![(id, count as u32)]);
     let collector = Arc::new(ReplyCollector {
@@ -84,12 +91,13 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
         results: Mutex::new(RowResults { rows: vec![None; count], pending: count }),
     });
     if count == 0 {
-        return collector.finish(Vec::new());
+        collector.finish(Vec::new());
+        return;
     }
 
     let channel = sink.connection.channel.as_ref();
-    let request =
-        channel.map(|it| forwarded::Request::new(it, call.handle as u64, Some(volt::write_failures)));
+    let request = channel
+        .map(|channel| forwarded::Request::new(channel, call.handle as u64, Some(volt::write_failures)));
     let (bytes, calls) = route_rows(&collector, id, &call, rows);
     let handles: Vec<i64> = calls.iter().map(|call| call.handle).collect();
     let bytes = Bytes::from(bytes);
@@ -107,9 +115,12 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
 fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let malformed = |error: &dyn std::fmt::Display| format!("malformed table in batch call: {error}");
     let mut reader = ParamReader::new(params).map_err(|error| malformed(&error))?;
-    let only = reader.next_param().map_err(|error| malformed(&error))?;
-    let (Some(RawParam::Table(table)), 1) = (only, reader.total()) else {
-        return Err("a batch call takes exactly one parameter: a table with one row per call".to_string());
+    let table = match reader.next_param().map_err(|error| malformed(&error))? {
+        Some(RawParam::Table(table)) if reader.total() == 1 => table,
+        _ => {
+            let text = "a batch call takes exactly one parameter: a table with one row per call";
+            return Err(text.to_string());
+        }
     };
 
     let table = TableReader::new(table).map_err(|error| malformed(&error))?;
@@ -159,18 +170,16 @@ fn route_rows(
                     set = other;
                 }
 
-                let call = Call {
+                let start = bytes.len() as u32;
+                bytes.extend_from_slice(&set);
+                calls.push(Call {
                     handle,
                     procedure: id,
                     target,
                     payload_kind: PayloadKind::Parameters,
-                    parameters: 0..0,
+                    parameters: start..bytes.len() as u32,
                     idempotency_key: None,
-                };
-
-                let start = bytes.len() as u32;
-                bytes.extend_from_slice(&set);
-                calls.push(Call { parameters: start..bytes.len() as u32, ..call });
+                });
             }
         }
     }
@@ -250,6 +259,7 @@ impl ReplyCollector {
         }
 
         table.finish();
+
         let mut frame = Vec::new();
         response::write_success(&mut frame, self.handle, Tables { count: 1, bytes: &bytes });
 

@@ -42,12 +42,21 @@ impl CallSink {
     /// In a cluster, this first confirms leadership with a quorum. A deposed leader could otherwise report a
     /// newly created procedure as unknown, and clients do not retry that error.
     pub(crate) fn reject(&self, rejections: Vec<(i64, SystemError)>) {
-        let Some(cluster) = self.context.cluster.clone() else { return self.connection.fail(rejections) };
+        let Some(cluster) = self.context.cluster.clone() else {
+            self.connection.fail(rejections);
+            return;
+        };
+
         let connection = self.connection.clone();
         tokio::spawn(async move {
-            let Err(reason) = cluster.confirm_leadership().await else { return connection.fail(rejections) };
-            let error = || SystemError { status: Status::ServerUnavailable, text: reason.to_string() };
-            connection.fail(rejections.into_iter().map(|(handle, _)| (handle, error())));
+            match cluster.confirm_leadership().await {
+                Ok(_) => connection.fail(rejections),
+                Err(reason) => {
+                    let error =
+                        || SystemError { status: Status::ServerUnavailable, text: reason.to_string() };
+                    connection.fail(rejections.into_iter().map(|(handle, _)| (handle, error())));
+                }
+            }
         });
     }
 }

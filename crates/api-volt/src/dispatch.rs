@@ -95,8 +95,8 @@ impl Dispatcher {
             }
         }
 
-        for (at, count) in &parsed.count_patches {
-            bytes[*at..*at + 2].copy_from_slice(&count.to_be_bytes());
+        for (offset, count) in &parsed.count_patches {
+            bytes[*offset..*offset + 2].copy_from_slice(&count.to_be_bytes());
         }
 
         bytes.extend_from_slice(&parsed.appended);
@@ -171,7 +171,10 @@ impl Dispatcher {
             Some(last) if last.0 == call.name && !router.is_paused() => last,
             _ => match admit(router, &self.caller, call.name) {
                 Ok((id, procedure, policy)) => last.insert((call.name, id, procedure, policy)),
-                Err(error) => return parsed.rejections.push((call.handle, error)),
+                Err(error) => {
+                    parsed.rejections.push((call.handle, error));
+                    return;
+                }
             },
         };
 
@@ -180,50 +183,44 @@ impl Dispatcher {
             self.caller.audit_bulk_load(call.params);
         }
 
-        let mut parameters = range_in(bytes, call.params);
-        let target =
-            parameters::adapt(router, procedure, policy.as_deref(), call).map(|(target, adapted)| {
-                match adapted {
-                    Adapted::AsSent => {}
-                    Adapted::SkipKey { bytes, count } => {
-                        parameters.start += bytes;
-                        parsed.count_patches.push((parameters.start as usize, count));
-                    }
-                    Adapted::Replaced(set) => {
-                        let start = (bytes.len() + parsed.appended.len()) as u32;
-                        parameters = start..start + set.len() as u32;
-                        parsed.appended.extend_from_slice(&set);
-                    }
-                }
-
-                target
-            });
-
-        match target {
+        let (target, adapted) = match parameters::adapt(router, procedure, policy.as_deref(), call) {
+            Ok(routed) => routed,
             Err(rejection) => {
                 self.call_sink.metrics.call_stats.record_rejection(id);
                 parsed.rejections.push((call.handle, (&rejection).into()));
+                return;
             }
-            Ok(target) => {
-                parsed.count_call(id);
-                let call = Call {
-                    handle: call.handle,
-                    procedure: id,
-                    target,
-                    payload_kind: PayloadKind::Parameters,
-                    parameters,
-                    idempotency_key: None,
-                };
-                self.calls.push(call);
+        };
+
+        let mut parameters = range_in(bytes, call.params);
+        match adapted {
+            Adapted::AsSent => {}
+            Adapted::SkipKey { bytes, count } => {
+                parameters.start += bytes;
+                parsed.count_patches.push((parameters.start as usize, count));
+            }
+            Adapted::Replaced(set) => {
+                let start = (bytes.len() + parsed.appended.len()) as u32;
+                parameters = start..start + set.len() as u32;
+                parsed.appended.extend_from_slice(&set);
             }
         }
+
+        parsed.count_call(id);
+        self.calls.push(Call {
+            handle: call.handle,
+            procedure: id,
+            target,
+            payload_kind: PayloadKind::Parameters,
+            parameters,
+            idempotency_key: None,
+        });
     }
 
     async fn submit(&self, batch: Batch, run_on: RunOn) {
         if self.context.router.is_stopping() {
-            return self
-                .sink
-                .fail(batch.calls.iter().map(|call| (call.handle, (&AdmissionError::Stopping).into())));
+            self.sink.fail(batch.calls.iter().map(|call| (call.handle, (&AdmissionError::Stopping).into())));
+            return;
         }
 
         // Submission fails only after the executor has stopped, and connections are closed before then.

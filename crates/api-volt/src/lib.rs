@@ -19,7 +19,7 @@ mod writer;
 pub use context::{SystemContext, VoltContext};
 pub use system::{SystemState, serve_peer_statistics};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -48,12 +48,13 @@ use writer::ConnectionSink;
 
 /// Accepts connections until the task is aborted.
 pub async fn serve(listener: TcpListener, context: Arc<VoltContext>, state: Arc<SystemState>) {
-    let [too_many_connections, no_tls] =
-        [LoginFailure::TooManyConnections, LoginFailure::TlsRequired].map(|failure| {
-            let mut message = Vec::new();
-            failure.write(&mut message);
-            message.into()
-        });
+    let encode = |failure: LoginFailure| {
+        let mut message = Vec::new();
+        failure.write(&mut message);
+        Bytes::from(message)
+    };
+    let too_many_connections = encode(LoginFailure::TooManyConnections);
+    let no_tls = encode(LoginFailure::TlsRequired);
 
     let port = context.port.clone();
     port.accept(listener, RejectMessages { too_many_connections, no_tls }, move |client| {
@@ -96,6 +97,7 @@ async fn connection(client: Client, context: Arc<VoltContext>, state: Arc<System
     let admit = |login: LoginRequest<'_>| log_in(&context.security, login, &identity, is_relayed);
     let login = tokio::time::timeout(login_max, read_login(&mut stream, &mut buffer, admit)).await;
     let outcome = login.unwrap_or(Ok(Err(LoginFailure::TimedOut)))?;
+
     let mut reply = Vec::new();
     match &outcome {
         Ok(_) => LoginReply {
@@ -108,6 +110,7 @@ async fn connection(client: Client, context: Arc<VoltContext>, state: Arc<System
         .write(&mut reply),
         Err(failure) => failure.write(&mut reply),
     }
+
     if let Err(failure) = outcome {
         if failure == LoginFailure::Authentication {
             LoginError::delay().await;
@@ -115,22 +118,29 @@ async fn connection(client: Client, context: Arc<VoltContext>, state: Arc<System
         let reason = if failure == LoginFailure::TimedOut { Reason::TimedOut } else { Reason::Login };
         slot.refuse(reason, &failure.to_string());
     }
+
     // Use a single write, because some clients expect to get the whole reply from one read.
     stream.write_all(&reply).await?;
     let Ok((version, caller)) = outcome else { return stream.shutdown().await };
     stream.flush().await?;
     slot.record_login();
+
     let (read_half, write_half) = stream.into_split();
     let _registration = Registration::new(&context, &metrics);
     let (sink, outgoing) = ConnectionSink::new(context.clone(), metrics.clone(), channel);
     let mut writer = tokio::spawn(writer::write_replies(write_half, outgoing, sink.clone()));
     let close_guard = CloseOnDrop(sink.clone());
+
     let mut notice = tokio::task::JoinSet::new();
-    if let Some(cluster) = context.cluster.clone().filter(|_| supports_stop_notice(version)) {
+    if supports_stop_notice(version)
+        && let Some(cluster) = context.cluster.clone()
+    {
         notice.spawn(send_stop_notice(cluster, sink.clone()));
     }
+
     let outcome = reader::read_calls(read_half, buffer, sink, &state, metrics, &slot, caller).await;
     drop(close_guard);
+
     // A client that has only shut down its write side still receives pending replies.
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
     if tokio::time::timeout(stall_max, &mut writer).await.is_err() {

@@ -44,7 +44,8 @@ pub(crate) fn adapt(
 
     match (procedure.kind, call.destination) {
         (Kind::Single { parameter: 0 }, Some(number)) if call.all_partitions => {
-            let partition = u16::try_from(number).ok().filter(|&p| p < router.ring().partitions());
+            let partition =
+                u16::try_from(number).ok().filter(|&partition| partition < router.ring().partitions());
             let partition = partition.ok_or(AdmissionError::NoSuchPartition(number))?;
             let adapted = with_key_of(router.ring(), partition, &procedure.parameters[0], call.params)?;
             Ok((Target::Partition(partition), adapted))
@@ -98,8 +99,8 @@ fn with_key_of(
         }
         _ => writer.put_i32(of_kind(KeyKind::Integer)),
     };
-
     writer.finish();
+
     first[..2].copy_from_slice(&params[..2]);
     first.extend_from_slice(reader.rest());
     Ok(Adapted::Replaced(first))
@@ -171,9 +172,9 @@ mod tests {
             panic!("expected the key to be removed")
         };
 
-        let mut own = params[bytes as usize..].to_vec();
-        own[..2].copy_from_slice(&count.to_be_bytes());
-        let mut reader = ParamReader::new(&own).expect("valid parameter set");
+        let mut remaining = params[bytes as usize..].to_vec();
+        remaining[..2].copy_from_slice(&count.to_be_bytes());
+        let mut reader = ParamReader::new(&remaining).expect("valid parameter set");
         assert_eq!(reader.next_param(), Ok(Some(RawParam::Varchar("own"))));
         assert!(matches!(without_key(2, &params), Ok(Adapted::AsSent)));
     }

@@ -85,7 +85,11 @@ pub(crate) async fn read_calls(
         }
 
         buffer.reserve(limits::READ_BYTES / 4);
-        if socket.read_buf(&mut buffer).await.inspect_err(|_| sink.cancellation.cancel())? == 0 {
+        let read = socket.read_buf(&mut buffer).await;
+        if read.is_err() {
+            sink.cancellation.cancel();
+        }
+        if read? == 0 {
             // Dropping the relay propagates the disconnect to the leader.
             drop(relay);
             let grace_period = Duration::from_millis(limits::QUERY_AFTER_HANG_UP_MAX_MS);

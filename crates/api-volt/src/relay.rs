@@ -87,7 +87,8 @@ impl Relay {
             };
 
             // This node has become the leader. Calls that it forwarded earlier run first.
-            drop((admission, queue));
+            drop(admission);
+            drop(queue);
             let _ = timeout(DRAIN_MAX, task).await;
         };
 
@@ -113,19 +114,20 @@ impl Relay {
         let permit = window.await.expect("the window is never closed");
         let mut memory = self.context.memory_pool.reservation();
         memory.resize(bytes).await.map_err(|error| error.to_string())?;
+
         let registry = self.context.router.registry();
         let mut frames = Vec::with_capacity(length);
         let mut calls = Vec::with_capacity(remote.len());
-        for run in remote.chunk_by(|a, b| a.0.name == b.0.name) {
+        for run in remote.chunk_by(|(left, _), (right, _)| left.name == right.name) {
             let is_bounded =
                 registry.find(run[0].0.name).is_some_and(|id| registry.get(id).procedure.is_bounded);
             for (call, frame) in run {
                 let ticket = Ticket::new(&self.cluster, is_bounded);
                 // The handle follows the name.
-                let at =
+                let offset =
                     frames.len() + (call.name.as_ptr() as usize - frame.as_ptr() as usize) + call.name.len();
                 frames.extend_from_slice(frame);
-                frames[at..at + 8].copy_from_slice(&ticket.request().to_be_bytes());
+                frames[offset..offset + 8].copy_from_slice(&ticket.request().to_be_bytes());
 
                 calls.push(ForwardedCall {
                     ticket,
@@ -142,6 +144,7 @@ impl Relay {
         for (call, (_, frame)) in calls.iter_mut().zip(remote) {
             call.frame = rest.split_to(frame.len());
         }
+
         let (queue, _) = self.forwarder.get_or_insert_with(|| {
             let forwarder = Forwarder {
                 cluster: self.cluster.clone(),

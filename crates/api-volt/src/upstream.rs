@@ -100,7 +100,7 @@ impl Forwarder {
             .lock()
             .values()
             .rev()
-            .any(|it| it.ticket.running_since.is_some() && matches(&it.ticket))
+            .any(|call| call.ticket.running_since.is_some() && matches(&call.ticket))
     }
 
     async fn connect(&self) -> Result<(Stream, Upstream), NoRoute> {
@@ -130,6 +130,7 @@ impl Forwarder {
         let (read, mut write) = stream.into_split();
         let is_draining = watch::Sender::new(false);
         let progress = Notify::new();
+
         let sending = async {
             self.send_calls(&mut write, queue, &is_draining).await?;
             let mut client = self.client.clone();
@@ -237,8 +238,9 @@ impl Forwarder {
                         is_draining.send_replace(true);
                     }
                     Some(id) => {
-                        calls +=
-                            u32::from(self.complete_call(id as u64, &buffer[..bytes], is_closed, &mut frames))
+                        let is_complete =
+                            self.complete_call(id as u64, &buffer[..bytes], is_closed, &mut frames);
+                        calls += u32::from(is_complete);
                     }
                     None => {}
                 }
@@ -270,9 +272,9 @@ impl Forwarder {
         }
 
         if call.ticket.has_committed() && has_failed() {
-            volt::write_failure(out, call.handle, &response_lost().into())
+            volt::write_failure(out, call.handle, &response_lost().into());
         } else {
-            write_reply(out, reply, call.handle)
+            write_reply(out, reply, call.handle);
         }
 
         true
@@ -285,6 +287,7 @@ impl Forwarder {
         }
 
         let ending = self.cluster.resolve(upstream).await;
+
         let mut in_flight = self.in_flight.lock();
         let mut frames = Vec::new();
         let before = in_flight.len();

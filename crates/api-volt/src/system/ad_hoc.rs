@@ -72,22 +72,21 @@ pub(super) async fn explain(
     params: &[u8],
     cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
-    let (Request { text: given, .. }, _memory) = decode(state, params).await?;
+    let (Request { text: argument, .. }, _memory) = decode(state, params).await?;
     let text = match subject {
-        Subject::Statements => given,
-        Subject::View => format!("SELECT * FROM \"{}\"", given.replace('"', "\"\"")),
+        Subject::Statements => argument,
+        Subject::View => format!("SELECT * FROM \"{}\"", argument.replace('"', "\"\"")),
         Subject::Procedure => {
             let registry = state.context.router.registry();
             let declared = registry
                 .catalog()
                 .procedures
                 .iter()
-                .find(|declared| declared.name.eq_ignore_ascii_case(&given));
-
+                .find(|declared| declared.name.eq_ignore_ascii_case(&argument));
             let text = declared.and_then(|declared| declared.statements().map(String::from));
             text.ok_or_else(|| {
                 SystemError::graceful(format!(
-                    "procedure {given:.80} does not exist or is not a SQL procedure"
+                    "procedure {argument:.80} does not exist or is not a SQL procedure"
                 ))
             })?
         }
@@ -97,31 +96,20 @@ pub(super) async fn explain(
         // One statement beyond the limit is enough for the text to be rejected.
         lexer::statements(&text)
             .take(STATEMENTS_MAX + 1)
-            .map(|at| format!("EXPLAIN {};\n", &text[at]))
+            .map(|range| format!("EXPLAIN {};\n", &text[range]))
             .collect::<String>()
     });
 
-    let description = sql::describe(
-        &state.context.sql,
-        caller,
-        Request { cancellation: cancellation.clone(), ..Request::new(statements.await?) },
-    )
-    .await?;
+    let request = Request { cancellation: cancellation.clone(), ..Request::new(statements.await?) };
+    let description = sql::describe(&state.context.sql, caller, request).await?;
 
-    tables(
-        description
-            .explanations
-            .into_iter()
-            .map(|rows| StatementResult::Rows {
-                is_write: false,
-                rows,
-                age: Duration::ZERO,
-                memory: state.context.memory_pool.reservation(),
-            })
-            .collect(),
-        Vec::new(),
-        Conventions::VoltDb,
-    )
+    let results = description.explanations.into_iter().map(|rows| StatementResult::Rows {
+        is_write: false,
+        rows,
+        age: Duration::ZERO,
+        memory: state.context.memory_pool.reservation(),
+    });
+    tables(results.collect(), Vec::new(), Conventions::VoltDb)
 }
 
 /// Encodes one table per result. Only PostgreSQL's conventions report notices and DDL warnings.
@@ -191,7 +179,9 @@ fn with_rows(
         } else if column.sql_type == SqlType::Boolean {
             add_status_line(&mut tables, &typed_column("BOOLEAN", table_position, position));
         } else {
-            rows.iter().try_for_each(|row| column.check(&row[position]))?;
+            for row in rows {
+                column.check(&row[position])?;
+            }
         }
     }
 
@@ -242,8 +232,8 @@ fn read_params(params: &[u8]) -> Result<Request, SystemError> {
     let text = reader.next_param().map_err(malformed)?.and_then(|param| param.as_str());
     let text =
         text.ok_or_else(|| SystemError::graceful("@AdHoc: the first parameter must be a SQL string"))?;
-    let mut values: Vec<Datum> = Vec::with_capacity(count);
 
+    let mut values: Vec<Datum> = Vec::with_capacity(count);
     while let Some(param) = reader.next_param().map_err(malformed)? {
         let invalid =
             |reason| SystemError::graceful(format!("@AdHoc: parameter {}: {reason}", values.len() + 1));
@@ -269,17 +259,24 @@ mod tests {
             read_params(&out).map(|request| (request.text, request.values))
         };
 
-        let read =
-            params(&|p| _ = p.put_str("SELECT ?").put_i32(7).put_null().put_str("\\N").put_i64_array(&[1]));
+        let read = params(&|writer| {
+            writer.put_str("SELECT ?").put_i32(7).put_null().put_str("\\N").put_i64_array(&[1]);
+        });
         let values =
             vec![Datum::Integer(7), Datum::Null, Datum::Null, Datum::Array([Datum::Integer(1)].into())];
         assert_eq!(read, Ok(("SELECT ?".to_string(), values)));
         assert!(params(&|_| ()).is_err());
-        assert!(params(&|p| _ = p.put_i32(1)).unwrap_err().text.contains("must be a SQL string"));
 
-        let many = params(&|p| {
-            p.put_str("SELECT ?");
-            (0..=PARAMETERS_MAX).for_each(|_| _ = p.put_i8(1));
+        let number = params(&|writer| {
+            writer.put_i32(1);
+        });
+        assert!(number.unwrap_err().text.contains("must be a SQL string"));
+
+        let many = params(&|writer| {
+            writer.put_str("SELECT ?");
+            for _ in 0..=PARAMETERS_MAX {
+                writer.put_i8(1);
+            }
         });
         assert!(many.unwrap_err().text.contains("1026 values"));
     }

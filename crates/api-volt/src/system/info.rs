@@ -26,8 +26,8 @@ pub(super) fn topology(state: &SystemState) -> ClusterInfo {
             vec![NodeInfo { host_id: host, start_ms: context.identity.started_ms, ..NodeInfo::default() }]
         }
     };
-
     nodes.sort_by_key(|node| node.host_id);
+
     let partition = PartitionInfo { leader: host, replicas: nodes.iter().map(|node| node.host_id).collect() };
     ClusterInfo {
         cluster_id: 0,
@@ -44,8 +44,11 @@ pub(super) fn topology(state: &SystemState) -> ClusterInfo {
 /// connected to. That address is known to be reachable, so it is advertised instead of the listen address.
 pub(super) fn cluster(state: &SystemState, local: SocketAddr) -> ClusterInfo {
     let mut cluster = topology(state);
-    let own = cluster.nodes.iter_mut().filter(|node| node.host_id == state.context.identity.host_id());
-    own.for_each(|node| *node = NodeInfo { start_ms: node.start_ms, ..this_node(state, local) });
+    for node in &mut cluster.nodes {
+        if node.host_id == state.context.identity.host_id() {
+            *node = NodeInfo { start_ms: node.start_ms, ..this_node(state, local) };
+        }
+    }
     cluster
 }
 
@@ -102,8 +105,8 @@ fn interface(listen: IpAddr) -> String {
 
 /// Lists the procedures shown to clients, which excludes system procedures.
 pub(super) fn procedures(registry: &Registry) -> Vec<ProcedureInfo> {
-    let visible = registry.named().filter(|p| !p.procedure.name.starts_with('@'));
-    visible.map(|p| procedure_info(&p.procedure)).collect()
+    let visible = registry.named().filter(|registered| !registered.procedure.name.starts_with('@'));
+    visible.map(|registered| procedure_info(&registered.procedure)).collect()
 }
 
 fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
@@ -116,11 +119,11 @@ fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
         Kind::Anywhere | Kind::Multi => Routing::Everywhere,
     };
 
-    let param = |p: &Parameter| ParamInfo {
-        name: p.name.clone(),
-        param_type: p.column_type,
+    let param = |parameter: &Parameter| ParamInfo {
+        name: parameter.name.clone(),
+        param_type: parameter.column_type,
         array: false,
-        has_default: p.omittable && procedure.signature.is_some(),
+        has_default: parameter.omittable && procedure.signature.is_some(),
         has_postgres_input: procedure.signature.is_some(),
     };
 

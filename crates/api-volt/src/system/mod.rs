@@ -152,8 +152,10 @@ impl SystemCalls {
                 let caller = caller.clone();
 
                 tokio::spawn(offload::task(async move {
-                    let request =
-                        sink.channel.as_ref().map(|it| forwarded::Request::new(it, handle as u64, None));
+                    let request = sink
+                        .channel
+                        .as_ref()
+                        .map(|channel| forwarded::Request::new(channel, handle as u64, None));
                     let work = slow.run(&state, &caller, local, &frame, &sink.cancellation);
                     let outcome = forwarded::scope(request, work).await;
                     sink.send(encode_response(handle, outcome), &[Arrival::one(received_us)]);
@@ -177,7 +179,11 @@ impl Scope {
         let outcome = match procedure {
             SystemProcedure::Ping => Ok(ResultTables::new()),
             SystemProcedure::Subscribe => {
-                subscribe::respond(call.params).inspect(|_| self.with_subscriber(Subscriber::subscribe))
+                let outcome = subscribe::respond(call.params);
+                if outcome.is_ok() {
+                    self.with_subscriber(Subscriber::subscribe);
+                }
+                outcome
             }
             SystemProcedure::Statistics => match statistics::Request::read(call.params) {
                 Ok(request) if self.is_slow(request) => {
@@ -261,13 +267,8 @@ impl AsyncProcedure {
             AsyncProcedure::Statistics(request) => stats::respond(state, local, request).await,
             AsyncProcedure::Columns => {
                 let scope = Scope { state: state.clone(), local, subscriber: None };
-                Ok(state
-                    .context
-                    .sql
-                    .plan_slots
-                    .clone()
-                    .run(move || scope.catalog(catalog::Selector::Columns))
-                    .await?)
+                let slots = state.context.sql.plan_slots.clone();
+                Ok(slots.run(move || scope.catalog(catalog::Selector::Columns)).await?)
             }
             AsyncProcedure::Explain(subject) => {
                 let call = Invocation::read(frame).expect("the invocation was already validated");

@@ -52,9 +52,10 @@ pub(super) async fn respond(
         }
         _ => Vec::new(),
     };
-
     others.sort_by_key(|node| node.host_id);
-    let (state, slots) = (state.clone(), state.context.sql.slots.clone());
+
+    let slots = state.context.sql.slots.clone();
+    let state = state.clone();
     let write = move || {
         let cluster = info::cluster(&state, local);
         let tables_of =
@@ -97,6 +98,7 @@ pub(super) fn gather(state: &SystemState, request: Request) -> NodeStats {
     if [Selector::Table, Selector::Index, Selector::Memory, Selector::Ttl].into_iter().any(is_selected) {
         storage(context, &mut stats);
     }
+
     if is_selected(Selector::Procedure) || is_selected(Selector::ProcedureProfile) {
         stats.procedures = procedures(state, request.flag);
     }
@@ -106,6 +108,7 @@ pub(super) fn gather(state: &SystemState, request: Request) -> NodeStats {
     if is_selected(Selector::Latency) {
         stats.latency = vec![latency(&RecentLatency::gather(&context.latency, now_ms))];
     }
+
     if is_selected(Selector::LiveClients) || is_selected(Selector::IoStats) {
         stats.connections = context.clients.list().iter().map(|metrics| connection(metrics)).collect();
     }
@@ -141,6 +144,7 @@ fn storage(context: &SystemContext, stats: &mut NodeStats) {
             memory.tail_bytes += status.tail_bytes;
             memory.index_bytes += status.index_bytes;
             memory.allocated_bytes += status.row_bytes + status.tail_bytes;
+
             stats.tables.push(table(partition.partition, def, status));
             stats.indexes.extend(indexes(partition.partition, def, status));
             stats.ttl.extend(ttl(partition.partition, status));
@@ -206,7 +210,8 @@ fn procedures(state: &SystemState, is_delta: bool) -> Vec<ProcedureStats> {
 }
 
 fn called_procedures(counters: &Counters, registry: &Registry) -> Vec<ProcedureStats> {
-    let called = counters.procedures.iter().zip(registry.procedures()).filter(|(c, _)| c.invocations > 0);
+    let called =
+        counters.procedures.iter().zip(registry.procedures()).filter(|(counted, _)| counted.invocations > 0);
     called
         .map(|(counted, registered)| ProcedureStats {
             partition: 0,
@@ -242,7 +247,11 @@ fn initiators(state: &SystemState, is_delta: bool) -> Vec<InitiatorStats> {
     let counted: BTreeMap<_, _> = connections
         .iter()
         .flat_map(|metrics| {
-            metrics.call_stats.calls().into_iter().map(move |(p, calls)| ((metrics.id, p), (metrics, calls)))
+            metrics
+                .call_stats
+                .calls()
+                .into_iter()
+                .map(move |(id, calls)| ((metrics.id, id), (metrics, calls)))
         })
         .collect();
 
@@ -297,9 +306,9 @@ fn connection(metrics: &ConnectionMetrics) -> ConnectionStats {
     let get = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     let calls = get(&metrics.calls_read);
     let bytes = get(&metrics.bytes_read);
-    let made = get(&metrics.replies_made);
+    let replies = get(&metrics.replies_made);
     let written = get(&metrics.replies_written);
-    let calls_waiting = calls.saturating_sub(made);
+    let calls_waiting = calls.saturating_sub(replies);
 
     ConnectionStats {
         connection_id: metrics.id,
@@ -308,7 +317,7 @@ fn connection(metrics: &ConnectionMetrics) -> ConnectionStats {
         is_admin: false,
         // This is an estimate based on the connection's mean request size.
         request_bytes_waiting: bytes.checked_div(calls).unwrap_or(0) * calls_waiting,
-        responses_waiting: made.saturating_sub(written),
+        responses_waiting: replies.saturating_sub(written),
         calls_waiting,
         bytes_read: bytes,
         messages_read: calls,
@@ -357,15 +366,16 @@ fn log(context: &SystemContext) -> LogStats {
 /// Returns the most recent snapshot, if any.
 fn snapshots(context: &SystemContext) -> Vec<SnapshotStats> {
     let status = context.board.snapshots.lock().clone();
-    let path = context.config.data_dir.display().to_string();
-    let last = (status.last_at_ms != 0).then(|| SnapshotStats {
-        path: path.clone(),
+    if status.last_at_ms == 0 {
+        return Vec::new();
+    }
+
+    vec![SnapshotStats {
+        path: context.config.data_dir.display().to_string(),
         start_ms: status.last_at_ms - status.last_ms as i64,
         end_ms: status.last_at_ms,
         bytes: status.last_bytes,
         succeeded: true,
         ..SnapshotStats::default()
-    });
-
-    last.into_iter().collect()
+    }]
 }

@@ -58,13 +58,14 @@ fn overview(cluster: &ClusterInfo, now_ms: i64) -> ResultTables {
     });
     let columns = [("HOST_ID", INTEGER), ("KEY", STRING), ("VALUE", STRING)];
 
-    ResultTables::new().with(&columns, rows, |r, (host, (key, value))| {
-        r.put_i32(host).put_str(key).put_str(&value);
+    ResultTables::new().with(&columns, rows, |row, (host, (key, value))| {
+        row.put_i32(host).put_str(key).put_str(&value);
     })
 }
 
 fn node_properties(node: &NodeInfo, cluster: &ClusterInfo, now_ms: i64) -> Vec<(&'static str, String)> {
-    let full = cluster.partitions.iter().all(|p| p.replicas.len() > usize::from(cluster.k_factor));
+    let full =
+        cluster.partitions.iter().all(|partition| partition.replicas.len() > usize::from(cluster.k_factor));
     vec![
         ("HOSTNAME", node.hostname.clone()),
         ("IPADDRESS", node.ip_address.clone()),
@@ -106,13 +107,9 @@ fn node_properties(node: &NodeInfo, cluster: &ClusterInfo, now_ms: i64) -> Vec<(
 fn uptime(ms: i64) -> String {
     let ms = ms.max(0);
     let seconds = ms / 1000;
-    let ms = ms % 1000;
     let minutes = seconds / 60;
-    let seconds = seconds % 60;
     let hours = minutes / 60;
-    let minutes = minutes % 60;
-
-    format!("{} days {:02}:{minutes:02}:{seconds:02}.{ms:03}", hours / 24, hours % 24)
+    format!("{} days {:02}:{:02}:{:02}.{:03}", hours / 24, hours % 24, minutes % 60, seconds % 60, ms % 1000)
 }
 
 /// Returns the deployment properties. The first three must be integers, because the Java bulk loader derives
@@ -121,15 +118,15 @@ fn deployment(cluster: &ClusterInfo) -> Vec<(&'static str, String)> {
     let nodes = cluster.nodes.len().max(1);
     let copies = usize::from(cluster.k_factor) + 1;
     let first_node = cluster.nodes.first();
-    let data_dir = first_node.map_or(String::new(), |n| n.data_dir.clone());
+    let data_dir = first_node.map_or(String::new(), |node| node.data_dir.clone());
 
     vec![
         ("hostcount", nodes.to_string()),
         ("sitesperhost", (cluster.partitions.len() * copies / nodes).to_string()),
         ("kfactor", cluster.k_factor.to_string()),
         ("voltdbroot", data_dir),
-        ("httpenabled", first_node.is_some_and(|n| n.http_port != 0).to_string()),
-        ("jsonenabled", first_node.is_some_and(|n| n.http_port != 0).to_string()),
+        ("httpenabled", first_node.is_some_and(|node| node.http_port != 0).to_string()),
+        ("jsonenabled", first_node.is_some_and(|node| node.http_port != 0).to_string()),
         ("securityenabled", cluster.is_secured.to_string()),
         ("snapshotenabled", "true".to_owned()),
         ("commandlogenabled", "true".to_owned()),
@@ -137,8 +134,8 @@ fn deployment(cluster: &ClusterInfo) -> Vec<(&'static str, String)> {
 }
 
 fn properties(rows: Vec<(&'static str, String)>) -> ResultTables {
-    ResultTables::new().with(&[("PROPERTY", STRING), ("VALUE", STRING)], rows, |r, (property, value)| {
-        r.put_str(property).put_str(&value);
+    ResultTables::new().with(&[("PROPERTY", STRING), ("VALUE", STRING)], rows, |row, (property, value)| {
+        row.put_str(property).put_str(&value);
     })
 }
 
@@ -192,7 +189,7 @@ mod tests {
             "  0 | VERSION | 0.1.0",
             "  0 | UPTIME | 1 days 01:01:01.001",
         ] {
-            assert!(rendered.lines().any(|l| l == line), "{line} in\n{rendered}");
+            assert!(rendered.lines().any(|actual| actual == line), "{line} in\n{rendered}");
         }
     }
 

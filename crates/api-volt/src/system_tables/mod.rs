@@ -22,7 +22,7 @@ const PARAMS_MAX: usize = 4;
 
 /// Decodes the parameters of a system procedure. Fails if there are more than `PARAMS_MAX`.
 fn read_params<'a>(procedure: &str, params: &'a [u8]) -> Result<Vec<RawParam<'a>>, SystemError> {
-    let invalid = |e| SystemError::graceful(format!("{procedure}: {e}"));
+    let invalid = |error| SystemError::graceful(format!("{procedure}: {error}"));
     let mut reader = ParamReader::new(params).map_err(invalid)?;
     if reader.total() > PARAMS_MAX {
         return Err(SystemError::graceful(format!(
@@ -72,14 +72,14 @@ mod testing {
     fn cell(value: &Value) -> String {
         match value {
             Value::Null => "NULL".into(),
-            Value::TinyInt(v) => v.to_string(),
-            Value::SmallInt(v) => v.to_string(),
-            Value::Integer(v) => v.to_string(),
-            Value::BigInt(v) | Value::Timestamp(v) => v.to_string(),
-            Value::Float(v) => v.to_string(),
-            Value::Decimal(v) => format!("{v:?}"),
-            Value::Varchar(v) => v.clone(),
-            Value::Varbinary(v) => format!("{} bytes", v.len()),
+            Value::TinyInt(value) => value.to_string(),
+            Value::SmallInt(value) => value.to_string(),
+            Value::Integer(value) => value.to_string(),
+            Value::BigInt(value) | Value::Timestamp(value) => value.to_string(),
+            Value::Float(value) => value.to_string(),
+            Value::Decimal(value) => format!("{value:?}"),
+            Value::Varchar(value) => value.clone(),
+            Value::Varbinary(value) => format!("{} bytes", value.len()),
         }
     }
 }

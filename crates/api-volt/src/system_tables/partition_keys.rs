@@ -28,12 +28,12 @@ pub fn respond(params: &[u8], ring: &Ring) -> Result<ResultTables, SystemError> 
     };
 
     let columns = [("PARTITION_ID", INTEGER), ("PARTITION_KEY", key_type)];
-    Ok(ResultTables::new().with(&columns, (0..).zip(ring.keys(kind)), |r, (partition, key)| {
-        r.put_i32(partition);
+    Ok(ResultTables::new().with(&columns, (0..).zip(ring.keys(kind)), |row, (partition, key)| {
+        row.put_i32(partition);
         match kind {
-            KeyKind::Integer => r.put_i32(key),
-            KeyKind::Varchar => r.put_str(&key.to_string()),
-            KeyKind::Varbinary => r.put_bytes(&key.to_be_bytes()),
+            KeyKind::Integer => row.put_i32(key),
+            KeyKind::Varchar => row.put_str(&key.to_string()),
+            KeyKind::Varbinary => row.put_bytes(&key.to_be_bytes()),
         };
     }))
 }

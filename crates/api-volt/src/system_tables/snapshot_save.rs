@@ -20,10 +20,10 @@ pub fn respond(host: i32, hostname: &str, saved: &SnapshotOutcome) -> ResultTabl
         ("ERR_MSG", STRING),
     ];
 
-    ResultTables::new().with(&columns, [saved], |r, saved| {
-        r.put_i32(host).put_str(hostname).put_str("");
-        r.put_str(if saved.error.is_none() { "SUCCESS" } else { "FAILURE" });
-        r.put_str(saved.error.as_deref().unwrap_or_default());
+    ResultTables::new().with(&columns, [saved], |row, saved| {
+        row.put_i32(host).put_str(hostname).put_str("");
+        row.put_str(if saved.error.is_none() { "SUCCESS" } else { "FAILURE" });
+        row.put_str(saved.error.as_deref().unwrap_or_default());
     })
 }
 

@@ -33,15 +33,15 @@ impl ResultTables {
 
     /// Returns the result of a successful command: one BIGINT column `STATUS` with the value 0.
     pub fn status_ok() -> ResultTables {
-        ResultTables::new().with(&[("STATUS", BIGINT)], [()], |r, ()| {
-            r.put_i64(0);
+        ResultTables::new().with(&[("STATUS", BIGINT)], [()], |row, ()| {
+            row.put_i64(0);
         })
     }
 
     /// Returns the result of a DML statement: one BIGINT column `modified_tuples`.
     pub fn modified(rows: i64) -> ResultTables {
-        ResultTables::new().with(&[("modified_tuples", BIGINT)], [rows], |r, rows| {
-            r.put_i64(rows);
+        ResultTables::new().with(&[("modified_tuples", BIGINT)], [rows], |row, rows| {
+            row.put_i64(rows);
         })
     }
 
@@ -55,7 +55,7 @@ impl ResultTables {
     ) -> ResultTables {
         self.with_header(&TableHeader::new(columns.iter().copied()), |table| {
             for item in items {
-                table.row(|r| fill(r, item));
+                table.row(|row| fill(row, item));
             }
         })
     }
@@ -81,12 +81,13 @@ impl ResultTables {
     /// Panics if a non-NULL value does not match its column's type.
     #[must_use]
     pub fn with_values(self, columns: &[(String, Type)], rows: &[Vec<Value>]) -> ResultTables {
-        let header = TableHeader::new(columns.iter().map(|(name, t)| (name.as_str(), *t)));
+        let header =
+            TableHeader::new(columns.iter().map(|(name, column_type)| (name.as_str(), *column_type)));
         self.with_header(&header, |table| {
             for values in rows {
-                table.row(|r| {
-                    for value in values.iter() {
-                        r.put_value(value);
+                table.row(|row| {
+                    for value in values {
+                        row.put_value(value);
                     }
                 });
             }

@@ -98,13 +98,13 @@ pub fn respond(
         Selector::Topics => topics(catalog),
         Selector::Config => {
             let columns = [("CONFIG_NAME", STRING), ("CONFIG_VALUE", STRING), ("CONFIG_DESCRIPTION", STRING)];
-            ResultTables::new().with(&columns, config, |r, (name, value, description)| {
-                r.put_str(name).put_str(value).put_str(description);
+            ResultTables::new().with(&columns, config, |row, (name, value, description)| {
+                row.put_str(name).put_str(value).put_str(description);
             })
         }
         Selector::Schema => {
-            ResultTables::new().with(&[("DDL", STRING)], ddl::public_statements(catalog), |r, text| {
-                r.put_str(&text);
+            ResultTables::new().with(&[("DDL", STRING)], ddl::public_statements(catalog), |row, text| {
+                row.put_str(&text);
             })
         }
         // Java classes and user-defined functions are not supported. Users and roles are omitted because any
@@ -135,13 +135,13 @@ pub fn respond(
                 ("ENABLED", STRING),
             ],
             &catalog.tasks,
-            |r, task| {
-                r.put_str(&task.name).put_null().put_null().put_null().put_str(&task.procedure);
-                r.put_null()
+            |row, task| {
+                row.put_str(&task.name).put_null().put_null().put_null().put_str(&task.procedure);
+                row.put_null()
                     .put_str(&task.schedule.to_string())
                     .put_str(task.on_error.word())
                     .put_str(task.scope.word());
-                r.put_null().put_str(if task.is_enabled { "true" } else { "false" });
+                row.put_null().put_str(if task.is_enabled { "true" } else { "false" });
             },
         ),
     }
@@ -160,7 +160,7 @@ fn topics(catalog: &Catalog) -> ResultTables {
         ("PROCEDURE_NAME", STRING),
     ];
 
-    ResultTables::new().with(&columns, &catalog.topics, |r, topic| {
+    ResultTables::new().with(&columns, &catalog.topics, |row, topic| {
         let (opaque, stream, procedure) = match &topic.source {
             TopicSource::Stream(stream) => (false, Some(stream.as_str()), None),
             TopicSource::Procedure(procedure) => (false, None, Some(procedure.as_str())),
@@ -168,8 +168,8 @@ fn topics(catalog: &Catalog) -> ResultTables {
         };
 
         let single = matches!(topic.source, TopicSource::Opaque { partitioned: false });
-        r.put_str(&topic.name).put_i32(i32::from(single)).put_i32(i32::from(opaque));
-        r.put_opt_str(stream).put_opt_str(procedure);
+        row.put_str(&topic.name).put_i32(i32::from(single)).put_i32(i32::from(opaque));
+        row.put_opt_str(stream).put_opt_str(procedure);
     })
 }
 

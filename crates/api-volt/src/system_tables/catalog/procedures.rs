@@ -1,7 +1,7 @@
 //! The PROCEDURES and PROCEDURECOLUMNS selectors. Clients use the `REMARKS` column of PROCEDURES to route
 //! calls to partitions.
 
-use super::jdbc;
+use super::{jdbc, tables::put_opt_i32};
 use crate::system_tables::{
     info::{ProcedureInfo, Routing},
     tables::{INTEGER, ResultTables, SMALLINT, STRING},
@@ -21,10 +21,10 @@ pub(super) fn procedures(procedures: &[ProcedureInfo]) -> ResultTables {
         ("SPECIFIC_NAME", STRING),
     ];
 
-    ResultTables::new().with(&columns, procedures, |r, procedure| {
-        r.put_null().put_null().put_str(&procedure.name).put_null().put_null().put_null();
+    ResultTables::new().with(&columns, procedures, |row, procedure| {
+        row.put_null().put_null().put_str(&procedure.name).put_null().put_null().put_null();
         // 0 is JDBC's `procedureResultUnknown`.
-        r.put_str(&remarks(procedure)).put_i16(0).put_str(&procedure.name);
+        row.put_str(&remarks(procedure)).put_i16(0).put_str(&procedure.name);
     })
 }
 
@@ -34,7 +34,8 @@ fn remarks(procedure: &ProcedureInfo) -> String {
         Routing::Everywhere => None,
         Routing::Directed => Some((-1, -1)),
         Routing::Partitioned { parameter } => {
-            let code = procedure.params.get(parameter).map_or(-1, |p| i32::from(code::of(p.param_type)));
+            let code =
+                procedure.params.get(parameter).map_or(-1, |param| i32::from(code::of(param.param_type)));
             Some((parameter as i64, code))
         }
     };
@@ -74,8 +75,10 @@ pub(super) fn procedure_columns(procedures: &[ProcedureInfo]) -> ResultTables {
         ("SPECIFIC_NAME", STRING),
     ];
 
-    let rows = procedures.iter().flat_map(|p| p.params.iter().enumerate().map(move |(i, q)| (p, i, q)));
-    ResultTables::new().with(&columns, rows, |r, (procedure, position, param)| {
+    let rows = procedures.iter().flat_map(|procedure| {
+        procedure.params.iter().enumerate().map(move |(index, param)| (procedure, index, param))
+    });
+    ResultTables::new().with(&columns, rows, |row, (procedure, position, param)| {
         let jdbc = jdbc::describe(param.param_type);
         let remarks = match procedure.routing {
             Routing::Partitioned { parameter } if parameter == position => Some("PARTITION_PARAMETER"),
@@ -85,30 +88,25 @@ pub(super) fn procedure_columns(procedures: &[ProcedureInfo]) -> ResultTables {
         };
 
         let length = param.param_type.fixed_width().map_or(jdbc.size, |width| width as i32);
-        r.put_null().put_null().put_str(&procedure.name).put_str(&param.name);
+        row.put_null().put_null().put_str(&procedure.name).put_str(&param.name);
 
         // 1 is JDBC's `procedureColumnIn`. The 2 written for `NULLABLE` below is `procedureNullableUnknown`.
-        r.put_i16(1).put_i32(jdbc.code).put_str(jdbc.name).put_i32(jdbc.size).put_i32(length);
+        row.put_i16(1).put_i32(jdbc.code).put_str(jdbc.name).put_i32(jdbc.size).put_i32(length);
         for number in [jdbc.scale, jdbc.radix] {
             match number {
-                Some(number) => r.put_i16(number as i16),
-                None => r.put_null(),
+                Some(number) => row.put_i16(number as i16),
+                None => row.put_null(),
             };
         }
 
         // JDBC reports a default that it cannot represent as TRUNCATED.
-        r.put_i16(2)
+        row.put_i16(2)
             .put_opt_str(remarks)
             .put_opt_str(param.has_default.then_some("TRUNCATED"))
             .put_null()
             .put_null();
-
-        match jdbc.octets {
-            Some(octets) => r.put_i32(octets),
-            None => r.put_null(),
-        };
-
-        r.put_i32(position as i32 + 1).put_str("").put_str(&procedure.name);
+        put_opt_i32(row, jdbc.octets);
+        row.put_i32(position as i32 + 1).put_str("").put_str(&procedure.name);
     })
 }
 

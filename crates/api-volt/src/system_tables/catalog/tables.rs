@@ -4,7 +4,7 @@ use super::jdbc;
 use crate::system_tables::tables::{INTEGER, ResultTables, SMALLINT, STRING, TINYINT};
 use serde_json::json;
 use tollgate_schema::{
-    catalog::{Catalog, ColumnDef, KeyDef, TableDef, TableKind},
+    catalog::{Catalog, ColumnDef, TableDef, TableKind},
     codec::RowWriter,
     refinement::Refinement,
     types::Type,
@@ -21,17 +21,17 @@ fn user_tables(catalog: &Catalog) -> impl Iterator<Item = &TableDef> {
 }
 
 /// Writes `count` NULLs, for JDBC columns that do not apply.
-fn nulls<'r, 'w>(r: &'r mut RowWriter<'w>, count: usize) -> &'r mut RowWriter<'w> {
+fn nulls<'r, 'w>(row: &'r mut RowWriter<'w>, count: usize) -> &'r mut RowWriter<'w> {
     for _ in 0..count {
-        r.put_null();
+        row.put_null();
     }
-    r
+    row
 }
 
-fn put_opt_i32<'r, 'w>(r: &'r mut RowWriter<'w>, number: Option<i32>) -> &'r mut RowWriter<'w> {
+pub(super) fn put_opt_i32<'r, 'w>(row: &'r mut RowWriter<'w>, number: Option<i32>) -> &'r mut RowWriter<'w> {
     match number {
-        Some(number) => r.put_i32(number),
-        None => r.put_null(),
+        Some(number) => row.put_i32(number),
+        None => row.put_null(),
     }
 }
 
@@ -59,9 +59,9 @@ pub(super) fn tables(catalog: &Catalog) -> ResultTables {
     });
 
     let rows = stored.chain(catalog.query_views.iter().map(|view| (&view.name, "VIEW", None)));
-    ResultTables::new().with(&columns, rows, |r, (name, kind, remarks)| {
-        nulls(r, 2).put_str(name).put_str(kind).put_opt_str(remarks.as_deref());
-        nulls(r, 5);
+    ResultTables::new().with(&columns, rows, |row, (name, kind, remarks)| {
+        nulls(row, 2).put_str(name).put_str(kind).put_opt_str(remarks.as_deref());
+        nulls(row, 5);
     })
 }
 
@@ -107,17 +107,19 @@ pub(super) fn columns(catalog: &Catalog) -> ResultTables {
     ];
 
     let rows = stored_columns(catalog).chain(computed_columns(catalog));
-    ResultTables::new().with(&columns, rows, |r, column| {
+    ResultTables::new().with(&columns, rows, |row, column| {
         let jdbc = jdbc::describe(column.column_type);
-        nulls(r, 2).put_str(column.table).put_str(&column.name).put_i32(jdbc.code).put_str(jdbc.name);
-        r.put_i32(jdbc.size).put_null();
-        put_opt_i32(put_opt_i32(r, jdbc.scale), jdbc.radix).put_i32(i32::from(column.nullable));
-        r.put_opt_str(column.is_partitioning.then_some("PARTITION_COLUMN"));
-        r.put_opt_str(column.default.as_deref());
-        put_opt_i32(nulls(r, 1), column.is_time_of_day.then_some(SQL_CODE_TIME));
-        put_opt_i32(r, jdbc.octets).put_i32(column.position as i32 + 1);
-        r.put_str(if column.nullable { "YES" } else { "NO" });
-        nulls(r, 4).put_str("NO");
+        nulls(row, 2).put_str(column.table).put_str(&column.name).put_i32(jdbc.code).put_str(jdbc.name);
+        row.put_i32(jdbc.size).put_null();
+        put_opt_i32(row, jdbc.scale);
+        put_opt_i32(row, jdbc.radix).put_i32(i32::from(column.nullable));
+
+        row.put_opt_str(column.is_partitioning.then_some("PARTITION_COLUMN"));
+        row.put_opt_str(column.default.as_deref());
+        put_opt_i32(nulls(row, 1), column.is_time_of_day.then_some(SQL_CODE_TIME));
+        put_opt_i32(row, jdbc.octets).put_i32(column.position as i32 + 1);
+        row.put_str(if column.nullable { "YES" } else { "NO" });
+        nulls(row, 4).put_str("NO");
     })
 }
 
@@ -174,19 +176,21 @@ fn default_text(column: &ColumnDef) -> Option<String> {
 
     Some(match &column.default {
         Value::Null => return None,
-        Value::TinyInt(v) => v.to_string(),
-        Value::SmallInt(v) => v.to_string(),
-        Value::Integer(v) => v.to_string(),
-        Value::BigInt(v) | Value::Timestamp(v) => v.to_string(),
-        Value::Float(v) => v.to_string(),
-        Value::Decimal(v) => {
+        Value::TinyInt(value) => value.to_string(),
+        Value::SmallInt(value) => value.to_string(),
+        Value::Integer(value) => value.to_string(),
+        Value::BigInt(value) | Value::Timestamp(value) => value.to_string(),
+        Value::Float(value) => value.to_string(),
+        Value::Decimal(value) => {
             const ONE: u128 = 1_000_000_000_000;
-            let sign = if v.0 < 0 { "-" } else { "" };
-            let digits = v.0.unsigned_abs();
+            let sign = if value.0 < 0 { "-" } else { "" };
+            let digits = value.0.unsigned_abs();
             format!("{sign}{}.{:012}", digits / ONE, digits % ONE)
         }
-        Value::Varchar(v) => format!("'{}'", v.replace('\'', "''")),
-        Value::Varbinary(v) => format!("x'{}'", v.iter().map(|b| format!("{b:02X}")).collect::<String>()),
+        Value::Varchar(text) => format!("'{}'", text.replace('\'', "''")),
+        Value::Varbinary(bytes) => {
+            format!("x'{}'", bytes.iter().map(|byte| format!("{byte:02X}")).collect::<String>())
+        }
     })
 }
 
@@ -212,18 +216,19 @@ pub(super) fn index_info(catalog: &Catalog) -> ResultTables {
 
     let rows = user_tables(catalog).flat_map(|table| {
         let unique = table.primary_key.iter().chain(&table.uniques);
-        let unique = unique.map(|k| (&k.name, &k.columns, true));
-        let indexes = unique.chain(table.indexes.iter().map(|i| (&i.name, &i.columns, i.unique)));
+        let unique = unique.map(|key| (&key.name, &key.columns, true));
+        let indexes =
+            unique.chain(table.indexes.iter().map(|index| (&index.name, &index.columns, index.unique)));
 
         indexes.flat_map(move |(name, columns, unique)| {
-            columns.iter().enumerate().map(move |(i, column)| (table, name, unique, i, *column))
+            columns.iter().enumerate().map(move |(position, column)| (table, name, unique, position, *column))
         })
     });
 
-    ResultTables::new().with(&columns, rows, |r, (table, name, unique, position, column)| {
-        nulls(r, 2).put_str(&table.name).put_i8(i8::from(!unique)).put_null().put_str(name);
-        r.put_i16(INDEX_OTHER).put_i16(position as i16 + 1).put_str(&table.columns[column].name);
-        nulls(r.put_str("A"), 3);
+    ResultTables::new().with(&columns, rows, |row, (table, name, unique, position, column)| {
+        nulls(row, 2).put_str(&table.name).put_i8(i8::from(!unique)).put_null().put_str(name);
+        row.put_i16(INDEX_OTHER).put_i16(position as i16 + 1).put_str(&table.columns[column].name);
+        nulls(row.put_str("A"), 3);
     })
 }
 
@@ -238,15 +243,17 @@ pub(super) fn primary_keys(catalog: &Catalog) -> ResultTables {
     ];
 
     let rows = user_tables(catalog).flat_map(|table| {
-        let columns = |key: &'_ KeyDef| key.columns.clone();
-        let key = table.primary_key.as_ref();
-        let name = key.map_or("", |k| k.name.as_str());
-        key.map(columns).unwrap_or_default().into_iter().enumerate().map(move |(i, c)| (table, name, i, c))
+        table.primary_key.iter().flat_map(move |key| {
+            key.columns
+                .iter()
+                .enumerate()
+                .map(move |(position, column)| (table, &key.name, position, *column))
+        })
     });
 
-    ResultTables::new().with(&columns, rows, |r, (table, name, position, column)| {
-        nulls(r, 2).put_str(&table.name).put_str(&table.columns[column].name);
-        r.put_i16(position as i16 + 1).put_str(name);
+    ResultTables::new().with(&columns, rows, |row, (table, name, position, column)| {
+        nulls(row, 2).put_str(&table.name).put_str(&table.columns[column].name);
+        row.put_i16(position as i16 + 1).put_str(name);
     })
 }
 
@@ -254,7 +261,7 @@ pub(super) fn primary_keys(catalog: &Catalog) -> ResultTables {
 mod tests {
     use expect_test::expect;
     use tollgate_schema::{
-        catalog::{TableOrganization, ViewDef},
+        catalog::{KeyDef, TableOrganization, ViewDef},
         row::Layout,
         types::Type,
         value::Decimal,
@@ -284,7 +291,7 @@ mod tests {
             column("LIMIT_", Type::Decimal, true, Value::Decimal(Decimal(-1_500_000_000_000))),
         ];
 
-        let layout = Layout::new(columns.iter().map(|c| c.column_type));
+        let layout = Layout::new(columns.iter().map(|column| column.column_type));
         let cards = TableDef {
             name: "CARDS".into(),
             columns,

@@ -1,6 +1,6 @@
 //! The TYPEINFO selector of `@SystemCatalog`, which lists the supported column types.
 
-use super::jdbc;
+use super::{jdbc, tables::put_opt_i32};
 use crate::system_tables::tables::{INTEGER, ResultTables, SMALLINT, STRING, TINYINT};
 use tollgate_schema::types::{Type, VALUE_BYTES_MAX};
 
@@ -42,7 +42,7 @@ pub(super) fn type_info() -> ResultTables {
         ("NUM_PREC_RADIX", INTEGER),
     ];
 
-    ResultTables::new().with(&columns, TYPES, |r, column_type| {
+    ResultTables::new().with(&columns, TYPES, |row, column_type| {
         let jdbc = jdbc::describe(column_type);
         let is_text = matches!(column_type, Type::Varchar { .. });
         let (prefix, suffix) = match column_type {
@@ -51,23 +51,20 @@ pub(super) fn type_info() -> ResultTables {
             _ => (None, None),
         };
 
-        r.put_str(jdbc.name).put_i32(jdbc.code).put_i32(jdbc.size).put_opt_str(prefix).put_opt_str(suffix);
-        r.put_opt_str(jdbc.octets.map(|_| "max_length")).put_i16(1).put_i8(i8::from(is_text));
-        r.put_i16(if is_text { SEARCH_ALL } else { SEARCH_BUT_NOT_LIKE });
-        r.put_i8(0).put_i8(i8::from(jdbc.scale.is_some())).put_i8(0).put_str(jdbc.name);
+        row.put_str(jdbc.name).put_i32(jdbc.code).put_i32(jdbc.size).put_opt_str(prefix).put_opt_str(suffix);
+        row.put_opt_str(jdbc.octets.map(|_| "max_length")).put_i16(1).put_i8(i8::from(is_text));
+        row.put_i16(if is_text { SEARCH_ALL } else { SEARCH_BUT_NOT_LIKE });
+        row.put_i8(0).put_i8(i8::from(jdbc.scale.is_some())).put_i8(0).put_str(jdbc.name);
 
         for _ in 0..2 {
             match jdbc.scale {
-                Some(scale) => r.put_i16(scale as i16),
-                None => r.put_null(),
+                Some(scale) => row.put_i16(scale as i16),
+                None => row.put_null(),
             };
         }
 
-        r.put_null().put_null();
-        match jdbc.radix {
-            Some(radix) => r.put_i32(radix),
-            None => r.put_null(),
-        };
+        row.put_null().put_null();
+        put_opt_i32(row, jdbc.radix);
     })
 }
 
@@ -82,10 +79,10 @@ mod tests {
 
         let decimal = "  DECIMAL | 3 | 38 | NULL | NULL | NULL | 1 | 0 | 2 | 0 | 1 | 0 | DECIMAL | 12 | 12 | NULL | \
              NULL | 10";
-        assert!(rendered.lines().any(|l| l == decimal), "{rendered}");
+        assert!(rendered.lines().any(|line| line == decimal), "{rendered}");
 
         let varchar = "  VARCHAR | 12 | 1048576 | ' | ' | max_length | 1 | 1 | 3 | 0 | 0 | 0 | VARCHAR | NULL | NULL \
              | NULL | NULL | NULL";
-        assert!(rendered.lines().any(|l| l == varchar), "{rendered}");
+        assert!(rendered.lines().any(|line| line == varchar), "{rendered}");
     }
 }

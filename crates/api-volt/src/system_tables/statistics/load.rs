@@ -17,11 +17,11 @@ pub(super) fn live_clients(stats: &NodeStats) -> ResultTables {
         ("OUTSTANDING_TRANSACTIONS", BIGINT),
     ];
 
-    prefixed(stats, &columns, &stats.connections, |r, c| {
-        r.put_i64(c.connection_id).put_str(&c.hostname).put_i8(i8::from(c.is_admin));
-        r.put_i64(big(c.request_bytes_waiting))
-            .put_i64(big(c.responses_waiting))
-            .put_i64(big(c.calls_waiting));
+    prefixed(stats, &columns, &stats.connections, |row, client| {
+        row.put_i64(client.connection_id).put_str(&client.hostname).put_i8(i8::from(client.is_admin));
+        row.put_i64(big(client.request_bytes_waiting))
+            .put_i64(big(client.responses_waiting))
+            .put_i64(big(client.calls_waiting));
     })
 }
 
@@ -35,10 +35,10 @@ pub(super) fn limits(stats: &NodeStats) -> ResultTables {
         ("DROPPED_CONNECTIONS", INTEGER),
     ];
 
-    prefixed(stats, &columns, [stats.limits], |r, l| {
-        r.put_i32(int(l.files_max)).put_i32(int(l.files_open));
-        r.put_i32(int(l.connections_max)).put_i32(int(l.connections_open));
-        r.put_i32(int(l.connections_accepted)).put_i32(int(l.connections_refused));
+    prefixed(stats, &columns, [stats.limits], |row, limits| {
+        row.put_i32(int(limits.files_max)).put_i32(int(limits.files_open));
+        row.put_i32(int(limits.connections_max)).put_i32(int(limits.connections_open));
+        row.put_i32(int(limits.connections_accepted)).put_i32(int(limits.connections_refused));
     })
 }
 
@@ -52,15 +52,17 @@ pub(super) fn io(stats: &NodeStats) -> ResultTables {
         ("MESSAGES_WRITTEN", BIGINT),
     ];
 
-    prefixed(stats, &columns, &stats.connections, |r, c| {
-        r.put_i64(c.connection_id).put_str(&c.hostname).put_i64(big(c.bytes_read));
-        r.put_i64(big(c.messages_read)).put_i64(big(c.bytes_written)).put_i64(big(c.messages_written));
+    prefixed(stats, &columns, &stats.connections, |row, client| {
+        row.put_i64(client.connection_id).put_str(&client.hostname).put_i64(big(client.bytes_read));
+        row.put_i64(big(client.messages_read))
+            .put_i64(big(client.bytes_written))
+            .put_i64(big(client.messages_written));
     })
 }
 
 pub(super) fn cpu(stats: &NodeStats) -> ResultTables {
-    prefixed(stats, &[("PERCENT_USED", BIGINT)], [stats.cpu_percent], |r, percent| {
-        r.put_i64(percent);
+    prefixed(stats, &[("PERCENT_USED", BIGINT)], [stats.cpu_percent], |row, percent| {
+        row.put_i64(percent);
     })
 }
 
@@ -74,9 +76,11 @@ pub(super) fn queue(stats: &NodeStats) -> ResultTables {
         ("MAX_WAIT", BIGINT),
     ];
 
-    prefixed(stats, &columns, &stats.executors, |r, e| {
-        r.put_i32(i32::from(e.partition)).put_i32(int(e.queue_depth)).put_i64(big(e.polls));
-        r.put_i64(big(e.mean_wait_us)).put_i64(big(e.max_wait_us));
+    prefixed(stats, &columns, &stats.executors, |row, executor| {
+        row.put_i32(i32::from(executor.partition))
+            .put_i32(int(executor.queue_depth))
+            .put_i64(big(executor.polls));
+        row.put_i64(big(executor.mean_wait_us)).put_i64(big(executor.max_wait_us));
     })
 }
 
@@ -92,10 +96,14 @@ pub(super) fn idle_time(stats: &NodeStats) -> ResultTables {
         ("STDDEV", BIGINT),
     ];
 
-    prefixed(stats, &columns, &stats.executors, |r, e| {
-        r.put_i32(i32::from(e.partition)).put_i64(big(e.idle_count)).put_f64(e.idle_percent);
-        r.put_i64(big(e.mean_idle_us)).put_i64(big(e.min_idle_us)).put_i64(big(e.max_idle_us));
-        r.put_i64(big(e.idle_deviation_us));
+    prefixed(stats, &columns, &stats.executors, |row, executor| {
+        row.put_i32(i32::from(executor.partition))
+            .put_i64(big(executor.idle_count))
+            .put_f64(executor.idle_percent);
+        row.put_i64(big(executor.mean_idle_us))
+            .put_i64(big(executor.min_idle_us))
+            .put_i64(big(executor.max_idle_us));
+        row.put_i64(big(executor.idle_deviation_us));
     })
 }
 

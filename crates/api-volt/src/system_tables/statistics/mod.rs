@@ -104,7 +104,7 @@ impl Request {
             return Err(SystemError::graceful(text));
         };
 
-        Ok(Request { selector, flag: flag.and_then(|f| f.as_integer()) == Some(1) })
+        Ok(Request { selector, flag: flag.and_then(|flag| flag.as_integer()) == Some(1) })
     }
 }
 
@@ -152,9 +152,9 @@ fn prefixed<I>(
     mut fill: impl FnMut(&mut RowWriter<'_>, I),
 ) -> ResultTables {
     let all: Vec<Column> = PREFIX.iter().chain(columns).copied().collect();
-    ResultTables::new().with(&all, items, |r, item| {
-        r.put_i64(stats.now_ms).put_i32(stats.host_id).put_str(&stats.hostname);
-        fill(r, item);
+    ResultTables::new().with(&all, items, |row, item| {
+        row.put_i64(stats.now_ms).put_i32(stats.host_id).put_str(&stats.hostname);
+        fill(row, item);
     })
 }
 

@@ -29,15 +29,22 @@ pub(super) fn procedure(stats: &NodeStats) -> ResultTables {
         ("COMPOUND", TINYINT),
     ];
 
-    prefixed(stats, &columns, &stats.procedures, |r, p| {
-        r.put_i32(i32::from(p.partition)).put_i32(i32::from(p.partition)).put_str(&p.name);
-        r.put_i64(big(p.calls)).put_i64(big(p.timed_calls));
-        r.put_i64(big(p.min_ns)).put_i64(big(p.max_ns)).put_i64(big(mean(p.total_ns, p.timed_calls)));
-        for size in [p.result_bytes, p.parameter_bytes] {
-            r.put_i32(int(size.min)).put_i32(int(size.max)).put_i32(int(size.mean));
+    prefixed(stats, &columns, &stats.procedures, |row, procedure| {
+        row.put_i32(i32::from(procedure.partition))
+            .put_i32(i32::from(procedure.partition))
+            .put_str(&procedure.name);
+        row.put_i64(big(procedure.calls)).put_i64(big(procedure.timed_calls));
+        row.put_i64(big(procedure.min_ns))
+            .put_i64(big(procedure.max_ns))
+            .put_i64(big(mean(procedure.total_ns, procedure.timed_calls)));
+        for size in [procedure.result_bytes, procedure.parameter_bytes] {
+            row.put_i32(int(size.min)).put_i32(int(size.max)).put_i32(int(size.mean));
         }
 
-        r.put_i64(big(p.aborts)).put_i64(big(p.failures)).put_i8(i8::from(p.transactional)).put_i8(0);
+        row.put_i64(big(procedure.aborts))
+            .put_i64(big(procedure.failures))
+            .put_i8(i8::from(procedure.transactional))
+            .put_i8(0);
     })
 }
 
@@ -62,25 +69,27 @@ struct Profile {
 /// Builds the PROCEDUREPROFILE table, sorted by descending share of execution time. Times are in nanoseconds.
 pub(super) fn profile(stats: &NodeStats) -> ResultTables {
     let mut profiles: Vec<(&str, Profile)> = Vec::new();
-    for p in &stats.procedures {
-        let at = profiles.iter().position(|(name, _)| *name == p.name).unwrap_or_else(|| {
-            profiles.push((&p.name, Profile::default()));
+    for procedure in &stats.procedures {
+        let index = profiles.iter().position(|(name, _)| *name == procedure.name).unwrap_or_else(|| {
+            profiles.push((&procedure.name, Profile::default()));
             profiles.len() - 1
         });
-        let profile = &mut profiles[at].1;
+        let profile = &mut profiles[index].1;
 
-        profile.calls += p.calls;
-        profile.timed_calls += p.timed_calls;
-        profile.total_ns += p.total_ns;
-        profile.cost_ns += u128::from(mean(p.total_ns, p.timed_calls)) * u128::from(p.calls);
-        profile.min_ns = Some(profile.min_ns.map_or(p.min_ns, |min| min.min(p.min_ns)));
-        profile.max_ns = profile.max_ns.max(p.max_ns);
-        profile.aborts += p.aborts;
-        profile.failures += p.failures;
+        profile.calls += procedure.calls;
+        profile.timed_calls += procedure.timed_calls;
+        profile.total_ns += procedure.total_ns;
+        profile.cost_ns +=
+            u128::from(mean(procedure.total_ns, procedure.timed_calls)) * u128::from(procedure.calls);
+        profile.min_ns = Some(profile.min_ns.map_or(procedure.min_ns, |min| min.min(procedure.min_ns)));
+        profile.max_ns = profile.max_ns.max(procedure.max_ns);
+        profile.aborts += procedure.aborts;
+        profile.failures += procedure.failures;
     }
 
-    let all_ns: u128 = profiles.iter().map(|(_, p)| p.cost_ns).sum();
-    profiles.sort_by(|a, b| b.1.cost_ns.cmp(&a.1.cost_ns).then(a.0.cmp(b.0)));
+    let all_ns: u128 = profiles.iter().map(|(_, profile)| profile.cost_ns).sum();
+    profiles.sort_by_key(|(name, profile)| (std::cmp::Reverse(profile.cost_ns), *name));
+
     let columns = [
         ("TIMESTAMP", BIGINT),
         ("PROCEDURE", STRING),
@@ -93,12 +102,12 @@ pub(super) fn profile(stats: &NodeStats) -> ResultTables {
         ("FAILURES", BIGINT),
     ];
 
-    ResultTables::new().with(&columns, profiles, |r, (name, p)| {
-        let percent = (p.cost_ns * 100).checked_div(all_ns).unwrap_or(0);
-        r.put_i64(stats.now_ms).put_str(name).put_i64(percent as i64).put_i64(big(p.calls));
-        r.put_i64(big(mean(p.total_ns, p.timed_calls)));
-        r.put_i64(big(p.min_ns.unwrap_or(0))).put_i64(big(p.max_ns));
-        r.put_i64(big(p.aborts)).put_i64(big(p.failures));
+    ResultTables::new().with(&columns, profiles, |row, (name, profile)| {
+        let percent = (profile.cost_ns * 100).checked_div(all_ns).unwrap_or(0);
+        row.put_i64(stats.now_ms).put_str(name).put_i64(percent as i64).put_i64(big(profile.calls));
+        row.put_i64(big(mean(profile.total_ns, profile.timed_calls)));
+        row.put_i64(big(profile.min_ns.unwrap_or(0))).put_i64(big(profile.max_ns));
+        row.put_i64(big(profile.aborts)).put_i64(big(profile.failures));
     })
 }
 
@@ -117,10 +126,16 @@ pub(super) fn initiator(stats: &NodeStats) -> ResultTables {
         ("FAILURES", BIGINT),
     ];
 
-    prefixed(stats, &columns, &stats.initiators, |r, i| {
-        r.put_i32(0).put_i64(i.connection_id).put_str(&i.hostname).put_str(&i.procedure);
-        r.put_i64(big(i.calls)).put_i32(int(i.mean_ms)).put_i32(int(i.min_ms)).put_i32(int(i.max_ms));
-        r.put_i64(big(i.aborts)).put_i64(big(i.failures));
+    prefixed(stats, &columns, &stats.initiators, |row, initiator| {
+        row.put_i32(0)
+            .put_i64(initiator.connection_id)
+            .put_str(&initiator.hostname)
+            .put_str(&initiator.procedure);
+        row.put_i64(big(initiator.calls))
+            .put_i32(int(initiator.mean_ms))
+            .put_i32(int(initiator.min_ms))
+            .put_i32(int(initiator.max_ms));
+        row.put_i64(big(initiator.aborts)).put_i64(big(initiator.failures));
     })
 }
 
@@ -142,12 +157,20 @@ pub(super) fn latency(stats: &NodeStats) -> ResultTables {
         ("MAX", BIGINT),
     ];
 
-    ResultTables::new().with(&columns, &stats.latency, |r, l| {
-        let per_second = (l.calls * 1000).checked_div(u64::from(l.interval_ms)).unwrap_or(0);
-        r.put_i64(l.at_ms).put_i32(stats.host_id).put_str(&stats.hostname);
-        r.put_i32(int(l.interval_ms)).put_i32(int(l.calls)).put_i32(int(per_second));
-        for us in [l.p50_us, l.p95_us, l.p99_us, l.p99_9_us, l.p99_99_us, l.p99_999_us, l.max_us] {
-            r.put_i64(big(us));
+    ResultTables::new().with(&columns, &stats.latency, |row, latency| {
+        let per_second = (latency.calls * 1000).checked_div(u64::from(latency.interval_ms)).unwrap_or(0);
+        row.put_i64(latency.at_ms).put_i32(stats.host_id).put_str(&stats.hostname);
+        row.put_i32(int(latency.interval_ms)).put_i32(int(latency.calls)).put_i32(int(per_second));
+        for us in [
+            latency.p50_us,
+            latency.p95_us,
+            latency.p99_us,
+            latency.p99_9_us,
+            latency.p99_99_us,
+            latency.p99_999_us,
+            latency.max_us,
+        ] {
+            row.put_i64(big(us));
         }
     })
 }

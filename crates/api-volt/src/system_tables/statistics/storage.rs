@@ -23,12 +23,12 @@ pub(super) fn table(stats: &NodeStats) -> ResultTables {
         ("EXPORT", STRING),
     ];
 
-    prefixed(stats, &columns, &stats.tables, |r, t| {
-        r.put_i32(i32::from(t.partition)).put_i64(i64::from(t.partition)).put_str(&t.name);
-        r.put_str(if t.is_stream { "StreamedTable" } else { "PersistentTable" });
-        r.put_i64(big(t.rows)).put_i64(kilobytes(t.allocated_bytes));
-        r.put_i64(kilobytes(t.fixed_bytes)).put_i64(kilobytes(t.tail_bytes));
-        r.put_null().put_i32(0).put_str("false").put_str(if t.is_stream { "true" } else { "false" });
+    prefixed(stats, &columns, &stats.tables, |row, table| {
+        row.put_i32(i32::from(table.partition)).put_i64(i64::from(table.partition)).put_str(&table.name);
+        row.put_str(if table.is_stream { "StreamedTable" } else { "PersistentTable" });
+        row.put_i64(big(table.rows)).put_i64(kilobytes(table.allocated_bytes));
+        row.put_i64(kilobytes(table.fixed_bytes)).put_i64(kilobytes(table.tail_bytes));
+        row.put_null().put_i32(0).put_str("false").put_str(if table.is_stream { "true" } else { "false" });
     })
 }
 
@@ -46,12 +46,12 @@ pub(super) fn index(stats: &NodeStats) -> ResultTables {
         ("MEMORY_ESTIMATE", BIGINT),
     ];
 
-    prefixed(stats, &columns, &stats.indexes, |r, i| {
-        r.put_i32(i32::from(i.partition)).put_i64(i64::from(i.partition));
-        r.put_str(&i.name).put_str(&i.table);
-        r.put_str(if i.is_ordered { "BALANCED_TREE" } else { "HASH_TABLE" });
-        r.put_i8(i8::from(i.is_unique)).put_i8(0);
-        r.put_i64(big(i.entries)).put_i64(kilobytes(i.bytes));
+    prefixed(stats, &columns, &stats.indexes, |row, index| {
+        row.put_i32(i32::from(index.partition)).put_i64(i64::from(index.partition));
+        row.put_str(&index.name).put_str(&index.table);
+        row.put_str(if index.is_ordered { "BALANCED_TREE" } else { "HASH_TABLE" });
+        row.put_i8(i8::from(index.is_unique)).put_i8(0);
+        row.put_i64(big(index.entries)).put_i64(kilobytes(index.bytes));
     })
 }
 
@@ -71,11 +71,11 @@ pub(super) fn memory(stats: &NodeStats) -> ResultTables {
         ("JAVAMAXHEAP", INTEGER),
     ];
 
-    prefixed(stats, &columns, [stats.memory], |r, m| {
-        r.put_i32(int(kilobytes(m.resident_bytes))).put_i32(0).put_i32(0);
-        r.put_i64(kilobytes(m.fixed_bytes)).put_i64(kilobytes(m.allocated_bytes));
-        r.put_i64(kilobytes(m.index_bytes)).put_i64(kilobytes(m.tail_bytes));
-        r.put_i64(big(m.rows)).put_i64(0).put_i64(kilobytes(m.physical_bytes)).put_i32(0);
+    prefixed(stats, &columns, [stats.memory], |row, memory| {
+        row.put_i32(int(kilobytes(memory.resident_bytes))).put_i32(0).put_i32(0);
+        row.put_i64(kilobytes(memory.fixed_bytes)).put_i64(kilobytes(memory.allocated_bytes));
+        row.put_i64(kilobytes(memory.index_bytes)).put_i64(kilobytes(memory.tail_bytes));
+        row.put_i64(big(memory.rows)).put_i64(0).put_i64(kilobytes(memory.physical_bytes)).put_i32(0);
     })
 }
 
@@ -88,9 +88,9 @@ pub(super) fn command_log(stats: &NodeStats) -> ResultTables {
         ("FSYNC_INTERVAL", INTEGER),
     ];
 
-    prefixed(stats, &columns, [stats.log], |r, log| {
-        r.put_i64(big(log.bytes_waiting)).put_i64(big(log.calls_waiting));
-        r.put_i32(int(log.segments_in_use)).put_i32(int(log.segments)).put_i32(int(log.sync_interval_ms));
+    prefixed(stats, &columns, [stats.log], |row, log| {
+        row.put_i64(big(log.bytes_waiting)).put_i64(big(log.calls_waiting));
+        row.put_i32(int(log.segments_in_use)).put_i32(int(log.segments)).put_i32(int(log.sync_interval_ms));
     })
 }
 
@@ -112,19 +112,24 @@ pub(super) fn snapshot_status(stats: &NodeStats) -> ResultTables {
         ("TYPE", STRING),
     ];
 
-    prefixed(stats, &columns, &stats.snapshots, |r, s| {
-        let end_ms = if s.end_ms == 0 { stats.now_ms } else { s.end_ms };
-        let duration_ms = (end_ms - s.start_ms).max(0);
-        let throughput = if duration_ms == 0 { 0.0 } else { s.bytes as f64 * 1000.0 / duration_ms as f64 };
-        r.put_str(&s.table).put_str(&s.path).put_str(&s.file).put_str(&s.name);
-        r.put_i64(s.transaction_id).put_i64(s.start_ms).put_i64(s.end_ms).put_i64(big(s.bytes));
-        r.put_i64(duration_ms / 1000).put_f64(throughput);
-        r.put_str(match (s.end_ms, s.succeeded) {
+    prefixed(stats, &columns, &stats.snapshots, |row, snapshot| {
+        let end_ms = if snapshot.end_ms == 0 { stats.now_ms } else { snapshot.end_ms };
+        let duration_ms = (end_ms - snapshot.start_ms).max(0);
+        let throughput =
+            if duration_ms == 0 { 0.0 } else { snapshot.bytes as f64 * 1000.0 / duration_ms as f64 };
+
+        row.put_str(&snapshot.table).put_str(&snapshot.path).put_str(&snapshot.file).put_str(&snapshot.name);
+        row.put_i64(snapshot.transaction_id)
+            .put_i64(snapshot.start_ms)
+            .put_i64(snapshot.end_ms)
+            .put_i64(big(snapshot.bytes));
+        row.put_i64(duration_ms / 1000).put_f64(throughput);
+        row.put_str(match (snapshot.end_ms, snapshot.succeeded) {
             (0, _) => "IN_PROGRESS",
             (_, true) => "SUCCESS",
             (_, false) => "FAILURE",
         });
-        r.put_str("AUTO");
+        row.put_str("AUTO");
     })
 }
 
@@ -138,10 +143,10 @@ pub(super) fn ttl(stats: &NodeStats) -> ResultTables {
         ("LAST_DELETE_TIMESTAMP", BIGINT),
     ];
 
-    prefixed(stats, &columns, &stats.ttl, |r, t| {
-        r.put_str(&t.table).put_i32(i32::from(t.partition));
-        r.put_i64(big(t.rows_deleted)).put_i64(big(t.rows_deleted_last_round));
-        r.put_i64(big(t.rows_remaining)).put_i64(t.last_round_ms);
+    prefixed(stats, &columns, &stats.ttl, |row, ttl| {
+        row.put_str(&ttl.table).put_i32(i32::from(ttl.partition));
+        row.put_i64(big(ttl.rows_deleted)).put_i64(big(ttl.rows_deleted_last_round));
+        row.put_i64(big(ttl.rows_remaining)).put_i64(ttl.last_round_ms);
     })
 }
 

@@ -26,17 +26,22 @@ pub(super) fn topo(cluster: &ClusterInfo, ring: &Ring, json: bool) -> ResultTabl
             (int(number), sites.join(","), site(partition.leader, number))
         })
         .collect();
+
     let coordinator_site = cluster.partitions.len();
     let sites: Vec<_> = cluster.nodes.iter().map(|node| site(node.host_id, coordinator_site)).collect();
     rows.push((COORDINATOR_PARTITION, sites.join(","), site(cluster.coordinator, coordinator_site)));
 
     let config = if json { gzip(ring.json_config().as_bytes()) } else { ring.raw_config() };
     ResultTables::new()
-        .with(&[("Partition", INTEGER), ("Sites", STRING), ("Leader", STRING)], rows, |r, row| {
-            r.put_i32(row.0).put_str(&row.1).put_str(&row.2);
-        })
-        .with(&[("HASHTYPE", STRING), ("HASHCONFIG", BINARY)], [config], |r, config| {
-            r.put_str("ELASTIC").put_bytes(&config);
+        .with(
+            &[("Partition", INTEGER), ("Sites", STRING), ("Leader", STRING)],
+            rows,
+            |row, (partition, sites, leader)| {
+                row.put_i32(partition).put_str(&sites).put_str(&leader);
+            },
+        )
+        .with(&[("HASHTYPE", STRING), ("HASHCONFIG", BINARY)], [config], |row, config| {
+            row.put_str("ELASTIC").put_bytes(&config);
         })
 }
 
@@ -47,8 +52,8 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn partition_count(cluster: &ClusterInfo, stats: &NodeStats) -> ResultTables {
-    prefixed(stats, &[("PARTITION_COUNT", INTEGER)], [cluster.partitions.len()], |r, count| {
-        r.put_i32(int(count));
+    prefixed(stats, &[("PARTITION_COUNT", INTEGER)], [cluster.partitions.len()], |row, count| {
+        row.put_i32(int(count));
     })
 }
 
@@ -91,8 +96,8 @@ mod tests {
         let result = topo(&cluster(), &ring, true);
         let table = result.tables().iter().nth(1).unwrap().unwrap().to_values().unwrap();
         let Value::Varbinary(config) = &table[0][1] else { panic!("{table:?}") };
-        let mut json = String::new();
 
+        let mut json = String::new();
         flate2::read::GzDecoder::new(&config[..]).read_to_string(&mut json).unwrap();
         let read: serde_json::Map<String, serde_json::Value> = serde_json::from_str(&json).unwrap();
         assert_eq!(read.len(), 16_384);
