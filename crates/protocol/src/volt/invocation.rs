@@ -170,14 +170,16 @@ impl<'a> Invocation<'a> {
     }
 
     fn write_extensions(&self, out: &mut Vec<u8>) {
-        let count_at = out.len();
+        let count_offset = out.len();
         out.push(0);
+
         let mut put = |kind: u8, payload: &[u8]| {
-            out[count_at] += 1;
+            out[count_offset] += 1;
             let size_code = if payload.is_empty() { 0 } else { payload.len().trailing_zeros() as u8 + 1 };
             out.extend_from_slice(&[kind, size_code]);
             out.extend_from_slice(payload);
         };
+
         if let Some(timeout_ms) = self.query_timeout_ms {
             put(extension::QUERY_TIMEOUT, &timeout_ms.to_be_bytes());
         }
@@ -267,8 +269,8 @@ mod tests {
         }
 
         let mut out = Vec::new();
-        Invocation::new("Vote", 7, &[]).write_with(&mut out, |p| {
-            p.put_i64(5_551_234_567).put_i32(2);
+        Invocation::new("Vote", 7, &[]).write_with(&mut out, |params| {
+            params.put_i64(5_551_234_567).put_i32(2);
         });
         assert_eq!(out[4..], hex(VOTE));
     }
@@ -305,7 +307,6 @@ mod tests {
         let too_many = "malformed call: number of extensions: invalid length 31";
         check(&format!("{start} 1f"), Some(7), too_many);
         check(&format!("{start} 01 03 ff"), Some(7), "malformed call: extension size: invalid length 255");
-
         check(
             &format!("{start} 01 03 01 00"),
             Some(7),
@@ -320,7 +321,7 @@ mod tests {
             Invocation::read(bytes).is_ok_and(|call| {
                 ParamReader::new(call.params)
                     .and_then(|mut params| {
-                        params.by_ref().try_for_each(|p| p.map(drop))?;
+                        params.by_ref().try_for_each(|param| param.map(drop))?;
                         params.finish()
                     })
                     .is_ok()

@@ -1,7 +1,7 @@
 //! The login handshake, which authenticates the client and identifies the server node.
 
 use ring::digest::{SHA256, digest};
-use tollgate_schema::codec::{CodecError, Cursor, frame, value};
+use tollgate_schema::codec::{Cursor, frame, value};
 
 /// The service name for password authentication.
 const SERVICE_DATABASE: &str = "database";
@@ -135,17 +135,13 @@ impl<'a> LoginReply<'a> {
             code => return Err(LoginFailure::from_code(code).unwrap_or(LoginFailure::Malformed)),
         }
 
-        let reply = (|| {
-            Ok(LoginReply {
-                host_id: cursor.i32("host id")?,
-                connection_id: cursor.i64("connection id")?,
-                cluster_start_ms: cursor.i64("cluster start")?,
-                leader_address: cursor.i32("leader address")?.to_be_bytes(),
-                build: cursor.nullable_str("build")?.unwrap_or(""),
-            })
-        })();
-
-        reply.map_err(|_: CodecError| LoginFailure::Malformed)
+        Ok(LoginReply {
+            host_id: cursor.i32("host id").map_err(malformed)?,
+            connection_id: cursor.i64("connection id").map_err(malformed)?,
+            cluster_start_ms: cursor.i64("cluster start").map_err(malformed)?,
+            leader_address: cursor.i32("leader address").map_err(malformed)?.to_be_bytes(),
+            build: cursor.nullable_str("build").map_err(malformed)?.unwrap_or(""),
+        })
     }
 }
 
@@ -169,7 +165,7 @@ impl LoginFailure {
             CertificateRevoked,
         ]
         .into_iter()
-        .find(|f| f.code() == code)
+        .find(|failure| failure.code() == code)
     }
 
     /// Appends the rejection frame.
@@ -195,8 +191,8 @@ mod tests {
         let expected = LoginRequest { user: "", password: PasswordHash::Sha256(hash) };
         assert_eq!(LoginRequest::read(&body), Ok(expected));
 
-        let of_java_13 = hex(&format!("02 01 00000008 6461746162617365 00000000 {NO_PASSWORD}"));
-        assert_eq!(LoginRequest::read(&of_java_13), Ok(expected));
+        let java_13_body = hex(&format!("02 01 00000008 6461746162617365 00000000 {NO_PASSWORD}"));
+        assert_eq!(LoginRequest::read(&java_13_body), Ok(expected));
 
         let body = hex(&format!("00 00000008 6461746162617365 00000003 626f62 {SECRET_SHA1}"));
         let hash: [u8; 20] = hex(SECRET_SHA1).try_into().unwrap();

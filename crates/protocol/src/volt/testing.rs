@@ -4,7 +4,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 
 /// Decodes hexadecimal digits, ignoring whitespace.
 pub(super) fn hex(text: &str) -> Vec<u8> {
-    let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
+    let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
 }
 
@@ -21,9 +21,9 @@ pub(super) fn mutate(samples: &[Vec<u8>], decode: impl Fn(&[u8]) -> bool) {
         for _ in 0..5_000 {
             let mut bytes = sample.clone();
             for _ in 0..rng.random_range(1..4) {
-                let at = rng.random_range(0..bytes.len());
-                bytes[at] =
-                    if rng.random() { rng.random() } else { *[0, 0x7f, 0x80, 0xff].get(at % 4).unwrap() };
+                let index = rng.random_range(0..bytes.len());
+                bytes[index] =
+                    if rng.random() { rng.random() } else { *[0, 0x7f, 0x80, 0xff].get(index % 4).unwrap() };
             }
             rejected += usize::from(!decode(&bytes));
         }

@@ -56,14 +56,14 @@ pub struct GroupListing {
 
 impl Group {
     pub(super) fn describe(&self) -> Description {
-        let protocol = self.protocol_name.as_deref().filter(|_| self.phase == Phase::Stable);
+        let protocol = if self.phase == Phase::Stable { self.protocol_name.as_deref() } else { None };
         let members = self.members.values().map(|member| MemberDescription {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             metadata: protocol.map(|name| member.metadata(name)).unwrap_or_default(),
-            assignment: protocol.map(|_| member.assignment.clone()).unwrap_or_default(),
+            assignment: if protocol.is_some() { member.assignment.clone() } else { Bytes::new() },
         });
 
         Description {

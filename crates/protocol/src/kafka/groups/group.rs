@@ -159,8 +159,8 @@ impl Group {
         let common = |name: &str| self.members.values().all(|member| member.supports(name));
         let candidates: Vec<&str> =
             leader.protocols.iter().map(|(name, _)| name.as_str()).filter(|name| common(name)).collect();
-        let mut votes = vec![0usize; candidates.len()];
 
+        let mut votes = vec![0usize; candidates.len()];
         for member in self.members.values() {
             let preferred = member
                 .protocols

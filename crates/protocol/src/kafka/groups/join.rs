@@ -144,9 +144,9 @@ impl Group {
         if let Some(instance_id) = &member.instance_id {
             self.instances.insert(instance_id.clone(), member_id.clone());
         }
-
         self.leader.get_or_insert_with(|| member_id.clone());
         self.members.insert(member_id, member);
+
         match &mut self.phase {
             Phase::Preparing { initial, .. } => {
                 if let Some(initial) = initial {
@@ -171,6 +171,7 @@ impl Group {
         let same_type = self.protocol_type == request.protocol_type;
         let member = self.members.get_mut(&request.member_id).ok_or(GroupError::UnknownMemberId)?;
         let unchanged = same_type && member.protocols == request.protocols;
+
         let is_retry = match self.phase {
             Phase::Empty => return Err(GroupError::UnknownMemberId),
             Phase::Preparing { .. } => false,
@@ -221,6 +222,7 @@ impl Group {
         member.is_new = false;
         member.join_waiter = Some(context.waiter);
         update(&mut member, request, context.now_ms);
+
         if let Some(instance_id) = &member.instance_id {
             self.instances.insert(instance_id.clone(), member_id.clone());
         }
@@ -233,8 +235,8 @@ impl Group {
         if self.members.is_empty() {
             self.protocol_type.clone_from(&request.protocol_type);
         }
-
         self.members.insert(member_id.clone(), member);
+
         match self.phase {
             Phase::Preparing { .. } => self.try_complete_join(context.now_ms, out),
             Phase::Stable if self.select_protocol() == self.protocol_name => {

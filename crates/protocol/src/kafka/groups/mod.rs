@@ -72,11 +72,13 @@ impl Groups {
     /// Handles a JoinGroup request. `suffix` is a random number that is used if a member ID is generated.
     pub fn join(&mut self, request: JoinGroup, suffix: u128, waiter: u64, now_ms: u64) {
         if let Err(error) = self.ensure_group(&request) {
-            return self.out.join_failed(waiter, error, &request.member_id);
+            self.out.join_failed(waiter, error, &request.member_id);
+            return;
         }
 
         let Some(entry) = self.groups.get_mut(&request.group) else {
-            return self.out.join_failed(waiter, GroupError::UnknownMemberId, &request.member_id);
+            self.out.join_failed(waiter, GroupError::UnknownMemberId, &request.member_id);
+            return;
         };
 
         let context = JoinContext { config: &self.config, suffix, waiter, now_ms };
@@ -87,11 +89,13 @@ impl Groups {
     /// Handles a SyncGroup request.
     pub fn sync(&mut self, request: SyncGroup, waiter: u64, now_ms: u64) {
         if let Err(error) = join::check_group_id(&request.group) {
-            return self.out.synced(waiter, Err(error));
+            self.out.synced(waiter, Err(error));
+            return;
         }
 
         let Some(entry) = self.groups.get_mut(&request.group) else {
-            return self.out.synced(waiter, Err(GroupError::UnknownMemberId));
+            self.out.synced(waiter, Err(GroupError::UnknownMemberId));
+            return;
         };
 
         entry.group.sync(&request, waiter, now_ms, &mut self.out);
@@ -290,7 +294,9 @@ impl Groups {
         }
 
         entry.deadline_ms = deadline_ms;
-        self.deadlines.extend(deadline_ms.map(|deadline_ms| (deadline_ms, group.to_owned())));
+        if let Some(deadline_ms) = deadline_ms {
+            self.deadlines.insert((deadline_ms, group.to_owned()));
+        }
     }
 
     fn remove(&mut self, group: &str) -> Option<Group> {

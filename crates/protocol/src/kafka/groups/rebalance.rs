@@ -34,7 +34,8 @@ impl Group {
         if self.phase != Phase::Empty {
             let deadline_ms = now_ms.saturating_add(timeout_ms);
             self.phase = Phase::Preparing { deadline_ms, initial: None };
-            return self.try_complete_join(now_ms, out);
+            self.try_complete_join(now_ms, out);
+            return;
         }
 
         let delay_ms = u64::from(config.initial_rebalance_delay_ms).min(timeout_ms);
@@ -81,7 +82,6 @@ impl Group {
             .filter(|member| member.join_waiter.is_none() && !member.is_static())
             .map(|member| member.id.clone())
             .collect();
-
         for member_id in absent {
             self.remove_member(&member_id, GroupError::UnknownMemberId, out);
         }
@@ -96,12 +96,14 @@ impl Group {
         self.unsynced.clear();
         self.sync_deadline_ms = None;
         if self.members.is_empty() {
-            return self.became_empty(out);
+            self.became_empty(out);
+            return;
         }
 
         let next = self.next_generation();
         if next > self.generation_reserved {
-            return self.reserve_generations(next, now_ms, out);
+            self.reserve_generations(next, now_ms, out);
+            return;
         }
 
         self.generation = next;
@@ -156,7 +158,8 @@ impl Group {
         }
         if ok {
             self.generation_reserved = reserved;
-            return self.complete_join(now_ms, out);
+            self.complete_join(now_ms, out);
+            return;
         }
 
         for member in self.members.values_mut() {

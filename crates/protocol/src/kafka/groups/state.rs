@@ -40,11 +40,12 @@ pub(super) fn write(group: &Group) -> Vec<u8> {
     let reserving = group.pending_reservation.map_or(0, |(_, reserved)| reserved);
     let reserved = group.generation.saturating_add(GENERATIONS_RESERVED);
     let reserved = reserved.max(group.generation_reserved).max(reserving);
+
     let mut out = header(group, reserved);
     let protocol = group.protocol_name.as_deref();
-
     put_optional(&mut out, protocol);
     put_optional(&mut out, group.leader.as_deref());
+
     out.put_u32(group.members.len() as u32);
     for member in group.members.values() {
         put_text(&mut out, &member.id);

@@ -110,7 +110,10 @@ impl Group {
                 member.reset_deadline(now_ms);
             }
 
-            let result = synced.filter(|_| ok).ok_or(GroupError::CoordinatorNotAvailable);
+            let result = match synced {
+                Some(synced) if ok => Ok(synced),
+                _ => Err(GroupError::CoordinatorNotAvailable),
+            };
             member.complete_sync(result, out);
         }
 

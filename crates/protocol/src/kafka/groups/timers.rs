@@ -11,6 +11,7 @@ impl Group {
     pub(super) fn tick(&mut self, config: &Config, now_ms: u64, out: &mut Outbox) {
         let pending_before = self.pending.len();
         self.pending.retain(|_, deadline_ms| *deadline_ms > now_ms);
+
         let is_expired =
             |deadline_ms: Option<u64>| deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
         let mut expired: Vec<String> = self

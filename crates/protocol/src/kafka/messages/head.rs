@@ -73,14 +73,13 @@ pub fn read_header(frame: Bytes) -> Result<(RequestHeader, Reader), HeaderError>
     reader.enter("RequestHeader.request_api_key");
     let key = reader.int16()?;
     reader.enter("RequestHeader.request_api_version");
-
     let version = reader.int16()?;
     reader.enter("RequestHeader.correlation_id");
     let correlation_id = reader.int32()?;
+
     let Some(api) = ApiKey::of_key(key) else {
         return Err(HeaderError::UnknownApi { key, version, correlation_id });
     };
-
     if !api.advertised().contains(version) {
         return Err(HeaderError::UnsupportedVersion { api, version, correlation_id });
     }
@@ -138,8 +137,8 @@ pub fn write_request(
         writer.enter("RequestHeader.client_id");
         writer.nullable_string(client_id);
         writer.finish()?;
-        Writer::new(out, version, request.api().is_flexible(version)).tagged_fields();
 
+        Writer::new(out, version, request.api().is_flexible(version)).tagged_fields();
         request.write(version, out)
     })
 }
@@ -150,7 +149,7 @@ fn write_frame(
 ) -> Result<(), ProtocolError> {
     let mark = out.mark();
     let before = out.len();
-    let at = out.bytes.len();
+    let length_offset = out.bytes.len();
     out.bytes.extend_from_slice(&[0; 4]);
 
     let written = write(out).and_then(|()| {
@@ -160,7 +159,7 @@ fn write_frame(
 
     match written {
         Ok(length) => {
-            out.bytes[at..at + 4].copy_from_slice(&length.to_be_bytes());
+            out.bytes[length_offset..length_offset + 4].copy_from_slice(&length.to_be_bytes());
             Ok(())
         }
         Err(error) => {

@@ -26,7 +26,8 @@ impl Out {
 
     pub(super) fn put(&mut self, piece: &Bytes) {
         if piece.len() < PIECE_BYTES_MIN {
-            return self.bytes.extend_from_slice(piece);
+            self.bytes.extend_from_slice(piece);
+            return;
         }
         self.piece_bytes += piece.len();
         self.pieces.push((self.bytes.len(), piece.clone()));
@@ -40,7 +41,7 @@ impl Out {
         }
 
         let before = self.bytes.len();
-        self.pieces.extend(other.pieces.into_iter().map(|(at, piece)| (before + at, piece)));
+        self.pieces.extend(other.pieces.into_iter().map(|(offset, piece)| (before + offset, piece)));
         self.piece_bytes += other.piece_bytes;
         self.bytes.extend_from_slice(&other.bytes);
     }
@@ -61,10 +62,10 @@ impl Out {
         let bytes = Bytes::from(self.bytes);
         let mut parts = VecDeque::with_capacity(2 * self.pieces.len() + 1);
         let mut from = 0;
-        for (at, piece) in self.pieces {
-            parts.push_back(bytes.slice(from..at));
+        for (offset, piece) in self.pieces {
+            parts.push_back(bytes.slice(from..offset));
             parts.push_back(piece);
-            from = at;
+            from = offset;
         }
 
         parts.push_back(bytes.slice(from..));
@@ -111,7 +112,9 @@ impl Buf for Parts {
     fn advance(&mut self, mut bytes: usize) {
         assert!(bytes <= self.left, "cannot advance past the end of the buffer");
         self.left -= bytes;
-        while let Some(part) = self.parts.front_mut().filter(|_| bytes > 0) {
+        while bytes > 0
+            && let Some(part) = self.parts.front_mut()
+        {
             let step = bytes.min(part.len());
             part.advance(step);
             bytes -= step;
@@ -135,7 +138,7 @@ mod tests {
             let mut model = Vec::new();
             for _ in 0..random.random_range(0..20) {
                 let length = random.random_range(0..3 * PIECE_BYTES_MIN);
-                let bytes: Vec<u8> = (0..length).map(|at| (at * 7 + model.len()) as u8).collect();
+                let bytes: Vec<u8> = (0..length).map(|index| (index * 7 + model.len()) as u8).collect();
                 let mark = out.mark();
                 match random.random_range(0..5) {
                     0 => out.bytes.extend_from_slice(&bytes),

@@ -72,7 +72,8 @@ impl<'out> Writer<'out> {
 
     fn compact_length(&mut self, length: Option<usize>) {
         let Some(length) = length else {
-            return self.unsigned_varint(0);
+            self.unsigned_varint(0);
+            return;
         };
 
         // A length that fits in an `i32` cannot overflow a `u32` when incremented.
@@ -84,7 +85,8 @@ impl<'out> Writer<'out> {
 
     fn string_length(&mut self, length: Option<usize>) {
         if self.flexible {
-            return self.compact_length(length);
+            self.compact_length(length);
+            return;
         }
 
         match length.map(i16::try_from) {
@@ -96,7 +98,8 @@ impl<'out> Writer<'out> {
 
     fn length(&mut self, length: Option<usize>) {
         if self.flexible {
-            return self.compact_length(length);
+            self.compact_length(length);
+            return;
         }
 
         match length.map(i32::try_from) {
@@ -127,7 +130,7 @@ impl<'out> Writer<'out> {
     /// Writes the concatenation of `pieces` as one length-prefixed value.
     pub fn pieces(&mut self, pieces: &[Bytes]) {
         self.length(Some(pieces.iter().map(Bytes::len).fold(0, usize::saturating_add)));
-        for piece in pieces.iter() {
+        for piece in pieces {
             self.out.put(piece);
         }
     }

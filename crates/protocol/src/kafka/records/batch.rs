@@ -193,7 +193,7 @@ fn read_header(bytes: &[u8]) -> BatchHeader {
     }
 }
 
-/// Returns the `N` bytes at offset `at`. Panics if they are out of bounds.
-fn fixed<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    *bytes[at..].first_chunk().expect("the header length was checked")
+/// Returns the `N` bytes at `offset`. Panics if they are out of bounds.
+fn fixed<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
+    *bytes[offset..].first_chunk().expect("the header length was checked")
 }

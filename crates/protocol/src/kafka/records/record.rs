@@ -40,7 +40,7 @@ pub struct RecordRef<'a> {
 pub struct Records {
     plain: Bytes,
     /// The byte offset of the next record.
-    at: usize,
+    offset: usize,
     left: usize,
     previous_delta: i32,
     last_delta: i32,
@@ -66,7 +66,7 @@ impl Records {
             Cursor::new(&plain).end("records")?;
         }
 
-        Ok(Records { plain, at: 0, left, previous_delta: -1, last_delta })
+        Ok(Records { plain, offset: 0, left, previous_delta: -1, last_delta })
     }
 
     /// Returns the decompressed size of the batch.
@@ -77,18 +77,18 @@ impl Records {
     /// Returns the next record as borrowed slices. This is faster than `next`, which updates reference
     /// counts.
     pub fn next_ref(&mut self) -> Option<Result<RecordRef<'_>, RecordsError>> {
-        let Records { plain, at, left, previous_delta, last_delta } = self;
+        let Records { plain, offset, left, previous_delta, last_delta } = self;
         if *left == 0 {
             return None;
         }
 
-        let mut cursor = Cursor::new(&plain[*at..]);
+        let mut cursor = Cursor::new(&plain[*offset..]);
         let record = read(&mut cursor, left, previous_delta, *last_delta);
         if record.is_err() {
             *left = 0;
         }
 
-        *at = plain.len() - cursor.left();
+        *offset = plain.len() - cursor.left();
         Some(record)
     }
 }
@@ -146,6 +146,7 @@ fn read_record(mut cursor: Cursor<'_>) -> Result<RecordRef<'_>, RecordsError> {
     let offset_delta = cursor.varint("offset delta")?;
     let key = cursor.nullable("key")?;
     let value = cursor.nullable("value")?;
+
     let field = "header count";
     let count = cursor.length(field)?;
     if count > cursor.left() / HEADER_BYTES_MIN {

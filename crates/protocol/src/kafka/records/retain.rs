@@ -56,8 +56,8 @@ pub fn retain(
         reason: error.to_string(),
     };
     let body = compress::compress(compression, &records).map_err(failed)?;
-    let mut out = BytesMut::with_capacity(HEADER_BYTES + body.len());
 
+    let mut out = BytesMut::with_capacity(HEADER_BYTES + body.len());
     out.extend_from_slice(&batch.bytes[..HEADER_BYTES]);
     out.extend_from_slice(&body);
     let length = i32::try_from(out.len() - LENGTH_FROM).expect("the batch length fits in an i32");
@@ -75,8 +75,8 @@ fn write(record: &Record, out: &mut Vec<u8>) {
     put_varlong(out, i64::from(record.offset_delta));
     put_nullable(out, record.key.as_deref());
     put_nullable(out, record.value.as_deref());
-    put_varlong(out, record.headers.len() as i64);
 
+    put_varlong(out, record.headers.len() as i64);
     for header in &record.headers {
         put_nullable(out, Some(&header.key));
         put_nullable(out, header.value.as_deref());
@@ -94,13 +94,13 @@ mod tests {
         let mut rng = SmallRng::seed_from_u64(6);
         for compression in Compression::ALL.into_iter().cycle().take(400) {
             let mut writer = BatchWriter::new();
-            for n in 0..rng.random_range(1..30_u8) {
-                let key = [n];
+            for index in 0..rng.random_range(1..30_u8) {
+                let key = [index];
                 let headers: &[(&str, Option<&[u8]>)] = &[("h", Some(b"1")), ("h", None)];
                 writer.push(&NewRecord {
                     timestamp_ms: rng.random_range(0..1000),
                     key: rng.random::<bool>().then_some(&key),
-                    value: rng.random::<bool>().then_some(&[n; 20]),
+                    value: rng.random::<bool>().then_some(&[index; 20]),
                     headers: if rng.random() { headers } else { &[] },
                 });
             }
@@ -109,12 +109,13 @@ mod tests {
             let bytes = Bytes::from(writer.finish(compression, producer).unwrap());
             let batch = Batches::new(bytes).next().unwrap().unwrap();
             let before: Vec<Record> = batch.records(1 << 20).unwrap().map(Result::unwrap).collect();
+
             let chance = rng.random_range(0..=10);
             let keep: Vec<bool> = before.iter().map(|_| rng.random_range(0..10) < chance).collect();
             let mut choices = keep.iter();
             let retained = retain(&batch, 1 << 20, |_| *choices.next().unwrap()).unwrap();
             let expected: Vec<Record> =
-                before.into_iter().zip(&keep).filter(|(_, keep)| **keep).map(|(r, _)| r).collect();
+                before.into_iter().zip(&keep).filter(|(_, keep)| **keep).map(|(record, _)| record).collect();
 
             match retained {
                 Retained::All => assert_eq!(expected.len(), keep.len()),

@@ -36,15 +36,19 @@ fn read(bytes: &[u8]) -> Result<(BatchHeader, Vec<OwnedRecord>), RecordsError> {
     let [batch] = &batches[..] else { panic!("one batch, not {}", batches.len()) };
     batch.check_dense()?;
 
-    let own = |bytes: Option<Bytes>| bytes.map(|bytes| bytes.to_vec());
+    let to_vec = |bytes: Option<Bytes>| bytes.map(|bytes| bytes.to_vec());
     let records = batch.records(BYTES_MAX)?.map(|record| {
         let record = record?;
         let text = |key: Bytes| String::from_utf8(key.to_vec()).expect("header keys are valid UTF-8");
         Ok(OwnedRecord {
             timestamp_ms: batch.head.base_timestamp_ms.wrapping_add(record.timestamp_delta_ms),
-            key: own(record.key),
-            value: own(record.value),
-            headers: record.headers.into_iter().map(|h| (text(h.key), own(h.value))).collect(),
+            key: to_vec(record.key),
+            value: to_vec(record.value),
+            headers: record
+                .headers
+                .into_iter()
+                .map(|header| (text(header.key), to_vec(header.value)))
+                .collect(),
         })
     });
 
@@ -60,7 +64,7 @@ fn random_bytes(rng: &mut SmallRng) -> Option<Vec<u8>> {
 }
 
 fn random_records(rng: &mut SmallRng) -> Vec<OwnedRecord> {
-    let one = |rng: &mut SmallRng| OwnedRecord {
+    let random_record = |rng: &mut SmallRng| OwnedRecord {
         timestamp_ms: rng.random_range(0..i64::MAX),
         key: random_bytes(rng),
         value: random_bytes(rng),
@@ -70,7 +74,7 @@ fn random_records(rng: &mut SmallRng) -> Vec<OwnedRecord> {
             .collect(),
     };
 
-    (0..rng.random_range(1..40)).map(|_| one(rng)).collect()
+    (0..rng.random_range(1..40)).map(|_| random_record(rng)).collect()
 }
 
 #[test]
@@ -83,8 +87,8 @@ fn batches_round_trip() {
         let mut batch = write(&records, compression, Some(producer));
         let offset = rng.random();
         let epoch = rng.random();
-
         set_log_position(&mut batch, offset, epoch);
+
         let (head, decoded) = read(&batch).unwrap_or_else(|error| panic!("{compression:?}: {error}"));
         assert_eq!(decoded, records);
         assert_eq!((head.base_offset, head.leader_epoch), (offset, epoch));
@@ -95,7 +99,7 @@ fn batches_round_trip() {
         assert_eq!(decoded_producer, producer);
         assert_eq!(
             head.max_timestamp_ms,
-            records.iter().map(|r| r.timestamp_ms).max().expect("the batch is not empty")
+            records.iter().map(|record| record.timestamp_ms).max().expect("the batch is not empty")
         );
     }
 }
@@ -135,8 +139,8 @@ fn encoding_matches_golden_bytes() {
         value: Some(b"v".to_vec()),
         headers: vec![("h".to_string(), None)],
     };
-
     let batch = write(&[record], Compression::None, None);
+
     let mut expected = Vec::new();
     expected.extend([0; 8]); // base offset
     expected.extend([0, 0, 0, 61]); // length: 49 header bytes and 12 record bytes
@@ -151,6 +155,7 @@ fn encoding_matches_golden_bytes() {
 
     // In zigzag encoding, a length n becomes 2n, and null (-1) becomes 1.
     expected.extend([22, 0, 0, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1]);
+
     let crc = crc32c::crc32c(&expected[21..]);
     expected[17..21].copy_from_slice(&crc.to_be_bytes());
     assert_eq!(&batch[..], &expected[..]);
@@ -262,7 +267,7 @@ fn lz4_frames(plain: &[u8]) -> Vec<Vec<u8>> {
 fn truncated_compressed_data_is_rejected() {
     let mut rng = SmallRng::seed_from_u64(6);
     let plain: Vec<u8> = (0..2000).map(|_| rng.random_range(b'a'..b'e')).collect();
-    for compression in Compression::ALL.into_iter().filter(|&one| one != Compression::None) {
+    for compression in Compression::ALL.into_iter().filter(|&codec| codec != Compression::None) {
         for plain in [&plain[..], &plain[..1]] {
             let whole = Bytes::from(compress::compress(compression, plain).expect("compression succeeds"));
             let decoded = compress::decompress(compression, whole.clone(), BYTES_MAX).expect("valid input");
@@ -282,6 +287,7 @@ fn lz4_frame_truncated_between_blocks_is_rejected() {
     // Generate three blocks, the first of which is incompressible.
     let mut plain: Vec<u8> = (0..(64 << 10)).map(|_| rng.random()).collect();
     plain.extend((0..(80 << 10)).map(|_| rng.random_range(b'a'..b'c')));
+
     for (choice, frame) in lz4_frames(&plain).into_iter().enumerate() {
         let frame = Bytes::from(frame);
         let decoded = compress::decompress(Compression::Lz4, frame.clone(), BYTES_MAX).expect("valid frame");
@@ -330,6 +336,7 @@ fn malformed_record_error_names_field() {
     let check = |count, body: &[u8], expected: &str| {
         assert_eq!(first_error(&batch_with_body(Compression::None, count, body), BYTES_MAX), expected);
     };
+
     check(1, &[12, 0, 0, 0, 1, 1, 0], "1 records");
     check(0, &[12, 0, 0, 0, 1, 1, 0], "records: 7 unexpected trailing bytes");
     check(1, &[12, 0, 0, 0, 1, 1, 0, 9], "records: 1 unexpected trailing bytes");

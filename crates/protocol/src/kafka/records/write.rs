@@ -64,16 +64,18 @@ impl BatchWriter {
         let length = prefix_bytes(timestamp_delta, offset_delta, record.key)
             + nullable_bytes(record.value)
             + varlong_bytes(header_count)
-            + headers.map(|(k, v)| nullable_bytes(Some(k.as_bytes())) + nullable_bytes(*v)).sum::<usize>();
-        let out = &mut self.bytes;
+            + headers
+                .map(|(key, value)| nullable_bytes(Some(key.as_bytes())) + nullable_bytes(*value))
+                .sum::<usize>();
 
+        let out = &mut self.bytes;
         out.reserve(VARLONG_BYTES_MAX + length);
         put_varlong(out, length as i64);
+
         let start = out.len();
         put_prefix(out, timestamp_delta, offset_delta, record.key);
         put_nullable(out, record.value);
         put_varlong(out, header_count);
-
         for (key, value) in record.headers {
             put_nullable(out, Some(key.as_bytes()));
             put_nullable(out, *value);
@@ -101,14 +103,14 @@ impl BatchWriter {
 
         let end = self.bytes.len();
         let value_bytes = end.checked_sub(guessed).expect("`write` must only append");
-        let value_at = start + head(value_bytes);
-        if value_at != guessed {
-            self.bytes.resize(end.max(value_at + value_bytes), 0);
-            self.bytes.copy_within(guessed..end, value_at);
-            self.bytes.truncate(value_at + value_bytes);
+        let value_start = start + head(value_bytes);
+        if value_start != guessed {
+            self.bytes.resize(end.max(value_start + value_bytes), 0);
+            self.bytes.copy_within(guessed..end, value_start);
+            self.bytes.truncate(value_start + value_bytes);
         }
 
-        let mut out = &mut self.bytes[start..value_at];
+        let mut out = &mut self.bytes[start..value_start];
         put_varlong(&mut out, record_length(prefix, value_bytes) as i64);
         put_prefix(&mut out, timestamp_delta, offset_delta, key);
         put_varlong(&mut out, value_bytes as i64);
@@ -154,6 +156,7 @@ impl BatchWriter {
 
         let producer = producer.unwrap_or(Producer { id: -1, epoch: -1, base_sequence: -1 });
         let length = i32::try_from(out.len() - LENGTH_FROM).expect("the batch length fits in an i32");
+
         let mut head = &mut out[..HEADER_BYTES];
         head.put_i64(0);
         head.put_i32(length);

@@ -14,32 +14,35 @@ fn invalid_join_is_rejected() {
         assert!(groups.list().is_empty(), "a rejected join must not create a group");
         error
     };
-    assert_eq!(rejection(&|r| r.group.clear()), GroupError::InvalidGroupId);
+    assert_eq!(rejection(&|join| join.group.clear()), GroupError::InvalidGroupId);
 
     let too_long = "g".repeat(limits::GROUP_ID_BYTES_MAX + 1);
-    assert_eq!(rejection(&|r| r.group.clone_from(&too_long)), GroupError::InvalidGroupId);
+    assert_eq!(rejection(&|join| join.group.clone_from(&too_long)), GroupError::InvalidGroupId);
 
     for timeout_ms in [-1, 0, 5_999, 1_800_001, i32::MAX] {
-        assert_eq!(rejection(&|r| r.session_timeout_ms = timeout_ms), GroupError::InvalidSessionTimeout);
+        assert_eq!(
+            rejection(&|join| join.session_timeout_ms = timeout_ms),
+            GroupError::InvalidSessionTimeout
+        );
     }
 
-    assert_eq!(rejection(&|r| r.protocols.clear()), GroupError::InconsistentGroupProtocol);
-    assert_eq!(rejection(&|r| r.protocol_type.clear()), GroupError::InconsistentGroupProtocol);
-    assert_eq!(rejection(&|r| r.member_id = "who".into()), GroupError::UnknownMemberId);
+    assert_eq!(rejection(&|join| join.protocols.clear()), GroupError::InconsistentGroupProtocol);
+    assert_eq!(rejection(&|join| join.protocol_type.clear()), GroupError::InconsistentGroupProtocol);
+    assert_eq!(rejection(&|join| join.member_id = "who".into()), GroupError::UnknownMemberId);
 
     let long = "i".repeat(600);
-    assert_eq!(rejection(&|r| r.client_id.clone_from(&long)), GroupError::InvalidRequest);
-    assert_eq!(rejection(&|r| r.client_host.clone_from(&long)), GroupError::InvalidRequest);
-    assert_eq!(rejection(&|r| r.instance_id = Some(long.clone())), GroupError::InvalidRequest);
-    assert_eq!(rejection(&|r| r.instance_id = Some(String::new())), GroupError::InvalidRequest);
-    assert_eq!(rejection(&|r| r.protocol_type.clone_from(&long)), GroupError::InvalidRequest);
-    assert_eq!(rejection(&|r| r.protocols[0].0.clone_from(&long)), GroupError::InvalidRequest);
+    assert_eq!(rejection(&|join| join.client_id.clone_from(&long)), GroupError::InvalidRequest);
+    assert_eq!(rejection(&|join| join.client_host.clone_from(&long)), GroupError::InvalidRequest);
+    assert_eq!(rejection(&|join| join.instance_id = Some(long.clone())), GroupError::InvalidRequest);
+    assert_eq!(rejection(&|join| join.instance_id = Some(String::new())), GroupError::InvalidRequest);
+    assert_eq!(rejection(&|join| join.protocol_type.clone_from(&long)), GroupError::InvalidRequest);
+    assert_eq!(rejection(&|join| join.protocols[0].0.clone_from(&long)), GroupError::InvalidRequest);
 
     let large = Bytes::from(vec![0; limits::METADATA_BYTES_MAX]);
-    assert_eq!(rejection(&|r| r.protocols[0].1 = large.clone()), GroupError::InvalidRequest);
+    assert_eq!(rejection(&|join| join.protocols[0].1 = large.clone()), GroupError::InvalidRequest);
 
     let many = vec![("p".to_owned(), Bytes::new()); limits::PROTOCOLS_MAX + 1];
-    assert_eq!(rejection(&|r| r.protocols.clone_from(&many)), GroupError::InvalidRequest);
+    assert_eq!(rejection(&|join| join.protocols.clone_from(&many)), GroupError::InvalidRequest);
 }
 
 #[test]
@@ -112,7 +115,7 @@ fn pending_member_id_expires() {
 #[test]
 fn join_phase_waits_for_pending_members() {
     let mut groups = groups();
-    let (_, _) = stable(&mut groups, 1, 0);
+    stable(&mut groups, 1, 0);
     groups.join(JoinGroup { requires_known_member_id: true, ..join_request("") }, 7, 20, 1_000);
     assert_eq!(state_of(&groups), "Stable", "a pending member must not trigger a rebalance");
 

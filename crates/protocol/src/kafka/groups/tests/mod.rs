@@ -48,7 +48,7 @@ pub(super) fn id(suffix: u128) -> String {
 }
 
 pub(super) fn sync_request(generation: i32, member_id: &str, assignments: &[(&str, &str)]) -> SyncGroup {
-    let own = |(id, bytes): &(&str, &str)| ((*id).to_owned(), Bytes::copy_from_slice(bytes.as_bytes()));
+    let to_owned = |(id, bytes): &(&str, &str)| ((*id).to_owned(), Bytes::copy_from_slice(bytes.as_bytes()));
     SyncGroup {
         group: "g".into(),
         generation,
@@ -56,7 +56,7 @@ pub(super) fn sync_request(generation: i32, member_id: &str, assignments: &[(&st
         instance_id: None,
         protocol_type: None,
         protocol_name: None,
-        assignments: assignments.iter().map(own).collect(),
+        assignments: assignments.iter().map(to_owned).collect(),
     }
 }
 

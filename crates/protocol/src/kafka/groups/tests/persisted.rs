@@ -21,6 +21,7 @@ fn encoding_matches_golden_bytes() {
     expected.extend(b"\x00\x08consumer");
     expected.extend(b"\x01\x00\x05range");
     expected.extend(b"\x01\x00\x22i-00000000000000000000000000000abc");
+
     expected.extend([0, 0, 0, 1]); // one member
     expected.extend(b"\x00\x22i-00000000000000000000000000000abc");
     expected.extend(b"\x01\x00\x01i");
@@ -157,10 +158,11 @@ fn corrupt_state_error_names_field() {
     assert!(matches!(with(30, b'j'), Err(StateError::Inconsistent { field: "leader" })));
     assert!(matches!(with(64, 0xff), Err(StateError::TooLarge { field: "members", .. })));
 
-    let [member_from, count_at] = [68, 67];
+    let member_offset = 68;
+    let count_offset = 67;
     let mut twice = good.clone();
-    twice.extend_from_slice(&good[member_from..]);
-    twice[count_at] = 2;
+    twice.extend_from_slice(&good[member_offset..]);
+    twice[count_offset] = 2;
     assert!(matches!(restore(&twice), Err(StateError::Duplicate { .. })));
 }
 

@@ -87,13 +87,19 @@ fn invalid_sync_is_rejected() {
         groups.sync(request, 20, 0);
         synced(&groups.drain(), 20).expect("the sync completes").expect_err("the sync is rejected")
     };
-    assert_eq!(rejection(&|r| r.group.clear()), GroupError::InvalidGroupId);
-    assert_eq!(rejection(&|r| r.group = "other".into()), GroupError::UnknownMemberId);
-    assert_eq!(rejection(&|r| r.member_id = "who".into()), GroupError::UnknownMemberId);
-    assert_eq!(rejection(&|r| r.generation -= 1), GroupError::IllegalGeneration);
-    assert_eq!(rejection(&|r| r.generation += 1), GroupError::IllegalGeneration);
-    assert_eq!(rejection(&|r| r.protocol_type = Some("x".into())), GroupError::InconsistentGroupProtocol);
-    assert_eq!(rejection(&|r| r.protocol_name = Some("x".into())), GroupError::InconsistentGroupProtocol);
+    assert_eq!(rejection(&|sync| sync.group.clear()), GroupError::InvalidGroupId);
+    assert_eq!(rejection(&|sync| sync.group = "other".into()), GroupError::UnknownMemberId);
+    assert_eq!(rejection(&|sync| sync.member_id = "who".into()), GroupError::UnknownMemberId);
+    assert_eq!(rejection(&|sync| sync.generation -= 1), GroupError::IllegalGeneration);
+    assert_eq!(rejection(&|sync| sync.generation += 1), GroupError::IllegalGeneration);
+    assert_eq!(
+        rejection(&|sync| sync.protocol_type = Some("x".into())),
+        GroupError::InconsistentGroupProtocol
+    );
+    assert_eq!(
+        rejection(&|sync| sync.protocol_name = Some("x".into())),
+        GroupError::InconsistentGroupProtocol
+    );
 
     groups.join(join_request(&id(1)), 0, 21, 0);
     groups.sync(sync_request(generation, &id(2), &[]), 22, 0);

@@ -46,9 +46,9 @@ fn invalid_lengths_at_every_offset() {
     let mut rejected = 0;
     for (_, _, frame) in frames() {
         for invalid_length in invalid_lengths {
-            for at in 8..frame.len().saturating_sub(invalid_length.len()) {
+            for offset in 8..frame.len().saturating_sub(invalid_length.len()) {
                 let mut bytes = frame.to_vec();
-                bytes[at..at + invalid_length.len()].copy_from_slice(invalid_length);
+                bytes[offset..offset + invalid_length.len()].copy_from_slice(invalid_length);
                 rejected += usize::from(read_any(Bytes::from(bytes)).is_err());
             }
         }
@@ -65,17 +65,18 @@ fn mutated_and_random_bytes() {
     for _ in 0..30_000 {
         let mut bytes = frames[rng.random_range(0..frames.len())].2.to_vec();
         for _ in 0..rng.random_range(1..6) {
-            let at = rng.random_range(0..bytes.len());
+            let offset = rng.random_range(0..bytes.len());
             match rng.random_range(0..3) {
-                0 => bytes[at] = rng.random(),
-                1 => bytes[at] ^= 1 << rng.random_range(0..8),
-                _ => bytes.truncate(at.max(1)),
+                0 => bytes[offset] = rng.random(),
+                1 => bytes[offset] ^= 1 << rng.random_range(0..8),
+                _ => bytes.truncate(offset.max(1)),
             }
         }
         read += usize::from(read_any(Bytes::from(bytes)).is_ok());
     }
 
     assert!(read > 1_000, "{read}");
+
     for _ in 0..30_000 {
         let length = rng.random_range(0..60);
         let mut bytes: Vec<u8> = (0..length).map(|_| rng.random()).collect();

@@ -129,11 +129,9 @@ impl World {
             self.act(client);
         }
 
-        let (due, later) =
+        let (due, later): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.requests).into_iter().partition(|entry| entry.0 <= self.now_ms);
         self.requests = later;
-
-        let due: Vec<(u64, u64, Request)> = due;
         for (_, waiter, request) in due {
             self.arrive(waiter, request);
             self.take_effects();
@@ -149,11 +147,9 @@ impl World {
             assert!(self.groups.next_deadline_ms().is_none_or(|deadline_ms| deadline_ms > self.now_ms));
         }
 
-        let (due, later) =
+        let (due, later): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.responses).into_iter().partition(|entry| entry.0 <= self.now_ms);
         self.responses = later;
-
-        let due: Vec<(u64, Effect)> = due;
         for (_, effect) in due {
             self.deliver(effect);
         }
@@ -436,7 +432,9 @@ impl World {
             Effect::Heartbeat { waiter, result } => {
                 let Some(index) = self.recipients.remove(&waiter) else { return };
                 let client = &mut self.clients[index];
-                if let (Err(error), ClientState::Working { .. }) = (result, &client.state) {
+                if let Err(error) = result
+                    && matches!(client.state, ClientState::Working { .. })
+                {
                     client.on_error(error, now_ms);
                 }
             }
