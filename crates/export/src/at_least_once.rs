@@ -128,12 +128,11 @@ impl AtLeastOnce {
             }
 
             if let Some(error) = producer.context().take_error() {
-                let has_in_flight =
-                    |partition_export: &&PartitionExport| partition_export.progress.in_flight_rows() > 0;
-                self.partition_exports
-                    .iter()
-                    .filter(has_in_flight)
-                    .for_each(|partition_export| partition_export.stats.record_error(&error));
+                for export in &self.partition_exports {
+                    if export.progress.in_flight_rows() > 0 {
+                        export.stats.record_error(&error);
+                    }
+                }
             }
 
             let now_ms = now_ms();
@@ -142,19 +141,20 @@ impl AtLeastOnce {
             }
 
             let has_read = self.read(producer)?;
-            let is_busy = self
-                .partition_exports
-                .iter()
-                .any(|partition_export| partition_export.progress.in_flight_rows() > 0);
-
-            wait = match (has_read, is_busy) {
-                (true, _) => Duration::ZERO,
-                (false, true) => BUSY_POLL,
-                (false, false) => IDLE_POLL,
+            wait = if has_read {
+                Duration::ZERO
+            } else if self.has_rows_in_flight() {
+                BUSY_POLL
+            } else {
+                IDLE_POLL
             };
         }
 
         Ok(())
+    }
+
+    fn has_rows_in_flight(&self) -> bool {
+        self.partition_exports.iter().any(|export| export.progress.in_flight_rows() > 0)
     }
 
     /// Applies delivery reports to the progress and stats. Returns an error if any row failed.
@@ -189,20 +189,10 @@ impl AtLeastOnce {
     /// Reads and sends as many rows as the windows allow. Returns whether any partition sent all the rows it
     /// read.
     fn read(&mut self, producer: &Producer) -> Result<bool, ExportError> {
-        let wanted: Vec<usize> = match self
-            .partition_exports
-            .iter()
-            .position(|partition_export| partition_export.progress.is_isolating())
-        {
+        let isolating = self.partition_exports.iter().position(|export| export.progress.is_isolating());
+        let wanted: Vec<usize> = match isolating {
             // The producer is shared, so all partitions must drain before a row is sent in isolation.
-            Some(_)
-                if self
-                    .partition_exports
-                    .iter()
-                    .any(|partition_export| partition_export.progress.in_flight_rows() > 0) =>
-            {
-                Vec::new()
-            }
+            Some(_) if self.has_rows_in_flight() => Vec::new(),
             Some(isolated) => vec![isolated],
             None => (0..self.partition_exports.len()).collect(),
         };

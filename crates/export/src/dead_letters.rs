@@ -59,8 +59,8 @@ fn batch_of(letter: &DeadLetter<'_>) -> Vec<u8> {
     let mut writer = BatchWriter::new();
     writer.push(&NewRecord {
         timestamp_ms: letter.time_us.div_euclid(1000),
-        key: letter.key.filter(|_| fits),
-        value: Some(letter.value).filter(|_| fits),
+        key: if fits { letter.key } else { None },
+        value: fits.then_some(letter.value),
         headers: &headers,
     });
 
@@ -95,8 +95,8 @@ mod tests {
 
     #[test]
     fn error_topics_have_distinct_positive_numbers() {
-        let [one, other] = ["S", "T"].map(|stream| number_of(&declared_id(&export_errors_of(stream))));
-        assert!(one > 0);
-        assert_ne!(one, other);
+        let [first, second] = ["S", "T"].map(|stream| number_of(&declared_id(&export_errors_of(stream))));
+        assert!(first > 0);
+        assert_ne!(first, second);
     }
 }

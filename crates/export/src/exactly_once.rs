@@ -82,7 +82,8 @@ impl ExactlyOnce {
             // losing its leadership may fence this node's producer.
             let is_transient = self.caller.node.is_in_cluster && matches!(cause, ExportError::Fenced(_));
             if cause.is_fatal() && !is_transient {
-                return self.partition_export.stats.mark_stopped(&cause.to_string());
+                self.partition_export.stats.mark_stopped(&cause.to_string());
+                return;
             }
 
             self.back_off(&cause, stop);
@@ -127,6 +128,7 @@ impl ExactlyOnce {
         let position = self.partition_export.position;
         let reset = self.export.reset;
         let begin = retry::resume_offset(progress, position, (first, end), reset)?;
+
         self.partition_export.progress = super::progress::Progress::new(begin);
         self.partition_export.publish_position();
         self.partition_export.stats.mark_running();
@@ -197,14 +199,7 @@ impl ExactlyOnce {
             .begin_transaction()
             .map_err(|error| self.handle_error(producer, began, "beginning a transaction", error))?;
 
-        if let Err(cause) = self.fill(producer, began, stop) {
-            return Err(match cause {
-                ExportError::Kafka { operation, error } => {
-                    self.handle_error(producer, began, operation, error)
-                }
-                other => self.abort(producer, began, other),
-            });
-        }
+        self.fill(producer, began, stop).map_err(|cause| self.handle_send_error(producer, began, cause))?;
 
         self.send_checkpoint(producer)
             .map_err(|error| self.handle_error(producer, began, "writing the checkpoint", error))?;
@@ -245,6 +240,7 @@ impl ExactlyOnce {
 
             producer.poll(if has_read { Duration::ZERO } else { BUSY_POLL });
             self.check_deliveries(producer)?;
+
             let rows = self.partition_export.progress.in_flight_rows();
             let is_full = rows >= COMMIT_ROWS || !self.partition_export.progress.has_capacity();
             let is_due = clock::now().duration_since(began) >= COMMIT_INTERVAL;
@@ -293,14 +289,8 @@ impl ExactlyOnce {
     ) -> Result<bool, TransactionFailure> {
         while !stop.is_stopped() || clock::now().duration_since(began) < REQUEST_TIMEOUT {
             let outcome = producer.commit_transaction(REQUEST_TIMEOUT);
-            if let Err(cause) = self.check_deliveries(producer) {
-                return Err(match cause {
-                    ExportError::Kafka { operation, error } => {
-                        self.handle_error(producer, began, operation, error)
-                    }
-                    other => self.abort(producer, began, other),
-                });
-            }
+            self.check_deliveries(producer)
+                .map_err(|cause| self.handle_send_error(producer, began, cause))?;
 
             let Err(error) = outcome else { return Ok(true) };
             if self.classify(&error, began) != RetryAction::Retry {
@@ -318,6 +308,18 @@ impl ExactlyOnce {
         // Allow a margin, because the broker's transaction timer is not synchronized with this one.
         let is_expired = clock::now().duration_since(began) + Duration::from_secs(1) >= TRANSACTION_TIMEOUT;
         retry::classify_transaction_error(error, is_expired)
+    }
+
+    fn handle_send_error(
+        &self,
+        producer: &Producer,
+        began: Instant,
+        cause: ExportError,
+    ) -> TransactionFailure {
+        match cause {
+            ExportError::Kafka { operation, error } => self.handle_error(producer, began, operation, error),
+            other => self.abort(producer, began, other),
+        }
     }
 
     /// Aborts the transaction or gives up the producer, depending on the error. A fatal producer error takes

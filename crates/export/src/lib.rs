@@ -151,15 +151,16 @@ impl Exports {
                         .iter()
                         .map(|partition_export| partition_export.stats.clone())
                         .collect();
-                    let run = AtLeastOnce::new(export.clone(), Caller::new(node.clone())?, partition_exports);
-                    exports.spawn(stats, move |stop| run.run(stop))?;
+                    let worker =
+                        AtLeastOnce::new(export.clone(), Caller::new(node.clone())?, partition_exports);
+                    exports.spawn(stats, move |stop| worker.run(stop))?;
                 }
                 ExportMode::ExactlyOnce => {
                     for partition_export in partition_exports {
                         let stats = vec![partition_export.stats.clone()];
-                        let run =
+                        let worker =
                             ExactlyOnce::new(export.clone(), Caller::new(node.clone())?, partition_export);
-                        exports.spawn(stats, move |stop| run.run(stop))?;
+                        exports.spawn(stats, move |stop| worker.run(stop))?;
                     }
                 }
             }
@@ -174,12 +175,12 @@ impl Exports {
         let (tables, streams): (Vec<_>, Vec<_>) =
             node.stats.for_export(&export.name).into_iter().partition(|stats| stats.mode.is_none());
         if !streams.is_empty() {
-            let run = StreamExport::new(export.clone(), Caller::new(node.clone())?, &streams);
-            self.spawn(streams, move |stop| run.run(stop))?;
+            let worker = StreamExport::new(export.clone(), Caller::new(node.clone())?, &streams);
+            self.spawn(streams, move |stop| worker.run(stop))?;
         }
         if !tables.is_empty() {
-            let run = TableExport { export: export.clone(), caller: Caller::new(node.clone())?, tables };
-            self.spawn(run.tables.clone(), move |stop| run.run(stop))?;
+            let worker = TableExport { export: export.clone(), caller: Caller::new(node.clone())?, tables };
+            self.spawn(worker.tables.clone(), move |stop| worker.run(stop))?;
         }
 
         Ok(())
@@ -194,9 +195,9 @@ impl Exports {
         let stop = self.stop.clone();
         let guarded = move || {
             if catch_unwind(AssertUnwindSafe(|| work(&stop))).is_err() {
-                stats
-                    .iter()
-                    .for_each(|stats| stats.mark_stopped("the export thread panicked; see the server log"));
+                for stats in &stats {
+                    stats.mark_stopped("the export thread panicked; see the server log");
+                }
             }
         };
 

@@ -251,7 +251,6 @@ impl PartitionExport {
             .payload(message.value.as_slice())
             .timestamp(message.time_us.div_euclid(1000))
             .headers(self.headers.with_offset(offset));
-
         let record = if message.has_key { record.key(message.key.as_slice()) } else { record };
         match producer.send(record) {
             Ok(()) => {
@@ -290,10 +289,10 @@ impl PartitionExport {
             offset,
             "row recorded as a dead letter: {reason}"
         );
+
         self.stats.dead_letters.fetch_add(1, Relaxed);
         self.progress.dead_lettered();
         self.publish_position();
-
         Ok(())
     }
 

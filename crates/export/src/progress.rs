@@ -325,8 +325,8 @@ mod tests {
                     return;
                 }
 
-                let at = self.rng.random_range(0..self.reports.len());
-                let offset = self.reports.swap_remove(at);
+                let index = self.rng.random_range(0..self.reports.len());
+                let offset = self.reports.swap_remove(index);
                 assert!(self.progress.delivered(offset), "the row was in flight");
                 assert!(!self.progress.delivered(offset), "duplicate reports are ignored");
             }

@@ -82,33 +82,37 @@ impl ExportStats {
 
         // When a node becomes the leader again, exports that are still configured keep their counters.
         let mut all = self.0.lock();
-        let reuse_existing =
-            |new: Arc<PartitionExportStats>| all.iter().find(|it| it.is_same(&new)).cloned().unwrap_or(new);
+        let reuse_existing = |new: Arc<PartitionExportStats>| {
+            all.iter().find(|existing| existing.is_same(&new)).cloned().unwrap_or(new)
+        };
         *all = partition_exports.into_iter().map(reuse_existing).collect();
     }
 
     /// Returns the stats of all partitions of one export.
     pub(crate) fn for_export(&self, export: &str) -> Vec<Arc<PartitionExportStats>> {
-        self.0.lock().iter().filter(|partition_export| partition_export.export == export).cloned().collect()
+        self.0.lock().iter().filter(|stats| stats.export == export).cloned().collect()
     }
 }
 
 impl ExportStatusSource for ExportStats {
     fn status(&self, ends: &HighWatermarks) -> Vec<PartitionExportStatus> {
-        self.0.lock().iter().map(|partition_export| partition_export.status(ends)).collect()
+        self.0.lock().iter().map(|stats| stats.status(ends)).collect()
     }
 }
 
 impl PartitionExportStats {
     fn is_same(&self, other: &PartitionExportStats) -> bool {
-        (self.partition, self.stream, self.mode) == (other.partition, other.stream, other.mode)
-            && (&self.export, &self.topic) == (&other.export, &other.topic)
+        self.partition == other.partition
+            && self.stream == other.stream
+            && self.mode == other.mode
+            && self.export == other.export
+            && self.topic == other.topic
     }
 
     fn status(&self, ends: &HighWatermarks) -> PartitionExportStatus {
         let acknowledged = self.acknowledged.load(Relaxed);
         let first_offset = self.first.load(Relaxed);
-        let committed = self.mode.map_or(0, |_| ends.end(self.stream, self.partition));
+        let committed = if self.mode.is_some() { ends.end(self.stream, self.partition) } else { 0 };
         let next_offset = self.end.load(Relaxed).max(committed).max(acknowledged);
         let (state, last_error, lake) = {
             let health = self.health.lock();
@@ -158,9 +162,9 @@ impl PartitionExportStats {
     /// Records a written Parquet file and its row count.
     pub(crate) fn record_file(&self, path: &str, rows: u64) {
         if let Some(lake) = &mut self.health.lock().files {
-            let last_file = Some(path.to_string());
-            let last_file_us = Some(clock::wall_us());
-            *lake = LakeFiles { files: lake.files + 1, last_file, last_file_us };
+            lake.files += 1;
+            lake.last_file = Some(path.to_string());
+            lake.last_file_us = Some(clock::wall_us());
         }
         self.record_delivered(rows);
     }

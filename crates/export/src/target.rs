@@ -180,14 +180,15 @@ pub(crate) fn create_topics(
         .iter()
         .map(|wanted| {
             let topic = NewTopic::new(wanted.name, wanted.partitions, TopicReplication::Fixed(-1));
-            match wanted.is_compacted {
-                // Use small segments, because Kafka compacts only closed ones.
-                true => topic
-                    .set("cleanup.policy", "compact")
-                    .set("segment.bytes", "8388608")
-                    .set("min.cleanable.dirty.ratio", "0.1"),
-                false => topic,
+            if !wanted.is_compacted {
+                return topic;
             }
+
+            // Use small segments, because Kafka compacts only closed ones.
+            topic
+                .set("cleanup.policy", "compact")
+                .set("segment.bytes", "8388608")
+                .set("min.cleanable.dirty.ratio", "0.1")
         })
         .collect();
 
@@ -202,7 +203,7 @@ pub(crate) fn create_topics(
         Err((topic, code)) => Some(format!("cannot create topic {topic}: {code}")),
     });
 
-    Ok(reasons.reduce(|all, one| format!("{all}; {one}")))
+    Ok(reasons.reduce(|all, reason| format!("{all}; {reason}")))
 }
 
 /// Returns the number of partitions of a topic.

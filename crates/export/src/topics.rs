@@ -39,8 +39,10 @@ impl Topics {
                 });
             }
         }
+        if let Some(name) = checkpoint_topic {
+            wanted.push(TopicSpec { name, partitions: 1, is_compacted: true });
+        }
 
-        wanted.extend(checkpoint_topic.map(|name| TopicSpec { name, partitions: 1, is_compacted: true }));
         let reason = if std::mem::take(&mut self.all_exist) {
             None
         } else {

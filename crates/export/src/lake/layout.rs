@@ -76,7 +76,8 @@ impl StreamFiles {
         };
 
         offsets().is_some_and(|(first, last)| {
-            (first, last) != (claim.from, claim.to - 1) && first < claim.to && claim.from <= last
+            let is_same_file = first == claim.from && last == claim.to - 1;
+            !is_same_file && first < claim.to && claim.from <= last
         })
     }
 }

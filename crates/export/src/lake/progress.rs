@@ -94,5 +94,6 @@ pub(super) fn next_file(
 ///
 /// Periods are aligned to the Unix epoch so that all nodes agree on them. Missed periods are skipped.
 pub(super) fn next_table_export(last_us: Option<i64>, now_us: i64, period_us: i64) -> Option<i64> {
-    Some(now_us - now_us.rem_euclid(period_us)).filter(|start_us| Some(*start_us) > last_us)
+    let start_us = now_us - now_us.rem_euclid(period_us);
+    last_us.is_none_or(|last_us| start_us > last_us).then_some(start_us)
 }

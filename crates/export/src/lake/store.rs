@@ -37,7 +37,10 @@ impl FileStore {
                 let unfinished = root.join(UNFINISHED).join(format!("{}.{writer}", export.name));
                 let clear = || -> io::Result<()> {
                     make_directory(&unfinished)?;
-                    fs::read_dir(&unfinished)?.try_for_each(|entry| fs::remove_file(entry?.path()))
+                    for entry in fs::read_dir(&unfinished)? {
+                        fs::remove_file(entry?.path())?;
+                    }
+                    Ok(())
                 };
 
                 clear().with_context(|| format!("cannot write to {}", root.display()))?;

@@ -100,10 +100,12 @@ impl PartitionFiles {
         let is_written = loop {
             match progress.step().clone() {
                 Step::Claim(wanted) => {
-                    let export = export.name.clone();
-                    let stream = stream_name.clone();
-                    let active =
-                        caller.call(*partition, &ExportClaim { export, stream, requested: wanted })?;
+                    let call = ExportClaim {
+                        export: export.name.clone(),
+                        stream: stream_name.clone(),
+                        requested: wanted,
+                    };
+                    let active = caller.call(*partition, &call)?;
                     self.record_position(active.from as u64);
                     progress.on_claim(active);
                 }
@@ -167,6 +169,7 @@ impl PartitionFiles {
         let PartitionExportStats { stream, partition, .. } = *self.stats;
         let bytes = export.file_bytes as usize;
         let slice = caller.rows(SliceRange { stream, partition, from, bytes })?.wait(caller)?;
+
         let (first, end) = slice.bounds();
         self.stats.first.store(first, Relaxed);
         self.stats.end.store(end, Relaxed);
@@ -195,10 +198,10 @@ impl PartitionFiles {
 
         let path = self.files.path(claim);
         let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, store.create(&path)?)?;
+
         let mut next = claim.from as u64;
         let to = claim.to as u64;
         let mut rows = 0;
-
         while next < to {
             let slice = self.read(export, caller, next)?;
             let (first, end) = slice.bounds();
@@ -213,7 +216,7 @@ impl PartitionFiles {
                 let metadata = [partition, Value::BigInt(offset as i64), Value::Timestamp(time_us)];
                 writer.push_stored(&columns, row, &metadata)?;
                 next = offset + 1;
-                rows = rows + 1;
+                rows += 1;
             }
         }
 

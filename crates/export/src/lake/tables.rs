@@ -53,14 +53,16 @@ impl TableExport {
                 continue;
             };
 
-            match DiskError::catch(|| self.write_period(start_us, stop)).unwrap_or_else(|it| Err(it.into())) {
+            match DiskError::catch(|| self.write_period(start_us, stop))
+                .unwrap_or_else(|error| Err(error.into()))
+            {
                 Ok(()) => {
                     last_us = Some(start_us);
                     backoff.succeeded();
                 }
                 Err(_) if stop.is_stopped() => {}
                 Err(error) => {
-                    for stats in self.tables.iter() {
+                    for stats in &self.tables {
                         stats.record_error(&super::describe(&error));
                     }
                     stop.wait_until(clock::now() + Duration::from_millis(backoff.failed()));
@@ -120,10 +122,10 @@ fn write(
     let columns = StoredColumns::of(catalog.table(id));
     let fields = columns.fields().chain([Field::new(TIME_COLUMN, FieldType::Timestamp)]);
     let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, file)?;
+
     let views = if catalog.is_replicated(id) { &snapshot.views[..1] } else { &snapshot.views };
     let time = [Value::Timestamp(snapshot.time_us)];
     let mut rows = 0_u64;
-
     for row in views.iter().flat_map(|view| view.rows.stream_rows(id)) {
         if rows.is_multiple_of(4096) && stop.is_stopped() {
             return Ok(None);

@@ -38,17 +38,23 @@ impl World {
         match progress.step().clone() {
             Step::Claim(wanted) => {
                 self.active = self.active.clone().after(wanted);
-                return progress.on_claim(self.active.clone());
+                progress.on_claim(self.active.clone());
+                return;
             }
             Step::Poll(from) => {
-                let rows = (from as usize..self.end).take(FILE_ROWS).map(|at| (at as u64, time_of(at)));
-                let wanted = next_file(rows, self.end as u64, i64::MAX, 0);
-                return wanted.into_iter().for_each(|wanted| progress.on_rows(wanted));
+                let rows =
+                    (from as usize..self.end).take(FILE_ROWS).map(|offset| (offset as u64, time_of(offset)));
+                if let Some(wanted) = next_file(rows, self.end as u64, i64::MAX, 0) {
+                    progress.on_rows(wanted);
+                }
+                return;
             }
             Step::CheckOverlap(claim) => {
                 assert!(!self.store.values().any(|file| files.overlaps(&files.path(file).name, &claim)));
             }
-            Step::Write(claim) => drop(self.store.entry(files.path(&claim).to_string()).or_insert(claim)),
+            Step::Write(claim) => {
+                self.store.entry(files.path(&claim).to_string()).or_insert(claim);
+            }
             Step::Confirm(claim) if claim.to >= self.active.to => self.active = FileClaim::at(claim.to),
             Step::Confirm(_) => {}
         }
@@ -108,7 +114,7 @@ fn rows_are_exported_once_despite_deposed_leaders() {
         }
 
         // Deposed leaders complete their pending steps late.
-        for progress in exports.iter_mut() {
+        for progress in &mut exports {
             for _ in 0..4 {
                 world.take_step(progress);
             }
@@ -122,7 +128,9 @@ fn rows_are_exported_once_despite_deposed_leaders() {
 fn file_is_due_when_full_or_old_enough() {
     let file = |end, now_us| next_file([(7, 100), (8, 150)].into_iter(), end, now_us, 1_000);
     let both = Some(FileClaim { from: 7, to: 9, time_us: 100 });
-    assert_eq!((file(9, 1_099), file(9, 1_100), file(10, 100)), (None, both.clone(), both));
+    assert_eq!(file(9, 1_099), None);
+    assert_eq!(file(9, 1_100), both);
+    assert_eq!(file(10, 100), both);
     assert_eq!(next_file(std::iter::empty(), 9, i64::MAX, 0), None);
 }
 

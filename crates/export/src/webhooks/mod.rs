@@ -86,8 +86,13 @@ impl SenderThread {
 
 impl WebhookService {
     pub fn new(router: Arc<CallRouter>, high_watermarks: Arc<HighWatermarks>) -> Arc<WebhookService> {
-        let (changed, senders, statuses) = Default::default();
-        Arc::new(WebhookService { router, high_watermarks, changed, senders, statuses })
+        Arc::new(WebhookService {
+            router,
+            high_watermarks,
+            changed: Notify::new(),
+            senders: Mutex::default(),
+            statuses: Mutex::default(),
+        })
     }
 
     /// Runs the senders whenever this node is the leader. Never returns.
@@ -131,12 +136,15 @@ impl WebhookService {
     fn reconcile(self: &Arc<Self>, all: Vec<WebhookStatus>) -> io::Result<()> {
         let names: Vec<_> = all.iter().map(|status| status.webhook.name.clone()).collect();
         *self.statuses.lock() = all;
+
         let mut senders = self.senders.lock();
         senders.retain(|name, sender| names.contains(name) && !sender.task.is_finished());
 
         for name in names.into_iter().filter(|name| !senders.contains_key(name)).collect::<Vec<_>>() {
-            let thread =
-                senders.values().next().map_or_else(SenderThread::start, |it| Ok(it.thread.clone()))?;
+            let thread = match senders.values().next() {
+                Some(sender) => sender.thread.clone(),
+                None => SenderThread::start()?,
+            };
             let control = Arc::<Control>::default();
             let task = thread.runtime.spawn(Sender::new(self.clone(), name.clone(), control.clone()).run());
             senders.insert(name, RunningSender { task, control, thread });

@@ -84,7 +84,7 @@ pub(super) async fn send(
     // The receiver compares the timestamp with its own clock.
     let timestamp = (clock::system_us() / 1_000_000).to_string();
     let signatures =
-        Vec::from_iter(webhook.secrets(clock::wall_us()).map(|it| sign(it, id, &timestamp, body)));
+        Vec::from_iter(webhook.secrets(clock::wall_us()).map(|secret| sign(secret, id, &timestamp, body)));
     let headers = [
         ("content-type", "application/json"),
         ("user-agent", concat!("Tollgate/", env!("CARGO_PKG_VERSION"))),
@@ -121,7 +121,10 @@ mod tests {
     #[test]
     fn retry_after_accepts_seconds_and_dates_up_to_the_limit() {
         let headers = ["7", "Thu, 01 Jan 1970 00:01:00 GMT", "99999999999999999", "-5", "soon"];
-        assert_eq!(headers.map(|it| retry_after_us(it, 10_000_000) / 1_000_000), [7, 50, 3_600, 0, 0]);
+        assert_eq!(
+            headers.map(|header| retry_after_us(header, 10_000_000) / 1_000_000),
+            [7, 50, 3_600, 0, 0]
+        );
     }
 
     #[test]

@@ -54,11 +54,13 @@ impl Pace {
     fn after(&mut self, errors: &[Option<&AttemptError>]) -> Duration {
         let is_overload = |error: &&&AttemptError| matches!(error.status, None | Some(429 | 502..=504));
         let delays: Vec<_> =
-            errors.iter().flatten().filter(is_overload).map(|it| it.retry_after_us).collect();
+            errors.iter().flatten().filter(is_overload).map(|error| error.retry_after_us).collect();
         let Some(&requested_us) = delays.iter().max() else {
             let successes = errors.iter().filter(|error| error.is_none()).count();
             let may_grow = self.hold == 0 && self.window() < WINDOW_MAX;
-            self.growth += u32::from(may_grow && 2 * successes >= self.window().into());
+            if may_grow && 2 * successes >= usize::from(self.window()) {
+                self.growth += 1;
+            }
             self.outages = 0;
             return Duration::ZERO;
         };
@@ -107,9 +109,9 @@ impl Sender {
             let stream = service.router.registry().catalog().find(event.stream());
             service.high_watermarks.get_or_create(stream.expect("a leader has all system tables"))
         });
+
         let mut verdict = pin!(verdicts.advanced());
         let mut finding = pin!(findings.advanced());
-
         verdict.as_mut().enable();
         finding.as_mut().enable();
         drop(control.rescheduling.lock().await);
@@ -167,8 +169,10 @@ impl Sender {
     }
 
     async fn send_all(&mut self, webhook: Arc<Webhook>, messages: Vec<Outgoing>) -> Vec<Attempt> {
-        let cached = self.client.take().filter(|(url, _)| *url == webhook.url);
-        let client = cached.map_or_else(|| request::connect(&webhook.url), |(_, client)| Ok(client));
+        let client = match self.client.take() {
+            Some((url, client)) if url == webhook.url => Ok(client),
+            _ => request::connect(&webhook.url),
+        };
         self.client = client.clone().ok().map(|client| (webhook.url.clone(), client));
 
         let requests = messages.into_iter().enumerate().map(|(position, message)| {
