@@ -103,8 +103,8 @@ pub fn procedure(connection: &mut Connection, name: &str) -> Result<DeclaredProc
 
     let columns = catalog(connection, "PROCEDURECOLUMNS")?;
     let (_, parameters) = fields_of(&columns, "PROCEDURE_NAME", canonical_name)?;
-    let own = columns.rows.iter().filter(|row| columns.text(row, "PROCEDURE_NAME") == Some(canonical_name));
-    let optional = own.filter_map(|row| columns.text(row, "COLUMN_DEF")).count();
+    let rows = columns.rows.iter().filter(|row| columns.text(row, "PROCEDURE_NAME") == Some(canonical_name));
+    let optional = rows.filter_map(|row| columns.text(row, "COLUMN_DEF")).count();
     Ok(DeclaredProcedure { name: canonical_name.to_string(), parameters, optional })
 }
 
@@ -135,6 +135,7 @@ fn fields_of(
             columns.integer(row, "ORDINAL_POSITION").context("catalog row has no ORDINAL_POSITION")?;
         let name = columns.text(row, "COLUMN_NAME").context("catalog row has no COLUMN_NAME")?.to_string();
         let declared_type = type_of(columns, row)?;
+
         let default = columns.text(row, "COLUMN_DEF").filter(|text| *text != "TRUNCATED");
         let default_now = default == Some("CURRENT_TIMESTAMP");
         let default = default.and_then(|text| parse_default(text, declared_type));
@@ -155,7 +156,10 @@ fn fields_of(
 /// Parses a column default from the catalog, which is a number or a quoted literal.
 fn parse_default(text: &str, declared_type: Type) -> Option<Value> {
     let quoted = text.strip_prefix("x'").or_else(|| text.strip_prefix('\''));
-    let text = quoted.and_then(|q| q.strip_suffix('\'')).map_or(text.to_string(), |q| q.replace("''", "'"));
+    let text = match quoted.and_then(|rest| rest.strip_suffix('\'')) {
+        Some(literal) => literal.replace("''", "'"),
+        None => text.to_string(),
+    };
     convert(&Value::Varchar(text), declared_type).ok()
 }
 
@@ -208,7 +212,7 @@ mod tests {
     use tollgate_schema::codec::code;
 
     fn columns() -> ResultTable {
-        let text = |t: &str| Value::Varchar(t.to_string());
+        let text = |value: &str| Value::Varchar(value.to_string());
         let row = |table, name, type_name, size, octets, position| {
             vec![
                 text(table),
@@ -245,7 +249,7 @@ mod tests {
         let (canonical_name, found) = fields_of(&columns(), "TABLE_NAME", "stations").unwrap();
         assert_eq!(canonical_name.as_deref(), Some("STATIONS"));
 
-        let types: Vec<_> = found.iter().map(|c| (c.name.as_str(), c.declared_type)).collect();
+        let types: Vec<_> = found.iter().map(|column| (column.name.as_str(), column.declared_type)).collect();
         let name_type = Type::Varchar { max: 25, in_bytes: true };
         assert_eq!(types, [("STATION_ID", Type::SmallInt), ("NAME", name_type)]);
         assert!(found.iter().all(|column| column.default.is_none()));

@@ -67,7 +67,9 @@ impl Connection {
     pub fn cancel_handle(&self) -> Result<impl FnOnce() + Send + use<>, ClientError> {
         let socket = self.stream.socket().try_clone().map_err(|error| self.lost(error))?;
         // The shutdown fails only if the connection is already closed.
-        Ok(move || drop(socket.shutdown(Shutdown::Write)))
+        Ok(move || {
+            let _ = socket.shutdown(Shutdown::Write);
+        })
     }
 
     /// Calls a procedure and waits for the response.

@@ -119,7 +119,8 @@ impl HttpClient {
         credentials: &Credentials,
         timeout: Duration,
     ) -> Result<HttpClient, ClientError> {
-        let (server, tls) = (server.with_default_port(HTTP_PORT), credentials.tls(server)?);
+        let tls = credentials.tls(server)?;
+        let server = server.with_default_port(HTTP_PORT);
         let base = server.to_url(tls.is_some())?;
         let client = http_client::blocking_client(&base, tls.as_deref(), timeout)
             .map_err(|error| ClientError::Unreachable { server: server.clone(), error })?;
@@ -142,8 +143,8 @@ impl HttpClient {
         let url = self.base.join(path, query).to_reqwest();
         let url = url.map_err(|error| ClientError::InvalidRequest(format!("{}{path} {error}", self.base)))?;
         let method = method.parse().map_err(|_| ClientError::InvalidRequest(format!("method {method:?}")))?;
-        let mut request = self.client.request(method, url).header(CONTENT_TYPE, "application/json");
 
+        let mut request = self.client.request(method, url).header(CONTENT_TYPE, "application/json");
         if self.credentials.is_api_key() {
             request = request.bearer_auth(&self.credentials.password);
         } else if !self.credentials.user.is_empty() {

@@ -39,12 +39,12 @@ impl Latency {
     }
 
     pub fn summary(&self) -> LatencySummary {
-        let at = |quantile| self.0.value_at_quantile(quantile) as f64 / 1e3;
+        let quantile_ms = |quantile| self.0.value_at_quantile(quantile) as f64 / 1e3;
         LatencySummary {
             count: self.0.len(),
-            p50_ms: at(0.5),
-            p99_ms: at(0.99),
-            p999_ms: at(0.999),
+            p50_ms: quantile_ms(0.5),
+            p99_ms: quantile_ms(0.99),
+            p999_ms: quantile_ms(0.999),
             max_ms: self.0.max() as f64 / 1e3,
         }
     }

@@ -30,10 +30,11 @@ impl Pacer {
     /// Advances past the next call and returns its scheduled time, or returns `None` if it is not due yet.
     pub fn take(&mut self, now_us: u64) -> Option<u64> {
         let due_us = self.next_us();
-        (due_us <= now_us).then(|| {
-            self.taken += 1;
-            due_us
-        })
+        if due_us > now_us {
+            return None;
+        }
+        self.taken += 1;
+        Some(due_us)
     }
 }
 
@@ -52,7 +53,7 @@ mod tests {
         }
 
         assert_eq!(due.len(), 5_001, "5,000 calls in the first second, plus the first call of the next");
-        assert!(due.iter().enumerate().all(|(n, &at)| at == 1_000 + n as u64 * 200));
+        assert!(due.iter().enumerate().all(|(index, &at)| at == 1_000 + index as u64 * 200));
         assert_eq!(pacer.next_us(), 1_001_200);
     }
 

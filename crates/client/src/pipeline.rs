@@ -86,10 +86,10 @@ impl<T: Send + 'static> Pipeline<T> {
         let state = Mutex::new(State { calls: Slots::new(window), ended: None, lost_calls: false });
         let shared = Arc::new(Shared { state, slot_freed: Condvar::new() });
         let stream = reading.writer().map_err(lost)?;
+
         let thread = std::thread::Builder::new().name("replies".to_string());
         let for_reader = shared.clone();
         let reader = thread.spawn(move || read_replies(reading, &for_reader, on_reply)).map_err(lost)?;
-
         Ok(Pipeline { stream, server, shared, reader: Some(reader), out: Vec::new(), parameters: Vec::new() })
     }
 
@@ -103,24 +103,22 @@ impl<T: Send + 'static> Pipeline<T> {
         fill: impl FnOnce(&mut ParamWriter<'_>),
     ) -> Result<(), ClientError> {
         let handle = self.admit(Call { tag, scheduled_at })?;
-        let written = write_call(&mut self.out, &mut self.parameters, procedure, handle, fill);
-        if written.is_err() {
+        if let Err(error) = write_call(&mut self.out, &mut self.parameters, procedure, handle, fill) {
             self.shared.state.lock().calls.take(handle);
+            return Err(error);
         }
 
-        written?;
         if self.out.len() >= SEND_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn admit(&mut self, call: Call<T>) -> Result<i64, ClientError> {
-        let call = match self.try_admit(call)? {
+        let mut call = match self.try_admit(call)? {
             Ok(handle) => return Ok(handle),
             Err(call) => call,
         };
 
         // Buffered calls must be sent before waiting, because only their replies can free slots.
         self.flush()?;
-        let mut call = call;
         let mut state = self.shared.state.lock();
         loop {
             if let Some(ended) = &state.ended {
@@ -323,11 +321,12 @@ mod tests {
             sender.send(reply.response.is_some()).unwrap();
         })
         .unwrap();
-        let mut made = 0;
+
+        let mut sent = 0;
         let error = loop {
             let outcome = pipeline.call("P", (), clock::now(), |_| ()).and_then(|()| pipeline.flush());
             match outcome {
-                Ok(()) => made += 1,
+                Ok(()) => sent += 1,
                 Err(error) => break error,
             }
         };
@@ -338,7 +337,7 @@ mod tests {
         let done = outcomes.iter().filter(|done| **done).count();
 
         // The call that failed to send may also have been reported.
-        assert!(outcomes.len() == made || outcomes.len() == made + 1, "{} of {made}", outcomes.len());
+        assert!(outcomes.len() == sent || outcomes.len() == sent + 1, "{} of {sent}", outcomes.len());
         assert!(done <= 10);
     }
 

@@ -77,11 +77,11 @@ mod tests {
         let mut model = FxHashMap::default();
         let mut completed = Vec::new();
 
-        for n in 0..20_000 {
+        for call in 0..20_000 {
             if rng.random_bool(0.5) {
-                match slots.put(n) {
-                    Ok(handle) => assert_eq!(model.insert(handle, n), None),
-                    Err(back) => assert_eq!((back, model.len()), (n, 16)),
+                match slots.put(call) {
+                    Ok(handle) => assert_eq!(model.insert(handle, call), None),
+                    Err(back) => assert_eq!((back, model.len()), (call, 16)),
                 }
             } else if let Some(&handle) = model.keys().nth(rng.random_range(0..16)) {
                 assert_eq!(slots.take(handle), model.remove(&handle));

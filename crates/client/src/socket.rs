@@ -199,7 +199,8 @@ impl FrameBuffer {
     fn reserve(&mut self) {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
         if self.end == self.bytes.len() {
             self.bytes.resize((self.bytes.len() * 2).max(READ_BYTES), 0);
@@ -227,7 +228,7 @@ mod tests {
     #[test]
     fn fragmented_frames_are_reassembled() {
         let mut rng = SmallRng::seed_from_u64(1);
-        let bodies: Vec<Vec<u8>> = (0..200).map(|n| vec![n as u8; rng.random_range(1..50)]).collect();
+        let bodies: Vec<Vec<u8>> = (0..200).map(|index| vec![index as u8; rng.random_range(1..50)]).collect();
         let mut bytes = Vec::new();
         for body in &bodies {
             let start = frame::begin(&mut bytes);

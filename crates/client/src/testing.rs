@@ -37,9 +37,9 @@ pub fn serve_many(
             leader_address: [127, 0, 0, 1],
             build: "test",
         };
-
         reply.write(&mut out);
         stream.write_all(&out).expect("the client is connected");
+
         while let Ok(frame) = frames.next_frame(&mut stream) {
             out.clear();
             let invocation = Invocation::read(frame.expect("a valid frame")).expect("a valid invocation");
