@@ -94,7 +94,7 @@ struct Drafts<'a> {
 }
 
 impl<'a> Drafts<'a> {
-    async fn of(context: &'a HttpContext, pack: &str) -> Result<Drafts<'a>, ApiError> {
+    async fn load(context: &'a HttpContext, pack: &str) -> Result<Drafts<'a>, ApiError> {
         budget::offload_handler().await;
         let pack = deployed_pack(context, pack)?;
         let versions = versions::read(context, &pack.name).await?;
@@ -213,7 +213,7 @@ fn draft_changed(name: &str) -> ApiError {
 
 /// Deletes the drafts whose changes are now active.
 pub(crate) async fn remove_deployed(context: &HttpContext, pack: &str) -> Result<(), ApiError> {
-    let drafts = Drafts::of(context, pack).await?;
+    let drafts = Drafts::load(context, pack).await?;
     for draft in drafts.all().await? {
         if draft.ruleset != drafts.active.0 {
             continue;
@@ -241,7 +241,7 @@ pub(crate) async fn remove_deployed(context: &HttpContext, pack: &str) -> Result
     responses((status = 200, description = "The drafts, ordered by name.", body = PackDraftList)),
 )]
 async fn list(State(context): AppState, Path(pack): Path<String>) -> Result<Json<PackDraftList>, ApiError> {
-    Drafts::of(&context, &pack).await?.list().await
+    Drafts::load(&context, &pack).await?.list().await
 }
 
 /// Get a draft
@@ -254,7 +254,7 @@ async fn list(State(context): AppState, Path(pack): Path<String>) -> Result<Json
     responses((status = 200, description = "The draft and its files.", body = PackDraft)),
 )]
 async fn show(State(context): AppState, Path(path): Path<DraftPath>) -> Result<Json<PackDraft>, ApiError> {
-    let drafts = Drafts::of(&context, &path.pack).await?;
+    let drafts = Drafts::load(&context, &path.pack).await?;
     let (draft, files) = drafts.read(&path.name).await?;
     Ok(Json(drafts.describe(draft, Some(files))))
 }
@@ -289,7 +289,7 @@ async fn save(
     Extension(caller): Extension<Caller>,
     JsonBody(request): JsonBody<DraftUpdate>,
 ) -> Result<Json<PackDraft>, ApiError> {
-    let drafts = Drafts::of(&context, &path.pack).await?;
+    let drafts = Drafts::load(&context, &path.pack).await?;
     let base = request.base.resolve(&context, &drafts.pack.name, "base").await?;
     if drafts.versions.number(base).is_none() {
         let reason = format!("ruleset {base} has never been active; specify the version that you edited");
@@ -324,7 +324,7 @@ async fn discard(
     Path(path): Path<DraftPath>,
     QueryParams(DiscardParams { revision }): QueryParams<DiscardParams>,
 ) -> Result<Json<PackDraftList>, ApiError> {
-    let drafts = Drafts::of(&context, &path.pack).await?;
+    let drafts = Drafts::load(&context, &path.pack).await?;
     if drafts.delete(&path.name, revision).await? {
         drafts.list().await
     } else {
@@ -362,7 +362,7 @@ async fn rebase(
     Extension(caller): Extension<Caller>,
     JsonBody(DraftRebase { revision, prefer, author }): JsonBody<DraftRebase>,
 ) -> Result<Json<PackDraft>, ApiError> {
-    let drafts = Drafts::of(&context, &path.pack).await?;
+    let drafts = Drafts::load(&context, &path.pack).await?;
     let (draft, files) = drafts.read(&path.name).await?;
     let base = drafts.base_files(Ruleset(draft.base)).await?;
     let active = files_of(&drafts.pack);

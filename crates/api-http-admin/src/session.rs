@@ -117,7 +117,7 @@ async fn log_in(
     SecretBody(LoginRequest { user, password }): SecretBody<LoginRequest>,
 ) -> Result<(SetCookie, Json<SessionInfo>), ApiError> {
     let caller =
-        access::log_in(&context.security, &user, PasswordHash::of(&password), anonymous.origin).await?;
+        access::log_in(&context.security, &user, PasswordHash::new(&password), anonymous.origin).await?;
     let cookie = context.security.begin_session(&caller).await?;
     Ok((set_cookie(&context, SESSION_COOKIE, &cookie, None), describe(&context, &caller)))
 }
@@ -171,7 +171,7 @@ async fn change_password(
         )
     };
     let name = caller.name().ok_or_else(no_users)?.to_string();
-    let verified = access::log_in(security, &name, PasswordHash::of(&old), caller.origin).await;
+    let verified = access::log_in(security, &name, PasswordHash::new(&old), caller.origin).await;
 
     // The console would interpret a 401 as an expired session.
     verified.map_err(|error| match error.status {

@@ -35,7 +35,9 @@ impl VersionReference {
         pack: &str,
         parameter: &str,
     ) -> Result<Ruleset, ApiError> {
-        if let (VersionReference::Text(text), None) = (self, self.number()) {
+        if let VersionReference::Text(text) = self
+            && self.number().is_none()
+        {
             let reason =
                 format!("invalid ruleset '{text:.100}'; expected 16 hexadecimal digits or a version number");
             return Ruleset::parse(text).ok_or_else(|| ApiError::parameter(parameter, reason));

@@ -167,7 +167,7 @@ async fn authenticate_header(
         return Err(security.reject_login("", origin, reason).into());
     };
 
-    log_in(security, user, PasswordHash::of(password), origin).await
+    log_in(security, user, PasswordHash::new(password), origin).await
 }
 
 pub async fn log_in(

@@ -317,7 +317,7 @@ fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
         || (StatusCode::UNAUTHORIZED, "Hashedpassword must be 40 or 64 hexadecimal digits".to_string());
     let password = match call.hashedpassword {
         Some(digits) => Some(hashed_password(&digits).ok_or_else(invalid_hash)?),
-        None => call.password.as_deref().map(PasswordHash::of),
+        None => call.password.as_deref().map(PasswordHash::new),
     };
     if call.querytimeout.is_some_and(|text| !matches!(text.parse::<i32>(), Ok(1..))) {
         return bad("Querytimeout must be a number of milliseconds, at least 1");

@@ -31,7 +31,7 @@ use tollgate_sys::clock;
 
 /// Converts a group error to its protocol error code.
 pub(crate) fn code(error: GroupError) -> ErrorCode {
-    ErrorCode::of_code(error.code()).unwrap_or(ErrorCode::UnknownServerError)
+    ErrorCode::from_code(error.code()).unwrap_or(ErrorCode::UnknownServerError)
 }
 
 /// Copies bytes out of a request frame, so that a group does not keep the whole frame alive. The copy is

@@ -53,7 +53,7 @@ mod tests {
         }
 
         assert_eq!(due.len(), 5_001, "5,000 calls in the first second, plus the first call of the next");
-        assert!(due.iter().enumerate().all(|(index, &at)| at == 1_000 + index as u64 * 200));
+        assert!(due.iter().enumerate().all(|(index, &time)| time == 1_000 + index as u64 * 200));
         assert_eq!(pacer.next_us(), 1_001_200);
     }
 

@@ -76,7 +76,7 @@ pub(crate) async fn search(
     let (key, _) = directory.resolve(&filter.entity_type, &filter.key)?;
     if let Some(types) = &filter.types {
         for name in types.split(',') {
-            directory.of_type("types", name)?;
+            directory.sources_of_type("types", name)?;
         }
         for sources in [&mut directory.sources, &mut directory.hidden] {
             sources.retain(|source| {

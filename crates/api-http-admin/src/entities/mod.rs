@@ -81,7 +81,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Returns the sources of a type, of which there is at least one. `parameter` names the type in errors.
-    fn of_type(&self, parameter: &str, name: &str) -> Result<Vec<EntitySource>, ApiError> {
+    fn sources_of_type(&self, parameter: &str, name: &str) -> Result<Vec<EntitySource>, ApiError> {
         let sources: Vec<_> = self.sources.iter().filter(|source| source.name() == name).cloned().collect();
         if !sources.is_empty() {
             return Ok(sources);
@@ -103,7 +103,7 @@ impl<'a> Directory<'a> {
 
     /// Returns the canonical key of an entity, and the sources that can have it.
     fn resolve(&self, entity_type: &str, key: &str) -> Result<(String, Vec<EntitySource>), ApiError> {
-        let mut sources = self.of_type("type", entity_type)?;
+        let mut sources = self.sources_of_type("type", entity_type)?;
         let keys: Vec<_> = sources.iter().filter_map(|source| source.key(key)).collect();
 
         // `007` stays as it is if any policy has string keys.

@@ -45,7 +45,7 @@ struct Topology {
 }
 
 impl Topology {
-    fn of(cluster: &ClusterInfo) -> Topology {
+    fn new(cluster: &ClusterInfo) -> Topology {
         let starts_ms = cluster.nodes.iter().map(|node| node.start_ms).collect();
         Topology { coordinator: cluster.coordinator, partitions: cluster.partitions.clone(), starts_ms }
     }
@@ -91,7 +91,7 @@ impl Subscriber {
     }
 
     pub(super) fn mark_topology_sent(&self, cluster: &ClusterInfo) {
-        self.sent.lock().topology = Some(Topology::of(cluster));
+        self.sent.lock().topology = Some(Topology::new(cluster));
     }
 
     pub(super) fn mark_procedures_sent(&self, procedures: &Arc<Vec<ProcedureInfo>>) {
@@ -112,7 +112,7 @@ impl SentVersions {
             return frames;
         }
 
-        let topology = Topology::of(cluster);
+        let topology = Topology::new(cluster);
         if self.topology.as_ref() != Some(&topology) {
             let request = Request { selector: Selector::Topo, flag: false };
             let result = statistics::respond(request, cluster, ring, &NodeStats::default());
@@ -199,7 +199,7 @@ mod tests {
     fn values_already_sent_are_not_pushed() {
         let mut sent = SentVersions {
             subscribed: true,
-            topology: Some(Topology::of(&cluster(0))),
+            topology: Some(Topology::new(&cluster(0))),
             procedures: Some(procedures("A")),
         };
         assert!(sent.encode_updates(&cluster(0), &procedures("A"), &Ring::new(1)).is_empty());

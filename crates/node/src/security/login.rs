@@ -80,7 +80,7 @@ impl Users for SaslAuthenticator<'_> {
     }
 
     fn admits_password(&self, name: &str, password: &str) -> bool {
-        self.admits(name, PasswordProof::Password(PasswordHash::of(password)))
+        self.admits(name, PasswordProof::Password(PasswordHash::new(password)))
     }
 
     fn admits_proof(&self, name: &str, is_valid: bool) -> bool {
@@ -210,7 +210,7 @@ impl Security {
         origin: Origin,
     ) -> Result<Caller, LoginError> {
         let user = api_key::user_name(secret).unwrap_or_default();
-        let hash = PasswordHash::of(secret);
+        let hash = PasswordHash::new(secret);
         let login = async {
             loop {
                 let changed = self.changed.notified();

@@ -245,8 +245,8 @@ mod tests {
             let hash = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
             PasswordHash::Sha1(hash.as_ref().try_into().unwrap())
         };
-        assert!(verifier.accepts(&PasswordHash::of("pencil")) && verifier.accepts(&old("pencil")));
-        assert!(!verifier.accepts(&PasswordHash::of("Pencil")) && !verifier.accepts(&old("")));
+        assert!(verifier.accepts(&PasswordHash::new("pencil")) && verifier.accepts(&old("pencil")));
+        assert!(!verifier.accepts(&PasswordHash::new("Pencil")) && !verifier.accepts(&old("")));
         assert!(!text.contains("pencil") && !text.contains(&STANDARD.encode(Hash::Sha256.digest(b"pencil"))));
         assert!(verifier != Verifier::new("pencil", b"another seed"));
     }

@@ -17,7 +17,7 @@ pub enum PasswordHash {
 }
 
 impl PasswordHash {
-    pub fn of(password: &str) -> PasswordHash {
+    pub fn new(password: &str) -> PasswordHash {
         PasswordHash::Sha256(
             digest(&SHA256, password.as_ref()).as_ref().try_into().expect("a SHA-256 hash has 32 bytes"),
         )

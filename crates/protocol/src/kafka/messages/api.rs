@@ -29,7 +29,7 @@ macro_rules! apis {
             /// All supported APIs, ordered by key.
             pub const ALL: &[ApiKey] = &[$(ApiKey::$api,)+];
 
-            pub fn of_key(key: i16) -> Option<ApiKey> {
+            pub fn from_key(key: i16) -> Option<ApiKey> {
                 match key {
                     $($key => Some(ApiKey::$api),)+
                     _ => None,

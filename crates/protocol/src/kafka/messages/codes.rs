@@ -12,7 +12,7 @@ macro_rules! error_codes {
         impl ErrorCode {
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$name,)+];
 
-            pub fn of_code(code: i16) -> Option<ErrorCode> {
+            pub fn from_code(code: i16) -> Option<ErrorCode> {
                 match code {
                     $($code => Some(ErrorCode::$name),)+
                     _ => None,

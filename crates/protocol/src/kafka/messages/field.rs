@@ -83,7 +83,8 @@ impl Field for ErrorCode {
 
     fn read(reader: &mut Reader) -> Result<ErrorCode, ProtocolError> {
         let code = reader.int16()?;
-        ErrorCode::of_code(code).ok_or(ProtocolError::Value { field: reader.field(), value: i64::from(code) })
+        ErrorCode::from_code(code)
+            .ok_or(ProtocolError::Value { field: reader.field(), value: i64::from(code) })
     }
 
     fn write(&self, writer: &mut Writer<'_>) {

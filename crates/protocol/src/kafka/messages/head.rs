@@ -77,7 +77,7 @@ pub fn read_header(frame: Bytes) -> Result<(RequestHeader, Reader), HeaderError>
     reader.enter("RequestHeader.correlation_id");
     let correlation_id = reader.int32()?;
 
-    let Some(api) = ApiKey::of_key(key) else {
+    let Some(api) = ApiKey::from_key(key) else {
         return Err(HeaderError::UnknownApi { key, version, correlation_id });
     };
     if !api.advertised().contains(version) {

@@ -13,11 +13,11 @@ pub(super) const HEADER_BYTES: usize = 61;
 pub(super) const LENGTH_FROM: usize = 12;
 /// The start of the checksummed range, which extends from the attributes to the end of the batch.
 pub(super) const CHECKED_FROM: usize = 21;
-pub(super) const CRC_AT: usize = 17;
-pub(super) const MAGIC_AT: usize = 16;
+pub(super) const CRC_OFFSET: usize = 17;
+pub(super) const MAGIC_OFFSET: usize = 16;
 pub(super) const MAGIC: i8 = 2;
-const ATTRIBUTES_AT: usize = CHECKED_FROM;
-const MAX_TIMESTAMP_AT: usize = 35;
+const ATTRIBUTES_OFFSET: usize = CHECKED_FROM;
+const MAX_TIMESTAMP_OFFSET: usize = 35;
 
 /// The attribute bit for timestamps assigned by the broker.
 const LOG_APPEND_TIME: i16 = 1 << 3;
@@ -41,7 +41,7 @@ pub struct BatchHeader {
 
 impl BatchHeader {
     pub fn compression(&self) -> Result<Compression, RecordsError> {
-        Compression::of_code((self.attributes & 7) as u8)
+        Compression::from_code((self.attributes & 7) as u8)
     }
 
     /// Returns whether the timestamps were assigned by the broker rather than the producer.
@@ -97,11 +97,11 @@ impl Batch {
     pub fn appended_at(&self, time_ms: i64) -> Batch {
         let mut bytes = BytesMut::from(&self.bytes[..]);
         let attributes = self.head.attributes | LOG_APPEND_TIME;
-        bytes[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
-        bytes[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&time_ms.to_be_bytes());
+        bytes[ATTRIBUTES_OFFSET..ATTRIBUTES_OFFSET + 2].copy_from_slice(&attributes.to_be_bytes());
+        bytes[MAX_TIMESTAMP_OFFSET..MAX_TIMESTAMP_OFFSET + 8].copy_from_slice(&time_ms.to_be_bytes());
 
         let crc = crc32c::crc32c(&bytes[CHECKED_FROM..]);
-        bytes[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
+        bytes[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&crc.to_be_bytes());
         Batch { head: read_header(&bytes), bytes: bytes.freeze() }
     }
 
@@ -142,7 +142,7 @@ impl Batches {
         };
 
         // Check the format version first, because it determines the position of the checksum.
-        let magic = self.rest[MAGIC_AT] as i8;
+        let magic = self.rest[MAGIC_OFFSET] as i8;
         if magic != MAGIC {
             return Err(RecordsError::Magic(magic));
         }
@@ -151,7 +151,7 @@ impl Batches {
         }
 
         let bytes = self.rest.split_to(total);
-        let stored = u32::from_be_bytes(fixed(&bytes, CRC_AT));
+        let stored = u32::from_be_bytes(fixed(&bytes, CRC_OFFSET));
         let computed = crc32c::crc32c(&bytes[CHECKED_FROM..]);
         if stored != computed {
             return Err(RecordsError::Checksum { stored, computed });
@@ -182,10 +182,10 @@ fn read_header(bytes: &[u8]) -> BatchHeader {
     BatchHeader {
         base_offset: i64::from_be_bytes(fixed(bytes, 0)),
         leader_epoch: i32::from_be_bytes(fixed(bytes, 12)),
-        attributes: i16::from_be_bytes(fixed(bytes, ATTRIBUTES_AT)),
+        attributes: i16::from_be_bytes(fixed(bytes, ATTRIBUTES_OFFSET)),
         last_offset_delta: i32::from_be_bytes(fixed(bytes, 23)),
         base_timestamp_ms: i64::from_be_bytes(fixed(bytes, 27)),
-        max_timestamp_ms: i64::from_be_bytes(fixed(bytes, MAX_TIMESTAMP_AT)),
+        max_timestamp_ms: i64::from_be_bytes(fixed(bytes, MAX_TIMESTAMP_OFFSET)),
         producer_id: i64::from_be_bytes(fixed(bytes, 43)),
         producer_epoch: i16::from_be_bytes(fixed(bytes, 51)),
         base_sequence: i32::from_be_bytes(fixed(bytes, 53)),

@@ -19,7 +19,7 @@ impl Compression {
     pub const ALL: [Compression; 5] =
         [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-    pub(super) fn of_code(code: u8) -> Result<Compression, RecordsError> {
+    pub(super) fn from_code(code: u8) -> Result<Compression, RecordsError> {
         let known = Compression::ALL.into_iter().find(|known| *known as u8 == code);
         known.ok_or(RecordsError::Compression(code))
     }

@@ -1,7 +1,7 @@
 //! Removes records from a batch, for log compaction. The remaining records keep their offsets and timestamps.
 
 use super::{
-    batch::{Batch, CHECKED_FROM, CRC_AT, HEADER_BYTES, LENGTH_FROM},
+    batch::{Batch, CHECKED_FROM, CRC_OFFSET, HEADER_BYTES, LENGTH_FROM},
     compress,
     error::RecordsError,
     record::Record,
@@ -10,7 +10,7 @@ use super::{
 use bytes::{Bytes, BytesMut};
 
 /// The offset of the record count in the batch header.
-const COUNT_AT: usize = 57;
+const COUNT_OFFSET: usize = 57;
 
 /// The result of filtering a batch.
 #[derive(Clone, Debug, PartialEq)]
@@ -62,10 +62,10 @@ pub fn retain(
     out.extend_from_slice(&body);
     let length = i32::try_from(out.len() - LENGTH_FROM).expect("the batch length fits in an i32");
     out[8..LENGTH_FROM].copy_from_slice(&length.to_be_bytes());
-    out[COUNT_AT..HEADER_BYTES].copy_from_slice(&count.to_be_bytes());
+    out[COUNT_OFFSET..HEADER_BYTES].copy_from_slice(&count.to_be_bytes());
 
     let crc = crc32c::crc32c(&out[CHECKED_FROM..]);
-    out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
+    out[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&crc.to_be_bytes());
     Ok(Retained::Some(out.freeze()))
 }
 

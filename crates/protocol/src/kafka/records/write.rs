@@ -1,7 +1,7 @@
 //! Builds record batches. The base offset and leader epoch are filled in later, when they are known.
 
 use super::{
-    batch::{CHECKED_FROM, CRC_AT, HEADER_BYTES, LENGTH_FROM, MAGIC},
+    batch::{CHECKED_FROM, CRC_OFFSET, HEADER_BYTES, LENGTH_FROM, MAGIC},
     compress::{self, Compression},
 };
 use bytes::BufMut;
@@ -174,7 +174,7 @@ impl BatchWriter {
         assert!(head.is_empty(), "the batch header must be fully written");
 
         let crc = crc32c::crc32c(&out[CHECKED_FROM..]);
-        out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
+        out[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&crc.to_be_bytes());
         Ok(out)
     }
 }

@@ -76,14 +76,14 @@ fn null_is_written_as_empty_in_non_nullable_versions() {
 #[test]
 fn error_codes_round_trip() {
     for &code in ErrorCode::ALL {
-        assert_eq!(ErrorCode::of_code(code.code()), Some(code));
+        assert_eq!(ErrorCode::from_code(code.code()), Some(code));
     }
 
     assert_eq!(ErrorCode::default(), ErrorCode::None);
-    assert_eq!(ErrorCode::of_code(35), Some(ErrorCode::UnsupportedVersion));
-    assert_eq!(ErrorCode::of_code(-1), Some(ErrorCode::UnknownServerError));
-    assert_eq!(ErrorCode::of_code(-2), None);
-    assert!((0..=100).all(|code| ErrorCode::of_code(code).is_some()));
+    assert_eq!(ErrorCode::from_code(35), Some(ErrorCode::UnsupportedVersion));
+    assert_eq!(ErrorCode::from_code(-1), Some(ErrorCode::UnknownServerError));
+    assert_eq!(ErrorCode::from_code(-2), None);
+    assert!((0..=100).all(|code| ErrorCode::from_code(code).is_some()));
     assert!(!ErrorCode::None.is_error() && ErrorCode::NotCoordinator.is_error());
 }
 
