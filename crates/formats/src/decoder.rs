@@ -76,9 +76,11 @@ impl Decoder {
     /// Creates a decoder. Fails if there are more than 32,767 parameters, or this build lacks the format.
     pub fn new(parameters: &[Parameter], options: &Options) -> Result<Decoder, FormatError> {
         if parameters.len() > PARAMETERS_MAX {
-            let table = "parameters".to_owned();
-            let count = parameters.len();
-            return Err(FormatError::TooMany { table, count, max: PARAMETERS_MAX });
+            return Err(FormatError::TooMany {
+                table: "parameters".to_owned(),
+                count: parameters.len(),
+                max: PARAMETERS_MAX,
+            });
         }
 
         let field = |(position, parameter): (usize, &Parameter)| Field {
@@ -94,7 +96,8 @@ impl Decoder {
 
         let mut value_fields: Vec<Field> = parameters.iter().enumerate().map(field).collect();
         let in_key = options.include_key && !value_fields.is_empty();
-        let key_field = in_key.then(|| value_fields.remove(0));
+        let key_field = if in_key { Some(value_fields.remove(0)) } else { None };
+
         let selection = || Selection::by_name(value_fields.iter().map(|field| field.name.as_str()));
         let reader = match options.input_format {
             Format::Csv => Reader::Csv(CsvReader::new(&options.csv)),
@@ -208,9 +211,8 @@ impl Decoder {
         writer: &mut ParamWriter<'_>,
     ) -> Result<(), DecodeError> {
         if let Some(field) = &self.key_field {
-            let name = &field.name;
-            let position = field.position;
-            let key = key.ok_or_else(|| DecodeError::NoKey { name: name.clone(), position })?;
+            let key =
+                key.ok_or_else(|| DecodeError::NoKey { name: field.name.clone(), position: field.position })?;
             field.target.text(key, writer).map_err(|reason| field.error(format!("in the key: {reason}")))?;
         }
 

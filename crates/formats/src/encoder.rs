@@ -43,14 +43,15 @@ impl Encoder {
     /// Fails if a property names an unknown column, or the format is Avro and a name is not valid in it.
     pub fn new(table: &TableDef, key_columns: &[usize], options: &Options) -> Result<Encoder, FormatError> {
         let visible = table.visible().len();
-        let positions = match &options.value_columns {
+        let value_positions = match &options.value_columns {
             None => (0..visible).collect(),
             Some(names) => positions(table, "consumer.values", names)?,
         };
-        let value_columns = columns(table, &positions);
+        let value_columns = columns(table, &value_positions);
+
         let key_columns = match &options.key_columns {
             None => columns(table, key_columns),
-            Some(names) => columns(table, &positions_of_key(table, names)?),
+            Some(names) => columns(table, &positions(table, "consumer.keys", names)?),
         };
         let key_writer = match key_columns.len() {
             0 | 1 => KeyWriter::Bare,
@@ -117,10 +118,6 @@ impl Encoder {
             }
         }
     }
-}
-
-fn positions_of_key(table: &TableDef, names: &[String]) -> Result<Vec<usize>, FormatError> {
-    positions(table, "consumer.keys", names)
 }
 
 /// Resolves the names of visible columns to their indexes.

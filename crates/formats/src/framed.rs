@@ -16,8 +16,8 @@ const SCHEMA_BYTES_MIN: usize = 8 << 10;
 
 /// Returns the schema ID and the data of a message, or `None` if it has no Confluent header.
 pub fn split_header(message: &[u8]) -> Option<(u32, &[u8])> {
-    let [MAGIC, a, b, c, d, data @ ..] = message else { return None };
-    Some((u32::from_be_bytes([*a, *b, *c, *d]), data))
+    let (id, data) = message.strip_prefix(&[MAGIC])?.split_first_chunk::<4>()?;
+    Some((u32::from_be_bytes(*id), data))
 }
 
 /// A producer's schema, prepared for one decoder.
@@ -112,12 +112,12 @@ impl FramedReader {
             malformed("missing Confluent header: expected a zero byte and a schema ID".to_owned())
         })?;
         let schema = self.schemas.get(&id).ok_or(DecodeError::UnknownSchema { id })?;
+
         let read = || match &schema.reader {
             Ok(Reader::Avro(reader)) => reader.read(data),
             Ok(Reader::Protobuf(reader)) => reader.read(data),
             Err(reason) => Err(format!("invalid writer schema {id}: {reason}")),
         };
-
         contain_panic(read).map_err(malformed)
     }
 }

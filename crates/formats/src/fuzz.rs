@@ -76,9 +76,9 @@ pub fn csv(message: &[u8]) -> Result<(), DecodeError> {
 
 /// Decodes `message` as JSON, with and without a key parameter.
 pub fn json(message: &[u8]) -> Result<(), DecodeError> {
-    let with = |include_key| Options { input_format: Format::Json, include_key, ..Options::default() };
-    let without_key = decode(&with(false), message);
-    let with_key = decode(&with(true), message);
+    let options = |include_key| Options { input_format: Format::Json, include_key, ..Options::default() };
+    let without_key = decode(&options(false), message);
+    let with_key = decode(&options(true), message);
     without_key.or(with_key)
 }
 

@@ -154,8 +154,10 @@ impl Item {
             (Item::Binary(bytes), Type::Varbinary { .. } | Type::Uuid) => hex(bytes),
             (Item::Uuid(uuid), Type::Varbinary { .. }) => hex(uuid.as_bytes()),
             (Item::Uuid(uuid), _) => format!("\"{uuid}\""),
-            (Item::Object { is_empty }, _) => if *is_empty { "{}" } else { r#"{"":0}"# }.to_owned(),
-            (Item::Array { is_empty }, _) => if *is_empty { "[]" } else { "[0]" }.to_owned(),
+            (Item::Object { is_empty: true }, _) => "{}".to_owned(),
+            (Item::Object { is_empty: false }, _) => r#"{"":0}"#.to_owned(),
+            (Item::Array { is_empty: true }, _) => "[]".to_owned(),
+            (Item::Array { is_empty: false }, _) => "[0]".to_owned(),
             // Hexadecimal digits could be mistaken for a number.
             (Item::Binary(bytes), _) => {
                 Item::Array { is_empty: bytes.is_empty() }.to_json(target, unit_us)?

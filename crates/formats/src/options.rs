@@ -148,7 +148,9 @@ impl Options {
             // Messages never include internal columns, so only `true` is accepted.
             "consumer.skip.internals" if property.flag()? => {}
             // Encoding a row cannot fail, so this has no effect.
-            "consumer.skip.errors" => drop(property.flag()?),
+            "consumer.skip.errors" => {
+                property.flag()?;
+            }
             // Rows are encoded when they are fetched, so only `false` is accepted.
             "topic.store.encoded" if !property.flag()? => {}
             "consumer.skip.internals" => {
@@ -240,8 +242,8 @@ impl Property<'_> {
 
     fn namespace(&self) -> Result<String, FormatError> {
         let is_name = |part: &str| {
-            part.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-                && part.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+            part.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
+                && part.chars().all(|character| character.is_ascii_alphanumeric() || character == '_')
         };
         if self.value.split('.').all(is_name) {
             return Ok(self.value.to_owned());
@@ -353,8 +355,8 @@ mod tests {
             ("topic.format", "avro"),
             ("producer.format.value", "csv"),
             ("Producer.Parameters.includeKey", "true"),
-        ]);
-        let options = options.unwrap();
+        ])
+        .unwrap();
         let formats = (options.value_format, options.key_format, options.input_format);
         assert_eq!(formats, (Format::Json, Format::Csv, Format::Csv));
         assert!(options.include_key);
@@ -376,9 +378,8 @@ mod tests {
             ("topic.store.encoded", "false"),
             ("consumer.value", "*"),
             ("on_error", "dlq"),
-        ]);
-
-        let options = options.unwrap();
+        ])
+        .unwrap();
         let expected = CsvOptions {
             separator: b'\t',
             quote: b'\'',
@@ -392,7 +393,7 @@ mod tests {
         assert_eq!(options.avro.timestamp, AvroTimestamp::Milliseconds);
         assert_eq!(options.avro.namespace.as_deref(), Some("com.example"));
         assert_eq!(options.value_columns, None);
-        assert_eq!(parse(&[("config.csv.separator", " ")]).map(|o| o.csv.separator), Ok(b' '));
+        assert_eq!(parse(&[("config.csv.separator", " ")]).map(|parsed| parsed.csv.separator), Ok(b' '));
     }
 
     #[test]

@@ -80,8 +80,9 @@ pub struct JsonResult<'a>(pub &'a ResultSet, pub TimeFormat);
 impl Serialize for JsonResult<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let JsonResult(ResultSet { columns, rows }, time_format) = *self;
-        let headers =
-            columns.iter().map(|c| serde_json::json!({ "name": c.name, "type": c.sql_type.to_string() }));
+        let headers = columns
+            .iter()
+            .map(|column| serde_json::json!({ "name": column.name, "type": column.sql_type.to_string() }));
         let rows = rows.iter().map(|row| {
             Sequence(
                 row.iter()

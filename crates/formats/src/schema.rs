@@ -105,14 +105,12 @@ impl Schema {
                 let reference =
                     |(name, text): &(String, String)| parse_json(text).map(|json| (name.clone(), json));
                 let references = source.references.iter().map(reference).collect::<Result<_, _>>()?;
-
                 Ok(Parsed::Json(json::compatibility::Document {
                     root: parse_json(&source.text)?,
                     references,
                 }))
             }
         });
-
         let parsed = parsed.map_err(|reason| InvalidSchema(format!("{reason:.500}")))?;
         let weight = if let Parsed::Avro(schema) = &parsed { schema.weight } else { 0 };
         Ok(Schema { parsed, steps: weight.max(source.bytes() / BYTES_PER_STEP) })

@@ -54,14 +54,18 @@ impl Selection {
     fn new(keys: impl Iterator<Item = Vec<u8>>, separator: u8) -> Selection {
         let mut selection = Selection { nodes: vec![Node::default()], slots: Vec::new(), separator };
         for (index, key) in keys.enumerate() {
-            let node = key.into_iter().fold(0, |node, byte| {
-                selection.child(node, byte).unwrap_or_else(|| {
-                    let child = selection.nodes.len();
-                    selection.nodes.push(Node::default());
-                    selection.nodes[node].children.push((byte, child));
-                    child
-                })
-            });
+            let mut node = 0;
+            for byte in key {
+                node = match selection.child(node, byte) {
+                    Some(child) => child,
+                    None => {
+                        let child = selection.nodes.len();
+                        selection.nodes.push(Node::default());
+                        selection.nodes[node].children.push((byte, child));
+                        child
+                    }
+                };
+            }
             selection.slots.push(*selection.nodes[node].slot.get_or_insert(index));
         }
 
@@ -113,14 +117,17 @@ impl Selection {
         /// Recursive unions can reach exponentially many types.
         const TYPES_MAX: usize = 64;
 
-        let mut pending: Vec<_> = root.into_iter().map(|it| (it, Position::ROOT, Vec::new())).collect();
+        let mut pending: Vec<_> =
+            root.into_iter().map(|record| (record, Position::ROOT, Vec::new())).collect();
         let mut found = Vec::new();
-        while let Some((record, position, parent)) = pending.pop().filter(|_| found.len() < TYPES_MAX) {
+        while let Some((record, position, parent)) = pending.pop()
+            && found.len() < TYPES_MAX
+        {
             let mut names = Vec::new();
             for (name, types) in fields(record, position) {
                 if let Some(inner) = self.find(position, &name).filter(|inner| self.has_children(*inner)) {
                     let path: Vec<_> = parent.iter().chain([&name]).cloned().collect();
-                    pending.extend(types.into_iter().map(|it| (it, inner, path.clone())));
+                    pending.extend(types.into_iter().map(|nested| (nested, inner, path.clone())));
                 }
                 names.push(name);
             }

@@ -6,8 +6,6 @@ use tollgate_schema::{
     value::{Decimal, Value, decimal::DECIMAL_ONE},
 };
 
-/// The length of `yyyy-MM-dd HH:mm:ss.ffffff`.
-const STAMP_BYTES: usize = 26;
 /// The number of digits in `u64::MAX`.
 const INTEGER_DIGITS_MAX: usize = 20;
 
@@ -34,19 +32,19 @@ pub(crate) fn put_integer(number: i64, out: &mut Vec<u8>) {
 #[inline]
 fn put_unsigned(mut rest: u64, out: &mut Vec<u8>) {
     let mut digits = [0; INTEGER_DIGITS_MAX];
-    let mut at = digits.len();
+    let mut start = digits.len();
     while rest >= 10 {
-        at -= 2;
-        digits[at..at + 2].copy_from_slice(&PAIRS[(rest % 100) as usize]);
+        start -= 2;
+        digits[start..start + 2].copy_from_slice(&PAIRS[(rest % 100) as usize]);
         rest /= 100;
     }
 
-    if rest > 0 || at == digits.len() {
-        at -= 1;
-        digits[at] = b'0' + rest as u8;
+    if rest > 0 || start == digits.len() {
+        start -= 1;
+        digits[start] = b'0' + rest as u8;
     }
 
-    out.extend_from_slice(&digits[at..]);
+    out.extend_from_slice(&digits[start..]);
 }
 
 /// Appends `yyyy-MM-dd HH:mm:ss.ffffff`. Years outside 0 to 9999 fall back to `timestamp::Display`.
@@ -64,7 +62,7 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
     let fraction = (time_of_day % MICROS_PER_SECOND) as u32;
     let year = date.year as u32;
     let mut stamp = *b"0000-00-00 00:00:00.000000";
-    let mut put = |at: usize, pair: u32| stamp[at..at + 2].copy_from_slice(&PAIRS[pair as usize]);
+    let mut put = |offset: usize, pair: u32| stamp[offset..offset + 2].copy_from_slice(&PAIRS[pair as usize]);
 
     put(0, year / 100);
     put(2, year % 100);
@@ -76,7 +74,6 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
     put(20, fraction / 10_000);
     put(22, fraction / 100 % 100);
     put(24, fraction % 100);
-    const { assert!(STAMP_BYTES == 26) };
     out.extend_from_slice(&stamp);
 }
 

@@ -28,13 +28,22 @@ pub(crate) fn incompatibilities(
     writer: &Schema,
     steps: &mut usize,
 ) -> Option<Vec<Incompatibility>> {
-    let seen = BTreeSet::new();
-    let seen_order = Vec::new();
-    let found = Vec::new();
-    let mut check = Check { reader, writer, seen, seen_order, found, steps: 0, depth: 0 };
+    let mut check = Check {
+        reader,
+        writer,
+        seen: BTreeSet::new(),
+        seen_order: Vec::new(),
+        found: Vec::new(),
+        steps: 0,
+        depth: 0,
+    };
     check.node(reader.root(), writer.root(), "");
     *steps += check.steps;
-    (check.steps <= STEPS_MAX).then(|| check.found.into_iter().flatten().map(|found| *found).collect())
+
+    if check.steps > STEPS_MAX {
+        return None;
+    }
+    Some(check.found.into_iter().flatten().map(|found| *found).collect())
 }
 
 struct Check<'s> {
@@ -63,11 +72,12 @@ impl<'s> Check<'s> {
         }
 
         if self.depth > DEPTH_MAX {
-            return self.add(
+            self.add(
                 "TOO_COMPLEX",
                 path,
                 format!("The types at path '{path}' are nested too deeply to compare"),
             );
+            return;
         }
 
         self.depth += 1;
@@ -79,7 +89,9 @@ impl<'s> Check<'s> {
         match (reader, writer) {
             // The reader must accept every branch of the writer's union.
             (_, Node::Union(union)) => {
-                union.variants().iter().for_each(|branch| self.node(reader, branch, path))
+                for branch in union.variants() {
+                    self.node(reader, branch, path);
+                }
             }
             (Node::Union(_), _) => self.branch(reader, writer, path),
             (Node::Array(reader), Node::Array(writer)) => {
@@ -110,6 +122,7 @@ impl<'s> Check<'s> {
     /// Checks that at least one branch of the reader's union can read `writer`.
     fn branch(&mut self, reader: &'s Node, writer: &'s Node, path: &str) {
         let Node::Union(branches) = reader else { return };
+
         // Errors from individual branches are discarded. A single error is reported if no branch matches.
         let found_before = self.found.len();
         let is_match = branches.variants().iter().any(|branch| {
@@ -143,8 +156,8 @@ impl<'s> Check<'s> {
         if !self.seen.insert((reader_name, writer_name)) {
             return;
         }
-
         self.seen_order.push((reader_name, writer_name));
+
         let annotations = self.reader.annotations(names.0);
         self.steps += annotations.aliases.len();
         if names.0.name() != names.1.name() && !annotations.aliases.iter().any(|alias| alias == writer_name) {
@@ -189,7 +202,6 @@ impl<'s> Check<'s> {
 
                 let in_reader: BTreeSet<&String> = in_reader.iter().collect();
                 let missing = in_writer.iter().filter(|symbol| !in_reader.contains(symbol));
-
                 // Limit the size of the error message.
                 let missing: Vec<_> = missing.take(20).map(|symbol| format!("{symbol:.100}")).collect();
                 if reader.default.is_none() && !missing.is_empty() {

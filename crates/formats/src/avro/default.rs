@@ -74,7 +74,7 @@ impl Validator<'_> {
             // In a default for `bytes` or a fixed type, each code point represents one byte.
             (node, Json::String(text)) => {
                 (matches!(node, Node::Bytes) || fixed_size(node) == Some(text.chars().count()))
-                    && text.chars().all(|c| u32::from(c) <= 0xff)
+                    && text.chars().all(|character| u32::from(character) <= 0xff)
             }
             _ => false,
         }

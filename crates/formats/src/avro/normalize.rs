@@ -59,13 +59,16 @@ impl Normalizer {
         };
 
         let inner = object.remove(part).map(|inner| self.schema(inner, namespace));
-        object.retain(|name, _| !RESERVED.contains(&name.as_str()));
+        object.retain(|name, _| !is_reserved(name));
+
         let kind = self.reference(kind, namespace);
         if object.is_empty() && inner.is_none() {
             return Json::String(kind);
         }
 
-        object.extend(inner.map(|inner| (part.to_owned(), inner)));
+        if let Some(inner) = inner {
+            object.insert(part.to_owned(), inner);
+        }
         object.insert("type".to_owned(), Json::String(kind));
         Json::Object(object)
     }
@@ -102,7 +105,9 @@ impl Normalizer {
             }
         }
 
-        object.extend(fields.map(|fields| ("fields".to_owned(), Json::Array(fields))));
+        if let Some(fields) = fields {
+            object.insert("fields".to_owned(), Json::Array(fields));
+        }
         object.insert("name".to_owned(), Json::String(name));
         object.insert("type".to_owned(), Json::String(kind));
         Json::Object(object)
@@ -117,8 +122,12 @@ impl Normalizer {
         remove_empty_attributes(&mut field);
         let order = field.get("order").and_then(Json::as_str).map(str::to_ascii_lowercase);
         match order.as_deref() {
-            Some("ascending") => drop(field.remove("order")),
-            Some(order) => drop(field.insert("order".to_owned(), order.into())),
+            Some("ascending") => {
+                field.remove("order");
+            }
+            Some(order) => {
+                field.insert("order".to_owned(), order.into());
+            }
             None => {}
         }
 
@@ -151,13 +160,13 @@ mod tests {
     }
 
     #[track_caller]
-    fn assert_same(one: &Json, other: &Json) {
-        assert_eq!(normalized(one), normalized(other));
+    fn assert_same(left: &Json, right: &Json) {
+        assert_eq!(normalized(left), normalized(right));
     }
 
     #[track_caller]
-    fn assert_different(one: &Json, other: &Json) {
-        assert_ne!(normalized(one), normalized(other));
+    fn assert_different(left: &Json, right: &Json) {
+        assert_ne!(normalized(left), normalized(right));
     }
 
     fn ride(stop: Json) -> Json {

@@ -53,6 +53,7 @@ impl Reader {
         // These settings are process-wide, and fixed by their first use.
         util::max_allocation_bytes(ALLOCATION_BYTES_MAX);
         util::max_decode_recursion_depth(DEPTH_MAX);
+
         let mut top_level = Vec::new();
         if let Node::Record(record) = schema.root() {
             for (field, annotations) in record.fields.iter().zip(&schema.annotations(&record.name).fields) {
@@ -93,10 +94,15 @@ impl Reader {
         });
 
         CURRENT.set(Some(decoding.clone()));
-        match (self.schema.datum_reader().read_deser(&mut &*decoding), decoding.unread().len()) {
-            (Ok(Record(selected)), 0) => Ok(selected),
-            (Ok(_), left) => Err(format!("{left} unexpected bytes after the record")),
-            (Err(error), _) => Err(field_error(&decoding.error_path.borrow(), &describe(error))),
+        let Record(selected) = self
+            .schema
+            .datum_reader()
+            .read_deser(&mut &*decoding)
+            .map_err(|error| field_error(&decoding.error_path.borrow(), &describe(error)))?;
+
+        match decoding.unread().len() {
+            0 => Ok(selected),
+            left => Err(format!("{left} unexpected bytes after the record")),
         }
     }
 }
@@ -152,7 +158,8 @@ impl Decoding {
 impl io::Read for &Decoding {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = buffer.len().min(self.unread().len());
-        self.read_exact(&mut buffer[..count]).map(|()| count)
+        self.read_exact(&mut buffer[..count])?;
+        Ok(count)
     }
 
     #[inline]
@@ -214,8 +221,11 @@ impl Datum<'_> {
     }
 
     fn find_field<E: Error>(&self, record: &RecordSchema, index: usize) -> Result<Option<Position>, E> {
-        let (reader, Some(parent)) = (&self.decoding.reader, self.position) else { return Ok(None) };
-        if let Some(planned) = reader.top_level.get(index).filter(|_| parent == Position::ROOT) {
+        let Some(parent) = self.position else { return Ok(None) };
+        let reader = &self.decoding.reader;
+        if parent == Position::ROOT
+            && let Some(planned) = reader.top_level.get(index)
+        {
             return Ok(*planned);
         }
 
@@ -306,8 +316,10 @@ impl<'de> Visitor<'de> for Datum<'_> {
         self.store(|node| match node {
             Node::Decimal(decimal) => Item::decimal(&bytes, decimal.scale.try_into().unwrap_or(i64::MAX)),
             Node::BigDecimal => {
-                let input = &mut &bytes[..];
-                Item::decimal(take_bytes(input)?, take_long(input)?)
+                let mut input = &bytes[..];
+                let digits = take_bytes(&mut input)?;
+                let scale = take_long(&mut input)?;
+                Item::decimal(digits, scale)
             }
             Node::Uuid(_) => Ok(Uuid::from_slice(&bytes).map_or(Item::Binary(bytes), Item::Uuid)),
             _ => Ok(Item::Binary(bytes)),
@@ -338,8 +350,10 @@ impl<'de> Visitor<'de> for Datum<'_> {
             Node::Record(record) => {
                 for (index, field) in record.fields.iter().enumerate() {
                     let position = self.find_field(record, index)?;
-                    let read = access.next_value_seed(self.child(&field.schema, position));
-                    read.inspect_err(|_| decoding.error_path.borrow_mut().push(field.name.clone()))?;
+                    if let Err(error) = access.next_value_seed(self.child(&field.schema, position)) {
+                        decoding.error_path.borrow_mut().push(field.name.clone());
+                        return Err(error);
+                    }
                     is_empty = false;
                 }
             }

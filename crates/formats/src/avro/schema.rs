@@ -70,6 +70,7 @@ impl Schema {
 
         let mut all = json!({ "type": "record", "name": "documents" });
         all["fields"] = fields.into();
+
         let describe = |error: apache_avro::Error| error.to_string().replace(NO_NAMESPACE, "");
         let Node::Record(all) = Node::parse(all).map_err(describe)? else { unreachable!("it is a record") };
         let resolved = Resolved::try_new(
@@ -240,8 +241,8 @@ impl Reducer {
             let default = json.get("default").cloned();
             annotations.push(FieldAnnotations { aliases: strings(json, "aliases")?, default });
         }
-
         self.depth -= 1;
+
         let mut reduced = json!({ "type": "record", "name": library_name(&name) });
         reduced["fields"] = fields.into();
         self.types.entry(name).or_default().fields = annotations;

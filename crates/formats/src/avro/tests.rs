@@ -146,7 +146,6 @@ fn invalid_records_report_errors() {
     check("[\"null\",\"int\"]", &[4], Type::Integer, Err("value: field P: Union index 2 out of bounds: 2"));
     check("\"boolean\"", &[2], Type::TinyInt, Err("value: field P: 2 is not a valid boolean"));
     check("\"int\"", &[2, 0], Type::Integer, Err("value: 1 unexpected bytes after the record"));
-
     check(
         r#"{"type":"array","items":"int"}"#,
         &[0],
@@ -220,19 +219,19 @@ fn compatibility_follows_schema_resolution() {
         );
     };
 
-    let a = r#"{"name":"a","type":"int"}"#;
+    let base = r#"{"name":"a","type":"int"}"#;
     let with_default = r#"{"name":"a","type":"int"},{"name":"b","type":["null","string"],"default":null}"#;
     let without = r#"{"name":"a","type":"int"},{"name":"b","type":"string"}"#;
-    check(a, a, &[]);
-    check(with_default, a, &[]);
-    check(a, with_default, &[]);
-    check(without, a, &["READER_FIELD_MISSING_DEFAULT_VALUE"]);
+    check(base, base, &[]);
+    check(with_default, base, &[]);
+    check(base, with_default, &[]);
+    check(without, base, &["READER_FIELD_MISSING_DEFAULT_VALUE"]);
     check(without, with_default, &["TYPE_MISMATCH"]);
     check(with_default, without, &[]);
-    check(r#"{"name":"a","type":"long"}"#, a, &[]);
-    check(a, r#"{"name":"a","type":"long"}"#, &["TYPE_MISMATCH"]);
-    check(r#"{"name":"z","aliases":["a"],"type":"double"}"#, a, &[]);
-    check(r#"{"name":"a","type":["null","string"]}"#, a, &["MISSING_UNION_BRANCH"]);
+    check(r#"{"name":"a","type":"long"}"#, base, &[]);
+    check(base, r#"{"name":"a","type":"long"}"#, &["TYPE_MISMATCH"]);
+    check(r#"{"name":"z","aliases":["a"],"type":"double"}"#, base, &[]);
+    check(r#"{"name":"a","type":["null","string"]}"#, base, &["MISSING_UNION_BRANCH"]);
 
     let symbols =
         |list: &str| format!(r#"{{"name":"e","type":{{"type":"enum","name":"E","symbols":[{list}]}}}}"#);
@@ -259,25 +258,26 @@ fn mutated_records_and_schemas() {
     let encoder = Encoder::new(&table, &[], &options).unwrap();
     let schema = encoder.value_schema().unwrap().to_owned();
     let mut decoder = Decoder::new(&parameters_of(&table), &options).unwrap();
-
     add_schema(&mut decoder, 0, &schema);
+
     let mut random = SmallRng::seed_from_u64(32);
     for _ in 0..1_000 {
         let mut message = Vec::new();
         encoder.value(row(&table, &any_row(&mut random, &table)).as_ref(), &mut message);
         for _ in 0..random.random_range(1..4) {
-            let at = random.random_range(5..=message.len());
+            let offset = random.random_range(5..=message.len());
             if random.random() {
-                message.truncate(at);
-            } else if let Some(byte) = message.get_mut(at) {
+                message.truncate(offset);
+            } else if let Some(byte) = message.get_mut(offset) {
                 *byte = random.random();
             }
         }
 
         let _ = decoded(&decoder, None, Some(&message));
+
         let mut text = schema.clone().into_bytes();
-        let at = random.random_range(0..text.len());
-        text[at] = b"\"{}[]:,xn0"[random.random_range(0..10)];
+        let offset = random.random_range(0..text.len());
+        text[offset] = b"\"{}[]:,xn0"[random.random_range(0..10)];
 
         let _ = crate::fuzz::schema(SchemaType::Avro, &text);
     }
@@ -309,11 +309,11 @@ fn comparison_of_complex_schemas_terminates() {
         let mut fields = String::new();
         for number in 0..60 {
             let of_level = |side: &str| {
-                let x = match number {
+                let field_type = match number {
                     0 => format!("\"{bottom}\""),
                     _ => format!(r#"["a.R{0}","b.R{0}"]"#, number - 1),
                 };
-                record(&format!("{side}.R{number}"), &format!(r#"{{"name":"x","type":{x}}}"#))
+                record(&format!("{side}.R{number}"), &format!(r#"{{"name":"x","type":{field_type}}}"#))
             };
 
             // Types must be defined before use, so the deepest level comes first.
@@ -397,9 +397,9 @@ fn nested_and_referenced_fields_are_selected_by_path() {
         {"name":"device","type":["null","Device"]},{"name":"unused","type":{"type":"array","items":"Device"}},
         {"name":"device_id","type":"int"},{"name":"extras","type":{"type":"map","values":"int"}}]}]"#;
     let mut source = SchemaSource::new(SchemaType::Avro, event);
-
     source.references.push(("Device".to_owned(), device.to_owned()));
     decoder.add_schema(0, decoder.prepare_schema(&source));
+
     let read = |data: &[u8]| {
         decoded(&decoder, None, Some(&[&[0; 5], data].concat())).map_err(|error| error.to_string())
     };
@@ -418,8 +418,8 @@ fn renamed_fields_match_by_alias_unless_another_field_has_the_name() {
         {"name":"client","aliases":["device"],"type":{"type":"record","name":"Client","fields":[
             {"name":"system","aliases":["os"],"type":"int"}]}},
         {"name":"old_id","aliases":["id"],"type":"int"},{"name":"id","type":"int"}]}"#;
-
     add_schema(&mut decoder, 0, event);
+
     let values = decoded(&decoder, None, Some(&[0, 0, 0, 0, 0, 2, 4, 6, 8]));
     assert_eq!(values.unwrap(), [1, 2, 4].map(Value::Integer));
 }
@@ -431,8 +431,8 @@ fn hostile_records_are_rejected_with_bounded_work() {
     };
     let billion = [0x80, 0xa8, 0xd6, 0xb9, 0x07];
     let empty = "P: the record has too many empty values; the limit is 8 per byte";
-
     rejected(r#"{"type":"array","items":"null"}"#, &billion, empty);
+
     let truncated = "P: unexpected end of input: need 1000000000 bytes, found 0";
     rejected(r#""bytes""#, &billion, truncated);
     rejected(r#"{"type":"map","values":"int"}"#, &[&[2][..], &billion].concat(), truncated);
@@ -450,8 +450,8 @@ fn eviction_counts_references_and_spares_clones() {
     let text = r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int"}]}"#;
     let references = vec![("r".to_owned(), format!("{text:20000}"))];
     let source = SchemaSource { references, ..SchemaSource::new(SchemaType::Avro, r#""r""#) };
-
     decoder.add_schema(0, decoder.prepare_schema(&source));
+
     decoder.evict_schemas(21_000);
     let in_use = decoder.clone();
     decoder.evict_schemas(19_000);

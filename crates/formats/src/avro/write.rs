@@ -47,9 +47,8 @@ impl AvroWriter {
         columns: &[Column],
         options: &AvroOptions,
     ) -> Result<AvroWriter, FormatError> {
-        let names = std::iter::once(name).chain(columns.iter().map(|column| column.name.as_str()));
-        if let Some(invalid) = names.into_iter().find(|name| name.contains('.') || Name::new(*name).is_err())
-        {
+        let mut names = std::iter::once(name).chain(columns.iter().map(|column| column.name.as_str()));
+        if let Some(invalid) = names.find(|name| name.contains('.') || Name::new(*name).is_err()) {
             return Err(FormatError::Schema(format!("{invalid:?} is not a valid Avro name")));
         }
 
@@ -58,10 +57,12 @@ impl AvroWriter {
         let fields: Vec<String> = columns.iter().map(|column| field(column, options.timestamp)).collect();
         let fields = fields.join(",");
         let schema = format!("{{\"type\":\"record\",\"name\":\"{name}\",{namespace}\"fields\":[{fields}]}}");
-        let field_types =
-            columns.iter().map(|column| Schema::parse_str(&field_type(column, options.timestamp)));
-        let field_types =
-            field_types.collect::<Result<_, _>>().map_err(|error| FormatError::Schema(error.to_string()))?;
+
+        let field_types = columns
+            .iter()
+            .map(|column| Schema::parse_str(&field_type(column, options.timestamp)))
+            .collect::<Result<_, _>>()
+            .map_err(|error| FormatError::Schema(error.to_string()))?;
 
         Ok(AvroWriter { schema, field_types, schema_id: 0, timestamp: options.timestamp })
     }
@@ -78,6 +79,7 @@ impl AvroWriter {
     pub(crate) fn record(&self, columns: &[Column], mut cells: Cells<'_>, out: &mut Vec<u8>) {
         out.push(MAGIC);
         out.extend_from_slice(&self.schema_id.to_be_bytes());
+
         let names = NamesRef::default();
         for (column, field_type) in columns.iter().zip(&self.field_types) {
             let cell = match (cells.read(column), self.timestamp) {

@@ -84,8 +84,8 @@ impl<W: Write + Send> DatasetWriter<W> {
             };
         }
 
-        let options = ArrowWriterOptions::new().with_properties(properties.build());
-        let options = options.with_skip_arrow_metadata(true);
+        let options =
+            ArrowWriterOptions::new().with_properties(properties.build()).with_skip_arrow_metadata(true);
         let schema = schema_of(fields);
         Ok(Self { file: ArrowWriter::try_new_with_options(out, schema.clone(), options)?, schema })
     }

@@ -39,10 +39,11 @@ pub(super) fn catch_corruption<T>(read: impl FnOnce() -> Result<T>) -> Result<T>
             }
         }));
     });
-    IS_READING.set(true);
 
+    IS_READING.set(true);
     let outcome = panic::catch_unwind(AssertUnwindSafe(read));
     IS_READING.set(false);
+
     Err(ColumnarError::Corrupt(match outcome {
         Ok(Err(ColumnarError::Arrow(ArrowError::ParquetError(message)))) => message,
         Ok(Err(ColumnarError::Io(error))) if error.raw_os_error().is_none() => error.to_string(),
@@ -107,7 +108,8 @@ pub(super) fn check_pages(source: &impl ChunkReader, metadata: &ParquetMetaData)
     }
 
     let expected = metadata.file_metadata().num_rows().cast_unsigned();
-    require(total == expected, "the row groups do not match the row count").map(|()| total)
+    require(total == expected, "the row groups do not match the row count")?;
+    Ok(total)
 }
 
 /// Consumes a page and returns its row count.
@@ -128,8 +130,8 @@ fn check_page(input: &mut dyn Read, mut codec: Compression) -> Result<u64> {
         [8, 7] if number == 0 => codec = Compression::UNCOMPRESSED,
         _ => {}
     })?;
-    require(bytes <= PAGE_BYTES_MAX, "a page is larger than 512 MiB; write the file with smaller pages")?;
 
+    require(bytes <= PAGE_BYTES_MAX, "a page is larger than 512 MiB; write the file with smaller pages")?;
     let is_valid = entries <= bytes + 1
         && i32::try_from(rows).is_ok()
         && (codec != Compression::UNCOMPRESSED || bytes <= stored_bytes);
@@ -176,7 +178,9 @@ fn scan(
             path.push(0);
 
             // A boolean in a list occupies a byte, so every element consumes input.
-            (0..length).try_for_each(|_| scan(input, (header & 15).max(3), path, visit))?;
+            for _ in 0..length {
+                scan(input, (header & 15).max(3), path, visit)?;
+            }
             path.pop();
         }
         STRUCT => {
@@ -204,7 +208,8 @@ fn skip(input: &mut dyn Read, length: u64) -> io::Result<u64> {
 
 fn byte(input: &mut dyn Read) -> Result<u8> {
     let mut byte = [0];
-    require(input.read(&mut byte)? == 1, "the metadata is truncated").map(|()| byte[0])
+    require(input.read(&mut byte)? == 1, "the metadata is truncated")?;
+    Ok(byte[0])
 }
 
 fn varint(input: &mut dyn Read) -> Result<u64> {

@@ -60,6 +60,7 @@ impl ParquetReader {
             // Ignoring the embedded Arrow schema gives dictionaries, large strings and views the same type.
             let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
             let metadata = with_decoded_types(&ArrowReaderMetadata::load(&source, options)?)?;
+
             let schema = metadata.schema().clone();
             let mut columns = Vec::new();
             let mut converters = Vec::new();
@@ -81,6 +82,7 @@ impl ParquetReader {
 
             require(row_bytes > 0, "the file has no columns")?;
             require(row_bytes <= BATCH_BYTES, "a row is larger than 32 MiB")?;
+
             let row_count = check_pages(&source, metadata.metadata())?;
             let key_values = metadata.metadata().file_metadata().key_value_metadata().cloned();
             let batches = ParquetRecordBatchReaderBuilder::new_with_metadata(source, metadata)
@@ -201,7 +203,7 @@ fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Conv
 
     Ok(match data_type {
         DataType::Null => (TEXT, |_, _| Ok(Value::Null)),
-        DataType::Boolean => (Type::Boolean, |array, at| Ok(array.as_boolean().value(at).into())),
+        DataType::Boolean => (Type::Boolean, |array, index| Ok(array.as_boolean().value(index).into())),
         DataType::Int8 => (Type::BigInt, integer::<Int8Type>),
         DataType::Int16 => (Type::BigInt, integer::<Int16Type>),
         DataType::Int32 => (Type::BigInt, integer::<Int32Type>),
@@ -213,13 +215,13 @@ fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Conv
         DataType::Float16 => (Type::Float, float::<Float16Type>),
         DataType::Float32 => (Type::Float, float::<Float32Type>),
         DataType::Float64 => (Type::Float, float::<Float64Type>),
-        DataType::Decimal128(..) => (Type::Decimal, |array, at| {
+        DataType::Decimal128(..) => (Type::Decimal, |array, index| {
             let array = array.as_primitive::<Decimal128Type>();
-            decimal(i256::from_i128(array.value(at)), array.scale())
+            decimal(i256::from_i128(array.value(index)), array.scale())
         }),
-        DataType::Decimal256(..) => (Type::Decimal, |array, at| {
+        DataType::Decimal256(..) => (Type::Decimal, |array, index| {
             let array = array.as_primitive::<Decimal256Type>();
-            decimal(array.value(at), array.scale())
+            decimal(array.value(index), array.scale())
         }),
         DataType::Date32 => (Type::Timestamp, time::<Date32Type, MICROS_PER_DAY>),
         DataType::Date64 => (Type::Timestamp, time::<Date64Type, 1000>),
@@ -230,38 +232,40 @@ fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Conv
         DataType::Timestamp(TimeUnit::Microsecond, _) => {
             (Type::Timestamp, time::<TimestampMicrosecondType, 1>)
         }
-        DataType::Timestamp(TimeUnit::Nanosecond, _) => (Type::Timestamp, |array, at| {
-            Ok(Value::Timestamp(array.as_primitive::<TimestampNanosecondType>().value(at).div_euclid(1000)))
+        DataType::Timestamp(TimeUnit::Nanosecond, _) => (Type::Timestamp, |array, index| {
+            Ok(Value::Timestamp(
+                array.as_primitive::<TimestampNanosecondType>().value(index).div_euclid(1000),
+            ))
         }),
-        DataType::Utf8View => (TEXT, |array, at| text(array.as_string_view().value(at).as_bytes())),
+        DataType::Utf8View => (TEXT, |array, index| text(array.as_string_view().value(index).as_bytes())),
         DataType::BinaryView if stored.converted_type() == ConvertedType::ENUM => {
-            (TEXT, |array, at| text(array.as_binary_view().value(at)))
+            (TEXT, |array, index| text(array.as_binary_view().value(index)))
         }
-        DataType::BinaryView => (BINARY, |array, at| Ok(array.as_binary_view().value(at).into())),
+        DataType::BinaryView => (BINARY, |array, index| Ok(array.as_binary_view().value(index).into())),
         DataType::FixedSizeBinary(_) if stored.logical_type_ref() == Some(&LogicalType::Uuid) => {
             (Type::Uuid, uuid)
         }
         DataType::FixedSizeBinary(_) => {
-            (BINARY, |array, at| Ok(array.as_fixed_size_binary().value(at).into()))
+            (BINARY, |array, index| Ok(array.as_fixed_size_binary().value(index).into()))
         }
         _ => return Err("unsupported Parquet type; convert the column to a number or a string"),
     })
 }
 
-fn integer<T: ArrowPrimitiveType<Native: TryInto<i64>>>(array: &dyn Array, at: usize) -> Converted {
-    let number = array.as_primitive::<T>().value(at).try_into();
+fn integer<T: ArrowPrimitiveType<Native: TryInto<i64>>>(array: &dyn Array, index: usize) -> Converted {
+    let number = array.as_primitive::<T>().value(index).try_into();
     number.map(Value::BigInt).map_err(|_| "value is out of range for BIGINT; convert the column to a decimal")
 }
 
-fn float<T: ArrowPrimitiveType<Native: Into<f64>>>(array: &dyn Array, at: usize) -> Converted {
-    Ok(Value::Float(array.as_primitive::<T>().value(at).into()))
+fn float<T: ArrowPrimitiveType<Native: Into<f64>>>(array: &dyn Array, index: usize) -> Converted {
+    Ok(Value::Float(array.as_primitive::<T>().value(index).into()))
 }
 
 fn time<T: ArrowPrimitiveType<Native: Into<i64>>, const UNIT_US: i64>(
     array: &dyn Array,
-    at: usize,
+    index: usize,
 ) -> Converted {
-    let units: i64 = array.as_primitive::<T>().value(at).into();
+    let units: i64 = array.as_primitive::<T>().value(index).into();
     units.checked_mul(UNIT_US).map(Value::Timestamp).ok_or("value is out of range for TIMESTAMP")
 }
 
@@ -285,10 +289,10 @@ fn text(bytes: &[u8]) -> Converted {
     str::from_utf8(bytes).map(Value::from).map_err(|_| "string is not valid UTF-8")
 }
 
-fn uuid(array: &dyn Array, at: usize) -> Converted {
+fn uuid(array: &dyn Array, index: usize) -> Converted {
     let digits = |(position, byte)| match position {
         4 | 6 | 8 | 10 => format!("-{byte:02x}"),
         _ => format!("{byte:02x}"),
     };
-    Ok(Value::Varchar(array.as_fixed_size_binary().value(at).iter().enumerate().map(digits).collect()))
+    Ok(Value::Varchar(array.as_fixed_size_binary().value(index).iter().enumerate().map(digits).collect()))
 }

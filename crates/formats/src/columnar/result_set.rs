@@ -24,11 +24,13 @@ fn unscaled(number: &Numeric, scale: i8) -> Option<Decimal> {
 /// Returns the scale for a column's decimals. It is 12, unless they need more digits on one side of the
 /// point. If 38 digits are not enough for both sides, the fraction is rounded.
 fn decimal_scale(result: &ResultSet, position: usize) -> i8 {
-    let numbers = result.rows.iter().filter_map(|row| row.get(position)).map(Datum::numeric);
-    let (places, largest) = numbers
-        .fold((DECIMAL_SCALE as u16, Numeric::ZERO), |(places, largest), number| {
-            (places.max(number.trimmed().scale()), largest.max(number.abs()))
-        });
+    let mut places = DECIMAL_SCALE as u16;
+    let mut largest = Numeric::ZERO;
+    for number in result.rows.iter().filter_map(|row| row.get(position)).map(Datum::numeric) {
+        places = places.max(number.trimmed().scale());
+        largest = largest.max(number.abs());
+    }
+
     (0..=places.min(38) as i8).rfind(|scale| unscaled(&largest, *scale).is_some()).unwrap_or(0)
 }
 
@@ -39,13 +41,15 @@ pub fn write_result_set<W: Write + Send>(
     out: W,
 ) -> Result<W, ColumnarError> {
     let mut scales = vec![0; result.columns.len()];
-    let fields = result.columns.iter().enumerate().map(|(position, column)| {
-        if column.sql_type != SqlType::Decimal {
-            return Field::new(&column.name, column.sql_type);
+    let mut fields = Vec::new();
+    for (position, column) in result.columns.iter().enumerate() {
+        if column.sql_type == SqlType::Decimal {
+            scales[position] = decimal_scale(result, position);
+            fields.push(Field::new(&column.name, FieldType::ScaledDecimal(scales[position])));
+        } else {
+            fields.push(Field::new(&column.name, column.sql_type));
         }
-        scales[position] = decimal_scale(result, position);
-        Field::new(&column.name, FieldType::ScaledDecimal(scales[position]))
-    });
+    }
 
     let mut writer = ColumnarWriter::new(format, fields, out)?;
     for row in &result.rows {

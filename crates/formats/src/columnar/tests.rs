@@ -10,7 +10,9 @@ use tollgate_schema::value::{Decimal, Value};
 
 fn file(fields: &[Field], rows: &[Vec<Value>]) -> Result<Bytes, ColumnarError> {
     let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields.to_vec(), Vec::new())?;
-    rows.iter().try_for_each(|row| writer.push_values(row))?;
+    for row in rows {
+        writer.push_values(row)?;
+    }
     Ok(writer.finish()?.into())
 }
 
@@ -34,7 +36,7 @@ fn every_type() -> (Vec<Field>, Vec<Vec<Value>>) {
         (FieldType::Binary, [Vec::<u8>::new().into(), vec![0_u8, 255].into()]),
     ];
 
-    let row = |at: usize| columns.iter().map(|(_, values)| values[at].clone()).collect();
+    let row = |index: usize| columns.iter().map(|(_, values)| values[index].clone()).collect();
     let fields = columns.iter().map(|(field_type, _)| Field::new(format!("{field_type:?}"), *field_type));
     (fields.collect(), vec![row(0), vec![Value::Null; columns.len()], row(1)])
 }
@@ -77,9 +79,9 @@ fn corrupt_file_is_rejected() {
     let error = rows_of(whole.slice(..whole.len() - 1)).unwrap_err().to_string();
     assert!(error.starts_with("invalid or corrupt Parquet file"), "{error}");
 
-    let is_rejected = |at: &usize| {
+    let is_rejected = |offset: &usize| {
         let mut corrupt = whole.to_vec();
-        corrupt[*at] ^= 0x15;
+        corrupt[*offset] ^= 0x15;
         rows_of(corrupt.into()).is_err()
     };
     assert!((0..whole.len()).step_by(3).filter(is_rejected).count() > 50);

@@ -103,11 +103,11 @@ impl<W: Write + Send> ColumnarWriter<W> {
         extra: &[Value],
     ) -> Result<(), ColumnarError> {
         self.check_width(columns.0.len() + extra.len())?;
+
         let mut cells = Cells::new(row);
         for (position, column) in columns.0.iter().enumerate() {
             self.push(position, cells.read(column))?;
         }
-
         for (position, value) in extra.iter().enumerate() {
             self.push(columns.0.len() + position, cell_of(value))?;
         }
@@ -155,7 +155,10 @@ impl<W: Write + Send> ColumnarWriter<W> {
         match &mut self.output {
             Output::Arrow(stream) => stream.write(&batch)?,
             // Flushing ends the row group, which would otherwise accumulate in memory.
-            Output::Parquet(file) => file.write(&batch).and_then(|()| file.flush())?,
+            Output::Parquet(file) => {
+                file.write(&batch)?;
+                file.flush()?;
+            }
         }
 
         self.rows = 0;

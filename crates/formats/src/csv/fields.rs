@@ -103,6 +103,7 @@ impl FieldDecoder {
                 None => {}
             }
         };
+
         if !is_last && matches!(end, FieldEnd::EndOfData | FieldEnd::UnclosedQuote) {
             self.partial = text.into_owned();
             return None;
@@ -117,6 +118,7 @@ impl FieldDecoder {
                 Cow::Owned(bytes) => bytes.truncate(length),
             }
         }
+
         Some(CsvField { text, is_quoted, end })
     }
 
@@ -164,7 +166,7 @@ impl FieldDecoder {
                 return Some(FieldEnd::TextAfterQuote);
             }
             _ => {
-                let quote = quote.filter(|_| allows_partial_quotes);
+                let quote = if allows_partial_quotes { quote } else { None };
                 append_until(input, text, |next| {
                     next == separator || is_line_break(next) || Some(next) == quote
                 });

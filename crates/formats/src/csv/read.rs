@@ -42,9 +42,11 @@ impl CsvReader {
                     return Ok(());
                 }
 
-                let name = field.name.clone();
-                let position = field.position;
-                return Err(DecodeError::Missing { name, position, got: number });
+                return Err(DecodeError::Missing {
+                    name: field.name.clone(),
+                    position: field.position,
+                    got: number,
+                });
             };
 
             let found = decoder.next_field(&mut bytes, true).expect("the message is complete");
@@ -69,8 +71,13 @@ impl CsvReader {
     }
 
     #[inline]
-    fn put(&self, field: &CsvField<'_>, to: &Field, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-        let target = to.target;
+    fn put(
+        &self,
+        field: &CsvField<'_>,
+        parameter: &Field,
+        writer: &mut ParamWriter<'_>,
+    ) -> Result<(), String> {
+        let target = parameter.target;
         if !field.is_quoted {
             if self.is_null(&field.text) {
                 return target.null(writer);

@@ -71,9 +71,8 @@ impl CsvWriter {
 
     /// Returns whether `text` must be quoted to round-trip.
     fn needs_quotes(&self, text: &[u8]) -> bool {
-        let (Some(first), Some(last)) = (text.first(), text.last()) else { return true };
-        matches!(first, b' ' | b'\t')
-            || matches!(last, b' ' | b'\t')
+        text.first().is_none_or(|first| matches!(first, b' ' | b'\t'))
+            || matches!(text.last(), Some(b' ' | b'\t'))
             || self.options.strict_quotes
             || self.is_null_text(text)
             || self.has_special(text)
@@ -95,7 +94,9 @@ impl CsvWriter {
         }
 
         let mut block = [0; BLOCK];
-        if let (Some(first), Some(last)) = (text.first_chunk::<8>(), text.last_chunk::<8>()) {
+        if let Some(first) = text.first_chunk::<8>()
+            && let Some(last) = text.last_chunk::<8>()
+        {
             block[..8].copy_from_slice(first);
             block[8..].copy_from_slice(last);
         } else {
@@ -107,16 +108,17 @@ impl CsvWriter {
 
     #[inline(always)]
     fn is_special_in(&self, bytes: &[u8; BLOCK]) -> bool {
-        let [a, b, c, d] = &self.special;
-        let special = a.iter().zip(b).zip(c.iter().zip(d));
-        bytes.iter().zip(special).fold(false, |found, (byte, ((a, b), (c, d)))| {
-            found | (byte == a) | (byte == b) | (byte == c) | (byte == d)
+        let [separators, quotes, line_feeds, returns] = &self.special;
+        let special = separators.iter().zip(quotes).zip(line_feeds.iter().zip(returns));
+        bytes.iter().zip(special).fold(false, |found, (byte, ((separator, quote), (lf, cr)))| {
+            found | (byte == separator) | (byte == quote) | (byte == lf) | (byte == cr)
         })
     }
 
     fn quoted(&self, text: &[u8], out: &mut Vec<u8>) {
-        let CsvOptions { quote, .. } = self.options;
+        let quote = self.options.quote;
         let escape = self.options.escape.unwrap_or(quote);
+
         out.push(quote);
         for &byte in text {
             if byte == quote || byte == escape {
@@ -124,7 +126,6 @@ impl CsvWriter {
             }
             out.push(byte);
         }
-
         out.push(quote);
     }
 }

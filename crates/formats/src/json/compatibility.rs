@@ -117,8 +117,9 @@ impl<'a> Checker<'a> {
     fn child(&mut self, path: &str, reader: &'a Value, writers: Vec<&'a Value>) -> Proof {
         self.spend(1 + writers.len())?;
         // Following plain references lets all uses of a definition share one comparison.
-        let address = |schema: &&'a Value| {
-            ptr::from_ref(self.target(schema).filter(|_| entries(schema).nth(1).is_none()).unwrap_or(schema))
+        let address = |schema: &&'a Value| match self.target(schema) {
+            Some(target) if entries(schema).nth(1).is_none() => ptr::from_ref(target),
+            _ => ptr::from_ref(*schema),
         };
         let key: Vec<_> = writers.iter().chain([&reader]).map(address).collect();
         if reader.is_null() || !self.assumed.insert(key.clone()) {
@@ -174,10 +175,10 @@ impl<'a> Checker<'a> {
         }
 
         require(*reader != false, "the writer allows this value, but the reader does not")?;
+
         self.depth += 1;
         let mut proof = entries(reader).try_for_each(|(keyword, _)| self.keyword(keyword, reader, written));
         let mut rest = written.clone();
-
         if proof.is_err()
             && let Some(cases) = rest.unions.pop()
         {
@@ -221,8 +222,12 @@ impl<'a> Checker<'a> {
                         }
                     }
 
-                    let targets = self.target(left).zip(self.target(right));
-                    pending.extend(targets.filter(|&(a, b)| followed.insert([a, b].map(ptr::from_ref))));
+                    if let Some(left) = self.target(left)
+                        && let Some(right) = self.target(right)
+                        && followed.insert([left, right].map(ptr::from_ref))
+                    {
+                        pending.push((left, right));
+                    }
                 }
                 _ if left == right => {}
                 _ => return false,
@@ -308,6 +313,7 @@ impl<'a> Checker<'a> {
         let is_exclusive = keyword == "oneOf";
         let has = |keyword| written.values(keyword).next().is_some();
         require(!is_exclusive || has("oneOf") || !has("anyOf"), "the reader replaces 'anyOf' with 'oneOf'")?;
+
         for types in (0..7).map(|bit| written.types & (1 << bit)).filter(|types| *types != 0) {
             // The caller splits the writer's unions if this fails.
             let case = Written { schemas: written.schemas.clone(), unions: Vec::new(), types };
@@ -319,7 +325,6 @@ impl<'a> Checker<'a> {
                 accepting.next().is_some(),
                 "none of the reader's alternatives accepts all written values",
             )?;
-
             require(
                 !is_exclusive || accepting.next().is_none(),
                 "the reader's 'oneOf' alternatives overlap",
@@ -357,7 +362,6 @@ impl<'a> Checker<'a> {
                     break;
                 }
             }
-
             proof?;
         }
 
@@ -372,7 +376,9 @@ impl<'a> Checker<'a> {
             let start = schemas.len();
             schemas.extend(object["properties"].get(name));
             for (pattern, schema) in entries(&object["patternProperties"]) {
-                schemas.extend(self.matches(pattern, name)?.then_some(schema));
+                if self.matches(pattern, name)? {
+                    schemas.push(schema);
+                }
             }
 
             if schemas.len() == start {
@@ -449,17 +455,24 @@ impl<'a> Checker<'a> {
         let writers: Vec<_> = written.schemas.iter().copied().map(layout).collect();
         let length = writers.iter().fold(read.0.len(), |length, (prefix, _)| length.max(prefix.len()));
 
-        (0..=length).try_for_each(|at| {
-            let item = |&(prefix, rest): &(&'a [Value], &'a Value)| prefix.get(at).unwrap_or(rest);
-            let path = if at < length { format!("[{at}]") } else { "[*]".to_string() };
-            self.child(&path, item(&read), writers.iter().map(item).collect())
-        })
+        for index in 0..=length {
+            let item = |&(prefix, rest): &(&'a [Value], &'a Value)| prefix.get(index).unwrap_or(rest);
+            let path = if index < length { format!("[{index}]") } else { "[*]".to_string() };
+            self.child(&path, item(&read), writers.iter().map(item).collect())?;
+        }
+        Ok(())
     }
 
     /// Returns the JSON text of each value.
     fn set(&mut self, values: &[Value]) -> Proof<BTreeSet<String>> {
         self.spend(values.len())?;
-        values.iter().map(Value::to_string).map(|text| self.spend(text.len() / 4).map(|()| text)).collect()
+
+        let mut texts = BTreeSet::new();
+        for text in values.iter().map(Value::to_string) {
+            self.spend(text.len() / 4)?;
+            texts.insert(text);
+        }
+        Ok(texts)
     }
 }
 
@@ -573,7 +586,11 @@ fn is_multiple(number: &Value, divisor: &Value) -> bool {
     let scaled = |value: &Value| {
         let text = if value.is_f64() { value.as_f64()?.to_string() } else { value.to_string() };
         let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-        format!("{whole}{fraction:0<18}").parse::<u128>().ok().filter(|_| fraction.len() <= 18)
+        if fraction.len() > 18 {
+            return None;
+        }
+        format!("{whole}{fraction:0<18}").parse::<u128>().ok()
     };
-    number == divisor || scaled(number).zip(scaled(divisor)).is_some_and(|(a, b)| a.is_multiple_of(b))
+    number == divisor
+        || scaled(number).zip(scaled(divisor)).is_some_and(|(number, divisor)| number.is_multiple_of(divisor))
 }

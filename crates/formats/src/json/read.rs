@@ -60,9 +60,11 @@ impl JsonReader {
                     field.target.omitted(writer).map_err(|reason| field.error(reason))?;
                 }
                 None => {
-                    let name = field.name.clone();
-                    let position = field.position;
-                    return Err(DecodeError::Missing { name, position, got: record.count });
+                    return Err(DecodeError::Missing {
+                        name: field.name.clone(),
+                        position: field.position,
+                        got: record.count,
+                    });
                 }
             }
         }
@@ -121,8 +123,10 @@ impl<'a> Record<'a> {
             Some(_) if value == "null" => {}
             _ if self.ignores_unknown => {}
             _ => {
-                let unknown = || DecodeError::UnknownName { name: excerpt(name.as_bytes()) };
-                let error = self.key_field.filter(is_named).map_or_else(unknown, Field::duplicate);
+                let error = match self.key_field.filter(is_named) {
+                    Some(field) => field.duplicate(),
+                    None => DecodeError::UnknownName { name: excerpt(name.as_bytes()) },
+                };
                 return Err(self.fail(error));
             }
         }

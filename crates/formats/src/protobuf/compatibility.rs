@@ -106,7 +106,7 @@ fn compare_fields(
 
 /// Returns a field's oneof, ignoring the one that proto3 generates for an `optional` field.
 fn oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
-    field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
+    if field.field_descriptor_proto().proto3_optional() { None } else { field.containing_oneof() }
 }
 
 /// Returns a key that is equal for fields with interchangeable types.

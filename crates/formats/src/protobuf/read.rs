@@ -80,7 +80,7 @@ impl Reader {
         self.selection.declared_fields(Vec::from_iter(self.message_type(&mut indexes)), |message, _| {
             Vec::from_iter(message.fields().map(|field| {
                 // The keys of maps and of `google.protobuf.Struct` are data.
-                let has_fields = |it: &MessageDescriptor| !field.is_map() && !is_wrapper(it);
+                let has_fields = |nested: &MessageDescriptor| !field.is_map() && !is_wrapper(nested);
                 let nested = field.kind().as_message().cloned().filter(has_fields);
                 (field.name().to_owned(), Vec::from_iter(nested))
             }))
@@ -93,11 +93,11 @@ impl Reader {
         let mut next =
             || decode_varint(data).ok().filter(|bits| bits & 1 == 0).map(|bits| (bits >> 1) as usize);
         let file = &self.schema.0;
-        let count = next()?;
-        let mut message =
-            file.file_descriptor_proto().message_type.get(if count == 0 { 0 } else { next()? })?;
-        let mut name = format!("{}.{}", file.package_name(), message.name());
 
+        let count = next()?;
+        let first = if count == 0 { 0 } else { next()? };
+        let mut message = file.file_descriptor_proto().message_type.get(first)?;
+        let mut name = format!("{}.{}", file.package_name(), message.name());
         for _ in 1..count {
             message = message.nested_type.get(next()?)?;
             name.extend([".", message.name()]);
@@ -200,8 +200,10 @@ impl Reader {
                         _ => return Ok(()),
                     };
 
-                    let found = self.selection.find(position, &name);
-                    found.map_or(Ok(()), |position| self.field(&value, data, position, out))
+                    match self.selection.find(position, &name) {
+                        Some(position) => self.field(&value, data, position, out),
+                        None => Ok(()),
+                    }
                 })?;
 
                 Item::Object { is_empty: data.is_empty() }
@@ -218,6 +220,7 @@ impl Reader {
                     }
                     Ok(())
                 })?;
+
                 self.message(&message, &merged, position, out)?;
                 if position.slot.is_none() || is_wrapper(&message) {
                     return Ok(());
@@ -227,6 +230,7 @@ impl Reader {
             }
             _ => scalar(field, data)?,
         };
+
         if let Some(slot) = position.slot {
             out.set(slot, position.depth, item);
         }
@@ -290,11 +294,11 @@ fn scalar(field: &FieldDescriptor, data: &[u8]) -> Result<Item, Failure> {
     const NOT_SCALAR: &str = "expected a scalar type";
 
     let kind = field.kind();
-    let mut last = &data[..0];
     if field.is_list() || kind.as_message().is_some() {
         return Err(NOT_SCALAR.into());
     }
 
+    let mut last: &[u8] = &[];
     for_each_occurrence(field, data, |occurrence| {
         last = occurrence.encoded;
         Ok(())
@@ -332,8 +336,10 @@ fn is_wrapper(message: &MessageDescriptor) -> bool {
 fn message_value(message: &MessageDescriptor, data: &[u8]) -> Result<Item, Failure> {
     let invalid = || Failure::from(format!("invalid {}", message.full_name()));
     let part = |name: &str| {
-        let field = message.get_field_by_name(name).filter(|_| data.len() <= SCALAR_MESSAGE_BYTES_MAX);
-        scalar(&field.ok_or_else(invalid)?, data)
+        if data.len() > SCALAR_MESSAGE_BYTES_MAX {
+            return Err(invalid());
+        }
+        scalar(&message.get_field_by_name(name).ok_or_else(invalid)?, data)
     };
     let integer =
         |name: &str| if let Item::Integer(number) = part(name)? { Ok(number) } else { Err(invalid()) };

@@ -44,8 +44,8 @@ impl Schema {
         for (name, text) in references.chain([(ROOT_NAME, &source.text)]) {
             files.insert(name.to_owned(), load(name, text, &mut elements)?);
         }
-
         check_public_imports(&files)?;
+
         let mut compiler = Compiler::with_file_resolver(Files(files));
         compiler.open_file(ROOT_NAME).map_err(|error| error.to_string())?;
         Ok(Schema(compiler.descriptor_pool().get_file_by_name(ROOT_NAME).expect("the file was compiled")))
@@ -107,7 +107,7 @@ fn check_copied_text(text: &str) -> Result<(), String> {
     let mut ranges = 0;
 
     for token in tokens.filter(|token| !token.starts_with(['/', '#'])) {
-        let is_word = token.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        let is_word = token.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '_');
         name_bytes = match token {
             "." => name_bytes + 1,
             _ if is_word && previous == "." => name_bytes + token.len(),

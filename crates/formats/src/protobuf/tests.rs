@@ -110,6 +110,7 @@ fn hostile_schemas_are_rejected() {
         let error = source(text).file_descriptor().unwrap_err().to_string();
         assert!(error.contains(expected), "{error:.300}");
     };
+
     check("import \"Cargo.toml\";", "not found");
     check("message {", "default:1:9");
     check(&format!("//{}", "é".repeat(100_000)), "non-ASCII bytes");

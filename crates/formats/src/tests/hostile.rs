@@ -9,15 +9,17 @@ const ROUNDS: usize = 4_000;
 /// Applies a few random edits that replace, delete, insert, truncate or duplicate bytes.
 fn mutate(random: &mut SmallRng, message: &mut Vec<u8>) {
     for _ in 0..random.random_range(1..4) {
-        let at = random.random_range(0..=message.len());
+        let offset = random.random_range(0..=message.len());
         match random.random_range(0..5) {
-            0 if at < message.len() => message[at] = random.random(),
-            1 if at < message.len() => drop(message.remove(at)),
-            2 => message.insert(at, b",\"\\{}[]:\n-0e.\0\xff"[random.random_range(0..15)]),
-            3 => message.truncate(at),
+            0 if offset < message.len() => message[offset] = random.random(),
+            1 if offset < message.len() => {
+                message.remove(offset);
+            }
+            2 => message.insert(offset, b",\"\\{}[]:\n-0e.\0\xff"[random.random_range(0..15)]),
+            3 => message.truncate(offset),
             _ => {
-                let piece = message[at..(at + 8).min(message.len())].to_vec();
-                message.splice(at..at, piece);
+                let piece = message[offset..(offset + 8).min(message.len())].to_vec();
+                message.splice(offset..offset, piece);
             }
         }
     }
@@ -76,23 +78,23 @@ fn naive_split(text: &str, csv: &CsvOptions) -> Option<Vec<String>> {
     let mut was_quoted = false;
     let mut characters = text.chars().peekable();
 
-    while let Some(c) = characters.next() {
+    while let Some(character) = characters.next() {
         if quoted {
-            if c != char::from(csv.quote) || characters.next_if_eq(&c).is_some() {
-                field.push(c);
+            if character != char::from(csv.quote) || characters.next_if_eq(&character).is_some() {
+                field.push(character);
             } else {
                 quoted = false;
             }
-        } else if c == char::from(csv.separator) {
+        } else if character == char::from(csv.separator) {
             fields.push(std::mem::take(&mut field));
             was_quoted = false;
-        } else if was_quoted || "\r\n".contains(c) {
+        } else if was_quoted || "\r\n".contains(character) {
             return None;
-        } else if c == char::from(csv.quote) && field.is_empty() {
+        } else if character == char::from(csv.quote) && field.is_empty() {
             quoted = true;
             was_quoted = true;
         } else {
-            field.push(c);
+            field.push(character);
         }
     }
 
@@ -114,8 +116,9 @@ fn csv_splitting_matches_reference_implementation() {
             .collect();
         let whole = text.strip_suffix('\n').unwrap_or(&text);
         let expected = naive_split(whole, &csv);
+
         let count = expected.as_ref().map_or(2, Vec::len);
-        let parameters: Vec<_> = (0..count).map(|n| parameter(&format!("p{n}"), words)).collect();
+        let parameters: Vec<_> = (0..count).map(|index| parameter(&format!("p{index}"), words)).collect();
         let read = decoded(&Decoder::new(&parameters, &options).unwrap(), None, Some(text.as_bytes()));
         let expected: Option<Vec<_>> =
             expected.map(|fields| fields.into_iter().map(Value::Varchar).collect());

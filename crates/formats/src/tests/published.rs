@@ -71,6 +71,7 @@ fn trains() {
 fn recharges() {
     let expected = [Value::Integer(500_001), Value::Integer(2_000), Value::Integer(9)];
     check(&recharge_parameters(), &[], "500001,2000,9", Ok(&expected));
+
     let json = [("topic.format", "json")];
     check(&recharge_parameters(), &json, r#"{"card_id":500001,"amount":2000,"station_id":9}"#, Ok(&expected));
     check(
@@ -128,7 +129,6 @@ fn encodes_rows_as_csv_and_json() {
         &[("config.csv.quoteAll", "true"), ("config.csv.null", "NULL"), ("config.csv.escape", "\\")],
         r#""7_1","7",NULL,"2024-05-06 17:08:09.123456","said \"hi\", left","2.500000000000","AB01""#,
     );
-
     check(
         &[("topic.format", "json")],
         r#"{"TRIP_ID":"7_1","CARD_ID":7,"ENTRY_STATION":null,"ENTRY_TIME":"2024-05-06 17:08:09.123456","NOTE":"said \"hi\", left","FARE":2.500000000000,"RAW":"AB01"}"#,
@@ -165,7 +165,6 @@ fn invalid_csv_reports_errors() {
         "parameter time (position 3): cannot convert 'today' to TIMESTAMP: expected YYYY-MM-DD[ \
          hh:mm:ss[.ffffff]]",
     );
-
     check(
         "1,2,3,2024-02-30 01:00:00",
         "parameter time (position 3): cannot convert '2024-02-30 01:00:00' to TIMESTAMP: expected \

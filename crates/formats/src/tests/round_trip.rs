@@ -105,7 +105,7 @@ fn json_output_is_readable_by_serde_json() {
                     assert!((read - number).abs() <= number.abs() * 1e-15, "{read:E} {number:E}");
                 }
                 Value::Decimal(number) => {
-                    assert_eq!(member.as_f64().map(|n| n.is_finite()), Some(true), "{number:?}")
+                    assert_eq!(member.as_f64().map(f64::is_finite), Some(true), "{number:?}")
                 }
                 Value::Varbinary(_) | Value::Timestamp(_) => {
                     assert_eq!(member.as_str(), Some(&value.to_string()[..]))

@@ -72,7 +72,6 @@ pub(super) fn build(document: &Document) -> Result<Index<'_>, String> {
             let target = resources.get(location).and_then(|resource| resource.pointer(&pointer));
             Some((target.or(resources.get(uri).copied())?, location))
         });
-
         let (target, location) = found.ok_or_else(|| {
             format!("cannot resolve $ref '{reference}'; define it or add it to the schema's references")
         })?;

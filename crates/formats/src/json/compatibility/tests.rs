@@ -106,7 +106,8 @@ fn malformed_schemas_are_rejected() {
 #[test]
 fn work_and_recursion_are_bounded() {
     let chain = |link: &str, length: usize, last: &str| {
-        let link = |at| format!("d{at}:{},", link.replace('@', &format!("{{$ref:#/$defs/d{}}}", at + 1)));
+        let link =
+            |index| format!("d{index}:{},", link.replace('@', &format!("{{$ref:#/$defs/d{}}}", index + 1)));
         let links: String = (0..length).map(link).collect();
         parse(&format!("{{$ref:#/$defs/d0,$defs:{{{links}d{length}:{{type:{last}}}}}}}"))
     };
