@@ -57,7 +57,8 @@ impl Cables {
     /// direction blocks the whole connection.
     fn connect(&self, mut caller: &TcpStream, to: usize, port: SocketAddr) -> io::Result<()> {
         let mut callee = &TcpStream::connect(port)?;
-        [caller, callee].iter().try_for_each(|socket| socket.set_nodelay(true))?;
+        caller.set_nodelay(true)?;
+        callee.set_nodelay(true)?;
         let (from, greeting) = read_greeting(&mut caller)?;
 
         // A forwarding connection does not identify its source node, so any new cut toward the destination
@@ -71,6 +72,7 @@ impl Cables {
 
         wait();
         callee.write_all(&greeting)?;
+
         let drops = *self.reply_drops.lock();
         let is_broken = || from.is_none() && *self.reply_drops.lock() != drops;
         std::thread::scope(|scope| {
@@ -108,7 +110,8 @@ fn forward(mut from: &TcpStream, mut to: &TcpStream, wait: impl Fn(), is_broken:
         wait();
         if count == 0 || is_broken() || to.write_all(&bytes[..count]).is_err() {
             // Either end may be closed already.
-            let _ = [from, to].map(|socket| socket.shutdown(Shutdown::Both));
+            let _ = from.shutdown(Shutdown::Both);
+            let _ = to.shutdown(Shutdown::Both);
             return;
         }
     }

@@ -41,9 +41,9 @@ pub struct ManualLog {
 impl ManualLog {
     /// Delivers all pending events to the engine.
     pub fn deliver(&mut self, engine: &mut Engine) {
-        self.due
-            .drain(..)
-            .for_each(|event| engine.handle_event(&event).expect("the engine accepts its own entries"));
+        for event in self.due.drain(..) {
+            engine.handle_event(&event).expect("the engine accepts its own entries");
+        }
     }
 
     /// Completes all in-flight transactions.

@@ -123,7 +123,7 @@ pub fn published_assessment(request: &Request, counters: &mut Counters, at_ms: i
         Location::Country(country) => (true, country),
     };
 
-    let amount = match request.cents {
+    let (amount, amount_reasons) = match request.cents {
         5_000_001.. => (30, 1),
         1_000_001.. => (15, 1),
         // This tier adds points without a reason.
@@ -133,7 +133,7 @@ pub fn published_assessment(request: &Request, counters: &mut Counters, at_ms: i
     let (velocity, velocity_reasons) =
         hits(&[(today.count >= 10, 20), (today.cents >= 10_000_000, 25), (this_hour.count >= 5, 15)]);
     let is_blocked = request.user_id == BLOCKED_USER || request.merchant_id == BLOCKED_MERCHANT;
-    let others = hits(&[
+    let (others, other_reasons) = hits(&[
         (is_blocked, 100),
         (device.id.unwrap_or("").is_empty(), 10),
         (device.is_emulator == Some(true), 20),
@@ -141,18 +141,24 @@ pub fn published_assessment(request: &Request, counters: &mut Counters, at_ms: i
         (!is_located, 5),
         (RISKY_COUNTRIES.contains(&country), 25),
     ]);
+
     today.add(request.cents);
     this_hour.add(request.cents);
 
     // All points are multiples of five, so scaling by 0.8 is exact.
-    let risk_score = ((amount.0 + velocity.min(50) + others.0) * 4 / 5).min(100);
+    let risk_score = ((amount + velocity.min(50) + others) * 4 / 5).min(100);
     let (risk_level, decision) = match risk_score {
         70.. => ("HIGH", "REJECT"),
         40.. => ("MEDIUM", "REVIEW"),
         20.. => ("LOW", "APPROVE_WITH_MONITORING"),
         _ => ("MINIMAL", "APPROVE"),
     };
-    Assessment { risk_score, risk_level, decision, reasons: amount.1 + velocity_reasons + others.1 }
+    Assessment {
+        risk_score,
+        risk_level,
+        decision,
+        reasons: amount_reasons + velocity_reasons + other_reasons,
+    }
 }
 
 /// Returns the total points and the number of the matching checks.
@@ -262,8 +268,8 @@ mod tests {
     }
 
     fn assess_alone(request: &Request) -> (u32, &'static str, &'static str, usize) {
-        let one = published_assessment(request, &mut Counters::default(), MORNING_MS);
-        (one.risk_score, one.risk_level, one.decision, one.reasons)
+        let assessment = published_assessment(request, &mut Counters::default(), MORNING_MS);
+        (assessment.risk_score, assessment.risk_level, assessment.decision, assessment.reasons)
     }
 
     #[test]
