@@ -125,6 +125,7 @@ fn data_files_are_copied_once_verified_and_repaired() {
     }
     let backup = back_up(&server);
     let first = data_pieces(&backup);
+
     pay(&server, 20..30);
     flush(&server);
     let expected = answers(&server, 30);
@@ -137,11 +138,13 @@ fn data_files_are_copied_once_verified_and_repaired() {
         fs::write(path, "corrupt").unwrap();
     }
     assert_eq!(answers(&restore(&backup, 4, &[]), 30), expected);
+
     for path in reused.iter() {
         fs::remove_file(path).unwrap();
     }
     let output = server.command(&["restore", "copy"]).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains(".sst"), "{output:?}");
+
     let restored = restore(&back_up(&server), 4, &[]);
     assert_eq!(data_pieces(&backup).len(), second.len());
     assert_eq!(answers(&restored, 30), expected);
@@ -160,21 +163,26 @@ fn answers_survive_changing_the_partition_count() {
         for _ in 0..2 {
             let now_us = Some(clock::wall_us());
             let status = || http::get(server.http, "/api/v1/admin/backup").unwrap().json();
-            wait::until(|| (status()["status"]["last_success_us"].as_i64() > now_us).then_some(())).unwrap();
+            wait::until_true(|| status()["status"]["last_success_us"].as_i64() > now_us).unwrap();
         }
     };
+
     pay_and_flush(0..15);
     pay(&server, 15..20);
     let expected = answers(&server, 20);
     let until = PointInTime(clock::wall_us()).to_string();
-    [20..25, 25..30, 30..35].into_iter().for_each(pay_and_flush);
+    for ids in [20..25, 25..30, 30..35] {
+        pay_and_flush(ids);
+    }
 
     let wide = restore(backup.path(), 64, &["--until", &until]);
     assert_eq!(answers(&wide, 20), expected);
+
     pay(&wide, 20..30);
     let expected = answers(&wide, 30);
     let mut narrow = restore(&back_up(&wide), 4, &[]);
     assert_eq!(answers(&narrow, 30), expected);
+
     pay(&narrow, 30..40);
     narrow.kill();
     narrow.restart();

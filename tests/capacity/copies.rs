@@ -55,14 +55,17 @@ fn backfill_survives_restart_and_races_have_one_winner() {
             &json!({ "files": { "schema.sql": SCHEMA, "visit.toml": policy } }),
         )
     };
+
     deploy(POLICY);
     sql("INSERT INTO visits SELECT n, -n, MOD(n, 100), NOW FROM GENERATE_SERIES(1, 10000) AS g(n)");
     http::post_ok(address, "/api/v1/admin/snapshot", &json!({}));
+
     sql("CREATE INDEX of_device ON visits (device, at)");
     deploy(&format!("{POLICY}{RULE}"));
     server.wait_for_log("building entity copies");
     race(address, 0..1, 100);
     server.kill();
+
     // On a busy machine, the backfill can finish before the kill.
     let was_complete = server.log().contains("entity copies are complete");
     server.restart();
@@ -70,6 +73,7 @@ fn backfill_survives_restart_and_races_have_one_winner() {
     if !was_complete {
         server.wait_for_log("entity copies are complete");
     }
+
     for device in 0..100 {
         assert_eq!(visit(address, 6, device), if device < 10 { 106 } else { 100 }, "device {device}");
     }

@@ -43,9 +43,9 @@ fn deploy(server: &Server) {
 }
 
 fn pay(server: &Server, ids: Range<u64>) {
-    ids.for_each(|id| {
-        _ = succeed(server, "/pay", &json!({ "account": format!("holder-{}", id % 7), "id": id }))
-    });
+    for id in ids {
+        succeed(server, "/pay", &json!({ "account": format!("holder-{}", id % 7), "id": id }));
+    }
 }
 
 fn snapshot(server: &Server) {
@@ -61,8 +61,9 @@ fn assert_rows(server: &Server, table: &str, count: u64) {
 }
 
 fn data_files(server: &Server) -> BTreeSet<PathBuf> {
-    let paths = fs::read_dir(server.data_directory().join("snapshots")).unwrap().map(|it| it.unwrap().path());
-    paths.filter(|path| path.extension().is_some_and(|it| it == "sst")).collect()
+    let paths =
+        fs::read_dir(server.data_directory().join("snapshots")).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect()
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn new_index_on_disk_rows_starts_a_flush() {
     let before = data_files(&server);
     assert_eq!(server.http_sql("CREATE INDEX pays_by_id ON pays (id)").status, 200);
 
-    wait::until(|| (!data_files(&server).is_subset(&before)).then_some(())).unwrap();
+    wait::until_true(|| !data_files(&server).is_subset(&before)).unwrap();
     assert_rows(&server, "pays", 10);
 }
 
@@ -92,12 +93,13 @@ fn acknowledged_decisions_survive_kills_during_flushes() {
         let before = data_files(&server);
         let first = count;
 
-        wait::until(|| {
+        wait::until_true(|| {
             pay(&server, count..count + 5);
             count += 5;
-            (data_files(&server).difference(&before).count() > round % 3).then_some(())
+            data_files(&server).difference(&before).count() > round % 3
         })
         .unwrap();
+
         server.kill();
         flusher.join().unwrap();
         server.restart();
@@ -118,7 +120,6 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
         let before = data_files(&server);
         pay(&server, round * 10..round * 10 + 10);
         snapshot(&server);
-
         flushed.push(
             data_files(&server)
                 .difference(&before)
@@ -133,7 +134,10 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
     flipped[100] ^= 1;
     for content in [Some(&flipped[..]), Some(&flipped[..50]), None] {
         server.kill();
-        content.map_or_else(|| fs::remove_file(&flushed[2]), |bytes| fs::write(&flushed[2], bytes)).unwrap();
+        match content {
+            Some(bytes) => fs::write(&flushed[2], bytes).unwrap(),
+            None => fs::remove_file(&flushed[2]).unwrap(),
+        }
         let verified = server.command(&["log", "verify", server.data_directory().to_str().unwrap()]).output();
         assert!(String::from_utf8_lossy(&verified.unwrap().stderr).contains(".sst"));
 
@@ -145,7 +149,6 @@ fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
     fs::remove_file(&flushed[0]).unwrap();
     server.spawn();
     assert!(!server.wait_for_exit().success());
-
     server.wait_for_log(flushed[0].file_name().unwrap().to_str().unwrap());
     assert!(flushed[1].exists(), "a failed start removes nothing");
 }
@@ -165,6 +168,7 @@ fn erasure_purges_the_data_files() {
     }
 
     assert!(data_files(&server).iter().any(|path| files::contents(path).contains(erased)));
+
     run_cli(&server, &["rules", "erase", "shop", "user", &format!("{erased}!")]);
     server.kill();
 
@@ -186,8 +190,8 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
         }
 
         // The log is not truncated while the follower seems alive.
-        wait::until(|| {
-            cluster::report(&cluster.nodes[leader]).members().any(|node| !node.view.is_alive).then_some(())
+        wait::until_true(|| {
+            cluster::report(&cluster.nodes[leader]).members().any(|node| !node.view.is_alive)
         })
         .unwrap();
         pay(&cluster.nodes[leader], round * 20..round * 20 + 20);

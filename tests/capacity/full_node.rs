@@ -39,10 +39,10 @@ fn out_of_memory_node_serves_retries_and_recovers() {
         assert_eq!((server.http_sql(BALLAST).status, note(&server, "insert", 1)), (200, 200));
 
         let mut step = 0;
-        wait::until(|| {
+        wait::until_true(|| {
             step += 1;
             let is_full = add_ballast(&server, step).body.contains("writes_refused");
-            (is_full && note(&server, "insert", 1000 + step) == 503).then_some(())
+            is_full && note(&server, "insert", 1000 + step) == 503
         })
         .expect("the limit is reached");
         assert_eq!(note(&server, "insert", 1), 200, "a retry returns the stored reply");
@@ -54,7 +54,7 @@ fn out_of_memory_node_serves_retries_and_recovers() {
             assert_eq!(reply.status, 200, "{remedy}: {}", reply.body);
         }
 
-        wait::until(|| (note(&server, "insert", 2) == 200).then_some(())).expect(remedy);
+        wait::until_true(|| note(&server, "insert", 2) == 200).expect(remedy);
     }
 }
 
@@ -75,7 +75,7 @@ fn low_disk_node_accepts_only_deletes_and_compacts() {
     let wait_until_small = |directory: &str| {
         let files = || std::fs::read_dir(server.data_directory().join(directory)).unwrap().flatten();
         let bytes = || files().filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>();
-        wait::until(|| (bytes() < 1 << 20).then_some(())).expect(directory);
+        wait::until_true(|| bytes() < 1 << 20).expect(directory);
     };
 
     wait_until_small("log");

@@ -47,17 +47,23 @@ fn uncommitted_changes_reach_no_reply_in_any_partition() {
     let mut stores: Vec<_> = (0..8).map(|_| Store::new(registry.catalog().clone())).collect();
     lists::deploy(&mut [&mut stores[0]], &tollgate_rules::lists_of(registry.catalog()), 0).unwrap();
     stores[0].take_effects();
+
     let mut engine = leading_with_stores(&registry, stores);
     let mut log = ManualLog::default();
     let ring = Ring::new(8);
     assert_ne!(ring.partition_of_int(1), 0);
+
     let run = |engine: &mut Engine, name, target, bytes: &Vec<u8>| {
         let procedure = registry.find(name).unwrap();
         let sink = Arc::new(Replies::default());
-        let payload_kind = PayloadKind::Parameters;
-        let parameters = 0..bytes.len() as u32;
-        let calls =
-            vec![Call { handle: 0, procedure, target, payload_kind, parameters, idempotency_key: None }];
+        let calls = vec![Call {
+            handle: 0,
+            procedure,
+            target,
+            payload_kind: PayloadKind::Parameters,
+            parameters: 0..bytes.len() as u32,
+            idempotency_key: None,
+        }];
         let batch =
             Batch { sink: sink.clone(), received_us: 0, bytes: bytes.clone().into(), calls, shortage: None };
 
@@ -65,6 +71,7 @@ fn uncommitted_changes_reach_no_reply_in_any_partition() {
         engine.run_queued(1);
         move || sink.0.lock().clone()
     };
+
     let mut change = Vec::new();
     let mut event = Vec::new();
     let home = Target::Partition(ring.partition_of_int(1));
@@ -73,14 +80,14 @@ fn uncommitted_changes_reach_no_reply_in_any_partition() {
     writer.put_i64(1);
     writer.finish();
 
-    _ = run(&mut engine, ListChange::NAME, Target::All, &change);
+    let _ = run(&mut engine, ListChange::NAME, Target::All, &change);
     engine.handle_event(&LogEvent::EpochEnd).unwrap();
     engine.handle_event(&LogEvent::EpochStart(LeaderEpoch(2))).unwrap();
     let reply = run(&mut engine, "Pay.dry_run", home, &event);
     log.settle(&mut engine);
     assert!(reply().contains("BLOCK"), "the removal was rolled back: {}", reply());
 
-    _ = run(&mut engine, ListChange::NAME, Target::All, &change);
+    let _ = run(&mut engine, ListChange::NAME, Target::All, &change);
     let reply = run(&mut engine, "Pay.dry_run", home, &event);
     engine.flush(&mut log, true);
     assert_eq!(reply(), "");

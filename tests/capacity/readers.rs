@@ -79,7 +79,7 @@ fn start_tiered() -> Server {
 fn data_files(server: &Server) -> Vec<PathBuf> {
     let entries = fs::read_dir(server.data_directory().join("snapshots")).expect("a snapshot directory");
     let paths = entries.map(|entry| entry.expect("an entry").path());
-    paths.filter(|path| path.extension().is_some_and(|it| it == "sst")).collect()
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect()
 }
 
 fn flush(server: &Server) {
@@ -101,7 +101,11 @@ impl Pair {
             Json::String(text) if text.starts_with('2') && text.ends_with('Z') && *text > self.started => {
                 text.clear()
             }
-            Json::Array(values) => values.iter_mut().for_each(|value| self.hide_clock(value)),
+            Json::Array(values) => {
+                for value in values {
+                    self.hide_clock(value);
+                }
+            }
             Json::Object(fields) => {
                 // A case ID derives from the time of its first decision.
                 fields.retain(|name, _| !["age_ms", "cursor", "case_id"].contains(&name.as_str()));
@@ -114,13 +118,13 @@ impl Pair {
     }
 
     fn compare(&self, path: &str, body: &Json) -> Json {
-        let mut answers = [&self.memory, &self.disk].map(|server| succeed(server, path, body));
-        for answer in answers.iter_mut() {
-            self.hide_clock(answer);
-        }
+        let mut from_memory = succeed(&self.memory, path, body);
+        let mut from_disk = succeed(&self.disk, path, body);
+        self.hide_clock(&mut from_memory);
+        self.hide_clock(&mut from_disk);
 
-        assert!(answers[0] == answers[1], "{path} {body}\nmemory: {}\ndisk:   {}", answers[0], answers[1]);
-        answers[0].take()
+        assert!(from_memory == from_disk, "{path} {body}\nmemory: {from_memory}\ndisk:   {from_disk}");
+        from_memory
     }
 
     fn sql(&self, sql: &str) {
@@ -165,9 +169,9 @@ fn answers_do_not_depend_on_flushes_or_crashes() {
 
             events.push(json!({ "account": account, "id": id, "at": at, "device": device, "cents": cents }));
             pair.compare("/pay", &events[number]);
+
             let earlier = random.random_range(0..=number);
             let id = format!("p{earlier}");
-
             match number % 10 {
                 1 => pair.compare(&format!("{PAYS}/labels"), &json!({ "labels": [[id, "fraud"]] })),
                 2 => pair.compare(
@@ -189,6 +193,7 @@ fn answers_do_not_depend_on_flushes_or_crashes() {
             pair.disk.restart();
         }
     }
+
     let reviews = &format!("{PAYS}/reviews");
     let id = &pair.compare(reviews, &Json::Null)["reviews"][0]["id"];
     pair.compare(reviews, &json!({ "id": id, "state": "closed", "reviewer": "ann", "verdict": "fraud" }));
@@ -202,9 +207,11 @@ fn answers_do_not_depend_on_flushes_or_crashes() {
         "INSERT INTO pays (account, at, id, cents) SELECT account, at, 'x' || id, 9
          FROM pays WHERE device = 1",
     );
+
     let subject = json!({ "entity": "user", "key": "a1", "keep_files": true });
     let erased = pair.compare("/api/v1/packs/shop/erase", &subject);
     assert!(erased["deleted"]["TOLLGATE_DECISIONS"].as_u64() > Some(5), "{erased}");
+
     pair.compare_reads();
     flush(&pair.disk);
     pair.disk.kill();
@@ -223,16 +230,19 @@ fn failed_reads_are_errors_and_apply_nothing() {
     let at_us = clock::wall_us() - MINUTE_US;
     succeed(&server, "/pay", &event("first", at_us));
     flush(&server);
+
     // Zeroing the files makes every uncached read fail its checksum.
     let files: Vec<_> =
         data_files(&server).into_iter().map(|path| (fs::read(&path).unwrap(), path)).collect();
     for (bytes, path) in files.iter() {
         fs::write(path, vec![0; bytes.len()]).unwrap();
     }
+
     let mut config = ClientConfig::new();
     let producer: BaseProducer = config.set("bootstrap.servers", server.kafka.to_string()).create().unwrap();
     let record = event("produced", at_us + 1).to_string();
     producer.send(BaseRecord::<(), str>::to("incoming").payload(&record)).unwrap();
+
     for (path, body) in [
         ("/pay", event("second", at_us + 1)),
         ("/api/v1/decisions/first", Json::Null),
@@ -246,6 +256,7 @@ fn failed_reads_are_errors_and_apply_nothing() {
         let reply = send(&server, path, &body);
         assert!(reply.status == 503 && reply.body.contains("disk tier"), "{path} {body}: {}", reply.body);
     }
+
     let report = send(&server, "/api/v1/packs/shop/report", &json!({})).json();
     assert!(report["error"].to_string().contains("disk tier"), "{report}");
     assert!(producer.flush(std::time::Duration::from_secs(1)).is_err(), "the record was acknowledged");
@@ -256,6 +267,7 @@ fn failed_reads_are_errors_and_apply_nothing() {
     producer.flush(wait::TIMEOUT).unwrap();
     server.kill();
     server.restart();
+
     let rows =
         succeed(&server, "/api/v1/sql", &json!({ "sql": "SELECT id, action, label FROM pays ORDER BY id" }));
     assert_eq!(

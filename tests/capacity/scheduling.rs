@@ -80,7 +80,7 @@ struct Outcomes(Mutex<(usize, Vec<FailureKind>)>);
 impl ReplySink for Outcomes {
     fn send(&self, _frames: Vec<u8>, failed: Vec<FailedCall>, arrivals: &[Arrival]) {
         let mut outcomes = self.0.lock().expect("the lock is not poisoned");
-        outcomes.0 += arrivals.iter().map(|it| it.calls as usize).sum::<usize>() - failed.len();
+        outcomes.0 += arrivals.iter().map(|arrival| arrival.calls as usize).sum::<usize>() - failed.len();
         outcomes.1.extend(failed.iter().map(|(_, failure)| failure.kind));
     }
 }
@@ -96,8 +96,13 @@ struct Harness {
 impl Harness {
     fn new() -> Harness {
         let registry = registry(Vec::new());
-        let (log, sink) = Default::default();
-        Harness { engine: leading(&registry, PARTITIONS), registry, ring: Ring::new(PARTITIONS), log, sink }
+        Harness {
+            engine: leading(&registry, PARTITIONS),
+            registry,
+            ring: Ring::new(PARTITIONS),
+            log: ManualLog::default(),
+            sink: Arc::default(),
+        }
     }
 
     fn submit(&mut self, name: &str, values: [i64; 3], padding: usize) {
@@ -106,9 +111,9 @@ impl Harness {
         for value in values {
             writer.put_i64(value);
         }
-
         writer.finish();
         bytes.extend(vec![0; padding]);
+
         let calls = vec![Call {
             handle: 0,
             procedure: self.registry.find(name).expect("the procedure is registered"),
@@ -118,9 +123,8 @@ impl Harness {
             idempotency_key: None,
         }];
 
-        let sink = self.sink.clone();
-        let bytes = bytes.into();
-        let batch = Batch { sink, received_us: 0, bytes, calls, shortage: None };
+        let batch =
+            Batch { sink: self.sink.clone(), received_us: 0, bytes: bytes.into(), calls, shortage: None };
         self.engine.submit(Submission::new(batch, &self.registry, &self.ring, false));
     }
 
@@ -240,7 +244,7 @@ fn blocked_call_does_not_delay_calls_on_other_partitions() {
     };
     let blocked = std::thread::spawn(move || call("Block", 1, 2));
 
-    wait::until(|| IS_BLOCKED.load(SeqCst).then_some(())).expect("the call starts");
+    wait::until_true(|| IS_BLOCKED.load(SeqCst)).expect("the call starts");
     let conflicting = std::thread::spawn(move || call("Step", 2, 3));
     assert!(call("Step", 4, 5) && call("Step", 6, 7));
     assert!(!blocked.is_finished() && !conflicting.is_finished());

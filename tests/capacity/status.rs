@@ -18,20 +18,26 @@ fn status_and_metrics_show_both_tiers() {
                 .to_string(),
         );
     };
-    (0..5).for_each(checkout);
+
+    for id in 0..5 {
+        checkout(id);
+    }
     post("/api/v1/admin/snapshot", "{}");
     server.kill();
     server.restart();
-    (5..7).for_each(checkout);
+    for id in 5..7 {
+        checkout(id);
+    }
 
     let metric = |series: &str| {
         let text = http::get(address, "/metrics").unwrap().body;
         text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse::<f64>().ok()).expect(series)
     };
-    wait::until(|| (metric("tollgate_table_rows{table=\"CHECKOUTS\"}") == 7.0).then_some(())).unwrap();
+    wait::until_true(|| metric("tollgate_table_rows{table=\"CHECKOUTS\"}") == 7.0).unwrap();
     assert_eq!(metric("tollgate_table_disk_rows{table=\"CHECKOUTS\"}"), 5.0);
+
     for name in ["bytes", "cache_bytes", "cache_hits_total", "cache_misses_total"] {
-        wait::until(|| (metric(&format!("tollgate_disk_tier_{name}")) > 0.0).then_some(())).expect(name);
+        wait::until_true(|| metric(&format!("tollgate_disk_tier_{name}")) > 0.0).expect(name);
     }
     assert!(metric("tollgate_time_until_full_seconds{resource=\"memory\"}") > 0.0);
 

@@ -118,8 +118,9 @@ fn read(node: SocketAddr, register: Option<u64>, turn: u64) -> Option<Outcome> {
     };
 
     let response = reply.filter(|reply| reply.status == 200)?.json();
-    let [position, writer] =
-        [0, 1].map(|column| response["results"][0]["rows"][0][column].as_i64().unwrap_or(0));
+    let row = &response["results"][0]["rows"][0];
+    let position = row[0].as_i64().unwrap_or(0);
+    let writer = row[1].as_i64().unwrap_or(0);
     Some(Outcome::LastWrite(position as usize, writer))
 }
 
@@ -148,15 +149,16 @@ fn strictly_serializable_under_network_faults() {
     let (cluster, network) = Cluster::start_with_proxies(&Settings::default());
     run_bank(cluster, failovers().max(5), |cluster, round, wait_for_writes| {
         let leader = cluster.leader();
-        let [one, other] = [1, 2].map(|offset| (leader + offset) % 3);
-        let outbound = [(leader, one), (leader, other)];
-        let inbound = [(one, leader), (other, leader)];
+        let first = (leader + 1) % 3;
+        let second = (leader + 2) % 3;
+        let outbound = [(leader, first), (leader, second)];
+        let inbound = [(first, leader), (second, leader)];
         let (cuts, is_deposed) = match round % 5 {
             0 => ([outbound, inbound].concat(), true),
             1 => (outbound.to_vec(), true),
             2 => (inbound.to_vec(), true),
-            3 => (vec![(leader, one), (one, leader)], false),
-            _ => (vec![(leader, one), (one, leader), (one, other), (other, one)], false),
+            3 => (vec![(leader, first), (first, leader)], false),
+            _ => (vec![(leader, first), (first, leader), (first, second), (second, first)], false),
         };
 
         network.cut(&cuts);
@@ -164,7 +166,7 @@ fn strictly_serializable_under_network_faults() {
             cluster.wait_for_successor(leader);
         } else {
             let is_detected = || report(&cluster.nodes[leader]).caught_up() < 3;
-            wait::until(|| is_detected().then_some(())).expect("the leader detects an unreachable follower");
+            wait::until_true(is_detected).expect("the leader detects an unreachable follower");
         }
 
         wait_for_writes();
@@ -206,13 +208,14 @@ fn strictly_serializable_under_disk_and_clock_faults() {
 fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Cluster, usize, &dyn Fn())) {
     cluster.nodes[0].volt_sql(SCHEMA);
     for id in 0..ACCOUNTS {
-        drop(cluster.nodes[0].volt_sql(&format!("INSERT INTO accounts VALUES ({id}, 0)")));
+        cluster.nodes[0].volt_sql(&format!("INSERT INTO accounts VALUES ({id}, 0)"));
     }
-
     cluster.nodes[0].volt_sql("INSERT INTO tally VALUES (0, 0)");
+
     let clock = AtomicU64::new(1);
     let done = AtomicU64::new(0);
     let should_stop = AtomicBool::new(false);
+
     let client = |node: SocketAddr, reads: bool| {
         let mut calls = Vec::new();
         for turn in (0_u64..).take_while(|_| !should_stop.load(SeqCst)) {
@@ -221,12 +224,9 @@ fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Clus
             let outcome =
                 if reads { read(node, register, turn / 2) } else { Some(write(node, register, began)) };
             done.fetch_add(u64::from(matches!(outcome, Some(Outcome::Done))), SeqCst);
-            calls.extend(outcome.map(|outcome| Call {
-                register,
-                began,
-                ended: clock.fetch_add(1, SeqCst),
-                outcome,
-            }));
+            if let Some(outcome) = outcome {
+                calls.push(Call { register, began, ended: clock.fetch_add(1, SeqCst), outcome });
+            }
             std::thread::park_timeout(std::time::Duration::from_millis(20));
         }
 
@@ -235,8 +235,9 @@ fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Clus
 
     let wait_for_writes = || {
         let wanted = done.load(SeqCst) + 10;
-        wait::until(|| (done.load(SeqCst) >= wanted).then_some(())).expect("writes make progress");
+        wait::until_true(|| done.load(SeqCst) >= wanted).expect("writes make progress");
     };
+
     let calls: Vec<Call> = std::thread::scope(|scope| {
         let ports = cluster.nodes.iter().flat_map(|node| [(node.http, false), (node.http, true)]);
         let clients: Vec<_> = ports.map(|(node, reads)| scope.spawn(move || client(node, reads))).collect();
@@ -249,7 +250,9 @@ fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Clus
         }));
 
         should_stop.store(true, SeqCst);
-        faults.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        if let Err(panic) = faults {
+            std::panic::resume_unwind(panic);
+        }
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
     assert!(calls.iter().any(|call| matches!(call.outcome, Outcome::Balances(1.., _))), "balances were read");
@@ -306,17 +309,18 @@ fn check(calls: &[&Call], journal: &[i64]) {
     // Assign each call a position in the serial order. A read directly follows the last write it saw.
     let mut positions = Vec::new();
     for call in calls {
-        let found: Vec<usize> = (0..journal.len()).filter(|at| journal[*at] == call.began as i64).collect();
+        let found: Vec<usize> =
+            (0..journal.len()).filter(|index| journal[*index] == call.began as i64).collect();
         match (&call.outcome, &found[..]) {
-            (Outcome::Done, [at]) => positions.push((call.began, call.ended, 2 * at + 2)),
-            (Outcome::Unknown, [at]) => positions.push((call.began, u64::MAX, 2 * at + 2)),
+            (Outcome::Done, [index]) => positions.push((call.began, call.ended, 2 * index + 2)),
+            (Outcome::Unknown, [index]) => positions.push((call.began, u64::MAX, 2 * index + 2)),
             (Outcome::Refused | Outcome::Unknown, []) => {}
             (Outcome::Balances(transfers, balances), []) => {
                 assert_eq!(Some(balances), states.get(*transfers), "{call:?} saw a state that never existed");
                 positions.push((call.began, call.ended, 2 * transfers + 1));
             }
             (Outcome::LastWrite(writes, writer), []) => {
-                let last = writes.checked_sub(1).map_or(Some(&0), |at| journal.get(at));
+                let last = writes.checked_sub(1).map_or(Some(&0), |index| journal.get(index));
                 assert_eq!(Some(writer), last, "{call:?} saw an uncommitted write");
                 positions.push((call.began, call.ended, 2 * writes + 1));
             }

@@ -25,7 +25,8 @@ fn has_rows(node: &Server, count: i64) -> bool {
 
 fn wait_for_jump(node: &Server, seconds: i64) {
     let line = format!("\ntollgate_clock_jump_seconds {seconds}\n");
-    wait::until(|| http::get(node.http, "/metrics").ok()?.body.contains(&line).then_some(())).expect(&line);
+    wait::until_true(|| http::get(node.http, "/metrics").is_ok_and(|reply| reply.body.contains(&line)))
+        .expect(&line);
 }
 
 fn accept(node: &Server) {
@@ -44,12 +45,14 @@ fn cluster_wide_clock_jump_is_ignored_until_accepted() {
     }
 
     let leader_index = cluster.leader();
-    let [leader, second, third] = [0, 1, 2].map(|offset| &cluster.nodes[(leader_index + offset) % 3]);
+    let leader = &cluster.nodes[leader_index];
+    let second = &cluster.nodes[(leader_index + 1) % 3];
+    let third = &cluster.nodes[(leader_index + 2) % 3];
     assert!(insert(leader) < tomorrow_us && has_rows(leader, 2));
 
     accept(second);
     let is_warned = || report(third).nodes[0].view.warnings.concat().contains("is ahead of this node's");
-    wait::until(|| is_warned().then_some(())).expect("the difference is reported");
+    wait::until_true(is_warned).expect("the difference is reported");
     assert!(http::get(third.http, "/metrics").unwrap().body.contains("\ntollgate_cluster_warnings 1\n"));
     assert!(insert(leader) < tomorrow_us, "one node does not move the cluster's time");
 
@@ -57,7 +60,7 @@ fn cluster_wide_clock_jump_is_ignored_until_accepted() {
     wait_for_jump(third, 0);
     let leader_index = cluster.leader();
     let leader = &cluster.nodes[leader_index];
-    wait::until(|| has_rows(leader, 0).then_some(())).expect("expiry resumes");
+    wait::until_true(|| has_rows(leader, 0)).expect("expiry resumes");
     assert!(insert(leader) > tomorrow_us);
 }
 

@@ -31,13 +31,17 @@ fn acknowledged_decisions_survive_failovers_exactly_once() {
     let elections = run_cli(&cluster.nodes[(leader + 1) % 3], &["cluster", "elections"]);
     assert!(elections.contains("stopped responding"), "{elections}");
 
-    cluster.nodes.iter_mut().for_each(Server::kill);
-    cluster.nodes.iter_mut().for_each(Server::spawn);
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    for node in &mut cluster.nodes {
+        node.spawn();
+    }
     wait_for_decisions(&audit);
     verify(audit, &mut cluster);
 
     let are_compared = || cluster.nodes.iter().all(|node| report(node).compared_index > 0);
-    wait::until(|| are_compared().then_some(())).expect("the replicas pass the consistency check");
+    wait::until_true(are_compared).expect("the replicas pass the consistency check");
 }
 
 #[test]
@@ -50,15 +54,19 @@ fn idempotent_retries_survive_failover_and_minority_rejects_calls() {
         http::post_with(node.http, "/api/v1/procedures/ValidateEntry", &headers, body).unwrap()
     };
     let response = |node: &Server, key| {
-        wait::until(|| Some(enter(node, key)).filter(|reply| reply.status == 200)).unwrap().body
+        wait::until_matches(|| enter(node, key), |reply| reply.status == 200).unwrap().body
     };
+
     let leader = cluster.leader();
-    let [second, third] = [1, 2].map(|offset| (leader + offset) % 3);
+    let second = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     let first_response = response(&cluster.nodes[second], "a");
+
     // The next call is forwarded to the paused leader, which never responds.
     cluster.nodes[leader].pause();
     assert_ne!(response(&cluster.nodes[second], "b"), first_response);
     assert_eq!(response(&cluster.nodes[third], "a"), first_response);
+
     cluster.nodes[leader].resume();
     let leader = cluster.leader();
     assert_eq!(cluster.nodes[leader].volt_sql("SELECT COUNT(*) FROM card_events"), Some(Value::BigInt(2)));
@@ -68,9 +76,11 @@ fn idempotent_retries_survive_failover_and_minority_rejects_calls() {
     }
     let isolated = &cluster.nodes[leader];
     let read = isolated.connect().call("CARDS.select", &[Value::Integer(1)]).unwrap();
+
     // The read must fail because it could be stale. Its outcome is reported as unknown if it shares a block
     // with a replica consistency check.
     assert!(matches!(read.status, Status::ServerUnavailable | Status::ResponseUnknown), "{:?}", read.status);
+
     let rejected = enter(isolated, "c");
     assert_eq!((rejected.status, &rejected.json()["error"]["code"]), (503, &"no_leader".into()));
     assert_eq!(http::get(isolated.http, "/api/v1/health").unwrap().status, 503);
@@ -87,7 +97,9 @@ fn leadership_transfer_acknowledges_all_applied_records() {
     // Produce to the leader first, then through a follower.
     for distance in [0, 1] {
         let leader = cluster.leader();
-        let hand_over = || drop(transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string()));
+        let hand_over = || {
+            transfer(&cluster.nodes[leader], &((leader + 2) % 3).to_string());
+        };
         cents += KafkaClient::connect(&cluster.nodes[(leader + distance) % 3]).recharge_during(hand_over);
     }
 
@@ -152,7 +164,7 @@ fn hand_over_during(procedure: &'static str) -> (Cluster, usize) {
     let mut connection = cluster.nodes[former].connect();
 
     std::thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]));
-    wait::until(|| is_running(node, procedure).then_some(())).expect("the call is reported as long-running");
+    wait::until_true(|| is_running(node, procedure)).expect("the call is reported as long-running");
     transfer(node, &((former + 1) % 3).to_string());
     (cluster, former)
 }
@@ -165,7 +177,7 @@ fn is_running(node: &Server, procedure: &str) -> bool {
 #[test]
 fn former_leader_cancels_long_call() {
     let (cluster, former) = hand_over_during("Linger");
-    let has_ended = wait::until(|| (!is_running(&cluster.nodes[former], "Linger")).then_some(()));
+    let has_ended = wait::until_true(|| !is_running(&cluster.nodes[former], "Linger"));
     has_ended.expect("the call is canceled before its time limit");
 }
 
@@ -174,7 +186,7 @@ fn node_with_uncancelable_call_gives_up_leadership() {
     let (cluster, stuck) = hand_over_during("Hang");
     let other = &cluster.nodes[(stuck + 1) % 3];
     let is_blocked = || report(&cluster.nodes[stuck]).nodes[0].view.warnings.concat().contains("is blocked");
-    wait::until(|| is_blocked().then_some(())).expect("the stall is reported");
+    wait::until_true(is_blocked).expect("the stall is reported");
 
     let back = ["cluster", "transfer", &stuck.to_string(), "--http", &other.http.to_string()];
     // The blocked node is either rejected as a successor or transfers leadership again.

@@ -23,16 +23,18 @@ fn follower_serves_reads_within_max_age() {
         CREATE STREAM s PARTITION ON COLUMN id (id INTEGER NOT NULL)";
     cluster.nodes[0].volt_sql(ddl);
     cluster.nodes[0].volt_sql("INSERT INTO t VALUES (1), (2), (3), (4); INSERT INTO s SELECT id FROM t");
+
     let leader = cluster.leader();
-    let [follower, other] = [1, 2].map(|offset| (leader + offset) % 3);
+    let follower = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let node = &cluster.nodes[follower];
     let sum = |node: &Server, max_age| query(node, max_age, "SELECT SUM(id) FROM t").json();
     let is_follower_read = |response: &serde_json::Value| {
         response["results"][0]["rows"] == json!([[10]]) && response["age_ms"] != 0
     };
-    wait::until(|| is_follower_read(&sum(node, HOUR)).then_some(()))
-        .expect("the follower serves the read locally");
+    wait::until_true(|| is_follower_read(&sum(node, HOUR))).expect("the follower serves the read locally");
     assert_eq!(sum(node, "0")["age_ms"], 0, "only the leader can serve a read with age 0");
+
     for node in &cluster.nodes {
         assert_eq!(query(node, HOUR, "DELETE FROM t").status, 422);
         let delete = r#"{"sql": "DELETE FROM t"}"#;
@@ -44,11 +46,12 @@ fn follower_serves_reads_within_max_age() {
     cluster.nodes[leader].kill();
     cluster.nodes[other].kill();
     let node = &cluster.nodes[follower];
-    wait::until(|| (sum(node, "500")["error"]["code"] == "no_leader").then_some(()))
+    wait::until_true(|| sum(node, "500")["error"]["code"] == "no_leader")
         .expect("the data becomes too stale");
     let response = sum(node, HOUR);
     assert!(is_follower_read(&response) && response["age_ms"].as_u64() > Some(500), "{response}");
     assert_eq!(query(node, HOUR, "SELECT id FROM t WHERE id = 3").json()["results"][0]["rows"], json!([[3]]));
+
     let rows_of = |partition| {
         let path = format!("/api/v1/streams/s?partition={partition}");
         let page = http::get_with(node.http, &path, &format!("Max-Age-Ms: {HOUR}")).unwrap().json();
@@ -83,9 +86,9 @@ fn newly_joined_node_requires_authentication() {
                 !reply.is_ok_and(|reply| reply.status == 200),
                 "a query succeeded without authentication"
             );
-            has_users.then_some(())
+            has_users
         };
-        wait::until(probe).expect("the node loads the users");
+        wait::until_true(probe).expect("the node loads the users");
     }
 }
 
@@ -106,13 +109,15 @@ fn sums(node: &Server, selector: &str, name: &str, column: &str) -> BTreeMap<i64
 fn statistics_include_all_live_nodes() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
-    let [follower, other] = [1, 2].map(|offset| (leader + offset) % 3);
+    let follower = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let node = &cluster.nodes[follower];
     load(node);
     let cards = |node: &Server| sums(node, "TABLE", "CARDS", "TUPLE_COUNT").into_values().collect::<Vec<_>>();
-    wait::until(|| (cards(node) == [i64::from(CARDS); 3]).then_some(())).expect("each node counts its copy");
+    wait::until_true(|| cards(node) == [i64::from(CARDS); 3]).expect("each node counts its copy");
     let calls = sums(node, "PROCEDURE", "CARDS.insert", "INVOCATIONS");
     assert_eq!(calls.into_values().sum::<i64>(), i64::from(CARDS), "only the leader executes the calls");
+
     for selector in
         ["MANAGEMENT", "LIVECLIENTS", "LATENCY", "COMMANDLOG", "SNAPSHOTSTATUS", "TTL", "PROCEDUREPROFILE"]
     {

@@ -77,14 +77,28 @@ fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
     let header = TableHeader::new(["A", "B", "C"].map(|name| (name, Type::Integer)));
     let mut rows = Vec::new();
     let mut table = TableWriter::new(&mut rows, &header);
-    (0..5).for_each(|_| _ = table.row(|row| _ = row.put_i32(card + 1).put_i32(1).put_i32(4)));
+    for _ in 0..5 {
+        table.row(|row| {
+            row.put_i32(card + 1).put_i32(1).put_i32(4);
+        });
+    }
     table.finish();
+
+    let recharge = parameters(|writer| {
+        writer.put_i32(card).put_i32(1).put_i32(4);
+    });
+    let batch = parameters(|writer| {
+        writer.put_table(&rows);
+    });
+    let update = parameters(|writer| {
+        writer.put_str(&add_cent(card + 2));
+    });
 
     let mut session = PostgresClient::connect(node.postgres);
     [
-        volt(node, "RechargeCard", parameters(|it| _ = it.put_i32(card).put_i32(1).put_i32(4)), 25, None),
-        volt(node, "RechargeCard", parameters(|it| _ = it.put_table(&rows)), 3, Some(5)),
-        volt(node, "@AdHoc", parameters(|it| _ = it.put_str(&add_cent(card + 2))), 2, None),
+        volt(node, "RechargeCard", recharge, 25, None),
+        volt(node, "RechargeCard", batch, 3, Some(5)),
+        volt(node, "@AdHoc", update, 2, None),
         post(
             node.http,
             "/api/v1/procedures/RechargeCard",
@@ -134,7 +148,7 @@ fn assert_invisible(mut cluster: Cluster, fault: impl FnOnce(&mut Cluster, usize
     let wait_for_progress = || {
         for (cents, client) in &clients {
             let before = cents.load(Relaxed);
-            wait::until(|| (cents.load(Relaxed) > before || client.is_finished()).then_some(())).unwrap();
+            wait::until_true(|| cents.load(Relaxed) > before || client.is_finished()).unwrap();
         }
     };
 
@@ -186,7 +200,6 @@ fn assert_not_resubmitted(procedure: &'static str, reason: &str, meanwhile: impl
     let leader = cluster.leader();
     let mut connection = cluster.nodes[(leader + 1) % 3].connect();
     let call = thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]).unwrap());
-
     meanwhile(&mut cluster.nodes[leader]);
     let response = call.join().unwrap();
     assert!(
@@ -209,7 +222,7 @@ fn request_that_crashed_leader_is_not_resubmitted() {
 fn long_request_is_not_resubmitted_after_leader_kill() {
     assert_not_resubmitted("Linger", "long-running", |leader| {
         let is_running = || http::get(leader.http, "/api/v1/health").unwrap().body.contains("Linger");
-        wait::until(|| is_running().then_some(())).expect("the call runs");
+        wait::until_true(is_running).expect("the call runs");
         wait::pause(std::time::Duration::from_millis(RESUBMITTED_RUNTIME_MAX_MS));
         leader.kill();
     });

@@ -71,8 +71,10 @@ fn outdated_or_incompatible_schema_files_leave_schema_unchanged() {
     }
     cluster.bootstrap();
     assert!(cluster.nodes[1].stop().success());
+
     declare(&cluster.nodes[1], "VARCHAR(20)");
     cluster.nodes[1].restart();
+
     for leader in ["1", "2"] {
         cluster.leader();
         transfer(&cluster.nodes[0], leader);
@@ -82,11 +84,13 @@ fn outdated_or_incompatible_schema_files_leave_schema_unchanged() {
 
     // Both rows have the same name, so the UNIQUE constraint cannot be added.
     assert!(cluster.nodes[1].stop().success());
+
     declare(&cluster.nodes[1], "VARCHAR(20) UNIQUE");
     cluster.nodes[1].restart();
     cluster.leader();
     transfer(&cluster.nodes[0], "1");
     assert_eq!(cluster.nodes[0].volt_sql("SELECT COUNT(*) FROM own"), Some(Value::BigInt(2)));
+
     let warnings = report(&cluster.nodes[1]).nodes[0].view.warnings.concat();
     assert!(warnings.starts_with("the schema was not changed"), "{warnings}");
 }
@@ -108,35 +112,41 @@ fn pending_pack_files_do_not_replace_later_deployment() {
         fs::write(pack_directory.join("visit.toml"), policy).unwrap();
         pack_directory.display().to_string()
     };
+
     let restart_with_action = |cluster: &mut Cluster, node: usize, action: &str| {
         assert!(cluster.nodes[node].stop().success());
         write(pack_directory(&cluster.nodes[node]), action);
         cluster.nodes[node].restart();
     };
+
     let action_under = |cluster: &mut Cluster, leader: &str| {
         cluster.leader();
         transfer(&cluster.nodes[0], leader);
         cluster.nodes[0].post_ok("/visit", &json!({ "k": 1 }))["action"].clone()
     };
+
     for node in cluster.nodes.iter() {
-        drop(write(pack_directory(node), "PASS"));
+        write(pack_directory(node), "PASS");
     }
     cluster.bootstrap();
 
     restart_with_action(&mut cluster, 1, "REVIEW");
     cluster.leader();
+
     let elsewhere = tempfile::tempdir().unwrap();
     let node = &cluster.nodes[0];
     let pack = write(elsewhere.path().join("limit"), "BLOCK");
     let deployed =
         node.command(&["rules", "deploy", &pack, "--http", &node.http.to_string()]).output().unwrap();
     assert!(deployed.status.success(), "{deployed:?}");
+
     // The deployment prints a warning only if the leader's pack files are older than another node's. On a
     // busy machine, node 1, which has the newest files, may have become the leader.
     let is_warned = String::from_utf8_lossy(&deployed.stderr).contains("started with newer schemas");
     if !is_warned {
         cluster.nodes[1].wait_for_log("from this node's files: ruleset");
     }
+
     // Copying the same files to another node, or reloading them, does not make them newer.
     restart_with_action(&mut cluster, 2, "REVIEW");
     cluster.leader();
@@ -149,6 +159,7 @@ fn pending_pack_files_do_not_replace_later_deployment() {
     // Node 0's pack files count as outdated, even while it is the leader, until node 1 is reverted to the
     // same files.
     assert_eq!(action_under(&mut cluster, "0"), "REJECT");
+
     restart_with_action(&mut cluster, 1, "PASS");
     let passes = || {
         let reply = http::post_json(cluster.nodes[0].http, "/visit", r#"{ "k": 1 }"#).ok()?;
@@ -191,6 +202,7 @@ fn producer_and_consumer_group_survive_failovers() {
 
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
+
     let mut config = ClientConfig::new();
     config
         .set("bootstrap.servers", cluster.nodes[1].kafka.to_string())
@@ -215,12 +227,12 @@ fn producer_and_consumer_group_survive_failovers() {
 
         cluster.fail_over();
         producer.flush(wait::TIMEOUT).unwrap();
-        let has_all = wait::until(|| {
+
+        let has_all = wait::until_true(|| {
             while let Some(Ok(alert)) = consumer.poll(Duration::ZERO) {
                 assert!(read.insert((alert.partition(), alert.offset())), "an alert is read once");
             }
-            (read.len() >= round * RECORDS && consumer.commit_consumer_state(CommitMode::Sync).is_ok())
-                .then_some(())
+            read.len() >= round * RECORDS && consumer.commit_consumer_state(CommitMode::Sync).is_ok()
         });
         assert!(has_all.is_some(), "{} alerts in round {round}", read.len());
     }

@@ -16,7 +16,7 @@ use std::{
 use tollgate_schema::value::Value;
 
 fn wait_for_log(node: &Server, text: &str) {
-    wait::until(|| node.log().contains(text).then_some(())).unwrap_or_else(|| panic!("no {text:?}"));
+    wait::until_true(|| node.log().contains(text)).unwrap_or_else(|| panic!("no {text:?}"));
 }
 
 /// Runs a command that must fail and returns its standard error.
@@ -27,7 +27,9 @@ fn run_failing(node: &Server, arguments: &[&str]) -> String {
 
     // Wait with a timeout, because a server that starts by mistake never exits.
     let status = wait::until(|| child.try_wait().unwrap());
-    child.kill().and_then(|()| child.wait()).unwrap();
+    child.kill().unwrap();
+    child.wait().unwrap();
+
     let errors = fs::read_to_string(errors.path()).unwrap();
     assert!(status.is_some_and(|status| !status.success()), "{arguments:?}: {errors}");
     errors
@@ -47,19 +49,26 @@ fn scale_out_disk_loss_and_node_replacement_under_load() {
     let mut cluster = Cluster::prepare(4, &Settings::default());
     let audit = tap(&cluster);
     let mut fourth = cluster.nodes.pop().unwrap();
+
     fs::rename(standalone.data_directory(), cluster.nodes[0].data_directory()).unwrap();
     cluster.nodes[0].restart();
     wait_for_decisions(&audit);
-    cluster.nodes[1..].iter_mut().for_each(Server::spawn);
+
+    for node in &mut cluster.nodes[1..] {
+        node.spawn();
+    }
     wait_for_log(&cluster.nodes[1], "is not in a cluster");
     assert!(
         run_failing(&cluster.nodes[1], &["cluster", "init"])
             .contains("run `tollgate cluster init` on that node")
     );
+
     programs::run(&mut cluster.nodes[0].command(&["cluster", "init"]));
     assert_eq!(run_cli(&cluster.nodes[0], &["cluster", "add", "2"]), "2 has caught up and is now a voter\n");
+
     cluster.leader();
     assert!(run_failing(&fourth, &["cluster", "init"]).contains("already belongs to a cluster"));
+
     // Reuse the name of the first seed node. That node handles the join and always considers itself alive, so
     // the name is certain to be reported as taken.
     assert!(run_failing(&fourth, &["serve", "--name", "0"]).contains("a running node is already named 0"));
@@ -79,6 +88,7 @@ fn scale_out_disk_loss_and_node_replacement_under_load() {
     cluster.nodes[leader] = fourth;
     cluster.leader();
     assert_eq!(transfer(&cluster.nodes[0], "3"), "3 is now the leader\n");
+
     wait_for_decisions(&audit);
     verify(audit, &mut cluster);
 }
@@ -87,12 +97,16 @@ fn scale_out_disk_loss_and_node_replacement_under_load() {
 fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     const DDL: &str = "CREATE TABLE t (id INTEGER)";
     const PACK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus");
+
     let mut cluster = Cluster::start(&Settings::default());
     let rosters = [0, 1].map(|node| cluster.nodes[node].data_directory().join("nodes.json"));
     let read = |path| serde_json::from_slice::<serde_json::Map<String, Json>>(&fs::read(path).ok()?).ok();
     let are_written = || rosters.iter().all(|path| read(path).is_some_and(|nodes| nodes.len() == 3));
-    wait::until(|| are_written().then_some(())).expect("each node has recorded its peers");
-    cluster.nodes.iter_mut().for_each(Server::kill);
+    wait::until_true(are_written).expect("each node has recorded its peers");
+
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
     // Make the other nodes record node 2 as running a release with a lower cluster version.
     for path in &rosters {
         let mut nodes = read(path).unwrap();
@@ -100,14 +114,20 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
         last["cluster_version"] = 9.into();
         fs::write(path, Json::Object(nodes).to_string()).unwrap();
     }
-    cluster.nodes[..2].iter_mut().for_each(Server::spawn);
-    cluster.nodes[..2].iter_mut().for_each(Server::wait_until_healthy);
+    for node in &mut cluster.nodes[..2] {
+        node.spawn();
+    }
+    for node in &mut cluster.nodes[..2] {
+        node.wait_until_healthy();
+    }
+
     let node = &cluster.nodes[0];
     let upgrade_notice = "is not active until these nodes are upgraded or removed: 2";
     let http = node.http.to_string();
     let volt = node.volt.to_string();
     assert!(run_failing(node, &["rules", "deploy", PACK, "--http", &http]).contains(upgrade_notice));
     assert!(run_failing(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(upgrade_notice));
+
     let status = status_of(node);
     assert!(status.contains(", cluster version 9):") && status.contains(upgrade_notice), "{status}");
     load(node);
@@ -122,11 +142,13 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
 fn advice_after_quorum_loss_preserves_last_replica() {
     let mut cluster = Cluster::start(&Settings::default());
     let survivor = cluster.leader();
-    let [wiped, dead] = [1, 2].map(|offset| (survivor + offset) % 3);
+    let wiped = (survivor + 1) % 3;
+    let dead = (survivor + 2) % 3;
     let survivor_http = cluster.nodes[survivor].http.to_string();
+
     cluster.nodes[dead].kill();
     let is_detected = || report(&cluster.nodes[survivor]).nodes.iter().any(|node| !node.view.is_alive);
-    wait::until(|| is_detected().then_some(())).expect("the dead node is detected");
+    wait::until_true(is_detected).expect("the dead node is detected");
     let leader =
         report(&cluster.nodes[survivor]).leader().expect("two nodes form a quorum").view.name.clone();
     let rejected =
@@ -154,21 +176,25 @@ fn stale_copy_of_member_directory_is_detected() {
     if fs::metadata(scratch.path()).unwrap().created().is_err() {
         // The test harness would capture and hide the output of `eprintln!`.
         let notice = b"skipped: the stale member copy test requires a file system with creation times\n";
-        return std::io::Write::write_all(&mut std::io::stderr(), notice).unwrap();
+        std::io::Write::write_all(&mut std::io::stderr(), notice).unwrap();
+        return;
     }
+
     cluster.nodes[0].volt_sql("CREATE TABLE t (id INTEGER)");
     let leader = cluster.leader();
-    let [absent, copied] = [1, 2].map(|offset| (leader + offset) % 3);
+    let absent = (leader + 1) % 3;
+    let copied = (leader + 2) % 3;
     let directory = cluster.nodes[copied].data_directory();
     let old = scratch.path().join("old");
     let copy =
         |from: &Path, to: &Path| programs::run(Command::new("cp").arg("-pR").arg(from.join(".")).arg(to));
+
     cluster.nodes[copied].kill();
     copy(&directory, &old);
     cluster.nodes[copied].restart();
     cluster.nodes[absent].kill();
     for id in 0..20 {
-        drop(cluster.nodes[leader].volt_sql(&format!("INSERT INTO t VALUES ({id})")));
+        cluster.nodes[leader].volt_sql(&format!("INSERT INTO t VALUES ({id})"));
     }
     for node in [leader, copied] {
         cluster.nodes[node].kill();
@@ -185,6 +211,7 @@ fn stale_copy_of_member_directory_is_detected() {
     // A real volume snapshot would preserve this file's creation time, but the test's copy does not. Remove
     // the file so that the node cannot use it to detect the copy.
     fs::remove_file(directory.join("birth")).unwrap();
+
     for node in [absent, copied] {
         cluster.nodes[node].spawn();
     }
@@ -209,8 +236,8 @@ fn member_with_truncated_log_does_not_start() {
         .expect("the follower records the commit index");
     node.kill();
 
-    let (path, at) = last_decision(node).expect("the record is in the log");
-    fs::File::options().write(true).open(path).unwrap().set_len(at as u64).unwrap();
+    let (path, offset) = last_decision(node).expect("the record is in the log");
+    fs::File::options().write(true).open(path).unwrap().set_len(offset as u64).unwrap();
     assert!(run_failing(node, &["serve"]).contains("the end of the log is corrupt"));
 }
 
@@ -218,15 +245,17 @@ fn member_with_truncated_log_does_not_start() {
 fn last_decision(node: &Server) -> Option<(PathBuf, usize)> {
     const ROW: &[u8] = b"the last decision";
     fs::read_dir(node.data_directory().join("log")).ok()?.flatten().find_map(|file| {
-        let at = fs::read(file.path()).ok()?.windows(ROW.len()).position(|bytes| bytes == ROW)?;
-        Some((file.path(), at))
+        let offset = fs::read(file.path()).ok()?.windows(ROW.len()).position(|bytes| bytes == ROW)?;
+        Some((file.path(), offset))
     })
 }
 
 #[test]
 fn node_with_separate_data_does_not_start_while_seed_serves() {
     let mut cluster = Cluster::prepare(2, &Settings::default());
-    cluster.nodes.iter().for_each(init);
+    for node in &cluster.nodes {
+        init(node);
+    }
     let [founder, stray] = &mut cluster.nodes[..] else { panic!("expected two nodes") };
     founder.restart();
     assert!(run_failing(stray, &["serve"]).contains("the seed 0 is already serving"));
@@ -251,6 +280,7 @@ fn restore(node: &mut Server) {
 #[test]
 fn restored_member_requires_init_and_supersedes_old_members() {
     const SUPERSEDED: &str = "was superseded by cluster epoch";
+
     let mut cluster = Cluster::start(&Settings::default());
     cluster.nodes[0].volt_sql("CREATE TABLE t (id INTEGER)");
     transfer(&cluster.nodes[0], "0");
@@ -262,13 +292,15 @@ fn restored_member_requires_init_and_supersedes_old_members() {
     assert!(http::get(restored.http, "/api/v1/packs").is_err());
 
     returning.kill();
-    wait::until(|| report(running).leader().is_none().then_some(())).expect("the quorum is lost");
+    wait::until_true(|| report(running).leader().is_none()).expect("the quorum is lost");
     init(restored);
     restored.wait_until_healthy();
     wait_for_log(running, SUPERSEDED);
     assert!(run_failing(returning, &["serve"]).contains(SUPERSEDED));
+
     restored.kill();
     assert!(!running.wait_for_exit().success());
+
     for old in [running, returning] {
         assert!(
             run_failing(old, &["serve"]).contains(SUPERSEDED),
@@ -276,7 +308,10 @@ fn restored_member_requires_init_and_supersedes_old_members() {
         );
         fs::remove_dir_all(old.data_directory()).unwrap();
     }
-    cluster.nodes.iter_mut().for_each(Server::spawn);
+
+    for node in &mut cluster.nodes {
+        node.spawn();
+    }
     cluster.leader();
     cluster.nodes[0].volt_sql("INSERT INTO t VALUES (1)");
 }
@@ -298,9 +333,9 @@ fn node_with_corrupt_record(snapshots: i64) -> Server {
 
     assert!(node.stop().success());
 
-    let (path, at) = last_decision(&node).expect("the record is in the log");
+    let (path, offset) = last_decision(&node).expect("the record is in the log");
     let mut bytes = fs::read(&path).unwrap();
-    bytes[at] ^= 1;
+    bytes[offset] ^= 1;
     fs::write(path, bytes).unwrap();
     node
 }
@@ -349,7 +384,8 @@ fn certificates(directory: &Path) -> String {
 
 #[test]
 fn joining_requires_trusted_certificate_and_matching_settings() {
-    let [trusted, untrusted] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let trusted = tempfile::tempdir().unwrap();
+    let untrusted = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::prepare(
         3,
         &Settings { dynamic_sections: certificates(trusted.path()), ..Settings::default() },

@@ -31,7 +31,7 @@ fn tap(cluster: &Cluster) -> Audit {
 
 fn wait_for_decisions(audit: &Audit) {
     let wanted = audit.seen().acknowledged + 30;
-    wait::until(|| (audit.seen().acknowledged >= wanted).then_some(())).expect("taps are acknowledged");
+    wait::until_true(|| audit.seen().acknowledged >= wanted).expect("taps are acknowledged");
 }
 
 fn verify(mut audit: Audit, cluster: &mut Cluster) {

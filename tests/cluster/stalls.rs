@@ -72,7 +72,9 @@ fn full_output_pipe_blocks_neither_calls_nor_panics_nor_exits() {
 fn status_reports_only_the_named_node() {
     let named = Server::start();
     let other = Server::start();
-    let [http, volt, other_volt] = [named.http, named.volt, other.volt].map(|address| address.to_string());
+    let http = named.http.to_string();
+    let volt = named.volt.to_string();
+    let other_volt = other.volt.to_string();
     for option in [["--http", http.as_str()], ["--server", volt.as_str()]] {
         let output = named.command(&["status"]).args(option).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout);

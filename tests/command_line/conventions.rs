@@ -14,13 +14,16 @@ fn commands_reach_only_the_named_node() {
     let settings = Settings { partitions: 1, keys: "compiled_schemas = false", ..Settings::default() };
     let named = Server::with(&settings);
     let mut other = Server::prepare(&settings);
+
     // A restored copy has the same database ID and host ID as the original.
     let directory = tempfile::tempdir().unwrap();
     let [backup, copy] = ["backup", "copy"].map(|name| directory.path().join(name).display().to_string());
     assert_eq!(outcome(&mut named.command(&["backup", &backup, "--url", &named.http.to_string()])).code, 0);
     assert_eq!(outcome(&mut other.command(&["restore", &backup, "--data-dir", &copy])).code, 0);
+
     other.arguments.push(format!("--data-dir={copy}"));
     other.restart();
+
     let [url, other_url] = [&named, &other].map(|server| format!("http://{}/", server.http));
     let run =
         |variable: &str, arguments: &[&str]| outcome(named.command(arguments).env("TOLLGATE_URL", variable));
@@ -41,6 +44,7 @@ fn commands_reach_only_the_named_node() {
             assert!(shown.out.to_lowercase().contains("marker"), "{options:?}: {shown:?}");
         }
     }
+
     for (variable, arguments, expected) in [
         (other_url.as_str(), &["sql", "DROP TABLE marker", "--volt-address", &port][..], "different nodes"),
         (&url, &["sql", "DROP TABLE marker", "--url", ""], "--url is not"),
@@ -95,6 +99,7 @@ fn flags_override_the_environment_and_logs_are_json() {
     server.arguments.extend(["--log-format=json".to_string(), format!("--http-port={}", server.http.port())]);
     server.credentials.user = "ann".into();
     server.credentials.password = "491827364550918273".into();
+
     server.restart();
     let status = outcome(&mut server.command(&["status", "--json", "--url", &server.http.to_string()]));
     assert_eq!((status.code, status.json()["health"]["partitions"].as_array().unwrap().len()), (0, 1));

@@ -58,6 +58,7 @@ fn simulators_keep_running_after_authentication_is_enabled() {
         let mut lines = BufReader::new(demo.stderr.take().unwrap()).lines().map(Result::unwrap);
         let mut wait_for_report = || lines.any(|line| line.contains(" p99 "));
         let has_started = wait_for_report();
+
         let status = |method, path, body: &str| {
             let response = request(&http.into(), &Credentials::default(), method, path, body.as_bytes());
             response.map_or(0, |response| response.status)
@@ -65,11 +66,13 @@ fn simulators_keep_running_after_authentication_is_enabled() {
         let ann = r#"{"password": "twelve letters or more", "roles": ["admin"]}"#;
         let statuses = [status("POST", "/api/v1/users/ann", ann), status("GET", "/api/v1/status", "")];
         let has_continued = wait_for_report() && wait_for_report();
+
         programs::signal(demo.id(), libc::SIGTERM);
         let rest: Vec<String> = lines.collect();
         let ended = demo.wait_with_output().unwrap();
         assert!(has_started && has_continued && ended.status.success(), "{kind}: {rest:?}");
         assert_eq!(statuses, [200, 401], "{kind}");
+
         let summary: serde_json::Value = serde_json::from_slice(&ended.stdout).unwrap();
         assert_eq!(summary[failures], 0, "{summary}");
         assert_eq!(summary["fraud_read"], summary["fraud"], "{summary}");

@@ -18,6 +18,7 @@ fn default_database_has_no_metro_even_after_restore() {
     let data = server.data_directory();
     fs::remove_file(data.with_file_name("tollgate.toml")).unwrap();
     server.arguments = vec!["serve".into(), "--create".into(), format!("--data-dir={}", data.display())];
+
     let ports = [
         ("volt", server.volt),
         ("http", server.http),
@@ -25,6 +26,7 @@ fn default_database_has_no_metro_even_after_restore() {
         ("postgres", server.postgres),
     ];
     server.arguments.extend(ports.map(|(name, address)| format!("--{name}-port={}", address.port())));
+
     server.restart();
     let create = "CREATE TABLE cards (id BIGINT NOT NULL PRIMARY KEY)";
     assert!(server.connect().call("@AdHoc", &[create.into()]).unwrap().is_success());
@@ -32,6 +34,7 @@ fn default_database_has_no_metro_even_after_restore() {
         let failed = outcome(server.command(arguments).args(["--server", &server.volt.to_string()]));
         assert!(failed.code == 1 && failed.err.contains("init --example metro"), "{failed:?}");
     }
+
     server.kill();
     server.restart();
     assert!(!has_metro(&server));

@@ -18,9 +18,12 @@ fn generated_project_builds_and_passes_its_test() {
     run(Command::new(env!("CARGO_BIN_EXE_tollgate")).args(["new", "--tollgate", repository]).arg(&project));
 
     let cargo = |arguments: &[&str]| {
-        let output =
-            Command::new(env!("CARGO")).args(arguments).arg("--offline").current_dir(&project).output();
-        let output = output.unwrap();
+        let output = Command::new(env!("CARGO"))
+            .args(arguments)
+            .arg("--offline")
+            .current_dir(&project)
+            .output()
+            .unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success() && !errors.contains("warning"), "{errors}");
         String::from_utf8(output.stdout).unwrap()
@@ -28,6 +31,7 @@ fn generated_project_builds_and_passes_its_test() {
     let dependencies = cargo(&["tree", "--depth=1", "--prefix=none"]);
     let library = format!("tollgate v{} ({repository})", env!("CARGO_PKG_VERSION"));
     assert_eq!(dependencies.lines().skip(1).collect::<Vec<_>>(), [library]);
+
     let metadata: serde_json::Value =
         serde_json::from_str(&cargo(&["metadata", "--no-deps", "--format-version=1"])).unwrap();
     let target = |member: &str| metadata["packages"][0]["targets"][0][member].as_str().unwrap();

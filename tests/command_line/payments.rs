@@ -88,6 +88,7 @@ fn analyze_past_payments(directory: &Path, server: SocketAddr) {
             .expect("the policy is in the report")["all"];
         [&all["frauds"], &all["declined"]["frauds"]].map(|count| count.as_u64().expect("a number"))
     };
+
     let [known, caught] = frauds();
     assert!((1..known).contains(&caught), "{caught} of {known}");
     let late = rules("label payments_pack.transactions payments-chargebacks.csv")["labelled"].as_u64();
@@ -110,6 +111,7 @@ fn rules_can_be_deployed_under_load() {
         let found = lines.by_ref().map(|line| line.expect("valid UTF-8")).find(|line| line.contains(text));
         found.unwrap_or_else(|| panic!("the demo exited before printing {text:?}"))
     };
+
     let console = line_with("the console is at ");
     let address =
         console.split("http://").nth(1).and_then(|rest| rest.split('/').next()).expect("an address");

@@ -22,8 +22,10 @@ fn packs_are_checked_together() {
     let policy = fs::read_to_string(format!("{bonus}/claims.toml")).unwrap();
     fs::write(other.join("claims.toml"), policy.replace("ClaimBonus", "ClaimAgain")).unwrap();
     assert_eq!(run(directory.path(), &["rules", "check", "other"]).code, 0);
+
     let together = run(directory.path(), &["rules", "check", bonus, "other"]);
     assert_eq!(together.code, 1, "{together:?}");
+
     let conflict = "policy claims of pack bonus already uses path /api/v1/bonus/claims; choose a different path for \
          policy claims of pack other";
     assert!(together.out.contains("bonus: no errors") && together.out.contains(conflict), "{together:?}");
@@ -36,8 +38,10 @@ fn packs_are_checked_together() {
         together.code == 1 && together.out.contains("table CLAIMS is already declared by pack bonus"),
         "{together:?}"
     );
+
     fs::remove_file(other.join("schema.sql")).unwrap();
     assert_eq!(run(directory.path(), &["rules", "check", bonus, "other"]).code, 0);
+
     fs::copy(format!("{bonus}/claims.test.toml"), other.join("claims.test.toml")).unwrap();
     assert_eq!(run(directory.path(), &["rules", "test", bonus, "other"]).code, 0);
 }
@@ -49,6 +53,7 @@ fn commands_without_server() {
 
     let help = run(directory, &["--help"]);
     assert_eq!((help.code, help.err.as_str()), (0, ""));
+
     let commands = ["demo", "init", "serve", "load", "call", "status", "stream", "simulate", "replay", "log"];
     for command in commands.into_iter().chain(["backup", "restore"]) {
         assert!(help.out.contains(&format!("\n  {command}")), "{command} in {}", help.out);
@@ -65,6 +70,7 @@ fn commands_without_server() {
         !directory.join("tollgate-data").exists(),
         "the data directory is created next to the configuration file"
     );
+
     let again = run(directory, &["init", "--dir", "conf"]);
     assert!(again.code == 1 && again.err.contains("already exists; choose another directory"), "{again:?}");
 
@@ -92,13 +98,16 @@ fn commands_without_server() {
         outcome.code == 1 && outcome.err.contains("or specify another address with --url"),
         "{outcome:?}"
     );
+
     let outcome = run(directory, &["backup", "copies", "--http", "127.0.0.1:1"]);
     assert!(
         outcome.code == 1 && outcome.err.contains("no server is listening on 127.0.0.1:1"),
         "{outcome:?}"
     );
+
     let outcome = run(directory, &["restore", "conf"]);
     assert!(outcome.code == 1 && outcome.err.contains("no backup found in conf"), "{outcome:?}");
+
     for subcommand in ["verify", "inspect"] {
         let outcome = run(directory, &["log", subcommand, "conf"]);
         assert!(outcome.code == 1 && outcome.err.contains("no write-ahead log found in conf"), "{outcome:?}");
@@ -209,7 +218,6 @@ fn sql(fixture: &Fixture) {
         "more.sql",
         "ALTER TABLE shops ADD COLUMN city VARCHAR(9) DEFAULT 'Wien';\nSELECT * FROM shops",
     );
-
     let result = fixture.run(&["sql", "--file", "more.sql"]);
     assert!(result.code == 0 && result.out.contains("Wien"), "{result:?}");
 
@@ -321,8 +329,10 @@ fn simulate_and_tail(fixture: &Fixture) {
         without_cards.code == 1 && without_cards.err.contains("`tollgate simulate cards --create-only"),
         "{without_cards:?}"
     );
+
     let created = fixture.run(&["simulate", "cards", "--cards", "50", "--create-only"]);
     assert_eq!(created.code, 0, "{created:?}");
+
     let riders = ["simulate", "riders", "--cards", "50", "--rate", "500", "--seconds", "1", "--json"];
     // On a busy machine, a timed run can end before it has made enough calls.
     let summary = |arguments: &[&str]| {
@@ -330,25 +340,29 @@ fn simulate_and_tail(fixture: &Fixture) {
         assert_eq!(outcome.code, 0, "{outcome:?}");
         outcome.json()
     };
+
     let mut total_frauds = 0;
     let ride = || {
         let line = summary(&riders);
         let [decisions, frauds] = ["decisions", "fraud"].map(|key| line[key].as_u64().unwrap());
         total_frauds += frauds;
-        (decisions > 100 && frauds > 0).then_some(())
+        decisions > 100 && frauds > 0
     };
-    wait::until(ride).expect("50 cards at this rate cause double taps");
+    wait::until_true(ride).expect("50 cards at this rate cause double taps");
     let trains = ["simulate", "trains", "--rate", "20", "--seconds", "0.5", "--json"];
-    wait::until(|| (summary(&trains)["train_events"].as_u64() > Some(8)).then_some(())).expect("trains run");
+    wait::until_true(|| summary(&trains)["train_events"].as_u64() > Some(8)).expect("trains run");
 
     let frauds = fixture.run(&["stream", "tail", "fraud", "--json"]);
     assert_eq!(frauds.code, 0, "{frauds:?}");
     assert_eq!(frauds.out.lines().count() as u64, total_frauds);
+
     let frauds = fixture.run(&["stream", "tail", "fraud"]);
     let time = frauds.out.split(' ').nth(1).expect("an offset, then a time");
     assert!(time.ends_with('Z') && time.contains('T'), "{time}");
+
     let none = fixture.run(&["stream", "tail", "fraud", "--partition", "9"]);
     assert!(none.code == 1 && none.err.contains("FRAUD has partitions 0 to 3"), "{none:?}");
+
     let none = fixture.run(&["stream", "tail", "fraut"]);
     assert!(none.code == 1 && none.err.contains("did you mean FRAUD?"), "{none:?}");
 }

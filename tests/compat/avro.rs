@@ -158,7 +158,8 @@ fn undecodable_records_become_dead_letters() {
     let dead_letters = read(&server, "recharges.avro.errors", values.len());
     let reason = |letter: &OwnedMessage| {
         let headers = letter.headers().expect("a dead letter has headers");
-        let found = headers.iter().find(|header| header.key == "tollgate.error").and_then(|it| it.value);
+        let found =
+            headers.iter().find(|header| header.key == "tollgate.error").and_then(|header| header.value);
         String::from_utf8_lossy(found.expect("missing error header")).into_owned()
     };
 
@@ -215,6 +216,7 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
     }
 
     std::fs::write(pack.join("schema.sql"), schema).unwrap();
+
     let keys = "token_key_file = 'key'";
     let shell = "echo a-key-that-is-long-enough-for-tokens >key";
     let registry = Server::start();
@@ -222,8 +224,8 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
     let server =
         Server::with(&Settings { packs: vec![pack], keys, shell, dynamic_sections, ..Settings::default() });
     let mut command = tools::kafka::python("confluent-kafka", "nested_records.py");
-
     programs::run(command.arg(server.kafka.to_string()).arg("produce").arg(registry.http.to_string()));
+
     for format in FORMATS {
         for (table, condition) in
             [("rows", "pan IS NULL"), ("events", "tagged = 1 AND pan <> '4111111111111111'")]

@@ -92,7 +92,7 @@ impl Store {
     }
 
     fn wait_until_held(&self) {
-        wait::until(|| self.is_held().then_some(())).expect("timed out waiting for the held write");
+        wait::until_true(|| self.is_held()).expect("timed out waiting for the held write");
     }
 }
 
@@ -106,7 +106,8 @@ impl Cards {
         self.0 += 1;
         line::new_card(&mut server.connect(), self.0 as i32, 100);
         let timestamp_us = clock::wall_us();
-        wait::until(|| (clock::wall_us() > timestamp_us).then_some((timestamp_us, self.0))).unwrap()
+        wait::until_true(|| clock::wall_us() > timestamp_us).unwrap();
+        (timestamp_us, self.0)
     }
 }
 
@@ -130,7 +131,7 @@ fn wait_for_leaders_backup(nodes: &[Server]) {
     let last_success = |node| metric(node, "tollgate_backup_last_success_timestamp_seconds");
     let is_backed_up =
         || matches!(Vec::from_iter(nodes.iter().filter_map(last_success))[..], [at_s] if at_s > now_s);
-    wait::until(|| is_backed_up().then_some(())).expect("timed out waiting for a backup");
+    wait::until_true(is_backed_up).expect("timed out waiting for a backup");
 }
 
 fn wait_for_error(server: &Server, part: &str) {
@@ -152,6 +153,7 @@ fn s3_backups_are_restorable_after_faults() {
     let service = Service::start("object_store.py");
     let store = Store { service, directory: tempfile::tempdir().unwrap() };
     store.write_credentials(&store.service.startup_values[1]);
+
     kill_command_at_each_step(&store);
     kill_node_at_each_step(&store);
     recover_from_outage_and_bad_credentials(&store);
@@ -167,6 +169,7 @@ fn kill_command_at_each_step(store: &Store) {
     let backup = || store.command(&server, &["backup", "--to", location, "--http", &http]);
     let (first_us, _) = cards.add(&server);
     programs::run(&mut backup());
+
     // The steps cover uploading the log, snapshots and manifest, and deleting the previous backup.
     let mut restored = 1;
     let mut was_complete = Vec::new();
@@ -176,9 +179,9 @@ fn kill_command_at_each_step(store: &Store) {
         store.gate(&format!("hold/{step}"));
 
         let mut command = backup().stdout(Stdio::null()).spawn().unwrap();
-        let held_or_exited =
-            wait::until(|| (store.is_held() || command.try_wait().unwrap().is_some()).then_some(()));
-        command.kill().and_then(|()| command.wait()).unwrap();
+        let held_or_exited = wait::until_true(|| store.is_held() || command.try_wait().unwrap().is_some());
+        command.kill().unwrap();
+        command.wait().unwrap();
         store.gate("open");
 
         let before = std::mem::replace(&mut restored, store.restored_rows("by hand", None));
@@ -195,13 +198,16 @@ fn kill_command_at_each_step(store: &Store) {
         }
     }
     assert!(was_complete.contains(&false) && was_complete.contains(&true), "{was_complete:?}");
+
     programs::run(&mut backup());
     assert_eq!(store.target("by hand").list("backups").unwrap().len(), 1);
 
     let error = run_failing(backup().env("AWS_SECRET_ACCESS_KEY", "hidden"));
     assert!(error.contains("check the credentials") && !error.contains("hidden"), "{error}");
+
     let error = run_failing(&mut store.command(&server, &["restore", "s3://copies/nothing"]));
     assert!(error.contains("no complete backup found in s3://copies/nothing"), "{error}");
+
     let target = store.target("by hand");
     let (name, _) =
         target.list("pieces").unwrap().into_iter().rfind(|(name, _)| name.contains(".log")).unwrap();
@@ -219,11 +225,13 @@ fn kill_node_at_each_step(store: &Store) {
     store.wait_until_held();
     server.kill();
     store.gate("open");
+
     let mut restore_points = Vec::new();
     for step in 1..=8 {
         server.restart();
         restore_points.push(cards.add(&server));
         wait_for_backup(&server);
+
         store.gate(&format!("hold/{step}"));
         restore_points.push(cards.add(&server));
         snapshot(&server);
@@ -234,6 +242,7 @@ fn kill_node_at_each_step(store: &Store) {
         let rows = store.restored_rows("killed", None);
         assert!((cards.0 - 1..=cards.0).contains(&rows), "step {step}: {rows} rows of {}", cards.0);
     }
+
     server.restart();
     wait_for_backup(&server);
     for (timestamp_us, rows) in restore_points.into_iter().step_by(5) {
@@ -251,6 +260,7 @@ fn kill_node_at_each_step(store: &Store) {
     server.restart();
     let count = [Value::Varchar("SELECT COUNT(*) FROM cards".to_string())];
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &count), Some(Value::BigInt(cards.0 as i64)));
+
     cards.add(&server);
     wait_for_backup(&server);
     assert_eq!(store.restored_rows("killed", None), cards.0);
@@ -260,18 +270,22 @@ fn recover_from_outage_and_bad_credentials(store: &Store) {
     let server = Server::with(&store.settings("away", "1h"));
     let mut cards = Cards::default();
     wait_for_backup(&server);
+
     store.gate("away");
     wait_for_error(&server, "503 ServiceUnavailable");
     let (timestamp_us, _) = cards.add(&server);
+
     store.write_credentials("hidden");
     store.gate("open");
     wait_for_error(&server, "check the credentials");
+
     cards.add(&server);
     store.write_credentials(&store.service.startup_values[1]);
     wait_for_backup(&server);
     wait::until(|| metric(&server, "tollgate_backup_failing").filter(|value| *value == 0.0))
         .expect("backups did not recover");
     assert_eq!([Some(timestamp_us), None].map(|until_us| store.restored_rows("away", until_us)), [1, 2]);
+
     let log = server.wait_for_log("backup failed and will be retried");
     assert!(!log.contains("hidden"), "{log}");
     assert!(!log.contains(&store.service.startup_values[1]), "{log}");
@@ -323,7 +337,7 @@ fn delete_expired_backups(store: &Store) {
         snapshot(&server);
     }
 
-    wait::until(|| pieces().all(|name| name != old).then_some(())).expect("the old snapshot was not deleted");
+    wait::until_true(|| pieces().all(|name| name != old)).expect("the old snapshot was not deleted");
     server.kill();
     assert_eq!(store.restored_rows("short", None), cards.0);
 }

@@ -111,6 +111,7 @@ fn check_logins(start: Launcher<'_>, extra_arguments: &[&str]) {
 
     line::load(&server);
     line::new_card(&mut server.connect(), 1, 0);
+
     let login = |scenario: &[&str], mechanism: &str, password: &str| {
         let login_arguments =
             ["--sasl", mechanism, "--user", "alice", "--password", password, "--ca", &authority];

@@ -21,6 +21,7 @@ fn installed_package_passes_its_tests() {
     let leader = cluster.leader();
     cluster.nodes.rotate_left(leader);
     let urls: Vec<_> = cluster.nodes.iter().map(|node| format!("http://{}", node.http)).collect();
+
     let mut python = tools::venv_python(&environment);
     python.env("PYTHONPATH", site.path()).env("TOLLGATE_TEST_URLS", urls.join(" "));
     python.env("TOLLGATE_TEST_LEADER", cluster.nodes[0].process_id().to_string());

@@ -101,6 +101,7 @@ fn backup_under_load_is_consistent_and_complete() {
     let taps = AtomicI64::new(0);
     let rules = AtomicI64::new(0);
     let stop = AtomicBool::new(false);
+
     let work = |done: &AtomicI64, call: fn(&mut Connection, i64)| {
         let mut connection = connect(&node);
         while !stop.load(Ordering::Relaxed) {
@@ -109,14 +110,14 @@ fn backup_under_load_is_consistent_and_complete() {
         }
     };
     let done = || (taps.load(Ordering::Relaxed), rules.load(Ordering::Relaxed));
+
     std::thread::scope(|scope| {
         scope.spawn(|| work(&taps, add_tap));
         scope.spawn(|| work(&rules, add_rule));
         let mut saved = Vec::new();
         for round in 1..=3 {
             let before = done();
-            let progressed =
-                wait::until(|| (done().0 > before.0 + 50 && done().1 > before.1 + 50).then_some(()));
+            let progressed = wait::until_true(|| done().0 > before.0 + 50 && done().1 > before.1 + 50);
             assert!(progressed.is_some(), "the node stopped serving calls");
 
             let before = done();
@@ -140,11 +141,11 @@ fn backup_under_load_is_consistent_and_complete() {
         rules.len() == usize::from(PARTITIONS) && rules.iter().all(|count| *count == rules[0]),
         "{rules:?}"
     );
-    let count = "SELECT COUNT(*) FROM taps";
-    let last = "SELECT MAX(number) FROM taps";
-    let count = query_integer(&mut connection, count);
-    let last = query_integer(&mut connection, last);
+
+    let count = query_integer(&mut connection, "SELECT COUNT(*) FROM taps");
+    let last = query_integer(&mut connection, "SELECT MAX(number) FROM taps");
     assert_eq!(count, last + 1, "sequential inserts must be restored without gaps");
+
     // The restored node accepts writes and can back up to the same destination.
     add_rule(&mut connection, 1_000_000);
     back_up(&node, &path("backup"), 3600, u64::MAX).unwrap();
@@ -155,7 +156,8 @@ fn backup_under_load_is_consistent_and_complete() {
 /// Returns a timestamp that separates all completed transactions from all future ones.
 fn timestamp_barrier() -> i64 {
     let timestamp_us = clock::wall_us();
-    wait::until(|| (clock::wall_us() > timestamp_us).then_some(timestamp_us)).unwrap()
+    wait::until_true(|| clock::wall_us() > timestamp_us).unwrap();
+    timestamp_us
 }
 
 #[test]
@@ -167,6 +169,7 @@ fn point_in_time_restore_between_backups() {
     let mut connection = connect(&node);
     let mut checkpoints = Vec::new();
     let mut backup_count = 0;
+
     for rule in 0..24 {
         add_rule(&mut connection, rule);
         add_tap(&mut connection, rule);
@@ -181,11 +184,13 @@ fn point_in_time_restore_between_backups() {
         }
     }
     node.stop();
+
     for (index, &(timestamp_us, rows)) in checkpoints.iter().enumerate().step_by(3) {
         let restored =
             restore(&path("backup"), &path(&format!("restored-{index}")), Some(timestamp_us)).unwrap();
         assert_eq!(restored.rows, rows, "after {} rules", index + 1);
     }
+
     let restore_error = |until_us| {
         let error = restore(&path("backup"), &path("refused"), Some(until_us)).unwrap_err();
         assert!(!path("refused").exists(), "a failed restore must not create the directory");
@@ -193,6 +198,7 @@ fn point_in_time_restore_between_backups() {
     };
     assert!(restore_error(before_us).contains("available ranges: from"));
     assert!(restore_error(clock::wall_us()).contains("the newest backup ends at"));
+
     let error = restore(&path("backup"), &path("restored-0"), None).unwrap_err().to_string();
     assert!(error.contains("is not empty"), "{error}");
 
@@ -392,6 +398,7 @@ fn manual_copy_is_consistent_or_rejected() {
         }
     };
     let inspect = |name: &str| offline::recover_and_count(&directory.path().join(name), PARTITIONS);
+
     copy("snapshots", "older-snapshots");
     copy("log", "older-log");
     for number in 30..40 {

@@ -278,7 +278,6 @@ fn multi_partition_transaction_is_one_log_record() {
     let [LogEvent::Commit(entry)] = &harness.log.due[..] else {
         panic!("expected one entry, got {:?}", harness.log.due)
     };
-
     assert_eq!(
         round::decode(&entry.data, PARTITIONS).unwrap().len(),
         2,

@@ -63,6 +63,7 @@ fn corrupt_newest_snapshot_loses_no_data() {
         line::new_card(&mut connection, card, 1000);
     }
     drop(connection);
+
     for round in 1..=3 {
         recharge(&server, round);
         take_snapshot(&server);
@@ -76,10 +77,12 @@ fn corrupt_newest_snapshot_loses_no_data() {
     let [flipped, truncated, emptied, missing] = &newest[..] else {
         panic!("expected four partitions: {newest:?}")
     };
+
     let mut bytes = fs::read(flipped).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(flipped, &bytes).unwrap();
+
     let length = fs::metadata(truncated).unwrap().len();
     fs::OpenOptions::new().write(true).open(truncated).unwrap().set_len(length - 1).unwrap();
     fs::write(emptied, b"").unwrap();
@@ -87,11 +90,12 @@ fn corrupt_newest_snapshot_loses_no_data() {
 
     server.restart();
     assert_eq!(sums(&server), before);
+
     for path in [flipped, truncated, emptied] {
         let name = path.file_name().unwrap().to_str().unwrap();
         let is_report =
             |line: &str| ["ERROR", "a snapshot is corrupt", name].iter().all(|part| line.contains(part));
-        let reported = wait::until(|| server.log().lines().any(is_report).then_some(()));
+        let reported = wait::until_true(|| server.log().lines().any(is_report));
         assert!(reported.is_some(), "{name} in {}", server.log());
     }
     let metrics = http::get(server.http, "/metrics").unwrap().body;
@@ -135,32 +139,33 @@ fn snapshots_of_idle_server_compact_log() {
 /// The two databases have identical histories, so their files differ only in the database ID.
 #[test]
 fn log_and_snapshots_of_another_database_are_rejected() {
-    let [mut own, other] = [(); 2].map(|()| {
+    let [mut node, other] = [(); 2].map(|()| {
         let mut server = Server::start();
         take_snapshot(&server);
         assert!(server.stop().success());
         server
     });
 
-    let swap = |own: &Server, name: &str| {
-        let [here, there] = [own, &other].map(|server| server.data_directory().join(name));
+    let swap = |node: &Server, name: &str| {
+        let here = node.data_directory().join(name);
+        let there = other.data_directory().join(name);
         let aside = here.with_extension("aside");
-        [(&here, &aside), (&there, &here), (&aside, &there)]
-            .iter()
-            .for_each(|(from, to)| fs::rename(from, to).unwrap());
+        fs::rename(&here, &aside).unwrap();
+        fs::rename(&there, &here).unwrap();
+        fs::rename(&aside, &there).unwrap();
     };
 
     for (name, expected) in
         [("log", "belongs to a different database"), ("snapshots", "belongs to another database")]
     {
-        swap(&own, name);
-        own.spawn();
-        assert!(!own.wait_for_exit().success());
+        swap(&node, name);
+        node.spawn();
+        assert!(!node.wait_for_exit().success());
 
         let is_report = |line: &str| line.contains(&format!("/{name}/")) && line.contains(expected);
-        assert!(own.log().lines().any(is_report), "{}", own.log());
-        swap(&own, name);
+        assert!(node.log().lines().any(is_report), "{}", node.log());
+        swap(&node, name);
     }
 
-    own.restart();
+    node.restart();
 }

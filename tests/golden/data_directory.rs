@@ -131,6 +131,7 @@ fn data_directory_of_another_version_is_rejected_and_unchanged() {
     if cfg!(feature = "demo") {
         commands.extend(["demo --data-dir data", "demo payments --data-dir data"]);
     }
+
     for version in [1, 2, 3, FORMAT_VERSION + 1] {
         let identity = format!("version = {version}\npartitions = 2\ncluster_start_ms = 1797542523706\n");
         fs::write(data.join("identity.toml"), identity).unwrap();

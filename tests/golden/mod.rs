@@ -55,19 +55,19 @@ fn sample_store() -> (Store, Vec<u8>) {
         ]
     };
 
-    for n in 0..5 {
+    for number in 0..5 {
         let insert = |store: &mut Store, table: &str, row: &[Value]| {
-            dynamic::insert(store, find(table), row, i64::from(n)).expect("the insert succeeds");
+            dynamic::insert(store, find(table), row, i64::from(number)).expect("the insert succeeds");
         };
-        insert(&mut store, "accounts", &account(n, text("Zoë"), 1 << 40));
-        insert(&mut store, "names", &[text("a\0b"), Value::TinyInt(n as i8)]);
+        insert(&mut store, "accounts", &account(number, text("Zoë"), 1 << 40));
+        insert(&mut store, "names", &[text("a\0b"), Value::TinyInt(number as i8)]);
         insert(
             &mut store,
             "events",
-            &[Value::Integer(n % 2), Value::Timestamp(7 - i64::from(n)), Value::Null],
+            &[Value::Integer(number % 2), Value::Timestamp(7 - i64::from(number)), Value::Null],
         );
         insert(&mut store, "marks", &[Value::SmallInt(-1), text("")]);
-        insert(&mut store, "said", &[Value::Integer(n % 2), Value::BigInt(n.into()), text("x")]);
+        insert(&mut store, "said", &[Value::Integer(number % 2), Value::BigInt(number.into()), text("x")]);
     }
 
     let key = [Value::Integer(1)];

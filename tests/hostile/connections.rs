@@ -20,7 +20,7 @@ fn connections(server: &Server) -> usize {
 
 /// Waits until the server has released the attacker's connections.
 fn wait_for_connection_cleanup(server: &Server) {
-    let remain = wait::until(|| (connections(server) <= 3).then_some(()));
+    let remain = wait::until_true(|| connections(server) <= 3);
     assert!(remain.is_some(), "{} connections are left", connections(server));
 }
 
@@ -96,10 +96,10 @@ fn slowly_sent_calls_succeed() {
 fn half_closed_connections() {
     under_attack(|server| {
         let ping = raw::framed(&raw::call("@Ping", 3, &[0, 0]));
-        for n in 0..200 {
+        for round in 0..200 {
             let mut socket = raw::log_in(server);
             // Close half of the connections in the middle of a call, and the rest after a complete call.
-            socket.write_all(if n % 2 == 0 { &ping[..7] } else { &ping }).unwrap();
+            socket.write_all(if round % 2 == 0 { &ping[..7] } else { &ping }).unwrap();
             socket.shutdown(Shutdown::Write).unwrap();
             assert!(raw::is_closed_by_server(&mut socket), "the server closes a half-closed connection");
         }
@@ -151,10 +151,10 @@ fn clients_that_never_read_get_backpressure() {
 #[test]
 fn connection_churn_leaks_no_connections() {
     under_attack(|server| {
-        for n in 0..1000 {
+        for round in 0..1000 {
             let mut socket = raw::connect(server);
-            if n % 2 == 0 {
-                let _ = socket.write_all(&raw::framed(&raw::login())[..n % 50]);
+            if round % 2 == 0 {
+                let _ = socket.write_all(&raw::framed(&raw::login())[..round % 50]);
             }
         }
         wait_for_connection_cleanup(server);
@@ -170,22 +170,26 @@ fn connection_limit_evicts_idle_connections() {
     let sections = "[limits]\nconnections = 20\n";
     let server = Server::with(&crate::support::Settings { sections, ..Default::default() });
     let ping = raw::framed(&raw::call("@Ping", 5, &[0, 0]));
-    let calls = |socket: &mut TcpStream| {
-        socket.write_all(&ping).unwrap();
-        assert!(raw::read_frame(socket).unwrap().is_some(), "an active connection stays open");
+    let ping_all = |sockets: &mut [TcpStream]| {
+        for socket in sockets {
+            socket.write_all(&ping).unwrap();
+            assert!(raw::read_frame(socket).unwrap().is_some(), "an active connection stays open");
+        }
     };
-    let mut callers: Vec<TcpStream> = (0..20).map(|_| raw::log_in(&server)).collect();
 
-    callers[1..].iter_mut().for_each(calls);
+    let mut callers: Vec<TcpStream> = (0..20).map(|_| raw::log_in(&server)).collect();
+    ping_all(&mut callers[1..]);
     callers.push(raw::log_in(&server));
     assert!(raw::is_closed_by_server(&mut callers[0]), "the unused connection is evicted");
 
-    callers[1..].iter_mut().for_each(calls);
+    ping_all(&mut callers[1..]);
     let mut operators: Vec<TcpStream> = (0..OPERATORS).map(|_| raw::log_in(&server)).collect();
-    operators.iter_mut().for_each(calls);
+    ping_all(&mut operators);
     operators.push(raw::log_in(&server));
     assert!(raw::is_closed_by_server(&mut operators[0]), "the longest-idle operator connection is evicted");
-    callers[1..].iter_mut().chain(&mut operators[1..]).for_each(calls);
+
+    ping_all(&mut callers[1..]);
+    ping_all(&mut operators[1..]);
 }
 
 fn http_socket(server: &Server) -> TcpStream {

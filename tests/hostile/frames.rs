@@ -29,11 +29,13 @@ fn malformed_logins_are_rejected() {
 
     let mut text_too_long = good.clone();
     text_too_long[2..6].copy_from_slice(&i32::MAX.to_be_bytes());
+
     let mut text_of_negative_length = good.clone();
     text_of_negative_length[2..6].copy_from_slice(&(-2_i32).to_be_bytes());
 
     let mut other_service = good.clone();
     other_service[6..14].copy_from_slice(b"exporter");
+
     let bodies = [
         digest_too_short,
         text_too_long,
@@ -108,8 +110,8 @@ fn declared_frame_lengths_are_not_preallocated() {
     under_attack(|server| {
         let before = resident_bytes(server);
         let callers: Vec<TcpStream> = (0..100)
-            .map(|n| {
-                let mut socket = if n % 2 == 0 { raw::log_in(server) } else { raw::connect(server) };
+            .map(|index| {
+                let mut socket = if index % 2 == 0 { raw::log_in(server) } else { raw::connect(server) };
                 socket.write_all(&(50_i32 << 20).to_be_bytes()).unwrap();
                 socket.write_all(&[0; 64]).unwrap();
                 socket
@@ -127,8 +129,8 @@ fn declared_frame_lengths_are_not_preallocated() {
 fn random_bytes() {
     let mut random = SmallRng::seed_from_u64(4);
     under_attack(|server| {
-        for n in 0..300 {
-            let mut socket = if n % 3 == 0 { raw::connect(server) } else { raw::log_in(server) };
+        for round in 0..300 {
+            let mut socket = if round % 3 == 0 { raw::connect(server) } else { raw::log_in(server) };
             let mut bytes = vec![0; random.random_range(1..2000)];
             random.fill_bytes(&mut bytes);
 
@@ -157,10 +159,10 @@ fn mutated_calls() {
     ];
 
     under_attack(|server| {
-        for n in 0..300 {
+        for round in 0..300 {
             let mut socket = raw::log_in(server);
             for _ in 0..10 {
-                let mut body = good[n % good.len()].clone();
+                let mut body = good[round % good.len()].clone();
                 for _ in 0..random.random_range(1..4) {
                     let index = random.random_range(0..body.len());
                     body[index] = random.random();

@@ -51,9 +51,9 @@ impl HonestClient {
     /// Waits for `count` more responses.
     pub(super) fn wait_for_responses(&self, count: usize) {
         let target = self.completed.load(Ordering::Relaxed) + count;
-        let reached = wait::until(|| {
+        let reached = wait::until_true(|| {
             assert!(!self.caller.is_finished(), "the honest client failed");
-            (self.completed.load(Ordering::Relaxed) >= target).then_some(())
+            self.completed.load(Ordering::Relaxed) >= target
         });
         assert!(reached.is_some(), "the honest client made no progress");
     }

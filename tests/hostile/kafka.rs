@@ -34,7 +34,6 @@ pub(super) fn assert_serving(server: &Server) {
     let Response::ApiVersions(response) = client.request(3, &versions()) else {
         panic!("unexpected response type")
     };
-
     assert_eq!(response.error, ErrorCode::None);
     recharge(&mut client, 1, 1);
 }
@@ -107,16 +106,18 @@ fn malformed_requests_close_connection() {
 
         let mut negative_api = metadata.clone();
         negative_api[4..6].copy_from_slice(&(-1i16).to_be_bytes());
+
         let mut unknown_version = metadata.clone();
         unknown_version[6..8].copy_from_slice(&99i16.to_be_bytes());
 
         let mut long_client = metadata.clone();
         long_client[12..14].copy_from_slice(&i16::MAX.to_be_bytes());
+
         let garbled = [&metadata[..18], &[0xff; 8]].concat();
         let mut garbled_whole = garbled.clone();
         let length = garbled.len() as i32 - 4;
-
         garbled_whole[..4].copy_from_slice(&length.to_be_bytes());
+
         assert_closes(server, &unknown_api, "an unknown API");
         assert_closes(server, &negative_api, "a negative API");
         assert_closes(server, &unknown_version, "an unknown version");
@@ -153,12 +154,12 @@ fn kafka_random_bytes() {
     ];
 
     under_attack(|server| {
-        for n in 0..300 {
+        for round in 0..300 {
             let mut client = KafkaClient::connect(server);
             let mut bytes = vec![0; random.random_range(1..2000)];
             random.fill_bytes(&mut bytes);
-            if n % 3 > 0 {
-                bytes = good[n % good.len()].clone();
+            if round % 3 > 0 {
+                bytes = good[round % good.len()].clone();
                 for _ in 0..random.random_range(1..4) {
                     let index = random.random_range(4..bytes.len());
                     bytes[index] = random.random();
@@ -190,9 +191,10 @@ fn invalid_batches(values: &[String]) -> Vec<(&'static str, Vec<u8>, ErrorCode)>
         let producer = Producer { id: 5, epoch: 0, base_sequence };
         batch(values, Compression::None, Some(producer))
     };
-    let mut wrong_crc = good.clone();
 
+    let mut wrong_crc = good.clone();
     *wrong_crc.last_mut().unwrap() ^= 1;
+
     let count = |count: i32| {
         modify_batch(&good, |batch| {
             batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
@@ -378,7 +380,7 @@ const RIGHT: &[u8] = b"\0clerk\0pencil and paper";
 #[test]
 fn login_failure_is_reported_before_delayed_disconnect() {
     let server = start_with_authentication();
-    let fast_rejection = wait::until(|| {
+    let fast_rejection = wait::until_true(|| {
         let mut client = before_login(&server);
         let sent = wait::now();
 
@@ -395,7 +397,7 @@ fn login_failure_is_reported_before_delayed_disconnect() {
         assert!(sent.elapsed() >= REJECTION_DELAY, "disconnected after {:?}", sent.elapsed());
 
         // Retry if a busy machine delayed the response.
-        (reply_delay < REJECTION_DELAY).then_some(())
+        reply_delay < REJECTION_DELAY
     });
     assert!(fast_rejection.is_some(), "the rejection was always delayed");
 }
@@ -419,7 +421,7 @@ fn password_guessing_is_throttled_across_connections() {
 
     // A valid login from the same address does not queue behind all guesses. A busy machine can delay any
     // attempt, so one fast attempt is enough.
-    let fast_login = wait::until(|| {
+    let fast_login = wait::until_true(|| {
         let mut guessing: Vec<KafkaClient> = (0..GUESSES).map(|_| before_login(&server)).collect();
         for client in guessing.iter_mut() {
             client.socket.write_all(&login(WRONG)).unwrap();
@@ -431,9 +433,8 @@ fn password_guessing_is_throttled_across_connections() {
         let Response::SaslAuthenticate(reply) = client.receive(ApiKey::SaslAuthenticate, 2).unwrap() else {
             panic!("unexpected response type")
         };
-
         assert_eq!(reply.error, ErrorCode::None);
-        (start.elapsed() < REJECTION_DELAY * (GUESSES as u32 / 2)).then_some(())
+        start.elapsed() < REJECTION_DELAY * (GUESSES as u32 / 2)
     });
     assert!(fast_login.is_some(), "valid logins wait for all guesses");
 }

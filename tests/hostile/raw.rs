@@ -66,13 +66,13 @@ pub(super) fn framed(body: &[u8]) -> Vec<u8> {
 pub(super) fn read_frame(socket: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
     let mut length = [0; 4];
     match socket.read_exact(&mut length) {
-        Err(e) if closed(&e) => return Ok(None),
+        Err(error) if closed(&error) => return Ok(None),
         other => other?,
     }
 
     let mut body = vec![0; usize::try_from(i32::from_be_bytes(length)).expect("a length")];
     match socket.read_exact(&mut body) {
-        Err(e) if closed(&e) => Ok(None),
+        Err(error) if closed(&error) => Ok(None),
         other => other.map(|()| Some(body)),
     }
 }
@@ -104,8 +104,11 @@ pub(super) fn is_closed_by_server(socket: &mut TcpStream) -> bool {
         match read_frame(socket) {
             Ok(Some(_)) => {}
             Ok(None) => return true,
-            Err(e) => {
-                assert!(matches!(e.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut), "{e}");
+            Err(error) => {
+                assert!(
+                    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut),
+                    "{error}"
+                );
                 return false;
             }
         }

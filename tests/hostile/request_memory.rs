@@ -45,7 +45,7 @@ fn metric(server: &Server, name: &str) -> usize {
 
 pub(super) fn wait_for_reserved(server: &Server, is_expected: impl Fn(usize) -> bool) {
     let reserved = || metric(server, "tollgate_request_memory_bytes");
-    assert!(wait::until(|| is_expected(reserved()).then_some(())).is_some(), "{} bytes", reserved());
+    assert!(wait::until_true(|| is_expected(reserved())).is_some(), "{} bytes", reserved());
 }
 
 /// Sends a request whose `Content-Length` exceeds the length of `body` by `missing` bytes, and does not read
@@ -66,8 +66,7 @@ fn unauthenticated_bodies_share_a_small_allowance() {
     let server = Server::with(&Settings { sections, credentials: admin(), ..Settings::default() });
     let padding = " ".repeat(1 << 20);
     let _unfinished: Vec<_> = (0..40).map(|_| send(&server, "/api/v1/session", &padding, 1)).collect();
-    wait::until(|| (metric(&server, "tollgate_request_memory_rejections_total") >= 30).then_some(()))
-        .unwrap();
+    wait::until_true(|| metric(&server, "tollgate_request_memory_rejections_total") >= 30).unwrap();
     assert!(metric(&server, "tollgate_request_memory_bytes") < 2 * UNAUTHENTICATED_MEMORY_BYTES);
 
     let login = r#"{"user": "clerk", "password": "pencil and paper"}"#;
@@ -108,7 +107,8 @@ fn cursors_of_all_connections_share_the_pool() {
     let declare = "DECLARE c CURSOR WITH HOLD FOR SELECT repeat('x', 1000000) FROM generate_series(1, 20)";
     let rejection = (0..10).find_map(|_| {
         clients.push(PostgresClient::connect(server.postgres));
-        Some(clients.last_mut().unwrap().query(declare)).filter(|reply| reply.starts_with('E'))
+        let reply = clients.last_mut().unwrap().query(declare);
+        reply.starts_with('E').then_some(reply)
     });
     assert!(clients.len() > 1 && rejection.unwrap().contains(OUT_OF_MEMORY));
     assert_eq!(server.http_sql("DELETE FROM cards").status, 200);
@@ -130,8 +130,7 @@ fn pipelined_volt_calls_cannot_buffer_unlimited_replies() {
     socket
         .write_all(&raw::framed(&raw::call("BLOBS.select", 1, &raw::string_parameter("a"))).repeat(500))
         .unwrap();
-    wait::until(|| (metric(&server, "tollgate_request_memory_rejections_total") > 300).then_some(()))
-        .unwrap();
+    wait::until_true(|| metric(&server, "tollgate_request_memory_rejections_total") > 300).unwrap();
 
     for _ in 0..500 {
         let (_, status, text) = raw::response(&raw::read_frame(&mut socket).unwrap().unwrap());

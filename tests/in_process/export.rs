@@ -37,12 +37,12 @@ const DDL: &str = "
 const PARTITIONS: u16 = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn publish(tx: &mut Tx<'_>, id: i32, n: i64, note_bytes: i32) -> Result<i64, Abort> {
+fn publish(tx: &mut Tx<'_>, id: i32, number: i64, note_bytes: i32) -> Result<i64, Abort> {
     let stream = tx.tables()[1];
     let note = Value::Varchar("x".repeat(note_bytes.max(0) as usize));
     let now_us = tx.now_us();
-    dynamic::insert(tx.store_mut(), stream, &[Value::Integer(id), Value::BigInt(n), note], now_us)?;
-    Ok(n)
+    dynamic::insert(tx.store_mut(), stream, &[Value::Integer(id), Value::BigInt(number), note], now_us)?;
+    Ok(number)
 }
 
 fn registry() -> Arc<Registry> {
@@ -137,8 +137,8 @@ fn read(
     for partition in 0..partitions {
         assignment.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
     }
-
     consumer.assign(&assignment).unwrap();
+
     let mut records = Vec::new();
     let mut ended = 0;
     while ended < partitions {
@@ -293,6 +293,7 @@ fn rows_beyond_backlog_limit_are_counted_as_lost() {
             server.node.status().storage.partitions[usize::from(partition_export.partition)].streams.clone();
         bounds.iter().all(|stream| stream.next_offset - stream.first_offset == 200)
     });
+
     cluster.broker_up(1).unwrap();
     cluster.broker_up(2).unwrap();
     server.wait_until_exported();

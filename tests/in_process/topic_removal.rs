@@ -19,8 +19,7 @@ fn start(directory: &Path) -> Node {
     );
 
     let registry = Registry::new().schema("test", "CREATE TABLE t (a INTEGER);", []).expect("a schema");
-    let node = Node::start(Config::parse(&text).expect("a configuration"), Arc::new(registry));
-    node.expect("the node starts")
+    Node::start(Config::parse(&text).expect("a configuration"), Arc::new(registry)).expect("the node starts")
 }
 
 #[test]
@@ -29,15 +28,17 @@ fn restart_completes_interrupted_topic_deletion() {
     let id = [7; 16];
     // The name of the row that marks an unfinished deletion.
     let marker = format!("/{:032x}", u128::from_be_bytes(id));
+
     let node = start(directory.path());
     let name = "gone".to_string();
     let group = "g".to_string();
-    let make = TopicCreate { name: name.clone(), id, partitions: 1, configs: "{}".to_string() };
-    call_system(&node, Some(0), make);
+    let create = TopicCreate { name: name.clone(), id, partitions: 1, configs: "{}".to_string() };
+    call_system(&node, Some(0), create);
     for topic in ["gone", "stays"].map(str::to_string) {
         let read = CommittedOffset { topic, part: 0, offset: 5, leader_epoch: 0, metadata: String::new() };
         call_system(&node, None, GroupCommit { group: group.clone(), committed: read });
     }
+
     // Stop the server after the first step of the deletion.
     call_system(&node, Some(0), TopicRemove { name, tombstone: Some(marker) });
     node.stop();

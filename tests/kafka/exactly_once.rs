@@ -75,7 +75,10 @@ struct Replies(Mutex<Option<Result<Vec<u8>, Failure>>>);
 
 impl ReplySink for Replies {
     fn send(&self, frames: Vec<u8>, mut failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
-        let reply = failed.pop().map_or(Ok(frames), |(_, failure)| Err(failure));
+        let reply = match failed.pop() {
+            Some((_, failure)) => Err(failure),
+            None => Ok(frames),
+        };
         *self.0.lock().expect("the lock is not poisoned") = Some(reply);
     }
 }
@@ -250,8 +253,10 @@ impl Oracle {
     /// Applies one partition's part of a batch to the model and returns the expected result.
     fn feed(&mut self, partition: PartitionId, sent: &SentBatch) -> Vec<i64> {
         let count = sent.records.len();
-        let known = self.accepted.get(&(partition, sent.part, sent.producer)).filter(|_| sent.producer >= 0);
-        if let Some(ProducerState { epoch, batches }) = known {
+        let known = self.accepted.get(&(partition, sent.part, sent.producer));
+        if sent.producer >= 0
+            && let Some(ProducerState { epoch, batches }) = known
+        {
             if sent.epoch < *epoch {
                 return vec![FENCED, -1, 0];
             }
@@ -259,7 +264,7 @@ impl Oracle {
             if sent.epoch == *epoch {
                 let latest = &batches[batches.len().saturating_sub(DEDUP_WINDOW)..];
                 let same =
-                    latest.iter().find(|(first, records, _)| (*first, *records) == (sent.sequence, count));
+                    latest.iter().find(|(first, records, _)| *first == sent.sequence && *records == count);
                 if let Some((.., offset)) = same {
                     return vec![REPEATED, *offset, 0];
                 }
@@ -314,12 +319,12 @@ struct RecordGenerator {
 
 impl RecordGenerator {
     fn records(&mut self, random: &mut SmallRng) -> Vec<Record> {
-        let mut one = |random: &mut SmallRng| {
+        let mut next_record = |random: &mut SmallRng| {
             self.next += 1;
             let partition = self.ring.partition_of_int(self.next);
             Record { id: self.next, partition, fails: random.random_ratio(1, 10) }
         };
-        (0..random.random_range(1..6)).map(|_| one(random)).collect()
+        (0..random.random_range(1..6)).map(|_| next_record(random)).collect()
     }
 }
 
@@ -416,7 +421,7 @@ fn next_batch(random: &mut SmallRng, ids: &mut RecordGenerator, sent: &[SentBatc
     let part = random.random_range(0..2);
     let producer = random.random_range(0..2);
     let records = ids.records(random);
-    let same_producer = |batch: &&SentBatch| (batch.part, batch.producer) == (part, producer);
+    let same_producer = |batch: &&SentBatch| batch.part == part && batch.producer == producer;
     let Some(epoch) = sent.iter().filter(same_producer).map(|batch| batch.epoch).max() else {
         return SentBatch { part, producer, epoch: 0, sequence: 0, records };
     };

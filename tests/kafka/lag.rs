@@ -20,11 +20,13 @@ use tollgate_protocol::kafka::{
 /// Returns the metric samples whose names start with `prefix`.
 fn samples(server: &Server, prefix: &str) -> BTreeMap<String, i64> {
     let text = http::get(server.http, "/metrics").expect("the server responds").body;
-    let samples = text.lines().filter(|line| line.starts_with(prefix)).map(|line| {
-        let (series, value) = line.rsplit_once(' ').expect("the sample has a value");
-        (series.to_string(), value.parse().expect("an integer"))
-    });
-    samples.collect()
+    text.lines()
+        .filter(|line| line.starts_with(prefix))
+        .map(|line| {
+            let (series, value) = line.rsplit_once(' ').expect("the sample has a value");
+            (series.to_string(), value.parse().expect("an integer"))
+        })
+        .collect()
 }
 
 fn create_topic(client: &mut KafkaClient, name: &str, num_partitions: i32) {
@@ -39,7 +41,6 @@ fn create_topic(client: &mut KafkaClient, name: &str, num_partitions: i32) {
     let Response::CreateTopics(created) = client.request(5, &Request::CreateTopics(request)) else {
         panic!("unexpected response type")
     };
-
     assert_eq!(created.topics[0].error, ErrorCode::None);
 }
 
@@ -53,13 +54,15 @@ fn reports_lag_offsets_and_members() {
     let mut server = Server::start();
     let mut client = KafkaClient::connect(&server);
     assert_eq!(samples(&server, "kafka_consumergroup"), BTreeMap::new());
+
     create_topic(&mut client, "plain", 2);
-    let values: Vec<String> = (0..5).map(|n| n.to_string()).collect();
+    let values: Vec<String> = (0..5).map(|number| number.to_string()).collect();
     client.produce("plain", 1, batch(&values, Compression::None, None).into());
     client.commit("readers", "plain", &[(0, 0), (1, 2)]);
     client.commit("a \"b\"\\\nc", "plain", &[(1, 5)]);
     client.commit("wild", "plain", &[(0, i64::MIN + 1), (1, i64::MAX)]);
     client.commit("wild", "FRAUD", &[(3, 0)]);
+
     let join = JoinGroupRequest {
         group_id: "members".to_string(),
         session_timeout_ms: 300_000,
@@ -71,6 +74,7 @@ fn reports_lag_offsets_and_members() {
     let Response::JoinGroup(joined) = client.request(3, &Request::JoinGroup(join)) else {
         panic!("unexpected response type")
     };
+
     // Membership is persisted only after SyncGroup.
     let sync = SyncGroupRequest {
         group_id: "members".to_string(),
@@ -94,6 +98,7 @@ fn reports_lag_offsets_and_members() {
             let expected = expected.iter().map(|(labels, value)| (format!("{name}{labels}"), *value));
             assert_eq!(samples(&server, name), expected.collect(), "after {restarts} restarts");
         };
+
         let lags = [plain("readers", 0, 0), plain("readers", 1, 3), plain(escaped, 1, 0)];
         assert_samples(
             LAG,
@@ -139,7 +144,7 @@ fn series_are_limited_and_omissions_counted() {
     }
 
     // Retry, because a busy partition may miss a scrape.
-    let lags = wait::until(|| Some(samples(&server, LAG)).filter(|lags| !lags.is_empty()));
+    let lags = wait::until_matches(|| samples(&server, LAG), |lags| !lags.is_empty());
     assert_eq!(lags.map(|lags| lags.len()), Some(SERIES_MAX));
 
     let all = GROUPS * PARTITIONS as usize + GROUPS + samples(&server, END).len();

@@ -159,7 +159,7 @@ fn drop_topic_deletes_records_and_dead_letters() {
     let gone = (ErrorCode::OffsetOutOfRange, 0);
     assert_eq!([first(&server, "plain"), first(&server, "calls.errors")], [gone; 2]);
 
-    wait::until(|| (bytes(&server) == 0).then_some(())).expect("the records' memory is freed");
+    wait::until_true(|| bytes(&server) == 0).expect("the records' memory is freed");
     assert_eq!(produce(&server, "plain"), 1, "offsets must continue in a recreated topic");
 
     server.volt_sql(&format!("DROP TOPIC Plain; DROP TOPIC calls; {topics}"));
@@ -239,9 +239,9 @@ fn offset_delete_rejects_subscribed_topics() {
     let request = OffsetDeleteRequest { group_id: "g".to_string(), topics };
     let deleted = send!(client, 0, OffsetDelete, request.clone());
     let errors: Vec<_> = deleted.topics.iter().map(|topic| topic.partitions[0].error).collect();
-    let [subscribed, gone, unknown] =
-        [ErrorCode::GroupSubscribedToTopic, ErrorCode::None, ErrorCode::UnknownTopicOrPartition];
-    assert_eq!((deleted.error, errors), (ErrorCode::None, vec![subscribed, gone, unknown]));
+    let expected =
+        vec![ErrorCode::GroupSubscribedToTopic, ErrorCode::None, ErrorCode::UnknownTopicOrPartition];
+    assert_eq!((deleted.error, errors), (ErrorCode::None, expected));
     assert_eq!(committed_offsets(&mut client, "g"), [("FRAUD".to_string(), 3)]);
 
     let unknown_group = OffsetDeleteRequest { group_id: "nobody".to_string(), ..request };
@@ -261,6 +261,7 @@ fn log_append_time_overrides_producer_timestamps() {
     const TYPE: &str = "message.timestamp.type";
     /// The producer timestamp of every test record.
     const SENT_MS: i64 = 1_000;
+
     let server = Server::start();
     let mut client = KafkaClient::connect(&server);
     create_topic(&mut client, "timed", &[(TYPE, "LogAppendTime")]);
@@ -268,6 +269,7 @@ fn log_append_time_overrides_producer_timestamps() {
     let response = client.produce("timed", 0, records());
     let appended_ms = response.log_append_time_ms;
     assert!(appended_ms > 1_700_000_000_000, "{response:?}");
+
     let all = fetched(client.request(FETCH_VERSION, &fetch("timed", 1, 0)));
     let read = &batches(&all[0])[0];
     assert!(read.head.is_log_append_time());
@@ -285,6 +287,7 @@ fn log_append_time_overrides_producer_timestamps() {
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
     assert_eq!(send!(client, 0, IncrementalAlterConfigs, request).responses[0].error, ErrorCode::None);
     assert_eq!(client.produce("timed", 0, records()).log_append_time_ms, -1);
+
     let all = fetched(client.request(FETCH_VERSION, &fetch("timed", 1, 0)));
     let times: Vec<i64> = batches(&all[0]).iter().map(|batch| batch.head.time_ms(0)).collect();
     assert_eq!(times, [appended_ms, SENT_MS]);
@@ -372,6 +375,7 @@ fn topics_follow_recreated_streams_and_added_columns() {
     server.volt_sql("ALTER TABLE t ADD COLUMN n INTEGER DEFAULT 4");
     let records = batch(&["1".to_string(), "2,30".to_string()], Compression::None, None);
     assert_eq!(client.produce("rows_in", 0, records.into()).error, ErrorCode::None);
+
     let call = http::post_json(server.http, "/api/v1/procedures/T.insert", r#"{"parameters": [3]}"#);
     assert_eq!(call.unwrap().status, 200);
     assert_eq!(server.volt_sql("SELECT SUM(n) FROM t"), Some(Value::BigInt(38)));

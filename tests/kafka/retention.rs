@@ -56,19 +56,18 @@ fn retention_by_age() {
     let server = Server::start();
     create_topic(&server, "aged", &[("retention.ms", "1")]);
     send(&server, "aged", &[("key".to_string(), Some(b"value".to_vec()))]);
-    assert!(wait::until(|| (watermarks(&server, "aged") == (1, 1)).then_some(())).is_some());
+    assert!(wait::until_true(|| watermarks(&server, "aged") == (1, 1)).is_some());
 }
 
 #[test]
 fn retention_by_size_survives_restart() {
     let mut server = Server::start();
     create_topic(&server, "sized", &[("retention.bytes", "100000")]);
-    let records: Vec<_> = (0..100).map(|n| (n.to_string(), Some(vec![n; 10_000]))).collect();
+    let records: Vec<_> = (0..100).map(|number| (number.to_string(), Some(vec![number; 10_000]))).collect();
     send(&server, "sized", &records);
 
-    let (first, end) =
-        wait::until(|| Some(watermarks(&server, "sized")).filter(|watermarks| watermarks.0 > 80))
-            .expect("the oldest records are deleted");
+    let (first, end) = wait::until_matches(|| watermarks(&server, "sized"), |watermarks| watermarks.0 > 80)
+        .expect("the oldest records are deleted");
     assert!(end == 100 && first < 100, "{first} to {end}");
 
     server.kill();
@@ -103,8 +102,9 @@ fn compaction_retains_latest_record_per_key() {
     let mut server = Server::with(&settings);
     create_topic(&server, "kept", &[("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
 
-    let mut records: Vec<_> =
-        (0..200_u8).map(|n| (format!("key {}", n % 7), (n % 30 != 29).then(|| vec![n; 10]))).collect();
+    let mut records: Vec<_> = (0..200_u8)
+        .map(|number| (format!("key {}", number % 7), (number % 30 != 29).then(|| vec![number; 10])))
+        .collect();
     records.push(("key 3".to_string(), None));
     records.push(("last".to_string(), Some(b"one".to_vec())));
     send(&server, "kept", &records);
@@ -117,7 +117,7 @@ fn compaction_retains_latest_record_per_key() {
         }
     }
 
-    assert!(wait::until(|| (read(&server, "kept") == expected).then_some(())).is_some(), "{expected:?}");
+    assert!(wait::until_true(|| read(&server, "kept") == expected).is_some(), "{expected:?}");
     server.kill();
     server.restart();
     assert_eq!(read(&server, "kept"), expected, "the records changed after a restart");
@@ -125,5 +125,5 @@ fn compaction_retains_latest_record_per_key() {
     send(&server, "kept", &[("last".to_string(), Some(b"two".to_vec()))]);
     let end = expected.pop_last().expect("at least one record remains").0 + 1;
     expected.insert(end, ("last".to_string(), Some(b"two".to_vec())));
-    assert!(wait::until(|| (read(&server, "kept") == expected).then_some(())).is_some(), "{expected:?}");
+    assert!(wait::until_true(|| read(&server, "kept") == expected).is_some(), "{expected:?}");
 }

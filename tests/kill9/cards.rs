@@ -46,7 +46,8 @@ impl Card {
     /// Generates and records the next operation: three taps for every recharge, each with a unique time or
     /// amount.
     pub(super) fn next(&mut self) -> Operation {
-        let taps = self.sent.iter().filter(|s| matches!(s.operation, Operation::Tap { .. })).count() as i64;
+        let taps =
+            self.sent.iter().filter(|sent| matches!(sent.operation, Operation::Tap { .. })).count() as i64;
         let recharges = self.sent.len() as i64 - taps;
         let operation = if self.sent.len() % 4 == 3 {
             Operation::Recharge { cents: (self.recharges + recharges + 1) as i32 }
@@ -65,7 +66,7 @@ impl Card {
     /// Checks the server's state after a restart, and updates the model with the in-doubt calls that were
     /// applied.
     pub(super) fn reconcile(&mut self, connection: &mut Connection) {
-        let acknowledged = self.sent.iter().rposition(|s| s.acknowledged).map_or(0, |last| last + 1);
+        let acknowledged = self.sent.iter().rposition(|sent| sent.acknowledged).map_or(0, |last| last + 1);
         let taps = self.taps_since(connection, self.taps);
         let recharges = self.stored_recharges(connection) - self.recharges;
         let applied = taps.len() + usize::try_from(recharges).expect("the recharge count never decreases");

@@ -190,9 +190,8 @@ fn idempotent_producer_survives_repeated_kills() {
     for round in 0..ROUNDS {
         commit(&mut KafkaClient::connect(&server), &member, i64::from(round) * 7);
         let threshold = acknowledged.load(Ordering::Relaxed) + random.random_range(3..60);
-        let reached = wait::until(|| {
-            (acknowledged.load(Ordering::Relaxed) >= threshold || load.is_finished()).then_some(())
-        });
+        let reached =
+            wait::until_true(|| acknowledged.load(Ordering::Relaxed) >= threshold || load.is_finished());
         assert!(
             reached.is_some() && !load.is_finished(),
             "round {round}: the producer stopped making progress"
@@ -241,7 +240,6 @@ fn create_plain_topic(client: &mut KafkaClient) {
     let Response::CreateTopics(created) = client.request(5, &Request::CreateTopics(request)) else {
         panic!("unexpected response type")
     };
-
     assert_eq!(created.topics[0].error, ErrorCode::None, "{created:?}");
 }
 
@@ -330,7 +328,6 @@ fn join(client: &mut KafkaClient) -> Member {
     let Response::SyncGroup(synced) = client.request(3, &Request::SyncGroup(request)) else {
         panic!("unexpected response type")
     };
-
     assert_eq!((synced.error, &synced.assignment[..]), (ErrorCode::None, &b"all"[..]));
     Member { id: joined.member_id, generation: joined.generation_id }
 }
@@ -348,20 +345,20 @@ fn commit(client: &mut KafkaClient, member: &Member, offset: i64) {
     let Response::OffsetCommit(response) = client.request(7, &Request::OffsetCommit(request)) else {
         panic!("unexpected response type")
     };
-
     assert_eq!(response.topics[0].partitions[0].error, ErrorCode::None, "{response:?}");
 }
 
 /// Asserts that the member's session, assignment and committed offset are intact.
 fn check_group(client: &mut KafkaClient, member: &Member, offset: i64) {
-    let group_id = GROUP.to_string();
-    let generation_id = member.generation;
-    let member_id = member.id.clone();
-    let request = HeartbeatRequest { group_id, generation_id, member_id, ..HeartbeatRequest::default() };
+    let request = HeartbeatRequest {
+        group_id: GROUP.to_string(),
+        generation_id: member.generation,
+        member_id: member.id.clone(),
+        ..HeartbeatRequest::default()
+    };
     let Response::Heartbeat(response) = client.request(3, &Request::Heartbeat(request)) else {
         panic!("unexpected response type")
     };
-
     assert_eq!(response.error, ErrorCode::None, "the session must survive a restart");
 
     let request = SyncGroupRequest {
@@ -373,7 +370,6 @@ fn check_group(client: &mut KafkaClient, member: &Member, offset: i64) {
     let Response::SyncGroup(synced) = client.request(3, &Request::SyncGroup(request)) else {
         panic!("unexpected response type")
     };
-
     assert_eq!((synced.error, &synced.assignment[..]), (ErrorCode::None, &b"all"[..]));
 
     let topics =
@@ -382,6 +378,5 @@ fn check_group(client: &mut KafkaClient, member: &Member, offset: i64) {
     let Response::OffsetFetch(response) = client.request(5, &Request::OffsetFetch(request)) else {
         panic!("unexpected response type")
     };
-
     assert_eq!(response.topics[0].partitions[0].committed_offset, offset, "{response:?}");
 }

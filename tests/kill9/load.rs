@@ -49,7 +49,7 @@ impl<'a> Load<'a> {
                 let Some(response) = reply.response else { return };
                 let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
                 let decoded = CallResponse::decode(&response).expect("valid response");
-                if let Some(error) = wrong(&decoded) {
+                if let Some(error) = describe_unexpected(&decoded) {
                     results.errors.push(error);
                 }
 
@@ -62,8 +62,8 @@ impl<'a> Load<'a> {
             cards.iter_mut().map(|card| std::mem::replace(card, Card::new(card.id))).collect();
 
         // Connect before spawning the thread. Otherwise the other loads could trigger the kill first.
-        let pipeline = Pipeline::open(&server.volt.into(), WINDOW, on_reply);
-        let pipeline = pipeline.expect("the server is running at the start of a round");
+        let pipeline = Pipeline::open(&server.volt.into(), WINDOW, on_reply)
+            .expect("the server is running at the start of a round");
         let sender = std::thread::spawn(move || send(pipeline, owned));
         Load { cards, acknowledged, results, sender }
     }
@@ -131,7 +131,7 @@ fn send_call(
 }
 
 /// Returns a description of the response unless it is an accepted tap or a successful recharge.
-fn wrong(decoded: &CallResponse) -> Option<String> {
+fn describe_unexpected(decoded: &CallResponse) -> Option<String> {
     let table = decoded.tables.first();
     let first = table.and_then(|table| table.rows.first()).and_then(|row| row.first());
     match first {

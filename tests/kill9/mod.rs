@@ -24,6 +24,7 @@ fn acknowledged_calls_survive_fifty_kills() {
     let mut random = SmallRng::seed_from_u64(9);
     let mut server = Server::with(&Settings { sections: SMALL_FILES, ..Settings::default() });
     line::load(&server);
+
     let mut cards: Vec<Card> = (1..=CARDS).map(Card::new).collect();
     let mut connection = server.connect();
     for card in &cards {
@@ -38,8 +39,7 @@ fn acknowledged_calls_survive_fifty_kills() {
         let loads: Vec<Load<'_>> =
             cards.chunks_mut(per_loader).map(|cards| Load::start(&server, cards)).collect();
         let threshold = random.random_range(10..1500);
-        let reached =
-            wait::until(|| (loads.iter().map(Load::acknowledged).sum::<usize>() >= threshold).then_some(()));
+        let reached = wait::until_true(|| loads.iter().map(Load::acknowledged).sum::<usize>() >= threshold);
         assert!(reached.is_some(), "round {round}: {threshold} calls were not acknowledged in time");
 
         server.kill();
@@ -62,6 +62,7 @@ fn acknowledged_calls_survive_fifty_kills() {
             card.reconcile(&mut connection);
         }
     }
+
     let mut connection = server.connect();
     for card in &cards {
         card.check_full_history(&mut connection);

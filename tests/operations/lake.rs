@@ -12,6 +12,7 @@ fn export_stops_on_conflicting_files_and_counts_lost_rows() {
         add_events(&server, count - 5..count);
         wait_for_events(&server, "first", count as u64);
     }
+
     let files = files_in(lake.path()).len();
     let metrics = http::get(server.http, "/metrics").unwrap().body;
     let line =
@@ -36,11 +37,13 @@ fn export_stops_on_conflicting_files_and_counts_lost_rows() {
     );
     server.change_config("[[export]]", "[limits]\nstream_rows = 1\n[[export]]");
     server.restart();
+
     add_events(&server, 10..30);
     let first = || {
         http::get(server.http, "/api/v1/streams/EVENTS?partition=0").unwrap().json()["first_offset"].as_u64()
     };
-    wait::until(|| (first() == Some(26)).then_some(())).expect("rows are trimmed");
+    wait::until_true(|| first() == Some(26)).expect("rows are trimmed");
+
     fs::remove_file(&blocked).unwrap();
     wait_for_events(&server, "second", 30);
     let line = wait_for(&server, "second", "EVENTS", |_| true);

@@ -17,6 +17,7 @@ fn starts_stops_and_restarts() {
         "expected exit code 0 after a graceful shutdown, got {status}:\n{}",
         server.log()
     );
+
     server.restart();
     server.kill();
     server.restart();
@@ -65,7 +66,9 @@ fn data_files_are_accessible_only_to_owner() {
     let mut seen = 0;
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).unwrap() {
-            let (path, metadata) = entry.map(|entry| (entry.path(), entry.metadata().unwrap())).unwrap();
+            let entry = entry.unwrap();
+            let path = entry.path();
+            let metadata = entry.metadata().unwrap();
             assert_eq!(metadata.permissions().mode() & 0o077, 0, "{}", path.display());
 
             seen += 1;
@@ -93,8 +96,8 @@ fn raises_open_file_limit() {
 fn preallocates_memory_and_log_segments() {
     let more = "[memory]\nready_bytes = 268435456\n[log]\nsegment_bytes = 1048576\n\
                 ready_segments = 6\n";
-    let [plain, ready] =
-        ["", more].map(|more| Server::with(&Settings { sections: more, ..Settings::default() }));
+    let plain = Server::start();
+    let ready = Server::with(&Settings { sections: more, ..Settings::default() });
     let resident = |server: &Server| {
         let text = http::get(server.http, "/metrics").unwrap().body;
         let line = text.lines().find(|line| line.starts_with("process_resident_memory_bytes ")).unwrap();
@@ -135,7 +138,11 @@ fn net_core_reserves_core_for_network_thread() {
         .collect();
 
     let cores = |name: &str| -> Vec<&str> {
-        threads.iter().filter(|(n, _)| n.starts_with(name)).map(|(_, cores)| cores.as_str()).collect()
+        threads
+            .iter()
+            .filter(|(thread, _)| thread.starts_with(name))
+            .map(|(_, cores)| cores.as_str())
+            .collect()
     };
     let all = cores("tollgate");
     let net = cores("net");

@@ -49,7 +49,7 @@ fn unresponsive_collector_blocks_neither_calls_nor_shutdown() {
     assert_eq!(spans(&server, "dropped"), 16);
     respond(unanswered, "401 Unauthorized");
     respond(accept(&collector), "401 Unauthorized");
-    wait::until(|| (spans(&server, "dropped") == 21).then_some(())).expect("rejected spans are counted");
+    wait::until_true(|| spans(&server, "dropped") == 21).expect("rejected spans are counted");
     call();
     assert!(server.stop().success());
     assert_eq!(server.log().matches("HTTP status 401").count(), 1);
@@ -73,7 +73,7 @@ fn spans_follow_the_variables_and_are_retried() {
         assert!(request.contains(part), "{part}: {request}");
     }
 
-    wait::until(|| (spans(&server, "sent") == 1).then_some(())).expect("the span is counted");
+    wait::until_true(|| spans(&server, "sent") == 1).expect("the span is counted");
     assert_eq!(spans(&server, "dropped"), 0);
 }
 

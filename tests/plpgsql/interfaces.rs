@@ -43,6 +43,7 @@ fn procedure_is_callable_through_every_interface() {
     );
     assert_eq!(call(json!([1, -6]))["error"]["sqlstate"], "TG001");
     assert_eq!(call(json!([2, null]))["error"]["sqlstate"], "23502");
+
     let document = http::get(server.http, "/openapi.json").unwrap().json();
     assert_eq!(document["components"]["schemas"]["DepositParameters"]["required"], json!(["account"]));
 
@@ -85,6 +86,7 @@ fn string_arguments_have_the_same_value_on_every_interface() {
     for (topic, record) in [("as_csv", texts.join(",")), ("as_json", json!(texts).to_string())] {
         KafkaClient::connect(&server).produce(topic, 0, batch(&[record], Compression::None, None).into());
     }
+
     let line = "2024-03-01,2024-03-01 23:00:00,2024-03-02 04:00:00+00,1.00000000000000050,t,2024-03-01";
     assert_eq!(
         client.query("SELECT line, count(*) FROM seen GROUP BY line"),
@@ -120,6 +122,7 @@ fn http_results_have_the_types_of_the_branch_taken() {
             FOR i IN 1..n LOOP RETURN QUERY SELECT i = 1 AS a, gen_random_uuid() AS b; END LOOP;
         END $$";
     assert_eq!(server.post("/api/v1/sql", &json!({ "sql": ddl })).json()["error"], Json::Null);
+
     let call = |parameters: Json| {
         server.post("/api/v1/procedures/shape", &json!({ "parameters": parameters })).json()
     };
@@ -128,6 +131,7 @@ fn http_results_have_the_types_of_the_branch_taken() {
         json!([sets[0]["rows"], sets[1]["rows"]]),
         json!([[[1, "x"]], [["{\"a b\",NULL}", "{\"k\": 1}"]]])
     );
+
     let sets = &call(json!([2]))["results"];
     assert_eq!(
         json!([sets[0]["rows"][0][0], sets[1]["rows"][0][0], sets[1]["columns"][1]["type"]]),
@@ -158,11 +162,15 @@ fn replacement_is_atomic_under_load_and_survives_failover() {
 
     follower.volt_sql(&format!("{TABLES}{}", deploy(1)));
     follower.volt_sql("INSERT INTO accounts VALUES (1, 0)");
+
     let mut connection = follower.connect();
     let mut seen = Vec::new();
     std::thread::scope(|scope| {
-        let deployer =
-            scope.spawn(|| (2..=LAST).for_each(|version| drop(follower.volt_sql(&deploy(version)))));
+        let deployer = scope.spawn(|| {
+            for version in 2..=LAST {
+                follower.volt_sql(&deploy(version));
+            }
+        });
         while !deployer.is_finished() {
             let Some(Value::BigInt(version)) = succeed(&mut connection, "bump", &[1.into()]) else {
                 panic!()

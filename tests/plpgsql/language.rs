@@ -16,7 +16,7 @@ fn database(header: &str, body: &str) -> Database {
 
     let mut database = Database::new(registry);
     for id in 1..=20 {
-        drop(database.call("accounts.insert", (id, 100)).unwrap());
+        database.call("accounts.insert", (id, 100)).unwrap();
     }
 
     database
@@ -155,7 +155,7 @@ fn handler_undoes_only_its_block() {
 
 #[test]
 fn limits_cover_the_whole_call_and_cannot_be_caught() {
-    let copies = String::from_iter((0..110).map(|n| format!("v{n} text := big || {n};")));
+    let copies = String::from_iter((0..110).map(|index| format!("v{index} text := big || {index};")));
     for (statement, message) in [
         ("LOOP END LOOP", "10000000 steps"),
         ("LOOP SELECT 1; END LOOP", "1000 result sets"),
@@ -197,7 +197,7 @@ fn recharge_card_matches_the_rust_procedure() {
             .map(|_| {
                 let card = Value::Integer(random.random_range(0..=10));
                 let mut pick = |all: &[i32]| {
-                    all.get(random.random_range(0..=all.len())).map_or(Value::Null, |it| (*it).into())
+                    all.get(random.random_range(0..=all.len())).map_or(Value::Null, |number| (*number).into())
                 };
                 let arguments =
                     vec![card, pick(&[-5, 0, 1, 250, 1 << 29, i32::MAX]), pick(&[1, 1, 2, 3, 65_537])];

@@ -83,11 +83,10 @@ fn topic_follows_replacements_of_its_procedure() {
         server.volt_sql(&format!(
             "CREATE OR REPLACE PROCEDURE p{head} LANGUAGE plpgsql AS $$BEGIN {body}; END$$"
         ));
-        match sequence {
-            0 => {
-                server.volt_sql("CREATE TOPIC calls EXECUTE PROCEDURE p");
-            }
-            _ => produce(&server, "calls", sequence - 3, &keys),
+        if sequence == 0 {
+            server.volt_sql("CREATE TOPIC calls EXECUTE PROCEDURE p");
+        } else {
+            produce(&server, "calls", sequence - 3, &keys);
         }
 
         produce(&server, "calls", sequence, &records);

@@ -119,28 +119,32 @@ fn copy_may_exceed_the_row_and_message_limits() {
 #[test]
 fn statements_up_to_sync_are_one_transaction() {
     let (_server, mut client) = start();
-    let one = &insert(1)[..];
+    let write = &insert(1)[..];
     let count = "SELECT COUNT(*) FROM notes";
     let update = "UPDATE notes SET words = 'a' RETURNING id";
 
     for (statements, response, rows) in [
         (
-            &[count, one, count, update][..],
+            &[count, write, count, update][..],
             "D 0; C SELECT 1; C INSERT 0 1; D 1; C SELECT 1; D 1; C UPDATE 1; Z I",
             "D 1|a",
         ),
-        (&[one, "SELECT 1 / (id - 1) FROM notes"], "E 22012: statement 2 of the batch…; Z I", ""),
-        (&[one, "SELECT nothing"], "E 42703…; Z I", ""),
-        (&["BEGIN", one, update, "COMMIT"], "C BEGIN; C INSERT 0 1; D 1; C UPDATE 1; C COMMIT; Z I", "D 1|a"),
-        (&["BEGIN", one, "ROLLBACK", count], "C BEGIN; C INSERT 0 1; C ROLLBACK; D 0; C SELECT 1; Z I", ""),
-        (&["BEGIN", one, one, "COMMIT"], "C BEGIN; E 23505…; Z E", ""),
-        (&["BEGIN", one], "C BEGIN; E 25006…autocommit…; Z E", ""),
-        (&["BEGIN READ ONLY", one, "COMMIT"], "C BEGIN; E 25006…; Z E", ""),
-        (&["BEGIN", "SET TRANSACTION READ ONLY", one, "COMMIT"], "C BEGIN; C SET; E 25006…; Z E", ""),
-        (&[one, "DROP TABLE notes"], "E 0A000: this batch cannot be atomic…; Z I", ""),
-        (&["DROP TABLE notes", one], "E 0A000: this batch cannot be atomic…; Z I", ""),
-        (&[one, "CALL RechargeCard(1, 1, 1)"], "E 0A000: this batch cannot be atomic…; Z I", ""),
-        (&[one, "COPY notes FROM STDIN"], "E 0A000: this batch cannot be atomic…; Z I", ""),
+        (&[write, "SELECT 1 / (id - 1) FROM notes"], "E 22012: statement 2 of the batch…; Z I", ""),
+        (&[write, "SELECT nothing"], "E 42703…; Z I", ""),
+        (
+            &["BEGIN", write, update, "COMMIT"],
+            "C BEGIN; C INSERT 0 1; D 1; C UPDATE 1; C COMMIT; Z I",
+            "D 1|a",
+        ),
+        (&["BEGIN", write, "ROLLBACK", count], "C BEGIN; C INSERT 0 1; C ROLLBACK; D 0; C SELECT 1; Z I", ""),
+        (&["BEGIN", write, write, "COMMIT"], "C BEGIN; E 23505…; Z E", ""),
+        (&["BEGIN", write], "C BEGIN; E 25006…autocommit…; Z E", ""),
+        (&["BEGIN READ ONLY", write, "COMMIT"], "C BEGIN; E 25006…; Z E", ""),
+        (&["BEGIN", "SET TRANSACTION READ ONLY", write, "COMMIT"], "C BEGIN; C SET; E 25006…; Z E", ""),
+        (&[write, "DROP TABLE notes"], "E 0A000: this batch cannot be atomic…; Z I", ""),
+        (&["DROP TABLE notes", write], "E 0A000: this batch cannot be atomic…; Z I", ""),
+        (&[write, "CALL RechargeCard(1, 1, 1)"], "E 0A000: this batch cannot be atomic…; Z I", ""),
+        (&[write, "COPY notes FROM STDIN"], "E 0A000: this batch cannot be atomic…; Z I", ""),
         (&["DROP TABLE notes", "DROP TABLE nothing"], "E 42…; Z I", ""),
         (
             &["CREATE TABLE t (a INTEGER)", "CREATE INDEX i ON t (a)"],
@@ -155,7 +159,7 @@ fn statements_up_to_sync_are_one_transaction() {
     }
 
     // To the client, this Parse was skipped, so the name must remain available.
-    for (statements, response) in [(&[one, one][..], "1; 2; E 23505…; Z I"), (&[], "1; Z I")] {
+    for (statements, response) in [(&[write, write][..], "1; 2; E 23505…; Z I"), (&[], "1; Z I")] {
         client.pipeline(statements);
         client.send("P", "named\0SELECT 1\0\0\0");
         assert_like(&client.sync(), response);

@@ -115,10 +115,10 @@ fn session_supports_settings_savepoints_cursors_and_portals() {
             ("COPY notes TO STDOUT (QUOTE 'x')", "E 0A000…require FORMAT csv; Z I"),
         ],
     );
+
     client.bind("p", "SELECT * FROM generate_series(1, 3)");
-    for rows in [2, 2].iter() {
-        client.execute("p", *rows);
-    }
+    client.execute("p", 2);
+    client.execute("p", 2);
     assert_eq!(client.sync(), "1; 2; D 1; D 2; s; D 3; C SELECT 1; Z I");
     client.execute("p", 0);
     client.bind("", "SELECT 1");
@@ -141,7 +141,7 @@ fn query_stops_on_cancel_or_timeout() {
     let mut watcher = PostgresClient::connect(server.postgres);
     let mut active = || watcher.query("SELECT COUNT(*) FROM pg_stat_activity WHERE state = 'active'");
     client.send("Q", format!("{ENDLESS}\0"));
-    wait::until(|| active().contains("D 2").then_some(())).expect("the query runs");
+    wait::until_true(|| active().contains("D 2")).expect("the query runs");
 
     let mut wrong_key = client.key.clone();
     wrong_key[7] ^= 1;
@@ -179,7 +179,8 @@ fn shutdown_notifies_clients() {
     // If the machine stalls during shutdown, the last responses are lost, so one successful attempt is
     // enough.
     let are_all_notified = |_| {
-        let [mut idle, mut busy] = [(); 2].map(|()| PostgresClient::connect(server.postgres));
+        let mut idle = PostgresClient::connect(server.postgres);
+        let mut busy = PostgresClient::connect(server.postgres);
         let rejection = std::thread::scope(|scope| {
             scope.spawn(|| assert!(server.stop().success()));
             let mut responses =

@@ -17,6 +17,7 @@ fn own_procedure() {
             response.status_text.split_whitespace().collect::<Vec<_>>().join(" ")
         }
     };
+
     let mut connection = server.connect();
     line::succeed(&mut connection, "VOUCHERS.insert", &[text("LATTE-7"), Value::Integer(5)]);
     assert_eq!(redeem(&mut connection, "LATTE-7", "3.5"), "1.500000000000");
@@ -35,6 +36,7 @@ fn own_procedure() {
     let left = line::succeed(&mut connection, "VOUCHERS.select", &[text("LATTE-7")]);
     assert_eq!(left, Some(text("LATTE-7")));
     assert!(redeem(&mut connection, "LATTE-7", "1").ends_with("voucher LATTE-7 has 0.00"));
+
     let redeemed: Vec<_> =
         stream::rows(&server, "redemptions").iter().map(|row| row["AMOUNT"].clone()).collect();
     assert_eq!(redeemed, [json!("3.500000000000"), json!("1.500000000000")]);

@@ -62,7 +62,9 @@ fn spin_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
 fn flood(tx: &mut Tx<'_>, id: i32, mebibytes: i32) -> Result<i64, Abort> {
     tx.visits().insert(Visits { id, n: 1 })?;
     let pixels = &vec![1; 1 << 20];
-    (0..mebibytes).try_for_each(|_| tx.photos().insert(Photos { id, pixels }))?;
+    for _ in 0..mebibytes {
+        tx.photos().insert(Photos { id, pixels })?;
+    }
     Ok(0)
 }
 
@@ -127,7 +129,7 @@ impl Server {
     }
 
     fn call(&self, procedure: &str, parameters: &[i32]) -> CallResponse {
-        let values: Vec<_> = parameters.iter().map(|&n| Value::Integer(n)).collect();
+        let values: Vec<_> = parameters.iter().map(|&number| Value::Integer(number)).collect();
         let mut connection = self.connect();
         connection.call(procedure, &values).expect("the server responds")
     }

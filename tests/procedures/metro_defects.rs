@@ -24,8 +24,12 @@ fn stations_by_train(server: &Server) -> BTreeMap<i32, Vec<i32>> {
 
 fn has_turned(lines: &BTreeMap<i32, Vec<i32>>) -> bool {
     lines.values().any(|stations| {
-        stations.windows(3).any(|w| (w[0] == 2 && w[2] == 1) || (w[0] == 16 && w[2] == 17))
-            && stations.windows(3).any(|w| (w[0] == 1 && w[2] == 2) || (w[0] == 17 && w[2] == 16))
+        stations
+            .windows(3)
+            .any(|stops| (stops[0] == 2 && stops[2] == 1) || (stops[0] == 16 && stops[2] == 17))
+            && stations
+                .windows(3)
+                .any(|stops| (stops[0] == 1 && stops[2] == 2) || (stops[0] == 17 && stops[2] == 16))
     })
 }
 
@@ -34,17 +38,19 @@ fn has_turned(lines: &BTreeMap<i32, Vec<i32>>) -> bool {
 fn defect_08_trains_turn_at_the_terminus() {
     let server = Server::start();
     line::load(&server);
+
     let mut simulate = Command::new(env!("CARGO_BIN_EXE_tollgate"));
     simulate.args(["simulate", "trains", "--rate", "50", "--seconds", "120"]);
     simulate.args(["--server", &server.volt.to_string()]);
     let simulator = simulate.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let turned = wait::until(|| has_turned(&stations_by_train(&server)).then_some(()));
+    let turned = wait::until_true(|| has_turned(&stations_by_train(&server)));
     programs::signal(simulator.id(), libc::SIGTERM);
     let output = simulator.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
     let lines = stations_by_train(&server);
     assert_eq!(lines.len(), 8, "expected eight trains: {output:?}");
+
     for (train, stations) in &lines {
         assert!(stations.iter().all(|station| (1..=17).contains(station)), "train {train}: {stations:?}");
 

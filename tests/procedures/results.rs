@@ -200,7 +200,9 @@ fn failed_procedures_roll_back() {
 
     // The transaction aborts even if the procedure ignores the error.
     let wrong_partition = |tx: &mut Tx<'_>| {
-        let _ = (2..9).map(|id| tx.notes().insert(Notes { id, ..Notes::default() })).count();
+        for id in 2..9 {
+            let _ = tx.notes().insert(Notes { id, ..Notes::default() });
+        }
         Ok(())
     };
     assert_eq!(

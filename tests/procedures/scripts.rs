@@ -64,8 +64,9 @@ fn directory() -> PathBuf {
 #[test]
 fn every_script_is_listed() {
     let entries = fs::read_dir(directory()).unwrap();
-    let mut files: Vec<String> =
-        entries.map(|e| e.unwrap().path().file_stem().unwrap().to_string_lossy().into_owned()).collect();
+    let mut files: Vec<String> = entries
+        .map(|entry| entry.unwrap().path().file_stem().unwrap().to_string_lossy().into_owned())
+        .collect();
     files.sort();
     assert_eq!(files, NAMES, "this file must list every file in tests/scripts, in alphabetical order");
 }
@@ -107,8 +108,8 @@ fn run(name: &str) {
         };
 
         let expected = &step.expected;
-        let lines = (expected.len() == actual.len()).then(|| expected.iter().zip(&actual));
-        let same = lines.is_some_and(|mut lines| lines.all(|(expected, actual)| matches(expected, actual)));
+        let same = expected.len() == actual.len()
+            && expected.iter().zip(&actual).all(|(expected, actual)| matches(expected, actual));
         let expected = expected.join("\n");
         let actual = actual.join("\n");
         assert!(
@@ -134,12 +135,14 @@ enum Action {
 
 /// Replaces `$1` to `$9` with the script's card IDs.
 fn with_cards(text: &str, first: i64) -> String {
-    (1..=9).fold(text.to_string(), |text, n| text.replace(&format!("${n}"), &(first + n).to_string()))
+    (1..=9).fold(text.to_string(), |text, number| {
+        text.replace(&format!("${number}"), &(first + number).to_string())
+    })
 }
 
 fn steps(script: &str) -> Vec<Step> {
     let mut steps = Vec::new();
-    let mut lines = script.lines().enumerate().map(|(n, text)| (n + 1, text)).peekable();
+    let mut lines = script.lines().enumerate().map(|(index, text)| (index + 1, text)).peekable();
     while let Some((line, text)) = lines.next() {
         if text.is_empty() || text.starts_with('#') {
             continue;
@@ -160,8 +163,14 @@ fn steps(script: &str) -> Vec<Step> {
                 let card = word().parse().expect("valid card ID");
                 Action::Stream { stream, card, columns: words.collect() }
             }
-            "given" => Action::Given { procedure: word(), arguments: words.map(|w| value(&w)).collect() },
-            "call" => Action::Call { procedure: word(), arguments: words.map(|w| value(&w)).collect() },
+            "given" => Action::Given {
+                procedure: word(),
+                arguments: words.map(|argument| value(&argument)).collect(),
+            },
+            "call" => Action::Call {
+                procedure: word(),
+                arguments: words.map(|argument| value(&argument)).collect(),
+            },
             other => panic!("line {line}: unknown command {other}; expected given, call, sql or stream"),
         };
 
@@ -230,8 +239,9 @@ fn time_ms(word: &str) -> i64 {
     let mut rest = word.strip_prefix('t').expect("a time begins with t");
     while !rest.is_empty() {
         let sign = if rest.starts_with('-') { -1 } else { 1 };
-        let amount_end = rest[1..].find(|c: char| !c.is_ascii_digit()).expect("an amount has a unit") + 1;
-        let unit_end = rest[amount_end..].find(['+', '-']).map_or(rest.len(), |at| at + amount_end);
+        let amount_end =
+            rest[1..].find(|character: char| !character.is_ascii_digit()).expect("an amount has a unit") + 1;
+        let unit_end = rest[amount_end..].find(['+', '-']).map_or(rest.len(), |offset| offset + amount_end);
         let amount: i64 = rest[1..amount_end].parse().expect("digits");
         let unit_ms = match &rest[amount_end..unit_end] {
             "ms" => 1,
@@ -261,8 +271,8 @@ fn format_response(response: &CallResponse) -> Vec<String> {
         lines.push(names.collect::<Vec<_>>().join(" | "));
         for row in &table.rows {
             let mut line = String::new();
-            for (n, cell) in row.iter().enumerate() {
-                write!(line, "{}{cell}", if n == 0 { "" } else { " | " })
+            for (index, cell) in row.iter().enumerate() {
+                write!(line, "{}{cell}", if index == 0 { "" } else { " | " })
                     .expect("writing to a String cannot fail");
             }
             lines.push(line.trim_end().to_string());
@@ -295,7 +305,7 @@ fn matches(expected: &str, text: &str) -> bool {
         return true;
     }
 
-    text.char_indices().any(|(at, _)| matches(rest, &text[at..])) || matches(rest, "")
+    text.char_indices().any(|(start, _)| matches(rest, &text[start..])) || matches(rest, "")
 }
 
 #[test]

@@ -148,7 +148,6 @@ fn actual_reasons(server: &Server, payments: &[Payment]) -> Vec<Vec<String>> {
                 pipeline.call("JudgePayment.label", Call::Label(labeled), wait::now(), |parameters| {
                     parameters.put_i64(known.id).put_str(label);
                 });
-
             called.expect("the request is sent");
             labeled += 1;
         }

@@ -155,7 +155,7 @@ impl Load {
     /// Waits until the clients have received `more` additional responses.
     fn wait(&self, more: usize) {
         let enough = self.completed.load(Ordering::Relaxed) + more;
-        let reached = wait::until(|| (self.completed.load(Ordering::Relaxed) >= enough).then_some(()));
+        let reached = wait::until_true(|| self.completed.load(Ordering::Relaxed) >= enough);
         assert!(reached.is_some(), "timed out waiting for responses");
     }
 
@@ -235,6 +235,7 @@ fn stale_or_invalid_deployment_changes_nothing() {
         "{location}: {}",
         rejected.body
     );
+
     let invalid = SCHEMA.replace("BIGINT  ", "BIGGINT ");
     let rejected = deploy(&server, "limits", &[("schema.sql", &invalid), ("limit.toml", &policy(5))], None);
     assert_eq!(rejected.status, 422, "{}", rejected.body);
@@ -304,12 +305,14 @@ fn deployment_adds_a_column_under_load() {
         load.add(deploy_ok(&server, "limits", &[(schema, &schema_text), (limit, &limit_text)], None));
         load.wait(50);
     });
+
     let rulesets = load.rulesets();
     for (deployed, _, response) in responses {
         let is_new = text(&response, "ruleset") == rulesets[1];
         assert!(is_new || deployed == 1, "{response}");
         assert_eq!(response.get("channel"), is_new.then(|| json!("web")).as_ref(), "{response}");
     }
+
     let body = json!({ "user_id": "u2", "payment_id": 2, "amount": 1, "channel": "shop" }).to_string();
     let reply = server.post("/pay", &body);
     assert_eq!(reply.json()["channel"], "shop");
@@ -318,11 +321,13 @@ fn deployment_adds_a_column_under_load() {
     let again = pay(&server, 1, LIMIT + 1);
     assert_eq!((&again["id"], &again["action"]), (&old["id"], &old["action"]));
     assert_eq!((&again["ruleset"], &again["channel"]), (&old["ruleset"], &json!("web")));
+
     let mut connection = server.connect();
     for payment in ["1", "2"] {
         let label = [Value::from(payment), Value::from("fraud")];
         assert_eq!(line::succeed(&mut connection, "Pay.label", &label), Some(Value::BigInt(1)));
     }
+
     let labeled = "SELECT COUNT(*) FROM payments WHERE label = 'fraud' AND payment_id < 3";
     let labeled = [Value::from(labeled)];
     assert_eq!(line::succeed(&mut connection, "@AdHoc", &labeled), Some(Value::BigInt(2)));
@@ -338,6 +343,7 @@ fn active_rules_survive_a_crash() {
         let response = pay(server, payment, LIMIT + 50);
         assert_eq!((&response["action"], &response["ruleset"]), (&json!("PASS"), &json!(ruleset)));
     };
+
     check(&server, 1);
     server.kill();
     server.restart();
@@ -349,6 +355,7 @@ fn active_rules_survive_a_crash() {
         let reply = server.post("/pay", "{}");
         assert_eq!((reply.status, active_pack(server)), (404, None), "{}", reply.body);
     };
+
     is_gone(&server);
     server.kill();
     server.restart();
@@ -359,6 +366,7 @@ fn active_rules_survive_a_crash() {
     assert_eq!(deploy_ok(&server, "limits", &files, None), ruleset);
     check(&server, 3);
     check(&server, 1);
+
     // The pack stays active after it is removed from the configuration.
     let named = format!("packs = {:?}", [_directory.path().join("limits")]);
     server.change_config(&named, "packs = []");
@@ -366,6 +374,7 @@ fn active_rules_survive_a_crash() {
     server.restart();
     check(&server, 4);
     assert!(server.stop().success(), "{}", server.log());
+
     server.restart();
     check(&server, 5);
 }
@@ -388,7 +397,7 @@ fn added_ttl_expires_earlier_decisions() {
 
     let ddl = [Value::from("ALTER TABLE payments ADD USING TTL 1 SECONDS ON COLUMN at")];
     line::succeed(&mut server.connect(), "@AdHoc", &ddl);
-    wait::until(|| (status() == 404).then_some(())).expect("the decision expires with its row");
+    wait::until_true(|| status() == 404).expect("the decision expires with its row");
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
     // Full log segments are retained as spare files for reuse, and still contain their old records.
     for round in 0..3 {
         for number in 0..150 {
-            drop(pay(&server, JANE, 1 + round * 150 + number));
+            pay(&server, JANE, 1 + round * 150 + number);
         }
         assert_eq!(snapshot(&server).unwrap().status, 200);
     }
@@ -98,6 +98,7 @@ fn erasure_preserves_decisions_and_points_of_others() {
 
     // In a different partition, the same ID identifies a separate event.
     assert_eq!(spend("ruth", 3, 100), "PASS");
+
     rules("ledger give wallet.heat ruth 10");
     let printed = rules("erase wallet wallet ruth --keep-files");
     assert!(
@@ -137,9 +138,10 @@ fn offline_node_purges_its_files_when_it_rejoins() {
 
     let first = pay(&cluster.nodes[0], JOHN, 2);
     let leader = cluster.leader();
-    let [follower, offline] = [1, 2].map(|offset| (leader + offset) % 3);
+    let follower = (leader + 1) % 3;
+    let offline = (leader + 2) % 3;
     let has_both = |node| files_contain(node, JANE) && files_contain(node, JOHN);
-    wait::until(|| cluster.nodes.iter().all(has_both).then_some(())).expect("both users replicate");
+    wait::until_true(|| cluster.nodes.iter().all(has_both)).expect("both users replicate");
     cluster.nodes[offline].kill();
 
     let printed = erase(&cluster.nodes[follower], &["--trim-streams"]);
@@ -154,9 +156,11 @@ fn offline_node_purges_its_files_when_it_rejoins() {
     // The purge request must survive a restart of the nodes that received it.
     cluster.nodes[leader].kill();
     cluster.nodes[follower].kill();
-    cluster.nodes.iter_mut().for_each(Server::spawn);
+    for node in &mut cluster.nodes {
+        node.spawn();
+    }
 
     let is_gone = || cluster.nodes.iter().all(|node| files_contain(node, JOHN) && !files_contain(node, JANE));
-    wait::until(|| is_gone().then_some(())).expect("all nodes purge the erased user");
+    wait::until_true(is_gone).expect("all nodes purge the erased user");
     assert_eq!(pay(&cluster.nodes[offline], JOHN, 2), first);
 }

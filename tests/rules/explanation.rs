@@ -52,11 +52,13 @@ fn explanation_uses_the_rules_and_inputs_at_decision_time() {
     let now_s = now_s(&server);
     server.volt_sql("INSERT INTO risk_tags VALUES ('account123', 2)");
     server.post_ok("/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "u1" }] }));
+
     assess(&server, "earlier", "u1");
     let assessed = assess(&server, "a1", "u1");
     let payment =
         json!({ "transaction_id": "tx1", "account_id": "account123", "amount": 12000, "timestamp": now_s });
     let blocked = server.post_ok("/api/v1/transactions", &payment);
+
     let ids = ["a1".to_string(), text(&assessed, "request_id"), "tx1".to_string(), text(&blocked, "id")];
     let before = ids.clone().map(|id| explain(&server, &id));
     assert_eq!((&before[0], &before[2]), (&before[1], &before[3]), "either id finds the decision");
@@ -64,6 +66,7 @@ fn explanation_uses_the_rules_and_inputs_at_decision_time() {
         assert!(before[0].contains(seen), "{seen} is not in {}", before[0]);
     }
     assert!(before[2].contains("The account has risk level 2, the amount is 12000"), "{}", before[2]);
+
     let check = |server: &Server, step: &str| {
         for (id, before) in ids.iter().zip(&before) {
             assert_eq!(explain(server, id), *before, "after {step}, by {id}");
@@ -75,9 +78,11 @@ fn explanation_uses_the_rules_and_inputs_at_decision_time() {
     server.post_ok("/api/v1/lists/risky_countries", &json!({ "remove": ["XX"] }));
     assess(&server, "later", "u1");
     check(&server, "tags and lists were changed");
+
     change_rules(&server, "transactions.toml", "amount > 5000'", "amount > 7000'");
     change_rules(&server, "assess.toml", "points = 100", "points = 50");
     check(&server, "other rules were deployed");
+
     server.volt_sql("ALTER TABLE risk_assessments ADD COLUMN note VARCHAR(9)");
     line::succeed(
         &mut server.connect(),
@@ -85,9 +90,11 @@ fn explanation_uses_the_rules_and_inputs_at_decision_time() {
         &[Value::from("tx1"), Value::from("fraud")],
     );
     check(&server, "a column and a label were added");
+
     server.kill();
     server.restart();
     check(&server, "a crash");
+
     server.volt_sql("DROP PACK payments");
     for index in [1, 3] {
         let explained = explanation(&server, &ids[index]).to_string();
@@ -102,11 +109,13 @@ fn shared_id_explains_the_strictest_decision_and_lists_all() {
         json!({ "transaction_id": "x", "account_id": "a", "amount": 5, "timestamp": now_s(&server) });
     server.post_ok("/api/v1/transactions", &payment);
     assert!(!explain(&server, "x").contains("same_id"));
+
     let action = text(&assess(&server, "x", "u1"), "decision");
     let [strictest, first, second] = [&[][..], &["--number", "1"], &["--number", "2"]]
         .map(|number| run_cli(&server, &[&["explain", "x"], number].concat()));
     assert!(strictest.starts_with(&action) && strictest == second, "{strictest}");
     assert!(first.starts_with("PASS"), "{first}");
+
     let list = format!("  2  {action}  user u1, ");
     for line in ["2 decisions share this ID", "  1  PASS  account a, happened ", &list] {
         assert!(first.contains(line), "{line} is not in {first}");
@@ -119,6 +128,7 @@ fn shared_id_explains_the_strictest_decision_and_lists_all() {
         "transaction_amount": 5, "location_info": { "city": "Wien" },
     });
     server.post_ok("/api/v1/risk/assess", &without_country);
+
     // This event ID collides with the endpoint `/api/v1/decisions/summary`.
     let unevaluated = run_cli(&server, &["explain", "summary"]);
     assert!(
@@ -226,7 +236,7 @@ fn explanations_survive_a_column_type_change() {
     let mut explained = Vec::new();
     for ids in [["a", "b"], ["c", "d"]] {
         for id in ids {
-            drop(server.post_ok("/uses", &json!({ "who": 7, "id": id, "size": 9 })));
+            server.post_ok("/uses", &json!({ "who": 7, "id": id, "size": 9 }));
         }
         explained.push((ids[1], explain(&server, ids[1])));
         server.volt_sql("ALTER TABLE uses ALTER COLUMN size DECIMAL");
@@ -269,7 +279,9 @@ fn cursor_misses_no_decision_under_concurrent_load() {
         let page = http::get(address, &format!("/api/v1/decisions?limit=1000&after={cursor}"))
             .expect("a response")
             .json();
-        listed.extend(page["decisions"].as_array().expect("an array").iter().map(|one| text(one, "event")));
+        listed.extend(
+            page["decisions"].as_array().expect("an array").iter().map(|decision| text(decision, "event")),
+        );
         cursor = text(&page, "cursor");
     };
 

@@ -30,7 +30,7 @@ fn tap(server: &Server, card: i32, minute: i64, station: i64) {
 }
 
 fn pluck(list: &Json, field: &str) -> Vec<Json> {
-    list.as_array().expect("an array").iter().map(|one| one[field].clone()).collect()
+    list.as_array().expect("an array").iter().map(|item| item[field].clone()).collect()
 }
 
 fn metro() -> Server {
@@ -50,6 +50,7 @@ fn a_tap_is_explained_by_the_taps_before_it() {
     let history = &get(&server, "decisions/about/4242")["histories"][0];
     assert_eq!((&history["kind"], &history["row"]["balance"]), (&json!("card"), &json!(750)));
     assert_eq!(history["description"], "pay per ride, $7.50 left, enabled");
+
     let actions = json!(["FRAUD", "FRAUD", "ACCEPT", "ACCEPT", "ACCEPT", "ACCEPT", null, "ACCEPT"]);
     assert_eq!(json!(pluck(&history["events"], "action")), actions);
 
@@ -61,9 +62,8 @@ fn a_tap_is_explained_by_the_taps_before_it() {
     assert_eq!(pluck(&explained["rules"], "hit"), [false, true, false]);
     assert_eq!(pluck(&explained["history"], "id")[0], explained["id"]);
 
-    let totals = wait::until(|| {
-        Some(get(&server, "decisions/summary")).filter(|totals| totals["decisions_total"] == 7)
-    });
+    let totals =
+        wait::until_matches(|| get(&server, "decisions/summary"), |totals| totals["decisions_total"] == 7);
     let policy = &totals.expect("taps are counted")["policies"][0];
     assert_eq!(policy["outcomes"], json!({ "accept": 5, "review": 0, "reject": 0, "block": 2 }));
     assert_eq!(pluck(&policy["rules"], "hits_total"), [0, 2, 0]);
@@ -142,6 +142,7 @@ fn the_events_of_a_device_are_gathered_from_all_partitions() {
         rule = [{ name = "shared", when = 'device.visits.within("1h").size() >= 18', action = "REJECT", reason = "Shared" }]
         otherwise = { action = "ACCEPT" }"#;
     deploy_ok(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
+
     for who in 0..20 {
         call(&server, "Visit", json!([who, MORNING_MS * 1000 + who, format!("v{who}"), "d1"]))
     }
@@ -158,6 +159,7 @@ fn the_events_of_a_device_are_gathered_from_all_partitions() {
         query = format!("&before={}", history["before"].as_str().unwrap_or_default());
     }
     assert_eq!(guests, (0..20).rev().collect::<Vec<_>>());
+
     let declined = &get(&server, "decisions/about/d1?outcome=reject")["histories"][0]["events"];
     assert_eq!(pluck(declined, "reasons"), [json!(["Shared"]), json!(["Shared"])]);
     assert_eq!(get(&server, &format!("decisions/{}", text(&declined[0], "id")))["event"], "v19");

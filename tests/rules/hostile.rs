@@ -95,7 +95,9 @@ fn invalid_packs_are_rejected() {
         assert!(error.contains(message), "{excerpt}: {}", &error[..error.floor_char_boundary(500)]);
     };
     let with = |more: &str, message: &str| check(SCHEMA, &policy(more), message);
-    let rules = |count: u32| (0..count).map(|n| rule(&format!("r{n}"), "size > 1")).collect::<String>();
+    let rules =
+        |count: u32| (0..count).map(|number| rule(&format!("r{number}"), "size > 1")).collect::<String>();
+
     with(&rules(10_001), "(the limit is 10000)");
     with(&rules(20_000), "bytes");
     with("[let]\na = 'b + 1'\nb = 'a + 1'\n", "things.toml:7:6: error");
@@ -111,6 +113,7 @@ fn invalid_packs_are_rejected() {
     with(&(rule("r", "true") + &rule("r", "false")), "duplicate rule name r");
     with("\u{0}", "things.toml:6:");
     with("[http]\npath = \"no path\"", "invalid path 'no path'");
+
     check(
         SCHEMA,
         &policy("").replace("CheckThing", "ValidateEntry"),
@@ -124,11 +127,13 @@ fn invalid_packs_are_rejected() {
     );
     let topic = "[kafka]\ntopic = \"things; DROP TABLE cards\"";
     with(topic, "things.toml:7:9: error: invalid topic name 'things; DROP TABLE cards'");
+
     check("CREATE TABLE things (owner BIGGINT);", &policy(""), "schema.sql:1:28: error");
     check("DROP TABLE cards;", &policy(""), "schema.sql:1:12: error: table CARDS does not exist");
     check("CREATE TABLE tollgate_decisions (id INTEGER);", &policy(""), "reserved for system tables");
     check(&format!("{SCHEMA}{}", "-- much to say\n".repeat(100_000)), &policy(""), "bytes");
     check("", "", "things.toml");
+
     let reply = deploy(&server, "things;", &[("things.toml", &policy(""))], None);
     assert!(reply.status == 422 && reply.body.contains("invalid pack name"), "{}", reply.body);
     for body in ["", "{}", "{\"files\": {\"a.toml\": 5}}", "{\"files\": {}}"] {
@@ -142,8 +147,7 @@ fn invalid_packs_are_rejected() {
     let reply = deploy(&server, "things", &[("schema.sql", SCHEMA), ("things.toml", &many)], None);
     assert_eq!(reply.status, 200, "{}", reply.body);
     let thing = json!({ "parameters": { "owner": 1, "size": 2 } }).to_string();
-    let reply = http::post_json(server.http, "/api/v1/procedures/CheckThing", &thing);
-    let reply = reply.expect("a response");
+    let reply = http::post_json(server.http, "/api/v1/procedures/CheckThing", &thing).expect("a response");
     assert!(reply.status == 200 && reply.body.contains("STOP"), "{}", reply.body);
     assert_healthy(&server);
 }
@@ -153,7 +157,7 @@ fn invalid_packs_are_rejected() {
 #[track_caller]
 fn assert_succeeds(call: impl Fn() -> http::Reply) {
     let timed_out = |body: &str| body.contains("exceeded its time limit") || body.contains("query timeout");
-    let reply = wait::until(|| Some(call()).filter(|reply| !timed_out(&reply.body)));
+    let reply = wait::until_matches(call, |reply| !timed_out(&reply.body));
     let reply = reply.expect("the call finishes within the time limit");
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
@@ -166,12 +170,14 @@ fn slow_rules_are_aborted_at_the_call_time_limit() {
     let policy = "policy = 'p'\nevent = { table = 'e', time = 'at' }\nentities.u = 'k'\nhttp.path = '/p'
         otherwise.action = 'PASS'\n[[rule]]\nname = 'r'\naction = 'STOP'
         when = 'u.e.exists(a, u.e.exists(b, u.e.exists(c, SLOW)))'";
+
     // These steps are slow enough to reach the time limit before the step budget.
     let slow = format!("string(a.at + (b.at - c.at)){}.size() == 0", ".reverse()".repeat(30));
     let policy = &policy.replace("SLOW", &slow)[..];
     let later = policy.replace("action = 'STOP'", "after = '0s'\ntag = ['t']")
         + "\n[tags]\nt = { of = 'u', lasts = '1d' }";
     assert_succeeds(|| deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None));
+
     for text in
         ["INSERT INTO e VALUES (1, '2026-03-02', 1)"].into_iter().chain(["INSERT INTO e SELECT * FROM e"; 11])
     {
@@ -187,6 +193,6 @@ fn slow_rules_are_aborted_at_the_call_time_limit() {
 
     assert_succeeds(|| deploy(&server, "p", &[("p.toml", &later), ("schema.sql", schema)], None));
     assert_succeeds(|| server.post("/p", r#"{ "k": 1 }"#));
-    wait::until(|| server.log().contains("rule r exceeded the call time limit").then_some(()))
+    wait::until_true(|| server.log().contains("rule r exceeded the call time limit"))
         .expect("the delayed rule times out");
 }

@@ -43,7 +43,8 @@ fn visits(server: &Server) -> Json {
 fn inputs_apply_once_on_every_protocol_through_a_follower() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
-    let (leader, follower) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+    let follower = &cluster.nodes[(leader + 1) % 3];
+    let leader = &cluster.nodes[leader];
     deploy_ok(follower, "site", &pack(POLICY), None);
     let event = |id| json!({ "id": id, "user_name": "Ann", "code": "unstored" });
     let first = follower.post_ok("/visits", &event("a"));
@@ -53,6 +54,7 @@ fn inputs_apply_once_on_every_protocol_through_a_follower() {
     follower.post_ok("/api/v1/procedures/Visit", &json!({ "parameters": event("c") }));
     produce(leader, "visit_events", &["a", "d"].map(|id| event(id).to_string()));
     assert_eq!(visits(follower), json!([["ua!ann"], ["ub!ann"], ["uc!ann"], ["ud!ann"]]));
+
     // The first record cannot be decoded, and the second conflicts with an earlier event.
     let invalid =
         [json!({ "code": "unstored" }), json!({ "id": "a", "user_name": "Bob", "code": "unstored" })];
@@ -68,6 +70,7 @@ fn inputs_apply_once_on_every_protocol_through_a_follower() {
         assert!(reply.status == 200 && reply.body.contains("computes points differently"), "{}", reply.body);
     }
     assert_eq!(follower.post_ok("/visits", &event("a")), first);
+
     run_cli(leader, &["rules", "erase", "site", "visitor", "aNN", "--keep-files"]);
     assert_eq!(visits(leader), json!([]));
 }

@@ -101,7 +101,7 @@ fn records_are_decided_by_account_risk_level() {
             (key, serde_json::from_slice(record.payload().expect("a value")).expect("JSON"))
         })
         .collect();
-    decided.sort_by(|(a, _), (b, _)| a.cmp(b));
+    decided.sort_by(|(left, _), (right, _)| left.cmp(right));
     let expected = [
         ("tx1001", "BLOCK", json!("high")),
         ("tx1002", "BLOCK", json!("medium")),
@@ -128,6 +128,7 @@ fn records_are_decided_by_account_risk_level() {
     assert_eq!((without_account, with_bad_amount), (&records[5].to_string(), &records[4].to_string()));
     assert!(missing.starts_with("account_id: ") && missing.contains("is missing"), "{missing}");
     assert!(not_a_number.starts_with("amount: "), "{not_a_number}");
+
     // The six records count as calls, as does the insert that tagged the account.
     let metrics = http::get(server.http, "/metrics").expect("a response").body;
     assert!(metrics.contains("tollgate_call_duration_seconds_count 7\n"), "{metrics}");
@@ -138,8 +139,7 @@ fn payment_is_deduplicated_across_http_and_kafka() {
     let mut server = start();
     let at = seconds(&server);
     let post = |server: &Server, payment: &Json| {
-        let reply = http::post_json(server.http, "/api/v1/transactions", &payment);
-        let reply = reply.expect("a response");
+        let reply = http::post_json(server.http, "/api/v1/transactions", &payment).expect("a response");
         assert_eq!(reply.status, 200, "{}", reply.body);
         reply.body
     };
@@ -151,19 +151,22 @@ fn payment_is_deduplicated_across_http_and_kafka() {
     assert_eq!(post(&server, &payments[0]), first);
     assert!(first.contains("\"BLOCK\"") && first.contains("\"high\""), "{first}");
     assert!(second.contains("\"BLOCK\"") && second.contains("\"medium\""), "{second}");
+
     // Each payment has one decision, although both were sent more than once.
     assert_eq!(stream::rows(&server, "DECISIONS").len(), 2);
+
     let count = [Value::from("SELECT COUNT(*) FROM transactions")];
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &count), Some(Value::BigInt(2)));
 
     // A different payment with the same ID is rejected over both protocols.
     let other = payment("tx1", "account123", 1, at);
-    let reply = http::post_json(server.http, "/api/v1/transactions", &other);
-    let reply = reply.expect("a response");
+    let reply = http::post_json(server.http, "/api/v1/transactions", &other).expect("a response");
     assert!(reply.status == 409 && reply.body.contains("a different amount"), "{}", reply.body);
+
     produce(&server, &[other]);
     let actual = reason(&read(&server, "transaction_topic.errors", 1)[0]);
     assert!(actual.starts_with("transaction_id tx1 was already decided with a different amount"), "{actual}");
+
     server.kill();
     server.restart();
     assert_eq!(post(&server, &payments[0]), first);
@@ -215,17 +218,20 @@ fn topic_switches_to_multi_partition_evaluation_when_rules_require_it() {
         let count = [Value::from(format!("SELECT COUNT(*) FROM visits WHERE {condition}").as_str())];
         line::succeed(&mut server.connect(), "@AdHoc", &count).and_then(|count| count.as_integer())
     };
+
     deploy(&server, VISIT);
     produce_visits(&server, &[visit(100, "d0"), visit(101, "d0")]);
     let receipt = deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
     assert!(receipt.contains("now runs as a multi-partition transaction"), "{receipt}");
+
     let invalid = [json!({ "who": "nobody" }), json!({ "id": "no key" }), visit(100, "another")];
     let records =
         (0..20).map(|who| visit(who, "d1")).chain(invalid).chain([visit(0, "d1"), visit(102, "d0")]);
     produce_visits(&server, &Vec::from_iter(records));
     let metrics = || http::get(server.http, "/metrics").expect("a response").body;
     let is_counted = || metrics().contains("tollgate_decisions_total{outcome=\"fraud\"} 18\n");
-    assert!(wait::until(|| is_counted().then_some(())).is_some(), "{}", metrics());
+    assert!(wait::until_true(is_counted).is_some(), "{}", metrics());
+
     server.kill();
     server.restart();
 

@@ -66,7 +66,7 @@ fn spend(server: &Server, wallet: u32, id: u32, cents: u32) -> Json {
 #[track_caller]
 fn assert_logged(server: &Server, kind: &str, author: Option<&str>) {
     let response = http::get(server.http, "/api/v1/packs/wallet/history").expect("a response").json();
-    let ruleset = response["history"].as_array().and_then(|all| all.last()?["ruleset"].as_str());
+    let ruleset = response["history"].as_array().and_then(|entries| entries.last()?["ruleset"].as_str());
     let ruleset = ruleset.expect("an entry");
     let author = author.map(|name| format!(" author={name:?}"));
     let fields = format!("kind={kind:?} pack=\"wallet\" ruleset={ruleset}{}", author.unwrap_or_default());
@@ -86,6 +86,7 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
         "label wallet.spends ~/bank.csv --id-column reference --as chargeback",
         "2 labeled, 1 unknown",
     );
+
     let mut by_sums =
         server.command(&["rules", "label", "wallet.spends", "--id-column", "sum", "--as", "Fraud"]);
     let by_sums = by_sums.arg(analyst.0.path().join("bank.csv")).args(["--http", &server.http.to_string()]);
@@ -93,13 +94,16 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && errors.contains("no ID in the file matches"), "{errors}");
     assert!(errors.contains("rules that compare with 'fraud' will not match it"), "{errors}");
+
     analyst.rules(&server, "edit-list crowded_devices --file ~/bank.csv --entry-column reference", "3 put");
     analyst.rules(&server, "edit-list crowded_devices --remove s41 s3 nobody", "3 removed");
+
     analyst.edit(&[("50000", "39000")]);
     analyst.rules(&server, "diff ~/wallet", "spends.toml let.is_over_limit\n  - cents");
     let changes = "PASS would be BLOCK: 2 decisions for 2 customers, amount 81000\n  \
                    1 without a label, amount 40000\n  1 chargeback";
     analyst.rules(&server, "backtest ~/wallet", changes);
+
     analyst.rules(&server, "shadow ~/wallet --author ann", "running in shadow mode");
     assert_logged(&server, "shadow", Some("ann"));
     server.kill();
@@ -113,8 +117,9 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
     let mut ids = 100..;
     let mut large = |server: &Server| ids.next().map(|id| spend(server, id, id, 45_000)).expect("an ID");
     assert_eq!(large(&server), "BLOCK");
-    wait::until(|| (large(&server) == "PASS").then_some(())).expect("the guard demotes the rule");
+    wait::until_true(|| large(&server) == "PASS").expect("the guard demotes the rule");
     assert_logged(&server, "demotion", None);
+
     server.kill();
     server.restart();
     analyst.edit(&[("50000", "39000"), ("a_day = 200", "a_day = 100")]);
@@ -122,15 +127,18 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
     analyst.rules(&server, "backtest ~/wallet --reinstate", "PASS would be BLOCK");
     analyst.rules(&server, "deploy ~/wallet", "is active, replacing");
     assert_eq!(large(&server), "PASS", "the demotion survives restarts and unrelated changes");
+
     analyst.rules(&server, "history wallet", "spends.over_limit declined");
     analyst.rules(&server, "deploy ~/wallet --reinstate", "active");
     analyst.rules(&server, "history wallet", "spends.over_limit is reinstated");
     assert_eq!(large(&server), "BLOCK");
+
     analyst.edit(&[("50000", "95000")]);
     analyst.rules(&server, "deploy ~/wallet", "is active");
     let keyed = "Content-Type: application/json\r\nIdempotency-Key: once";
     let rejected = http::post_with(server.http, "/api/v1/packs/wallet/rollback", keyed, "{}").unwrap();
     assert!(rejected.status == 422 && rejected.body.contains("Idempotency-Key"), "{}", rejected.body);
+
     // Roll back to the version with the rule reinstated, then with it demoted, then to the original.
     for (id, expected) in (60..).zip(["BLOCK", "PASS", "BLOCK"]) {
         analyst.rules(&server, "rollback wallet --author eve", "is active, replacing");
@@ -176,8 +184,8 @@ fn casework_commands_act_on_one_customer() {
     for (key, balance) in [("a", 5), ("a", 5), ("b", 10)] {
         let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {key}");
         let path = "/api/v1/packs/wallet/ledgers/heat/w2/give";
-        let given = http::post_with(server.http, path, &headers, r#"{"points": 5}"#).unwrap();
-        assert_eq!(given.json()["balance"], balance, "{key}");
+        let reply = http::post_with(server.http, path, &headers, r#"{"points": 5}"#).unwrap();
+        assert_eq!(reply.json()["balance"], balance, "{key}");
 
         let other = http::post_with(server.http, path, &headers, r#"{"points": 6}"#).unwrap();
         assert_eq!(other.status, 409, "{key}");
@@ -259,6 +267,7 @@ fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
     let mut cluster = Cluster::start(&Settings { keys, shell, ..Settings::default() });
     let leader = cluster.leader();
     let other = &mut cluster.nodes[(leader + 1) % 3];
+
     other.kill();
     other.change_config("four_eyes = false", "four_eyes = true");
     other.change_config("'key'", "'other'");
@@ -266,13 +275,15 @@ fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
     // the new key.
     fs::remove_file(other.data_directory().join("token-key-fingerprint")).unwrap();
     other.restart();
+
     let node = &cluster.nodes[leader];
-    let sees_mismatch = || report(node).nodes.iter().any(|node| node.differs_in.len() == 2).then_some(());
-    wait::until(sees_mismatch).expect("the leader detects the configuration mismatch");
+    let sees_mismatch = || report(node).nodes.iter().any(|node| node.differs_in.len() == 2);
+    wait::until_true(sees_mismatch).expect("the leader detects the configuration mismatch");
 
     analyst.rules(node, "deploy ~/wallet --author ann", "is proposed");
     analyst.rules(node, "deploy ~/wallet --author bob", "is active");
     assert!(!ad_hoc::response(&mut node.connect(), "DROP PACK wallet").is_success());
+
     let directory = tempfile::tempdir().unwrap();
     let copy = files::copy_pack("bank", directory.path());
     let deploy = |author| {
@@ -319,10 +330,10 @@ fn deployments_and_findings_survive_leader_failover() {
             )
         });
 
-        let all: String = parts.map(|part| part.unwrap().body).collect();
-        (all.matches("gave_up").count() as u32 >= rounds * 30
-            && all.matches("known_fraud").count() as u32 >= rounds)
-            .then_some(all)
+        let alerts: String = parts.map(|part| part.unwrap().body).collect();
+        let is_complete = alerts.matches("gave_up").count() as u32 >= rounds * 30
+            && alerts.matches("known_fraud").count() as u32 >= rounds;
+        is_complete.then_some(alerts)
     };
 
     let alerts = wait::until(alerts).expect("all findings are published");

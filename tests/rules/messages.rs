@@ -100,8 +100,10 @@ fn card_has_one_token_on_every_protocol_and_is_never_stored() {
     let stolen = json!({ "put": [{ "entry": PAN }] }).to_string();
     post(&server, "/api/v1/lists/stolen_cards", JSON, &stolen, 200);
     assert!(authorize(&authorization(5, 5000), 200).ends_with("43"));
+
     let about = |key: &str| http::get(server.http, &format!("/api/v1/decisions/about/{key}")).unwrap();
     assert!(about(PAN).body.contains("keys are tokenized"));
+
     let suppressions = format!("/api/v1/packs/bank/policies/authorizations/suppressions?holder={PAN}");
     assert!(http::get(server.http, &suppressions).unwrap().body.contains("keys are tokenized"));
     assert_eq!(about(&token(&server, PAN)).json()["histories"][0]["kind"], "card");
@@ -151,6 +153,7 @@ fn json_and_csv_are_tokenized_and_require_the_key() {
     produce(&server, "lines", &[PAN.to_string(), PAN.repeat(3)]);
     let query = format!("SELECT COUNT(*) FROM uses WHERE pan = '{}'", token(&server, PAN));
     assert_eq!(line::succeed(&mut server.connect(), "@AdHoc", &[query.into()]), Some(Value::BigInt(2)));
+
     // Writes that bypass the policy must supply a token.
     let mut connection = server.connect();
     for (number, is_accepted) in [(PAN.to_string(), false), (token(&server, PAN), true)] {

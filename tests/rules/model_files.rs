@@ -56,7 +56,8 @@ fn score(server: &Server, id: &str) -> f64 {
 
 #[test]
 fn large_models_survive_restart_and_failover() {
-    let [home, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let home = tempfile::tempdir().unwrap();
+    let elsewhere = tempfile::tempdir().unwrap();
     let first = model(1.5, LARGE);
     let second = model(2.5, LARGE);
     let pack = write_pack(home.path(), "shop", &files(&first));
@@ -104,13 +105,16 @@ fn configured_model_is_stored_and_removed_model_is_an_error() {
     let pack = write_pack(home.path(), "shop", &files(&first));
     let mut server = Server::with(&Settings { packs: vec![pack.clone()], ..Settings::default() });
     assert_eq!(score(&server, "a"), 1.5);
+
     let remove = format!("rules models --remove {}", model_store::hash(first.as_bytes()));
     assert!(cli(&server, home.path(), &remove).unwrap_err().contains("pack shop uses model"));
+
     server.kill();
     fs::write(pack.join("m.json"), model(2.5, 0)).unwrap();
     server.restart();
     let run = |line: &str| cli(&server, home.path(), line);
     assert!(run("explain a").unwrap().contains("1.5"));
+
     run(&remove).unwrap();
     for line in ["explain a", "rules rollback shop"] {
         assert!(run(line).unwrap_err().contains("is not stored on the server"));

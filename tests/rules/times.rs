@@ -54,6 +54,7 @@ fn common_timestamp_formats_are_parsed_over_http_and_kafka() {
         (r#""2026-03-02T11:00:00.1234567\u002B01:00""#, "2026-03-02 10:00:00.123456"),
         ("1772445600000000", "2026-03-02 10:00:00"),
     ];
+
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string());
     let producer: BaseProducer = config.create().expect("a producer");

@@ -70,8 +70,11 @@ struct Workspace(TempDir);
 
 impl Workspace {
     fn new(schema: &str, more: &str, features: &[&str]) -> Workspace {
-        let answer = String::from_iter((0..features.len()).map(|n| format!(", f{n} = 'f{n}'")));
-        let features = String::from_iter(features.iter().zip(0..).map(|(it, n)| format!("f{n} = '{it}'\n")));
+        let answer =
+            String::from_iter((0..features.len()).map(|number| format!(", f{number} = 'f{number}'")));
+        let features = String::from_iter(
+            features.iter().zip(0..).map(|(feature, number)| format!("f{number} = '{feature}'\n")),
+        );
         let policy = format!("{}{more}\n[features]\n{features}", POLICY.replace("ANSWER", &answer));
         let directory = tempfile::tempdir().expect("a directory");
         write_pack(directory.path(), "shop", &[("schema.sql", schema), ("pay.toml", &policy)]);
@@ -106,18 +109,20 @@ impl Workspace {
 /// Sends random events, and each label just before the first event that may see it. Returns the responses and
 /// a file with the same events out of order.
 fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
-    let label = |(_, label): (i64, Json)| {
-        drop(server.post_ok("/api/v1/packs/shop/policies/pay/labels", &json!({ "labels": [label] })))
+    let send_label = |label: Json| {
+        server.post_ok("/api/v1/packs/shop/policies/pay/labels", &json!({ "labels": [label] }));
     };
     let mut responses = Vec::new();
-    let mut pending = Vec::new();
+    let mut pending: Vec<(i64, Json)> = Vec::new();
     let mut hours = vec![String::new(); 30];
 
     for (hour, lines) in (0..).zip(&mut hours) {
         for _ in 0..random.random_range(0..8) {
             let id = format!("p{}", responses.len());
             let at_us = START_US + hour * HOUR_US;
-            pending.extract_if(.., |(known_us, _)| *known_us <= at_us).for_each(label);
+            for (_, label) in pending.extract_if(.., |(known_us, _)| *known_us <= at_us) {
+                send_label(label);
+            }
 
             let customer = random.random_range(0..5);
             let cents = random.random_range(1..1000);
@@ -127,10 +132,13 @@ fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
                 "/pay",
                 &json!({ "id": id, "at": at, "customer_id": customer, "shop_id": shop, "cents": cents }),
             );
+
             let name = ["", "fraud", "genuine"][random.random_range(0..3)];
             let known_us = at_us + random.random_range(0..5) * HOUR_US;
+            if !name.is_empty() {
+                pending.push((known_us, json!([id, name, iso(known_us)])));
+            }
 
-            pending.extend((!name.is_empty()).then(|| (known_us, json!([id, name, iso(known_us)]))));
             let shop = shop.unwrap_or_default();
             let action = &response["action"];
             let line = format!("{id},{at},{customer},{shop},{cents},{action},{name},{known_us}\n");
@@ -139,7 +147,9 @@ fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
         }
     }
 
-    pending.into_iter().for_each(label);
+    for (_, label) in pending {
+        send_label(label);
+    }
     hours.shuffle(random);
     (responses, format!("ID,At,Customer ID,shop_id,cents,action,label,known\n{}", hours.concat()))
 }
@@ -163,7 +173,7 @@ fn offline_and_server_exports_equal_live_features() {
         for (row, response) in rows.iter().zip(&responses) {
             for (number, (value, text)) in row[5..].iter().zip(features).enumerate() {
                 let live = &response[format!("f{number}")];
-                let live = live.as_f64().or(live.as_bool().map(f64::from)).map(|it| it as f32);
+                let live = live.as_f64().or(live.as_bool().map(f64::from)).map(|number| number as f32);
                 assert_eq!(value.to_string().parse().ok(), live, "{text} in {row:?}");
             }
         }
@@ -174,7 +184,7 @@ fn offline_and_server_exports_equal_live_features() {
         let mut selected = rows;
         selected.retain(|row| matches!(row[1], Value::Timestamp(at_us) if period.contains(&at_us)));
 
-        let [one, other] = [offline, &online].map(|source| {
+        let [from_file, from_server] = [offline, &online].map(|source| {
             let arguments = format!("{source} --since {} --until {}", iso(period.start), iso(period.end));
             assert_eq!(workspace.export(&arguments), selected, "{source}");
             workspace.rules(&format!("backtest shop {arguments}"), 0, "")
@@ -182,7 +192,11 @@ fn offline_and_server_exports_equal_live_features() {
 
         for part in ["after/rules", "after/decisions", "after/declined", "before/declined", "differing"] {
             let pointer = format!("/policies/0/{part}");
-            assert_eq!(one.pointer(&pointer).expect(part), other.pointer(&pointer).expect(part), "{part}");
+            assert_eq!(
+                from_file.pointer(&pointer).expect(part),
+                from_server.pointer(&pointer).expect(part),
+                "{part}"
+            );
         }
     }
 }

@@ -30,11 +30,13 @@ fn api_key_works_on_every_port_until_revoked() {
     let key = create(&server, &["--roles", "analyst"]);
     server.kill();
     server.restart();
+
     // A wrong secret does not cause a lockout.
     assert!(kafka_login(&server, USER, PASSWORD).is_err());
     assert!(PostgresClient::log_in(server.postgres, USER, PASSWORD).is_err());
     assert_eq!(status(&server, &key), 200);
     assert_eq!(send(&server, &key, "GET /api/v1/api-keys", "").reply.status, 403);
+
     let mut volt = Connection::open_as(&server.volt.into(), &as_password(&key)).unwrap();
     let mut postgres = PostgresClient::log_in(server.postgres, USER, &key).unwrap();
     let mut kafka = kafka_login(&server, USER, &key).unwrap();
@@ -46,9 +48,11 @@ fn api_key_works_on_every_port_until_revoked() {
     assert_recorded(&server, "login|api-key/pay_1|http 127.0.0.1|API key");
     assert_recorded(&server, "change|admin|http 127.0.0.1|API key pay_1: created, roles [analyst]");
     assert_eq!(send(&server, &key, &format!("DELETE /api/v1/api-keys/{key}"), "").reply.status, 403);
+
     let mistake = printed(&command(&server, &["api-key", "revoke", &key], ""), false);
     let list = printed(&command(&server, &["api-key", "list", "--json"], ""), true);
     assert!(list.contains(USER));
+
     for text in [mistake, list, audit_log(&server).concat(), server.log()] {
         assert!(!text.contains(key.strip_prefix("tgk_pay_1_").unwrap()), "{text}");
     }
@@ -121,8 +125,7 @@ fn api_key_expiry_ends_open_connections() {
     };
 
     let (mut volt, key) = ["1s", "4s", "16s"].into_iter().find_map(connect).unwrap();
-    wait::until(|| ad_hoc::response(&mut volt, "SELECT 1").status_text.contains("has expired").then_some(()))
-        .unwrap();
+    wait::until_true(|| ad_hoc::response(&mut volt, "SELECT 1").status_text.contains("has expired")).unwrap();
     assert_eq!(status(&server, &key), 401);
     assert!(printed(&command(&server, &["api-key", "list"], ""), true).contains("expired"));
 }

@@ -47,7 +47,7 @@ fn acknowledged_changes_stay_in_audit_log_after_kill() {
 #[test]
 fn verify_detects_modified_removed_and_truncated_rows() {
     let server = Server::with(&secured());
-    for name in ["ann", "bob", "eve"].iter() {
+    for name in ["ann", "bob", "eve"] {
         add_user(&server, name, &["auditor"]);
     }
 
@@ -69,10 +69,15 @@ fn verify_detects_modified_removed_and_truncated_rows() {
     assert!(verify(&export.replace("user eve", "user ada"), false).contains("was changed"));
 
     let lines = |keeps: &dyn Fn(usize) -> bool| -> String {
-        export.lines().enumerate().filter(|(at, _)| keeps(*at)).map(|(_, line)| format!("{line}\n")).collect()
+        export
+            .lines()
+            .enumerate()
+            .filter(|(index, _)| keeps(*index))
+            .map(|(_, line)| format!("{line}\n"))
+            .collect()
     };
-    assert!(verify(&lines(&|at| at != 2), false).contains("row 3 follows row 1"));
-    assert!(verify(&lines(&|at| at < 3), false).contains("the audit log was truncated"));
+    assert!(verify(&lines(&|index| index != 2), false).contains("row 3 follows row 1"));
+    assert!(verify(&lines(&|index| index < 3), false).contains("the audit log was truncated"));
 }
 
 #[test]
@@ -94,10 +99,9 @@ fn exported_audit_log_can_be_verified() {
         let records = fetch(&mut KafkaClient::connect(&target), "TOLLGATE_AUDIT").records.0.concat();
         let mut lines = String::new();
         for batch in Batches::new(records.into()) {
-            let records = batch.unwrap().records(1 << 20).unwrap();
-            records.for_each(|record| {
-                lines += &format!("{}\n", str::from_utf8(&record.unwrap().value.unwrap()).unwrap())
-            });
+            for record in batch.unwrap().records(1 << 20).unwrap() {
+                lines += &format!("{}\n", str::from_utf8(&record.unwrap().value.unwrap()).unwrap());
+            }
         }
 
         lines.contains("user ann: created").then_some(lines)

@@ -20,8 +20,10 @@ fn all_nodes_accept_same_users_across_failover() {
         Exchange::send(follower, 1, "GET /api/v1/session", &[&cookie], "").reply.json()["user"],
         "gate"
     );
+
     // The leader checks the session against the client's address, not the follower's.
     assert_eq!([1, 2].map(|host| status_with(follower, host, &[&cookie])), [200, 401]);
+
     let mut connection = volt(follower, "gate");
     assert!(ad_hoc::response(&mut connection, "SELECT * FROM stations").is_success());
     assert!(
@@ -30,6 +32,7 @@ fn all_nodes_accept_same_users_across_failover() {
     assert_eq!(fetch(&mut kafka(follower, "gate"), "FRAUD").error, ErrorCode::TopicAuthorizationFailed);
     assert!(Connection::open_as(&follower.volt.into(), &user("eve")).is_err());
     assert_eq!(Exchange::send(follower, 1, "POST /api/v1/admin/backup", &[], "{}").reply.status, 401);
+
     let at_follower = format!("login_refused||volt 127.0.0.1 at {far}|unknown user");
     assert_recorded(follower, &at_follower);
 
@@ -88,6 +91,7 @@ fn users_and_topics_change_once_running_nodes_agree() {
          [[kafka.topics]]\nname = 'former'\n"
     );
     let mut cluster = Cluster::start(&Settings { dynamic_sections, ..secured() });
+
     let restart_with = |node: &mut Server, from, to| {
         assert!(node.stop().success());
         node.change_config(from, to);
@@ -102,6 +106,7 @@ fn users_and_topics_change_once_running_nodes_agree() {
         let has_topic = |name| fetch(&mut kafka(node, "admin"), name).error == ErrorCode::None;
         (["former", "latter"].map(has_topic), ["former", "latter"].map(status))
     };
+
     restart_with(&mut cluster.nodes[1], "'former'", "'latter'");
     // Editing one node's configuration file does not change the cluster's users or topics. However, that node
     // rejects the user `former`, whose password is no longer in its file.
@@ -115,15 +120,20 @@ fn users_and_topics_change_once_running_nodes_agree() {
     restart_with(&mut cluster.nodes[0], "'former'", "'latter'");
     cluster.leader();
     cluster.nodes[2].kill();
+
     let request = || cluster.nodes[0].request(&user("latter"), "GET", "/api/v1/users", "").unwrap();
     let is_stored = || changes(&cluster) > before;
-    wait::until(|| (is_stored() && request().status == 200).then_some(()))
+    wait::until_true(|| is_stored() && request().status == 200)
         .expect("the running nodes agree on the configuration");
     cluster.nodes[2].restart();
     assert_eq!(lead(&mut cluster, 1), ([false, true], [401, 200]));
 
-    cluster.nodes.iter_mut().for_each(Server::kill);
-    cluster.nodes.iter_mut().for_each(Server::spawn);
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    for node in &mut cluster.nodes {
+        node.spawn();
+    }
     assert_eq!(
         lead(&mut cluster, 2),
         ([false, true], [401, 401]),
@@ -135,7 +145,8 @@ fn users_and_topics_change_once_running_nodes_agree() {
 fn follower_connection_does_not_inherit_recreated_user() {
     let mut cluster = Cluster::start(&secured());
     let leader = cluster.leader();
-    let (leader, follower) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+    let follower = &cluster.nodes[(leader + 1) % 3];
+    let leader = &cluster.nodes[leader];
     add_user(leader, "sam", &["monitor"]);
 
     let mut idle = wait::until(|| Connection::open_as(&follower.volt.into(), &user("sam")).ok()).unwrap();

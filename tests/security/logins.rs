@@ -61,12 +61,15 @@ fn first_user_enables_authentication_and_passwords_are_not_stored() {
             .contains("user gate1 does not exist")
     );
     assert!(printed(&command(&server, &["user", "remove", "ann"], ""), false).contains("would be left"));
+
     let logged = server.log();
     server.kill();
     server.restart();
     assert!(printed(&command(&server, &["user", "list"], ""), true).contains("gate-1  gate"));
+
     volt(&server, "gate-1");
     kafka(&server, "gate-1");
+
     let hash: String = ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes())
         .as_ref()
         .iter()
@@ -89,6 +92,7 @@ fn first_user_enables_authentication_and_passwords_are_not_stored() {
         kafka_login(&server, "ann", PASSWORD).is_err()
             && kafka_login(&server, "ann", "another long password").is_ok()
     );
+
     server.stop();
     let log: Vec<u8> = fs::read_dir(server.data_directory().join("log"))
         .unwrap()
@@ -112,6 +116,7 @@ fn wrong_passwords_lock_a_user_out_of_every_port() {
         Exchange::send(&server, host, "POST /api/v1/session", &[], &body)
     };
     assert_eq!(login(2, "ann", PASSWORD).reply.status, 200);
+
     let unknown = login(1, "my secret password", "wrong").reply;
     assert_eq!(
         (unknown.status, unknown.body),
@@ -134,6 +139,7 @@ fn wrong_passwords_lock_a_user_out_of_every_port() {
         200,
         "an address with an earlier login is not locked out"
     );
+
     printed(&command(&server, &["user", "unlock", "ann"], ""), true);
     volt(&server, "ann");
     assert_recorded(&server, "login_refused|ann|volt 127.0.0.1|wrong password");
@@ -149,6 +155,7 @@ fn stolen_or_revoked_cookie_is_rejected_and_audited() {
     let login = Exchange::send(&server, 1, "POST /api/v1/session", &[], &body);
     assert!(login.header("set-cookie: ").contains("; HttpOnly; SameSite=Strict"));
     assert_eq!(login.header("x-frame-options: "), "DENY");
+
     let cookie = login.cookie("tollgate_session");
     server.kill();
     server.restart();
@@ -166,7 +173,8 @@ fn stolen_or_revoked_cookie_is_rejected_and_audited() {
     assert_eq!(status_with(&server, 1, &[&cookie]), 401);
     assert_recorded(&server, "logout|ann");
 
-    let [first, second] = [(); 2].map(|()| begin_session(&server, "ann"));
+    let first = begin_session(&server, "ann");
+    let second = begin_session(&server, "ann");
     let body = json!({ "old": PASSWORD, "new": "another long password" }).to_string();
     let renewed = Exchange::send(&server, 1, "POST /api/v1/session/password", &[&first], &body)
         .cookie("tollgate_session");
@@ -181,7 +189,7 @@ fn session_expires_by_age_and_idle_time() {
     let server = with("session_ms = '1s'");
     let cookie = begin_session(&server, "admin");
     assert!(
-        wait::until(|| (status_with(&server, 1, &[&cookie]) == 401).then_some(())).is_some(),
+        wait::until_true(|| status_with(&server, 1, &[&cookie]) == 401).is_some(),
         "activity does not extend the maximum lifetime"
     );
 

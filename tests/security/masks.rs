@@ -98,6 +98,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
 
         seen
     };
+
     // Alternate between the users to check that cached responses do not leak from one to the other.
     for name in ["clerk", "officer", "clerk"] {
         for seen in read_everything_as(name) {
@@ -121,6 +122,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
             .is_empty(),
         "a filter must not reveal a masked value"
     );
+
     check_sql_over_http(&server);
     assert!(ad_hoc::response(&mut clerk, "UPDATE orders SET id = pan").status_text.contains("PERSONAL"));
     assert!(
@@ -128,6 +130,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
             .status_text
             .contains("table tollgate_accounts does not exist")
     );
+
     for path in [format!("/about/{EMAIL}"), format!("?about={EMAIL}")] {
         let finds = |name| {
             server
@@ -143,6 +146,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
         ["clerk", "officer"].map(|name| server.request(&user(name), "GET", links, "").unwrap().status),
         [403, 200]
     );
+
     check_audited_paths_are_masked(&server);
     for source in ["volt 127.0.0.1|ORDERS", "kafka 127.0.0.1|LETTERS"] {
         assert_recorded(&server, &format!("personal_read|officer|{source}"));
@@ -162,10 +166,13 @@ fn check_audited_paths_are_masked(server: &Server) {
         ("watcher", "GET", "decisions/KEY", "refusal"),
         ("officer", "POST", "packs/shop/ledgers/points/KEY/appeal", "change"),
     ] {
-        let with = |key| format!("/api/v1/{}", path.replace("KEY", key));
-        server.request(&user(name), method, &with(EMAIL), "{}").unwrap();
+        let path_with = |key| format!("/api/v1/{}", path.replace("KEY", key));
+        server.request(&user(name), method, &path_with(EMAIL), "{}").unwrap();
         let failed = if kind == "change" { "failed: " } else { "" };
-        assert_recorded(server, &format!("{kind}|{name}|http 127.0.0.1|{failed}{method} {}", with("****")));
+        assert_recorded(
+            server,
+            &format!("{kind}|{name}|http 127.0.0.1|{failed}{method} {}", path_with("****")),
+        );
     }
 }
 
@@ -214,10 +221,12 @@ fn reasons_stay_masked_in_ledgers_and_lists_after_rule_change() {
     let get =
         |name, path: &str| server.request(&user(name), "GET", &format!("/api/v1/{path}"), "").unwrap().body;
     let declarations = "[penalties]\nheat = { of = 'buyer', lasts = '1d' }\nspam = { of = 'mailbox', lasts = '1d' }\n[lists]\nbuyers = 'customer'";
+
     deploy(&format!(
         "{POLICY}severity = 'email'\ngive = {{ heat = 5 }}\nlist = {{ buyers = '1d' }}\n{declarations}"
     ));
     order("o2");
+
     let plain = POLICY.replace("{address} is", "It is").replace("address.", "email.").replace("let = ", "# ");
     deploy(&format!("{plain}{declarations}"));
     order("o3");
@@ -234,6 +243,7 @@ fn reasons_stay_masked_in_ledgers_and_lists_after_rule_change() {
         );
     }
     assert!(get("clerk", "decisions/o2").contains("REVIEW: ****"));
+
     // An explanation uses the rules that were active when the decision was made. In that version of the
     // rules, the reason contained no personal data.
     let harmless = get("clerk", "decisions/o3");
@@ -241,6 +251,7 @@ fn reasons_stay_masked_in_ledgers_and_lists_after_rule_change() {
         harmless.contains("REVIEW: It is a throwaway address.") && !harmless.contains("ann@"),
         "{harmless}"
     );
+
     let by_key = format!("packs/shop/ledgers/spam/{EMAIL}");
     assert!(get("clerk", &by_key).contains("PERSONAL") && get("officer", &by_key).contains("balance"));
     assert_recorded(&server, "personal_read|officer|http 127.0.0.1|a holder of shop.spam");
@@ -328,6 +339,7 @@ fn history_masks_per_policy_and_ignores_unused_tables() {
         let path = format!("/api/v1/decisions/about/7?policy={policy}");
         server.request(&user("clerk"), "GET", &path, "").unwrap().body
     };
+
     deploy(json!({ "schema.sql": SCHEMA, "orders.toml": POLICY, "other.toml": other }));
     for (policy, id) in [("orders", "o2"), ("other", "o3")] {
         let order = json!({ "customer": 7, "id": id, "email": EMAIL, "cents": 777 });

@@ -221,10 +221,12 @@ impl UserClients<'_> {
             .append_pair("Procedure", procedure)
             .append_pair("Parameters", &json!(parameters).to_string())
             .finish();
+
         let mut results = vec![
             is_authorized(&self.volt.call(procedure, &values).unwrap().status_text),
             http("POST", "/api/2.0/", &form),
         ];
+
         let statements = json!({ "sql": action }).to_string();
         if interface == "sql" {
             results.push(http("POST", "/api/v1/sql", &statements));
@@ -365,6 +367,7 @@ fn four_eyes_requires_two_authenticated_users() {
 
     let mut files = bonus_files(&server);
     files["claims.toml"] = files["claims.toml"].as_str().unwrap().replace(">= 3", ">= 4").into();
+
     let deploy = |name, author| {
         let body = json!({ "files": files, "author": author }).to_string();
         server.request(&user(name), "POST", "/api/v1/packs/bonus", &body).unwrap().status
@@ -424,7 +427,6 @@ fn only_listed_system_procedures_are_callable() {
         registry.named().filter(|found| found.procedure.name.starts_with('@') && !found.procedure.internal);
     let mut callable: Vec<_> =
         callable.map(|found| format!("{} {}", found.procedure.name, found.permission())).collect();
-
     callable.sort();
     assert_eq!(
         callable,

@@ -22,9 +22,9 @@ fn permissions_filter_rows_and_catalog() {
     let mut clerk = postgres(&server, "clerk");
 
     // Table sizes are published periodically, so a new table does not appear immediately.
-    let is_measured =
-        || admin.query("SELECT table_name FROM tollgate.partitions").contains("D people").then_some(());
-    wait::until(is_measured).expect("the table's statistics are published");
+    let is_measured = || admin.query("SELECT table_name FROM tollgate.partitions").contains("D people");
+    wait::until_true(is_measured).expect("the table's statistics are published");
+
     for (text, secret) in [
         ("SELECT * FROM people", "ann@mail"),
         ("COPY people TO STDOUT", "ann@mail"),
@@ -35,7 +35,8 @@ fn permissions_filter_rows_and_catalog() {
         ("SELECT proname FROM pg_proc", "D rechargecard"),
         ("SELECT table_name FROM tollgate.partitions", "D people"),
     ] {
-        let [for_admin, for_clerk] = [&mut admin, &mut clerk].map(|client| client.query(text));
+        let for_admin = admin.query(text);
+        let for_clerk = clerk.query(text);
         assert!(for_admin.contains(secret), "{text}: {for_admin}");
         assert!(!for_clerk.contains(secret) && !for_clerk.starts_with('E'), "{text}: {for_clerk}");
     }

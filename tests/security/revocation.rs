@@ -60,8 +60,8 @@ fn revocation_ends_long_poll_and_queued_requests() {
     let Request::Fetch(fetch) = fetch_request("FRAUD") else { unreachable!() };
     let poll = Request::Fetch(FetchRequest { min_bytes: 1, max_wait_ms: i32::MAX, ..fetch });
     let requests = [fetch_request("FRAUD"), poll, fetch_request("FRAUD")];
-
     client.socket.write_all(&requests.map(|request| kafka_client::frame(11, &request)).concat()).unwrap();
+
     let mut next = || match client.receive(ApiKey::Fetch, 11).unwrap() {
         Response::Fetch(response) => response.responses[0].partitions[0].error,
         other => panic!("{other:?}"),
@@ -75,14 +75,17 @@ fn revocation_ends_long_poll_and_queued_requests() {
 #[test]
 fn revocation_ends_cursors_and_queries_but_grant_does_not() {
     let server = start(&["SQLREAD", "PERSONAL"]);
-    let [mut reader, mut runner, mut admin] = ["sam", "sam", "admin"].map(|name| postgres(&server, name));
+    let mut reader = postgres(&server, "sam");
+    let mut runner = postgres(&server, "sam");
+    let mut admin = postgres(&server, "admin");
+
     reader.query("DECLARE c CURSOR WITH HOLD FOR SELECT * FROM generate_series(1, 9)");
     grant(&server, &["SQLREAD", "PERSONAL", "MONITOR"]);
     assert!(reader.query("FETCH 1 FROM c").contains("D 1"));
 
     runner.send("Q", "SELECT COUNT(*) FROM generate_series(1, 9000000000000000000)\0");
     let active = "SELECT COUNT(*) FROM pg_stat_activity WHERE state = 'active'";
-    wait::until(|| admin.query(active).contains("D 2").then_some(())).expect("the query runs");
+    wait::until_true(|| admin.query(active).contains("D 2")).expect("the query runs");
     grant(&server, &["SQLREAD", "MONITOR"]);
     assert!(runner.replies()[0].starts_with("E 42501"));
     assert!(reader.query("FETCH 1 FROM c").starts_with("E 42501"));

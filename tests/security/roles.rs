@@ -14,6 +14,7 @@ fn schema_role_grants_permissions_until_dropped() {
     );
     let rejection = ad_hoc::response(&mut server.connect(), "CREATE ROLE wrong WITH EVERYTHING").status_text;
     assert!(rejection.contains("role wrong: invalid grant EVERYTHING"), "{rejection}");
+
     add_user(&server, "rita", &["reader"]);
     add_user(&server, "mona", &["monitor"]);
     let conflict = server.request(
@@ -23,6 +24,7 @@ fn schema_role_grants_permissions_until_dropped() {
         &json!({ "grants": [] }).to_string(),
     );
     assert!(conflict.unwrap().body.contains("is declared in the schema"));
+
     server.kill();
     server.restart();
     let mut rita = volt(&server, "rita");
@@ -39,14 +41,13 @@ fn schema_role_grants_permissions_until_dropped() {
         &server,
         "CREATE TASK hers ON SCHEDULE DELAY 1 MILLISECONDS PROCEDURE notes.insert WITH (1) AS USER rita",
     );
-    wait::until(|| server.log().contains("user rita does not exist or is not allowed to call").then_some(()))
-        .unwrap();
+    wait::until_true(|| server.log().contains("user rita does not exist or is not allowed to call")).unwrap();
     assert_eq!(
         ad_hoc::response(&mut rita, "SELECT COUNT(*) FROM notes").into_first_table().rows,
         [[Value::BigInt(0)]]
     );
 
     run_sql(&server, "DROP ROLE reader");
-    wait::until(|| (!ad_hoc::response(&mut rita, "SELECT * FROM notes").is_success()).then_some(()))
+    wait::until_true(|| !ad_hoc::response(&mut rita, "SELECT * FROM notes").is_success())
         .expect("the open connection loses the permission");
 }

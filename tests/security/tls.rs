@@ -43,8 +43,8 @@ fn cli_transfers_large_data_over_tls() {
     let file = server.data_directory().with_file_name("cards.csv");
     let rows: String =
         (0..20_000).map(|card| format!("{card},1,0,500,\\N,a name of card {card},\\N,\\N,0\n")).collect();
-
     fs::write(&file, rows).unwrap();
+
     let run = |arguments: &[&str]| {
         programs::run(server.command(arguments).args(["--server", &server.volt.to_string()]))
     };
@@ -62,7 +62,8 @@ fn client_certificate_authenticates_common_name() {
 
     line::load(&server);
     administer(&server, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["application"] }));
-    let with =
+
+    let presenting =
         |certificate| Credentials { ca_file: Some(authority.file()), certificate, ..Credentials::default() };
     let can_log_in = |credentials: &Credentials| {
         let reply = server.request(
@@ -80,9 +81,9 @@ fn client_certificate_authenticates_common_name() {
 
     let valid = authority.issue("gate-7");
     let untrusted = Authority::new();
-    assert_eq!(can_log_in(&with(Some(valid))), [true; 2]);
-    assert_eq!(can_log_in(&with(Some(authority.issue("gate-8")))), [false; 2]);
-    assert_eq!(can_log_in(&with(Some(untrusted.issue("gate-7")))), [false; 2]);
+    assert_eq!(can_log_in(&presenting(Some(valid))), [true; 2]);
+    assert_eq!(can_log_in(&presenting(Some(authority.issue("gate-8")))), [false; 2]);
+    assert_eq!(can_log_in(&presenting(Some(untrusted.issue("gate-7")))), [false; 2]);
     assert_eq!(can_log_in(&Credentials { certificate: None, ..server.credentials.clone() }), [false; 2]);
 }
 
@@ -100,13 +101,11 @@ fn certificate_is_reloaded_without_restart() {
     };
 
     fs::copy(certificate, old.file().with_file_name("server.pem")).unwrap();
-    wait::until(|| {
-        server.log().contains("cannot reload the certificate, keeping the current one").then_some(())
-    })
-    .expect("the key mismatch is logged");
+    wait::until_true(|| server.log().contains("cannot reload the certificate, keeping the current one"))
+        .expect("the key mismatch is logged");
     assert!(trusts(&old) && !trusts(&new));
 
     fs::copy(key, old.file().with_file_name("server.key")).unwrap();
-    wait::until(|| trusts(&new).then_some(())).expect("the new certificate is served");
+    wait::until_true(|| trusts(&new)).expect("the new certificate is served");
     assert!(before.call("@Ping", &[]).unwrap().is_success());
 }

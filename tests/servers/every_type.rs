@@ -78,7 +78,7 @@ fn places_here(tx: &mut Tx<'_>) -> Result<i64, Abort> {
 
 fn count_everywhere(tx: &mut MultiTx<'_>) -> Result<i64, Abort> {
     let partitions = tx.partitions();
-    Ok((0..partitions).map(|n| tx.partition(n).every_type().scan().count() as i64).sum())
+    Ok((0..partitions).map(|index| tx.partition(index).every_type().scan().count() as i64).sum())
 }
 
 fn main() -> std::process::ExitCode {

@@ -23,12 +23,16 @@ impl Clock {
 
     /// Skews one clock, or makes one or all of them jump by up to 100 days.
     pub(super) fn disturb(mut clocks: Vec<&mut Clock>, rng: &mut SmallRng) {
-        let one = rng.random_range(0..clocks.len());
+        let chosen = rng.random_range(0..clocks.len());
         let jump_us = rng.random_range(-100..=100) * DAY_US;
         match rng.random_range(0..4) {
-            0 => clocks.iter_mut().for_each(|clock| clock.error_us = jump_us),
-            1 => clocks[one].error_us = jump_us,
-            _ => *clocks[one] = Clock::skewed(rng.random_range(-SKEW_MAX_US..SKEW_MAX_US)),
+            0 => {
+                for clock in clocks {
+                    clock.error_us = jump_us;
+                }
+            }
+            1 => clocks[chosen].error_us = jump_us,
+            _ => *clocks[chosen] = Clock::skewed(rng.random_range(-SKEW_MAX_US..SKEW_MAX_US)),
         }
     }
 

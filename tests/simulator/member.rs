@@ -74,10 +74,9 @@ impl ReplySink for Inbox {
                 .tables
                 .iter()
                 .next()
-                .map(|t| t.expect("valid table").to_values().expect("valid rows"));
-
+                .map(|table| table.expect("valid table").to_values().expect("valid rows"));
             let result = table.map(|rows| match rows[0][0] {
-                Value::BigInt(v) => v,
+                Value::BigInt(number) => number,
                 ref other => panic!("expected a BIGINT, got {other:?}"),
             });
             replies.push((response.handle, response.status.code(), result));
@@ -228,8 +227,9 @@ impl Member {
         };
 
         let log = opened.take_group(GROUP);
-        let state = recovery.run(&log, log.committed_index());
-        let mut state = state.unwrap_or_else(|error| panic!("member {} cannot recover: {error:#}", self.id));
+        let mut state = recovery
+            .run(&log, log.committed_index())
+            .unwrap_or_else(|error| panic!("member {} cannot recover: {error:#}", self.id));
 
         // A small entry cache often forces the leader to read entries for followers back from disk.
         let config = MemberConfig {
@@ -242,9 +242,9 @@ impl Member {
 
         let mut consensus = Consensus::new(config, log).expect("valid log");
         state.snapshots.report(&mut consensus);
+
         let to_compare = SnapshotQueue::default();
         let high_watermarks = Arc::new(HighWatermarks::new(PARTITIONS));
-
         for partition in &mut state.partitions {
             partition.digest_publisher = Some(to_compare.publish());
             partition.attach_high_watermarks(high_watermarks.clone());
@@ -267,6 +267,7 @@ impl Member {
             snapshots: state.snapshots,
             snapshots_rejected: state.report.snapshots_refused,
         });
+
         self.pump(false);
         self.write_log().expect("no disk faults are injected");
     }
@@ -309,7 +310,11 @@ impl Member {
 
     /// Updates the member's clocks and returns its state, or `None` if it is down or paused.
     pub(super) fn running_at(&mut self, now_us: i64) -> Option<&mut Running> {
-        let up = self.up.as_mut().filter(|_| now_us >= self.paused_until_us)?;
+        if now_us < self.paused_until_us {
+            return None;
+        }
+
+        let up = self.up.as_mut()?;
         up.consensus.set_time(Now { monotonic_us: now_us as u64, wall_us: self.clock.node_us(now_us) });
         Some(up)
     }
@@ -319,6 +324,7 @@ impl Member {
     pub(super) fn pump(&mut self, is_behind: bool) -> Vec<LogEvent> {
         let up = self.up.as_mut().expect("the member is running");
         up.consensus.poll(&mut up.actions);
+
         let events = if is_behind { Vec::new() } else { std::mem::take(&mut up.actions.events) };
         for event in events.iter() {
             up.engine.handle_event(event).unwrap_or_else(|error| panic!("member {}: {error}", self.id))
@@ -395,7 +401,8 @@ impl Member {
         for (path, bytes) in files {
             let file = self.disk.open(path).or_else(|_| self.disk.create(path))?;
             file.set_len(bytes.len() as u64)?;
-            file.write_at(0, bytes).and_then(|()| file.sync())?;
+            file.write_at(0, bytes)?;
+            file.sync()?;
         }
 
         self.disk.sync_dir(Path::new(SNAPSHOTS))?;

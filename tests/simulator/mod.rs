@@ -38,8 +38,8 @@ fn run(members: usize, seed: u64) -> Report {
 }
 
 fn run_workload(workload: Workload, members: usize, seed: u64) -> Report {
-    let report = std::panic::catch_unwind(|| World::with_workload(workload, members, seed).run());
-    let report = report.unwrap_or_else(|_| panic!("seed {seed} fails with {members} members"));
+    let report = std::panic::catch_unwind(|| World::with_workload(workload, members, seed).run())
+        .unwrap_or_else(|_| panic!("seed {seed} fails with {members} members"));
     assert!(report.acknowledged > 0, "seed {seed}: nothing was acknowledged: {report:?}");
     report
 }
@@ -70,6 +70,7 @@ fn run_cluster(members: usize, default_seeds: u64) {
         let shares = (0..threads).map(|first| scope.spawn(move || share(first).collect::<Vec<_>>()));
         shares.collect::<Vec<_>>().into_iter().flat_map(|share| share.join().unwrap()).collect()
     });
+
     let sum = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
     let counts = [
         ("acknowledged", sum(|report| report.acknowledged)),

@@ -19,8 +19,14 @@ pub(super) struct Observation {
 
 impl Observation {
     pub(super) fn new(operation: Operation, now_us: i64) -> Observation {
-        let outcome = Outcome::Unknown;
-        Observation { operation, invoked_us: now_us, replied_us: None, outcome, attempts: 1, rejections: 0 }
+        Observation {
+            operation,
+            invoked_us: now_us,
+            replied_us: None,
+            outcome: Outcome::Unknown,
+            attempts: 1,
+            rejections: 0,
+        }
     }
 
     pub(super) fn record_retry(&mut self) {
@@ -173,13 +179,14 @@ fn check_serializable(history: &BTreeMap<i64, Observation>, journal: &BTreeMap<i
     let steps_of = |number: i64| match (history[&number].operation, history[&number].outcome) {
         (Operation::Read { key }, Outcome::Done(value)) => vec![(key, 2 * value + 1, number)],
         _ => {
-            let writes = [number, number + SECOND].into_iter().filter_map(|it| journal.get(&it));
+            let writes = [number, number + SECOND].into_iter().filter_map(|write| journal.get(&write));
             writes.map(|&(key, value)| (key, 2 * value, number)).collect()
         }
     };
 
     let mut remaining: Vec<_> = history.keys().map(|&number| (number, steps_of(number))).collect();
     remaining.retain(|(_, steps)| !steps.is_empty());
+
     let mut steps = BTreeSet::from_iter(remaining.iter().flat_map(|(_, steps)| steps).copied());
     let reply_of = |number: i64| (history[&number].replied_us.unwrap_or(i64::MAX), number);
     let mut replies = BTreeSet::from_iter(remaining.iter().map(|(number, _)| reply_of(*number)));
@@ -192,12 +199,14 @@ fn check_serializable(history: &BTreeMap<i64, Observation>, journal: &BTreeMap<i
         };
         let next = remaining
             .iter()
-            .position(|(number, own)| history[number].invoked_us <= first_reply_us && own.iter().all(is_next))
+            .position(|(number, needed)| {
+                history[number].invoked_us <= first_reply_us && needed.iter().all(is_next)
+            })
             .unwrap_or_else(|| panic!("no serial order explains operation {first}: {:?}", history[&first]));
-        let (number, own) = remaining.remove(next);
+        let (number, taken) = remaining.remove(next);
 
         replies.remove(&reply_of(number));
-        for step in own {
+        for step in taken {
             steps.remove(&step);
             values.insert(step.0, step.1 / 2);
         }

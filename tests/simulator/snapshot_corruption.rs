@@ -148,7 +148,7 @@ impl Harness {
 
     fn digests(&self) -> Vec<u64> {
         let partitions = self.member.up.as_ref().expect("the member is running").engine.partitions();
-        partitions.map(|p| p.store().state_digest()).collect()
+        partitions.map(|partition| partition.store().state_digest()).collect()
     }
 
     fn rejected_snapshots(&self) -> u64 {
@@ -161,6 +161,7 @@ fn recovers_from_corrupt_newest_snapshot() {
     for (kind, seed) in KINDS.into_iter().zip(0..) {
         let mut harness = Harness::new(seed);
         let mut rng = SmallRng::seed_from_u64(seed);
+
         // After three snapshots, the log reaches back only to the second newest.
         for _ in 0..3 {
             harness.run_appends(50);
@@ -168,12 +169,14 @@ fn recovers_from_corrupt_newest_snapshot() {
         }
         harness.run_appends(50);
         let before = harness.digests();
+
         harness.power_cut();
         let mut corrupted = BTreeSet::new();
         for partition in 0..PARTITIONS {
             corrupt_newest(&harness.member.disk, partition, &mut corrupted, kind, &mut rng)
                 .expect("two intact snapshots exist");
         }
+
         harness.start();
         assert_eq!(harness.digests(), before, "{kind:?}");
         let expected = if matches!(kind, Corruption::Missing) { 0 } else { u64::from(PARTITIONS) };

@@ -61,16 +61,14 @@ pub(super) fn registry_with(further: impl IntoIterator<Item = Procedure>) -> Reg
 /// Returns a counter's value, or an impossible value if its history does not match.
 fn value_of(tx: &Tx<'_>, id: i64) -> Result<i64, Abort> {
     let found = dynamic::find(tx.store(), tx.tables()[0], &[Value::BigInt(id)])?;
-    let value = found.map_or(0, |row| if let Value::BigInt(v) = row[1] { v } else { unreachable!("BIGINT") });
+    let value = found.map_or(0, |row| row[1].as_integer().expect("a BIGINT"));
+
     let catalog = tx.store().catalog();
     let latest = catalog.find("latest").expect("the table exists");
     let history = tx.store().history(latest, id).map(|row| decode_row(catalog.table(latest), row).remove(2));
+    let is_consistent = history.eq((1..=value).rev().take(LATEST_VALUES).map(Value::BigInt));
 
-    Ok(if history.eq((1..=value).rev().take(LATEST_VALUES).map(Value::BigInt)) {
-        value
-    } else {
-        i64::MAX / 2
-    })
+    Ok(if is_consistent { value } else { i64::MAX / 2 })
 }
 
 /// Increments the counter, records the operation in the journal, and returns the new value.
@@ -124,8 +122,9 @@ fn alter(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<(), Abort> {
 
     ddl::change(&mut catalog, &statement).expect("valid DDL");
     let extra = catalog.find(&format!("extra{operation}"));
-    let changed = tx.store_mut().change_catalog(&Arc::new(catalog), now_us);
-    changed.expect("every row has a value for every column");
+    tx.store_mut()
+        .change_catalog(&Arc::new(catalog), now_us)
+        .expect("every row has a value for every column");
     if let Some(extra) = extra {
         dynamic::insert(tx.store_mut(), extra, &[Value::BigInt(id)], now_us)?;
     }
@@ -228,24 +227,25 @@ pub(super) fn batch(
     for parameter in parameters {
         writer.put_i64(parameter);
     }
-
     if matches!(operation, Operation::Label { .. }) {
         writer.put_str("fraud");
     }
-
     writer.finish();
+
     let parameters = 0..bytes.len() as u32;
-    let identity = operation.is_keyed(number).then(|| {
+    let mut idempotency_key = None;
+    if operation.is_keyed(number) {
         bytes.extend_from_slice(&number.to_be_bytes());
-        parameters.end..bytes.len() as u32
-    });
+        idempotency_key = Some(parameters.end..bytes.len() as u32);
+    }
+
     let call = Call {
         handle: number,
         procedure: registry.find(name).expect("the procedure is registered"),
         target,
         payload_kind: PayloadKind::Parameters,
         parameters,
-        idempotency_key: identity,
+        idempotency_key,
     };
 
     Batch { sink, received_us: 0, bytes: bytes.into(), calls: vec![call], shortage: None }

@@ -206,9 +206,9 @@ impl World {
         self.run_while("the cluster is healthy and serves calls", |world| {
             !world.is_healthy() || world.report.acknowledged < before + 20
         });
+
         self.check();
         self.report.history = self.hasher.finish();
-
         self.report
     }
 
@@ -216,7 +216,10 @@ impl World {
         let end_us = self.now_us + LIVENESS_US;
         while condition(self) {
             let views = || {
-                self.members.iter().map(|m| m.up.as_ref().map(|up| up.consensus.view())).collect::<Vec<_>>()
+                self.members
+                    .iter()
+                    .map(|member| member.up.as_ref().map(|up| up.consensus.view()))
+                    .collect::<Vec<_>>()
             };
             assert!(self.now_us < end_us, "timed out waiting until {goal}: {:#?}", views());
             self.run_until(self.now_us + 4 * TICK_US);
@@ -258,7 +261,8 @@ impl World {
         let wait_us = self.delayed_until_us(&event).max(self.stalls.delayed_until_us(&event, self.now_us))
             - self.now_us;
         if wait_us > 0 {
-            return self.schedule(wait_us, event);
+            self.schedule(wait_us, event);
+            return;
         }
 
         match event {
@@ -275,7 +279,7 @@ impl World {
             Event::Client(client) => self.client(client),
             Event::Wake(member) => self.wake(member),
             Event::Restart(member) => self.restart(member),
-            Event::Heal => self.connected.iter_mut().for_each(|row| row.fill(true)),
+            Event::Heal => self.heal_network(),
             Event::Crash | Event::NetSplit | Event::ClockJump | Event::Snapshot | Event::Incident
                 if !self.chaos => {}
             Event::Incident => {
@@ -307,6 +311,7 @@ impl World {
         let may_expire = self.members[member].check_clock(self.now_us);
         let member_us = self.members[member].clock.node_us(self.now_us);
         let Some(up) = self.members[member].running_at(self.now_us) else { return };
+
         up.consensus.tick();
         up.finish_jobs(member_us);
 
@@ -320,7 +325,9 @@ impl World {
         }
 
         if self.chaos && chance(&mut self.rng, 15) {
-            up.engine.visit(Visit::once(self.rng.random_range(0..PARTITIONS), |it| it.request_digest()));
+            up.engine.visit(Visit::once(self.rng.random_range(0..PARTITIONS), |partition| {
+                partition.request_digest()
+            }));
             up.engine.run_queued(member_us);
         }
         if ticks % 20 == 0 && up.consensus.needs_snapshots() {
@@ -345,7 +352,8 @@ impl World {
         let behind = (0..PARTITIONS).find(|&partition| up.snapshots.newest_index(partition) < offer.index);
         let source = self.index_of(offer.member).filter(|&source| self.connected[source][member]);
 
-        if let Some((partition, source)) = behind.zip(source)
+        if let Some(partition) = behind
+            && let Some(source) = source
             && let Some(file) = self.members[source].newest_snapshot(partition)
             && self.members[member].adopt(partition, offer.index, &file).is_ok()
         {
@@ -436,7 +444,7 @@ impl World {
             self.send(member, *to, frame);
         }
 
-        for offer in fetch {
+        if let Some(offer) = fetch {
             self.begin_fetch(member, offer);
         }
 
@@ -479,7 +487,6 @@ impl World {
             let tail = if chance(&mut self.rng, 20) { self.faults.delay_tail } else { 1 };
             let delay_us = self.rng.random_range(1..=self.faults.delay_us * 2) * tail;
             let incarnation = self.members[to].incarnation;
-
             self.schedule(
                 delay_us,
                 Event::Deliver {
@@ -550,17 +557,23 @@ impl World {
         self.schedule(self.faults.net_split_every_us, Event::NetSplit);
     }
 
+    fn heal_network(&mut self) {
+        for row in &mut self.connected {
+            row.fill(true);
+        }
+    }
+
     fn snapshot(&mut self) {
         let member = self.rng.random_range(0..self.members.len());
         // Sometimes snapshot only one partition, so that snapshot positions differ.
-        let one = Target::Partition(self.rng.random_range(0..PARTITIONS));
+        let single = Target::Partition(self.rng.random_range(0..PARTITIONS));
         if self.members[member].running_at(self.now_us).is_some() {
             if self.faults.disk_failure > 0 && chance(&mut self.rng, 50) {
                 let disk = &self.members[member].disk;
                 disk.crash_at(disk.operations() + self.rng.random_range(1..14));
             }
 
-            self.members[member].freeze(if self.rng.random() { one } else { Target::All });
+            self.members[member].freeze(if self.rng.random() { single } else { Target::All });
             self.pump(member);
         }
     }
@@ -568,15 +581,18 @@ impl World {
     fn client(&mut self, client: usize) {
         if let Some((number, since_us)) = self.clients[client].waits_for {
             if self.now_us - since_us < CLIENT_TIMEOUT_US {
-                return self.schedule(CLIENT_TIMEOUT_US / 4, Event::Client(client));
+                self.schedule(CLIENT_TIMEOUT_US / 4, Event::Client(client));
+                return;
             }
 
             self.report.unknown += 1;
             number.hash(&mut self.hasher);
             self.clients[client].waits_for = None;
         }
+
         let think_us = self.rng.random_range(1_000..60_000);
         self.schedule(think_us, Event::Client(client));
+
         // Clients usually retry an idempotent call that failed or timed out, and occasionally one that
         // completed.
         if let Some(number) = self.clients[client].last.take() {
@@ -586,13 +602,15 @@ impl World {
                 Outcome::Done(_) | Outcome::Aborted => 50,
             };
             if chance(&mut self.rng, retry_chance) {
-                return self.submit(client, observed.operation, Some(number));
+                self.submit(client, observed.operation, Some(number));
+                return;
             }
         }
 
         if self.workload == Workload::Policy {
             let operation = policy::choose(&mut self.rng, self.next_operation, &self.history);
-            return self.submit(client, operation, None);
+            self.submit(client, operation, None);
+            return;
         }
 
         let key = self.rng.random_range(0..=KEYS);
@@ -609,9 +627,13 @@ impl World {
     /// Sends an operation to a member. For a retry, `retry_of` is the original operation number.
     fn submit(&mut self, client: usize, operation: Operation, retry_of: Option<i64>) {
         // Clients usually pick a member that considers itself the leader.
-        let leader = (0..self.members.len()).filter(|&m| self.members[m].serves()).choose(&mut self.rng);
+        let leader =
+            (0..self.members.len()).filter(|&index| self.members[index].serves()).choose(&mut self.rng);
         let random_member = self.rng.random_range(0..self.members.len());
-        let member = leader.filter(|_| self.rng.random_bool(0.9)).unwrap_or(random_member);
+        let member = match leader {
+            Some(leader) if self.rng.random_bool(0.9) => leader,
+            _ => random_member,
+        };
         self.submit_to(client, member, operation, retry_of);
     }
 
@@ -636,6 +658,7 @@ impl World {
             self.clients[client].last = retry_of;
             return;
         }
+
         let number = retry_of.unwrap_or(self.next_operation);
         match retry_of {
             Some(number) => {
@@ -650,7 +673,7 @@ impl World {
     }
 
     fn execute(&mut self, client: usize, member: usize, operation: Operation, number: i64, target: Target) {
-        self.clients[client].last = Some(number).filter(|&number| operation.is_keyed(number));
+        self.clients[client].last = operation.is_keyed(number).then_some(number);
         self.clients[client].waits_for = Some((number, self.now_us));
         self.pending_replies.insert((member, number), self.now_us);
 
@@ -708,9 +731,7 @@ impl World {
 
     fn heal(&mut self) {
         self.chaos = false;
-        for row in self.connected.iter_mut() {
-            row.fill(true);
-        }
+        self.heal_network();
 
         for member in 0..self.members.len() {
             self.members[member].clock = Clock::skewed(0);
@@ -723,7 +744,10 @@ impl World {
         self.queue.retain(|_, event| !matches!(event, Event::Client(_)));
         self.run_while("every call has a reply and all members are idle", |world| {
             let applied = |member: &Member| {
-                member.up.as_ref().map(|up| up.engine.partitions().map(|p| p.applied_index()).min())
+                member
+                    .up
+                    .as_ref()
+                    .map(|up| up.engine.partitions().map(|partition| partition.applied_index()).min())
             };
             let is_idle = |member: &Member| {
                 applied(member) == applied(&world.members[0])
@@ -736,16 +760,21 @@ impl World {
                 || !world.members.iter().all(is_idle)
                 || has_recent_rows(&world.members[0])
         });
+
         let states: Vec<Vec<u64>> = self.members.iter().map(digests).collect();
         for member in 0..self.members.len() {
             self.count_repeated(member);
         }
-        assert!(states.iter().all(|s| *s == states[0]), "the members diverged: {states:?}");
+        assert!(states.iter().all(|state| *state == states[0]), "the members diverged: {states:?}");
+
         let partitions = || self.members.iter().map(|member| stores(member).collect::<Vec<_>>());
-        partitions().flatten().for_each(workload::check_schema);
+        for store in partitions().flatten() {
+            workload::check_schema(store);
+        }
         let schemas = || {
-            partitions()
-                .map(|stores| stores.into_iter().map(|s| ddl::render(s.catalog())).collect::<Vec<_>>())
+            partitions().map(|stores| {
+                stores.into_iter().map(|store| ddl::render(store.catalog())).collect::<Vec<_>>()
+            })
         };
         assert!(
             schemas().all(|schema| Some(schema) == schemas().next()),
@@ -783,13 +812,15 @@ fn final_state(member: &Member) -> FinalState {
     let catalog = member.registry().catalog();
     let journal_table = catalog.find("journal").expect("the table exists");
     let everywhere_table = catalog.find("everywhere").expect("the table exists");
-    let integer = |value: &Value| if let Value::BigInt(v) = value { *v } else { panic!("{value:?}") };
     let recent_table = catalog.find("recent").expect("the table exists");
-    let journal = Vec::new();
-    let everywhere = BTreeMap::new();
-    let partitions = PARTITIONS.into();
-    let mut last = FinalState { journal, everywhere, partitions, expired: 0 };
+    let integer = |value: &Value| value.as_integer().expect("a BIGINT");
 
+    let mut last = FinalState {
+        journal: Vec::new(),
+        everywhere: BTreeMap::new(),
+        partitions: PARTITIONS.into(),
+        expired: 0,
+    };
     for partition in member.up.as_ref().expect("all members are running").engine.partitions() {
         let store = partition.store();
         last.expired += store.count(recent_table);

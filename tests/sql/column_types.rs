@@ -51,6 +51,7 @@ fn rules_read_booleans_and_ignore_uuid_spelling() {
     fs::write(pack.join("schema.sql"), SCHEMA).unwrap();
     fs::write(pack.join("promo.toml"), POLICY).unwrap();
     run(&server, &["rules", "deploy", pack.to_str().unwrap()]);
+
     let ride = |digit: &str, rider: &str, emulator: Option<bool>, rules: &[&str]| {
         let event = json!({ "id": digit.repeat(32), "rider_id": rider, "emulator": emulator });
         assert_eq!(server.post("/v1/rides", &event).json(), json!({ "rules": rules, "emulator": emulator }));
@@ -58,6 +59,7 @@ fn rules_read_booleans_and_ignore_uuid_spelling() {
     let respelled = RIDER.to_uppercase().replace('-', "");
     ride("a", RIDER, Some(true), &["emulated"]);
     ride("b", &respelled, Some(false), &["switched"]);
+
     // This is a retry, so it does not see the second ride.
     ride("A", &respelled, Some(true), &["emulated"]);
     server
@@ -80,14 +82,19 @@ fn rules_read_booleans_and_ignore_uuid_spelling() {
 fn files_round_trip_across_restart() {
     let mut server = Server::start();
     let directory = tempfile::tempdir().unwrap();
-    let [csv, parquet] = ["in.csv", "out.parquet"].map(|name| directory.path().join(name));
-    let [csv, parquet] = [&csv, &parquet].map(|path| path.to_str().unwrap());
+    let csv_path = directory.path().join("in.csv");
+    let csv = csv_path.to_str().unwrap();
+    let parquet_path = directory.path().join("out.parquet");
+    let parquet = parquet_path.to_str().unwrap();
+
     run(&server, &["sql", SCHEMA]);
     fs::write(csv, format!("rider_id,trusted\n{},True\n", RIDER.to_uppercase())).unwrap();
     run(&server, &["load", "riders", csv]);
+
     run(&server, &["sql", "SELECT * FROM riders", "--output", parquet]);
     run(&server, &["sql", "DELETE FROM riders"]);
     run(&server, &["load", "riders", parquet]);
+
     server.kill();
     server.restart();
     run(&server, &["sql", "SELECT * FROM riders WHERE trusted", "--output", csv]);

@@ -98,9 +98,9 @@ fn mcp(server: &Server) {
     assert_eq!(call("describe_table", json!({ "table": "things" })).unwrap()["primary_key"], json!(["ID"]));
     assert!(call("describe_table", json!({ "table": "thing" })).unwrap_err().contains("did you mean THINGS"));
 
-    let one =
+    let single =
         call("query", json!({ "sql": "SELECT moment FROM things WHERE id = ?", "parameters": [1] })).unwrap();
-    assert_eq!(one["rows"], json!([["1970-01-01 00:00:01.000005"]]));
+    assert_eq!(single["rows"], json!([["1970-01-01 00:00:01.000005"]]));
 
     let tables = (0..10).map(|number| format!("things t{number}")).collect::<Vec<_>>().join(", ");
     let many = call("query", json!({ "sql": format!("SELECT t0.id FROM {tables}") })).unwrap();
@@ -127,7 +127,9 @@ fn stale_query_counts_rows_once_during_concurrent_writes() {
         let rows = format!("generate_series({first}, {}) AS s (n)", first + count - 1);
         format!("INSERT INTO visits SELECT MOD(n, 9000), TO_TIMESTAMP(SECOND, n), {old}, 0 FROM {rows}")
     };
-    (0..5).for_each(|part| _ = ad_hoc::value(&mut connection, &insert(part * 50_000, 50_000, 1)));
+    for part in 0..5 {
+        ad_hoc::value(&mut connection, &insert(part * 50_000, 50_000, 1));
+    }
 
     for moves in [false, true] {
         std::thread::scope(|scope| {

@@ -29,6 +29,7 @@ fn create_alter_and_drop_table_online() {
     let response =
         server.post("/api/v1/procedures/SHOPS.insert", &json!({"parameters": {"id": 1, "name": "Ann's"}}));
     assert_eq!(response.status, 200, "{}", response.body);
+
     ad_hoc::rows(&mut connection, "ALTER TABLE shops ADD COLUMN city VARCHAR(20) DEFAULT 'Wien' NOT NULL");
     ad_hoc::rows(
         &mut connection,
@@ -40,6 +41,7 @@ fn create_alter_and_drop_table_online() {
         &json!({"parameters": {"id": 2, "name": "Bo's", "city": "Graz"}}),
     );
     assert_eq!(response.status, 200, "{}", response.body);
+
     let text = |text: &str| Value::Varchar(text.to_string());
     let cities = [[text("Graz"), Value::BigInt(1)], [text("Wien"), Value::BigInt(1)]];
     assert_eq!(ad_hoc::rows(&mut connection, "SELECT * FROM cities ORDER BY city"), cities);
@@ -48,16 +50,20 @@ fn create_alter_and_drop_table_online() {
     server.restart();
     let mut connection = server.connect();
     assert_eq!(ad_hoc::rows(&mut connection, "SELECT * FROM cities ORDER BY city"), cities);
+
     let error =
         run(&mut connection, "ALTER TABLE shops DROP COLUMN city").expect_err("a view depends on the column");
     assert!(error.contains("would invalidate view CITIES"), "{error}");
+
     ad_hoc::rows(&mut connection, "ALTER TABLE shops DROP COLUMN city CASCADE");
     assert_eq!(
         ad_hoc::rows(&mut connection, "SELECT * FROM shops WHERE id = 2"),
         [[Value::Integer(2), text("Bo's")]]
     );
+
     ad_hoc::rows(&mut connection, "DROP TABLE shops");
     assert_eq!(server.post("/api/v1/procedures/SHOPS.insert", &json!({"parameters": {"id": 3}})).status, 404);
+
     ad_hoc::rows(&mut connection, "CREATE TABLE shops (id BIGINT NOT NULL, PRIMARY KEY (id))");
     assert_eq!(count(&mut connection, "shops"), 0);
     assert!(server.stop().success(), "{}", server.log());

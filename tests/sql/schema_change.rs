@@ -130,12 +130,14 @@ fn restart_adds_new_tables_streams_and_views() {
         server.sql("INSERT INTO news VALUES ('open')");
         check(&mut server, 40);
         server.stop();
+
         // Recovery now replays blocks of both schemas. The snapshot, if any, has the old schema.
         let mut server = Server::start(directory, &extended).unwrap();
         check(&mut server, 40);
         server.snapshot();
         server.fill(40);
         server.stop();
+
         // Corrupt the snapshots with the new schema, so that recovery falls back to those with the old one.
         if with_snapshot {
             for entry in fs::read_dir(directory.join("data/snapshots")).unwrap() {
@@ -147,6 +149,7 @@ fn restart_adds_new_tables_streams_and_views() {
                 }
             }
         }
+
         let mut server = Server::start(directory, &extended).unwrap();
         assert_eq!(server.node.status().recovery.snapshots_refused, if with_snapshot { 3 } else { 0 });
         check(&mut server, 50);
@@ -173,6 +176,7 @@ fn restart_applies_compatible_changes_and_rejects_others() {
                 "{text}"
             );
         };
+
         assert_rejected(
             &changed("cents BIGINT", "cents TINYINT"),
             "column CARDS.CENTS contains a value that is not a valid TINYINT NOT NULL",

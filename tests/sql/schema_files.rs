@@ -25,9 +25,11 @@ fn loads_tables_from_configured_schema_file() {
     let path = "/api/v1/procedures/ORDERS.insert";
     let response = server.post(path, body);
     assert_eq!(response.status, 200, "{}", response.body);
+
     let mut connection = server.connect();
     let order = [Value::Integer(8), Value::Varchar("Zoe".to_string()), Value::BigInt(50)];
     assert!(connection.call("ORDERS.upsert", &order).expect("the server responds").is_success());
+
     let customers = [[Value::Varchar("Zoe".to_string()), Value::BigInt(2), Value::BigInt(300)]];
     assert_eq!(ad_hoc::rows(&mut connection, "SELECT * FROM customers"), customers);
 
@@ -40,6 +42,7 @@ fn loads_tables_from_configured_schema_file() {
     server.restart();
     let mut connection = server.connect();
     assert_eq!(ad_hoc::rows(&mut connection, "SELECT * FROM customers"), customers);
+
     ad_hoc::rows(&mut connection, "INSERT INTO refunds VALUES (7)");
     assert_eq!(ad_hoc::rows(&mut connection, "SELECT id FROM refunds"), [[Value::Integer(7)]]);
 
@@ -90,6 +93,7 @@ fn sqlcmd_file_seeds_rows_once() {
     server.restart();
     let takings = |server: &Server| ad_hoc::rows(&mut server.connect(), "SELECT * FROM takings");
     assert_eq!(takings(&server), [["Graz".into(), Value::BigInt(110)]]);
+
     server.wait_for_log("skipped EXEC Audit");
     ad_hoc::rows(&mut server.connect(), "DELETE FROM tills WHERE nr = 3");
     server.kill();
@@ -100,7 +104,7 @@ fn sqlcmd_file_seeds_rows_once() {
     let task =
         "CREATE TASK clear ON SCHEDULE DELAY 9 MILLISECONDS PROCEDURE Clear WITH (1) RUN ON PARTITIONS";
     ad_hoc::rows(&mut server.connect(), task);
-    wait::until(|| (takings(&server)[0][1] == Value::BigInt(3)).then_some(()))
+    wait::until_true(|| takings(&server)[0][1] == Value::BigInt(3))
         .expect("the task runs in every partition");
     ad_hoc::rows(&mut server.connect(), "DROP PROCEDURE Clear CASCADE");
     assert!(!server.connect().call("Clear", &[Value::Integer(1)]).unwrap().is_success());
@@ -132,16 +136,20 @@ fn disabling_compiled_schemas_frees_names_and_stream_view_deletes_persist() {
     server.restart();
     let mut connection = server.connect();
     assert_eq!(ad_hoc::rows(&mut connection, "DELETE FROM sums WHERE cents > 3"), [[Value::BigInt(37)]]);
+
     let columns = connection.call("@SystemCatalog", &["COLUMNS".into()]).unwrap().into_first_table().rows;
     assert_eq!(columns.iter().filter(|row| row[2] == "COLOURS".into()).count(), 2);
+
     server.kill();
     server.change_config("schema = [\"own.sql\"]\ncompiled_schemas = false", "compiled_schemas = true");
     server.spawn();
     assert!(!server.wait_for_exit().success());
     assert!(server.log().contains("table CARDS differs from its declaration"), "{}", server.log());
+
     server.change_config("compiled_schemas = true", "schema = [\"own.sql\"]\ncompiled_schemas = false");
     fs::write(schema, format!("{CUSTOM_CARDS} CREATE INDEX by_n ON sums (n);")).unwrap();
     server.restart();
+
     // With `allow_stale`, the query scans the partitions one at a time.
     let body = r#"{"sql": "SELECT colour || cents AS total FROM colours", "allow_stale": true}"#;
     let response = server.post("/api/v1/sql", body);

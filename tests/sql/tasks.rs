@@ -9,8 +9,7 @@ fn count(server: &Server, table: &str) -> i64 {
 }
 
 fn wait_for_rows(server: &Server, table: &str, rows: i64) {
-    wait::until(|| (count(server, table) >= rows).then_some(()))
-        .unwrap_or_else(|| panic!("{}", server.log()));
+    wait::until_true(|| count(server, table) >= rows).unwrap_or_else(|| panic!("{}", server.log()));
 }
 
 fn states(server: &Server) -> Vec<String> {
@@ -29,8 +28,8 @@ fn tasks_run_stop_and_survive_restarts() {
          CREATE TASK logs ON SCHEDULE EVERY 50 MILLISECONDS PROCEDURE once.insert WITH ('x') ON ERROR LOG");
     wait_for_rows(&server, "ticks", 3);
     let expected = ["BEAT true", "TICK true", "STOPS false", "LOGS true"];
-    wait::until(|| (states(&server) == expected && server.log().contains("task LOGS failed")).then_some(()))
-        .unwrap();
+    wait::until_true(|| states(&server) == expected && server.log().contains("task LOGS failed")).unwrap();
+
     for (text, reason) in [
         ("PROCEDURE tick.insert", "did you mean TICKS.insert"),
         ("PROCEDURE ticks.insert RUN ON PARTITIONS", "requires a DIRECTED procedure"),
@@ -43,15 +42,16 @@ fn tasks_run_stop_and_survive_restarts() {
     // The two-second task must run even if the server never stays up that long.
     ad_hoc::rows(&mut server.connect(), "ALTER TASK tick DISABLE");
     let beats = count(&server, "beats");
-    let has_run = wait::until(|| {
+    let has_run = wait::until_true(|| {
         server.kill();
         server.restart();
         wait::pause(Duration::from_millis(100));
-        (count(&server, "beats") > beats).then_some(())
+        count(&server, "beats") > beats
     });
     has_run.expect("the schedule persists across restarts");
     let ticks = count(&server, "ticks");
     assert_eq!(states(&server), ["BEAT true", "TICK false", "STOPS false", "LOGS true"]);
+
     ad_hoc::rows(&mut server.connect(), "DELETE FROM once; INSERT INTO beats VALUES (2)");
     ad_hoc::rows(&mut server.connect(), "ALTER TASK stops ENABLE");
     wait_for_rows(&server, "once", 1);

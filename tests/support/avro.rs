@@ -51,17 +51,17 @@ pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
     for part in 0..4 {
         all.add_partition_offset(topic, part, rdkafka::Offset::Beginning).expect("a partition");
     }
-
     consumer.assign(&all).expect("cannot assign the partitions");
+
     let mut messages = Vec::new();
-    let all = wait::until(|| {
+    let finished = wait::until_true(|| {
         while let Some(message) = consumer.poll(Duration::from_millis(100)) {
             messages.push(message.expect("a record").detach());
         }
-        (messages.len() >= count).then_some(())
+        messages.len() >= count
     });
     assert!(
-        all.is_some() && messages.len() == count,
+        finished.is_some() && messages.len() == count,
         "expected {count} records in {topic}, got {messages:?}"
     );
 

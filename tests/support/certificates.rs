@@ -37,10 +37,11 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
 
         let key = KeyPair::generate().unwrap();
-        let files = ["pem", "key"].map(|kind| self.directory.path().join(format!("{name}.{kind}")));
-        fs::write(&files[0], params.signed_by(&key, &self.issuer).unwrap().pem()).unwrap();
-        fs::write(&files[1], key.serialize_pem()).unwrap();
-        files.into()
+        let certificate_path = self.directory.path().join(format!("{name}.pem"));
+        let key_path = self.directory.path().join(format!("{name}.key"));
+        fs::write(&certificate_path, params.signed_by(&key, &self.issuer).unwrap().pem()).unwrap();
+        fs::write(&key_path, key.serialize_pem()).unwrap();
+        (certificate_path, key_path)
     }
 
     /// Returns a `[tls]` configuration section, to which more keys can be appended.

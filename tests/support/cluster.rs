@@ -52,7 +52,9 @@ impl Cluster {
 
     /// Starts the nodes, initializes the cluster on the first one, and waits until all have joined.
     pub(crate) fn bootstrap(&mut self) {
-        self.nodes.iter_mut().for_each(Server::spawn);
+        for node in &mut self.nodes {
+            node.spawn();
+        }
         programs::run(&mut self.nodes[0].command(&["cluster", "init"]));
         self.leader();
     }
@@ -61,10 +63,14 @@ impl Cluster {
     /// index. All nodes must be in the same term, because a resumed leader reports stale state until it hears
     /// from its peers.
     pub(crate) fn leader(&mut self) -> usize {
-        self.nodes.iter_mut().for_each(Server::wait_until_healthy);
+        for node in &mut self.nodes {
+            node.wait_until_healthy();
+        }
+
         let leads = |status: ClusterReport| {
             status.nodes[0].view.role == Role::Leader
-                && [status.caught_up(), status.nodes.len()] == [self.nodes.len(); 2]
+                && status.caught_up() == self.nodes.len()
+                && status.nodes.len() == self.nodes.len()
                 && self.nodes.iter().all(|node| report(node).term == status.term)
         };
 
@@ -84,7 +90,7 @@ impl Cluster {
         let other = &self.nodes[(former + 1) % self.nodes.len()];
         let is_replaced =
             || report(other).leader().is_some_and(|leader| leader.view.name != former.to_string());
-        wait::until(|| is_replaced().then_some(())).expect("another node takes over");
+        wait::until_true(is_replaced).expect("another node takes over");
     }
 }
 

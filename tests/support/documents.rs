@@ -10,6 +10,5 @@ pub(crate) fn read(path: &str) -> String {
 pub(crate) fn blocks(document: &str, language: &str) -> Vec<String> {
     let document = read(document);
     let fence = format!("```{language}\n");
-    let blocks = document.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap().to_string());
-    blocks.collect()
+    document.split(&fence).skip(1).map(|rest| rest.split("```").next().unwrap().to_string()).collect()
 }

@@ -66,6 +66,7 @@ fn exchange(server: SocketAddr, request: &str) -> io::Result<Reply> {
 
     let mut text = String::new();
     connection.read_to_string(&mut text)?;
+
     let bad = || io::Error::new(io::ErrorKind::InvalidData, format!("invalid HTTP response: {text:?}"));
     let (head, body) = text.split_once("\r\n\r\n").ok_or_else(bad)?;
     let status = head.split(' ').nth(1).and_then(|word| word.parse().ok()).ok_or_else(bad)?;

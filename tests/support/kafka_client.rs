@@ -87,10 +87,10 @@ impl KafkaClient {
         let group_id = group.to_string();
         let request =
             OffsetCommitRequest { group_id, topics: vec![topics], ..OffsetCommitRequest::default() };
+
         let Response::OffsetCommit(done) = self.request(5, &Request::OffsetCommit(request)) else {
             panic!("unexpected response type")
         };
-
         let mut errors = done.topics.iter().flat_map(|topic| &topic.partitions).map(|part| part.error);
         assert!(errors.all(|error| error == ErrorCode::None));
     }
@@ -116,7 +116,7 @@ impl KafkaClient {
         });
 
         event();
-        wait::until(|| producer.is_finished().then_some(())).expect("the connection ends");
+        wait::until_true(|| producer.is_finished()).expect("the connection ends");
         producer.join().expect("the producer does not panic")
     }
 

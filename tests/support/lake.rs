@@ -45,9 +45,11 @@ pub(crate) fn wait_for(
     let status = || http::get(server.http, "/api/v1/exports").unwrap().json();
     let found = wait::until(|| {
         let status = status();
-        let lines = status["exports"].as_array()?.iter();
-        let lines: Vec<_> =
-            lines.filter(|line| line["export"] == export && line["stream"] == source).collect();
+        let lines: Vec<_> = status["exports"]
+            .as_array()?
+            .iter()
+            .filter(|line| line["export"] == export && line["stream"] == source)
+            .collect();
         condition(&lines).then(|| lines[0].clone())
     });
 

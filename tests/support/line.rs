@@ -7,6 +7,7 @@ use tollgate_schema::value::Value;
 
 /// An event time far from any other test data: 2023-11-14 22:13:20 UTC.
 pub(crate) const MORNING_MS: i64 = 1_700_000_000_000;
+
 /// Inserts the stations.
 pub(crate) fn load(server: &Server) {
     let mut connection = server.connect();
@@ -32,7 +33,7 @@ pub(crate) fn succeed(connection: &mut Connection, procedure: &str, arguments: &
     let mut call =
         || connection.call(procedure, arguments).unwrap_or_else(|error| panic!("{procedure}: {error}"));
     let response =
-        wait::until(|| Some(call()).filter(|response| !response.status_text.starts_with("not applied")));
+        wait::until_matches(&mut call, |response| !response.status_text.starts_with("not applied"));
     let response = response.unwrap_or_else(call);
     assert!(response.is_success(), "{procedure}: {}", response.status_text);
     response.into_first_table().rows.into_iter().next().and_then(|row| row.into_iter().next())

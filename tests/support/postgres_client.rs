@@ -80,18 +80,20 @@ impl PostgresClient {
     fn authenticate(&mut self, password: &str) {
         let first = "n=,r=nonce";
         self.send("p", format!("SCRAM-SHA-256\0\0\0\0\x0dn,,{first}"));
+
         let challenge = String::from_utf8(self.receive().unwrap().1.split_off(4)).unwrap();
         let parts: Vec<&str> = challenge.split(',').map(|part| &part[2..]).collect();
         let salt = STANDARD.decode(parts[1]).unwrap();
         let rounds = parts[2].parse().unwrap();
         let mut salted = [0; 32];
-
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &salt, password.as_bytes(), &mut salted);
+
         let key = sign(&salted, "Client Key");
         let last = format!("c=biws,r={}", parts[0]);
         let stored = digest::digest(&digest::SHA256, key.as_ref());
         let signature = sign(stored.as_ref(), &format!("{first},{challenge},{last}"));
-        let proof: Vec<u8> = key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
+        let proof: Vec<u8> =
+            key.as_ref().iter().zip(signature.as_ref()).map(|(byte, mask)| byte ^ mask).collect();
         self.send("p", format!("{last},p={}", STANDARD.encode(proof)));
     }
 

@@ -75,7 +75,7 @@ pub(crate) fn audit_log(server: &Server) -> Vec<String> {
 /// Waits for an audit log line with the given prefix.
 #[track_caller]
 pub(crate) fn assert_recorded(server: &Server, prefix: &str) {
-    let found = wait::until(|| audit_log(server).iter().any(|line| line.starts_with(prefix)).then_some(()));
+    let found = wait::until_true(|| audit_log(server).iter().any(|line| line.starts_with(prefix)));
     assert!(found.is_some(), "no {prefix} in {:#?}", audit_log(server));
 }
 

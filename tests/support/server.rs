@@ -46,15 +46,13 @@ pub(crate) struct Settings {
 
 impl Default for Settings {
     fn default() -> Settings {
-        let program = env!("CARGO_BIN_EXE_tollgate").into();
-        let packs = Vec::new();
         Settings {
             partitions: 4,
             keys: "",
             sections: "",
             dynamic_sections: String::new(),
-            packs,
-            program,
+            packs: Vec::new(),
+            program: env!("CARGO_BIN_EXE_tollgate").into(),
             shell: ":",
             credentials: Credentials::default(),
         }
@@ -101,8 +99,10 @@ impl Server {
     /// Writes the configuration without starting the server.
     pub(crate) fn prepare(settings: &Settings) -> Server {
         let directory = tempfile::tempdir().expect("a directory for the server");
+
         let [volt, http, kafka, postgres] = [(); 4].map(|()| free_address());
         let data = directory.path().join("data");
+
         let sections = format!("{}{}", settings.sections, settings.dynamic_sections);
         let small = if sections.contains("[log]") { "" } else { SMALL_LOG };
         let config = format!(
@@ -120,24 +120,21 @@ postgres = \"{postgres}\"
 {small}",
             settings.partitions, settings.packs, settings.keys
         );
-
         fs::write(directory.path().join("tollgate.toml"), config).expect("cannot write the configuration");
-        let program = settings.program.clone();
-        let partitions = settings.partitions;
-        let shell = settings.shell;
+
         let config = directory.path().join("tollgate.toml").display().to_string();
         let arguments = vec!["serve".to_string(), "--config".to_string(), config];
 
         Server {
-            program,
-            shell,
+            program: settings.program.clone(),
+            shell: settings.shell,
             arguments,
             directory,
             volt,
             http,
             kafka,
             postgres,
-            partitions,
+            partitions: settings.partitions,
             credentials: settings.credentials.clone(),
             process: None,
         }
@@ -295,7 +292,7 @@ postgres = \"{postgres}\"
     /// Waits until the log contains `text`, and returns the whole log.
     #[track_caller]
     pub(crate) fn wait_for_log(&self, text: &str) -> String {
-        let log = wait::until(|| Some(self.log()).filter(|log| log.contains(text)));
+        let log = wait::until_matches(|| self.log(), |log| log.contains(text));
         let Some(log) = log else { panic!("{text:?} was not logged:\n{}", self.log()) };
         log
     }

@@ -25,6 +25,23 @@ pub(crate) fn until<T>(mut poll: impl FnMut() -> Option<T>) -> Option<T> {
     }
 }
 
+/// Polls `condition` until it holds. Returns `None` after `TIMEOUT`.
+pub(crate) fn until_true(condition: impl FnMut() -> bool) -> Option<()> {
+    until_matches(condition, |holds| *holds).map(drop)
+}
+
+/// Calls `poll` until its result satisfies `accepts`, and returns that result. Returns `None` after
+/// `TIMEOUT`.
+pub(crate) fn until_matches<T>(
+    mut poll: impl FnMut() -> T,
+    mut accepts: impl FnMut(&T) -> bool,
+) -> Option<T> {
+    until(|| {
+        let value = poll();
+        accepts(&value).then_some(value)
+    })
+}
+
 /// Sleeps to let a workload run or to simulate a slow client. To wait for a condition, use `until`.
 pub(crate) fn pause(time: Duration) {
     thread::sleep(time);

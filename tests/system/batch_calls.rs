@@ -30,8 +30,8 @@ fn call_partition(
     for value in more {
         writer.put_value(value);
     }
-
     writer.finish();
+
     let call = Invocation {
         destination: Some(partition),
         all_partitions: true,
@@ -105,8 +105,8 @@ fn batch(name: &str, rows: &[(Option<i32>, &str)], connection: &mut RawConnectio
             row.put_value(&card.map_or(Value::Null, Value::Integer)).put_str(name).put_i32(5).put_null();
         });
     }
-
     table.finish();
+
     let mut params = Vec::new();
     let mut writer = ParamWriter::new(&mut params);
     writer.put_table(&bytes);
@@ -125,10 +125,12 @@ fn batch_call_runs_each_row_separately() {
     assert_eq!(statuses, [1, 1, -2, -2, 1], "statuses are in row order");
     assert!(table.text(&table.rows[2], "STATUS_STRING").unwrap().contains("NULL"));
     assert!(table.text(&table.rows[3], "STATUS_STRING").unwrap().contains("duplicate key in CARDS"));
+
     // The procedure's result table is embedded in wire format.
     let Value::Varbinary(result) = &table.rows[0][2] else { panic!("{reply:?}") };
     let tables = Tables { count: 1, bytes: &result[2..] };
     assert_eq!(result[..2], [0, 1]);
+
     let only = tables.iter().next().unwrap().unwrap();
     assert_eq!(only.to_values().unwrap(), [[Value::BigInt(1)]], "modified_tuples");
     assert_eq!(table.rows[2][2], Value::Null);
@@ -143,11 +145,13 @@ fn batch_call_runs_each_row_separately() {
     assert_eq!(batch("CARDS.insert", &[], &mut connection).tables[0].rows.len(), 0);
     let reply = batch("Moon.insert", &rows, &mut connection);
     assert!(render(&reply).contains("Moon.insert was not found"), "{reply:?}");
+
     let wrong = batch("CARDS.delete", &rows, &mut connection);
     assert!(
         wrong.tables[0].rows.iter().all(|row| row[0] == Value::TinyInt(-2)),
         "each row has too many parameters"
     );
+
     // A large batch spans all partitions and executors.
     let many: Vec<_> = (100..5_000).map(|card| (Some(card), "one of many")).collect();
     let reply = batch("CARDS.insert", &many, &mut connection);
@@ -166,12 +170,11 @@ fn malformed_batch_call_is_rejected() {
         for value in values {
             writer.put_value(value);
         }
-
         if let Some(table) = table {
             writer.put_table(table);
         }
-
         writer.finish();
+
         let reply =
             connection.call(&Invocation { batch: true, ..Invocation::new("CARDS.select", 3, &params) });
         assert!(!reply.is_success() && reply.status_text.contains(text), "{reply:?}");

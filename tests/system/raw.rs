@@ -55,8 +55,7 @@ impl RawConnection {
         loop {
             if let Ok(Frame::Whole { body, rest }) = frame::split(&self.buffer) {
                 let body = body.to_vec();
-                let rest = rest.to_vec();
-                self.buffer = rest;
+                self.buffer = rest.to_vec();
                 return body;
             }
 

@@ -44,7 +44,7 @@ fn views_evaluate_expressions() {
 
 #[test]
 fn wide_table_is_supported() {
-    let columns: String = (0..1000).map(|n| format!(", c{n} DECIMAL")).collect();
+    let columns: String = (0..1000).map(|index| format!(", c{index} DECIMAL")).collect();
     let mut server = serve(&format!(
         "CREATE TABLE wide (id INTEGER NOT NULL{columns}, PRIMARY KEY (id)); PARTITION TABLE wide ON \
          COLUMN id;"

@@ -124,7 +124,6 @@ fn upsert_changes_only_named_columns() {
               NULL | 6
         "#]],
     );
-
     check(
         &mut server,
         "UPSERT INTO cards (name) VALUES ('Bob')",
@@ -240,7 +239,6 @@ fn failed_write_is_rolled_back() {
           line 1, column 13: NEWS is an append-only stream; its rows cannot be updated or deleted
     "#]],
     );
-
     check(
         &mut server,
         "SELECT SUM(cents), COUNT(*) FROM cards",
@@ -362,7 +360,6 @@ fn ad_hoc_ddl_is_idempotent_and_validated() {
             GRACEFUL_FAILURE: [Ad Hoc DDL Input:1]: DDL Error: "table WORDS must match the definition compiled into WordsHere: the table would be dropped"
         "#]],
     );
-
     check(
         &mut server,
         "CREATE TABEL moon (id INTEGER)",
@@ -396,7 +393,7 @@ fn amplifying_statements_are_rejected_and_the_node_keeps_serving() {
         (format!("SELECT {}'1'", "INTERVAL ".repeat(2_900)), "nested too deeply"),
         (format!("CREATE PROCEDURE p AS SELECT {}1 +{}", "FLOOR(".repeat(40), ")".repeat(40)), "too complex"),
         (
-            (0..4).map(|n| format!("CREATE PROCEDURE p{n} AS SELECT {constants};")).collect(),
+            (0..4).map(|index| format!("CREATE PROCEDURE p{index} AS SELECT {constants};")).collect(),
             "all procedures and views combined",
         ),
         (format!("UPDATE cards SET cents = greatest({long}) WHERE card_id = 1"), "2000000 rows"),

@@ -44,6 +44,7 @@ fn sql_procedure_is_atomic_and_returns_result_per_statement() {
           35 | 2
     "#]]
     .assert_eq(&call(&mut server, "Pay", &["25", "7"]));
+
     // The last statement fails, so the first two are rolled back.
     let failure = call(&mut server, "Pay", &["35", "7"]);
     assert!(failure.contains("SQL ERROR") && failure.contains("division by zero"), "{failure}");
@@ -61,6 +62,7 @@ fn sql_procedure_is_atomic_and_returns_result_per_statement() {
     assert!(call(&mut server, "Open", &["1", "0", "AT"]).contains("CONSTRAINT VIOLATION"));
     assert!(call(&mut server, "Open", &["30", "much", "AT"]).contains("parameter cents (position 1)"));
     assert!(call(&mut server, "Pay", &["1"]).contains("takes 2 parameters, got 1"));
+
     let broken = call(&mut server, "Broken", &["1"]);
     assert!(
         broken.contains(
@@ -68,6 +70,7 @@ fn sql_procedure_is_atomic_and_returns_result_per_statement() {
         ),
         "{broken}"
     );
+
     let plan = call(&mut server, "@ExplainProc", &["Total"]);
     assert!(plan.contains("Primary key lookup on ACCOUNTS, in every partition"), "{plan}");
 }
@@ -130,6 +133,6 @@ fn returning_works_in_procedures_and_ad_hoc() {
             ON CONFLICT (id) DO UPDATE SET n = hits.n + excluded.n RETURNING n;";
 
     let mut server = Server::with(Registry::new().schema("test", ddl, []).unwrap());
-    assert_eq!(["2", "3"].map(|n| call(&mut server, "Hit", &["7", n])), ["N\n  2\n", "N\n  5\n"]);
+    assert_eq!(["2", "3"].map(|count| call(&mut server, "Hit", &["7", count])), ["N\n  2\n", "N\n  5\n"]);
     assert_eq!(server.sql("DELETE FROM hits RETURNING *"), "ID | N\n  7 | 5\n");
 }

@@ -47,14 +47,17 @@ fn calls_are_counted_and_timings_are_sampled() {
         assert!(insert(&mut server, id).is_success());
     }
     assert!(!insert(&mut server, 1).is_success());
+
     let filter = ("PROCEDURE", "CARDS.insert");
     assert_eq!(server.sum("PROCEDURE", 0, "INVOCATIONS", filter), 101);
     assert_eq!(server.sum("PROCEDURE", 0, "FAILURES", filter), 1);
+
     let timed = server.sum("PROCEDURE", 0, "TIMED_INVOCATIONS", filter);
     assert!((1..20).contains(&timed), "{timed}");
     assert!(server.sum("PROCEDURE", 0, "AVG_EXECUTION_TIME", filter) > 0);
     assert!(server.sum("PROCEDURE", 0, "MIN_PARAMETER_SET_SIZE", filter) > 0);
     assert!(server.sum("PROCEDURE", 0, "MAX_RESULT_SIZE", filter) > 0);
+
     let profile = server.statistics("PROCEDUREPROFILE", 0).remove(0);
     assert!(profile.rows.iter().any(|row| profile.text(row, "PROCEDURE") == Some("CARDS.insert")));
 
@@ -96,6 +99,7 @@ fn calls_are_counted_per_connection_and_procedure() {
     assert!(!server.call("CARDS.insert", &row(1)[..1]).is_success());
     assert!(!server.call("CARDS.insert", &[]).is_success(), "rejected before execution");
     assert!(server.call("CARDS.delete", &[Value::Integer(3)]).is_success());
+
     let filter = ("PROCEDURE_NAME", "CARDS.insert");
     let table = server.statistics("INITIATOR", 0).remove(0);
     let inserts: Vec<_> =
@@ -105,6 +109,7 @@ fn calls_are_counted_per_connection_and_procedure() {
         .map(|row| ["INVOCATIONS", "FAILURES", "ABORTS"].map(|column| table.integer(row, column).unwrap()));
     assert_eq!(counts.collect::<Vec<_>>(), [[13, 3, 0], [10, 0, 0]]);
     assert!(inserts.iter().all(|row| table.text(row, "CONNECTION_HOSTNAME") == Some("127.0.0.1")));
+
     let time = |column| inserts.iter().map(|row| table.integer(row, column).unwrap()).max().unwrap();
     assert!(time("MAX_EXECUTION_TIME") >= time("MIN_EXECUTION_TIME"));
     assert_eq!(server.sum("INITIATOR", 0, "INVOCATIONS", ("PROCEDURE_NAME", "CARDS.delete")), 1);

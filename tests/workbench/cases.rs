@@ -61,7 +61,7 @@ fn open_cases(server: &Server) -> Vec<String> {
     let page = get(server, "cases");
     let column = |name| {
         Json::from_iter(
-            page["cases"].as_array().unwrap().iter().map(|it: &Json| it.get::<&str>(name).cloned()),
+            page["cases"].as_array().unwrap().iter().map(|case: &Json| case.get::<&str>(name).cloned()),
         )
     };
     assert_eq!(column("amount"), json!([7.5, 0.3, 0.25, -2.5]));
@@ -128,10 +128,11 @@ fn cases_survive_failover_and_repartitioning_and_expire_with_their_reviews() {
     let node = &cluster.nodes[follower];
     let ids = open_cases(node);
     let threads = [format!("comments?case={}", ids[1]), "comments?type=buyer&key=a@x".into()];
-    threads
-        .iter()
-        .for_each(|path| _ = post_as_admin(node, path, json!({ "text": "called", "author": "ann" })));
+    for path in &threads {
+        post_as_admin(node, path, json!({ "text": "called", "author": "ann" }));
+    }
     assert_eq!(post_as_admin(node, "cases/next", json!({ "author": "bob" }))["case"]["id"], ids[0]);
+
     let cases = [&*ids[0], &ids[1], &ids[2], "gone"].map(|id| json!({ "id": id, "revision": 1 }));
     let close = |node: &Server| {
         let reply = post_as_admin(
@@ -142,10 +143,15 @@ fn cases_survive_failover_and_repartitioning_and_expire_with_their_reviews() {
         assert_eq!(reply["failed"], 2);
 
         Json::from_iter(
-            reply["results"].as_array().unwrap().iter().map(|it| json!([it["closed"], it["pending"]])),
+            reply["results"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|result| json!([result["closed"], result["pending"]])),
         )
     };
     assert_eq!(close(node), json!([[0, null], [1, 1], [1, 0], [0, null]]));
+
     let detail = format!("cases/{}", ids[1]);
     let paths = ["cases", "cases?status=closed", &detail, &threads[0], &threads[1]];
     let state = |node: &Server| paths.map(|path| get(node, path));
@@ -167,9 +173,9 @@ fn cases_survive_failover_and_repartitioning_and_expire_with_their_reviews() {
     assert_eq!(get(&restored, &detail)["case"]["amount"], 1.2);
 
     ad_hoc::rows(&mut node.connect(), "ALTER TABLE orders ALTER USING TTL 1 SECONDS ON COLUMN at");
-    wait::until(|| {
+    wait::until_true(|| {
         let queue = &get(node, "cases")["queues"][0];
-        (queue["open"] == 0 && queue["closed"] == 0).then_some(())
+        queue["open"] == 0 && queue["closed"] == 0
     })
     .expect("the cases expire");
     assert_eq!(node.request(&node.credentials, "GET", &format!("/api/v1/{detail}"), "").unwrap().status, 404);

@@ -69,7 +69,7 @@ fn pluck(list: &Json, field: &str) -> Vec<Json> {
     list.as_array().unwrap().iter().map(|item| item[field].clone()).collect()
 }
 
-fn one(entity_type: &str, key: &str) -> Json {
+fn entity_request(entity_type: &str, key: &str) -> Json {
     json!({ "entities": [{ "type": entity_type, "key": key }] })
 }
 
@@ -156,9 +156,10 @@ fn links_are_followed_through_devices_but_not_through_hubs() {
         order(&server, &format!("{buyer}{phone}"), buyer, phone, 1);
     }
     for buyer in 100..200 {
-        drop(order(&server, &buyer.to_string(), buyer, "", 1));
+        order(&server, &buyer.to_string(), buyer, "", 1);
     }
-    post_as_admin(&server, "entities/block", one("account", "2"));
+    post_as_admin(&server, "entities/block", entity_request("account", "2"));
+
     let graph = get(&server, "entities/links?type=account&key=1");
     let nodes = ["key", "hub", "status"].map(|name| pluck(&graph["nodes"], name));
     let expected =
@@ -166,6 +167,7 @@ fn links_are_followed_through_devices_but_not_through_hubs() {
     assert_eq!((json!(nodes), &graph["complete"]), (expected, &json!(true)));
     assert_eq!(graph["nodes"][2]["neighbors"], json!({ "account": 104, "device": 3 }));
     assert_eq!(graph["edges"][1], json!({ "source": 0, "target": 2, "events": 2 }));
+
     let hub = get(&server, "entities/links?type=merchant&key=mall&depth=1&types=account");
     assert_eq!((pluck(&hub["nodes"], "key").len(), &hub["complete"]), (101, &json!(false)));
 
@@ -227,7 +229,8 @@ fn blocking_overrides_an_allow_entry_and_survives_failover() {
         json!(["list", "default", "overridden_by"].map(|name| pluck(lists, name))),
         json!([["banned", "blocked", "trusted"], [false, true, true], [[], ["trusted"], ["banned"]]])
     );
-    post_as_admin(server, "entities/allow", one("account", "7"));
+
+    post_as_admin(server, "entities/allow", entity_request("account", "7"));
     assert_eq!(order(server, "a", 7, "p", 2000), "ACCEPT");
 
     // A conditional list does not block, and a request fails as a whole.
@@ -244,17 +247,20 @@ fn blocking_overrides_an_allow_entry_and_survives_failover() {
         json!({ "entities": entities, "reason": "ring", "expires_in": "7d" }),
     );
     assert_eq!(result, json!({ "added": 2, "removed": 1, "policies": ["shop.orders"], "warnings": [] }));
+
     cluster.fail_over();
     cluster.leader();
     let server = &cluster.nodes[follower];
     assert_eq!([order(server, "c", 7, "p", 1), order(server, "d", 8, "q", 1)], ["REJECT"; 2]);
+
     let entry = &get(server, "entities?type=account&key=7")["entities"][0]["lists"][0];
     assert!(entry["reason"] == "ring" && entry["until"].as_str() > entry["at"].as_str(), "{entry}");
 
     post_as_admin(server, "lists/banned", json!({ "put": [{ "entry": 7 }] }));
-    let warnings = post_as_admin(server, "entities/allow", one("account", "7"))["warnings"].to_string();
+    let warnings =
+        post_as_admin(server, "entities/allow", entity_request("account", "7"))["warnings"].to_string();
     assert!(warnings.contains("still blocked. It matches 7 on banned"), "{warnings}");
-    assert_eq!(post_as_admin(server, "entities/reset", one("account", "7"))["removed"], 2);
+    assert_eq!(post_as_admin(server, "entities/reset", entity_request("account", "7"))["removed"], 2);
     assert_eq!([order(server, "e", 7, "p", 1), order(server, "f", 7, "p", 2000)], ["ACCEPT", "REJECT"]);
 }
 
@@ -292,12 +298,12 @@ fn uuids_tokens_and_addresses_are_blocked_by_points() {
 
     for (entity_type, key) in [("guest", UUID), ("card", token.as_str().unwrap()), ("address", "10.0.0.1")] {
         assert_eq!(visit(), "ACCEPT");
-        post_as_admin(&server, "entities/block", one(entity_type, key));
+        post_as_admin(&server, "entities/block", entity_request(entity_type, key));
         assert_eq!(visit(), "REJECT", "{entity_type}");
 
         let nodes = &get(&server, &format!("entities/links?type={entity_type}&key={key}"))["nodes"];
         assert_eq!(json!(pluck(nodes, "status")), json!(["blocked", null, null]), "{entity_type}");
-        post_as_admin(&server, "entities/reset", one(entity_type, key));
+        post_as_admin(&server, "entities/reset", entity_request(entity_type, key));
     }
 
     let reply =
@@ -311,7 +317,7 @@ fn personal_keys_and_amounts_are_hidden() {
     let schema = SCHEMA.replace("(40)", "(40) PERSONAL").replace("cents BIGINT", "cents BIGINT PERSONAL");
     deploy(&server, "shop", &schema, POLICY);
     order(&server, "a", 7, "secret", 987_654_321);
-    post_as_admin(&server, "entities/block", one("account", "7"));
+    post_as_admin(&server, "entities/block", entity_request("account", "7"));
     add_user_with(&server, "clerk", &["REVIEW"]);
     add_user_with(&server, "reader", &["DECISIONS"]);
 
@@ -331,7 +337,7 @@ fn personal_keys_and_amounts_are_hidden() {
     assert_eq!(["clerk", "reader"].map(|name| read(name, "?key=7").body.contains("blocked")), [true, false]);
 
     for (name, entity_type) in [("clerk", "device"), ("reader", "account")] {
-        let body = one(entity_type, "8").to_string();
+        let body = entity_request(entity_type, "8").to_string();
         assert_eq!(server.request(&user(name), "POST", "/api/v1/entities/block", &body).unwrap().status, 403);
     }
 

@@ -59,7 +59,13 @@ fn currency_is_validated_and_published_with_the_policy() {
 
     let metadata = |name: &str| {
         let (_, overview) = get(&server, "viewer", "/api/v1/casework");
-        overview["policies"].as_array().unwrap().iter().find(|it| it["policy"] == name).unwrap().clone()
+        overview["policies"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|policy| policy["policy"] == name)
+            .unwrap()
+            .clone()
     };
     let money = |name| {
         json!(["currency", "currency_column", "minor_units"].map(|key| metadata(name)["money"][key].take()))
@@ -94,11 +100,12 @@ fn count(server: &Server, from_us: i64, to_us: i64, interval_s: i64) -> (Totals,
         for row in part["totals"].as_array().unwrap() {
             let key = ["at", "source", "outcome"].map(|name| row[name].as_str().unwrap().to_string());
             let total = totals.entry(key).or_default();
-            *total = (total.0 + row["count"].as_i64().unwrap(), total.1 + row["amount"].as_i64().unwrap());
+            total.0 += row["count"].as_i64().unwrap();
+            total.1 += row["amount"].as_i64().unwrap();
         }
 
         to = part["from"].as_str().unwrap().to_string();
-        requests = requests + 1;
+        requests += 1;
         if part["partial"] == false {
             return (totals, requests);
         }
@@ -111,26 +118,38 @@ fn taps_are_counted_exactly_across_steps_and_partial_responses() {
     // Many sources make the steps short.
     let stations: Vec<_> = (0..40).map(|id| format!("({id}, 'S{id}', 250, 1)")).collect();
     sql(&server, &format!("INSERT INTO stations VALUES {}", stations.join(", ")));
+
     let range = MORNING_MS * 1000 + 1_400_000..MORNING_MS * 1000 + 1_900_500_000;
     let mut rows = Vec::new();
     let mut expected = [(1, Totals::new()), (600, Totals::new())];
-    for n in 0..20_000_i64 {
-        let at_us = MORNING_MS * 1000 + n / 7 * 700_000;
-        let station = n * n % 13;
-        let code = if n % 17 == 0 { -1 } else { 1 };
-        let outcome = ["block", "reject", "accept"][n as usize % 3];
-        rows.push(format!("({}, '{}', {station}, {code}, {n}, {})", n / 5 % 101, iso(at_us), n % 3 - 1));
+    for number in 0..20_000_i64 {
+        let at_us = MORNING_MS * 1000 + number / 7 * 700_000;
+        let station = number * number % 13;
+        let code = if number % 17 == 0 { -1 } else { 1 };
+        let outcome = ["block", "reject", "accept"][number as usize % 3];
+        rows.push(format!(
+            "({}, '{}', {station}, {code}, {number}, {})",
+            number / 5 % 101,
+            iso(at_us),
+            number % 3 - 1
+        ));
 
-        for (seconds, totals) in expected.iter_mut().filter(|_| code == 1 && range.contains(&at_us)) {
+        if code != 1 || !range.contains(&at_us) {
+            continue;
+        }
+        for (seconds, totals) in &mut expected {
             let key =
                 [iso(at_us - at_us % (*seconds * 1_000_000)), format!("S{station}"), outcome.to_string()];
             let total = totals.entry(key).or_default();
-            *total = (total.0 + 1, total.1 + n);
+            total.0 += 1;
+            total.1 += number;
         }
     }
+
     for rows in rows.chunks(500) {
         sql(&server, &format!("INSERT INTO card_events VALUES {}", rows.join(", ")));
     }
+
     for (seconds, expected) in expected {
         let (totals, requests) = count(&server, range.start, range.end, seconds);
         assert!(totals == expected, "the totals per {seconds} s differ");
@@ -140,6 +159,7 @@ fn taps_are_counted_exactly_across_steps_and_partial_responses() {
     for query in ["x", "&interval_s=0", "&station=1", "&from=2031-01-01&to=2030-01-01"] {
         assert!((400..500).contains(&get(&server, "admin", &format!("{ACTIVITY}{query}")).0), "{query}");
     }
+
     add_user_with(&server, "viewer", &["DECISIONS"]);
     assert_eq!(get(&server, "viewer", ACTIVITY).0, 200);
     sql(&server, "ALTER TABLE card_events ALTER COLUMN amount SET PERSONAL");

@@ -7,14 +7,15 @@ const PACK: &str = "/api/v1/packs/store";
 
 /// Returns shuffled events. Event `n` has the amount `n`, and every tenth is fraud.
 fn sample(count: u32) -> Json {
-    let row = |n: u32| {
-        let currency = ["EUR", "USD"][n as usize % 2];
-        let label = u8::from(n.is_multiple_of(10));
-        let text = format!("e{n} {} =u,\"{n} {n} {currency} {label}", 1_500_000_000 + n * 60);
+    let row = |number: u32| {
+        let currency = ["EUR", "USD"][number as usize % 2];
+        let label = u8::from(number.is_multiple_of(10));
+        let text =
+            format!("e{number} {} =u,\"{number} {number} {currency} {label}", 1_500_000_000 + number * 60);
         text.split(' ').map(String::from).collect::<Vec<_>>()
     };
 
-    let rows: Vec<_> = (0..count).map(|n| row(n * 7 % count)).collect();
+    let rows: Vec<_> = (0..count).map(|index| row(index * 7 % count)).collect();
     json!({ "columns": ["id", "at", "customer", "amount", "currency", "is_fraud"], "rows": rows })
 }
 
@@ -53,7 +54,9 @@ fn amounts(server: &Server, path: &str, query: &str) -> Vec<u64> {
     let mut cursor = String::new();
     loop {
         let page = administer(server, "GET", &format!("{path}?{query}{cursor}"), &json!({}));
-        found.extend(page["changes"].as_array().unwrap().iter().map(|it| it["amount"].as_u64().unwrap()));
+        found.extend(
+            page["changes"].as_array().unwrap().iter().map(|change| change["amount"].as_u64().unwrap()),
+        );
         let Some(next) = page["next_cursor"].as_str() else { return found };
         cursor = format!("&cursor={next}");
     }
@@ -66,14 +69,17 @@ fn lists_every_change_from_the_active_version() {
     let files = set_up(&server, 1130);
     let (result, path) = backtest(&server, &files, "active");
     assert_eq!(result["changes"][0]["decisions"], 1091);
+
     let reviewed = json!({
         "outcome": "review", "currency": "EUR", "decisions": 14, "money": 15_610, "frauds": 2, "fraud_money": 2230,
     });
     assert_eq!(result["before"]["outcomes"][1], reviewed);
+
     let all = "limit=400&policy=events&before=APPROVE&after=REVIEW&rule=large_amount";
     assert_eq!(amounts(&server, &path, all), Vec::from_iter((10..=1100).rev()));
     assert_eq!(amounts(&server, &path, "fraud=true"), Vec::from_iter((10..=1100).rev().step_by(10)));
     assert_eq!(amounts(&server, &path, "entity=%3Du,%2277"), [77]);
+
     for query in ["policy=other", "before=REVIEW", "after=APPROVE", "rule=blocked"] {
         assert!(amounts(&server, &path, query).is_empty(), "{query}");
     }
@@ -81,6 +87,7 @@ fn lists_every_change_from_the_active_version() {
     assert_eq!(csv.lines().count(), 1092);
     assert!(csv.ends_with(",events,\"'=u,\"\"10\",10,EUR,1,true,APPROVE,0,,REVIEW,40,large_amount\r\n"));
     assert_recorded(&server, "personal_read|admin");
+
     for (query, code) in
         [("limit=0", 422), ("limit=1001", 422), ("cursor=1", 422), ("fraud=x", 400), ("x=1", 400)]
     {
@@ -114,6 +121,7 @@ fn works_through_a_follower_and_after_a_failover() {
     let failed = tests["cases"].as_array().unwrap().iter().filter(|case| case["failure"].is_string());
     let failed = Vec::from_iter(failed.map(|case| case["name"].as_str().unwrap().split(' ').next().unwrap()));
     assert_eq!(failed, ["large_amount", "unusual_amount"]);
+
     let (result, path) = backtest(node, &files, "recorded");
     assert_eq!(result["has_baseline"], false);
     assert_eq!(amounts(node, &path, "limit=3"), flagged);

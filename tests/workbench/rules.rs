@@ -78,10 +78,13 @@ fn a_draft_survives_failover_and_is_merged_and_deployed() {
     let node = &cluster.nodes[follower];
     assert_eq!(ok(node, "GET", "/drafts/a", json!({})), draft);
     assert_eq!(deploy(node, files(300, 5)), 2);
+
     let stale = ok(node, "GET", "/drafts/a", json!({}));
     assert_eq!([&stale["stale"], &stale["files"]], [&json!(true), &files(200, 1)]);
+
     let revision = &draft["revision"];
     assert_fails(node, "POST", "/drafts/a/rebase", json!({ "revision": revision }), "merge_conflict");
+
     let merged = ok(node, "POST", "/drafts/a/rebase", json!({ "revision": revision, "prefer": "draft" }));
     assert_eq!([&merged["base_version"], &merged["files"]], [&json!(2), &files(200, 5)]);
     assert_eq!(deploy(node, files(200, 5)), 3);

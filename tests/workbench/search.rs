@@ -69,7 +69,11 @@ fn search(server: &Server, query: &str, field: &str) -> Vec<String> {
     loop {
         let page = get(server, &format!("?{query}{cursor}"));
         found.extend(
-            page["decisions"].as_array().unwrap().iter().map(|it| it[field].as_str().unwrap().to_string()),
+            page["decisions"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|decision| decision[field].as_str().unwrap().to_string()),
         );
         assert_eq!(page["complete"], page["next_cursor"].is_null());
 
@@ -83,11 +87,9 @@ fn totals(server: &Server, query: &str) -> Json {
     let mut report = get(server, &format!("/totals?{query}"));
     assert_eq!(report["complete"], true, "{report}");
 
-    report["rows"]
-        .as_array_mut()
-        .unwrap()
-        .iter_mut()
-        .for_each(|row| _ = row.as_object_mut().unwrap().remove("start"));
+    for row in report["rows"].as_array_mut().unwrap() {
+        row.as_object_mut().unwrap().remove("start");
+    }
     report["rows"].take()
 }
 
@@ -194,7 +196,7 @@ fn personal_values_cannot_be_read_searched_or_summed() {
     }
 
     assert_eq!(export(&server, "clerk", "entity=s&entity_type=seller").len(), 2);
-    wait::until(|| format!("{:?}", audit_log(&server)).contains("an export of decisions").then_some(()))
+    wait::until_true(|| format!("{:?}", audit_log(&server)).contains("an export of decisions"))
         .expect("the audit record");
 }
 
@@ -241,6 +243,7 @@ fn totals_survive_failover_repartitioning_and_the_expiry_of_decisions() {
     order(node, "e", 1.0, "USD", None);
     let before = state(node);
     assert_eq!(json!([before.0[0]["count"], before.0[1]["labeled"], before.1.len()]), json!([3, 2, 2]));
+
     programs::run(&mut node.command(&["backup", "copy", "--url", &format!("http://{}", node.http)]));
     let mut restored = Server::prepare(&Settings { partitions: 3, ..Settings::default() });
     let mut restore = restored.command(&["restore", "--data-dir", "data", "--partitions", "3"]);
@@ -253,7 +256,6 @@ fn totals_survive_failover_repartitioning_and_the_expiry_of_decisions() {
         "sql",
         json!({ "sql": "ALTER TABLE orders ALTER USING TTL 1 SECONDS ON COLUMN at" }),
     );
-    wait::until(|| search(&restored, "limit=9", "id").is_empty().then_some(()))
-        .expect("the decisions to expire");
+    wait::until_true(|| search(&restored, "limit=9", "id").is_empty()).expect("the decisions to expire");
     assert_eq!(state(&restored), (before.0, Vec::new()));
 }

@@ -27,8 +27,10 @@ fn populate(server: &Server, schema: &str) {
 fn query(server: &Server, name: &str, sql: &str) -> String {
     let reply = server.request(&user(name), "POST", "/api/v1/sql", &json!({ "sql": sql }).to_string());
     let reply = reply.unwrap().json();
-    let rows = || reply["results"][0]["rows"].to_string().replace('"', "");
-    reply["error"]["message"].as_str().map_or_else(rows, String::from)
+    match reply["error"]["message"].as_str() {
+        Some(message) => message.to_string(),
+        None => reply["results"][0]["rows"].to_string().replace('"', ""),
+    }
 }
 
 const TOTALS: &str = "SELECT action, SUM(decisions), SUM(amount)::BIGINT, SUM(labeled), SUM(fraud)
@@ -71,7 +73,7 @@ const QUERIES: &[(&str, &str)] = &[
 fn wait_for_totals(server: &Server) {
     assert_eq!(query(server, "admin", "SELECT SUM(decisions) FROM tollgate.decision_totals"), "[[4]]");
     let expected = "[[ACCEPT,2,15,1,0],[REVIEW,2,350,1,1]]";
-    wait::until(|| (query(server, "admin", TOTALS) == expected).then_some(()));
+    wait::until_true(|| query(server, "admin", TOTALS) == expected);
     assert_eq!(query(server, "admin", TOTALS), expected);
 }
 
@@ -144,7 +146,7 @@ fn views_are_read_only_authorized_and_masked_on_every_port() {
     }
 
     for sql in documents::blocks(page, "sql").iter() {
-        drop(ad_hoc::rows(&mut volt, sql));
+        ad_hoc::rows(&mut volt, sql);
     }
 
     wait::until(|| audit_log(&server).concat().find("TOLLGATE_CASES")).expect("the read is audited");

@@ -59,8 +59,9 @@ pub(super) fn review(server: &Server, id: &str, verdict: &str) {
 #[track_caller]
 fn wait_for(server: &Server, name: &str, expected: Json) {
     let status = || get(server, &format!("webhooks/{name}"));
-    let is_met = |it: &Json| expected.as_object().unwrap().iter().all(|(key, value)| it[key] == *value);
-    assert!(wait::until(|| Some(status()).filter(is_met)).is_some(), "{}", status());
+    let is_met =
+        |actual: &Json| expected.as_object().unwrap().iter().all(|(key, value)| actual[key] == *value);
+    assert!(wait::until_matches(status, is_met).is_some(), "{}", status());
 }
 
 /// An endpoint that responds with the status in the request's path. It never responds to the path `/0`.
@@ -79,7 +80,7 @@ impl Endpoint {
         let mut unanswered = Vec::new();
         let mut serve = move |mut socket: BufReader<std::net::TcpStream>| {
             let head: Vec<_> =
-                (&mut socket).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
+                (&mut socket).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
             let field =
                 |prefix| head.iter().find_map(|line| line.strip_prefix::<&str>(prefix)?.split(' ').next());
             let status = field("POST /")?.parse().ok()?;
@@ -106,7 +107,9 @@ impl Endpoint {
         };
 
         std::thread::spawn(move || {
-            listener.incoming().flatten().for_each(|it| _ = serve(BufReader::new(it)))
+            for socket in listener.incoming().flatten() {
+                serve(BufReader::new(socket));
+            }
         });
         endpoint
     }
@@ -120,8 +123,8 @@ impl Endpoint {
         self.requests
             .lock()
             .iter()
-            .filter(|it| it.0 == status)
-            .map(|it| (it.1.clone(), it.2.clone()))
+            .filter(|(sent_status, ..)| *sent_status == status)
+            .map(|(_, id, body)| (id.clone(), body.clone()))
             .collect()
     }
 }
@@ -133,6 +136,7 @@ fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
     let endpoint = Endpoint::start();
     deploy(&server, SCHEMA);
     review(&server, "earlier", "genuine");
+
     let cli = |arguments: &[&str], succeeds| {
         let arguments = [&["webhook"], arguments, &["--url"]].concat();
         printed(
@@ -144,6 +148,7 @@ fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
         cli(&["create", "verdicts", &endpoint.url(201), "--events", "review.closed"], true)
             .starts_with("whsec_")
     );
+
     for status in [0, 200, 307, 410] {
         post_as_admin(
             &server,
@@ -151,6 +156,7 @@ fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
             json!({ "name": status.to_string(), "url": endpoint.url(status) }),
         );
     }
+
     review(&server, "held", "fraud");
     order(&server, "cent", 1);
     wait_for(&server, "200", json!({ "status": "active", "delivered": 2 }));
@@ -169,13 +175,15 @@ fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
         "case_id": get(&server, "cases?status=closed&customer=held@example")["cases"][0]["id"],
     });
     assert_eq!((&verdict["type"], &verdict["data"]), (&json!("review.closed"), &expected));
+
     let record: Json =
         serde_json::from_slice(avro::read(&server, "TOLLGATE_FINDINGS", 1)[0].payload().unwrap()).unwrap();
     let finding = &received[record["MESSAGE_ID"].as_str().unwrap()]["data"];
     let found = Json::from_iter(["event_id", "kind", "rules", "reasons"].map(|key| finding[key].clone()));
     assert_eq!(found, json!(["cent", "delayed", ["probe"], "cent@example paid a cent"]));
-    lake::wait_for(&server, "lake", "TOLLGATE_VERDICTS", |all| {
-        all.iter().filter_map(|it| it["acknowledged"].as_u64()).sum::<u64>() == 2
+
+    lake::wait_for(&server, "lake", "TOLLGATE_VERDICTS", |partitions| {
+        partitions.iter().filter_map(|partition| partition["acknowledged"].as_u64()).sum::<u64>() == 2
     });
 
     assert!(cli(&["test", "307"], false).contains("redirects are not followed"));
@@ -193,6 +201,7 @@ fn only_administrators_manage_webhooks_and_personal_data_is_masked_and_erased() 
     for role in ["analyst", "application", "monitor"] {
         add_user(&server, role, &[role]);
     }
+
     let send = |name, method, path: &str, body: &Json| {
         server.request(&user(name), method, &format!("/api/v1/{path}"), &body.to_string()).unwrap()
     };
@@ -203,15 +212,17 @@ fn only_administrators_manage_webhooks_and_personal_data_is_masked_and_erased() 
         assert_eq!(send("admin", "POST", "webhooks", &body).json()["error"]["parameter"], field);
     }
     assert_eq!(
-        ["analyst", "admin", "admin"].map(|it| send(it, "POST", "webhooks", &new).status),
+        ["analyst", "admin", "admin"].map(|name| send(name, "POST", "webhooks", &new).status),
         [403, 200, 409]
     );
+
     for path in ["webhooks", "webhooks/app", "webhooks/app/messages"] {
         let [denied, shown] = ["analyst", "admin"].map(|name| send(name, "GET", path, &json!({})));
         assert_eq!((denied.status, shown.status, shown.body.contains("whsec_")), (403, 200, false));
     }
     let query = send("admin", "POST", "sql", &json!({ "sql": "SELECT * FROM tollgate_webhooks" }));
     assert!(query.body.contains("does not exist"), "{}", query.body);
+
     review(&server, "jane", "fraud");
     post_as_admin(&server, "orders", json!({ "id": "jane2", "email": "jane@example", "cents": 1 }));
     review(&server, "other", "fraud");
@@ -222,13 +233,14 @@ fn only_administrators_manage_webhooks_and_personal_data_is_masked_and_erased() 
     let streams = ["streams/TOLLGATE_VERDICTS", "streams/TOLLGATE_FINDINGS"];
     for path in streams {
         let [denied, masked, clear] =
-            ["monitor", "application", "analyst"].map(|it| send(it, "GET", path, &json!({})));
+            ["monitor", "application", "analyst"].map(|name| send(name, "GET", path, &json!({})));
         assert_eq!(denied.status, 403);
         assert!(masked.body.contains("\"EVENT_ID\":\"jane") && !masked.body.contains('@'), "{}", masked.body);
         assert!(clear.body.contains("jane@example"));
     }
     let erase = json!({ "entity": "buyer", "key": "jane@example", "trim_streams": true, "keep_files": true });
     assert!(send("admin", "POST", "packs/shop/erase", &erase).body.contains("\"TOLLGATE_DELIVERIES\":2"));
+
     let left =
         [streams[0], streams[1], "webhooks/app/messages"].map(|path| get(&server, path).to_string()).concat();
     assert!(!left.contains("jane") && left.matches("other@example").count() == 2, "{left}");
@@ -242,9 +254,11 @@ fn undelivered_messages_survive_failover_trimming_and_repartitioning() {
     let follower = (cluster.leader() + 1) % 3;
     let node = &cluster.nodes[follower];
     deploy(node, SCHEMA);
+
     post_as_admin(node, "webhooks", json!({ "name": "app", "url": endpoint.url(500) }));
     review(node, "rejected", "fraud");
     wait_for(node, "app", json!({ "retrying": 1 }));
+
     post_as_admin(node, "webhooks/app", json!({ "url": endpoint.url(0) }));
     for id in 0..12 {
         review(node, &id.to_string(), "genuine");
@@ -259,13 +273,15 @@ fn undelivered_messages_survive_failover_trimming_and_repartitioning() {
     let mut restore = restored.command(&["restore", "--data-dir", "data", "--partitions", "3"]);
     programs::run(restore.arg(node.data_directory().with_file_name("copy")));
     restored.restart();
+
     for (server, status) in [(node, 200), (&restored, 202)] {
         post_as_admin(server, "webhooks/app", json!({ "url": endpoint.url(status), "enabled": true }));
         post_as_admin(server, "webhooks/app/retry", json!({}));
         wait_for(server, "app", json!({ "status": "active", "pending": 0, "dropped": 0 }));
 
         let received = endpoint.received(status);
-        let events = BTreeSet::from_iter(received.values().map(|it| it["data"]["event_id"].as_str()));
+        let events =
+            BTreeSet::from_iter(received.values().map(|message| message["data"]["event_id"].as_str()));
         assert_eq!((received.len(), events.len()), (13, 13));
 
         for (id, body) in endpoint.received(500).into_iter().chain(endpoint.received(0)) {

@@ -31,15 +31,16 @@ impl Load {
         };
         let mut pipeline =
             Pipeline::open(&server.volt.into(), WINDOW, on_reply).expect("cannot connect to the server");
+
         let should_stop = Arc::new(AtomicBool::new(false));
         let stop_flag = should_stop.clone();
         let thread = std::thread::spawn(move || {
-            for n in 0.. {
+            for number in 0.. {
                 if stop_flag.load(Ordering::Relaxed) {
                     break;
                 }
 
-                let parameters = [Value::Integer(1 + n % cards), Value::Integer(100), Value::Integer(1)];
+                let parameters = [Value::Integer(1 + number % cards), Value::Integer(100), Value::Integer(1)];
                 let called = pipeline.call("RechargeCard", (), wait::now(), |params| {
                     for value in &parameters {
                         params.put_value(value);
@@ -48,7 +49,7 @@ impl Load {
                 if called.is_err() {
                     break;
                 }
-                if n % BURST == 0 {
+                if number % BURST == 0 {
                     wait::pause(Duration::from_millis(15));
                 }
             }
@@ -66,7 +67,7 @@ impl Load {
     }
 
     pub(super) fn wait_for(&self, completed: u64) {
-        let reached = wait::until(|| (self.completed() >= completed).then_some(()));
+        let reached = wait::until_true(|| self.completed() >= completed);
         assert!(reached.is_some(), "timed out waiting for {completed} recharges");
     }
 

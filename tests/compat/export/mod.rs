@@ -50,9 +50,9 @@ fn start(broker: &KafkaBroker, mode: &str) -> Server {
 /// Returns the export status of each partition.
 fn lanes(server: &Server) -> Vec<Json> {
     // A new leader responds with 503 until it has finished taking over.
-    let request = || Some(http::get(server.http, "/api/v1/exports").expect("HTTP request failed"));
-    let reply = wait::until(|| request().filter(|reply| reply.status != 503))
-        .expect("timed out waiting for a leader");
+    let request = || http::get(server.http, "/api/v1/exports").expect("HTTP request failed");
+    let reply =
+        wait::until_matches(request, |reply| reply.status != 503).expect("timed out waiting for a leader");
     assert_eq!(reply.status, 200, "{}", reply.body);
 
     let Json::Array(lanes) = reply.json()["exports"].take() else { panic!("no exports: {}", reply.body) };
@@ -72,7 +72,7 @@ fn is_caught_up(server: &Server, rows: u64) -> bool {
 
 /// Waits until the broker has acknowledged `rows` rows and the export has no lag.
 fn wait_until_caught_up(server: &Server, rows: u64) {
-    let caught_up = wait::until(|| is_caught_up(server, rows).then_some(()));
+    let caught_up = wait::until_true(|| is_caught_up(server, rows));
     assert!(caught_up.is_some(), "expected {rows} exported rows: {:#?}\n{}", lanes(server), server.log());
 }
 
@@ -80,7 +80,7 @@ fn wait_until_caught_up(server: &Server, rows: u64) {
 fn wait_for_progress(server: &Server) {
     let rows = || lanes(server).iter().map(|lane| number(lane, "rows")).sum::<u64>();
     let before = rows();
-    let progressed = wait::until(|| (rows() > before).then_some(()));
+    let progressed = wait::until_true(|| rows() > before);
     assert!(progressed.is_some(), "the export is stalled: {:#?}\n{}", lanes(server), server.log());
 }
 
@@ -176,15 +176,14 @@ fn at_least_once_has_no_gaps_after_crashes() {
     let exported = read_topic(&broker, TOPIC, "read_uncommitted");
     let mut next = vec![0; usize::from(PARTITIONS)];
     let all = exported.len();
-    let first_deliveries: Vec<ExportedRow> = exported
-        .into_iter()
-        .filter(|message| {
-            let next = &mut next[usize::from(message.partition)];
-            let is_new = message.offset >= *next;
-            *next = message.offset.max(*next) + u64::from(is_new);
-            is_new
-        })
-        .collect();
+    let mut first_deliveries = Vec::new();
+    for message in exported {
+        let next = &mut next[usize::from(message.partition)];
+        if message.offset >= *next {
+            *next = message.offset + 1;
+            first_deliveries.push(message);
+        }
+    }
 
     let duplicates = all - first_deliveries.len();
     println!("{} rows, {duplicates} duplicates", first_deliveries.len());
@@ -297,7 +296,9 @@ fn fenced_exporter_stops() {
         line::succeed(&mut connection, "RechargeCard", &parameters);
     };
 
-    (1..=CARDS).for_each(&mut recharge);
+    for card in 1..=CARDS {
+        recharge(card);
+    }
     wait_until_caught_up(&server, CARDS as u64);
     let cluster = read_committed(&broker, TOPIC, 1)[0].cluster.clone();
 
@@ -309,7 +310,9 @@ fn fenced_exporter_stops() {
     let other_producer: rdkafka::producer::BaseProducer = config.create().expect("cannot create a producer");
     rdkafka::producer::Producer::init_transactions(&other_producer, wait::TIMEOUT)
         .expect("cannot initialize transactions");
-    (1..=CARDS).for_each(&mut recharge);
+    for card in 1..=CARDS {
+        recharge(card);
+    }
 
     let stopped = wait::until(|| (lanes(&server)[1]["state"] == "stopped").then(|| lanes(&server)));
     let lanes = stopped.expect("the export did not stop");
@@ -347,6 +350,6 @@ fn exactly_once_survives_failovers() {
     // The old leader may still forward calls that were buffered during its pause, so recount the rows on
     // every attempt.
     let has_sent_all = || is_caught_up(server, stream::rows(server, STREAM).len() as u64);
-    wait::until(|| has_sent_all().then_some(())).unwrap_or_else(|| panic!("{:#?}", lanes(server)));
+    wait::until_true(has_sent_all).unwrap_or_else(|| panic!("{:#?}", lanes(server)));
     check_committed(server, &broker);
 }

@@ -24,11 +24,10 @@ pub(super) fn read_topic(broker: &KafkaBroker, topic: &str, isolation: &str) -> 
     let mut assignment = TopicPartitionList::new();
 
     for partition in 0..partitions {
-        let added = assignment.add_partition_offset(topic, partition as i32, Offset::Beginning);
-        added.expect("valid offset");
+        assignment.add_partition_offset(topic, partition as i32, Offset::Beginning).expect("valid offset");
     }
-
     consumer.assign(&assignment).expect("cannot assign partitions");
+
     let mut exported = Vec::new();
     let mut ended = 0;
     while ended < partitions {
@@ -64,5 +63,5 @@ pub(super) fn read_topic(broker: &KafkaBroker, topic: &str, isolation: &str) -> 
 /// a broker acknowledges a commit before it writes the markers that make the rows visible.
 pub(super) fn read_committed(broker: &KafkaBroker, topic: &str, messages: usize) -> Vec<ExportedRow> {
     let read = || read_topic(broker, topic, "read_committed");
-    wait::until(|| Some(read()).filter(|all| all.len() >= messages)).unwrap_or_else(read)
+    wait::until_matches(read, |all| all.len() >= messages).unwrap_or_else(read)
 }

@@ -43,7 +43,8 @@ fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
     let directory = tempfile::tempdir().unwrap();
     let address = store.address;
     let credentials = directory.path().join("credentials");
-    let [key_id, secret] = [0, 1].map(|at| &store.startup_values[at]);
+    let key_id = &store.startup_values[0];
+    let secret = &store.startup_values[1];
 
     fs::write(
         &credentials,
@@ -59,7 +60,7 @@ fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
     for round in 0..2 {
         gate("hold/1");
         add_events(&server, round * 40..round * 40 + 20);
-        wait::until(|| (gate("holds") == "true").then_some(())).expect("timed out waiting for an upload");
+        wait::until_true(|| gate("holds") == "true").expect("timed out waiting for an upload");
 
         // If the restarted server recomputed the file boundaries, it would add these rows to the file whose
         // upload is still waiting for a response.
@@ -92,9 +93,11 @@ fn directory_export_of_streams_and_tables_survives_failover() {
     let leader = cluster.leader();
     let start_us = clock::wall_us();
     let other = (leader + 1) % 3;
+
     ad_hoc::rows(&mut cluster.nodes[other].connect(), &format!("INSERT INTO kinds VALUES (5); {TWO_THINGS}"));
     let things = next_table_export(&cluster.nodes[other], lake, "THINGS");
     add_events(&cluster.nodes[other], 0..60);
+
     cluster.nodes[leader].kill();
     cluster.wait_for_successor(leader);
     let server = &cluster.nodes[other];
@@ -112,6 +115,7 @@ fn directory_export_of_streams_and_tables_survives_failover() {
         );
         assert_eq!(response.unwrap().body, "id,name\r\n5,new\r\n", "same result on leader and follower");
     }
+
     let error = ad_hoc::response(&mut server.connect(), "DROP TABLE kinds").status_text;
     assert!(error.contains("export local: tables"), "{error}");
     let [events, things, kinds] = read(pyarrow, [lake.join("events").display().to_string(), things, kinds]);

@@ -15,8 +15,8 @@ fn pyarrow_reads_query_results() {
         let body = json!({ "sql": text }).to_string();
         let address = server.http.into();
         let credentials = &server.credentials;
-        let response = tollgate_client::http::request(&address, credentials, "POST", &path, body.as_bytes());
-        let response = response.unwrap();
+        let response =
+            tollgate_client::http::request(&address, credentials, "POST", &path, body.as_bytes()).unwrap();
         assert_eq!(response.status, 200, "{}", String::from_utf8_lossy(&response.body));
 
         std::fs::write(directory.path().join(name), response.body).unwrap();
@@ -34,8 +34,7 @@ fn pyarrow_reads_query_results() {
     check_things(&arrow);
     assert_eq!(arrow, parquet);
 
-    let [first, second] =
-        [0, 1].map(|row| json!([arrow["rows"][row]["is_first"], arrow["rows"][row]["on_day"]]));
-    assert_eq!([first, second], [json!([true, "1970-01-01"]), json!([false, null])]);
+    let derived = [0, 1].map(|row| json!([arrow["rows"][row]["is_first"], arrow["rows"][row]["on_day"]]));
+    assert_eq!(derived, [json!([true, "1970-01-01"]), json!([false, null])]);
     assert_eq!(none, json!({ "types": { "id": "int32" }, "rows": [] }));
 }

@@ -194,7 +194,7 @@ impl Pod {
     }
 
     fn wait_until_ready(&self, release: &Release) {
-        wait::until(|| self.is_ready(release).then_some(())).expect("the pod did not become ready");
+        wait::until_true(|| self.is_ready(release)).expect("the pod did not become ready");
     }
 
     /// Returns the curl arguments that authenticate as one of the chart's users.
@@ -226,9 +226,10 @@ impl Service {
             let mut curl = Command::new("curl");
 
             for tap in first..first + Self::TAPS_PER_CONNECTION {
-                curl.args((tap > first).then_some("--next"))
-                    .args(login)
-                    .args(["--write-out", " %{http_code}\n"]);
+                if tap > first {
+                    curl.arg("--next");
+                }
+                curl.args(login).args(["--write-out", " %{http_code}\n"]);
                 let body = format!(r#"{{"parameters": [1, {}, 4, 1, 0]}}"#, line::MORNING_MS + tap * 60_000);
                 curl.args(["--json", &body, &format!("https://{endpoint}/api/v1/procedures/ValidateEntry")]);
             }
@@ -243,8 +244,7 @@ impl Service {
 
     fn wait_for_taps(&self) {
         let target = self.taps.load(Ordering::Relaxed) + Self::TAPS_PER_CONNECTION * PODS as i64;
-        wait::until(|| (self.taps.load(Ordering::Relaxed) >= target).then_some(()))
-            .expect("the load has stalled");
+        wait::until_true(|| self.taps.load(Ordering::Relaxed) >= target).expect("the load has stalled");
     }
 }
 
@@ -266,10 +266,12 @@ fn replace(pod: &mut Pod, service: &Service, old: &Release, new: &Release) {
     assert!(pod.server.stop().success());
 
     // Keep the old Secrets. Helm preserves them on upgrade, but a dry run cannot look them up.
-    new.files()
-        .iter()
-        .filter(|(path, _)| path.ends_with(".toml"))
-        .for_each(|(path, text)| pod.mount(path, text));
+    for (path, text) in new.files() {
+        if path.ends_with(".toml") {
+            pod.mount(&path, &text);
+        }
+    }
+
     pod.start(new);
     pod.wait_until_ready(new);
     service.endpoints.write().push(pod.server.http);
@@ -282,16 +284,19 @@ fn rolling_upgrade_under_load_loses_no_calls() {
     let old = Release::render(&["drainSeconds=1", "extraConfig=compiled_schemas = true"]);
     let new = Release::render(&["extraConfig=limits.connections = 77"]);
     assert_ne!(old.pod()["metadata"], new.pod()["metadata"], "a new configuration replaces the pods");
+
     let peers = [(); PODS].map(|()| free_address());
     let mut pods: Vec<Pod> = (0..PODS).map(|number| Pod::new(&old, number, &peers)).collect();
     for pod in pods.iter_mut() {
         pod.start(&old);
     }
     assert!(!pods[0].is_ready(&old));
+
     pods[0].exec(old.init_command());
     for pod in pods.iter() {
         pod.wait_until_ready(&old);
     }
+
     pods[1].sql("INSERT INTO stations VALUES (4, 'Harvard', 250, 1)");
     pods[2].sql("INSERT INTO cards VALUES (1, 1, 0, 100000000, NULL, NULL, NULL, NULL, 0)");
 
@@ -310,6 +315,7 @@ fn rolling_upgrade_under_load_loses_no_calls() {
         clients.map(|client| client.join().unwrap()).concat()
     });
     assert_eq!(failures, [""; 0]);
+
     let rows = pods[0].sql("SELECT COUNT(*) FROM card_events").replace(',', "");
     assert!(
         rows.split_whitespace().any(|word| word.parse() == Ok(service.taps.load(Ordering::Relaxed))),
@@ -344,16 +350,20 @@ fn options_render_and_unknown_option_is_rejected() {
         "extraVolumeMounts[0].mountPath=/x,service.names[0]=risk.example,priorityClassName=high",
         "serviceAccount.name=backups,serviceAccount.annotations.role=r,podLabels.identity=true",
     ];
+
     let release = Release::render(&values);
     assert!(release.objects.iter().all(|item| item["kind"] != "Secret"));
     assert_eq!(release.object("PodDisruptionBudget", "risk-tollgate")["spec"]["maxUnavailable"], 1);
     assert_eq!(release.object("ServiceAccount", "backups")["metadata"]["annotations"]["role"], "r");
     assert_eq!(release.pod()["spec"]["serviceAccountName"], "backups");
     assert_eq!(release.pod()["metadata"]["labels"]["identity"], "true");
+
     let endpoint = &release.object("ServiceMonitor", "risk-tollgate")["spec"]["endpoints"][0];
     assert_eq!(endpoint["basicAuth"]["password"]["name"], "own-users");
+
     let alerts = list(&release.object("PrometheusRule", "risk-tollgate")["spec"]["groups"][0]["rules"]);
     assert_eq!(alerts.count(), read(source("packaging/monitoring/rules.yaml")).matches("- alert:").count());
+
     let dashboard = &release.object("ConfigMap", "risk-tollgate-board")["data"]["tollgate.json"];
     assert_eq!(text(dashboard), read(source("packaging/monitoring/board.json")));
 

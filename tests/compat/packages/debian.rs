@@ -51,7 +51,7 @@ impl System {
         let was_requested =
             |action| format!(" {}", invocations.replace('\n', " ")).contains(&format!(" {action} tollgate"));
         assert_eq!(
-            Vec::from_iter(["start", "restart", "stop"].into_iter().filter(|a| was_requested(*a))),
+            Vec::from_iter(["start", "restart", "stop"].into_iter().filter(|verb| was_requested(*verb))),
             [action]
         );
 
@@ -77,16 +77,22 @@ fn data_survives_upgrade_and_purge() {
     if !can_chroot() {
         return;
     }
+
     let system = System::new();
     assert!(system.dpkg("--install /tollgate.deb", "start").contains("http://127.0.0.1:8080/"));
     assert!(system.path(ENABLING_LINK).is_symlink());
     assert_eq!(system.run("dpkg --verify tollgate"), "");
+
     let owners = system.run("stat --format '%U:%G %a' /etc/tollgate /var/lib/tollgate /usr/bin/tollgate");
     assert_eq!(owners, "root:tollgate 750\ntollgate:tollgate 700\nroot:root 755\n");
+
     let config = tollgate_config::Config::load(Some(&system.path(CONFIG))).unwrap();
     assert!(
-        [config.listen.volt, config.listen.http, config.listen.kafka].iter().all(|a| a.ip().is_loopback())
+        [config.listen.volt, config.listen.http, config.listen.kafka]
+            .iter()
+            .all(|address| address.ip().is_loopback())
     );
+
     let mut server = system.start();
     enable_metro(&mut server, &system.path(CONFIG));
     load(&server);
@@ -105,6 +111,7 @@ fn data_survives_upgrade_and_purge() {
     assert_eq!(read(system.path(CONFIG)), edited_config);
     assert!(!system.path(ENABLING_LINK).is_symlink());
     assert!(server.stop().success());
+
     server.restart();
     assert!(tap(&server, 1).contains("Remaining Balance: 5.00"));
 

@@ -35,15 +35,19 @@ fn image_contains_only_the_server_and_runs_as_non_root() {
     let layout = directory.path().join("layout");
     let root = directory.path().join("root");
     unpack(&artifact(".tar"), &layout);
+
     let manifest = json(blob(&layout, &json(layout.join("index.json"))["manifests"][0]));
     let image = json(blob(&layout, &manifest["config"]));
     let layer = blob(&layout, &manifest["layers"][0]);
     assert_eq!(layout.join(json(layout.join("manifest.json"))[0]["Layers"][0].as_str().unwrap()), layer);
+
     let uncompressed =
         Command::new("gzip").args(["--decompress", "--stdout"]).arg(&layer).output().unwrap().stdout;
     assert_eq!(image["rootfs"]["diff_ids"][0], digest(&uncompressed));
+
     fs::write(&layer, uncompressed).unwrap();
     unpack(&layer, &root);
+
     // Make the root directory accessible to all users, as a container engine does.
     programs::run(Command::new("chmod").arg("755").arg(&root));
     let mut find = Command::new("find");
@@ -53,9 +57,11 @@ fn image_contains_only_the_server_and_runs_as_non_root() {
     if !can_chroot() {
         return;
     }
+
     let config = &image["config"];
     let user = config["User"].as_str().unwrap();
     assert_eq!(user, "65532:65532");
+
     let words = ["Entrypoint", "Cmd"].into_iter().flat_map(|key| config[key].as_array().unwrap());
     let command: Vec<&str> = words.map(|word| word.as_str().unwrap()).collect();
     let mut server = server_in(&root, user, &command);
@@ -77,6 +83,7 @@ fn image_contains_only_the_server_and_runs_as_non_root() {
     write(root.join("run/secrets/tls.key"), certified.signing_key.serialize_pem());
     write(root.join("run/secrets/admin-password"), "a-long-password\n");
     programs::run(Command::new("chmod").args(["--recursive", "a+rX"]).arg(root.join("run")));
+
     let mut server = server_in(&root, user, &command);
     server.spawn();
     let metrics = |login: &[&str]| {
@@ -85,6 +92,6 @@ fn image_contains_only_the_server_and_runs_as_non_root() {
         String::from_utf8(curl.output().unwrap().stdout).unwrap()
     };
     let has_card = || metrics(&["--user", "admin:a-long-password"]).contains("{table=\"CARDS\"} 1\n");
-    wait::until(|| has_card().then_some(())).expect("the card did not survive the restart");
+    wait::until_true(has_card).expect("the card did not survive the restart");
     assert_eq!(metrics(&[]), "");
 }

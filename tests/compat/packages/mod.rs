@@ -29,7 +29,10 @@ static RELEASE: LazyLock<PathBuf> = LazyLock::new(|| {
 
     let built = std::env::var_os("TOLLGATE_XTASK");
     let mut xtask = Command::new(built.clone().unwrap_or(env!("CARGO").into()));
-    xtask.args(built.is_none().then_some("xtask")).env_remove("CARGO_MANIFEST_DIR");
+    if built.is_none() {
+        xtask.arg("xtask");
+    }
+    xtask.env_remove("CARGO_MANIFEST_DIR");
     xtask.args(["package", "--fast", env!("CARGO_BIN_EXE_tollgate")]).arg(&directory);
     programs::run(xtask.current_dir(source("")));
     directory

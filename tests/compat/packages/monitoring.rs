@@ -98,6 +98,7 @@ fn dashboard_and_alert_expressions_return_data() {
     let mut cluster = Cluster::prepare(1, &Settings { dynamic_sections, ..Settings::default() });
     let prometheus = Prometheus::scraping(cluster.nodes[0].http);
     cluster.bootstrap();
+
     let node = &cluster.nodes[0];
     load(node);
     KafkaClient::connect(node).commit("readers", "FRAUD", &[(0, 0)]);
@@ -106,15 +107,16 @@ fn dashboard_and_alert_expressions_return_data() {
 
     let mut pending = [dashboard_expressions(), alert_expressions(&prometheus)].concat();
     assert!(pending.len() > 35, "{pending:#?}");
+
     let mut days = 0..;
-    let all = wait::until(|| {
+    let finished = wait::until_true(|| {
         tap(node, days.next().unwrap());
         while pending.last().is_some_and(|expression| prometheus.has_data(expression)) {
             pending.pop();
         }
-        pending.is_empty().then_some(())
+        pending.is_empty()
     });
-    assert!(all.is_some(), "no data for {}", pending.last().unwrap());
+    assert!(finished.is_some(), "no data for {}", pending.last().unwrap());
 }
 
 #[test]

@@ -51,6 +51,7 @@ impl KafkaBroker {
 
         fs::write(directory.path().join("server.properties"), properties)
             .expect("cannot write the broker configuration");
+
         let mut broker = KafkaBroker { jars, directory, address, process: None };
         let mut format = broker.java();
         format.args(["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"]);

@@ -91,7 +91,8 @@ pub(crate) fn java_sources(directory: &str) -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
     let entries = fs::read_dir(&directory).expect("cannot list the Java sources");
     let paths = entries.map(|entry| entry.expect("cannot read a directory entry").path());
-    let mut sources: Vec<PathBuf> = paths.filter(|p| p.extension().is_some_and(|e| e == "java")).collect();
+    let mut sources: Vec<PathBuf> =
+        paths.filter(|path| path.extension().is_some_and(|extension| extension == "java")).collect();
     sources.sort();
     sources
 }

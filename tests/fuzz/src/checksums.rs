@@ -19,16 +19,18 @@ pub(super) fn log_segment(segment: &mut [u8]) {
 
     let Some(header) = segment.get_mut(..HEADER_BYTES) else { return };
     write_u32(header, 12, crc32c::crc32c_append(crc32c::crc32c(&header[0..12]), &header[16..64]));
-    let number: [u8; 8] = header[16..24].try_into().expect("eight bytes");
-    let mut at = HEADER_BYTES;
 
-    while let Some(length) = segment.get(at..at + RECORD_HEADER_BYTES).map(|header| read_u32(header, 4)) {
-        let end = at + RECORD_HEADER_BYTES + length as usize;
-        let Some(record) = segment.get_mut(at..end) else { return };
-        let crc = crc32c::crc32c_append(crc32c::crc32c(&number), &(at as u64).to_le_bytes());
+    let number: [u8; 8] = header[16..24].try_into().expect("eight bytes");
+    let mut offset = HEADER_BYTES;
+    while let Some(length) =
+        segment.get(offset..offset + RECORD_HEADER_BYTES).map(|header| read_u32(header, 4))
+    {
+        let end = offset + RECORD_HEADER_BYTES + length as usize;
+        let Some(record) = segment.get_mut(offset..end) else { return };
+        let crc = crc32c::crc32c_append(crc32c::crc32c(&number), &(offset as u64).to_le_bytes());
         let crc = crc32c::crc32c_append(crc, &record[0..8]);
         write_u32(record, 8, crc32c::crc32c_append(crc, &record[12..]));
-        at = end.next_multiple_of(8);
+        offset = end.next_multiple_of(8);
     }
 }
 
@@ -44,19 +46,19 @@ pub(super) fn snapshot(file: &mut [u8]) {
     write_u32(file, 16, crc);
 
     let mut headers_crc = crc32c::crc32c(&file[..HEADER_BYTES]);
-    let mut at = head_end.next_multiple_of(8);
+    let mut offset = head_end.next_multiple_of(8);
     let mut sections = 0u64;
-    while at + HEADER_BYTES <= end {
-        let data_end = at + HEADER_BYTES + read_u32(file, at + 8) as usize;
-        let Some(data) = file.get(at + HEADER_BYTES..data_end.min(end)) else { break };
+    while offset + HEADER_BYTES <= end {
+        let data_end = offset + HEADER_BYTES + read_u32(file, offset + 8) as usize;
+        let Some(data) = file.get(offset + HEADER_BYTES..data_end.min(end)) else { break };
         let crc = crc32c::crc32c(data);
-        write_u32(file, at + 16, crc);
+        write_u32(file, offset + 16, crc);
 
-        let crc = crc32c::crc32c(&file[at..at + 20]);
-        write_u32(file, at + 20, crc);
-        headers_crc = crc32c::crc32c_append(headers_crc, &file[at..at + HEADER_BYTES]);
+        let crc = crc32c::crc32c(&file[offset..offset + 20]);
+        write_u32(file, offset + 20, crc);
+        headers_crc = crc32c::crc32c_append(headers_crc, &file[offset..offset + HEADER_BYTES]);
         sections += 1;
-        at = data_end.next_multiple_of(8);
+        offset = data_end.next_multiple_of(8);
     }
 
     let length = file.len() as u64;
@@ -73,23 +75,25 @@ pub(super) fn record_batches(batches: &mut [u8]) {
     const CRC_AT: usize = 17;
     const CHECKED_FROM: usize = 21;
 
-    let mut at = 0;
-    while let Some(length) = batches.get(at + 8..at + 12) {
+    let mut offset = 0;
+    while let Some(length) = batches.get(offset + 8..offset + 12) {
         let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
-        let Some(batch) = batches.get_mut(at..at + 12 + length).filter(|b| b.len() >= CHECKED_FROM) else {
+        let Some(batch) =
+            batches.get_mut(offset..offset + 12 + length).filter(|batch| batch.len() >= CHECKED_FROM)
+        else {
             return;
         };
 
         let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
         batch[CRC_AT..CHECKED_FROM].copy_from_slice(&crc.to_be_bytes());
-        at += batch.len();
+        offset += batch.len();
     }
 }
 
-fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+fn read_u32(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
-fn write_u32(bytes: &mut [u8], at: usize, number: u32) {
-    bytes[at..at + 4].copy_from_slice(&number.to_le_bytes());
+fn write_u32(bytes: &mut [u8], offset: usize, number: u32) {
+    bytes[offset..offset + 4].copy_from_slice(&number.to_le_bytes());
 }

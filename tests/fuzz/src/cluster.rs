@@ -55,7 +55,9 @@ pub(super) const ROUND: Decoder = Decoder {
         if let Ok(parts) = &decoded {
             let receipts = round::receipts(bytes);
             let mut written = Vec::new();
-            Receipt::read_all(receipts).for_each(|receipt| receipt.write(&mut written));
+            for receipt in Receipt::read_all(receipts) {
+                receipt.write(&mut written);
+            }
             assert!(receipts.starts_with(&written), "receipts must round-trip");
 
             let mut encoded = RoundWriter::new(4, 0, receipts);
@@ -264,8 +266,9 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
         };
 
         let mut pace = |_| Ok(());
-        let writer = SnapshotWriter::create(Arc::new(disk.clone()), Path::new("snapshots"), &head, &mut pace);
-        let mut writer = writer.expect("no disk faults are injected");
+        let mut writer =
+            SnapshotWriter::create(Arc::new(disk.clone()), Path::new("snapshots"), &head, &mut pace)
+                .expect("no disk faults are injected");
         for kind in [1, 2] {
             writer.section(kind).expect("no disk faults are injected");
             writer.write(b"some rows").expect("no disk faults are injected");

@@ -185,6 +185,7 @@ fn group_seed(instance_id: Option<&str>) -> Vec<u8> {
         _ => None,
     });
     let joined = joined.expect("a single member joins immediately");
+
     let sync = SyncGroup {
         group: "g".to_string(),
         generation: joined.generation,

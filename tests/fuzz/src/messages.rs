@@ -69,7 +69,8 @@ pub(super) const ISO_8583: Decoder = Decoder {
     },
     seeds: || {
         let seed = |dialect: u8, line: &str| {
-            let bytes = (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16));
+            let bytes =
+                (0..line.len()).step_by(2).map(|start| u8::from_str_radix(&line[start..start + 2], 16));
             [dialect].into_iter().chain(bytes.map(|byte| byte.expect("hexadecimal"))).collect()
         };
         let dialects = (0..).zip(DIALECTS);

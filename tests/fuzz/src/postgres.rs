@@ -78,10 +78,16 @@ pub(super) const VALUE: Decoder = Decoder {
             &tollgate_sql::postgres::UTC,
         );
 
-        for (datum, format) in
-            outcome.iter().flat_map(|datum| [(datum, Format::Text), (datum, Format::Binary)])
-        {
-            value::write(&mut Vec::new(), datum, SqlType::of(datum), format, &tollgate_sql::postgres::UTC);
+        if let Ok(datum) = &outcome {
+            for format in [Format::Text, Format::Binary] {
+                value::write(
+                    &mut Vec::new(),
+                    datum,
+                    SqlType::of(datum),
+                    format,
+                    &tollgate_sql::postgres::UTC,
+                );
+            }
         }
 
         outcome_of(outcome)

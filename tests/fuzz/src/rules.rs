@@ -45,14 +45,15 @@ impl Fixture {
 
         let opened = Value::Timestamp(NOW_US - 3_600_000_000);
         let account = row("accounts", &[Value::BigInt(1), Value::TinyInt(2), opened, Value::from("Ann")]);
-        let payments = (0..6).map(|number| {
-            let at = NOW_US - 600_000_000 * (6 - number);
-            let mut values = event(number);
-            values[1] = Value::Timestamp(at);
-            (at, row("payments", &values))
-        });
+        let payments = (0..6)
+            .map(|number| {
+                let at = NOW_US - 600_000_000 * (6 - number);
+                let mut values = event(number);
+                values[1] = Value::Timestamp(at);
+                (at, row("payments", &values))
+            })
+            .collect();
 
-        let payments = payments.collect();
         Fixture { catalog, account, payments }
     }
 
@@ -198,11 +199,13 @@ fn expression(bytes: &[u8]) -> String {
 
     let fixture = FIXTURE.get_or_init(Fixture::new);
     let text = text(bytes);
+
     let mut compiler = fixture.compiler();
     let condition = compiler.condition(&text);
     let value = compiler.value(&text);
     let template = compiler.template(&text);
     let doubled = compiler.define("it", &text).and_then(|()| compiler.value("it + it"));
+
     let error_of = |result: &Result<ExpressionId, ExpressionError>| {
         let error = result.as_ref().err()?;
         assert!(text.is_char_boundary(error.at), "byte {} of {text:?}: {error}", error.at);
@@ -339,10 +342,14 @@ fn pack(bytes: &[u8]) -> String {
         Ok(checked) => checked,
         Err(errors) => return errors.first().map(ToString::to_string).expect("at least one error"),
     };
+
     let policies = registry.named().filter(|registered| registered.policy.is_some());
     let calls = policies.map(|registered| {
         let parameters = &registered.procedure.parameters;
-        (registered.procedure.name.clone(), parameters.iter().map(|p| sample_value(p.column_type)).collect())
+        (
+            registered.procedure.name.clone(),
+            parameters.iter().map(|parameter| sample_value(parameter.column_type)).collect(),
+        )
     });
     let calls: Vec<(String, Vec<Value>)> = calls.collect();
     let mut database = Database::new(registry);

@@ -73,31 +73,30 @@ fn sample_store() -> (Store, Vec<u8>) {
     let find = |name: &str| catalog.find(name).expect("the table exists");
     let text = |text: &str| Value::Varchar(text.to_string());
 
-    for n in 0..6 {
+    for number in 0..6 {
         let account = [
-            Value::Integer(n),
-            text(&format!("name {n}")),
-            Value::Integer(n),
+            Value::Integer(number),
+            text(&format!("name {number}")),
+            Value::Integer(number),
             Value::Float(0.5),
-            Value::Varbinary(vec![n as u8]),
+            Value::Varbinary(vec![number as u8]),
         ];
-
         dynamic::insert(&mut store, find("accounts"), &account, 0).expect("the insert succeeds");
-        let name = [text("abc"), Value::TinyInt(n as i8), Value::BigInt(n.into())];
+
+        let name = [text("abc"), Value::TinyInt(number as i8), Value::BigInt(number.into())];
         dynamic::insert(&mut store, find("names"), &name, 0).expect("the insert succeeds");
 
         let event = [
-            Value::Integer(n % 2),
-            Value::Timestamp(i64::from(n) * 1_000_000),
-            Value::BigInt(i64::from(n) - 3),
-            Value::TinyInt((n % 3) as i8),
+            Value::Integer(number % 2),
+            Value::Timestamp(i64::from(number) * 1_000_000),
+            Value::BigInt(i64::from(number) - 3),
+            Value::TinyInt((number % 3) as i8),
             text("noted"),
         ];
-
         dynamic::insert(&mut store, find("events"), &event, 0).expect("the insert succeeds");
         dynamic::insert(&mut store, find("marks"), &[Value::SmallInt(1), text("m")], 0)
             .expect("the insert succeeds");
-        dynamic::insert(&mut store, find("log"), &[Value::Integer(n), text("said")], n.into())
+        dynamic::insert(&mut store, find("log"), &[Value::Integer(number), text("said")], number.into())
             .expect("the insert succeeds");
     }
 
@@ -184,7 +183,8 @@ fn sections(bytes: &[u8]) -> String {
     let mut sections = Vec::new();
     let mut rest = bytes;
     while let Some((head, after)) = rest.split_first_chunk::<8>() {
-        let number = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
+        let number =
+            |start: usize| u32::from_le_bytes(head[start..start + 4].try_into().expect("four bytes"));
         // The snapshot file reader validates section lengths, so they are simply clamped here.
         let length = (number(4) as usize).min(after.len());
         sections.push((number(0), &after[..length]));
@@ -197,8 +197,11 @@ fn sections(bytes: &[u8]) -> String {
     };
     assert_eq!(reloaded(&store).state_digest(), store.state_digest(), "a loaded snapshot must round-trip");
 
-    let tables = 0..store.catalog().tables.len() as TableId;
-    tables.for_each(|table| store.scan(table).for_each(|row| assert!(byte_sum(row.row()) < u64::MAX)));
+    for table in 0..store.catalog().tables.len() as TableId {
+        for row in store.scan(table) {
+            assert!(byte_sum(row.row()) < u64::MAX);
+        }
+    }
     ACCEPTED.to_string()
 }
 

@@ -41,7 +41,7 @@ pub(super) const VALUE: Decoder = Decoder {
 };
 
 fn value(bytes: &[u8]) -> String {
-    let given = Value::Varchar(text(bytes));
+    let input = Value::Varchar(text(bytes));
     let types = [
         Type::TinyInt,
         Type::SmallInt,
@@ -57,7 +57,7 @@ fn value(bytes: &[u8]) -> String {
     let mut errors = String::new();
     let mut accepted = 0;
     for target_type in types {
-        match convert(&given, target_type) {
+        match convert(&input, target_type) {
             // Binary values need not be valid UTF-8, so skip the round trip through a string.
             Ok(Value::Varbinary(_)) => accepted += 1,
             Ok(value) => {
@@ -97,7 +97,10 @@ pub(super) const DDL: Decoder = Decoder {
             let rendered = ddl::render(&catalog);
             drop(expression::check_row_cost(&Catalog::default(), &catalog));
             Store::new(Arc::new(catalog));
-            outcome_of(ddl::parse(&rendered).map_err(|error| panic!("{error} in {rendered}")))
+            if let Err(error) = ddl::parse(&rendered) {
+                panic!("{error} in {rendered}");
+            }
+            ACCEPTED.to_string()
         }
         Err(error) => error.to_string(),
     },
@@ -251,6 +254,7 @@ fn sql_text(bytes: &[u8]) -> String {
         let catalog = Arc::new(ddl::parse(store::METRO).expect("valid schema"));
         (catalog.clone(), store::metro_store(&catalog).freeze())
     });
+
     let text = text(bytes);
     let script = match Script::parse(&text, &PlanBudget::new(small_budget())) {
         Ok(Some(script)) => script,
@@ -258,24 +262,24 @@ fn sql_text(bytes: &[u8]) -> String {
         Err(error) => return error.to_string(),
     };
 
-    let watch = &mut small_budget();
-    let environment = &mut Environment {
+    let mut watch = small_budget();
+    let mut environment = Environment {
         parameters: &[],
         now_us: 0,
         random: tollgate_sql::Random::new(1),
         clock: None,
         ring: None,
         memory_bytes: 1 << 20,
-        watch,
+        watch: &mut watch,
     };
 
     let context = PlanContext { values: Some(&[]), ..PlanContext::new(catalog) };
     let mut run = |statement| match statement {
         Statement::Query(query) => {
-            query.execute(Partitions::Snapshots(&[rows]), environment, 1_000).map(drop)
+            query.execute(Partitions::Snapshots(&[rows]), &mut environment, 1_000).map(drop)
         }
         Statement::Write(write) => write
-            .run(&mut [&mut store::metro_store(catalog)], environment, &mut ChangeSize::default())
+            .run(&mut [&mut store::metro_store(catalog)], &mut environment, &mut ChangeSize::default())
             .map(drop),
     };
 
@@ -349,9 +353,9 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
 
         if let Ok(parameters) = &parameters {
             let mut reader = ParamReader::new(parameters).expect("valid encoded parameters");
-            let given = reader.total();
-            assert!(procedure.parameters[given..].iter().all(|omitted| omitted.omittable));
-            assert_eq!(reader.by_ref().filter_map(Result::ok).count(), given);
+            let count = reader.total();
+            assert!(procedure.parameters[count..].iter().all(|omitted| omitted.omittable));
+            assert_eq!(reader.by_ref().filter_map(Result::ok).count(), count);
             assert_eq!(reader.finish(), Ok(()));
         }
 

@@ -165,13 +165,16 @@ fn call(bytes: &[u8]) -> String {
 
         match fast.take_integer() {
             Some(integer) => assert_eq!(param.as_integer(), Some(integer)),
-            None => drop(fast.next_param()),
+            None => {
+                let _ = fast.next_param();
+            }
         }
 
         assert_eq!(params.rest(), fast.rest(), "both paths must consume the same bytes");
 
         let value = param.to_value();
-        if let (RawParam::Table(body), None) = (param, value)
+        if let RawParam::Table(body) = param
+            && value.is_none()
             && let Err(error) = TableReader::new(body).and_then(|table| table.to_values())
         {
             return format!("table: {error}");
@@ -218,9 +221,9 @@ fn small_table() -> Vec<u8> {
     }
 
     table.row(|row| {
-        (0..6).for_each(|_| {
+        for _ in 0..6 {
             row.put_null();
-        })
+        }
     });
     table.finish();
     out
@@ -255,7 +258,6 @@ pub(super) const SYSTEM_CALL: Decoder = Decoder {
             for text in texts.iter() {
                 params.put_str(text);
             }
-
             params.finish();
             out
         };
@@ -437,10 +439,10 @@ thread_local! {
 fn procedure_call(bytes: &[u8]) -> String {
     let Some((selector, params)) = bytes.split_first() else { return "no procedure".to_string() };
     let registered = procedure(*selector);
-    if let Ok(Some(raw)) = ParamReader::new(params).and_then(|mut reader| reader.next_param()) {
-        for parameter in registered.procedure.parameters.iter().take(1) {
-            drop(partition_of(ring(), parameter.column_type, &raw));
-        }
+    if let Ok(Some(raw)) = ParamReader::new(params).and_then(|mut reader| reader.next_param())
+        && let Some(parameter) = registered.procedure.parameters.first()
+    {
+        let _ = partition_of(ring(), parameter.column_type, &raw);
     }
 
     let mut harness = HARNESS.take().unwrap_or_else(Harness::new);

@@ -73,6 +73,7 @@ fn errors_map_to_http_statuses() {
         let expected = (status, code.to_string(), parameter.map(str::to_string));
         assert_eq!(server.call(procedure, parameters).error(), expected, "{procedure} {parameters}");
     };
+
     check("Pay", "[1", 400, "malformed_request", None);
     check("Pay", "[1]", 422, "invalid_parameter", Some("amount"));
     check("Pay", r#"["x", 1]"#, 422, "invalid_parameter", Some("account"));

@@ -37,6 +37,7 @@ fn console_files_are_served_with_etags() {
         let again = get(path, &[("If-None-Match", &tag)]);
         assert_eq!((again.status, again.body.as_str()), (304, ""), "{path}");
     }
+
     for path in ["/console/nothing.js", "/console/content-security-policy", "/console/..%2FCargo.toml"] {
         assert_eq!(get(path, &[]).status, 404, "{path}");
     }

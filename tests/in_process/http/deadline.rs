@@ -15,6 +15,7 @@ fn missed_deadline_returns_fallback_and_still_records_event() {
         let headers = [("Deadline-Ms", deadline)];
         server.connect().send("POST", "/api/v1/risk/assess", &headers, body.to_string().as_bytes())
     };
+
     for wrong in ["0", "-1", "1s", "99999999999999999999"] {
         assert_eq!(pay("t0", 5, wrong).json()["error"]["parameter"], "Deadline-Ms");
     }

@@ -73,9 +73,9 @@ fn fail(_: &mut Tx<'_>, _: i32) -> Result<i64, Abort> {
 fn many(_: &mut Tx<'_>, _: i32, rows: i32) -> Result<impl FnOnce(&mut Results<'_>) + use<>, Abort> {
     Ok(move |results: &mut Results<'_>| {
         results.table(&TableHeader::new([("N", Type::Integer)]), |table| {
-            for n in 0..rows {
+            for number in 0..rows {
                 table.row(|row| {
-                    row.put_i32(n);
+                    row.put_i32(number);
                 });
             }
         });
@@ -230,11 +230,12 @@ impl Client {
 
         let status = lines[0].split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status");
         let headers = lines[1..].iter().filter_map(|line| line.split_once(": "));
-        let headers: Vec<_> = headers.map(|(n, v)| (n.to_ascii_lowercase(), v.to_string())).collect();
+        let headers: Vec<_> =
+            headers.map(|(name, value)| (name.to_ascii_lowercase(), value.to_string())).collect();
+
         let length = headers.iter().find(|(name, _)| name == "content-length");
         let length = length.map_or(0, |(_, value)| value.parse().expect("a length"));
         let mut body = vec![0; length];
-
         self.stream.read_exact(&mut body).expect("the whole body");
         Response { status, headers, body: String::from_utf8(body).expect("valid UTF-8") }
     }
@@ -242,7 +243,7 @@ impl Client {
 
 impl Response {
     fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(n, _)| n == name).map(|(_, value)| value.as_str())
+        self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     #[track_caller]

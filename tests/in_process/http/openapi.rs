@@ -19,7 +19,10 @@ fn operations(document: &Value) -> impl Iterator<Item = (String, &str, &Value)> 
 
 fn parameter_names<'a>(operation: &'a Value, location: &str) -> BTreeSet<&'a str> {
     let parameters = operation["parameters"].as_array().into_iter().flatten();
-    parameters.filter(|it| it["in"] == location).map(|it| it["name"].as_str().unwrap()).collect()
+    parameters
+        .filter(|parameter| parameter["in"] == location)
+        .map(|parameter| parameter["name"].as_str().unwrap())
+        .collect()
 }
 
 fn assert_references_resolve(part: &Value, document: &Value) {
@@ -28,9 +31,9 @@ fn assert_references_resolve(part: &Value, document: &Value) {
     }
 
     let members = part.as_object().into_iter().flat_map(|members| members.values());
-    members
-        .chain(part.as_array().into_iter().flatten())
-        .for_each(|inner| assert_references_resolve(inner, document));
+    for inner in members.chain(part.as_array().into_iter().flatten()) {
+        assert_references_resolve(inner, document);
+    }
 }
 
 fn is_typed(body: &Value) -> bool {

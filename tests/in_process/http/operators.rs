@@ -7,7 +7,10 @@ use serde_json::json;
 fn partition_with_rows(server: &Server) -> u16 {
     let streams = server.get("/api/v1/streams").json();
     let partitions = streams["streams"][0]["partitions"].as_array().unwrap();
-    let full = partitions.iter().find(|p| p["next_offset"].as_i64() > Some(0)).expect("a partition has rows");
+    let full = partitions
+        .iter()
+        .find(|partition| partition["next_offset"].as_i64() > Some(0))
+        .expect("a partition has rows");
     full["partition"].as_u64().unwrap() as u16
 }
 

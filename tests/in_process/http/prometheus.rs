@@ -28,7 +28,12 @@ pub(crate) fn read(text: &str) -> Samples {
         } else {
             let (series, value) = line.rsplit_once(' ').expect("a value");
             let name = series.split('{').next().expect("a name");
-            assert!(name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_'), "{line}");
+            assert!(
+                name.chars().all(|character| character.is_ascii_lowercase()
+                    || character.is_ascii_digit()
+                    || character == '_'),
+                "{line}"
+            );
 
             let base = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| name.strip_suffix(suffix));
             let is_in_family = name == family || (kind == "histogram" && base == Some(&family));
@@ -50,7 +55,12 @@ fn labels(series: &str) {
     let mut rest = labels.strip_suffix('}').expect("a closing brace");
     while !rest.is_empty() {
         let (name, value) = rest.split_once("=\"").expect("a label");
-        assert!(name.trim_start_matches(',').chars().all(|c| c.is_ascii_lowercase() || c == '_'), "{series}");
+        assert!(
+            name.trim_start_matches(',')
+                .chars()
+                .all(|character| character.is_ascii_lowercase() || character == '_'),
+            "{series}"
+        );
 
         let mut characters = value.char_indices();
         let end = loop {

@@ -98,6 +98,7 @@ impl World {
         };
         let obsolete = &records[..records.iter().rposition(is_compacted).unwrap_or(0)];
         let Some(record) = obsolete.choose(&mut self.rng) else { return };
+
         let disk = self.with_flipped_bit(member, record);
         let directory = Path::new(LOG);
         assert!(log::verify(&disk, directory).is_err(), "the corruption is detected");
@@ -121,8 +122,12 @@ impl World {
     /// Returns a copy of a stopped member's disk with one bit of the record flipped.
     fn with_flipped_bit(&mut self, member: usize, record: &RecordSummary) -> FaultyDisk {
         let disk = self.members[member].disk.after_crash(CrashRetention::Everything, self.rng.random());
-        let at = self.rng.random_range(0..RECORD_HEADER_BYTES + record.payload_bytes as u64);
-        disk.flip_bit(&Path::new(LOG).join(&record.file), record.offset + at, self.rng.random_range(0..8));
+        let position = self.rng.random_range(0..RECORD_HEADER_BYTES + record.payload_bytes as u64);
+        disk.flip_bit(
+            &Path::new(LOG).join(&record.file),
+            record.offset + position,
+            self.rng.random_range(0..8),
+        );
         disk
     }
 
@@ -134,10 +139,10 @@ impl World {
         if self.chaos
             && frame.entry_bytes() > 0
             && chance(&mut self.rng, 5)
-            && let Some(at) =
+            && let Some(start) =
                 bytes.windows(ROUND_BYTES_MIN).position(|round| round.starts_with(&ROUND_HEADER))
         {
-            bytes[at + self.rng.random_range(0..ROUND_BYTES_MIN)] ^= 1 << self.rng.random_range(0..8);
+            bytes[start + self.rng.random_range(0..ROUND_BYTES_MIN)] ^= 1 << self.rng.random_range(0..8);
             self.report.corruptions.frames += 1;
         }
     }

@@ -8,7 +8,10 @@ impl World {
     pub(super) fn incident(&mut self) {
         let leader = self.members.iter().position(|member| member.serves());
         let random_member = self.rng.random_range(0..self.members.len());
-        let member = leader.filter(|_| self.rng.random()).unwrap_or(random_member);
+        let member = match leader {
+            Some(leader) if self.rng.random::<bool>() => leader,
+            _ => random_member,
+        };
         let until_us = self.now_us + self.rng.random_range(10_000..2_500_000);
 
         match self.rng.random_range(0..6) {
@@ -21,7 +24,8 @@ impl World {
             // connections.
             2 => self.notify_disconnect(member),
             3 => self.hand_over(member),
-            kind if self.may_lose_a_disk() => self.wipe(member, leader.filter(|_| kind == 4)),
+            4 if self.may_lose_a_disk() => self.wipe(member, leader),
+            5 if self.may_lose_a_disk() => self.wipe(member, None),
             _ => {}
         }
     }
@@ -35,7 +39,7 @@ impl World {
 
     fn hand_over(&mut self, member: usize) {
         let Some(up) = self.members[member].running_at(self.now_us) else { return };
-        for successor in up.consensus.successor(None) {
+        if let Ok(successor) = up.consensus.successor(None) {
             up.consensus.hand_over(successor);
         }
         self.pump(member);
@@ -59,7 +63,8 @@ impl World {
         self.crash(member);
         self.report.wiped += 1;
         if PlantedBug::VoteAfterWipe.is_planted() {
-            return self.members[member].wipe(lost);
+            self.members[member].wipe(lost);
+            return;
         }
 
         self.members[member].wipe(100 + self.report.wiped);
@@ -88,9 +93,11 @@ impl World {
         all.extend(self.members.iter().map(|member| (member.id, member.name.clone())));
         for member in &mut self.members {
             let Some(up) = &mut member.up else { continue };
-            all.iter()
-                .filter(|(id, _)| *id != member.id)
-                .for_each(|(id, name)| up.consensus.add_peer(*id, name));
+            for (id, name) in &all {
+                if *id != member.id {
+                    up.consensus.add_peer(*id, name);
+                }
+            }
         }
     }
 }

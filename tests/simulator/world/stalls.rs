@@ -62,7 +62,9 @@ impl World {
             let until_us = self.now_us + self.rng.random_range(500_000..5_000_000);
             let member = self.serving_member().unwrap_or(self.rng.random_range(0..self.members.len()));
             match COMPONENTS.get(self.rng.random_range(0..=COMPONENTS.len())) {
-                Some(&component) => _ = self.stalls.by_member.insert(member, (component, until_us)),
+                Some(&component) => {
+                    self.stalls.by_member.insert(member, (component, until_us));
+                }
                 None => self.stalls.slow_disks_until_us = until_us,
             }
 
@@ -72,8 +74,9 @@ impl World {
         for member in 0..self.members.len() {
             let stalled = self.stalls.active(member, self.now_us).map(|stall| stall.0);
             if let Some(up) = self.members[member].running_at(self.now_us) {
-                up.consensus
-                    .check_progress(&[Network, Executor, Partition].map(|it| (it, stalled != Some(it))));
+                up.consensus.check_progress(
+                    &[Network, Executor, Partition].map(|component| (component, stalled != Some(component))),
+                );
                 self.pump(member);
             }
         }
@@ -91,7 +94,9 @@ impl World {
         self.run_while("the cluster forms", |world| !world.is_healthy() || world.serving_member().is_none());
         let leader = self.serving_member().expect("the cluster has formed");
         inject(&mut self, leader);
-        self.run_while("another member leads", |world| world.serving_member().is_none_or(|it| it == leader));
+        self.run_while("another member leads", |world| {
+            world.serving_member().is_none_or(|member| member == leader)
+        });
 
         let before = self.report.acknowledged;
         self.run_while("calls are acknowledged", |world| world.report.acknowledged < before + 10);

@@ -33,7 +33,8 @@ fn env_number(variable: &str) -> Option<f64> {
 
 pub(super) fn run(decoder: &Decoder) {
     if let Some(directory) = std::env::var_os("TOLLGATE_FUZZ_CORPUS") {
-        return write_seeds(decoder, Path::new(&directory));
+        write_seeds(decoder, Path::new(&directory));
+        return;
     }
 
     let seed = env_number("TOLLGATE_SEED").map_or(0, |seed| seed as u64);
@@ -132,10 +133,10 @@ fn shrink(decoder: &Decoder, mut input: Vec<u8>, expected: u64) -> Vec<u8> {
     let mut attempts = 0;
     let mut length = input.len() / 2;
     while length > 0 {
-        let mut at = 0;
-        while at < input.len() {
+        let mut start = 0;
+        while start < input.len() {
             let mut shorter = input.clone();
-            shorter.drain(at..(at + length).min(input.len()));
+            shorter.drain(start..(start + length).min(input.len()));
             attempts += 1;
             if attempts > SHRINKS_MAX {
                 return input;
@@ -143,7 +144,7 @@ fn shrink(decoder: &Decoder, mut input: Vec<u8>, expected: u64) -> Vec<u8> {
 
             match attempt(decoder, &shorter) {
                 Err(error) if fingerprint(&error) == expected => input = shorter,
-                _ => at += length,
+                _ => start += length,
             }
         }
 

@@ -129,6 +129,7 @@ pub(super) fn measure(input: &[u8], work: impl FnOnce()) -> Cost {
     #[allow(unsafe_code, reason = "the allocator can only reach the input through a thread-local")]
     INPUT.set(Some(unsafe { std::mem::transmute::<&[u8], &'static [u8]>(input) }));
     MEASURED_THREADS.fetch_add(1, Ordering::Relaxed);
+
     let guard = MeasurementGuard;
     let before = HELD.get();
     PEAK.set(before);

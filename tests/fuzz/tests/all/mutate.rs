@@ -59,8 +59,10 @@ pub(super) fn amplified(rng: &mut SmallRng, seeds: &[Vec<u8>], dictionary: &[&[u
     for _ in 0..2 {
         let chosen = if rng.random() { token(rng, &bytes[..end]) } else { random_range(rng, &bytes[..end]) };
         end = chosen.start;
-        let unit =
-            dictionary.choose(rng).filter(|_| rng.random_ratio(1, 3)).map_or(&bytes[chosen], |word| *word);
+        let unit = match dictionary.choose(rng) {
+            Some(word) if rng.random_ratio(1, 3) => *word,
+            _ => &bytes[chosen],
+        };
         let repeated = unit.repeat(INPUT_BYTES_MAX / 2 / unit.len().max(1));
         bytes.splice(end..end, repeated);
     }
@@ -95,15 +97,16 @@ fn random_range(rng: &mut SmallRng, bytes: &[u8]) -> std::ops::Range<usize> {
 }
 
 fn flip_bit(rng: &mut SmallRng, bytes: &mut [u8]) {
-    if let Some(byte) = (!bytes.is_empty()).then(|| rng.random_range(0..bytes.len())) {
-        bytes[byte] ^= 1 << rng.random_range(0..8);
+    if !bytes.is_empty() {
+        let offset = rng.random_range(0..bytes.len());
+        bytes[offset] ^= 1 << rng.random_range(0..8);
     }
 }
 
 fn set_byte(rng: &mut SmallRng, bytes: &mut [u8]) {
     if !bytes.is_empty() {
-        let at = rng.random_range(0..bytes.len());
-        bytes[at] = rng.random();
+        let offset = rng.random_range(0..bytes.len());
+        bytes[offset] = rng.random();
     }
 }
 
@@ -122,8 +125,8 @@ fn set_number(rng: &mut SmallRng, bytes: &mut [u8]) {
         number.to_be_bytes()[8 - width..].to_vec()
     };
     if bytes.len() >= width {
-        let at = rng.random_range(0..=bytes.len() - width);
-        bytes[at..at + width].copy_from_slice(&encoded);
+        let offset = rng.random_range(0..=bytes.len() - width);
+        bytes[offset..offset + width].copy_from_slice(&encoded);
     }
 }
 
@@ -154,9 +157,9 @@ fn splice(rng: &mut SmallRng, bytes: &mut Vec<u8>, corpus: &[Vec<u8>]) {
 
 fn put_word(rng: &mut SmallRng, bytes: &mut Vec<u8>, dictionary: &[&[u8]]) {
     let Some(word) = dictionary.choose(rng) else { return };
-    let at = random_offset(rng, bytes);
-    let replaced = if rng.random() { 0 } else { word.len().min(bytes.len() - at) };
-    bytes.splice(at..at + replaced, word.iter().copied());
+    let offset = random_offset(rng, bytes);
+    let replaced = if rng.random() { 0 } else { word.len().min(bytes.len() - offset) };
+    bytes.splice(offset..offset + replaced, word.iter().copied());
 }
 
 /// Replaces a token with one from the dictionary or another input. This is the mutation most likely to keep
@@ -173,16 +176,16 @@ fn replace_token(rng: &mut SmallRng, bytes: &mut Vec<u8>, corpus: &[Vec<u8>], di
 
 /// Returns the range of the word at a random offset, or of a single byte if there is no word.
 fn token(rng: &mut SmallRng, bytes: &[u8]) -> std::ops::Range<usize> {
-    let at = random_offset(rng, bytes);
+    let offset = random_offset(rng, bytes);
     let is_name_byte = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
-    let start = at - bytes[..at].iter().rev().take_while(|byte| is_name_byte(byte)).count();
-    let end = at + bytes[at..].iter().take_while(|byte| is_name_byte(byte)).count();
-    if start == end { at..(at + 1).min(bytes.len()) } else { start..end }
+    let start = offset - bytes[..offset].iter().rev().take_while(|byte| is_name_byte(byte)).count();
+    let end = offset + bytes[offset..].iter().take_while(|byte| is_name_byte(byte)).count();
+    if start == end { offset..(offset + 1).min(bytes.len()) } else { start..end }
 }
 
 /// Inserts a few bytes at a random offset, shifting the rest of the input.
 fn shift(rng: &mut SmallRng, bytes: &mut Vec<u8>) {
-    let at = random_offset(rng, bytes);
+    let offset = random_offset(rng, bytes);
     let filler: u8 = rng.random();
-    bytes.splice(at..at, std::iter::repeat_n(filler, rng.random_range(1..9)));
+    bytes.splice(offset..offset, std::iter::repeat_n(filler, rng.random_range(1..9)));
 }

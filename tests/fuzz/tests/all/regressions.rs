@@ -72,7 +72,7 @@ fn rule_with_many_large_regexes() {
 /// Each definition doubles the previous one, so the last expands to 2⁴⁰ strings.
 #[test]
 fn pack_with_exponentially_expanding_definitions() {
-    let definitions = (1..=40).map(|n| format!("t{n} = 't{0} + t{0}'\n", n - 1));
+    let definitions = (1..=40).map(|level| format!("t{level} = 't{0} + t{0}'\n", level - 1));
     let pack = format!(
         "==> schema.sql\nCREATE TABLE things (owner BIGINT NOT NULL, at TIMESTAMP NOT NULL, what VARCHAR(8),\n\
         action VARCHAR(8) NOT NULL);\nPARTITION TABLE things ON COLUMN owner;\n\
