@@ -189,7 +189,7 @@ impl PartitionFiles {
         claim: &FileClaim,
     ) -> Result<()> {
         let registry = caller.node.router.registry();
-        let columns = StoredColumns::of(registry.catalog().table(self.stats.stream));
+        let columns = StoredColumns::new(registry.catalog().table(self.stats.stream));
         let fields = columns.fields().chain([
             Field::new(PARTITION_COLUMN, FieldType::Integer),
             Field::new(OFFSET_COLUMN, FieldType::BigInt),

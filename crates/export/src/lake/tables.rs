@@ -119,7 +119,7 @@ fn write(
 ) -> Result<Option<u64>> {
     let catalog = snapshot.views[0].rows.catalog();
     let id = catalog.find(table).with_context(|| format!("unknown table {table}"))?;
-    let columns = StoredColumns::of(catalog.table(id));
+    let columns = StoredColumns::new(catalog.table(id));
     let fields = columns.fields().chain([Field::new(TIME_COLUMN, FieldType::Timestamp)]);
     let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, file)?;
 

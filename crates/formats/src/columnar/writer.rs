@@ -48,7 +48,7 @@ enum Output<W: Write + Send> {
 pub struct StoredColumns(Vec<Column>);
 
 impl StoredColumns {
-    pub fn of(table: &TableDef) -> StoredColumns {
+    pub fn new(table: &TableDef) -> StoredColumns {
         StoredColumns((0..table.visible().len()).map(|position| Column::new(table, position)).collect())
     }
 
