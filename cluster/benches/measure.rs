@@ -23,8 +23,9 @@ fn now() -> Instant {
 
 fn percentiles(mut times: Vec<Duration>) -> String {
     times.sort_unstable();
-    let at = |fraction: f64| times[((times.len() - 1) as f64 * fraction) as usize].as_secs_f64() * 1e3;
-    format!("p50 {:.3} ms  p90 {:.3} ms  p99 {:.3} ms", at(0.5), at(0.9), at(0.99))
+    let quantile_ms =
+        |fraction: f64| times[((times.len() - 1) as f64 * fraction) as usize].as_secs_f64() * 1e3;
+    format!("p50 {:.3} ms  p90 {:.3} ms  p99 {:.3} ms", quantile_ms(0.5), quantile_ms(0.9), quantile_ms(0.99))
 }
 
 /// Times `count` sequential writes with `fdatasync`, in a file that `prepare` has set up.
@@ -89,9 +90,9 @@ fn measure_replica(directory: &Path, block_bytes: usize) {
         committed += out.committed.drain(..).count();
     }
 
-    let each = begin.elapsed() / count;
+    let per_block = begin.elapsed() / count;
     assert_eq!(committed as u32, count + 1);
-    println!("one voter, {block_bytes}-byte blocks: {each:?} per block from propose to apply");
+    println!("one voter, {block_bytes}-byte blocks: {per_block:?} per block from propose to apply");
 }
 
 fn measure_append(directory: &Path, block_bytes: usize) {

@@ -83,6 +83,12 @@ impl FaultyDisk {
         self.0.lock().expect("disk mutex poisoned")
     }
 
+    /// Locks the state, or fails if the power was cut.
+    fn powered_state(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = self.state();
+        if state.crashed { Err(power_cut()) } else { Ok(state) }
+    }
+
     /// Returns the number of mutating operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
@@ -164,19 +170,22 @@ impl State {
         })
     }
 
-    /// Applies a directory change. If power is lost during it, the change is either skipped or applied but
-    /// not durable.
-    fn change_names(&mut self, change: NameChange) -> io::Result<()> {
+    /// Applies an all-or-nothing operation, which may or may not take effect if power is lost during it.
+    fn apply(&mut self, operation: impl FnOnce(&mut Image) -> io::Result<()>) -> io::Result<()> {
         match self.next_outcome()? {
-            OperationOutcome::Done => self.image.change_names(change),
+            OperationOutcome::Done => operation(&mut self.image),
             OperationOutcome::PowerLoss => {
                 if self.random.coin() {
-                    self.image.change_names(change)?;
+                    operation(&mut self.image)?;
                 }
                 Err(power_cut())
             }
             OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
         }
+    }
+
+    fn change_names(&mut self, change: NameChange) -> io::Result<()> {
+        self.apply(|image| image.change_names(change))
     }
 }
 
@@ -190,22 +199,12 @@ impl Disk for FaultyDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let state = self.state();
-        if state.crashed {
-            return Err(power_cut());
-        }
-
-        let inode = state.image.find(path)?;
-        drop(state);
+        let inode = self.powered_state()?.image.find(path)?;
         Ok(Arc::new(FaultyFile { disk: self.clone(), inode, path: path.to_path_buf() }))
     }
 
     fn read(&self, path: &Path) -> io::Result<Bytes> {
-        let state = self.state();
-        if state.crashed {
-            return Err(power_cut());
-        }
-
+        let state = self.powered_state()?;
         let inode = state.image.find(path)?;
         Ok(Bytes::copy_from_slice(state.image.content(inode)))
     }
@@ -219,11 +218,7 @@ impl Disk for FaultyDisk {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        let state = self.state();
-        if state.crashed {
-            return Err(power_cut());
-        }
-
+        let state = self.powered_state()?;
         let paths = state.image.paths();
         let names = paths
             .iter()
@@ -238,20 +233,10 @@ impl Disk for FaultyDisk {
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        let mut state = self.state();
-        match state.next_outcome()? {
-            OperationOutcome::Done => {
-                state.image.sync_names(directory);
-                Ok(())
-            }
-            OperationOutcome::PowerLoss => {
-                if state.random.coin() {
-                    state.image.sync_names(directory);
-                }
-                Err(power_cut())
-            }
-            OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
-        }
+        self.state().apply(|image| {
+            image.sync_names(directory);
+            Ok(())
+        })
     }
 }
 
@@ -281,11 +266,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let state = self.disk.state();
-        if state.crashed {
-            return Err(power_cut());
-        }
-
+        let state = self.disk.powered_state()?;
         let content = state.image.content(self.inode);
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
         let slice = from.checked_add(buffer.len()).and_then(|to| content.get(from..to));
@@ -319,24 +300,13 @@ impl DiskFile for FaultyFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        let state = self.disk.state();
-        if state.crashed { Err(power_cut()) } else { Ok(state.image.content(self.inode).len() as u64) }
+        Ok(self.disk.powered_state()?.image.content(self.inode).len() as u64)
     }
 
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
-        let mut state = self.disk.state();
-        match state.next_outcome()? {
-            OperationOutcome::Done => {
-                state.image.set_len(self.inode, len_bytes);
-                Ok(())
-            }
-            OperationOutcome::PowerLoss => {
-                if state.random.coin() {
-                    state.image.set_len(self.inode, len_bytes);
-                }
-                Err(power_cut())
-            }
-            OperationOutcome::Failed => Err(io::Error::other("simulated device failure")),
-        }
+        self.disk.state().apply(|image| {
+            image.set_len(self.inode, len_bytes);
+            Ok(())
+        })
     }
 }

@@ -103,7 +103,7 @@ impl Nodes {
                 consensus.persisted(LogBatch { groups: std::mem::take(&mut actions.appends) }.ready_number());
             }
 
-            for _ in actions.fetch.take() {
+            if actions.fetch.take().is_some() {
                 consensus.fetched(true).unwrap();
             }
 

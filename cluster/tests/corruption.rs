@@ -45,7 +45,8 @@ struct Cluster {
 impl Cluster {
     /// Returns a cluster led by node 0.
     fn new(size: usize) -> Cluster {
-        let (disks, running) = (0..size).map(|_| (FaultyDisk::new(1), None)).unzip();
+        let disks = (0..size).map(|_| FaultyDisk::new(1)).collect();
+        let running = (0..size).map(|_| None).collect();
         let mut cluster = Cluster { disks, running, frames_to_corrupt: 0 };
         assert_eq!(cluster.start(0..size), Some(0));
         cluster
@@ -85,9 +86,9 @@ impl Cluster {
         self.disks[node] = self.disks[node].after_crash(retention, 1);
     }
 
-    fn flip_in_last_record(&self, node: usize, at: u64) {
+    fn flip_in_last_record(&self, node: usize, offset_in_record: u64) {
         let (path, offset) = record_of(&self.disks[node], u64::MAX);
-        self.disks[node].flip_bit(&path, offset + at, 0);
+        self.disks[node].flip_bit(&path, offset + offset_in_record, 0);
     }
 
     fn run(&mut self, ticks: u64) -> Option<usize> {
@@ -116,7 +117,7 @@ impl Cluster {
         writer.append(&batch).unwrap();
         consensus.persisted(batch.ready_number());
 
-        for _ in actions.fetch {
+        if actions.fetch.is_some() {
             consensus.fetched(true).unwrap();
         }
 
@@ -124,8 +125,8 @@ impl Cluster {
             if self.frames_to_corrupt > 0 && frame.entry_bytes() == PAYMENT.len() {
                 let mut bytes = Vec::new();
                 frame.encode(&mut bytes);
-                let at = memchr::memmem::find(&bytes, PAYMENT.as_bytes()).unwrap();
-                bytes[at] ^= 1;
+                let offset = memchr::memmem::find(&bytes, PAYMENT.as_bytes()).unwrap();
+                bytes[offset] ^= 1;
                 frame = Frame::decode(&bytes.into()).unwrap();
                 self.frames_to_corrupt -= 1;
             }
@@ -167,11 +168,11 @@ impl Cluster {
 #[test]
 fn truncated_member_does_not_elect_leader_missing_its_entries() {
     // The offsets are those of the magic number, length, checksum, sequence numbers and payload.
-    for (at, corrupt) in [0, 4, 8, 16, 24, 40].into_iter().flat_map(|at| [(at, 0), (at, 1)]) {
+    for (offset, corrupt) in [0, 4, 8, 16, 24, 40].into_iter().flat_map(|offset| [(offset, 0), (offset, 1)]) {
         for retention in [CrashRetention::Everything, CrashRetention::Durable] {
             let mut cluster = Cluster::with_two_copies(retention);
-            cluster.flip_in_last_record(corrupt, at);
-            assert_eq!(cluster.start([corrupt, 2]), None, "offset {at}, {retention:?}");
+            cluster.flip_in_last_record(corrupt, offset);
+            assert_eq!(cluster.start([corrupt, 2]), None, "offset {offset}, {retention:?}");
 
             cluster.crash(corrupt, CrashRetention::Durable);
             assert_eq!(cluster.start([corrupt]), None, "the restriction survives a restart");
@@ -220,7 +221,10 @@ fn leader_repairs_truncated_follower() {
     for (is_third_down, ticks) in [(false, 12), (true, 10 * SECOND)] {
         let mut cluster = Cluster::new(3);
         cluster.commit(PAYMENT);
-        is_third_down.then(|| cluster.crash(2, CrashRetention::Durable));
+        if is_third_down {
+            cluster.crash(2, CrashRetention::Durable);
+        }
+
         cluster.crash(1, CrashRetention::Durable);
         cluster.flip_in_last_record(1, 40);
         cluster.boot(1);
@@ -246,7 +250,9 @@ fn repair(disk: &FaultyDisk, index: u64) -> Result<bool, LogError> {
 
     let snapshot = SnapshotMeta { index, term: 2, members: Membership::from_voters(&[1]) };
     let plan = Repair::plan(disk, directory(), DatabaseId::UNKNOWN, GROUP, &snapshot)?;
-    plan.map_or(Ok(false), |plan| plan.apply().map(|()| true))
+    let Some(plan) = plan else { return Ok(false) };
+    plan.apply()?;
+    Ok(true)
 }
 
 #[test]

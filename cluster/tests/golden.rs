@@ -1,4 +1,5 @@
-//! Golden files of the log and snapshot formats. They must remain readable, and the writers must reproduce them
+//! Golden files of the log and snapshot formats. They must remain readable, and the writers must reproduce
+//! them
 //! exactly.
 //!
 //! `UPDATE_EXPECT=1 cargo test --workspace golden` regenerates them.
@@ -85,21 +86,26 @@ fn log_matches_golden_file() {
     disk.overwrite(path, &golden);
     let mut opened = log::open(Arc::new(disk.clone()), Path::new("log"), log_config()).unwrap();
     assert_eq!(opened.groups(), [1, 2]);
+
     let first = opened.take_group(1);
     let entries: Vec<_> = first.entries().map(|(index, term, data)| (index, term, data.len())).collect();
     assert_eq!(entries, [(2, 2, 0), (3, 2, 7), (4, 2, 6)]);
+
     let second = opened.take_group(2);
     assert_eq!(second.start(), Some(&LogStart { reset: false, index: 40, term: 6, members: members() }));
     let entries: Vec<_> = second.entries().map(|(index, term, data)| (index, term, &data[..])).collect();
     assert_eq!(entries, [(41, 7, &b"one"[..]), (42, 8, b"two")]);
+
     let mut records = Vec::new();
     let report = log::inspect(&disk, Path::new("log"), &mut |record| records.push(record)).unwrap();
     assert_eq!((report.records, records.len(), report.torn), (records.len() as u64, records.len(), None));
     assert!(
-        records
+        records.iter().any(|record| record
+            .groups
             .iter()
-            .any(|record| record.groups.iter().any(|group| group.entries.iter().any(|e| e.membership)))
+            .any(|group| group.entries.iter().any(|entry| entry.membership)))
     );
+
     // A replica can start from the golden log.
     let replica = Replica::new(&GroupConfig::new(1, 1, vec![1]), first, None, 1).unwrap();
     assert!(!replica.is_leader(), "the committed membership change must be applied first");
@@ -133,6 +139,7 @@ fn snapshot_matches_golden_file() {
         manifest: Bytes::from_static(b"the manifest"),
         files: vec![DataFile { id: u64::MAX, number: 1, bytes: 2, crc: 3 }],
     };
+
     let mut throttle = |_| Ok(());
     let mut writer =
         SnapshotWriter::create(Arc::new(disk.clone()), Path::new("snap"), &head, &mut throttle).unwrap();

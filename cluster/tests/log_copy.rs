@@ -63,6 +63,7 @@ fn pinned_files_are_not_recycled() {
     append(&mut writer, 1..40);
     let pinned = writer.pin_files().unwrap();
     assert!(pinned.segments.len() > 4);
+
     compact(&mut writer, 38);
     append(&mut writer, 40..80);
     compact(&mut writer, 78);
@@ -88,18 +89,18 @@ fn corrupt_or_missing_copied_segment_is_detected() {
     assert!(blocks(&[&segments[..1], &segments[2..]].concat()).is_err(), "a gap is rejected");
     assert!(blocks(&[second.clone(), first.clone()]).is_err());
 
-    for at in 0..first.len() {
+    for offset in 0..first.len() {
         let mut flipped = first.to_vec();
-        flipped[at] ^= 1 << (at % 8);
+        flipped[offset] ^= 1 << (offset % 8);
 
         // Only a flip in the padding after a record goes undetected.
         if let Ok(read) = blocks(&[&[Bytes::from(flipped)], &segments[1..]].concat()) {
             assert_eq!(read, written);
-            assert_eq!(first[at], 0);
+            assert_eq!(first[offset], 0);
         }
 
-        let truncated = [&[first.slice(..at)], &segments[1..]].concat();
+        let truncated = [&[first.slice(..offset)], &segments[1..]].concat();
         let padding = 8;
-        assert!(blocks(&truncated).is_err() || at + padding > first.len(), "truncated at {at}");
+        assert!(blocks(&truncated).is_err() || offset + padding > first.len(), "truncated at {offset}");
     }
 }

@@ -110,6 +110,7 @@ fn log_is_compacted_up_to_second_newest_snapshot() {
     assert_eq!(finished(20), (Some(10), 2));
     assert_eq!(finished(20), (Some(10), 2), "a snapshot at the same index replaces the file");
     assert_eq!(finished(30), (Some(20), 2));
+
     disk.remove(&directory.join(snapshot::file_name(GROUP, 30))).unwrap();
     assert_eq!(finished(40), (None, 1), "no compaction if the previous snapshot is missing");
     assert_eq!(finished(50), (Some(40), 2));
@@ -119,10 +120,12 @@ fn log_is_compacted_up_to_second_newest_snapshot() {
     disk.overwrite(&directory.join(&corrupt), b"no snapshot");
     disk.overwrite(&directory.join("00000005-0000000000000033.snapshot.tmp"), b"unfinished");
     disk.overwrite(&directory.join("00000006-0000000000000033.snapshot.tmp"), b"another group's");
+
     let mut retained = RetainedSnapshots::recovered(GROUP, Some(head(40).meta));
     write(&disk, 60).unwrap();
     let compact_to = retained.finished(&disk, directory, head(60).meta).unwrap();
     assert_eq!(compact_to.map(|compact_to| compact_to.index), Some(40));
+
     let names: Vec<_> = disk.files().into_iter().map(|path| path.file_name().unwrap().to_owned()).collect();
     let expected = [snapshot::file_name(GROUP, 40), snapshot::file_name(GROUP, 60)];
     assert_eq!(names[..2], expected.map(std::ffi::OsString::from));

@@ -78,14 +78,15 @@ impl Member {
         let term = self.replica.term();
         let meta = SnapshotMeta { index, term, members: self.replica.members().clone() };
         let head = crate::minimal_header(GROUP, &meta);
+
         let mut throttle = |_| Ok(());
         let disk = Arc::new(self.disk.clone());
         let writer = SnapshotWriter::create(disk, Path::new(SNAPSHOTS), &head, &mut throttle).ok()?;
-
         writer.finish().ok()?;
+
         let compact_to = self.retained.finished(&self.disk, Path::new(SNAPSHOTS), meta.clone()).ok()?;
         self.replica.set_snapshot(&meta, Bytes::new());
-        for meta in compact_to.iter() {
+        if let Some(meta) = &compact_to {
             self.replica.compact(meta);
         }
 

@@ -36,12 +36,13 @@ impl Consensus {
         let voter_digests = || voters.iter().filter_map(|&voter| digest_of(voter));
         let agreed = voter_digests()
             .find(|&digest| voter_digests().filter(|&other| other == digest).count() > voters.len() / 2);
-        let (Some(own), Some(agreed)) = (digest_of(self.replica.member()), agreed) else { return Ok(()) };
-        let mut tables = own.tables.iter().chain(&agreed.tables);
+        let Some(local) = digest_of(self.replica.member()) else { return Ok(()) };
+        let Some(agreed) = agreed else { return Ok(()) };
 
-        if let Some((table, _)) =
-            tables.find(|table| own.tables.contains(table) != agreed.tables.contains(table))
-        {
+        // Search both lists, because a table may be missing from either replica.
+        let mut tables = local.tables.iter().chain(&agreed.tables);
+        let mismatch = tables.find(|table| local.tables.contains(table) != agreed.tables.contains(table));
+        if let Some((table, _)) = mismatch {
             return Err(InvalidReplica::Differs { partition, index, table: table.clone() });
         }
 

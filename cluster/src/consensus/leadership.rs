@@ -74,14 +74,17 @@ impl LeadershipState {
 impl Consensus {
     pub(super) fn ineligibility(&self) -> Option<Ineligibility> {
         let state = &self.leadership;
-        let all = [
-            (state.clock_skew_ticks >= CLOCK_SKEW_TICKS, Ineligibility::Clock),
-            (state.is_drained, Ineligibility::Drain),
-            (state.is_low_on_space, Ineligibility::Space),
-            (self.exceeds_limit(Component::Log), Ineligibility::Disk),
-        ];
-
-        all.into_iter().find_map(|(applies, ineligibility)| applies.then_some(ineligibility))
+        if state.clock_skew_ticks >= CLOCK_SKEW_TICKS {
+            Some(Ineligibility::Clock)
+        } else if state.is_drained {
+            Some(Ineligibility::Drain)
+        } else if state.is_low_on_space {
+            Some(Ineligibility::Space)
+        } else if self.exceeds_limit(Component::Log) {
+            Some(Ineligibility::Disk)
+        } else {
+            None
+        }
     }
 
     pub(super) fn is_taking_over(&self) -> bool {
@@ -92,7 +95,8 @@ impl Consensus {
     #[must_use]
     pub fn leader_epoch(&self) -> Option<LeaderEpoch> {
         let state = &self.leadership;
-        state.leader_epoch.filter(|_| state.epoch_term == Some(self.replica.term()) && self.may_lead())
+        let epoch = state.leader_epoch?;
+        (state.epoch_term == Some(self.replica.term()) && self.may_lead()).then_some(epoch)
     }
 
     /// Returns the current Raft term.
@@ -145,6 +149,7 @@ impl Consensus {
         // node.
         let is_stalled = self.exceeds_limit(Component::Log);
         let needed_index = if is_stalled { self.replica.durable_index() + 1 } else { 0 };
+
         let heartbeat = |member: u64| &self.peers[&member].heartbeat;
         let candidates = self.replica.peers().into_iter().filter(|peer| {
             self.replica.members().voters.contains(&peer.member)
@@ -175,6 +180,7 @@ impl Consensus {
         let Some(peer) = self.peers.get_mut(&member) else { return };
         peer.is_down = true;
         self.replica.report_unreachable(member);
+
         if self.replica.leader() == Some(member) {
             self.replica.forget_leader();
             self.leadership.leaderless_since = Some((self.replica.term(), self.ticks));
@@ -204,7 +210,6 @@ impl Consensus {
     }
 
     pub(super) fn tick_leadership(&mut self) {
-        let count = |ticks: &mut u64, condition: bool| *ticks = if condition { *ticks + 1 } else { 0 };
         let is_clock_skewed = self.is_clock_skewed();
         let replica = &self.replica;
         let state = &mut self.leadership;
@@ -212,17 +217,19 @@ impl Consensus {
             && !replica.is_sole_voter()
             && replica.delivered_index() < replica.last_index();
 
-        count(&mut state.commit_wait_ticks, waits_for_quorum);
-        count(&mut state.clock_skew_ticks, is_clock_skewed);
+        state.commit_wait_ticks = if waits_for_quorum { state.commit_wait_ticks + 1 } else { 0 };
+        state.clock_skew_ticks = if is_clock_skewed { state.clock_skew_ticks + 1 } else { 0 };
+
         self.check_commit_timeout();
         self.campaign_in_turn();
         if self.replica.is_leader() && !self.replica.members().has_voter(self.replica.member()) {
             self.replica.forget_leader();
         }
 
+        // A stalled disk is left to `healthier_successor`, which compares it with the followers' disks.
         let should_hand_over =
             self.ineligibility().is_some_and(|ineligibility| ineligibility != Ineligibility::Disk);
-        let any_successor = || should_hand_over.then(|| self.successor(None).ok()).flatten();
+        let any_successor = || if should_hand_over { self.successor(None).ok() } else { None };
         if self.ticks >= self.leadership.next_handover_tick
             && let Some(successor) = self.healthier_successor().or_else(any_successor)
         {
@@ -236,7 +243,8 @@ impl Consensus {
     fn check_commit_timeout(&mut self) {
         let waited_ms = self.leadership.commit_wait_ticks * TICK_MS;
         let has_timed_out = waited_ms >= self.commit_timeout_ms();
-        if !std::mem::replace(&mut self.leadership.has_commit_timed_out, has_timed_out) && has_timed_out {
+        let had_timed_out = std::mem::replace(&mut self.leadership.has_commit_timed_out, has_timed_out);
+        if has_timed_out && !had_timed_out {
             tracing::warn!(
                 own_disk_waits_ms = self.progress.delay_ms(Component::Log),
                 "no log entry has been synced by a quorum for {waited_ms} ms; rejecting calls until \
@@ -259,18 +267,21 @@ impl Consensus {
     fn is_clock_skewed(&self) -> bool {
         let voters = &self.replica.members().voters;
         let live_peers =
-            voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|p| p.is_alive(self.ticks));
+            voters.iter().filter_map(|voter| self.peers.get(voter)).filter(|peer| peer.is_alive(self.ticks));
         let live_count = live_peers.clone().count();
-        let skewed_offsets =
-            live_peers.map(|peer| peer.clock_offset_us).filter(|us| us.unsigned_abs() > CLOCK_OFFSET_MAX_US);
-        let count_near = |us: i64| {
-            skewed_offsets.clone().filter(|other| other.abs_diff(us) <= CLOCK_OFFSET_MAX_US).count()
+
+        let skewed_offsets = live_peers
+            .map(|peer| peer.clock_offset_us)
+            .filter(|offset_us| offset_us.unsigned_abs() > CLOCK_OFFSET_MAX_US);
+        let count_near = |offset_us: i64| {
+            skewed_offsets.clone().filter(|other| other.abs_diff(offset_us) <= CLOCK_OFFSET_MAX_US).count()
         };
+
         let remains_skewed = self.leadership.clock_skew_ticks >= CLOCK_SKEW_TICKS
             && voters.len() > 1
             && skewed_offsets.clone().count() == live_count;
 
-        remains_skewed || skewed_offsets.clone().any(|us| count_near(us) > voters.len() / 2)
+        remains_skewed || skewed_offsets.clone().any(|offset_us| count_near(offset_us) > voters.len() / 2)
     }
 
     /// Returns an upper bound on wall-clock time minus monotonic time, in microseconds, as confirmed by a
@@ -279,8 +290,11 @@ impl Consensus {
     /// Detecting a clock jump takes time, and is impossible with only one follower. Transaction time never
     /// decreases, so without this bound a single wrong timestamp would expire rows on all nodes.
     pub fn wall_offset_max_us(&self) -> Option<i64> {
-        let Now { monotonic_us, wall_us } =
-            self.last_clock_agreement.filter(|_| !self.replica.is_sole_voter())?;
+        if self.replica.is_sole_voter() {
+            return None;
+        }
+
+        let Now { monotonic_us, wall_us } = self.last_clock_agreement?;
         Some(wall_us - monotonic_us as i64 + CLOCK_OFFSET_MAX_US as i64)
     }
 
@@ -355,6 +369,7 @@ impl Consensus {
     }
 
     pub(super) fn start_epoch_if_ready(&mut self, events: &mut Vec<LogEvent>) {
+        // Calls must see the effects of every entry that earlier leaders left in the log.
         let is_log_delivered = self.replica.delivered_index() == self.replica.last_index();
         if self.leadership.leader_epoch.is_some()
             || !self.may_lead()
@@ -368,6 +383,7 @@ impl Consensus {
         let leader_epoch = LeaderEpoch(self.leadership.epoch_count);
         self.leadership.leader_epoch = Some(leader_epoch);
         self.leadership.epoch_term = Some(self.replica.term());
+
         self.record_phase(|change| &mut change.committed_ms);
         events.push(LogEvent::EpochStart(leader_epoch));
     }
@@ -379,8 +395,9 @@ impl Consensus {
         self.record_phase(|change| &mut change.serving_ms);
 
         let state = &mut self.leadership;
-        let term = self.replica.term();
-        state.changes.extend(state.change.take().map(|(change, _)| LeaderChange { term, ..change }));
+        if let Some((change, _)) = state.change.take() {
+            state.changes.push_back(LeaderChange { term: self.replica.term(), ..change });
+        }
         if state.changes.len() > LEADER_CHANGES_MAX {
             state.changes.pop_front();
         }
@@ -388,14 +405,14 @@ impl Consensus {
 
     pub(super) fn record_handover(&mut self, from: u64) {
         if self.replica.is_leader() {
-            return self
-                .begin_change(format!("{} truncated its log and needed a new term", self.name_of(from)), 0);
+            self.begin_change(format!("{} truncated its log and needed a new term", self.name_of(from)), 0);
+            return;
         }
 
         let cause = |heartbeat: &Heartbeat| {
             heartbeat
                 .reported_ineligibility()
-                .map(|it| it.to_string())
+                .map(|reason| reason.to_string())
                 .or_else(|| heartbeat.progress_problem())
         };
 
@@ -412,8 +429,10 @@ impl Consensus {
             return;
         };
 
-        let now = Some((leader, self.replica.term()));
-        let is_new = std::mem::replace(&mut self.leadership.last_leader, now) != now;
+        let current = Some((leader, self.replica.term()));
+        let is_new = self.leadership.last_leader != current;
+        self.leadership.last_leader = current;
+
         if !self.replica.is_leader() {
             self.leadership.change = None;
         } else if is_new {
@@ -442,8 +461,8 @@ impl Consensus {
 
     fn record_phase(&mut self, field: impl FnOnce(&mut LeaderChange) -> &mut u64) {
         if let Some((change, last_us)) = &mut self.leadership.change {
-            *field(change) +=
-                (self.now.monotonic_us - std::mem::replace(last_us, self.now.monotonic_us)) / 1000;
+            *field(change) += (self.now.monotonic_us - *last_us) / 1000;
+            *last_us = self.now.monotonic_us;
         }
     }
 }

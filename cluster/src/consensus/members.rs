@@ -70,10 +70,8 @@ impl Consensus {
         }
 
         check_removal(&self.view().members, member)?;
-        self.replica
-            .propose_members(&[MemberChange::Remove(member)])
-            .map(drop)
-            .map_err(|_| MembershipError::Busy)
+        self.replica.propose_members(&[MemberChange::Remove(member)]).map_err(|_| MembershipError::Busy)?;
+        Ok(())
     }
 
     pub(super) fn change_members(&mut self) {
@@ -121,7 +119,10 @@ impl Consensus {
 
     fn members_with_same_name(&self, member: u64) -> impl Iterator<Item = u64> {
         let name = self.name_of(member);
-        let all = self.replica.members().all().into_iter();
-        all.filter(move |&other| other != member && self.name_of(other) == name)
+        self.replica
+            .members()
+            .all()
+            .into_iter()
+            .filter(move |&other| other != member && self.name_of(other) == name)
     }
 }

@@ -55,8 +55,7 @@ pub use scrub::UnscrubbedMember;
 pub use staleness::Staleness;
 pub use view::{ClusterView, MemberView, Role};
 
-/// The ID of the Raft group shared by all partitions. The first data directory layout used the lower IDs for
-/// individual partitions.
+/// The ID of the Raft group shared by all partitions.
 pub const GROUP: u32 = 256;
 /// The member ID of a standalone node. The node keeps this ID when it bootstraps a cluster.
 pub const FOUNDER: u64 = 1;
@@ -226,7 +225,8 @@ impl Consensus {
 
         // The replica replays the whole log again to reconstruct the membership.
         let start = log.start().filter(|start| start.index > FOUNDING_INDEX).cloned();
-        let start = start.map(|at| SnapshotMeta { index: at.index, term: at.term, members: at.members });
+        let start =
+            start.map(|start| SnapshotMeta { index: start.index, term: start.term, members: start.members });
         let recovered_index = log.committed_index();
         let vote_floor = log.state.vote_floor;
         let replica = Replica::new(&settings, log, start.as_ref(), config.seed)?;
@@ -368,13 +368,13 @@ impl Consensus {
     /// Call this again after that many times [`TICK_MS`], or when the leader changes.
     pub fn tick_ahead(&mut self) -> u64 {
         let has_recent_heartbeat =
-            |peer: &Peer| peer.last_heartbeat_tick.is_some_and(|at| self.ticks - at <= HEARTBEAT_TICKS);
+            |peer: &Peer| peer.last_heartbeat_tick.is_some_and(|tick| self.ticks - tick <= HEARTBEAT_TICKS);
         let is_idle = self.leader().is_some()
             && self.commits.oldest() == self.replica.last_index()
             && !self.replica.waits_for_disk()
             && self.peers.values().all(has_recent_heartbeat);
-        let ticks = if is_idle { HEARTBEAT_TICKS } else { 1 };
 
+        let ticks = if is_idle { HEARTBEAT_TICKS } else { 1 };
         for _ in 0..ticks {
             self.tick();
         }
@@ -465,6 +465,7 @@ impl Consensus {
             if let EntryKind::Members(members) = &entry.kind {
                 self.snapshots.record_membership(entry.position.index, members.clone());
             }
+            // Startup recovery has already applied the earlier entries to the partitions.
             if entry.position.index > self.recovered_index {
                 actions.events.push(LogEvent::Commit(entry));
             }
@@ -475,11 +476,15 @@ impl Consensus {
             self.replica.applied_to(index);
         }
 
-        actions
-            .events
-            .extend(reads.drain(..).map(|read| read.context).max().map(LogEvent::ReadIndexConfirmed));
-        messages.iter_mut().for_each(RaftMessage::add_checksums);
-        actions.frames.extend(messages.drain(..).map(|message| (message.to(), Frame::Raft(message))));
+        // Confirming the latest request also confirms all earlier ones.
+        if let Some(number) = reads.drain(..).map(|read| read.context).max() {
+            actions.events.push(LogEvent::ReadIndexConfirmed(number));
+        }
+
+        for mut message in messages.drain(..) {
+            message.add_checksums();
+            actions.frames.push((message.to(), Frame::Raft(message)));
+        }
     }
 
     /// Returns whether `member` is this node or has sent a heartbeat recently.
@@ -495,7 +500,7 @@ impl Consensus {
         self.peers
             .get(&member)
             .and_then(|peer| peer.last_heartbeat_tick)
-            .map_or(0, |at| (self.ticks - at) * TICK_MS)
+            .map_or(0, |tick| (self.ticks - tick) * TICK_MS)
     }
 
     fn name_of(&self, member: u64) -> String {
@@ -509,8 +514,10 @@ impl Consensus {
 
 impl ReplicatedLog for Consensus {
     fn propose(&mut self, leader_epoch: LeaderEpoch, data: Bytes) -> Option<Position> {
-        let is_current = self.leader_epoch() == Some(leader_epoch);
-        is_current.then(|| self.replica.propose(data).expect("proposals succeed during a leader epoch"))
+        if self.leader_epoch() != Some(leader_epoch) {
+            return None;
+        }
+        Some(self.replica.propose(data).expect("proposals succeed during a leader epoch"))
     }
 
     fn request_read_index(&mut self, leader_epoch: LeaderEpoch) -> Option<ReadIndexTicket> {

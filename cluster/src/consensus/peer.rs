@@ -24,9 +24,9 @@ pub(super) struct Peer {
 impl Peer {
     pub(super) fn record_heartbeat(&mut self, heartbeat: Heartbeat, tick: u64, wall_us: i64) {
         if self.is_alive(tick) {
-            self.commits.record(heartbeat.committed_index)
+            self.commits.record(heartbeat.committed_index);
         } else {
-            self.commits = RecentCommits::at(heartbeat.committed_index)
+            self.commits = RecentCommits::at(heartbeat.committed_index);
         }
 
         self.clock_offset_us = heartbeat.wall_us.saturating_sub(wall_us);
@@ -37,8 +37,7 @@ impl Peer {
 
     /// Returns whether the peer has sent heartbeats and then stopped.
     pub(super) fn has_timed_out(&self, tick: u64) -> bool {
-        self.last_heartbeat_tick
-            .is_some_and(|last_heartbeat_tick| tick - last_heartbeat_tick >= self.timeout_ticks)
+        self.last_heartbeat_tick.is_some_and(|last_tick| tick - last_tick >= self.timeout_ticks)
     }
 
     pub(super) fn is_alive(&self, tick: u64) -> bool {

@@ -141,7 +141,9 @@ impl Progress {
 impl Heartbeat {
     /// Returns the sender's [`Consensus::progress_problem`], which travels as a warning.
     pub(super) fn progress_problem(&self) -> Option<String> {
-        let is_problem = |warning: &&String| Component::ALL.iter().any(|it| it.problem() == warning.as_str());
+        let is_problem = |warning: &&String| {
+            Component::ALL.iter().any(|component| component.problem() == warning.as_str())
+        };
         self.warnings.iter().find(is_problem).cloned()
     }
 
@@ -161,7 +163,9 @@ impl Consensus {
             self.count_log_wait(PROGRESS_CHECK_MS);
         }
 
-        let has_ticked = std::mem::replace(&mut self.progress.tick_at_last_check, self.ticks) != self.ticks;
+        let has_ticked = self.progress.tick_at_last_check != self.ticks;
+        self.progress.tick_at_last_check = self.ticks;
+
         let peers = [(Component::Peers, has_ticked || is_standalone)];
         self.progress.sources.resize(sources.len() + 1, (Component::Peers, 0));
         for (known, &(component, has_progressed)) in
@@ -171,10 +175,12 @@ impl Consensus {
         }
 
         let problem = self.progress_problem();
-        match (std::mem::replace(&mut self.progress.logged_problem, problem), problem) {
-            (before, Some(now)) if before != problem => tracing::warn!("this node is degraded: {now}"),
-            (Some(_), None) => tracing::info!("this node is making normal progress again"),
-            _ => {}
+        if problem != self.progress.logged_problem {
+            self.progress.logged_problem = problem;
+            match problem {
+                Some(problem) => tracing::warn!("this node is degraded: {problem}"),
+                None => tracing::info!("this node is making normal progress again"),
+            }
         }
     }
 
@@ -198,9 +204,11 @@ impl Consensus {
             let failed_as_leader = self.replica.is_leader() && self.exceeds_limit(component);
             let lifetime = if failed_as_leader { LEADER_PEAK_TICKS } else { PEAK_TICKS };
             let peak = &mut self.progress.peaks[component as usize];
+
             if self.ticks >= peak.expires_at_tick {
                 peak.delay_ms = 0;
             }
+            // A delay of at least half the peak shows that the problem persists, so it renews the peak.
             if 2 * delay_ms >= peak.delay_ms {
                 peak.delay_ms = peak.delay_ms.max(delay_ms);
                 peak.expires_at_tick = peak.expires_at_tick.max(self.ticks + lifetime);
@@ -265,8 +273,9 @@ impl Consensus {
                     heartbeat.peak_ms(component) <= delay_ms / 2 || delay_ms >= self.stall_timeout_max_ms();
 
                 // Even a full or drained node is a better leader than a blocked one.
-                let is_eligible =
-                    heartbeat.impediment.is_none_or(|it| it != Ineligibility::Clock && self.is_blocked());
+                let is_eligible = heartbeat
+                    .impediment
+                    .is_none_or(|reason| reason != Ineligibility::Clock && self.is_blocked());
                 let would_hand_back = component == Component::Scheduler
                     && heartbeat.peak_ms(Component::Log) >= self.election_timeout_ms().max(2 * own_log_ms);
                 is_better && is_eligible && !would_hand_back
@@ -293,19 +302,24 @@ impl Consensus {
     /// Returns why no decisions are being made, as seen from this node, or `None` if they are.
     #[must_use]
     pub fn outage(&self) -> Option<Outage> {
-        let Some(leader) = self.leader().filter(|_| !self.is_stalled(Component::Peers)) else {
+        let Some(leader) = self.leader() else { return Some(Outage::NoLeader) };
+        // Without the peer thread, the last known leader may be out of date.
+        if self.is_stalled(Component::Peers) {
             return Some(Outage::NoLeader);
-        };
+        }
 
         let heartbeat =
             self.peers.get(&leader).map_or_else(|| self.heartbeat(), |peer| peer.heartbeat.clone());
-        let causes = [
-            (heartbeat.is_blocked, Outage::Stalled),
-            (heartbeat.members.is_empty() || heartbeat.is_taking_over, Outage::NotServing),
-            (heartbeat.impediment == Some(Ineligibility::Space), Outage::WritesRejected),
-            (self.is_paused(), Outage::Paused),
-        ];
-
-        causes.into_iter().find_map(|(applies, outage)| applies.then_some(outage))
+        if heartbeat.is_blocked {
+            Some(Outage::Stalled)
+        } else if heartbeat.members.is_empty() || heartbeat.is_taking_over {
+            Some(Outage::NotServing)
+        } else if heartbeat.impediment == Some(Ineligibility::Space) {
+            Some(Outage::WritesRejected)
+        } else if self.is_paused() {
+            Some(Outage::Paused)
+        } else {
+            None
+        }
     }
 }

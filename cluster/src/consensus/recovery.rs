@@ -33,7 +33,10 @@ impl Consensus {
     /// Adopts the term of a recovering member if there is no leader. The recovering member trusts this node's
     /// log status only if this node's term is later than the term of the lost entries.
     pub(super) fn assist_recovery(&mut self, heartbeat: &Heartbeat) {
-        if let Some(log) = heartbeat.log.filter(|log| log.is_recovering && self.replica.leader().is_none()) {
+        if let Some(log) = heartbeat.log
+            && log.is_recovering
+            && self.replica.leader().is_none()
+        {
             self.replica.advance_term(log.term);
         }
     }
@@ -59,6 +62,7 @@ impl Consensus {
     fn best_surviving_log(&self, term: u64) -> Option<Position> {
         let members = self.replica.members();
         let report = |member: u64| self.peers.get(&member)?.heartbeat.log.filter(|log| log.term > term);
+
         let mut others = members.all();
         others.retain(|&member| {
             member != self.replica.member() && members.has_voter(member) && !self.has_lost_disk(member)
@@ -71,8 +75,15 @@ impl Consensus {
         }
 
         // A member that lost its first snapshot does not know the voters.
-        let own = (!members.voters.is_empty()).then(|| self.replica.last_position())?;
-        others.into_iter().try_fold(own, |best, member| Some(best.max(report(member)?.last)))
+        if members.voters.is_empty() {
+            return None;
+        }
+
+        let mut best = self.replica.last_position();
+        for member in others {
+            best = best.max(report(member)?.last);
+        }
+        Some(best)
     }
 
     /// Returns whether an unreachable member's node has restarted under a new member ID.

@@ -39,9 +39,10 @@ impl Consensus {
     #[must_use]
     pub fn unscrubbed_members(&self, index: u64) -> Vec<UnscrubbedMember> {
         let unscrubbed = |member| {
-            let scrub = match self.peers.get(&member) {
-                _ if member == self.replica.member() => self.scrub,
-                peer => peer.map(|peer| peer.heartbeat.scrub).unwrap_or_default(),
+            let scrub = if member == self.replica.member() {
+                self.scrub
+            } else {
+                self.peers.get(&member).map(|peer| peer.heartbeat.scrub).unwrap_or_default()
             };
             let is_in_progress = self.is_alive(member) && scrub.wanted_index >= index;
 

@@ -95,11 +95,11 @@ impl Consensus {
             self.snapshots.offered = Some(meta);
         }
 
-        let (Some((index, since_bytes)), None) =
-            (self.snapshots.pending_compaction, self.snapshots.newest_index)
-        else {
+        // Raft must be able to offer the newest snapshots before the entries that they replace are dropped.
+        if self.snapshots.newest_index.is_some() {
             return;
-        };
+        }
+        let Some((index, since_bytes)) = self.snapshots.pending_compaction else { return };
 
         let is_needed =
             self.replica.peers().iter().any(|peer| self.is_alive(peer.member) && peer.matched < index);
@@ -126,6 +126,8 @@ impl Consensus {
         if index <= self.replica.delivered_index() {
             return self.step(message);
         }
+
+        // Hold the offer back from Raft until `fetched` reports that the files are durable.
         if !self.snapshots.is_receiving() {
             self.snapshots.to_fetch = Some(SnapshotOffer { member: message.from(), index });
             self.snapshots.receiving = Some(message);
@@ -143,7 +145,10 @@ impl Consensus {
     ///
     /// Fails if the offer shows that this replica has lost entries.
     pub fn fetched(&mut self, is_complete: bool) -> Result<(), InvalidReplica> {
-        self.snapshots.receiving.take().filter(|_| is_complete).map_or(Ok(()), |offer| self.step(offer))
+        match self.snapshots.receiving.take() {
+            Some(offer) if is_complete => self.step(offer),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn tick_offers(&mut self) {
@@ -153,7 +158,7 @@ impl Consensus {
             peer.idle_offer_ticks = if is_idle { peer.idle_offer_ticks + 1 } else { 0 };
             if peer.idle_offer_ticks >= OFFER_RETRY_TICKS {
                 peer.idle_offer_ticks = 0;
-                peer.failed_offers = peer.failed_offers + 1;
+                peer.failed_offers += 1;
                 self.snapshots.may_be_corrupt |= peer.failed_offers.is_multiple_of(OFFERS_PER_SNAPSHOT);
                 self.replica.report_snapshot(progress.member, false);
             }

@@ -41,6 +41,7 @@ impl Consensus {
         if self.leader() == Some(from) && !heartbeat.members.is_empty() {
             let transit_us = u64::try_from(self.now.wall_us.saturating_sub(heartbeat.wall_us)).unwrap_or(0);
             let sent_us = self.now.monotonic_us.saturating_sub(transit_us);
+            // Keep an earlier target. Otherwise, a follower that always lags slightly would never reach one.
             self.leader_heartbeats
                 .awaited
                 .get_or_insert(LeaderCommit { index: heartbeat.committed_index, sent_us });
@@ -49,7 +50,8 @@ impl Consensus {
 
     pub(super) fn update_staleness(&mut self) {
         let LeaderHeartbeats { reached, awaited } = &mut self.leader_heartbeats;
-        *reached =
-            awaited.take_if(|heartbeat| heartbeat.index <= self.replica.delivered_index()).or(*reached);
+        if awaited.is_some_and(|commit| commit.index <= self.replica.delivered_index()) {
+            *reached = awaited.take();
+        }
     }
 }

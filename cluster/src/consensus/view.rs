@@ -137,22 +137,27 @@ impl Consensus {
     }
 
     fn role_of(&self, member: u64, committed_index: u64) -> Role {
+        if self.leader() == Some(member) {
+            return Role::Leader;
+        }
+
         let members = self.replica.members();
         // A removed member receives no more entries, so it learns of its removal only from the leader's
         // heartbeats.
         let live_peers = self.peers.values().filter(|peer| peer.is_alive(self.ticks));
         let listed = live_peers.map(|peer| &peer.heartbeat.members).find(|listed| !listed.is_empty());
-        match listed.map_or(members.contains(member), |listed| listed.contains(&member)) {
-            _ if self.leader() == Some(member) => Role::Leader,
-            true if members.has_voter(member) => Role::Follower,
-            true => Role::Learner,
-            false if committed_index == 0 => Role::Applicant,
+        let is_member = listed.map_or(members.contains(member), |listed| listed.contains(&member));
+
+        if is_member {
+            if members.has_voter(member) { Role::Follower } else { Role::Learner }
+        } else if committed_index == 0 {
+            Role::Applicant
+        } else if self.leader().is_none() && committed_index > self.replica.committed_index() {
             // The node is ahead of the local log, which may lack the entry that added it. It could hold the
             // last copy of the data, so it must not be reported as removed.
-            false if self.leader().is_none() && committed_index > self.replica.committed_index() => {
-                Role::Follower
-            }
-            false => Role::Outsider,
+            Role::Follower
+        } else {
+            Role::Outsider
         }
     }
 }

@@ -81,13 +81,12 @@ impl CopiedLog {
         let header =
             SegmentHeader::decode(segment).map_err(|reason| CopiedLogError::Corrupt(reason.to_string()))?;
         check_version(header.version)?;
-        if let Some((number, sequence)) = self.next
-            && (number, sequence) != (header.number, header.first_sequence)
+
+        let found = (header.number, header.first_sequence);
+        if let Some(expected) = self.next
+            && found != expected
         {
-            return Err(CopiedLogError::Gap {
-                found: (header.number, header.first_sequence),
-                expected: (number, sequence),
-            });
+            return Err(CopiedLogError::Gap { found, expected });
         }
 
         let mut offset = SEGMENT_HEADER_BYTES;

@@ -167,13 +167,14 @@ pub(super) fn encode_record<'a>(
     location: RecordLocation,
     buffer: &mut Vec<u8>,
 ) -> Result<usize, usize> {
+    debug_assert!(location.offset.is_multiple_of(RECORD_ALIGN), "recovery only searches aligned offsets");
+
     let batch = BatchV1 { groups: groups.map(archive_group).collect() };
     buffer.clear();
     buffer.resize(RECORD_HEADER_BYTES, 0);
 
-    let filled = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&batch, std::mem::take(buffer))
+    *buffer = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&batch, std::mem::take(buffer))
         .expect("serializing into a Vec cannot fail");
-    *buffer = filled;
 
     let payload_bytes = buffer.len() - RECORD_HEADER_BYTES;
     if payload_bytes > PAYLOAD_BYTES_MAX {
@@ -187,6 +188,7 @@ pub(super) fn encode_record<'a>(
 
     let crc = record_crc(location.segment, location.offset, buffer);
     buffer[8..12].copy_from_slice(&crc.to_le_bytes());
+
     let padded = buffer.len().next_multiple_of(RECORD_ALIGN as usize);
     buffer.resize(padded, 0);
     Ok(payload_bytes)
@@ -194,15 +196,15 @@ pub(super) fn encode_record<'a>(
 
 /// Decodes the record at `offset`, or returns `None` if it is invalid. `segment_bytes` is the whole segment.
 pub(super) fn decode_record(segment: u64, segment_bytes: &Bytes, offset: u64) -> Option<RawRecord> {
-    let at = usize::try_from(offset).ok()?;
-    let header = segment_bytes.get(at..at.checked_add(RECORD_HEADER_BYTES)?)?;
+    let start = usize::try_from(offset).ok()?;
+    let header = segment_bytes.get(start..start.checked_add(RECORD_HEADER_BYTES)?)?;
     let record_bytes = record_len(header.try_into().expect("slice has the header's length"))?;
-    let end = at.checked_add(record_bytes)?;
+    let end = start.checked_add(record_bytes)?;
     if end > segment_bytes.len() {
         return None;
     }
 
-    decode_record_exact(segment, offset, &segment_bytes.slice(at..end))
+    decode_record_exact(segment, offset, &segment_bytes.slice(start..end))
 }
 
 /// Decodes a record that was read from `offset` of a segment. `record` must contain exactly the header and
@@ -237,7 +239,7 @@ pub(super) fn is_remnant_of(sequence: u64, bytes: &[u8]) -> bool {
     let found = read_u64(bytes, 16);
     let synced = read_u64(bytes, 24);
     let is_stale = synced < found && found < sequence;
-    if has_magic { !is_stale } else { (found, synced) == (sequence, sequence - 1) }
+    if has_magic { !is_stale } else { found == sequence && synced == sequence - 1 }
 }
 
 /// Decodes the parts in a record's payload. Entry data references the payload without copying.
@@ -291,6 +293,7 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
     let check_range = |index: u64| {
         if index <= COUNT_MAX { Ok(index) } else { Err(format!("index {index} is out of range")) }
     };
+
     if let Some(start) = group.start.as_ref() {
         check_range(start.index.to_native())?;
     }
@@ -337,18 +340,19 @@ fn restore_group(group: &ArchivedGroupV1<'static>, payload: &Bytes) -> Result<Gr
 
 /// Computes the CRC of a record, including its location. `record` is the header and payload without padding.
 fn record_crc(segment: u64, offset: u64, record: &[u8]) -> u32 {
+    // Including the location invalidates the old records in a recycled segment file.
     let crc = crc32c::crc32c(&segment.to_le_bytes());
     let crc = crc32c::crc32c_append(crc, &offset.to_le_bytes());
     let crc = crc32c::crc32c_append(crc, &record[0..8]);
     crc32c::crc32c_append(crc, &record[12..])
 }
 
-pub(super) fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("slice has 4 bytes"))
+pub(crate) fn read_u32(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("slice has 4 bytes"))
 }
 
-pub(super) fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("slice has 8 bytes"))
+pub(crate) fn read_u64(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("slice has 8 bytes"))
 }
 
 #[cfg(test)]

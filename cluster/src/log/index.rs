@@ -107,8 +107,8 @@ impl LogIndex {
             .ok_or_else(|| format!("entry {index} of group {group} not found in the log"))?;
         let with_location =
             |problem: &str| format!("{problem} (segment {}, offset {})", location.segment, location.offset);
-        let mut header = [0u8; RECORD_HEADER_BYTES];
 
+        let mut header = [0u8; RECORD_HEADER_BYTES];
         file.read_at(location.offset, &mut header).map_err(|error| with_location(&error.to_string()))?;
         let record_bytes =
             format::record_len(&header).ok_or_else(|| with_location("invalid record header"))?;
@@ -117,6 +117,7 @@ impl LogIndex {
 
         let record = format::decode_record_exact(location.segment, location.offset, &Bytes::from(record))
             .ok_or_else(|| with_location("record checksum mismatch"))?;
+
         let mut entries: Vec<Entry> = Vec::new();
         for part in format::decode_payload(&record.payload)?.into_iter().filter(|part| part.group == group) {
             if let Some(first) = part.entries.first() {

@@ -137,7 +137,6 @@ fn read(
         report.entries += parts.iter().map(|part| part.entries.len() as u64).sum::<u64>();
         groups.apply(parts, segment, record.location.offset)?;
         visit(summary);
-
         Ok(())
     })?;
 

@@ -52,6 +52,7 @@ impl LogMetadata {
     /// Registers a record that starts at `location` and ends at offset `end`.
     pub(super) fn add_record(&mut self, location: Location, sequence: u64, end: u64) {
         let segment = self.segments.get_mut(&location.segment).expect("the record's segment is registered");
+        debug_assert!(location.offset < end, "a record is never empty");
         segment.used_bytes = end;
         self.last_sequence = sequence;
     }
@@ -77,12 +78,12 @@ impl LogMetadata {
             }
         }
 
-        if let (Some(first), Some(last)) = (part.entries.first(), part.entries.last()) {
-            self.index.add(part.group, first.index, location);
+        if let Some((first_index, last_index)) = part.span() {
+            self.index.add(part.group, first_index, location);
             let segment =
                 self.segments.get_mut(&location.segment).expect("the record's segment is registered");
             let highest = segment.last_index.entry(part.group).or_default();
-            *highest = (*highest).max(last.index);
+            *highest = (*highest).max(last_index);
         }
 
         moved

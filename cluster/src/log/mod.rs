@@ -34,6 +34,7 @@ mod writer;
 pub use batch::{GroupAppend, LogBatch, LogStart, Membership, Position};
 pub use copy::{CopiedLog, CopiedLogError, LogFile, LogFiles, segment_file_name, segment_of_file};
 pub use error::LogError;
+pub(crate) use format::{read_u32, read_u64};
 pub use inspect::{
     EntrySummary, GroupSummary, LogReport, RecordSummary, SegmentSummary, ValidLog, inspect, verify,
 };

@@ -40,7 +40,8 @@ impl Receipt {
 
     /// Returns `None` if the bytes are corrupt. A file that was never written reads as zeros.
     fn decode(bytes: &[u8; BYTES]) -> Option<Self> {
-        let position = |at| Position { term: read_u64(bytes, at), index: read_u64(bytes, at + 8) };
+        let position =
+            |offset| Position { term: read_u64(bytes, offset), index: read_u64(bytes, offset + 8) };
         let is_valid = crc32c::crc32c(&bytes[..BYTES - 4]) == read_u32(bytes, BYTES - 4);
         (is_valid || *bytes == [0; BYTES]).then(|| Self {
             sequence: read_u64(bytes, 0),
@@ -88,8 +89,8 @@ impl ReceiptFile {
         is_torn: bool,
     ) -> Result<(), LogError> {
         let mut bytes = [0; BYTES];
-        let read = |length: u64| self.file.read_at(0, &mut bytes[..length.min(BYTES as u64) as usize]);
-        self.file.len().and_then(read).map_err(LogError::io("read", &self.path))?;
+        let length = self.file.len().map_err(LogError::io("read", &self.path))?.min(BYTES as u64);
+        self.file.read_at(0, &mut bytes[..length as usize]).map_err(LogError::io("read", &self.path))?;
 
         let decoded = Receipt::decode(&bytes);
         let stored = decoded.unwrap_or_default();
@@ -103,12 +104,15 @@ impl ReceiptFile {
         let term = stored.term.max(log.hard_state.term);
         let lost = if stored.sequence > sequence {
             Some(stored.last)
+        } else if is_torn || decoded.is_none() {
+            // The extent of the loss is unknown, so any entry of the last term may be affected.
+            Some(Position { term, index: u64::MAX })
         } else {
-            (is_torn || decoded.is_none()).then_some(Position { term, index: u64::MAX })
+            None
         };
 
         // The member may have voted and acknowledged entries in its last term, so it advances to the next.
-        let term = term + u64::from(lost.is_some());
+        let term = if lost.is_some() { term + 1 } else { term };
         if term > log.hard_state.term {
             log.hard_state.term = term;
             log.hard_state.vote = 0;

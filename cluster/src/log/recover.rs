@@ -130,6 +130,7 @@ impl GroupReplay {
                 return Err(format!("entry {} is not after the log start at {start_index}", entry.index));
             }
 
+            // The log is append-only, so a repeated index means that a new leader replaced those entries.
             while self.entries.back().is_some_and(|last| last.index >= entry.index) {
                 self.entries.pop_back();
             }
@@ -264,6 +265,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
 
     groups.check(&segments)?;
     if let Some(last) = segments.last() {
+        // The newest segment may have no valid record, but its header still continues the sequence.
         metadata.last_sequence = metadata.last_sequence.max(last.header.first_sequence - 1);
     }
 
@@ -274,14 +276,13 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
         torn: tail.as_ref().filter(|tail| tail.torn).map(|tail| (segment_name(tail.segment), tail.offset)),
     };
 
-    let open_receipt = |group| {
-        let mut receipt = ReceiptFile::open(&*disk, directory, group)?;
-        receipt
-            .recover(groups.0.get_mut(&group), metadata.last_sequence, report.torn.is_some())
-            .map(|()| receipt)
-    };
-
-    let receipt = config.replicated_group.map(open_receipt).transpose()?;
+    // The receipt must record a torn tail before `reopen_segments` truncates it.
+    let mut receipt = None;
+    if let Some(group) = config.replicated_group {
+        let mut file = ReceiptFile::open(&*disk, directory, group)?;
+        file.recover(groups.0.get_mut(&group), metadata.last_sequence, report.torn.is_some())?;
+        receipt = Some(file);
+    }
     reopen_segments(&*disk, &segments, tail.as_ref(), &index)?;
     drop(segments);
 
@@ -313,8 +314,9 @@ fn reopen_segments(
     for segment in segments {
         let number = segment.header.number;
         let file = disk.open(&segment.path).map_err(LogError::io("open", &segment.path))?;
-        if let Some(tail) =
-            tail.filter(|tail| tail.segment == number && tail.offset < segment.bytes.len() as u64)
+        if let Some(tail) = tail
+            && tail.segment == number
+            && tail.offset < segment.bytes.len() as u64
         {
             file.set_len(tail.offset).map_err(LogError::io("truncate", &segment.path))?;
             file.sync().map_err(LogError::io("sync", &segment.path))?;

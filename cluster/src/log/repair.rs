@@ -58,6 +58,8 @@ impl<'a> Repair<'a> {
     /// Rewrites the log durably.
     pub fn apply(self) -> Result<(), LogError> {
         let (first, later) = self.suffix.split_first().expect("a planned repair retains a record");
+
+        // Record the new log start before removing the segments that precede it.
         if let Some(last) = later.last() {
             self.rewrite(last, Some(&self.compaction))?;
         }
@@ -65,8 +67,8 @@ impl<'a> Repair<'a> {
         for number in segment_numbers(self.disk, &self.directory)?.take_while(|&number| number < first.number)
         {
             let path = self.directory.join(segment_name(number));
-            let removed = self.disk.remove(&path).and_then(|()| self.disk.sync_dir(&self.directory));
-            removed.map_err(LogError::io("remove", &path))?;
+            self.disk.remove(&path).map_err(LogError::io("remove", &path))?;
+            self.disk.sync_dir(&self.directory).map_err(LogError::io("remove", &path))?;
         }
 
         self.rewrite(first, later.is_empty().then_some(&self.compaction))
@@ -78,6 +80,7 @@ impl<'a> Repair<'a> {
         let first_sequence = segment.records[0].location.sequence;
         let path = self.directory.join(segment_name(number));
         let draft = self.directory.join("repair.tmp");
+
         let header =
             SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.database };
         let mut content = header.encode().to_vec();
@@ -86,17 +89,15 @@ impl<'a> Repair<'a> {
         for (count, record) in (1..).zip(&segment.records) {
             let parts = format::decode_payload(&record.payload)
                 .map_err(|reason| LogError::corrupt(&path, record.location.offset, reason))?;
-            let parts = parts.iter().chain(extra.filter(|_| count == segment.records.len()));
-            format::encode_record(
-                parts,
-                RecordLocation { offset: content.len() as u64, ..record.location },
-                &mut buffer,
-            )
-            .map_err(|bytes| LogError::TooLarge { bytes, limit_bytes: format::PAYLOAD_BYTES_MAX })?;
+            let extra = if count == segment.records.len() { extra } else { None };
+            // The checksum covers the offset, so a record that moves must be encoded again.
+            let location = RecordLocation { offset: content.len() as u64, ..record.location };
+            format::encode_record(parts.iter().chain(extra), location, &mut buffer)
+                .map_err(|bytes| LogError::TooLarge { bytes, limit_bytes: format::PAYLOAD_BYTES_MAX })?;
             content.extend_from_slice(&buffer);
         }
-
         content.extend_from_slice(&segment.tail);
+
         let replace = || {
             let file = self.disk.create(&draft)?;
             file.write_at(0, &content)?;
@@ -119,6 +120,7 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
     let mut suffix = Vec::new();
     let mut next_number = 0;
     let mut next_sequence = 0;
+
     for number in segment_numbers(disk, directory)? {
         let path = directory.join(segment_name(number));
         let bytes = disk.read(&path).map_err(LogError::io("read", &path))?;

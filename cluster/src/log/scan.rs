@@ -94,6 +94,7 @@ fn scan_segment(
     let number = segment.header.number;
     let mut offset = SEGMENT_HEADER_BYTES;
     let mut expected = segment.header.first_sequence;
+
     while next_first.is_none_or(|next| expected < next) {
         match format::decode_record(number, &segment.bytes, offset) {
             Some(record) if record.location.sequence == expected => {
@@ -105,6 +106,7 @@ fn scan_segment(
         }
     }
 
+    // A segment is synced before the next one is created, so only the last one can have a torn write.
     if let Some(next) = next_first {
         if expected < next {
             let reason =

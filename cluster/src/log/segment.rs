@@ -72,6 +72,7 @@ impl SparePool {
         let path = self.path(number);
         let file = self.disk.open(&path).map_err(LogError::io("open", &path))?;
         let file_bytes = file.len().map_err(LogError::io("stat", &path))?;
+
         let mut pool = self.pool();
         pool.next_number = pool.next_number.max(number);
         if file_bytes == segment_bytes {
@@ -95,21 +96,16 @@ impl SparePool {
         assert_eq!(header.version, FORMAT_VERSION, "only the newest version is written");
 
         let spare = self.pool().ready.pop();
-        let (spare_path, file) = match spare {
-            Some(number) => {
-                let path = self.path(number);
-                let file = self.disk.open(&path).map_err(LogError::io("open", &path))?;
-                (path, file)
-            }
-            None => {
-                let path = self.path(self.new_number());
-                let file = self.disk.create(&path).map_err(LogError::io("create", &path))?;
-                (path, file)
-            }
+        let spare_path = self.path(spare.unwrap_or_else(|| self.new_number()));
+        let file = match spare {
+            Some(_) => self.disk.open(&spare_path).map_err(LogError::io("open", &spare_path))?,
+            None => self.disk.create(&spare_path).map_err(LogError::io("create", &spare_path))?,
         };
 
+        // Sync the header before the rename: recovery treats a segment with an invalid header as corrupt.
         file.write_at(0, &header.encode()).map_err(LogError::io("write", &spare_path))?;
         file.sync().map_err(LogError::io("sync", &spare_path))?;
+
         let path = self.directory.join(segment_name(header.number));
         self.disk.rename(&spare_path, &path).map_err(LogError::io("rename", &spare_path))?;
         self.sync_directory()?;
@@ -186,9 +182,12 @@ impl NewSpare {
 
     /// Fills the next step. Returns `None` once the spare is complete and has been added to the pool.
     pub fn fill_step(mut self) -> Result<Option<NewSpare>, LogError> {
+        debug_assert!(self.unwritten.start <= self.unwritten.end, "the spare was filled past its end");
+
         let path = self.spares.path(self.number);
         let Range { start, end } = self.unwritten.clone();
         let to = end.min(start + Self::STEP_BYTES);
+
         write_zeros(&*self.file, start, to).map_err(LogError::io("fill", &path))?;
         self.file.sync().map_err(LogError::io("sync", &path))?;
         if to == end {

@@ -141,6 +141,7 @@ impl LogView {
             let entry = self.recent.pop_front().expect("checked by the loop condition");
             self.recent_bytes -= self.cost(&entry);
         }
+        debug_assert!(!self.recent.is_empty() || self.recent_bytes == 0, "an empty cache has no size");
     }
 
     /// Drops entries up to `index`, which must be covered by a durable snapshot.
@@ -171,6 +172,7 @@ impl LogView {
         self.start_index = meta.index;
         self.start_term = meta.term;
         self.last_index = meta.index;
+
         self.terms.clear();
         self.recent.clear();
         self.recent_bytes = 0;
@@ -306,6 +308,7 @@ impl Storage for LogView {
             };
 
             bytes += (entry.data.len() + ENTRY_WIRE_OVERHEAD_BYTES) as u64;
+            // Raft requires at least one entry, even if it exceeds the limit.
             if bytes > bytes_limit && !entries.is_empty() {
                 break;
             }

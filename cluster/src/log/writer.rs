@@ -168,7 +168,10 @@ impl LogWriter {
             let must_sync = writer.config.durability == Durability::Sync
                 || batch.groups.iter().any(|part| writer.metadata.is_new_vote(part));
             writer.write_record(batch)?;
-            if must_sync && !PlantedBug::NoSync.is_planted() { writer.sync_open() } else { Ok(()) }
+            if must_sync && !PlantedBug::NoSync.is_planted() {
+                writer.sync_open()?;
+            }
+            Ok(())
         })
     }
 
@@ -186,6 +189,8 @@ impl LogWriter {
             writer.sync_open()?;
             writer.sealed_segment = writer.metadata.segments.keys().next_back().copied().unwrap_or(0);
             writer.spares.discard_all();
+
+            // An empty batch opens the next segment, whose first record repeats the state of every group.
             writer.open = None;
             writer.reclaim_due = true;
             writer.write_record(&LogBatch { groups: Vec::new() })?;
@@ -199,6 +204,7 @@ impl LogWriter {
     /// dropped.
     pub fn pin_files(&mut self) -> Result<LogFiles, LogError> {
         self.sync()?;
+
         let LogMetadata { segments, groups, index, .. } = &self.metadata;
         let file = |(&number, segment): (&u64, &SegmentState)| {
             let file = index.file(number).expect("every segment has an open file");
@@ -251,6 +257,7 @@ impl LogWriter {
             self.encode_first(batch)?;
         }
 
+        // Verify the entries only now that the record checksum covers them, so they are never unprotected.
         let mut entries = batch.groups.iter().flat_map(|part| &part.entries);
         if let Some(entry) = entries.find(|entry| checksum::is_corrupt(entry)) {
             return Err(LogError::CorruptEntry(entry.index));
@@ -260,13 +267,14 @@ impl LogWriter {
         let path = self.open_path();
         let open = self.open.as_mut().expect("a segment was opened above");
         let location = Location { segment: open.number, offset: open.offset };
+
         open.append(&mut self.buffer).map_err(LogError::io("write", &path))?;
         self.appended_bytes += self.buffer.len() as u64;
         self.metadata.add_record(location, sequence, open.offset);
 
         for part in &batch.groups {
             self.reclaim_due |= self.metadata.add_part(part, location);
-            for receipt in self.receipt.iter_mut() {
+            if let Some(receipt) = &mut self.receipt {
                 receipt.track(part);
             }
         }
@@ -294,8 +302,8 @@ impl LogWriter {
         location: RecordLocation,
     ) -> Result<(), LogError> {
         format::encode_record(groups, location, &mut self.buffer)
-            .map(|_payload_bytes| ())
-            .map_err(|bytes| LogError::TooLarge { bytes, limit_bytes: PAYLOAD_BYTES_MAX })
+            .map_err(|bytes| LogError::TooLarge { bytes, limit_bytes: PAYLOAD_BYTES_MAX })?;
+        Ok(())
     }
 
     fn next_location(&self) -> RecordLocation {
@@ -326,19 +334,24 @@ impl LogWriter {
             receipt.write(self.synced_sequence)?;
         }
 
-        if self.reclaim_due { self.reclaim() } else { Ok(()) }
+        if self.reclaim_due {
+            self.reclaim()?;
+        }
+        Ok(())
     }
 
     fn rotate(&mut self) -> Result<(), LogError> {
+        // Recovery takes the new segment's header as proof that all earlier records were durable.
         self.sync_open()?;
+
         let number = self.metadata.segments.last_key_value().map_or(1, |(last, _)| last + 1);
         let first_sequence = self.metadata.last_sequence + 1;
         let header =
             SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.config.database };
         let file = self.spares.start_segment(header)?;
-
         self.metadata.index.add_segment(number, file.clone());
         self.metadata.add_segment(number, false);
+
         let path = self.spares.directory().join(segment_name(number));
         let spare_bytes = file.len().map_err(LogError::io("stat", &path))?;
         self.open = Some(OpenSegment { number, file, offset: SEGMENT_HEADER_BYTES, spare_bytes });
@@ -351,6 +364,8 @@ impl LogWriter {
     /// Segments are reclaimed oldest first, with a sync after each, so that the segment numbers on disk stay
     /// consecutive.
     fn reclaim(&mut self) -> Result<(), LogError> {
+        assert_eq!(self.synced_sequence, self.metadata.last_sequence, "the new log start must be durable");
+
         self.reclaim_due = false;
         let Some(open) = self.open.as_ref().map(|open| open.number) else { return Ok(()) };
         while let Some(number) = self.metadata.oldest_obsolete(open) {

@@ -22,7 +22,9 @@ impl Replica {
     pub(super) fn back_off_election_timer(&mut self) {
         let raft = &mut self.node.raft;
         let backoff = &mut self.backoff;
-        let is_new_term = std::mem::replace(&mut backoff.term, raft.term) != raft.term;
+        let is_new_term = backoff.term != raft.term;
+        backoff.term = raft.term;
+
         let has_working_leader = match raft.state {
             StateRole::Leader => raft.commit_to_current_term(),
             _ => raft.leader_id != raft::INVALID_ID,
@@ -32,7 +34,9 @@ impl Replica {
             return;
         }
 
-        backoff.elections = backoff.elections.saturating_add(is_new_term.into());
+        if is_new_term {
+            backoff.elections = backoff.elections.saturating_add(1);
+        }
         backoff.ticks += 1;
 
         // Pre-votes do not back off. Repeating one does not abort an election in progress, and frequent

@@ -34,9 +34,15 @@ fn check(mut bytes: &[u8], message: &Nested) -> Result<(), &'static str> {
         // The library truncates a longer tag, and would then parse a nested message that was not checked.
         let tag = u32::try_from(varint(&mut bytes)?).map_err(|_| "tag is longer than 32 bits")?;
         match tag & 7 {
-            WIRE_VARINT => drop(varint(&mut bytes)?),
-            WIRE_FIXED_64 => drop(take(&mut bytes, 8)?),
-            WIRE_FIXED_32 => drop(take(&mut bytes, 4)?),
+            WIRE_VARINT => {
+                varint(&mut bytes)?;
+            }
+            WIRE_FIXED_64 => {
+                take(&mut bytes, 8)?;
+            }
+            WIRE_FIXED_32 => {
+                take(&mut bytes, 4)?;
+            }
             WIRE_BYTES => {
                 let length = varint(&mut bytes)?;
                 let content = take(&mut bytes, length)?;

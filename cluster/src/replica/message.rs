@@ -84,7 +84,9 @@ impl RaftMessage {
 
     /// Adds checksums to the entries that have none because Raft created them or they were read from disk.
     pub(crate) fn add_checksums(&mut self) {
-        self.0.entries.iter_mut().for_each(checksum::add);
+        for entry in self.0.entries.iter_mut() {
+            checksum::add(entry);
+        }
     }
 
     /// Returns whether this message requests that the recipient take over as leader.
@@ -116,10 +118,12 @@ impl RaftMessage {
     /// pass the message to `Replica::step` until that data is durable on its disk.
     #[must_use]
     pub fn snapshot(&self) -> Option<(SnapshotMeta, Bytes)> {
-        (self.0.msg_type == MessageType::MsgSnapshot).then(|| {
-            let snapshot = self.0.get_snapshot();
-            (snapshot_meta(snapshot.get_metadata()), snapshot.data.clone())
-        })
+        if self.0.msg_type != MessageType::MsgSnapshot {
+            return None;
+        }
+
+        let snapshot = self.0.get_snapshot();
+        Some((snapshot_meta(snapshot.get_metadata()), snapshot.data.clone()))
     }
 
     /// Returns the index and term of each entry that this message shows to be in the sender's log.
@@ -138,6 +142,7 @@ impl RaftMessage {
     pub(super) fn check(&self, member: u64, term: u64, last_index: u64) -> Result<(), MessageError> {
         let message = &self.0;
         let reject = |reason| Err(MessageError::Rejected { from: message.from, reason });
+
         if message.to != member || message.from == member || message.from == 0 {
             return reject("invalid sender or recipient");
         }
@@ -156,14 +161,13 @@ impl RaftMessage {
                 let consecutive = (message.index + 1..)
                     .zip(message.entries.iter())
                     .all(|(index, entry)| entry.index == index);
-                let known_kinds =
-                    message.entries.iter().all(|entry| entry.entry_type != EntryType::EntryConfChange);
-
-                match (consecutive, known_kinds) {
-                    (true, true) => Ok(()),
-                    (false, _) => reject("its entries are not consecutive"),
-                    (_, false) => reject("unsupported entry type"),
+                if !consecutive {
+                    return reject("its entries are not consecutive");
                 }
+                if message.entries.iter().any(|entry| entry.entry_type == EntryType::EntryConfChange) {
+                    return reject("unsupported entry type");
+                }
+                Ok(())
             }
             MessageType::MsgHeartbeat if message.term >= term && message.commit > last_index => {
                 Err(MessageError::LostEntries { commit: message.commit, last_index })

@@ -145,7 +145,8 @@ impl Replica {
     /// Returns the leader's member ID, if known.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
-        Some(self.node.raft.leader_id).filter(|&leader| leader != 0)
+        let leader = self.node.raft.leader_id;
+        (leader != raft::INVALID_ID).then_some(leader)
     }
 
     /// Returns the membership as of the last delivered entry.
@@ -321,6 +322,7 @@ impl Replica {
     pub fn step(&mut self, message: RaftMessage) -> Result<(), MessageError> {
         message.check(self.member, self.term(), self.last_index())?;
         if message.0.msg_type == MessageType::MsgRequestPreVote {
+            // A pre-vote carries the term that the sender would campaign in, one above its current term.
             self.pre_voters_term = self.pre_voters_term.max(message.0.term - 1);
         }
 

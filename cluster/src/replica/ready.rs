@@ -65,20 +65,22 @@ impl Replica {
 
     fn handle_ready(&mut self, mut ready: Ready, out: &mut Outbox) {
         let number = ready.number();
-        let mut snapshot_index = None;
-        if !ready.snapshot().is_empty() {
-            snapshot_index = Some(self.install_snapshot(&ready, out));
-        }
+        let snapshot_index =
+            if ready.snapshot().is_empty() { None } else { Some(self.install_snapshot(&ready, out)) };
         out.reads.extend(ready.take_read_states().iter().map(read_ready));
+
+        // raft-rs reads these back from its storage as soon as the `Ready` is advanced.
         if let Some(hard_state) = ready.hs() {
             self.node.mut_store().set_hard_state(hard_state.clone());
         }
         let entries = ready.take_entries();
         self.appended_bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
         self.node.mut_store().append(entries.iter().cloned());
+
         let committed = ready.take_committed_entries();
         let messages = ready.take_messages();
         let persisted_messages = ready.take_persisted_messages();
+
         // Once a membership change is active, the new members can form a quorum by themselves. Persist its
         // commit index first, so that a restart cannot revert to the old membership.
         let first_change = committed.iter().position(|entry| entry.entry_type != EntryType::EntryNormal);
@@ -95,15 +97,19 @@ impl Replica {
                 ..Unpersisted::default()
             });
         }
+
         let hold_committed = self.outstanding.holds_committed();
         let hold_messages = self.vote_unpersisted.is_some();
         let Some(last) = self.outstanding.last_mut() else {
+            // Everything is durable, so nothing has to wait.
             self.node.on_persist_ready(number);
+            debug_assert!(first_change.is_none(), "a membership change waits for its append");
             out.messages.extend(messages.into_iter().chain(persisted_messages).map(RaftMessage));
             self.deliver(committed, out);
             return;
         };
         last.up_to = number;
+
         // A heartbeat response acknowledges no entries. Send it immediately, so that a slow disk does not
         // look like a failed member.
         let can_send_now =
@@ -111,6 +117,7 @@ impl Replica {
         let (immediate, deferred): (Vec<_>, Vec<_>) = persisted_messages.into_iter().partition(can_send_now);
         out.messages.extend(immediate.into_iter().map(RaftMessage));
         last.messages.extend(deferred);
+
         if hold_messages {
             // A sole voter becomes leader before its vote is durable. Its messages to learners must wait for
             // the vote.
@@ -118,6 +125,8 @@ impl Replica {
         } else {
             out.messages.extend(messages.into_iter().map(RaftMessage));
         }
+
+        // Entries are delivered in order, so all that follow a held entry must wait too.
         let mut deliverable = committed;
         if hold_committed {
             last.committed.append(&mut deliverable);
@@ -165,25 +174,19 @@ impl Replica {
 
     fn deliver_new(&mut self, committed: impl Iterator<Item = Entry>, out: &mut Outbox) {
         for entry in committed {
+            debug_assert!(entry.index > self.delivered_index, "entries are delivered once, in order");
             self.delivered_index = entry.index;
+
             let position = Position { term: entry.term, index: entry.index };
-            let entry = match entry.entry_type {
-                EntryType::EntryNormal if entry.data.is_empty() => {
-                    CommittedEntry { position, data: Bytes::new(), kind: EntryKind::Empty }
-                }
-                EntryType::EntryNormal => {
-                    CommittedEntry { position, data: entry.data, kind: EntryKind::Block }
-                }
+            let (kind, data) = match entry.entry_type {
+                EntryType::EntryNormal if entry.data.is_empty() => (EntryKind::Empty, Bytes::new()),
+                EntryType::EntryNormal => (EntryKind::Block, entry.data),
                 EntryType::EntryConfChangeV2 | EntryType::EntryConfChange => {
                     self.change_members(&entry.data);
-                    CommittedEntry {
-                        position,
-                        data: Bytes::new(),
-                        kind: EntryKind::Members(self.members.clone()),
-                    }
+                    (EntryKind::Members(self.members.clone()), Bytes::new())
                 }
             };
-            out.committed.push(entry);
+            out.committed.push(CommittedEntry { position, data, kind });
         }
     }
 
@@ -204,6 +207,7 @@ impl Replica {
         if leader_term == self.reported_leader_term {
             return;
         }
+
         if let Some(term) = self.reported_leader_term {
             out.role_changes.push(RoleChange::SteppedDown { term });
         }

@@ -47,18 +47,16 @@ impl Replica {
     /// cluster without a leader for an election timeout.
     pub(crate) fn reelection_request(&self, RaftMessage(message): &RaftMessage) -> Option<RaftMessage> {
         let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
-        (is_from_leader && message.term < self.term() && self.leader().is_none()).then(|| {
-            let from = self.member;
-            let to = message.from;
-            let term = self.term();
+        if !is_from_leader || message.term >= self.term() || self.leader().is_some() {
+            return None;
+        }
 
-            RaftMessage(Message {
-                msg_type: MessageType::MsgTimeoutNow,
-                from,
-                to,
-                term,
-                ..Message::default()
-            })
-        })
+        Some(RaftMessage(Message {
+            msg_type: MessageType::MsgTimeoutNow,
+            from: self.member,
+            to: message.from,
+            term: self.term(),
+            ..Message::default()
+        }))
     }
 }

@@ -92,8 +92,10 @@ pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Res
     let group = recovered.group;
     let state = &recovered.state;
     let Some(start) = &state.start else {
-        let missing = |snapshot: &SnapshotMeta| StartError::LogMissing { group, snapshot: snapshot.index };
-        return snapshot.map_or(Ok(()), |snapshot| Err(missing(snapshot)));
+        return match snapshot {
+            Some(snapshot) => Err(StartError::LogMissing { group, snapshot: snapshot.index }),
+            None => Ok(()),
+        };
     };
 
     if applied_index(start, snapshot) < start.index {
@@ -111,10 +113,13 @@ pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Res
 
     // A snapshot from a new leader may replace a deposed leader's uncommitted entries.
     let may_be_replaced = !snapshot.members.is_single_member() && index > state.hard_state.commit;
-    match state.term_of(index).filter(|&log_term| log_term != snapshot_term && !may_be_replaced) {
-        Some(log_term) => Err(StartError::TermsDiffer { group, index, log_term, snapshot_term }),
-        None => Ok(()),
+    if let Some(log_term) = state.term_of(index)
+        && log_term != snapshot_term
+        && !may_be_replaced
+    {
+        return Err(StartError::TermsDiffer { group, index, log_term, snapshot_term });
     }
+    Ok(())
 }
 
 /// Returns the state machine's initial applied index: that of the snapshot, or else the founding index.
@@ -138,14 +143,16 @@ impl Replica {
         snapshot: Option<&SnapshotMeta>,
         seed: u64,
     ) -> Result<Self, StartError> {
-        let initial = InitialState::from(config, recovered, snapshot)?;
+        let initial = InitialState::recover(config, recovered, snapshot)?;
         let members = initial.members.clone();
         let logged_vote = (initial.view.hard_state().term, initial.view.hard_state().vote);
+
         let config_error =
             |error: raft::Error| StartError::Config { group: config.group, reason: error.to_string() };
         let logger = Logger::root(Discard, o!());
         let node =
             RawNode::new(&config.to_raft(initial.applied), initial.view, &logger).map_err(config_error)?;
+
         let mut replica = Self {
             group: config.group,
             member: config.member,
@@ -183,7 +190,7 @@ struct InitialState {
 }
 
 impl InitialState {
-    fn from(
+    fn recover(
         config: &GroupConfig,
         recovered: RecoveredGroup,
         snapshot: Option<&SnapshotMeta>,

@@ -93,7 +93,7 @@ fn exchange(peers: &mut [Peer]) {
             if let Some(receiver) = peers.iter_mut().find(|peer| peer.replica.member() == to) {
                 receiver.replica.step(message).unwrap();
             }
-            if let Some(sender) = peers.iter_mut().find(|peer| peer.replica.member() == from && is_snapshot) {
+            if is_snapshot && let Some(sender) = peers.iter_mut().find(|peer| peer.replica.member() == from) {
                 sender.replica.report_snapshot(to, true);
             }
         }
@@ -196,12 +196,11 @@ fn deposed_sole_voter_campaigns_only_after_log_is_durable() {
     let request = raft::eraftpb::Message { msg_type, from: 9, to: 1, term: 3, ..Default::default() };
     peer.replica.step(RaftMessage(request)).unwrap();
     peer.replica.campaign();
-
     for _ in 0..100 {
         peer.replica.tick();
     }
-
     assert!(!peer.replica.is_leader());
+
     peer.settle();
     for _ in 0..100 {
         peer.replica.tick();
@@ -265,6 +264,7 @@ fn membership_change_applies_only_when_commit_is_durable() {
         peer.replica.propose_members(&[MemberChange::AddVoter(3)]),
         Err(ProposeError::MembersChanging)
     );
+
     peer.replica.propose(block("behind")).unwrap();
     peer.poll();
     let entries = std::mem::take(&mut peer.out.appends);
@@ -273,8 +273,10 @@ fn membership_change_applies_only_when_commit_is_durable() {
     peer.poll();
     assert!(peer.blocks().is_empty(), "later entries wait for the membership change");
     assert_eq!(peer.replica.members().voters, [1]);
+
     let commit = peer.out.appends.first().and_then(|part| part.hard_state.clone()).unwrap();
     assert!(commit.commit >= peer.replica.last_index() - 1, "the pending append includes the commit index");
+
     peer.write();
     assert_eq!(peer.replica.members().voters, [1, 2]);
     assert_eq!(peer.blocks(), [b"behind"]);
@@ -296,14 +298,17 @@ fn new_member_catches_up_by_snapshot_and_becomes_voter() {
         peers[0].replica.propose(block(text)).unwrap();
         peers[0].settle();
     }
+
     peers[0].replica.propose_members(&[MemberChange::AddLearner(2)]).unwrap();
     peers[0].settle();
     let index = peers[0].replica.applied_index();
     let members = peers[0].replica.members().clone();
     assert_eq!((members.voters.clone(), members.learners.clone()), (vec![1], vec![2]));
+
     let meta = SnapshotMeta { index, term: 2, members };
     peers[0].replica.set_snapshot(&meta, block("state"));
     peers[0].replica.compact(&meta);
+
     peers.push(Peer::new(2, &[]));
     for _ in 0..30 {
         for peer in peers.iter_mut() {
@@ -311,9 +316,11 @@ fn new_member_catches_up_by_snapshot_and_becomes_voter() {
         }
         exchange(&mut peers);
     }
+
     let installed = peers[1].out.snapshot_to_install.take().unwrap();
     assert_eq!((installed.meta, installed.manifest), (meta, block("state")));
     assert_eq!(peers[1].replica.applied_index(), index);
+
     peers[0].replica.propose_members(&[MemberChange::AddVoter(2)]).unwrap();
     exchange(&mut peers);
     peers[0].replica.propose(block("d")).unwrap();
@@ -430,7 +437,6 @@ fn invalid_messages_are_rejected() {
     no_term.0.term = 0;
     let mut misaddressed = message_of(MessageType::MsgHeartbeat);
     misaddressed.0.to = 2;
-
     let mut gap = message_of(MessageType::MsgAppend);
     gap.0.entries = vec![Entry { index: 9, ..Entry::default() }].into();
     let mut overflowing = message_of(MessageType::MsgAppend);
@@ -489,9 +495,11 @@ proptest! {
             msg_type: MessageType::MsgAppend, from: 2, to: 1, term: 2, index: 4, entries: entries.into(),
             ..Message::default()
         });
+
         let mut bytes = Vec::new();
         whole.encode(&mut bytes);
         prop_assert_eq!(RaftMessage::decode(&Bytes::from(bytes.clone())), Ok(whole));
+
         for (position, value) in changes {
             let position = position.index(bytes.len());
             bytes[position] = value;

@@ -46,16 +46,17 @@ struct Stream<'a> {
 impl Stream<'_> {
     fn check(&mut self) -> Result<SnapshotHeader, Failure> {
         let header = self.array::<FILE_HEADER_BYTES>()?;
-        let sections_at = (FILE_HEADER_BYTES + format::head_bytes(&header)).next_multiple_of(ALIGN as usize);
+        let sections_offset =
+            (FILE_HEADER_BYTES + format::head_bytes(&header)).next_multiple_of(ALIGN as usize);
         let mut file = header.to_vec();
 
         // The declared length is untrusted, so allocate only as the data arrives.
-        let head_bytes = (sections_at - FILE_HEADER_BYTES) as u64;
+        let head_bytes = (sections_offset - FILE_HEADER_BYTES) as u64;
         self.offset += (&mut *self.source).take(head_bytes).read_to_end(&mut file)? as u64;
         let (head, _) = format::decode_head(&Bytes::from(file))?;
+
         let mut sections = 0;
         let mut headers_crc = crc32c::crc32c(&header);
-
         loop {
             let start = self.array::<SECTION_HEADER_BYTES>()?;
             if format::is_footer(&start) {
@@ -64,17 +65,16 @@ impl Stream<'_> {
                 self.fill(&mut footer[SECTION_HEADER_BYTES..])?;
                 format::check_footer(&footer, self.offset, sections, headers_crc)?;
 
-                return if self.source.read(&mut [0])? == 0 {
-                    Ok(head)
-                } else {
-                    Err(SnapshotFormatError::from("unexpected data after the footer").into())
-                };
+                if self.source.read(&mut [0])? != 0 {
+                    return Err(SnapshotFormatError::from("unexpected data after the footer").into());
+                }
+                return Ok(head);
             }
 
-            let at = self.offset - SECTION_HEADER_BYTES as u64;
-            let section = format::decode_section_header(&start, at)?;
+            let offset = self.offset - SECTION_HEADER_BYTES as u64;
+            let section = format::decode_section_header(&start, offset)?;
             if self.crc(section.data_bytes)? != section.data_crc {
-                return Err(section.checksum_error(at).into());
+                return Err(section.checksum_error(offset).into());
             }
 
             sections += 1;

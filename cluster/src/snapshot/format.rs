@@ -9,7 +9,7 @@ use rkyv::{Archive, Serialize};
 use tollgate_disk::DataFile;
 
 use super::{Section, SnapshotHeader};
-use crate::log::{Membership, SnapshotMeta};
+use crate::log::{Membership, SnapshotMeta, read_u32, read_u64};
 use crate::{DatabaseId, FORMAT_VERSION, UnsupportedVersion, check_version};
 
 pub(super) const FILE_HEADER_BYTES: usize = 24;
@@ -201,6 +201,7 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
     let (files, head) = decode_data_files(head).ok_or("the list of data files is truncated")?;
     let archive = rkyv::access::<ArchivedSnapshotHeadV1<'static>, rancor::Error>(head)
         .map_err(|error| format!("the metadata is not a valid SnapshotHeadV1: {error}"))?;
+
     let numbers = |members: &rkyv::vec::ArchivedVec<rkyv::rend::unaligned::u64_ule>| {
         members.iter().map(|member| member.to_native()).collect::<Vec<u64>>()
     };
@@ -243,20 +244,20 @@ fn decode_data_files(head: &[u8]) -> Option<(Vec<DataFile>, &[u8])> {
 
 /// Decodes the section at `offset` and returns it with the offset of the next one.
 fn decode_section(file: &Bytes, offset: usize, end: usize) -> Result<(Section, usize), SnapshotFormatError> {
-    let data_at = offset + SECTION_HEADER_BYTES;
-    if data_at > end {
+    let data_start = offset + SECTION_HEADER_BYTES;
+    if data_start > end {
         return Err(format!("the section at offset {offset} is truncated").into());
     }
 
-    let header = decode_section_header(&file[offset..data_at], offset as u64)?;
+    let header = decode_section_header(&file[offset..data_start], offset as u64)?;
     let kind = header.kind;
     let data_end = usize::try_from(header.data_bytes)
         .ok()
-        .and_then(|data_bytes| data_at.checked_add(data_bytes))
+        .and_then(|data_bytes| data_start.checked_add(data_bytes))
         .filter(|&data_end| data_end <= end)
         .ok_or_else(|| format!("the section of kind {kind} at offset {offset} is longer than the file"))?;
 
-    let data = file.slice(data_at..data_end);
+    let data = file.slice(data_start..data_end);
     if crc32c::crc32c(&data) != header.data_crc {
         return Err(header.checksum_error(offset as u64));
     }
@@ -290,14 +291,6 @@ pub(super) fn decode_section_header(
     let kind = read_u32(header, 4);
     let data_bytes = read_u64(header, 8);
     Ok(SectionHeader { kind, data_bytes, data_crc: read_u32(header, 16) })
-}
-
-fn read_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("slice has 4 bytes"))
-}
-
-fn read_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("slice has 8 bytes"))
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub fn open_latest(
     let indexes = list_indexes(disk, directory, group)?;
     for index in indexes.into_iter().filter(|&index| index < below) {
         let opened = open_file(disk, &directory.join(file_name(group, index))).and_then(|snapshot| {
-            if (snapshot.head.group, snapshot.head.meta.index) == (group, index) {
+            if snapshot.head.group == group && snapshot.head.meta.index == index {
                 return Ok(snapshot);
             }
             let reason = "the group or index in the metadata does not match the file name".to_owned();

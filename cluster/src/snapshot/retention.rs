@@ -55,10 +55,10 @@ impl RetainedSnapshots {
         }
 
         self.snapshots.sort_by_key(|meta| std::cmp::Reverse(meta.index));
+
         self.snapshots.truncate(RETAINED_MAX);
         let names = disk.list(directory).map_err(SnapshotError::io("list", directory))?;
         let mut removed = false;
-
         for name in names.iter().filter(|name| self.is_obsolete(name, replaced.is_some())) {
             let path = directory.join(name);
             disk.remove(&path).map_err(SnapshotError::io("remove", &path))?;

@@ -37,7 +37,7 @@ pub struct SnapshotWriter<'a> {
 }
 
 struct OpenSection {
-    header_at: u64,
+    header_offset: u64,
     kind: u32,
     data_bytes: u64,
     data_crc: u32,
@@ -53,10 +53,11 @@ impl<'a> SnapshotWriter<'a> {
         throttle: &'a mut WriteThrottle<'a>,
     ) -> Result<Self, SnapshotError> {
         disk.create_dir(directory).map_err(SnapshotError::io("create", directory))?;
-        let path = directory.join(file_name(head.group, head.meta.index));
         let name = file_name(head.group, head.meta.index);
+        let path = directory.join(&name);
         let stem = name.strip_suffix(SUFFIX).expect("snapshot file names end with the suffix");
         let unfinished_path = directory.join(format!("{stem}{UNFINISHED_SUFFIX}"));
+
         let file = disk.create(&unfinished_path).map_err(SnapshotError::io("create", &unfinished_path))?;
         let buffer = format::encode_head(head);
         let headers_crc = crc32c::crc32c(&buffer[..FILE_HEADER_BYTES]);
@@ -81,8 +82,11 @@ impl<'a> SnapshotWriter<'a> {
     /// Ends the current section, if any, and starts a new one.
     pub fn section(&mut self, kind: u32) -> Result<(), SnapshotError> {
         self.end_section()?;
-        let header_at = self.offset + self.buffer.len() as u64;
-        self.section = Some(OpenSection { header_at, kind, data_bytes: 0, data_crc: 0 });
+
+        // Reserve the header. `end_section` fills it in once the length and checksum are known.
+        let header_offset = self.written_bytes();
+        debug_assert!(header_offset.is_multiple_of(ALIGN), "sections start at aligned offsets");
+        self.section = Some(OpenSection { header_offset, kind, data_bytes: 0, data_crc: 0 });
         self.buffer.extend_from_slice(&[0u8; SECTION_HEADER_BYTES]);
         Ok(())
     }
@@ -96,6 +100,7 @@ impl<'a> SnapshotWriter<'a> {
         let section = self.section.as_mut().expect("a section is open");
         section.data_bytes += bytes.len() as u64;
         section.data_crc = crc32c::crc32c_append(section.data_crc, bytes);
+
         while self.buffer.len() + bytes.len() >= CHUNK_BYTES {
             let (chunk, rest) =
                 bytes.split_at(CHUNK_BYTES.saturating_sub(self.buffer.len()).min(bytes.len()));
@@ -124,6 +129,7 @@ impl<'a> SnapshotWriter<'a> {
         self.flush()?;
         self.sync()?;
 
+        // Verify before renaming, because the rename may replace an intact snapshot at the same index.
         let written = open_file(&*self.disk, &self.unfinished_path)?;
         self.disk
             .rename(&self.unfinished_path, &self.path)
@@ -141,14 +147,16 @@ impl<'a> SnapshotWriter<'a> {
         let header = format::encode_section_header(section.kind, section.data_bytes, section.data_crc);
         self.headers_crc = crc32c::crc32c_append(self.headers_crc, &header);
         self.sections += 1;
-        if let Some(at) = section.header_at.checked_sub(self.offset) {
-            let at = at as usize;
-            self.buffer[at..at + SECTION_HEADER_BYTES].copy_from_slice(&header);
+
+        // The header of a small section is still in the buffer.
+        if let Some(start) = section.header_offset.checked_sub(self.offset) {
+            let start = start as usize;
+            self.buffer[start..start + SECTION_HEADER_BYTES].copy_from_slice(&header);
             return Ok(());
         }
 
         self.file
-            .write_at(section.header_at, &header)
+            .write_at(section.header_offset, &header)
             .map_err(SnapshotError::io("write", &self.unfinished_path))
     }
 

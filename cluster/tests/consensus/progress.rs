@@ -34,7 +34,8 @@ impl Node {
         }
 
         if faults.now_ms.is_multiple_of(PROGRESS_CHECK_MS) {
-            consensus.check_progress(&MONITORED.map(|it| (it, faults.stalled != Some(it))));
+            consensus
+                .check_progress(&MONITORED.map(|component| (component, faults.stalled != Some(component))));
             if let Some(leader_epoch) = consensus.leader_epoch() {
                 consensus.request_read_index(leader_epoch);
                 consensus.propose(leader_epoch, "a round".into());
@@ -57,7 +58,9 @@ impl Node {
 impl Nodes {
     fn load(&mut self, seconds: u64) {
         for _ in 0..seconds * SECOND {
-            self.0.iter_mut().for_each(Node::step_under_load);
+            for node in &mut self.0 {
+                node.step_under_load();
+            }
             self.exchange();
         }
     }

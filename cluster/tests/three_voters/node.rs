@@ -86,12 +86,14 @@ impl Running {
             Err(log::LogError::Io { .. }) if disk.is_crashed() => return None,
             opened => opened.unwrap(),
         };
+
         let snapshot =
             latest.snapshot.map(|snapshot| (snapshot.head.meta, snapshot.sections[0].data.clone()));
         let meta = snapshot.as_ref().map(|(meta, _)| meta);
         let config =
             GroupConfig { recent_bytes_max: 2000, ..GroupConfig::new(GROUP, member, voters.to_vec()) };
         let replica = Replica::new(&config, opened.take_group(GROUP), meta, seed).unwrap();
+
         let mut running = Self {
             applied_index: replica.applied_index(),
             committed_index: replica.committed_index(),
@@ -175,7 +177,8 @@ impl Running {
         let state = encode_state(&self.applied);
         let Some(previous) = write_snapshot(disk, &mut self.retained, &meta, &state) else { return false };
         self.replica.set_snapshot(&meta, state);
-        if let Some(compact_to) = if to_newest { Some(meta) } else { previous } {
+        let compact_to = if to_newest { Some(meta) } else { previous };
+        if let Some(compact_to) = compact_to {
             self.replica.compact(&compact_to);
         }
 

@@ -119,7 +119,8 @@ impl World {
         }
 
         if self.chance(0.004) {
-            return self.power_cut(member);
+            self.power_cut(member);
+            return;
         }
         if self.chance(0.01) {
             let operation = self.members[member].disk.operations() + self.random.random_range(1..6);
@@ -197,7 +198,9 @@ impl World {
     fn drop_message(&mut self, position: usize) {
         let message = self.network.swap_remove(position);
         let sender = self.members[message.from() as usize - 1].running.as_mut();
-        if let (Some(sender), true) = (sender, message.snapshot().is_some()) {
+        if let Some(sender) = sender
+            && message.snapshot().is_some()
+        {
             sender.replica.report_snapshot(message.to(), false);
         }
     }
@@ -224,9 +227,10 @@ impl World {
             }
         }
 
-        if let (Some(sender), true) = (self.members[from].running.as_mut(), is_snapshot) {
+        let Some(sender) = &mut self.members[from].running else { return };
+        if is_snapshot {
             sender.replica.report_snapshot(message.to(), received);
-        } else if let (Some(sender), false) = (self.members[from].running.as_mut(), reachable) {
+        } else if !reachable {
             sender.replica.report_unreachable(message.to());
         }
     }

@@ -91,6 +91,7 @@ proptest! {
     fn record_is_invalid_at_another_location(groups in groups()) {
         let segment = segment_of(&groups);
         prop_assert!(decode_record(LOCATION.segment + 1, &segment, LOCATION.offset).is_none());
+
         let mut moved = vec![0u8; 8];
         moved.extend_from_slice(&segment);
         prop_assert!(decode_record(LOCATION.segment, &moved.into(), LOCATION.offset + 8).is_none());
@@ -111,6 +112,7 @@ proptest! {
             let position = position.index(payload.len());
             payload[position] = value;
         }
+
         let _ = decode_payload(&payload.clone().into());
         payload.truncate(cut.index(payload.len()));
         let _ = decode_payload(&payload.into());
