@@ -97,9 +97,10 @@ impl Disk for RealDisk {
 
         if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
             self.create_dir(parent)?;
-            match fs::create_dir(directory) {
-                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-                _ => {}
+            if let Err(error) = fs::create_dir(directory)
+                && error.kind() != io::ErrorKind::AlreadyExists
+            {
+                return Err(error);
             }
             self.sync_dir(parent)
         } else {

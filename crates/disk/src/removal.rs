@@ -26,19 +26,19 @@ const PASS_PAUSE: Duration = Duration::from_millis(100);
 /// the file.
 static QUEUE: LazyLock<Sender<File>> = LazyLock::new(|| {
     let (queue, files) = channel();
-    drop(thread::Builder::new().name("removal".to_owned()).spawn(move || run(&files)));
+    let _ = thread::Builder::new().name("removal".to_owned()).spawn(move || run(&files));
     queue
 });
 
 /// Unlinks a file. Existing descriptors and mappings can still read all of it.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let is_large = fs::symlink_metadata(path)?.len() > STEP_BYTES;
-    let file = is_large.then(|| OpenOptions::new().write(true).open(path).ok()).flatten();
+    let file = if is_large { OpenOptions::new().write(true).open(path).ok() } else { None };
     let file = file.filter(|file| free_bytes(file).is_some());
     fs::remove_file(path)?;
 
-    for file in file {
-        drop(QUEUE.send(file));
+    if let Some(file) = file {
+        let _ = QUEUE.send(file);
     }
 
     Ok(())
@@ -54,7 +54,8 @@ fn run(queue: &Receiver<File>) {
         files.retain(|file| {
             // Skip the pauses when the disk is nearly full: free space matters more than log latency.
             let can_throttle = free_bytes(file).is_some_and(|free_bytes| free_bytes / 4 > waiting_bytes);
-            let outcome = shrink(file, || park_timeout(STEP_PAUSE * u32::from(can_throttle)));
+            let pause = if can_throttle { STEP_PAUSE } else { Duration::ZERO };
+            let outcome = shrink(file, || park_timeout(pause));
             // After any other error the file is closed, which frees it at once.
             outcome.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
         });
@@ -105,13 +106,15 @@ fn require_exclusive_access(file: &File) -> io::Result<()> {
 #[allow(unsafe_code, reason = "the standard library does not expose `fstatfs`")]
 fn free_bytes(file: &File) -> Option<u64> {
     let mut stats = MaybeUninit::<libc::statfs>::zeroed();
-    // SAFETY: `stats` is a writable `statfs`. That plain C struct is valid when zeroed, so `assume_init` is
-    // sound even if the call fails.
-    let (outcome, stats) =
-        unsafe { (libc::fstatfs(file.as_raw_fd(), stats.as_mut_ptr()), stats.assume_init()) };
+    // SAFETY: `stats` is a writable `statfs`.
+    if unsafe { libc::fstatfs(file.as_raw_fd(), stats.as_mut_ptr()) } != 0 {
+        return None;
+    }
+    // SAFETY: `statfs` is a plain C struct, which was zeroed and then filled in by the call.
+    let stats = unsafe { stats.assume_init() };
+
     let supported_types = [libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC, libc::BTRFS_SUPER_MAGIC];
-    (outcome == 0 && supported_types.contains(&stats.f_type))
-        .then(|| stats.f_bavail.saturating_mul(stats.f_bsize as u64))
+    supported_types.contains(&stats.f_type).then(|| stats.f_bavail.saturating_mul(stats.f_bsize as u64))
 }
 
 #[cfg(test)]
@@ -129,7 +132,8 @@ mod tests {
         if free_bytes(&file).is_none() {
             // The test harness would capture and hide the output of `eprintln!`.
             let notice = b"skipped: the incremental file removal test does not support this file system\n";
-            return io::Write::write_all(&mut io::stderr(), notice).unwrap();
+            io::Write::write_all(&mut io::stderr(), notice).unwrap();
+            return;
         }
 
         let lengths = || {
