@@ -143,7 +143,14 @@ impl Engine for LsmEngine {
         let path =
             self.files.directory.join(TREES).join(format!("{partition:08x}-{:016x}", self.files.new_id()));
         let path = std::path::absolute(path)?;
-        Ok(Arc::new(self.open_in(&path, partition, files).inspect_err(|_| _ = fs::remove_dir_all(&path))?))
+
+        match self.open_in(&path, partition, files) {
+            Ok(tree) => Ok(Arc::new(tree)),
+            Err(error) => {
+                let _ = fs::remove_dir_all(&path);
+                Err(error)
+            }
+        }
     }
 
     fn cached_bytes(&self) -> u64 {

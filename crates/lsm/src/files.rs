@@ -45,8 +45,13 @@ impl DataFiles {
     /// Creates a handle without accessing the disk. New files are numbered from `first_id`, which must be
     /// random so that no two processes use the same ID.
     pub fn new(disk: Arc<dyn Disk>, directory: PathBuf, first_id: u64) -> Arc<DataFiles> {
-        let (counters, leases) = Default::default();
-        Arc::new(DataFiles { disk, directory, counters, next_id: first_id.into(), leases })
+        Arc::new(DataFiles {
+            disk,
+            directory,
+            counters: Counters::default(),
+            next_id: first_id.into(),
+            leases: Mutex::default(),
+        })
     }
 
     pub(crate) fn new_id(&self) -> u64 {
@@ -87,10 +92,11 @@ impl DataFiles {
         let path = self.path(partition, entry.id);
         let written =
             self.disk.create(&path).and_then(|file| file.write_at(0, content).and_then(|()| file.sync()));
-
         written.map_err(|error| describe("write", &path, &error))?;
+
         verify(&*self.disk, &path, entry)?;
-        self.disk.sync_dir(&self.directory).map(|()| entry)
+        self.disk.sync_dir(&self.directory)?;
+        Ok(entry)
     }
 }
 
@@ -124,11 +130,15 @@ pub(crate) fn open_complete(
 pub(crate) fn checksum(file: &dyn DiskFile, copy: &mut dyn io::Write) -> io::Result<u32> {
     let bytes = file.len()?;
     let mut buffer = Vec::new();
-    (0..bytes).step_by(CHUNK_BYTES as usize).try_fold(0, |crc, offset| {
+    let mut crc = 0;
+
+    for offset in (0..bytes).step_by(CHUNK_BYTES as usize) {
         buffer.resize(CHUNK_BYTES.min(bytes - offset) as usize, 0);
         file.read_at(offset, &mut buffer)?;
-        copy.write_all(&buffer).map(|()| crc32c::crc32c_append(crc, &buffer))
-    })
+        copy.write_all(&buffer)?;
+        crc = crc32c::crc32c_append(crc, &buffer);
+    }
+    Ok(crc)
 }
 
 pub(crate) fn describe(operation: &str, path: &Path, error: &io::Error) -> io::Error {

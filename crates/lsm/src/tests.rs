@@ -45,7 +45,8 @@ fn read(
 }
 
 fn check(tree: &dyn DiskView, model: &Model, from: u32, to: u32) {
-    let mut expected: Vec<_> = model.range(key(from)..key(to)).map(|(k, v)| [k.clone(), v.clone()]).collect();
+    let mut expected: Vec<_> =
+        model.range(key(from)..key(to)).map(|(key, value)| [key.clone(), value.clone()]).collect();
     assert_eq!(read(tree, from, to, Direction::Forward).unwrap(), expected);
 
     expected.reverse();
@@ -57,14 +58,15 @@ fn check(tree: &dyn DiskView, model: &Model, from: u32, to: u32) {
 #[test]
 fn views_and_checkpoints_match_their_model_during_compaction() {
     let directory = tempfile::tempdir().unwrap();
-    let rng = &mut SmallRng::seed_from_u64(1);
+    let mut rng = SmallRng::seed_from_u64(1);
     let (files, engine, mut tree) = open(directory.path(), || Ok(()));
     let mut model = Model::new();
     let mut versions = Vec::new();
 
     for round in 0..40 {
-        let [put, deleted] = [(); 2].map(|()| rng.random_range(0..10_000));
-        let mut batch = puts((put..put + 2_000).step_by(1 + round % 3), rng);
+        let put = rng.random_range(0..10_000);
+        let deleted = rng.random_range(0..10_000);
+        let mut batch = puts((put..put + 2_000).step_by(1 + round % 3), &mut rng);
         batch.extend((deleted..deleted + 400).map(|number| (key(number), (number % 9 == 0).then(Vec::new))));
 
         let list = std::thread::scope(|scope| {
@@ -74,8 +76,10 @@ fn views_and_checkpoints_match_their_model_during_compaction() {
         });
 
         for (key, value) in batch {
-            model.remove(&key);
-            model.extend(value.map(|value| (key, value)));
+            match value {
+                Some(value) => model.insert(key, value),
+                None => model.remove(&key),
+            };
         }
 
         if round == 20 {
@@ -120,9 +124,9 @@ fn reads_are_exact_at_every_block_and_filter_boundary() {
 #[test]
 fn mass_deletion_is_compacted_away() {
     let directory = tempfile::tempdir().unwrap();
-    let rng = &mut SmallRng::seed_from_u64(1);
+    let mut rng = SmallRng::seed_from_u64(1);
     let (_, engine, tree) = open(directory.path(), || Ok(()));
-    write(&*tree, &puts(0..100, rng));
+    write(&*tree, &puts(0..100, &mut rng));
     write(&*tree, &(0..100).map(|number| (key(number), None)).collect());
     while tree.compact().unwrap() {}
     assert_eq!((tree.size().bytes, engine.working_files()), (0, Vec::new()));
@@ -131,9 +135,9 @@ fn mass_deletion_is_compacted_away() {
 #[test]
 fn failed_writes_and_compactions_leave_no_files() {
     let directory = tempfile::tempdir().unwrap();
-    let rng = &mut SmallRng::seed_from_u64(1);
+    let mut rng = SmallRng::seed_from_u64(1);
     let (_, engine, tree) = open(directory.path(), || Err(io::ErrorKind::StorageFull.into()));
-    write(&*tree, &puts(0..10_000, rng));
+    write(&*tree, &puts(0..10_000, &mut rng));
     write(&*tree, &Batch::new());
     tree.write(&mut |put| put(&key(1), None).and(Err(DiskError("aborted".into())))).unwrap_err();
     assert_eq!(tree.purge().unwrap_err().kind(), io::ErrorKind::StorageFull);
@@ -144,10 +148,10 @@ fn failed_writes_and_compactions_leave_no_files() {
 #[test]
 fn writer_compacts_if_nobody_else_does() {
     let directory = tempfile::tempdir().unwrap();
-    let rng = &mut SmallRng::seed_from_u64(1);
+    let mut rng = SmallRng::seed_from_u64(1);
     let (_, _, tree) = open(directory.path(), || Ok(()));
     for _ in 0..35 {
-        write(&*tree, &puts(0..2, rng));
+        write(&*tree, &puts(0..2, &mut rng));
     }
 
     assert_eq!(tree.size().files, 4);
@@ -156,9 +160,9 @@ fn writer_compacts_if_nobody_else_does() {
 #[test]
 fn corrupt_data_file_never_yields_wrong_entries() {
     let directory = tempfile::tempdir().unwrap();
-    let rng = &mut SmallRng::seed_from_u64(1);
+    let mut rng = SmallRng::seed_from_u64(1);
     let (files, engine, tree) = open(directory.path(), || Ok(()));
-    write(&*tree, &puts(0..10, rng));
+    write(&*tree, &puts(0..10, &mut rng));
 
     let list = tree.checkpoint().unwrap();
     let answers = || {

@@ -65,8 +65,14 @@ impl LsmTree {
     pub(crate) fn new(tree: WorkingTree, list: &[DataFile]) -> io::Result<LsmTree> {
         let tree = Arc::new(tree);
         let latest = Arc::new(View { version: RwLock::default(), tree: tree.clone() });
-        let (earlier, has_new_content, registered, has_failed, released) = Default::default();
-        let state = Mutex::new(State { latest, earlier, has_new_content, registered, has_failed, released });
+        let state = Mutex::new(State {
+            latest,
+            earlier: Vec::new(),
+            has_new_content: false,
+            registered: BTreeSet::new(),
+            has_failed: false,
+            released: 0,
+        });
         let opened = LsmTree { state, writing: RwLock::default(), tree };
 
         opened.publish(&mut opened.state.lock(), list, &AtomicU64::new(0))?;
@@ -93,11 +99,14 @@ impl LsmTree {
         let mut old: BTreeMap<_, _> = before.tables().map(|file| (file.table.id(), file.clone())).collect();
         state.registered.extend(current.iter_tables().map(Table::id));
 
-        let mut wrap = |table: &Table| match old.remove(&table.id()) {
-            Some(file) => Ok(file),
-            None => TableFile::new(tree, table, listed.get(&table.id()).copied())
-                .inspect(|file| _ = written.fetch_add(file.bytes, Relaxed))
-                .map(Arc::new),
+        let mut wrap = |table: &Table| -> io::Result<_> {
+            if let Some(file) = old.remove(&table.id()) {
+                return Ok(file);
+            }
+
+            let file = TableFile::new(tree, table, listed.get(&table.id()).copied())?;
+            written.fetch_add(file.bytes, Relaxed);
+            Ok(Arc::new(file))
         };
 
         let runs = current.iter_levels().flat_map(|level| level.iter());
@@ -142,7 +151,9 @@ impl LsmTree {
 
             self.publish(&mut self.state.lock(), &[], &self.tree.files.counters.compacted_bytes)?;
             // Verify the new tables now, so that the next checkpoint does not have to.
-            self.version().tables().try_for_each(|file| file.data_file(&*self.tree.files.disk).map(drop))?;
+            for file in self.version().tables() {
+                file.data_file(&*self.tree.files.disk)?;
+            }
             Ok(true)
         })
     }
@@ -200,8 +211,8 @@ impl Tree for LsmTree {
             ingestion.finish().map_err(failed)?;
             state.has_new_content = true;
 
-            let published = self.publish(&mut state, &[], &self.tree.files.counters.flushed_bytes);
-            published.map_err(|error| self.write_error(error))
+            self.publish(&mut state, &[], &self.tree.files.counters.flushed_bytes)
+                .map_err(|error| self.write_error(error))
         })
     }
 
@@ -227,9 +238,13 @@ impl Tree for LsmTree {
     }
 
     fn compact(&self) -> io::Result<bool> {
-        // Without further writes, leveled compaction would never free the space of a mass deletion.
         let size = self.size();
-        Ok(self.compact_level()? || size.live_bytes < size.bytes / 3 && self.purge()?)
+        if self.compact_level()? {
+            return Ok(true);
+        }
+
+        // Without further writes, leveled compaction would never free the space of a mass deletion.
+        if size.live_bytes < size.bytes / 3 { self.purge() } else { Ok(false) }
     }
 
     fn purge(&self) -> io::Result<bool> {
@@ -250,9 +265,9 @@ impl Tree for LsmTree {
 
         engine.get_version_history_lock().maintenance(&self.tree.path, watermark).map_err(io_error)?;
         state.released = watermark;
+
         let Some(_idle) = self.writing.try_write() else { return Ok(()) };
         state.registered.extend(engine.current_version().iter_tables().map(Table::id));
-
         for (_, path) in self.tree.table_files().filter(|(number, _)| !state.registered.contains(number)) {
             fs::remove_file(path)?;
         }
