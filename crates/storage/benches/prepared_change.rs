@@ -135,7 +135,7 @@ impl Workload {
         let mut next = now();
         let mut longest = 0f64;
         for _ in 0..BASELINE_BATCHES {
-            _ = messages.recv_timeout(next.saturating_duration_since(now()));
+            let _ = messages.recv_timeout(next.saturating_duration_since(now()));
             longest = longest.max(self.batch(table, per_batch));
             next += BATCH;
         }
@@ -159,8 +159,8 @@ impl Workload {
             longest = longest.max(milliseconds(step));
 
             if left <= FINAL_ROWS_MAX || steps == STEPS_MAX {
-                let all = milliseconds(began);
-                println!("    {steps} steps in {all:.2} ms, longest {longest:.2} ms, {left} rows left");
+                let total_ms = milliseconds(began);
+                println!("    {steps} steps in {total_ms:.2} ms, longest {longest:.2} ms, {left} rows left");
                 return;
             }
         }
@@ -232,9 +232,9 @@ fn prepare(
     messages.send(Message::StartTracking(preparation)).expect("the store thread is running");
     let (mut preparation, tracks_all) = tracking_started.recv().expect("the preparation");
     if tracks_all {
-        _ = catch_up(&mut preparation)
+        catch_up(&mut preparation);
     } else {
-        rounds(&mut preparation, 1)
+        rounds(&mut preparation, 1);
     }
 
     messages.send(Message::Prepared(preparation)).expect("the store thread is running");
@@ -248,6 +248,7 @@ fn main() {
     let per_batch = arguments.next().unwrap_or(100_000) as usize / 1000;
     let delay = arguments.next().unwrap_or(0) as usize;
     let only = arguments.next().map(|statement| statement as usize);
+
     let catalog = Arc::new(ddl::parse(DDL).expect("valid DDL"));
     let mut work = Workload {
         store: Store::new(catalog),
@@ -265,7 +266,8 @@ fn main() {
         work.release();
     }
 
-    for (_, statement) in (0..).zip(STATEMENTS).filter(|(n, _)| only.is_none_or(|only| only == *n)) {
+    for (_, statement) in (0..).zip(STATEMENTS).filter(|(number, _)| only.is_none_or(|only| only == *number))
+    {
         println!("{statement}");
         let table = u16::from(statement.contains(" h "));
         let before = work.store.catalog().clone();

@@ -42,8 +42,8 @@ impl Clock {
     fn lap(&self, label: &str, count: u64) {
         let wall_ns = self.started.elapsed().as_nanos() as u64;
         let ran_ns = cpu_time_ns().zip(self.cpu_time_ns).map_or(wall_ns, |(now, then)| now - then);
-        let each = ran_ns as f64 / count.max(1) as f64;
-        println!("{label:<58} {:>9.1} ms {each:>9.1} ns each", ran_ns as f64 / 1e6);
+        let mean_ns = ran_ns as f64 / count.max(1) as f64;
+        println!("{label:<58} {:>9.1} ms {mean_ns:>9.1} ns each", ran_ns as f64 / 1e6);
     }
 }
 
@@ -85,16 +85,15 @@ impl Metro {
     }
 
     fn insert_card(&mut self, card_id: i32) {
-        let text = |text: String| Value::Varchar(text);
         let values = [
             Value::Integer(card_id),
             Value::TinyInt(1),
             Value::TinyInt(0),
             Value::Integer(100_000),
             Value::Null,
-            text(format!("Rider {card_id}")),
-            text(format!("{card_id:010}")),
-            text(format!("rider{card_id}@example.org")),
+            Value::Varchar(format!("Rider {card_id}")),
+            Value::Varchar(format!("{card_id:010}")),
+            Value::Varchar(format!("rider{card_id}@example.org")),
             Value::TinyInt(1),
         ];
 
@@ -114,8 +113,8 @@ fn process_tap(metro: &mut Metro, card_id: i32, time_us: i64, station_id: i16) -
     let mut fixed = [0; 64];
     let row = store.row(*cards, id).fixed;
     let width = row.len();
-
     fixed[..width].copy_from_slice(row);
+
     let mut entries = 0;
     let mut stations = 0u64;
     for row in store.history(*taps, i64::from(card_id)) {
@@ -168,7 +167,7 @@ impl Riders {
         let clock = Clock::start();
         let mut next: VecDeque<(i32, i16)> = VecDeque::new();
 
-        for n in 0..count {
+        for number in 0..count {
             if next.is_empty() {
                 let tap =
                     |_| (self.random.random_range(0..self.cards), self.random.random_range(1..=STATIONS));
@@ -192,7 +191,7 @@ impl Riders {
             let (card_id, station_id) = next.pop_front().expect("the queue was refilled");
             self.time_us += self.step_us;
             self.checksum += u64::from(process_tap(metro, card_id, self.time_us, station_id));
-            if n % u64::from(BLOCK) == 0 {
+            if number % u64::from(BLOCK) == 0 {
                 if !retains_effects {
                     effects.clear();
                 }
@@ -206,10 +205,11 @@ impl Riders {
 }
 
 fn main() {
-    let mut arguments = std::env::args().skip(1).filter_map(|a| a.parse::<u64>().ok());
+    let mut arguments = std::env::args().skip(1).filter_map(|argument| argument.parse::<u64>().ok());
     let cards = arguments.next().unwrap_or(500_000) as i32;
     let taps = arguments.next().unwrap_or(10_000_000);
     let ahead = arguments.next().unwrap_or(0) as usize;
+
     let mut metro = Metro::new();
     let mut card_effects = Vec::new();
     let clock = Clock::start();
@@ -221,16 +221,19 @@ fn main() {
 
     let mut riders = Riders::new(cards);
     let part = taps / 5;
-    for n in 0..5 {
-        let label = format!("process taps, history of {} to {} rows", n * part, (n + 1) * part);
+    for round in 0..5 {
+        let label = format!("process taps, history of {} to {} rows", round * part, (round + 1) * part);
         riders.tap(&mut metro, part, ahead, &label, None);
     }
+
     for ahead in [0, 2, 4, 8, 16] {
         let label = format!("process taps, prefetching {ahead} at a time");
         riders.tap(&mut metro, part / 4, ahead, &label, None);
     }
+
     let mut tap_effects = Vec::with_capacity(part as usize * 32);
     riders.tap(&mut metro, part / 2, ahead, "process taps, retaining effects", Some(&mut tap_effects));
+
     memory(&metro);
     let sections = snapshot(&mut metro, &mut riders, part / 2);
     recover(&metro, &sections, &card_effects, &tap_effects);
@@ -250,7 +253,6 @@ fn snapshot(metro: &mut Metro, riders: &mut Riders, taps: u64) -> Vec<(u32, Vec<
         sections.push((kind, bytes.to_vec()));
         Ok(())
     });
-
     result.expect("the sink never fails");
     let bytes: usize = sections.iter().map(|(_, bytes)| bytes.len()).sum();
     clock.lap(&format!("write a snapshot of {} MB", bytes >> 20), metro.store.count(metro.taps));
@@ -289,8 +291,8 @@ fn memory(metro: &Metro) {
         if table.rows > 0 {
             let name = &metro.store.catalog().table(table.table).name;
             let bytes = table.row_bytes + table.tail_bytes + table.index_bytes;
-            let each = bytes as f64 / table.rows as f64;
-            println!("{name:<20} {table:?} = {each:.1} bytes per row");
+            let bytes_per_row = bytes as f64 / table.rows as f64;
+            println!("{name:<20} {table:?} = {bytes_per_row:.1} bytes per row");
         }
     }
 }

@@ -29,6 +29,7 @@ impl Store {
             "pending changes must be rolled back or released before applying effects"
         );
 
+        // The effects are already committed, so applying them records neither undo entries nor new effects.
         self.is_recording = false;
         let result = self.apply_all(effects);
         self.is_recording = true;
@@ -40,25 +41,28 @@ impl Store {
         let mut batch = Vec::with_capacity(BATCH_EFFECTS);
         let mut rest = effects;
         while !rest.is_empty() {
-            let at = effects.len() - rest.len();
-            let malformed = |reason| EffectError::Malformed { at, reason };
+            let offset = effects.len() - rest.len();
+            let malformed = |reason| EffectError::Malformed { offset, reason };
             if let Some((timestamp_us, ddl, after)) = effect::split_catalog(rest).map_err(malformed)? {
                 // The preceding effects were encoded with the old catalog.
                 self.apply_batch(&mut batch)?;
                 let catalog = ddl::parse(ddl).map_err(|_| malformed(Malformed::Catalog))?;
                 self.change_catalog(&Arc::new(catalog), timestamp_us)
-                    .map_err(|error| EffectError::CatalogChange { at, error })?;
+                    .map_err(|error| EffectError::CatalogChange { offset, error })?;
                 rest = after;
                 continue;
             }
 
             match effect::split(&self.shapes, rest) {
                 Ok((effect, after)) => {
-                    batch.push((at, effect));
+                    batch.push((offset, effect));
                     rest = after;
                 }
                 // Report the first error, which may come from an effect that is still in the batch.
-                Err(reason) => return self.apply_batch(&mut batch).and(Err(malformed(reason))),
+                Err(reason) => {
+                    self.apply_batch(&mut batch)?;
+                    return Err(malformed(reason));
+                }
             }
 
             if batch.len() == BATCH_EFFECTS {
@@ -97,12 +101,15 @@ impl Store {
             self.prefetch_group_strings(*view_group);
         }
 
-        batch.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))
+        for (offset, effect) in batch.drain(..) {
+            self.apply_one(offset, effect)?;
+        }
+        Ok(())
     }
 
     #[inline]
-    fn apply_one(&mut self, at: usize, effect: Effect<'_>) -> Result<(), EffectError> {
-        let missing = |table| EffectError::NoSuchRow { at, table };
+    fn apply_one(&mut self, offset: usize, effect: Effect<'_>) -> Result<(), EffectError> {
+        let missing = |table| EffectError::NoSuchRow { offset, table };
         let (table, result) = match effect {
             Effect::Put { table, row } => (table, self.put(table, row)),
             Effect::PutFixed { table, fixed } => {
@@ -128,7 +135,7 @@ impl Store {
             Effect::Trim { table, first_offset } => {
                 let (first, next) = self.stream_bounds(table);
                 if !(first..=next).contains(&first_offset) {
-                    return Err(EffectError::Trim { at, table, first_offset });
+                    return Err(EffectError::Trim { offset, table, first_offset });
                 }
 
                 self.trim_stream(table, first_offset);
@@ -136,7 +143,7 @@ impl Store {
             }
         };
 
-        result.map_err(|error| EffectError::Rejected { at, table, error })
+        result.map_err(|error| EffectError::Rejected { offset, table, error })
     }
 
     #[inline]

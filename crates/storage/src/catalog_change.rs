@@ -87,7 +87,7 @@ impl CatalogChangeError {
 #[derive(Debug)]
 pub(crate) struct EarlierCatalog {
     /// The undo log position before the change.
-    undo_at: u64,
+    undo_position: u64,
     catalog: Arc<Catalog>,
     replaced: BTreeMap<TableId, StoredTable>,
 }
@@ -192,14 +192,14 @@ impl Store {
 
         // Drop any tables from the previous change that were not collected with `take_replaced`.
         self.replaced.clear();
-        let undo_at = self.undo.end();
+        let undo_position = self.undo.end();
         let before = self.catalog.clone();
         let replaced = self.switch_catalog(next.catalog, prebuilt, now_us)?;
         self.fingerprint = next.fingerprint.into();
 
         if self.is_recording {
             self.undo.push(Inverse::Catalog, 0, &[]);
-            self.earlier_catalogs.push_back(EarlierCatalog { undo_at, catalog: before, replaced });
+            self.earlier_catalogs.push_back(EarlierCatalog { undo_position, catalog: before, replaced });
             effect::push_catalog(now_us, &next.ddl, &mut self.effects);
         } else {
             self.replaced.extend(replaced.into_values());
@@ -250,9 +250,11 @@ impl Store {
         (!replaced.is_empty()).then_some(ReplacedTables(replaced))
     }
 
-    /// Releases the rollback state of the catalog changes before undo position `undo_at`.
-    pub(crate) fn release_catalogs(&mut self, undo_at: u64) {
-        while let Some(earlier) = self.earlier_catalogs.pop_front_if(|earlier| earlier.undo_at < undo_at) {
+    /// Releases the rollback state of the catalog changes before `undo_position`.
+    pub(crate) fn release_catalogs(&mut self, undo_position: u64) {
+        while let Some(earlier) =
+            self.earlier_catalogs.pop_front_if(|earlier| earlier.undo_position < undo_position)
+        {
             self.replaced.extend(earlier.replaced.into_values());
         }
     }
@@ -272,6 +274,7 @@ impl Store {
             return Ok(BTreeMap::new());
         }
 
+        // Compute all migrations before changing anything, so that a failure leaves the store intact.
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
         let mut migrations: Vec<TableMigration> = Vec::with_capacity(shapes.len());
         for id in 0..shapes.len() as TableId {
@@ -300,7 +303,9 @@ impl Store {
             let old = before.next();
             let StoredTable { mut table, view } = match (migration, old) {
                 (TableMigration::Replaced(new), old) => {
-                    replaced.extend(old.map(|old| (id, old)));
+                    if let Some(old) = old {
+                        replaced.insert(id, old);
+                    }
                     new
                 }
                 (TableMigration::Reused(indexes), Some(old)) => with_indexes(old, indexes, catalog.table(id)),
@@ -313,12 +318,15 @@ impl Store {
         }
 
         replaced.extend((self.tables.len() as TableId..).zip(before));
+
+        // Views may have been added or dropped, so link them to their sources again.
         for (id, view) in (0..).zip(&self.views) {
             if let Some(view) = view {
                 self.tables[usize::from(view.plan.source)].views.push(id);
             }
         }
 
+        debug_assert_eq!(self.tables.len(), shapes.len(), "every table of the catalog was migrated");
         self.catalog = catalog;
         self.shapes = shapes;
         self.fingerprint = Default::default();
@@ -335,9 +343,12 @@ impl Store {
         id: TableId,
         now_us: i64,
     ) -> Result<TableMigration, CatalogChangeError> {
+        debug_assert_eq!(migrations.len(), usize::from(id), "tables are migrated in ID order");
+
         let new = catalog.table(id);
         let shape = &shapes[usize::from(id)];
         let old = self.catalog.tables.get(usize::from(id));
+
         if let TableKind::View(view) = &new.kind {
             let is_source_reused = matches!(migrations[usize::from(view.source)], TableMigration::Reused(_));
             if is_source_reused && old.is_some_and(|old| is_same_view(&self.catalog, old, catalog, new)) {
@@ -360,6 +371,7 @@ impl Store {
             }
             (_, Some(old)) => old,
         };
+
         if old.is_stream() || new.is_stream() {
             return Err(CatalogChangeError::Stream { table: id });
         }
@@ -400,15 +412,16 @@ impl Store {
         old: &TableDef,
         new: &TableDef,
     ) -> Result<Vec<IndexMigration>, CatalogChangeError> {
-        let migrations =
-            match_indexes(old, new).into_iter().enumerate().map(|(position, known)| match known {
-                Some(known) => Ok(IndexMigration::Reused(known)),
+        let mut migrations = Vec::new();
+        for (position, existing) in match_indexes(old, new).into_iter().enumerate() {
+            migrations.push(match existing {
+                Some(existing) => IndexMigration::Reused(existing),
                 None => {
-                    Ok(IndexMigration::New(build_index(new, id, position, &self.table(id).body, &mut || ())?))
+                    IndexMigration::New(build_index(new, id, position, &self.table(id).body, &mut || ())?)
                 }
             });
-
-        migrations.collect()
+        }
+        Ok(migrations)
     }
 }
 
@@ -444,7 +457,7 @@ pub(crate) fn rows_migration(old: Option<&TableDef>, new: &TableDef) -> RowsMigr
 }
 
 pub(crate) fn has_same_partition_column(old: &TableDef, new: &TableDef) -> bool {
-    let column = |table: &TableDef| table.partition_column.map(|c| table.columns[c].name.clone());
+    let column = |table: &TableDef| table.partition_column.map(|column| table.columns[column].name.clone());
     column(old) == column(new)
 }
 
@@ -468,10 +481,12 @@ pub(crate) fn build_view(
     pause: &mut dyn FnMut(),
 ) -> Result<View, WriteError> {
     let mut view = View::new(ViewPlan::new(catalog, catalog.table(id), view_def), false);
-    rows.iter()
-        .inspect(|_| pause())
-        .try_for_each(|row| view.add_unchecked(row))
-        .map_err(|error| error.for_view(id))?;
+    for row in rows.iter() {
+        pause();
+        view.add_unchecked(row).map_err(|error| error.for_view(id))?;
+    }
+
+    // Check only the final sums: whether a partial sum overflows depends on the physical row order.
     if !view.check_sums() {
         return Err(WriteError::SumOverflow { view: id });
     }
@@ -490,15 +505,25 @@ pub(crate) fn rewrite_table<'r>(
     let id = conversion.table();
     let mut table = Table::new(catalog, id, shape);
     let mut image = RowBuf::default();
-    let mut rows = rows.inspect(|_| pause());
 
     if conversion.order() == Some(Order::ByImage) {
-        let images = rows.map(|row| Ok(conversion.row(row.row(), &mut image)?.to_buf()));
-        let mut images = images.collect::<Result<Vec<RowBuf>, CatalogChangeError>>()?;
-        images.sort_unstable_by(|a, b| (&a.fixed, &a.tail).cmp(&(&b.fixed, &b.tail)));
-        images.iter().try_for_each(|row| add_row(&mut table, id, row.as_ref()))?;
+        let mut images = Vec::new();
+        for row in rows {
+            pause();
+            images.push(conversion.row(row.row(), &mut image)?.to_buf());
+        }
+
+        images.sort_unstable_by(|left, right| {
+            left.fixed.cmp(&right.fixed).then_with(|| left.tail.cmp(&right.tail))
+        });
+        for row in &images {
+            add_row(&mut table, id, row.as_ref())?;
+        }
     } else {
-        rows.try_for_each(|row| add_row(&mut table, id, conversion.row(row.row(), &mut image)?))?;
+        for row in rows {
+            pause();
+            add_row(&mut table, id, conversion.row(row.row(), &mut image)?)?;
+        }
     }
 
     for position in 0..table.indexes.len() {
@@ -591,11 +616,15 @@ fn has_compatible_rows(old: &TableDef, new: &TableDef) -> bool {
 
 /// Returns whether every value of column `old` is valid for the type of `new` and has the same encoding.
 pub(crate) fn is_widening(new: &ColumnDef, old: &ColumnDef) -> bool {
+    if new.refinement != old.refinement && new.declared_type().is_restricted() {
+        return false;
+    }
+
     match (new.column_type, old.column_type) {
-        _ if new.refinement != old.refinement && new.declared_type().is_restricted() => false,
-        (Type::Varchar { max: new, in_bytes: a }, Type::Varchar { max: old, in_bytes: b }) => {
-            a == b && new >= old
-        }
+        (
+            Type::Varchar { max: new, in_bytes: new_in_bytes },
+            Type::Varchar { max: old, in_bytes: old_in_bytes },
+        ) => new_in_bytes == old_in_bytes && new >= old,
         (Type::Varbinary { max: new }, Type::Varbinary { max: old }) => new >= old,
         (new, old) => new == old,
     }

@@ -31,8 +31,8 @@ const HEADER: usize = 8;
 const _: () = assert!((PAGE_BYTES - HEADER) / 2 == HISTORY_ROW_BYTES_MAX);
 
 /// Offsets in the header: the number of rows, and the saturating number of rows in older chunks.
-const LEN_AT: usize = 6;
-const ROWS_BEFORE_AT: usize = 7;
+const LEN_OFFSET: usize = 6;
+const ROWS_BEFORE_OFFSET: usize = 7;
 
 /// The address of a chunk: 3 bits for its class, then its page, then its index on the page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,7 +188,7 @@ impl ChunkPages {
     fn chunk_in<'a>(&self, bytes: &'a [u8]) -> Chunk<'a> {
         let (header, body) = bytes.split_first_chunk::<HEADER>().expect("a chunk has a header");
         let header = u64::from_le_bytes(*header);
-        let rows = &body[..usize::from((header >> (8 * LEN_AT)) as u8).wrapping_mul(self.row_width)];
+        let rows = &body[..usize::from((header >> (8 * LEN_OFFSET)) as u8).wrapping_mul(self.row_width)];
         Chunk { older: ChunkId(header & NO_CHUNK.0), rows }
     }
 
@@ -239,7 +239,7 @@ impl ChunkPages {
         self.classes.iter().enumerate().flat_map(move |(class, class_pages)| {
             let pages = class_pages.pages.iter();
             let ids = pages.flat_map(move |(page, _)| {
-                (0..class_pages.chunks_per_page).map(move |p| ChunkId::new(class, page, p))
+                (0..class_pages.chunks_per_page).map(move |position| ChunkId::new(class, page, position))
             });
             ids.map(|id| (id, self.chunk(id))).filter(|(_, chunk)| !chunk.rows.is_empty())
         })
@@ -248,13 +248,13 @@ impl ChunkPages {
     /// Iterates over `(class, page, rows)`, starting at the given class and page.
     pub(crate) fn pages_from(
         &self,
-        class: usize,
-        page: u32,
+        first_class: usize,
+        first_page: u32,
     ) -> impl Iterator<Item = (usize, u32, impl Iterator<Item = RowRef<'_>>)> {
-        (class..CLASSES).flat_map(move |n| {
-            let first = if n == class { page } else { 0 };
-            let pages = self.classes[n].pages.iter_from(first);
-            pages.map(move |(page, _)| (n, page, self.on_page(n, page)))
+        (first_class..CLASSES).flat_map(move |class| {
+            let start = if class == first_class { first_page } else { 0 };
+            let pages = self.classes[class].pages.iter_from(start);
+            pages.map(move |(page, _)| (class, page, self.on_page(class, page)))
         })
     }
 
@@ -266,10 +266,10 @@ impl ChunkPages {
                 rows.clear();
                 for chunk in page.chunks_exact(class.size).take(class.chunks_per_page) {
                     let mut rest = &chunk[HEADER..];
-                    for _ in 0..chunk[LEN_AT] {
-                        let stored;
-                        (stored, rest) = rest.split_at(self.row_width);
+                    for _ in 0..chunk[LEN_OFFSET] {
+                        let (stored, after) = rest.split_at(self.row_width);
                         rows.push(self.row(stored));
+                        rest = after;
                     }
                 }
                 visit(&mut rows)?;
@@ -309,8 +309,8 @@ impl ChunkPages {
             let pages_before = &before.classes[class].pages;
             for (page, _) in class_pages.pages.changed_since(Some(pages_before)) {
                 let is_new = pages_before.get(page).is_none();
-                for id in (0..class_pages.chunks_per_page).map(|position| ChunkId::new(class, page, position))
-                {
+                for position in 0..class_pages.chunks_per_page {
+                    let id = ChunkId::new(class, page, position);
                     let current = self.chunk(id);
                     let previous =
                         if is_new { Chunk { older: NO_CHUNK, rows: &[] } } else { before.chunk(id) };
@@ -337,6 +337,7 @@ impl ChunkPages {
             return (0..old, 0..new);
         }
 
+        // A stored row holds only the location of its tail, and a location can be reused.
         let is_same = |(old, new): &(&[u8], &[u8])| {
             old == new
                 && match (&self.tails, &before.tails, new[self.fixed_width..].first_chunk()) {
@@ -348,12 +349,14 @@ impl ChunkPages {
         };
 
         let pairs = previous.rows.chunks_exact(width).zip(current.rows.chunks_exact(width));
-        let first = pairs.take_while(is_same).count();
-        let previous = &previous.rows[first * width..];
-        let current = &current.rows[first * width..];
+        let prefix = pairs.take_while(is_same).count();
+
+        let previous = &previous.rows[prefix * width..];
+        let current = &current.rows[prefix * width..];
         let pairs = previous.rchunks_exact(width).zip(current.rchunks_exact(width));
-        let last = pairs.take_while(is_same).count();
-        (first..old - last, first..new - last)
+        let suffix = pairs.take_while(is_same).count();
+
+        (prefix..old - suffix, prefix..new - suffix)
     }
 
     pub(crate) fn freeze(&self) -> ChunkPages {
@@ -428,21 +431,22 @@ impl ChunkPages {
     pub(crate) fn prefetch_newest(&self, id: ChunkId, wanted: usize) -> Option<(ChunkId, usize)> {
         let bytes = self.bytes(id);
         let Chunk { older, rows } = self.chunk_in(bytes);
-        let count = usize::from(bytes[LEN_AT]);
+        let count = usize::from(bytes[LEN_OFFSET]);
         let end = rows.as_ptr_range().end;
         let first = end.wrapping_sub(wanted.min(count).wrapping_mul(self.row_width));
         let lines = first..end.wrapping_add(self.row_width);
 
         if wanted > FEW_ROWS {
-            prefetch_many_lines(lines)
+            prefetch_many_lines(lines);
         } else {
-            prefetch_lines(lines)
+            prefetch_lines(lines);
         }
 
-        (wanted > count && older != NO_CHUNK).then(|| {
-            self.prefetch_header(older);
-            (older, wanted - count)
-        })
+        if wanted <= count || older == NO_CHUNK {
+            return None;
+        }
+        self.prefetch_header(older);
+        Some((older, wanted - count))
     }
 
     /// Like [`ChunkPages::chunk`], but starts prefetching the rows before reading the header.
@@ -495,17 +499,17 @@ impl Chunks {
     /// Appends a row to a chunk. Returns `false` if the chunk is full.
     #[inline]
     pub(crate) fn push(&mut self, id: ChunkId, row: RowRef<'_>) -> bool {
-        let stored = self.pages.row_width;
+        let width = self.pages.row_width;
         let class = &mut self.pages.classes[id.class()];
-        let at = id.position() * class.size;
-        let chunk = &mut class.pages.page_mut(id.page())[at..at + class.size];
-        let len = usize::from(chunk[LEN_AT]);
+        let offset = id.position() * class.size;
+        let chunk = &mut class.pages.page_mut(id.page())[offset..offset + class.size];
+        let len = usize::from(chunk[LEN_OFFSET]);
         if len == class.capacity {
             return false;
         }
 
-        chunk[LEN_AT] += 1;
-        let slot = &mut chunk[HEADER + len * stored..][..stored];
+        chunk[LEN_OFFSET] += 1;
+        let slot = &mut chunk[HEADER + len * width..][..width];
         write_row(slot, row, &mut self.pages.tails);
         self.pages.count += 1;
         true
@@ -513,35 +517,37 @@ impl Chunks {
 
     /// Inserts a row at `position`, shifting the following rows. The chunk must not be full.
     pub(crate) fn insert(&mut self, id: ChunkId, position: usize, row: RowRef<'_>) {
-        let stored = self.pages.row_width;
+        let width = self.pages.row_width;
         let chunk = self.bytes_mut(id);
-        let len = usize::from(chunk[LEN_AT]);
+        let len = usize::from(chunk[LEN_OFFSET]);
         assert!(position <= len, "position {position} is out of range for a chunk of {len} rows");
 
-        chunk[LEN_AT] += 1;
-        let rows = &mut chunk[HEADER..HEADER + (len + 1) * stored];
-        rows.copy_within(position * stored..len * stored, (position + 1) * stored);
+        chunk[LEN_OFFSET] += 1;
+        let rows = &mut chunk[HEADER..HEADER + (len + 1) * width];
+        rows.copy_within(position * width..len * width, (position + 1) * width);
 
-        let at = id.position() * self.pages.classes[id.class()].size + HEADER + position * stored;
+        let offset = id.position() * self.pages.classes[id.class()].size + HEADER + position * width;
         let page = self.pages.classes[id.class()].pages.page_mut(id.page());
-        write_row(&mut page[at..at + stored], row, &mut self.pages.tails);
+        write_row(&mut page[offset..offset + width], row, &mut self.pages.tails);
         self.pages.count += 1;
     }
 
     /// Removes a row and returns the number of remaining rows. The caller must unlink and release a chunk
     /// that becomes empty.
     pub(crate) fn remove(&mut self, id: ChunkId, position: usize) -> usize {
-        let stored = self.pages.row_width;
+        let width = self.pages.row_width;
         let fixed = self.pages.fixed_width;
         let chunk = self.bytes_mut(id);
-        let len = usize::from(chunk[LEN_AT]);
+        let len = usize::from(chunk[LEN_OFFSET]);
         assert!(position < len, "position {position} is out of range for a chunk of {len} rows");
 
-        chunk[LEN_AT] -= 1;
-        let rows = &mut chunk[HEADER..HEADER + len * stored];
-        let tail = rows[position * stored + fixed..(position + 1) * stored].first_chunk().copied();
-        rows.copy_within((position + 1) * stored.., position * stored);
-        if let (Some(location), Some(tails)) = (tail, &mut self.pages.tails) {
+        chunk[LEN_OFFSET] -= 1;
+        let rows = &mut chunk[HEADER..HEADER + len * width];
+        let tail = rows[position * width + fixed..(position + 1) * width].first_chunk().copied();
+        rows.copy_within((position + 1) * width.., position * width);
+        if let Some(location) = tail
+            && let Some(tails) = &mut self.pages.tails
+        {
             tails.remove(location);
         }
 
@@ -564,11 +570,11 @@ impl Chunks {
         let mut classes = (class..CLASSES).chain((0..class).rev());
         let id =
             classes.find_map(|class| self.free[class].pop(ChunkId::page).or_else(|| self.extend(class)))?;
-        let header = self.bytes_mut(id);
 
+        let header = self.bytes_mut(id);
         write_older(header, older);
-        header[LEN_AT] = 0;
-        header[ROWS_BEFORE_AT] = u8::try_from(rows_before).unwrap_or(u8::MAX);
+        header[LEN_OFFSET] = 0;
+        header[ROWS_BEFORE_OFFSET] = u8::try_from(rows_before).unwrap_or(u8::MAX);
         Some(id)
     }
 
@@ -577,7 +583,7 @@ impl Chunks {
         let class_pages = &mut self.pages.classes[class];
         let (mut page, mut position) = self.next[class];
         if position == class_pages.chunks_per_page {
-            page = page + 1;
+            page += 1;
             position = 0;
         }
         if page == PAGES_MAX {
@@ -600,38 +606,40 @@ impl Chunks {
     /// Moves up to half of a chunk's rows to a new chunk before it, leaving space in both. Returns the new
     /// chunk and the number of rows moved.
     pub(crate) fn split(&mut self, id: ChunkId) -> Option<(ChunkId, usize)> {
-        let stored = self.pages.row_width;
+        let width = self.pages.row_width;
         let new = self.allocate(self.pages.capacity(id), self.pages.chunk(id).older, self.rows_before(id))?;
         let rows = self.pages.chunk(id).rows;
-        let len = rows.len() / stored;
+        let len = rows.len() / width;
+        // `allocate` may have fallen back to a smaller class.
         let half = (len / 2).min(self.pages.capacity(new) - 1);
-        let moved = rows[..half * stored].to_vec();
+        let moved = rows[..half * width].to_vec();
 
         self.pages.layout_version.bump();
         let chunk = self.bytes_mut(new);
-        chunk[LEN_AT] = half as u8;
+        chunk[LEN_OFFSET] = half as u8;
         chunk[HEADER..HEADER + moved.len()].copy_from_slice(&moved);
 
         let chunk = self.bytes_mut(id);
         write_older(chunk, new);
-        chunk[LEN_AT] = (len - half) as u8;
-        chunk[HEADER..].copy_within(half * stored..len * stored, 0);
+        chunk[LEN_OFFSET] = (len - half) as u8;
+        chunk[HEADER..].copy_within(half * width..len * width, 0);
         Some((new, half))
     }
 
     /// Returns the approximate number of rows in older chunks, saturating at 255.
     pub(crate) fn rows_before(&self, id: ChunkId) -> usize {
-        self.pages.bytes(id)[ROWS_BEFORE_AT].into()
+        self.pages.bytes(id)[ROWS_BEFORE_OFFSET].into()
     }
 
     pub(crate) fn set_older(&mut self, id: ChunkId, older: ChunkId) {
+        debug_assert_ne!(id, older, "a chunk cannot link to itself");
         write_older(self.bytes_mut(id), older);
     }
 
     fn bytes_mut(&mut self, id: ChunkId) -> &mut [u8] {
         let class = &mut self.pages.classes[id.class()];
-        let at = id.position() * class.size;
-        &mut class.pages.page_mut(id.page())[at..at + class.size]
+        let offset = id.position() * class.size;
+        &mut class.pages.page_mut(id.page())[offset..offset + class.size]
     }
 
     /// Returns the bytes allocated for chunks and for tails.
@@ -652,12 +660,14 @@ impl Chunks {
         for (free, class) in self.free.iter_mut().zip(&mut self.pages.classes) {
             free.release_pages(&mut class.pages, class.chunks_per_page);
         }
-        self.pages.tails.iter_mut().for_each(Tails::release_pages);
+        if let Some(tails) = &mut self.pages.tails {
+            tails.release_pages();
+        }
     }
 }
 
 fn write_older(header: &mut [u8], older: ChunkId) {
-    header[..LEN_AT].copy_from_slice(&older.0.to_le_bytes()[..LEN_AT]);
+    header[..LEN_OFFSET].copy_from_slice(&older.0.to_le_bytes()[..LEN_OFFSET]);
 }
 
 #[inline]

@@ -60,6 +60,7 @@ impl<'a> Conversion<'a> {
 
             match (old.layout.slots[old_position], old_column.column_type.fixed_width(), parts.last_mut()) {
                 (Slot::Tail { ordinal }, ..) => parts.push(Part::Tail { ordinal: ordinal as usize }),
+                // Adjacent columns are copied as one range.
                 (Slot::Fixed { offset }, Some(width), Some(Part::Fixed { to, .. }))
                     if *to == offset as usize =>
                 {
@@ -106,15 +107,15 @@ impl<'a> Conversion<'a> {
     /// value needs a type conversion, which requires the full row.
     pub(crate) fn fixed(&self, row: RowRef<'_>, image: &mut RowBuf) -> bool {
         image.fixed.clear();
-        self.parts.iter().all(|part| {
+        for part in &self.parts {
             match part {
                 Part::Fixed { from, to } => image.fixed.extend_from_slice(&row.fixed[*from..*to]),
                 Part::Constant(constant) => image.fixed.extend_from_slice(&constant.fixed),
                 Part::Tail { .. } => {}
                 Part::Value { .. } => return false,
             }
-            true
-        })
+        }
+        true
     }
 
     /// Converts `row`, using `image` as the output buffer.

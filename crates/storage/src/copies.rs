@@ -62,9 +62,10 @@ pub(crate) fn link_shapes(catalog: &Catalog, shapes: &mut [Shape]) {
 impl CopyShape {
     fn new(catalog: &Catalog, shapes: &[Shape], id: TableId) -> Option<CopyShape> {
         let copy = catalog.table(id);
-        let source = catalog.table(id).copy_source()?;
+        let source = copy.copy_source()?;
         let TableKind::Table(TableOrganization::History { key, time }) = copy.kind else { return None };
         let Slot::Fixed { offset } = copy.layout.slots[time] else { return None };
+
         let table = catalog.tables.get(usize::from(source))?;
         let index = table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?;
         let mut tie_breakers = table.indexes[index].columns[2..].to_vec();
@@ -97,6 +98,7 @@ fn partition_of(partitioning: Partitioning, ring: &Ring, row: RowRef<'_>) -> Opt
     match partitioning {
         Partitioning::Integer { offset, width } => {
             let key = row.integer(offset, width);
+            // The minimum value of each integer type represents NULL.
             (key != i64::MIN >> (64 - 8 * width)).then(|| ring.partition_of_int(key))
         }
         Partitioning::Bytes { ordinal } => row.tail_value(ordinal).map(|key| ring.partition_of_bytes(key)),
@@ -107,7 +109,7 @@ fn partition_of(partitioning: Partitioning, ring: &Ring, row: RowRef<'_>) -> Opt
 /// Returns the position of a partition among `stores`, which are in ascending partition order.
 #[inline]
 pub fn position_of(stores: &[impl Deref<Target = Store>], partition: u16) -> Option<usize> {
-    stores.binary_search_by_key(&Some(partition), |store| store.placement().map(|(_, own)| own)).ok()
+    stores.binary_search_by_key(&Some(partition), |store| store.placement().map(|(_, number)| number)).ok()
 }
 
 impl Store {
@@ -121,7 +123,8 @@ impl Store {
     ) {
         // A store without a partition holds all keys, so its readers do not use copies.
         if !self.shapes[usize::from(source)].copies.is_empty() && self.placement().is_some() {
-            let [old, new] = [old, new].map(|row| row.map(|row| row.to_buf()));
+            let old = old.map(|row| row.to_buf());
+            let new = new.map(|row| row.to_buf());
             self.copy_changes.push(CopyChange { undo_end: self.undo.end(), source, old, new });
         }
     }
@@ -174,6 +177,7 @@ impl<'a> Timeline<'a> {
             ties.push(row);
             ties.len() <= TIES_MAX
         });
+
         if ties.len() > TIES_MAX {
             return Some(time_of(ties[0]));
         }
@@ -208,6 +212,8 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
 
                     Some((position?, row))
                 });
+
+                // Once a partition is missing, the loop continues only to report all missing ones together.
                 if missing.is_empty() {
                     apply_change(stores, copy, old, new).map_err(DeliveryError::Write)?;
                 }
@@ -227,7 +233,8 @@ fn apply_change(
     old: Option<(usize, RowRef<'_>)>,
     new: Option<(usize, RowRef<'_>)>,
 ) -> Result<(), WriteError> {
-    if let (Some((from, old)), Some((to, new))) = (old, new)
+    if let Some((from, old)) = old
+        && let Some((to, new)) = new
         && from == to
         && stores[to].rows_at_same_time(copy, old).any(|row| row == old)
     {
@@ -239,7 +246,10 @@ fn apply_change(
     if let Some((from, old)) = old {
         stores[from].delete_equal(copy, old)?;
     }
-    new.map_or(Ok(()), |(to, new)| stores[to].insert(copy, new))
+    if let Some((to, new)) = new {
+        stores[to].insert(copy, new)?;
+    }
+    Ok(())
 }
 
 /// Copies about `rows_max` source rows of one partition, starting at index key `from`. Returns the key at
@@ -259,6 +269,7 @@ pub fn backfill_copy(
     let mut next = None;
     let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
 
+    // Stop only between groups of equal key and timestamp, because the next step resumes at a key.
     for (count, row) in store.index_range(shape.source, shape.index, from, Bound::Unbounded).enumerate() {
         let key = key::of_row(row, &shape.key_and_time);
         match groups.last_mut() {
@@ -304,6 +315,8 @@ fn backfill_group(
         target.delete_equal(copy, row.as_ref())?;
     }
 
-    rows[matching..].iter().take(rows_max).try_for_each(|row| target.insert(copy, row.as_ref()))?;
+    for row in rows[matching..].iter().take(rows_max) {
+        target.insert(copy, row.as_ref())?;
+    }
     Ok(rows.len() - matching <= rows_max)
 }

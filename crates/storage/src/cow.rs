@@ -104,6 +104,7 @@ impl<T: Clone> Pointer<T> {
     #[cold]
     #[inline(never)]
     fn make_unique(&mut self, epoch: u64) {
+        debug_assert_ne!(epoch, 0, "epoch 0 marks a shared pointer");
         if Arc::get_mut(&mut self.target).is_none() {
             self.target = Arc::new(Shared(UnsafeCell::new(self.read().clone())));
         }
@@ -130,7 +131,7 @@ impl<P> Drop for Directory<P> {
 impl<P> Clone for Directory<P> {
     fn clone(&self) -> Directory<P> {
         self.prefetch_counts();
-        Directory { pages: std::array::from_fn(|i| self.pages[i].as_ref().map(Pointer::share)) }
+        Directory { pages: std::array::from_fn(|slot| self.pages[slot].as_ref().map(Pointer::share)) }
     }
 }
 
@@ -173,7 +174,8 @@ impl<P> CowPages<P> {
 
     /// Returns a snapshot of a range of directories. Writes to other directories cause no copying.
     pub(crate) fn freeze_part(&self, directories: Range<usize>) -> CowPages<P> {
-        let pages = self.directories[directories.clone()].iter().flat_map(|all| &all.read().pages);
+        let pages =
+            self.directories[directories.clone()].iter().flat_map(|directory| &directory.read().pages);
         self.share_directories(directories, pages.flatten().count())
     }
 
@@ -291,8 +293,8 @@ impl<P: Clone> CowPages<P> {
     #[inline]
     pub(crate) fn page_mut(&mut self, number: u32) -> &mut P {
         let epoch = *self.epoch.get_mut();
-        let at = self.directory(number);
-        let directory = self.directories[at].write(epoch);
+        let index = self.directory(number);
+        let directory = self.directories[index].write(epoch);
         directory.pages[number as usize % DIRECTORY_PAGES].as_mut().expect("the page exists").write(epoch)
     }
 
@@ -306,26 +308,30 @@ impl<P: Clone> CowPages<P> {
 
     fn set_pointer(&mut self, number: u32, page: Pointer<P>) {
         let epoch = *self.epoch.get_mut();
-        let at = self.directory(number);
-        assert!(at < 1 << 32, "page {number} was dropped");
+        let index = self.directory(number);
+        assert!(index < 1 << 32, "page {number} was dropped");
 
-        while self.directories.len() <= at {
+        while self.directories.len() <= index {
             self.directories
                 .push(Pointer::new(Directory { pages: [const { None }; DIRECTORY_PAGES] }, epoch));
         }
 
-        let directory = self.directories[at].write(epoch);
+        let directory = self.directories[index].write(epoch);
         let old = directory.pages[number as usize % DIRECTORY_PAGES].replace(page);
-        self.count += usize::from(old.is_none());
+        if old.is_none() {
+            self.count += 1;
+        }
     }
 
     /// Removes a page, if it exists.
     pub(crate) fn clear(&mut self, number: u32) {
         let epoch = *self.epoch.get_mut();
-        let at = self.directory(number);
-        if let Some(directory) = self.directories.get_mut(at) {
+        let index = self.directory(number);
+        if let Some(directory) = self.directories.get_mut(index) {
             let old = directory.write(epoch).pages[number as usize % DIRECTORY_PAGES].take();
-            self.count -= usize::from(old.is_some());
+            if old.is_some() {
+                self.count -= 1;
+            }
         }
     }
 
@@ -381,9 +387,9 @@ mod tests {
                 }
                 4 if !copies.is_empty() && step % 20 == 0 => {
                     // Snapshots of snapshots, and writes to snapshots, must be isolated too.
-                    let at = random.random_range(0..copies.len());
-                    let mut copy = copies[at].0.freeze();
-                    let mut expected = copies[at].1.clone();
+                    let index = random.random_range(0..copies.len());
+                    let mut copy = copies[index].0.freeze();
+                    let mut expected = copies[index].1.clone();
                     copy.set(number, [step; 4]);
                     expected[number as usize] = Some([step; 4]);
                     copies.push((copy, expected));

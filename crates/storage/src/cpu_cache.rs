@@ -30,7 +30,7 @@ pub fn prefetch_bytes(bytes: &[u8]) {
     }
 
     // An unaligned slice can span one more line.
-    for last in bytes.last() {
+    if let Some(last) = bytes.last() {
         prefetch_line(&raw const *last);
     }
 }
@@ -66,11 +66,11 @@ pub(crate) fn prefetched_pages<'a, const BYTES: usize>(
     let mut pages = pages.map(|(_, page)| page).peekable();
     std::iter::from_fn(move || {
         let page = pages.next()?;
-        pages
-            .peek()
-            .into_iter()
-            .flat_map(|next| next.chunks(LINE))
-            .for_each(|line| prefetch_line(line.as_ptr()));
+        if let Some(next) = pages.peek() {
+            for line in next.chunks(LINE) {
+                prefetch_line(line.as_ptr());
+            }
+        }
         Some(page)
     })
 }

@@ -87,17 +87,16 @@ impl Store {
 
             let rows = if matches!(table.body, Body::Runs(_)) { 0 } else { self.count(id as TableId) };
             let indexes: u64 = table.indexes.iter().map(crate::index::Index::allocated_bytes).sum();
-            let [disk_rows, disk_bytes, tombstone_bytes] =
-                [DiskRows::count, DiskRows::image_bytes, DiskRows::allocated_bytes]
-                    .map(|measure| table.disk.as_deref().map_or(0, measure));
+            let disk = table.disk.as_deref();
+            let tombstone_bytes = disk.map_or(0, DiskRows::allocated_bytes);
             let index_bytes = lookup_bytes + tombstone_bytes + indexes + table.totals.allocated_bytes();
             let reusable_bytes = self.reusable_bytes(id);
 
             TableMemory {
                 table: id as TableId,
                 rows,
-                disk_rows,
-                disk_bytes,
+                disk_rows: disk.map_or(0, DiskRows::count),
+                disk_bytes: disk.map_or(0, DiskRows::image_bytes),
                 row_bytes,
                 tail_bytes,
                 index_bytes,

@@ -27,11 +27,17 @@ impl Directories {
 
     /// Creates a directory for a key that has none, if the key has enough chunks.
     pub(crate) fn create(&mut self, pages: &ChunkPages, head: ChunkId) {
-        let older = |chunk: &ChunkId| Some(pages.chunk(*chunk).older).filter(|older| *older != NO_CHUNK);
+        let older = |chunk: &ChunkId| match pages.chunk(*chunk).older {
+            NO_CHUNK => None,
+            older => Some(older),
+        };
         let chain = || std::iter::successors(Some(head), older);
+
         if chain().nth(CHUNKS_MIN - 1).is_some() {
             let mut directory = Directory::new();
-            chain().for_each(|chunk| directory.push_front(chunk));
+            for chunk in chain() {
+                directory.push_front(chunk);
+            }
             self.put(directory);
         }
     }
@@ -48,7 +54,9 @@ impl Directories {
     }
 
     fn put(&mut self, directory: Directory) {
-        if let Some(&head) = directory.back().filter(|_| directory.len() > CHUNKS_MIN / 2) {
+        if directory.len() > CHUNKS_MIN / 2
+            && let Some(&head) = directory.back()
+        {
             self.capacity += directory.capacity();
             self.by_head.insert(head.0, directory);
         }

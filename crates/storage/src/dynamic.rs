@@ -161,7 +161,9 @@ fn replace(store: &mut Store, table: TableId, id: RowId, mut row: RowBuf) -> Res
     let def = store.catalog().table(table);
     let visible = def.visible().len();
     for (column, slot) in def.columns.iter().zip(&def.layout.slots).skip(visible) {
-        if let (Slot::Fixed { offset }, Some(width)) = (*slot, column.column_type.fixed_width()) {
+        if let Slot::Fixed { offset } = *slot
+            && let Some(width) = column.column_type.fixed_width()
+        {
             let hidden = offset as usize..offset as usize + width;
             row.fixed[hidden.clone()].copy_from_slice(&store.row(table, id).fixed[hidden]);
         }
@@ -172,11 +174,9 @@ fn replace(store: &mut Store, table: TableId, id: RowId, mut row: RowBuf) -> Res
 
 /// Deletes the row with primary key `key`. Returns `false` if there is no such row.
 pub fn delete(store: &mut Store, table: TableId, key: &[Value]) -> Result<bool, DynamicError> {
-    let found = find_id(store, table, key)?;
-    if let Some(id) = found {
-        store.delete(table, id)?;
-    }
-    Ok(found.is_some())
+    let Some(id) = find_id(store, table, key)? else { return Ok(false) };
+    store.delete(table, id)?;
+    Ok(true)
 }
 
 /// Deletes one row that matches `row`: by primary key if the table has one, by group for a view over a
@@ -191,9 +191,9 @@ pub fn delete_row(store: &mut Store, table: TableId, row: RowRef<'_>) -> Result<
         return store.delete_equal(table, row);
     }
 
-    let found = find_image(store, table, row);
-    found.map_or(Ok(()), |id| store.delete(table, id))?;
-    Ok(found.is_some())
+    let Some(id) = find_image(store, table, row) else { return Ok(false) };
+    store.delete(table, id)?;
+    Ok(true)
 }
 
 /// An update or deletion of one row.
@@ -214,20 +214,21 @@ pub struct RowChange {
 ///
 /// Panics if an old row does not exist.
 pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> Result<(), WriteError> {
-    let row_exists = "the row exists";
     let def = store.catalog().table(table);
     let keys = def.primary_key.iter().map(|key| &key.columns);
     let keys = keys.chain(def.uniques.iter().map(|unique| &unique.columns));
     let keys = keys.chain(def.indexes.iter().filter(|index| index.unique).map(|index| &index.columns));
     let keys: Vec<_> = keys.map(|columns| shape::key_columns(def, columns)).collect();
+
     let keeps_keys = |change: &RowChange| {
         let Some(new) = &change.new else { return false };
         keys.iter().all(|key| key::of_row(change.old.as_ref(), key) == key::of_row(new.as_ref(), key))
     };
 
+    // If no unique key changes, the updates cannot collide with each other and can run in place.
     if def.primary_key.is_some() && !def.has_unique_expressions() && changes.iter().all(keeps_keys) {
         for change in changes {
-            let id = find_image(store, table, change.old.as_ref()).expect(row_exists);
+            let id = find_image(store, table, change.old.as_ref()).expect("the row exists");
             store.update(table, id, change.new.as_ref().expect("every change is an update").as_ref())?;
         }
         return Ok(());
@@ -253,9 +254,14 @@ fn rewrite<'c>(
     insertions: impl Iterator<Item = &'c RowChange>,
 ) -> Result<(), WriteError> {
     for change in deletions {
-        assert!(delete_row(store, table, change.old.as_ref())?, "the row to change does not exist");
+        let is_deleted = delete_row(store, table, change.old.as_ref())?;
+        assert!(is_deleted, "the row to change does not exist");
     }
-    insertions.filter_map(|change| change.new.as_ref()).try_for_each(|new| store.insert(table, new.as_ref()))
+
+    for new in insertions.filter_map(|change| change.new.as_ref()) {
+        store.insert(table, new.as_ref())?;
+    }
+    Ok(())
 }
 
 /// Limits on the unchanged history rows that are rewritten, per changed row and in total. Without them,
@@ -274,12 +280,12 @@ fn reverse_ordered_changes<'c>(
     changes: &'c [RowChange],
 ) -> Vec<Cow<'c, RowChange>> {
     let mut changes: Vec<_> =
-        changes.iter().map(|it| (key::of_row(it.old.as_ref(), key_and_time), it)).collect();
-    changes.sort_by(|(this, _), (that, _)| that.cmp(this));
+        changes.iter().map(|change| (key::of_row(change.old.as_ref(), key_and_time), change)).collect();
+    changes.sort_by(|(left, _), (right, _)| right.cmp(left));
 
     let mut ordered = Vec::with_capacity(changes.len());
     let mut bytes_left = ALL_LATER_BYTES_MAX;
-    for group in changes.chunk_by(|(this, _), (that, _)| this == that) {
+    for group in changes.chunk_by(|(left, _), (right, _)| left == right) {
         let mut pending: BTreeMap<(&[u8], &[u8]), Vec<&RowChange>> = BTreeMap::new();
         for (_, change) in group {
             pending.entry((&change.old.fixed, &change.old.tail)).or_default().push(change);
@@ -309,6 +315,7 @@ fn reverse_ordered_changes<'c>(
             }
         }
 
+        // The scan stopped at a limit before it reached these rows, so they lose their position.
         ordered.extend(pending.into_values().flatten().map(Cow::Borrowed));
     }
 
@@ -340,7 +347,10 @@ pub fn visit_rows<E: From<DynamicError>>(
         TableKind::Table(TableOrganization::History { .. }) => {
             store.history_bytes(table, &encoded).try_for_each(visit)
         }
-        _ => store.find(table, &encoded).map_or(Ok(()), |id| visit(store.row(table, id))),
+        _ => match store.find(table, &encoded) {
+            Some(id) => visit(store.row(table, id)),
+            None => Ok(()),
+        },
     }
 }
 

@@ -48,16 +48,16 @@ pub(crate) enum Effect<'a> {
 /// The preceding effects have been applied, so the store must be discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EffectError {
-    #[error("effect at byte {at}: {reason}")]
-    Malformed { at: usize, reason: Malformed },
-    #[error("effect at byte {at}: row not found in table {table}")]
-    NoSuchRow { at: usize, table: TableId },
-    #[error("effect at byte {at}: table {table} rejected the row: {error}")]
-    Rejected { at: usize, table: TableId, error: crate::WriteError },
-    #[error("effect at byte {at}: cannot migrate to the new catalog: {error}")]
-    CatalogChange { at: usize, error: crate::CatalogChangeError },
-    #[error("effect at byte {at}: cannot trim stream {table} to offset {first_offset}")]
-    Trim { at: usize, table: TableId, first_offset: u64 },
+    #[error("effect at byte {offset}: {reason}")]
+    Malformed { offset: usize, reason: Malformed },
+    #[error("effect at byte {offset}: row not found in table {table}")]
+    NoSuchRow { offset: usize, table: TableId },
+    #[error("effect at byte {offset}: table {table} rejected the row: {error}")]
+    Rejected { offset: usize, table: TableId, error: crate::WriteError },
+    #[error("effect at byte {offset}: cannot migrate to the new catalog: {error}")]
+    CatalogChange { offset: usize, error: crate::CatalogChangeError },
+    #[error("effect at byte {offset}: cannot trim stream {table} to offset {first_offset}")]
+    Trim { offset: usize, table: TableId, first_offset: u64 },
 }
 
 /// Appends a catalog change to a block.
@@ -154,10 +154,11 @@ fn push_row(row: RowRef<'_>, out: &mut Vec<u8>) {
 /// Decodes the first effect in `bytes`, which must not be empty. Also returns the remaining bytes.
 #[inline]
 pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>, &'a [u8]), Malformed> {
+    use ShapeKind::{Heap, History, Keyed, Stream, View};
+
     let operation = bytes[0];
     let (table, rest) = split_table(&bytes[1..])?;
     let shape = shapes.get(usize::from(table)).ok_or(Malformed::NoSuchTable(table))?;
-    use ShapeKind::{Heap, History, Keyed, Stream, View};
 
     match (operation, shape.kind) {
         (PUT, Keyed | History | Heap) => {

@@ -64,7 +64,9 @@ impl EntrySet {
     /// Returns `false` if the prefix counts show that no entry has `prefix`. May return false positives.
     #[inline]
     pub(crate) fn may_have(&self, prefix: &[u8]) -> bool {
-        self.prefixes.as_ref().is_none_or(|known| known.counts.find(bytes_tag(prefix), |_| true).is_some())
+        self.prefixes
+            .as_ref()
+            .is_none_or(|prefixes| prefixes.counts.find(bytes_tag(prefix), |_| true).is_some())
     }
 
     /// Estimates memory usage: a pointer and length per entry in nodes that are two-thirds full, plus the
@@ -104,6 +106,7 @@ mod tests {
                 } else if set.contains(&entry[..]) {
                     set.remove(&entry);
                 }
+
                 for prefix in 0..3 {
                     prop_assert_eq!(set.may_have(&[prefix]), set.iter().any(|entry| entry[0] == prefix));
                 }

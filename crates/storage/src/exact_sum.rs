@@ -61,8 +61,8 @@ pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], retract: bool
 
 /// Adds an accumulator or counter to another of the same size.
 pub(crate) fn merge(sum: &mut [u8], other: &[u8]) {
-    for (at, limb) in other.as_chunks().0.iter().enumerate() {
-        add_shifted(sum, u64::from_le_bytes(*limb).into(), 64 * at, false);
+    for (index, limb) in other.as_chunks().0.iter().enumerate() {
+        add_shifted(sum, u64::from_le_bytes(*limb).into(), 64 * index, false);
     }
 }
 
@@ -75,9 +75,9 @@ fn add_shifted(sum: &mut [u8], magnitude: u128, shift: usize, subtract: bool) {
     let parts = [low as u64, (low >> 64) as u64, high];
     let mut carry = false;
 
-    for (i, limb) in sum.chunks_exact_mut(8).skip(first).enumerate() {
-        let part = parts.get(i).copied().unwrap_or(0);
-        if i >= parts.len() && !carry {
+    for (index, limb) in sum.chunks_exact_mut(8).skip(first).enumerate() {
+        let part = parts.get(index).copied().unwrap_or(0);
+        if index >= parts.len() && !carry {
             break;
         }
 
@@ -134,6 +134,8 @@ fn read_float(sum: &[u8]) -> Result<f64, Overflow> {
     let mut limbs: [u64; FLOAT_BYTES / 8] =
         std::array::from_fn(|i| u64::from_le_bytes(sum[i * 8..i * 8 + 8].try_into().expect("eight bytes")));
     let negative = limbs[limbs.len() - 1] >> 63 == 1;
+
+    // Negate the two's complement number to get its magnitude.
     if negative {
         let mut carry = true;
         for limb in &mut limbs {
@@ -143,14 +145,15 @@ fn read_float(sum: &[u8]) -> Result<f64, Overflow> {
 
     let Some(top) = limbs.iter().rposition(|limb| *limb != 0) else { return Ok(0.0) };
     let highest = top * 64 + 63 - limbs[top].leading_zeros() as usize;
-    let bit = |at: usize| limbs[at / 64] >> (at % 64) & 1;
+    let bit = |position: usize| limbs[position / 64] >> (position % 64) & 1;
+
     let magnitude = if highest <= 52 {
         limbs[0]
     } else {
         let shift = highest - 52;
         let mantissa = (0..53).fold(0, |mantissa, i| mantissa | bit(shift + i) << i);
         let half = bit(shift - 1) == 1;
-        let more = (0..shift - 1).any(|at| bit(at) == 1);
+        let more = (0..shift - 1).any(|position| bit(position) == 1);
         let rounded = mantissa + u64::from(half && (more || mantissa & 1 == 1));
 
         // The mantissa's hidden bit adds one to the exponent; so does rounding up to the next power of two.
@@ -190,10 +193,10 @@ mod tests {
         assert_eq!(float_sum(&[0.1, 0.2, 0.3, -0.1, -0.2, -0.3]), Ok(0.0));
 
         // Ties round to even, and anything above a tie rounds up.
-        let one = 1u64 << 53;
-        assert_eq!(float_sum(&[one as f64, 1.0]), Ok(one as f64));
-        assert_eq!(float_sum(&[one as f64, 1.0, 5e-324]), Ok((one + 2) as f64));
-        assert_eq!(float_sum(&[one as f64, 2.0, 1.0]), Ok((one + 4) as f64));
+        let base = 1u64 << 53;
+        assert_eq!(float_sum(&[base as f64, 1.0]), Ok(base as f64));
+        assert_eq!(float_sum(&[base as f64, 1.0, 5e-324]), Ok((base + 2) as f64));
+        assert_eq!(float_sum(&[base as f64, 2.0, 1.0]), Ok((base + 4) as f64));
         assert_eq!(float_sum(&[f64::NAN]), Err(Overflow));
         assert_eq!(float_sum(&[f64::INFINITY]), Err(Overflow));
         assert_eq!(float_sum(&[-1.6e308, -1.6e307]), Err(Overflow));

@@ -35,7 +35,8 @@ impl<S: Copy> FreeSlots<S> {
 
         let state = &mut self.pages[page as usize];
         state.free_slots += 1;
-        if !std::mem::replace(&mut state.is_candidate, true) {
+        if !state.is_candidate {
+            state.is_candidate = true;
             self.candidates.push(page);
         }
     }
@@ -45,7 +46,12 @@ impl<S: Copy> FreeSlots<S> {
         let slot = self.slots.pop()?;
         let state = &mut self.pages[page_of(slot) as usize];
         state.free_slots -= 1;
-        self.released_pages -= usize::from(std::mem::take(&mut state.is_released));
+
+        // The caller's write to the slot allocates a released page again.
+        if state.is_released {
+            state.is_released = false;
+            self.released_pages -= 1;
+        }
         Some(slot)
     }
 
@@ -58,6 +64,7 @@ impl<S: Copy> FreeSlots<S> {
         for page in std::mem::take(&mut self.candidates) {
             let state = &mut self.pages[page as usize];
             state.is_candidate = false;
+            debug_assert!(usize::from(state.free_slots) <= slots_per_page, "a slot was freed twice");
             if usize::from(state.free_slots) == slots_per_page {
                 state.is_released = true;
                 self.released_pages += 1;

@@ -152,7 +152,8 @@ impl Store {
             return self.reject(WriteError::NoToken { table, column: column as u16 });
         }
 
-        let (Some(scope), Some(local)) = (self.guard.scope, &mut self.guard.local) else { return Ok(()) };
+        let Some(scope) = self.guard.scope else { return Ok(()) };
+        let Some(local) = &mut self.guard.local else { return Ok(()) };
         let error = match &self.shapes[usize::from(table)].partitioning {
             Partitioning::Integer { offset, width } if !local.owns_integer(row.integer(*offset, *width)) => {
                 WriteError::OtherPartition { table }

@@ -67,10 +67,10 @@ impl HashedRows {
 
     /// Returns whether two rows have the same primary key or, for a heap, are equal.
     #[inline]
-    pub(crate) fn same_key(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
+    pub(crate) fn same_key(&self, left: RowRef<'_>, right: RowRef<'_>) -> bool {
         match &self.keying {
-            Some(keying) => keying.same(a, b),
-            None => a == b,
+            Some(keying) => keying.same(left, right),
+            None => left == right,
         }
     }
 
@@ -100,10 +100,10 @@ impl HashedRows {
     pub(crate) fn replace(&mut self, id: u32, row: RowRef<'_>) {
         let old = self.rows.pages.row(id);
         if !self.same_key(old, row) {
-            let old = self.tag(old);
-            let new = self.tag(row);
-            self.ids.remove(old, id);
-            self.ids.insert(new, id);
+            let old_tag = self.tag(old);
+            let new_tag = self.tag(row);
+            self.ids.remove(old_tag, id);
+            self.ids.insert(new_tag, id);
         }
 
         self.rows.pages.fixed_mut(id).copy_from_slice(row.fixed);
@@ -120,7 +120,8 @@ impl HashedRows {
     pub(crate) fn allocated_bytes(&self) -> (u64, u64, u64) {
         let (rows, tails) = self.rows.allocated_bytes();
         // A shared version has its own copy of the hash table.
-        (rows, tails, self.ids.allocated_bytes() * (1 + u64::from(self.shared.is_some())))
+        let copies = if self.shared.is_some() { 2 } else { 1 };
+        (rows, tails, self.ids.allocated_bytes() * copies)
     }
 }
 

@@ -128,11 +128,12 @@ impl<'a> MemoryHistory<'a> {
             if self.older == NO_CHUNK {
                 return self;
             }
-            Chunk { older: self.older, rows: self.rows } = self.pages.chunk(self.older);
+            self = MemoryHistory::new(self.pages, self.older, self.time);
         }
 
         let rows = self.rows;
-        let index = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) <= time_us);
+        let index =
+            partition_point(rows.len() / width, |row| self.time.read(&rows[row * width..]) <= time_us);
         self.rows = &rows[..index * width];
         self
     }
@@ -162,7 +163,8 @@ impl<'a> MemoryHistory<'a> {
             return rows;
         }
 
-        let earlier = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) < time_us);
+        let earlier =
+            partition_point(rows.len() / width, |row| self.time.read(&rows[row * width..]) < time_us);
         self.rows = &rows[..earlier * width];
         &rows[earlier * width..]
     }
@@ -194,7 +196,11 @@ impl<'a> Iterator for MemoryHistory<'a> {
             if self.older == NO_CHUNK {
                 return None;
             }
-            Chunk { older: self.older, rows: self.rows } = self.pages.chunk(self.older);
+
+            let chunk = self.pages.chunk(self.older);
+            debug_assert!(!chunk.rows.is_empty(), "a linked chunk has at least one row");
+            self.older = chunk.older;
+            self.rows = chunk.rows;
         }
 
         let (rest, stored) = self.rows.split_at(self.rows.len() - self.pages.row_width());
@@ -244,7 +250,8 @@ impl HistoryRows {
     /// Returns the key's directory, if it has one and `time_us` precedes its newest chunk.
     #[inline]
     fn directory_for(&self, head: ChunkId, time_us: i64) -> Option<&Directory> {
-        self.directories.get(head).filter(|_| self.oldest_time(head) > time_us)
+        let directory = self.directories.get(head)?;
+        (self.oldest_time(head) > time_us).then_some(directory)
     }
 
     /// Returns the index of the last chunk that starts at or before `time_us`, or 0 if there is none.
@@ -277,6 +284,8 @@ impl HistoryRows {
     ) -> i64 {
         let pages = &self.chunks.pages;
         let head = self.head(probe);
+
+        // A short history has no directory, so list the chunks that the scan needs.
         let mut temporary = Directory::new();
         let directory = self.directories.get(head).unwrap_or_else(|| {
             let mut chunk = head;
@@ -306,12 +315,13 @@ impl HistoryRows {
         for chunk in directory.range(*hint..) {
             let rows = pages.chunk(*chunk).rows;
             let first =
-                partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) <= after_us);
+                partition_point(rows.len() / width, |row| self.time.read(&rows[row * width..]) <= after_us);
             for stored in rows[first * width..].chunks_exact(width) {
-                match self.time.read(stored) {
-                    time_us if end.admits(time_us) => visit(time_us, pages.row(stored)),
-                    time_us => return time_us,
+                let time_us = self.time.read(stored);
+                if !end.admits(time_us) {
+                    return time_us;
                 }
+                visit(time_us, pages.row(stored));
             }
         }
 
@@ -332,6 +342,7 @@ impl HistoryRows {
     fn head(&self, probe: Probe<'_>) -> ChunkId {
         let pages = &self.chunks.pages;
         let oldest = |head| &pages.chunk(head).rows[..pages.row_width()];
+        // An integer key is in the fixed part, so the comparison can skip the tail lookup.
         let head = if probe.is_integer() {
             self.heads.find(probe.tag, |head| probe.matches(|| RowRef { fixed: oldest(head), tail: &[] }))
         } else {
@@ -360,7 +371,10 @@ impl HistoryRows {
 
         let time = self.time.read(row.fixed);
         if time >= self.newest_time(head) {
-            return self.chunks.push(head, row) || self.begin_chunk(tag, head, row);
+            if self.chunks.push(head, row) {
+                return true;
+            }
+            return self.begin_chunk(tag, head, row);
         }
 
         self.insert_out_of_order(tag, head, row, 0)
@@ -403,6 +417,7 @@ impl HistoryRows {
             return self.begin_chunk(tag, head, row);
         }
 
+        // The directory is searched by each chunk's oldest timestamp, which the split changes.
         let directory_index = self.directory_index(head, chunk);
         let Some((older, half)) = self.chunks.split(chunk) else { return false };
         if let Some(directory_index) = directory_index {
@@ -427,8 +442,9 @@ impl HistoryRows {
         let Some(new) = self.chunks.allocate(rows * 2 / 3, head, rows) else { return false };
         self.chunks.push(new, row);
         self.heads.replace(tag, head, new);
-        if !self.directories.change(head, |directory| directory.push_back(new)) && rows >= DIRECTORY_ROWS_MIN
-        {
+
+        let has_directory = self.directories.change(head, |directory| directory.push_back(new));
+        if !has_directory && rows >= DIRECTORY_ROWS_MIN {
             self.directories.create(&self.chunks.pages, new);
         }
 
@@ -448,7 +464,8 @@ impl HistoryRows {
             rows = pages.chunk(chunk).rows;
         }
 
-        let mut index = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) <= time);
+        let mut index =
+            partition_point(rows.len() / width, |row| self.time.read(&rows[row * width..]) <= time);
         while equals_after > 0 {
             if index == 0 {
                 chunk = pages.chunk(chunk).older;
@@ -495,16 +512,16 @@ impl HistoryRows {
     pub(crate) fn remove_after(&mut self, row: RowRef<'_>, equals_before: usize) {
         let equals_after = self.rows_at_same_time(row).count() - equals_before;
         let (head, tag) = self.head_of_row(row);
-        let at = self.position(head, self.time.read(row.fixed), equals_after);
-        self.remove_at(tag, head, at);
+        let position = self.position(head, self.time.read(row.fixed), equals_after);
+        self.remove_at(tag, head, position);
     }
 
     /// Undoes an insert by removing the last row with the same key and timestamp, which must exist.
     pub(crate) fn remove_last(&mut self, row: RowRef<'_>) {
         let (head, tag) = self.head_of_row(row);
         assert!(head != NO_CHUNK, "history key not found");
-        let at = self.position(head, self.time.read(row.fixed), 1);
-        self.remove_at(tag, head, at);
+        let position = self.position(head, self.time.read(row.fixed), 1);
+        self.remove_at(tag, head, position);
     }
 
     /// Removes the last row equal to `row`. Returns the number of following rows with the same timestamp, or
@@ -519,8 +536,8 @@ impl HistoryRows {
             }
 
             if other == row {
-                let at = self.position(head, time, equals_after + 1);
-                self.remove_at(tag, head, at);
+                let position = self.position(head, time, equals_after + 1);
+                self.remove_at(tag, head, position);
                 return Some(equals_after);
             }
         }
@@ -528,15 +545,16 @@ impl HistoryRows {
         None
     }
 
-    fn remove_at(&mut self, tag: u32, head: ChunkId, at: Position) {
-        let Chunk { older, rows } = self.chunks.pages.chunk(at.chunk);
+    fn remove_at(&mut self, tag: u32, head: ChunkId, position: Position) {
+        let Chunk { older, rows } = self.chunks.pages.chunk(position.chunk);
         // The directory is searched by row timestamp, so locate the chunk before removing its last row.
         let is_last = rows.len() == self.chunks.pages.row_width();
-        let directory_index = is_last.then(|| self.directory_index(head, at.chunk)).flatten();
-        if self.chunks.remove(at.chunk, at.index) > 0 {
+        let directory_index = if is_last { self.directory_index(head, position.chunk) } else { None };
+        if self.chunks.remove(position.chunk, position.index) > 0 {
             return;
         }
 
+        // Unlink the empty chunk. Without a directory, the search for its newer neighbor starts at the head.
         let mut newer = head;
         if let Some(directory_index) = directory_index {
             self.directories.change(head, |directory| {
@@ -545,8 +563,8 @@ impl HistoryRows {
             });
         }
 
-        if at.chunk != head {
-            while self.chunks.pages.chunk(newer).older != at.chunk {
+        if position.chunk != head {
+            while self.chunks.pages.chunk(newer).older != position.chunk {
                 newer = self.chunks.pages.chunk(newer).older;
             }
             self.chunks.set_older(newer, older);
@@ -556,11 +574,17 @@ impl HistoryRows {
             self.heads.replace(tag, head, older);
         }
 
-        self.chunks.release(at.chunk);
+        self.chunks.release(position.chunk);
     }
 
     /// Bulk-loads the rows of one key, which must be sorted by time. Returns `false` if the table is full.
     pub(crate) fn load_key(&mut self, rows: &[RowRef<'_>]) -> bool {
+        debug_assert!(
+            rows.is_sorted_by_key(|row| self.time.read(row.fixed)),
+            "rows are loaded in time order"
+        );
+
+        // The key already exists if its rows span several snapshot sections.
         let (head, tag) = self.head_of_row(rows[0]);
         if head != NO_CHUNK {
             return rows.iter().all(|row| self.insert(*row));
@@ -613,7 +637,7 @@ pub(crate) fn equals_before(pages: &ChunkPages, time: TimeColumn, chunk: ChunkId
     let Chunk { mut older, rows } = pages.chunk(chunk);
     let time_us = time.read(&rows[index * width..]);
     let first_equal =
-        |rows: &[u8], len: usize| partition_point(len, |i| time.read(&rows[i * width..]) < time_us);
+        |rows: &[u8], len: usize| partition_point(len, |row| time.read(&rows[row * width..]) < time_us);
     let mut first = first_equal(rows, index);
     let mut equals = index - first;
 

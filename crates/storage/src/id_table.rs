@@ -61,8 +61,8 @@ impl SharedIds {
     #[inline]
     pub(crate) fn find(&self, tag: u32, mut is_match: impl FnMut(u32) -> bool) -> Option<u32> {
         let segment = &self.0[(tag >> (32 - SEGMENT_BITS)) as usize];
-        let at = segment.position(tag, |id| is_match(id as u32))?;
-        Some(segment.entries[at] as u32)
+        let slot = segment.position(tag, |id| is_match(id as u32))?;
+        Some(segment.entries[slot] as u32)
     }
 }
 
@@ -132,12 +132,12 @@ impl<I: Id> IdTable<I> {
     #[inline(always)]
     pub(crate) fn find(&self, tag: u32, mut is_match: impl FnMut(I) -> bool) -> Option<I> {
         let segment = self.segment(tag);
-        let at = segment.position(
+        let slot = segment.position(
             tag,
             #[inline(always)]
             |id| is_match(I::from_bits(id)),
         )?;
-        Some(I::from_bits(segment.entries[at] & ID_MASK))
+        Some(I::from_bits(segment.entries[slot] & ID_MASK))
     }
 
     pub(crate) fn insert(&mut self, tag: u32, id: I) {
@@ -147,23 +147,23 @@ impl<I: Id> IdTable<I> {
     /// Removes an ID, which must exist.
     pub(crate) fn remove(&mut self, tag: u32, id: I) {
         let segment = self.segment_mut(tag);
-        let at = segment.position(tag, |other| other == id.bits()).expect("the ID exists");
-        segment.remove(at);
+        let slot = segment.position(tag, |other| other == id.bits()).expect("the ID exists");
+        segment.remove(slot);
     }
 
     /// Replaces the ID `old`, which must exist, with `new`.
     pub(crate) fn replace(&mut self, tag: u32, old: I, new: I) {
         let segment = self.segment_mut(tag);
-        let at = segment.position(tag, |other| other == old.bits()).expect("the ID exists");
-        segment.entries[at] = entry(tag, new.bits());
+        let slot = segment.position(tag, |other| other == old.bits()).expect("the ID exists");
+        segment.entries[slot] = entry(tag, new.bits());
     }
 
     /// Returns a copy that reuses the unchanged segments of `last`, the result of the previous call.
     pub(crate) fn share(&mut self, last: Option<&SharedIds>) -> SharedIds {
         let changed = std::mem::take(&mut self.changed);
-        SharedIds(std::array::from_fn(|at| match last {
-            Some(last) if changed & (1 << at) == 0 => last.0[at].clone(),
-            _ => Arc::new(self.segments[at].clone()),
+        SharedIds(std::array::from_fn(|index| match last {
+            Some(last) if changed & (1 << index) == 0 => last.0[index].clone(),
+            _ => Arc::new(self.segments[index].clone()),
         }))
     }
 
@@ -217,26 +217,26 @@ impl Segment {
         }
 
         let mask = self.entries.len() - 1;
-        let mut at = self.home(tag);
+        let mut slot = self.home(tag);
         let tag = tag & (u32::MAX >> SEGMENT_BITS);
 
         // The probe distance is unpredictable, so check the first slots without branching.
-        if let Some(near) = self.entries.get(at..at + PROBE_WINDOW) {
+        if let Some(near) = self.entries.get(slot..slot + PROBE_WINDOW) {
             let nearer =
                 |found, step: usize| select_unpredictable((near[step] >> ID_BITS) as u32 == tag, step, found);
-            at += (0..PROBE_WINDOW).rfold(0, nearer);
+            slot += (0..PROBE_WINDOW).rfold(0, nearer);
         }
 
         loop {
-            let entry = self.entries[at & mask];
+            let entry = self.entries[slot & mask];
             if entry == EMPTY {
                 return None;
             }
             if (entry >> ID_BITS) as u32 == tag && is_match(entry & ID_MASK) {
-                return Some(at & mask);
+                return Some(slot & mask);
             }
 
-            at += 1;
+            slot += 1;
         }
     }
 
@@ -248,23 +248,22 @@ impl Segment {
 
         self.store_entry(entry(tag, id));
         self.len += 1;
+        debug_assert!(self.len < self.entries.len(), "a probe needs an empty slot to stop at");
     }
 
     fn store_entry(&mut self, entry: u64) {
         let mask = self.entries.len() - 1;
-        let mut at = self.home((entry >> ID_BITS) as u32);
-        while self.entries[at] != EMPTY {
-            at = (at + 1) & mask;
+        let mut slot = self.home((entry >> ID_BITS) as u32);
+        while self.entries[slot] != EMPTY {
+            slot = (slot + 1) & mask;
         }
 
-        self.entries[at] = entry;
+        self.entries[slot] = entry;
     }
 
     #[cold]
     fn grow_to(&mut self, capacity: usize) {
-        if capacity <= self.entries.len() {
-            return;
-        }
+        debug_assert!(capacity.is_power_of_two(), "slots wrap around with a bit mask");
 
         let old = std::mem::replace(&mut self.entries, vec![EMPTY; capacity].into_boxed_slice());
         for entry in old {
@@ -277,19 +276,19 @@ impl Segment {
     /// Clears a slot, shifting back any following entries that would otherwise become unreachable.
     fn remove(&mut self, mut hole: usize) {
         let mask = self.entries.len() - 1;
-        let mut at = hole;
+        let mut slot = hole;
         loop {
-            at = (at + 1) & mask;
-            let entry = self.entries[at];
+            slot = (slot + 1) & mask;
+            let entry = self.entries[slot];
             if entry == EMPTY {
                 break;
             }
 
             let home = self.home((entry >> ID_BITS) as u32);
             // An entry can move if the hole lies between its home slot and its current slot.
-            if at.wrapping_sub(home) & mask >= at.wrapping_sub(hole) & mask {
+            if slot.wrapping_sub(home) & mask >= slot.wrapping_sub(hole) & mask {
                 self.entries[hole] = entry;
-                hole = at;
+                hole = slot;
             }
         }
 
@@ -319,8 +318,8 @@ mod tests {
     #[test]
     fn byte_tags_depend_on_length_and_order() {
         let tags = [&b""[..], b"\0", b"\0\0", b"ab", b"ba", b"abcdefgh", b"abcdefgh\0"].map(bytes_tag);
-        for (i, tag) in tags.iter().enumerate() {
-            assert!(!tags[..i].contains(tag));
+        for (index, tag) in tags.iter().enumerate() {
+            assert!(!tags[..index].contains(tag));
         }
     }
 

@@ -18,6 +18,7 @@ use crate::{
     key::{self, KeyColumn},
     leaves::{ENTRY_MAX, Leaves, LeavesRange, ReverseLeaves},
     packed_entry::PackedLayout,
+    shape::key_columns,
 };
 use std::{collections::btree_set, ops::Bound};
 use tollgate_schema::{
@@ -102,27 +103,28 @@ impl Index {
             }
         };
 
-        let column =
-            |&c: &usize| KeyColumn { slot: table.layout.slots[c], column_type: table.columns[c].column_type };
-        let key_columns: Vec<KeyColumn> = columns.iter().map(column).collect();
         let mut all = columns.to_vec();
         let lookup = match table.kind {
             TableKind::Table(TableOrganization::History { key, time }) => {
-                all.extend([key, time].into_iter().filter(|c| !columns.contains(c)));
-                let position =
-                    |c| all.iter().position(|other| *other == c).expect("the column is part of the entry");
+                all.extend([key, time].into_iter().filter(|column| !columns.contains(column)));
+                let position = |column| {
+                    all.iter().position(|other| *other == column).expect("the column is part of the entry")
+                };
                 RowLookup::ByClustering { key: position(key), time: position(time) }
             }
             _ => RowLookup::ByRowId,
         };
 
-        let entry_columns: Vec<KeyColumn> = all.iter().map(column).collect();
+        let entry_columns = key_columns(table, &all);
         let is_clustering = unique.is_none()
             && matches!(lookup, RowLookup::ByClustering { key: 0, time: 1 })
             && columns.len() >= 2;
+
         let row_id = if matches!(lookup, RowLookup::ByRowId) { ROW_ID_BYTES } else { 0 };
-        let width = entry_columns.iter().map(KeyColumn::width).sum::<Option<usize>>().map(|w| w + row_id);
-        let is_time = |column: Option<&KeyColumn>| column.is_some_and(|it| it.column_type == Type::Timestamp);
+        let width =
+            entry_columns.iter().map(KeyColumn::width).sum::<Option<usize>>().map(|width| width + row_id);
+        let is_time =
+            |column: Option<&KeyColumn>| column.is_some_and(|column| column.column_type == Type::Timestamp);
         let entries = match width {
             _ if is_clustering => Entries::Clustering,
             // Timestamps arrive in order but rarely repeat, so cache a single most recently used leaf (a
@@ -141,7 +143,7 @@ impl Index {
 
         let packed = PackedLayout::new(&entry_columns, row_id > 0).map(Box::new);
         Index {
-            columns: key_columns,
+            columns: key_columns(table, columns),
             entry_columns,
             lookup,
             unique,
@@ -160,27 +162,28 @@ impl Index {
 
     /// Returns whether two rows have the same entry, ignoring their row IDs.
     #[inline]
-    pub(crate) fn same_entry(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
+    pub(crate) fn same_entry(&self, left: RowRef<'_>, right: RowRef<'_>) -> bool {
         if let Some(expressions) = &self.expressions {
-            return expressions.key_of(a) == expressions.key_of(b);
+            return expressions.key_of(left) == expressions.key_of(right);
         }
 
         self.entry_columns.iter().all(|column| match column.slot {
             Slot::Fixed { offset } => {
-                let at = offset as usize;
-                let width = column.width().expect("a fixed slot has a fixed type");
+                let start = offset as usize;
+                let end = start + column.width().expect("a fixed slot has a fixed type");
+                if left.fixed[start..end] == right.fixed[start..end] {
+                    return true;
+                }
 
                 // Different FLOAT bit patterns can have the same key encoding.
-                a.fixed[at..at + width] == b.fixed[at..at + width]
-                    || column.column_type == Type::Float && {
-                        let mut encoded_a = [0; 8];
-                        let mut encoded_b = [0; 8];
-                        key::encode_fixed(&a.fixed[at..], Type::Float, &mut encoded_a);
-                        key::encode_fixed(&b.fixed[at..], Type::Float, &mut encoded_b);
-                        encoded_a == encoded_b
-                    }
+                let encode = |row: RowRef<'_>| {
+                    let mut encoded = [0; 8];
+                    key::encode_fixed(&row.fixed[start..], Type::Float, &mut encoded);
+                    encoded
+                };
+                column.column_type == Type::Float && encode(left) == encode(right)
             }
-            Slot::Tail { ordinal } => a.tail_value(ordinal as usize) == b.tail_value(ordinal as usize),
+            Slot::Tail { ordinal } => left.tail_value(ordinal as usize) == right.tail_value(ordinal as usize),
         })
     }
 
@@ -198,7 +201,7 @@ impl Index {
             Entries::Variable(set) => {
                 let entry =
                     variable_entry(self.expressions.as_deref(), &self.entry_columns, self.lookup, row, id);
-                for entry in entry {
+                if let Some(entry) = entry {
                     set.insert(entry);
                 }
             }
@@ -219,7 +222,7 @@ impl Index {
             Entries::Variable(set) => {
                 let entry =
                     variable_entry(self.expressions.as_deref(), &self.entry_columns, self.lookup, row, id);
-                for entry in entry {
+                if let Some(entry) = entry {
                     set.remove(&entry);
                 }
             }
@@ -245,23 +248,21 @@ impl Index {
         let Entries::Batch(batch) = &mut self.entries else { return };
         batch.removed.sort_unstable();
         batch.inserted.sort_unstable();
+
+        // Removals go first, because the batch may insert a removed entry again.
         match &mut batch.entries {
             Entries::Fixed(leaves) => {
-                for (at, entry) in batch.removed.iter().enumerate() {
-                    batch
-                        .removed
-                        .get(at + PREFETCH_DISTANCE)
-                        .into_iter()
-                        .for_each(|ahead| leaves.prefetch(ahead));
+                for (position, entry) in batch.removed.iter().enumerate() {
+                    if let Some(ahead) = batch.removed.get(position + PREFETCH_DISTANCE) {
+                        leaves.prefetch(ahead);
+                    }
                     leaves.remove(entry);
                 }
 
-                for (at, entry) in batch.inserted.iter().enumerate() {
-                    batch
-                        .inserted
-                        .get(at + PREFETCH_DISTANCE)
-                        .into_iter()
-                        .for_each(|ahead| leaves.prefetch(ahead));
+                for (position, entry) in batch.inserted.iter().enumerate() {
+                    if let Some(ahead) = batch.inserted.get(position + PREFETCH_DISTANCE) {
+                        leaves.prefetch(ahead);
+                    }
                     leaves.insert(entry);
                 }
             }
@@ -332,6 +333,7 @@ impl Index {
                     })
                     .collect();
 
+                // History rows can share an entry.
                 entries.sort_unstable();
                 entries.dedup();
                 leaves
@@ -368,16 +370,24 @@ impl Index {
 
     /// Returns whether this is a unique index that contains a duplicate key.
     pub(crate) fn has_duplicates(&self) -> bool {
-        let mut before: Option<&[u8]> = None;
-        self.unique.is_some()
-            && self.range(Bound::Unbounded, Bound::Unbounded).any(|entry| {
-                let length = match self.expressions {
-                    Some(_) => entry.len() - ROW_ID_BYTES,
-                    None => key::encoded_len(&self.columns, entry).expect("an entry is well formed"),
-                };
-                let key = &entry[..length];
-                before.replace(key) == Some(key) && !self.may_repeat(key)
-            })
+        if self.unique.is_none() {
+            return false;
+        }
+
+        // The entries are sorted, so equal keys are adjacent.
+        let mut previous: Option<&[u8]> = None;
+        for entry in self.range(Bound::Unbounded, Bound::Unbounded) {
+            let length = match self.expressions {
+                Some(_) => entry.len() - ROW_ID_BYTES,
+                None => key::encoded_len(&self.columns, entry).expect("an entry is well formed"),
+            };
+            let key = &entry[..length];
+            if previous == Some(key) && !self.may_repeat(key) {
+                return true;
+            }
+            previous = Some(key);
+        }
+        false
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
@@ -391,7 +401,10 @@ impl Index {
     /// Implements [`Store::index_may_have`](crate::Store::index_may_have).
     #[inline]
     pub(crate) fn may_have(&self, prefix: &[u8]) -> bool {
-        !matches!(&self.entries, Entries::Variable(set) if !set.may_have(prefix))
+        match &self.entries {
+            Entries::Variable(set) => set.may_have(prefix),
+            _ => true,
+        }
     }
 
     /// Returns whether the index is served by the clustering order of its history table.
@@ -401,12 +414,7 @@ impl Index {
 
     /// Iterates over the entries between the bounds, in order.
     pub(crate) fn range<'a>(&'a self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryRange<'a> {
-        let to = match to {
-            Bound::Unbounded => Bound::Unbounded,
-            Bound::Included(to) => Bound::Included(to.to_vec()),
-            Bound::Excluded(to) => Bound::Excluded(to.to_vec()),
-        };
-
+        let to = to.map(<[u8]>::to_vec);
         let entries = match &self.entries {
             Entries::Clustering | Entries::Batch(_) => unreachable!("the index has no entries to scan"),
             Entries::Fixed(leaves) => EntryIter::Fixed(leaves.range(from)),
@@ -492,8 +500,9 @@ impl Index {
         let mut time_us = 0;
         for (position, column) in self.entry_columns.iter().enumerate() {
             let length = column.width().or_else(|| key::encoded_len(&[*column], entry));
-            let value;
-            (value, entry) = entry.split_at(length.expect("an entry is well formed"));
+            let (value, rest) = entry.split_at(length.expect("an entry is well formed"));
+            entry = rest;
+
             if position == key {
                 key_bytes = value;
             }
@@ -525,13 +534,17 @@ impl Index {
 
         match self.common_key(from, to) {
             Some(key) => add(history.rows_of(history.keying.probe_encoded(key))),
-            None => history.keys().for_each(add),
+            None => {
+                for key_rows in history.keys() {
+                    add(key_rows);
+                }
+            }
         }
 
         // The rows were collected newest first. Reverse them so that the stable sort keeps ties in storage
         // order.
         rows.reverse();
-        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        rows.sort_by(|(left, _), (right, _)| left.cmp(right));
         rows.into_iter().map(|(_, row)| row).collect()
     }
 
@@ -569,20 +582,20 @@ fn fixed_entry<'b>(
     id: u32,
     buffer: &'b mut [u8; ENTRY_MAX],
 ) -> &'b [u8] {
-    let mut at = 0;
+    let mut len = 0;
     for column in columns {
         let Slot::Fixed { offset } = column.slot else { unreachable!("the entry has a fixed width") };
         let width = column.width().expect("a fixed slot has a fixed type");
-        key::encode_fixed(&row.fixed[offset as usize..], column.column_type, &mut buffer[at..at + width]);
-        at += width;
+        key::encode_fixed(&row.fixed[offset as usize..], column.column_type, &mut buffer[len..len + width]);
+        len += width;
     }
 
     if let RowLookup::ByRowId = lookup {
-        buffer[at..at + ROW_ID_BYTES].copy_from_slice(&id.to_be_bytes());
-        at += ROW_ID_BYTES;
+        buffer[len..len + ROW_ID_BYTES].copy_from_slice(&id.to_be_bytes());
+        len += ROW_ID_BYTES;
     }
 
-    &buffer[..at]
+    &buffer[..len]
 }
 
 fn entry(columns: &[KeyColumn], lookup: RowLookup, row: RowRef<'_>, id: u32) -> Vec<u8> {

@@ -40,9 +40,10 @@ pub fn push_column(row: RowRef<'_>, column: KeyColumn, key: &mut Vec<u8>) {
 /// Appends the encoding of an integer or timestamp, which must be in range for `column_type`.
 pub fn push_integer(value: i64, column_type: Type, key: &mut Vec<u8>) {
     let width = column_type.fixed_width().expect("an integer type");
-    let at = key.len();
+
+    let start = key.len();
     key.extend_from_slice(&value.to_be_bytes()[8 - width..]);
-    key[at] ^= 0x80;
+    key[start] ^= 0x80;
 }
 
 /// Appends the encoding of a VARCHAR or VARBINARY.
@@ -79,16 +80,21 @@ fn has_zero(bytes: &[u8]) -> bool {
 #[cold]
 fn push_escaped(value: &[u8], key: &mut Vec<u8>) {
     key.push(1);
-    key.extend(value.iter().flat_map(|byte| [*byte, 0xFF].into_iter().take(1 + usize::from(*byte == 0))));
+    for &byte in value {
+        key.push(byte);
+        if byte == 0 {
+            key.push(0xFF);
+        }
+    }
     key.extend_from_slice(&[0, 0]);
 }
 
 /// Appends the encoding of the fixed-width value at the front of `bytes`.
 fn push_fixed(bytes: &[u8], column_type: Type, key: &mut Vec<u8>) {
     let width = column_type.fixed_width().expect("a fixed slot has a fixed type");
-    let at = key.len();
-    key.resize(at + width, 0);
-    encode_fixed(bytes, column_type, &mut key[at..]);
+    let start = key.len();
+    key.resize(start + width, 0);
+    encode_fixed(bytes, column_type, &mut key[start..]);
 }
 
 /// Encodes the fixed-width value at the start of `bytes`. The length of `encoded` must be the type's width.
@@ -119,6 +125,8 @@ fn float_bits(value: f64) -> u64 {
     if value <= NULL_FLOAT {
         return 0;
     }
+
+    // Adding zero turns -0 into 0.
     let bits = if value.is_nan() { f64::NAN.to_bits() & !(1 << 63) } else { (value + 0.0).to_bits() };
     if bits >> 63 == 1 { !bits } else { bits | 1 << 63 }
 }
@@ -181,18 +189,18 @@ fn strip_text<'a>(value: Option<&[u8]>, key: &'a [u8]) -> Option<&'a [u8]> {
 
 /// Returns the length of the key at the start of `bytes`, or `None` if it is truncated or malformed.
 pub fn encoded_len(columns: &[KeyColumn], bytes: &[u8]) -> Option<usize> {
-    let mut at = 0;
+    let mut offset = 0;
     for column in columns {
-        at += match column.width() {
+        offset += match column.width() {
             Some(width) => width,
-            None => encoded_text_len(bytes.get(at..)?)?,
+            None => encoded_text_len(bytes.get(offset..)?)?,
         };
-        if at > bytes.len() {
+        if offset > bytes.len() {
             return None;
         }
     }
 
-    Some(at)
+    Some(offset)
 }
 
 /// Returns whether any column of a well-formed key is NULL, which every type encodes as zeros.
@@ -210,12 +218,12 @@ fn encoded_text_len(bytes: &[u8]) -> Option<usize> {
         _ => return None,
     }
 
-    let mut at = 1;
+    let mut offset = 1;
     loop {
-        let zero = at + bytes[at..].iter().position(|&b| b == 0)?;
+        let zero = offset + bytes[offset..].iter().position(|&byte| byte == 0)?;
         match bytes.get(zero + 1)? {
             0 => return Some(zero + 2),
-            0xFF => at = zero + 2,
+            0xFF => offset = zero + 2,
             _ => return None,
         }
     }
@@ -238,7 +246,7 @@ pub fn decode(columns: &[KeyColumn], mut key: &[u8]) -> RowBuf {
             continue;
         };
 
-        let at = row.fixed.len();
+        let start = row.fixed.len();
         row.fixed.extend(key[..width].iter().rev());
         if column.column_type == Type::Float {
             let bits = u64::from_be_bytes(key[..8].try_into().expect("eight bytes"));
@@ -247,9 +255,9 @@ pub fn decode(columns: &[KeyColumn], mut key: &[u8]) -> RowBuf {
                 bits if bits >> 63 == 1 => bits & !(1 << 63),
                 bits => !bits,
             };
-            row.fixed[at..].copy_from_slice(&bits.to_le_bytes());
+            row.fixed[start..].copy_from_slice(&bits.to_le_bytes());
         } else {
-            row.fixed[at + width - 1] ^= 0x80;
+            row.fixed[start + width - 1] ^= 0x80;
         }
 
         key = &key[width..];
@@ -297,13 +305,13 @@ mod tests {
     #[test]
     fn integers_preserve_order_with_nulls_first() {
         let values = [i64::MIN, -(1 << 40), -2, -1, 0, 1, 255, 256, 1 << 40, i64::MAX];
-        assert_ascending(&values.map(|v| fixed(Type::BigInt, &v.to_le_bytes())));
+        assert_ascending(&values.map(|value| fixed(Type::BigInt, &value.to_le_bytes())));
 
         let values = [i16::MIN, -256, -1, 0, 1, 256, i16::MAX];
-        assert_ascending(&values.map(|v| fixed(Type::SmallInt, &v.to_le_bytes())));
+        assert_ascending(&values.map(|value| fixed(Type::SmallInt, &value.to_le_bytes())));
 
         let values = [i128::MIN, -1, 0, 1, i128::MAX];
-        assert_ascending(&values.map(|v| fixed(Type::Decimal, &v.to_le_bytes())));
+        assert_ascending(&values.map(|value| fixed(Type::Decimal, &value.to_le_bytes())));
 
         for (value, column_type) in [(-3, Type::TinyInt), (i64::MIN, Type::Timestamp), (7, Type::Integer)] {
             let mut key = Vec::new();
@@ -315,7 +323,7 @@ mod tests {
     #[test]
     fn floats_preserve_order_and_are_normalized() {
         let values = [-1.75e308, -1.6e308, -1.0, -1e-300, 0.0, 1e-300, 1.0, f64::INFINITY, f64::NAN];
-        assert_ascending(&values.map(|v: f64| fixed(Type::Float, &v.to_le_bytes())));
+        assert_ascending(&values.map(|value: f64| fixed(Type::Float, &value.to_le_bytes())));
         assert_eq!(fixed(Type::Float, &(-0.0f64).to_le_bytes()), fixed(Type::Float, &0.0f64.to_le_bytes()));
         assert_eq!(fixed(Type::Float, &NULL_FLOAT.to_le_bytes()), [0; 8]);
     }
@@ -379,10 +387,10 @@ mod tests {
         assert_eq!(decoded.tail, row.tail);
         assert!(equals(row.as_ref(), &columns, &key));
 
-        for at in 0..key.len() {
-            assert!(!equals(row.as_ref(), &columns, &key[..at]));
+        for offset in 0..key.len() {
+            assert!(!equals(row.as_ref(), &columns, &key[..offset]));
             let mut other = key.clone();
-            other[at] ^= 1;
+            other[offset] ^= 1;
             assert!(!equals(row.as_ref(), &columns, &other));
         }
 

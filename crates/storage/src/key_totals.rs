@@ -41,6 +41,7 @@ impl Point {
     }
 
     fn add(&mut self, other: &Point, sign: i64) {
+        debug_assert!(sign == 1 || sign == -1, "the totals are not multiplied");
         self.rows += sign * other.rows;
         for (total, other) in self.totals.iter_mut().zip(&other.totals) {
             *total = if sign < 0 { total.wrapping_sub(*other) } else { total.wrapping_add(*other) };
@@ -85,8 +86,9 @@ impl Cursor {
     /// Advances toward `edge_us` using only read-ahead steps, leaving at least `keep` of them unused.
     #[inline]
     fn take_steps(&mut self, edge_us: i64, keep: usize, mut on_point: impl FnMut(&Point)) {
-        while let Some(step) =
-            self.ahead.last().filter(|step| step.time_us <= edge_us && self.ahead.len() > keep)
+        while self.ahead.len() > keep
+            && let Some(step) = self.ahead.last()
+            && step.time_us <= edge_us
         {
             self.point.add(step, 1);
             self.point.time_us = step.time_us;
@@ -109,7 +111,8 @@ impl Cursor {
         if end.until_us >= self.horizon_us {
             self.horizon_us = local.scan(point.time_us, end, &mut self.hint, |time_us, row| {
                 if time_us > end.until_us {
-                    return count_by_time(ahead, measure, time_us, row);
+                    count_by_time(ahead, measure, time_us, row);
+                    return;
                 }
 
                 // Report a point only once it includes all rows with its timestamp.
@@ -119,6 +122,7 @@ impl Cursor {
                 }
                 point.count(measure, row);
             });
+
             on_point(point);
             ahead.reverse();
         }
@@ -130,11 +134,12 @@ impl Cursor {
         let mut steps = Vec::new();
         let mut others = Point::zero(measure, edge_us);
         let end = ScanEnd { until_us: self.point.time_us, more_times: 0 };
+
         local.scan(edge_us, end, &mut self.hint, |time_us, row| {
             if others.rows == 0 && steps.len() < ahead_max {
-                count_by_time(&mut steps, measure, time_us, row)
+                count_by_time(&mut steps, measure, time_us, row);
             } else {
-                others.count(measure, row)
+                others.count(measure, row);
             }
 
             if steps.len() + self.ahead.len() > ahead_max || others.rows > 0 {
@@ -212,9 +217,10 @@ impl KeyTotals {
         let first = Point::zero(measure, edges_us.iter().copied().min().unwrap_or(0));
         let cursors = vec![Cursor::at(&first); edges_us.len()].into();
         let mut totals = KeyTotals { checkpoints: [first].into(), cursors, rows: 0, counted_bytes: 0 };
+
         let mut order: Vec<usize> = (0..edges_us.len()).collect();
         order.sort_unstable_by_key(|edge| edges_us[*edge]);
-
+        // Each cursor starts from that of the previous edge, so the rows are scanned only once.
         for pair in order.windows(2) {
             totals.cursors[pair[1]] = totals.cursors[pair[0]].clone();
             if !totals.cursors[pair[1]].is_at(edges_us[pair[1]]) {
@@ -261,12 +267,16 @@ impl KeyTotals {
         let cursor = &mut self.cursors[edge];
         let checkpoints = &mut self.checkpoints;
         let spacing = spacing(measure);
+
         let mut position = count_up_to(checkpoints, edge_us, cursor.checkpoints);
         let floor = &checkpoints[position - 1];
         let from_us = cursor.point.time_us;
         let is_nearer = from_us.abs_diff(edge_us) < edge_us.abs_diff(floor.time_us);
+
+        // Move back from the cursor if that is short. Otherwise, restart from the checkpoint if it is closer.
         if from_us > edge_us && is_nearer && cursor.point.rows - floor.rows <= 2 * spacing {
-            return cursor.retreat(local, measure, edge_us, 2 * more_times);
+            cursor.retreat(local, measure, edge_us, 2 * more_times);
+            return;
         }
         if from_us > edge_us || floor.rows - cursor.point.rows > cursor.ahead.len() as i64 {
             *cursor = Cursor::at(floor);
@@ -276,10 +286,11 @@ impl KeyTotals {
         cursor.advance(local, measure, ScanEnd { until_us: edge_us, more_times }, |point| {
             if point.rows >= due_rows {
                 checkpoints.insert(position, point.clone());
-                position = position + 1;
+                position += 1;
                 due_rows = point.rows + spacing;
             }
         });
+
         cursor.checkpoints = position;
         self.rows = self.rows.max(cursor.point.rows - checkpoints[0].rows);
     }
@@ -295,6 +306,7 @@ impl KeyTotals {
 
     /// Updates the totals for a row. `sign` is 1 for an insert and -1 for a delete.
     pub(crate) fn change(&mut self, measure: &Measure, time_us: i64, row: RowRef<'_>, sign: i64) {
+        // Such a row shifts all points equally, which leaves their differences unchanged.
         if time_us <= self.checkpoints[0].time_us {
             return;
         }
@@ -310,7 +322,9 @@ impl KeyTotals {
         let changes_later = 2 * position >= self.checkpoints.len();
         let (slots, factor) =
             if changes_later { (position..self.checkpoints.len(), sign) } else { (0..position, -sign) };
-        self.checkpoints.range_mut(slots).for_each(|point| point.add(&summands, factor));
+        for point in self.checkpoints.range_mut(slots) {
+            point.add(&summands, factor);
+        }
 
         for cursor in &mut self.cursors {
             let is_later = cursor.point.time_us >= time_us;
@@ -353,8 +367,8 @@ impl KeyTotals {
         let mut slots = self.checkpoints.capacity() - 1;
         let mut points = self.checkpoints.len() - 1;
         for Cursor { ahead, .. } in &self.cursors {
-            slots = slots + ahead.capacity();
-            points = points + ahead.len();
+            slots += ahead.capacity();
+            points += ahead.len();
         }
 
         KeyTotals::bytes_min(measure) + slots * size_of::<Point>() + points * totals_bytes(measure)

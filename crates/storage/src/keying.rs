@@ -108,18 +108,18 @@ impl Keying {
 
     /// Returns whether two rows have the same key.
     #[inline]
-    pub(crate) fn same(&self, a: RowRef<'_>, b: RowRef<'_>) -> bool {
+    pub(crate) fn same(&self, left: RowRef<'_>, right: RowRef<'_>) -> bool {
         match self.integer {
-            Some((offset, width)) => a.integer(offset, width) == b.integer(offset, width),
-            None => key::equals(a, &self.columns, &key::of_row(b, &self.columns)),
+            Some((offset, width)) => left.integer(offset, width) == right.integer(offset, width),
+            None => key::equals(left, &self.columns, &key::of_row(right, &self.columns)),
         }
     }
 }
 
 #[inline]
 fn probe_integer(offset: usize, width: usize, value: i64) -> Probe<'static> {
-    let test = if width <= 4 { Comparison::Tag } else { Comparison::Integer { offset, value } };
-    Probe { tag: integer_tag(value), comparison: test }
+    let comparison = if width <= 4 { Comparison::Tag } else { Comparison::Integer { offset, value } };
+    Probe { tag: integer_tag(value), comparison }
 }
 
 impl Probe<'_> {

@@ -54,9 +54,9 @@ fn pad(entry: &[u8]) -> Padded {
     padded
 }
 
-/// Returns `a < b`. Most entries differ in their first 16 bytes, which are compared without calling `memcmp`.
+/// Returns `left < right`. Most entries differ in their first 16 bytes, which are compared without `memcmp`.
 #[inline(always)]
-fn is_less(a: &[u8], b: &[u8]) -> bool {
+fn is_less(left: &[u8], right: &[u8]) -> bool {
     // The two words may overlap. This is harmless: if the first words are equal, so is the overlap.
     let number = |entry: &[u8]| {
         let entry = &entry[..entry.len().min(16)];
@@ -65,9 +65,9 @@ fn is_less(a: &[u8], b: &[u8]) -> bool {
         Some(u128::from(first) << 64 | u128::from(last))
     };
 
-    match (number(a), number(b)) {
-        (Some(first), Some(second)) if first != second || a.len() <= 16 => first < second,
-        _ => a < b,
+    match (number(left), number(right)) {
+        (Some(first), Some(second)) if first != second || left.len() <= 16 => first < second,
+        _ => left < right,
     }
 }
 
@@ -112,9 +112,14 @@ impl Leaf {
     fn position_of(&self, entry: &[u8]) -> usize {
         const NEAR: usize = 8;
         let is_before = |position| position < self.len && is_less(self.entry(position, entry.len()), entry);
-        let near = || (self.last_position + 1..).take(NEAR).find(|&position| !is_before(position));
-        let near = is_before(self.last_position).then(near).flatten();
-        near.unwrap_or_else(|| self.partition_point(entry.len(), |other| is_less(other, entry)))
+
+        if is_before(self.last_position)
+            && let Some(position) =
+                (self.last_position + 1..).take(NEAR).find(|&position| !is_before(position))
+        {
+            return position;
+        }
+        self.partition_point(entry.len(), |other| is_less(other, entry))
     }
 
     /// Appends a packed entry if it definitely belongs at the end and all 16 bytes fit.
@@ -138,13 +143,15 @@ impl Leaf {
 
     #[inline]
     fn insert(&mut self, position: usize, entry: &[u8]) {
-        let at = position * entry.len();
+        debug_assert!(position <= self.len, "a leaf has no gaps");
+
+        let start = position * entry.len();
         let end = self.len * entry.len();
-        if at < end {
-            self.bytes.copy_within(at..end, at + entry.len());
+        if start < end {
+            self.bytes.copy_within(start..end, start + entry.len());
         }
 
-        self.bytes[at..at + entry.len()].copy_from_slice(entry);
+        self.bytes[start..start + entry.len()].copy_from_slice(entry);
         self.len += 1;
         self.last_position = position;
     }
@@ -267,6 +274,7 @@ impl Leaves {
     fn split(&mut self, number: usize, position: usize, entry: &[u8]) {
         let width = self.width;
         let leaf = &mut self.leaves[number];
+        debug_assert_eq!(leaf.len, self.capacity, "only a full leaf is split");
 
         // Split at the insertion point if the inserts look sequential, and otherwise in the middle.
         let in_order = position == leaf.len || position == leaf.last_position + 1;
@@ -304,6 +312,7 @@ impl Leaves {
 
         leaf.bytes.copy_within((position + 1) * width..leaf.len * width, position * width);
         leaf.len -= 1;
+        // No insert looks sequential after this, and `last_position + 1` does not overflow.
         leaf.last_position = usize::MAX - 1;
         if leaf.len == 0 || leaf.len == self.capacity / 4 {
             let low = *self.floor(entry).0;
@@ -329,6 +338,7 @@ impl Leaves {
         let width = self.width;
         let len = self.leaves[number].len;
         let more = self.leaves[next].len;
+
         if len > 0 && len + more > self.capacity * 3 / 4 {
             return;
         }
@@ -344,6 +354,7 @@ impl Leaves {
     }
 
     fn release(&mut self, number: usize) {
+        // Fingers may still point to this leaf, but an empty leaf covers no entry.
         let leaf = &mut self.leaves[number];
         leaf.bytes = Box::default();
         leaf.len = 0;
@@ -490,11 +501,11 @@ mod tests {
         assert!(leaves.range(Bound::Unbounded).eq(model.iter().map(Vec::as_slice)));
 
         let lows: Vec<_> = leaves.directory.iter().collect();
-        for (i, (low, number)) in lows.iter().enumerate() {
+        for (index, (low, number)) in lows.iter().enumerate() {
             let leaf = &leaves.leaves[**number as usize];
             assert!(leaf.len > 0 || lows.len() == 1, "unexpected empty leaf");
             assert!(leaf.len == 0 || pad(leaf.entry(0, leaves.width)) >= **low);
-            assert_eq!(leaf.high, lows.get(i + 1).map_or(ABOVE_ALL, |(low, _)| **low));
+            assert_eq!(leaf.high, lows.get(index + 1).map_or(ABOVE_ALL, |(low, _)| **low));
             assert!(leaf.len == 0 || pad(leaf.entry(leaf.len - 1, leaves.width)) < leaf.high);
         }
 
@@ -525,9 +536,9 @@ mod tests {
                 let new = entry(random.random_range(0..5) * 63 + 3, second, width);
                 for _ in 0..2 {
                     if width <= 16 && random.random() {
-                        leaves.insert_packed(u128::from_be_bytes(*pad(&new).first_chunk().unwrap()))
+                        leaves.insert_packed(u128::from_be_bytes(*pad(&new).first_chunk().unwrap()));
                     } else {
-                        leaves.insert(&new)
+                        leaves.insert(&new);
                     }
                 }
 
@@ -574,10 +585,12 @@ mod tests {
         for _ in 0..500 {
             let mut bound = entry(random.random_range(0..4) * 85, random.random_range(0..1 << 20), 5);
             bound.truncate(random.random_range(0..7));
-            let included = model.iter().filter(|e| e.as_slice() >= bound.as_slice());
+            let included = model.iter().filter(|entry| entry.as_slice() >= bound.as_slice());
             assert!(leaves.range(Bound::Included(&bound)).eq(included.map(Vec::as_slice)));
 
-            let excluded = model.iter().filter(|e| e.as_slice() > bound.as_slice() && !e.starts_with(&bound));
+            let excluded = model
+                .iter()
+                .filter(|entry| entry.as_slice() > bound.as_slice() && !entry.starts_with(&bound));
             assert!(leaves.range(Bound::Excluded(&bound)).eq(excluded.map(Vec::as_slice)));
         }
     }

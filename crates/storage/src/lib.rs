@@ -107,8 +107,8 @@ pub type PageVisitor<'v, 'a, E> = &'v mut dyn FnMut(&mut Vec<RowRef<'a>>) -> Res
 /// A point between two changes. The store can roll back to it, or discard the undo records before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Savepoint {
-    undo_at: u64,
-    effects_at: u64,
+    undo_position: u64,
+    effects_position: u64,
 }
 
 /// The reason a write was rejected. A rejected write changes nothing.
@@ -169,10 +169,10 @@ impl UniqueKey {
     pub fn has_distinct_nulls(self, table: &TableDef) -> bool {
         match self {
             UniqueKey::Primary => false,
-            UniqueKey::Unique(at) => table.uniques[at].nulls_distinct,
-            UniqueKey::Index(at) => table.indexes[at].nulls_distinct,
-            UniqueKey::Expressions(at) => {
-                table.expression_indexes[at].unique.iter().any(|it| it.nulls_distinct)
+            UniqueKey::Unique(index) => table.uniques[index].nulls_distinct,
+            UniqueKey::Index(index) => table.indexes[index].nulls_distinct,
+            UniqueKey::Expressions(index) => {
+                table.expression_indexes[index].unique.iter().any(|unique| unique.nulls_distinct)
             }
         }
     }
@@ -185,10 +185,12 @@ impl WriteError {
             WriteError::Duplicate { table, key } => {
                 let table = catalog.table(table);
                 let key = match key {
-                    UniqueKey::Primary => table.primary_key.as_ref().map_or("PRIMARY KEY", |k| &k.name),
-                    UniqueKey::Unique(i) => &table.uniques[i].name,
-                    UniqueKey::Index(i) => &table.indexes[i].name,
-                    UniqueKey::Expressions(i) => &table.expression_indexes[i].name,
+                    UniqueKey::Primary => {
+                        table.primary_key.as_ref().map_or("PRIMARY KEY", |primary| &primary.name)
+                    }
+                    UniqueKey::Unique(index) => &table.uniques[index].name,
+                    UniqueKey::Index(index) => &table.indexes[index].name,
+                    UniqueKey::Expressions(index) => &table.expression_indexes[index].name,
                 };
 
                 format!("duplicate key in {} violates unique constraint {key}", table.name)
@@ -228,7 +230,8 @@ impl WriteError {
             }
             WriteError::NoToken { table, column } => {
                 let table = catalog.table(table);
-                let (table, column) = (&table.name, &table.columns[usize::from(column)].name);
+                let column = &table.columns[usize::from(column)].name;
+                let table = &table.name;
                 format!(
                     "{table}.{column} is tokenized and accepts only tokens: create them with POST \
                      /api/v1/tokens"

@@ -8,6 +8,7 @@ use crate::{
     stream::{OFFSET_MAX, StreamRows},
     table::Body,
     tier::{DiskRows, DiskTable, DiskView, SegmentCache, can_tier},
+    view::View,
 };
 use std::sync::Arc;
 use tollgate_schema::{
@@ -110,10 +111,9 @@ impl Loader {
     }
 
     fn end(&mut self, tables: usize, bytes: &[u8]) -> Result<(), String> {
-        let ids = 0..tables as TableId;
-        let counts = ids.flat_map(|id| {
-            let is_view = self.store.catalog.table(id).is_view();
-            if is_view { 0 } else { self.store.count(id) }.to_le_bytes()
+        let counts = (0..tables as TableId).flat_map(|id| {
+            let count = if self.store.catalog.table(id).is_view() { 0 } else { self.store.count(id) };
+            count.to_le_bytes()
         });
         if !counts.eq(bytes.iter().copied()) {
             return Err("the recorded row counts do not match the loaded rows".into());
@@ -146,33 +146,28 @@ impl Loader {
 
     fn history(&mut self, table: TableId, shape: &Shape, mut bytes: &[u8]) -> Result<(), String> {
         let history = self.store.table_mut(table).history_mut();
+
+        // Collect the consecutive rows of one key, and load them together when the key changes.
         let mut run: Vec<RowRef<'_>> = Vec::new();
-        while !bytes.is_empty() || !run.is_empty() {
-            let mut next = None;
-            if !bytes.is_empty() {
-                let (row, rest) = split_row(shape, bytes).map_err(|error| error.to_string())?;
-                bytes = rest;
-                if run.is_empty() || history.keying.same(run[0], row) {
-                    let last = run.last().map_or(i64::MIN, |last| history.time.read(last.fixed));
-                    if history.time.read(row.fixed) < last {
-                        return Err(format!("rows of table {table} are not in time order"));
-                    }
+        while !bytes.is_empty() {
+            let (row, rest) = split_row(shape, bytes).map_err(|error| error.to_string())?;
+            bytes = rest;
 
-                    run.push(row);
-                    continue;
+            if !run.is_empty() && !history.keying.same(run[0], row) {
+                if !history.load_key(&run) {
+                    return Err(format!("table {table} is full"));
                 }
-
-                next = Some(row);
+                run.clear();
             }
-
-            if !history.load_key(&run) {
-                return Err(format!("table {table} is full"));
+            if run.last().is_some_and(|last| history.time.read(row.fixed) < history.time.read(last.fixed)) {
+                return Err(format!("rows of table {table} are not in time order"));
             }
-
-            run.clear();
-            run.extend(next);
+            run.push(row);
         }
 
+        if !run.is_empty() && !history.load_key(&run) {
+            return Err(format!("table {table} is full"));
+        }
         Ok(())
     }
 
@@ -182,7 +177,9 @@ impl Loader {
         let begun = &mut self.begun_streams[usize::from(table)];
         let stream = self.store.tables[usize::from(table)].stream_mut();
 
-        if !std::mem::replace(begun, true) {
+        // The first section sets the stream's start, and each later one must continue at its end.
+        if !*begun {
+            *begun = true;
             if offset > OFFSET_MAX {
                 return Err(format!("stream offset {offset} is out of range"));
             }
@@ -202,20 +199,21 @@ impl Loader {
         Ok(())
     }
 
+    fn stream_view(&mut self, table: TableId) -> Result<&mut View, String> {
+        match &mut self.store.views[usize::from(table)] {
+            Some(view) if self.store.catalog.table(view.plan.source).is_stream() => Ok(view),
+            _ => Err(format!("unexpected data for view {table}: snapshots store only views over streams")),
+        }
+    }
+
     fn view_rows(&mut self, table: TableId, shape: &Shape, mut bytes: &[u8]) -> Result<(), String> {
-        let view = match &mut self.store.views[usize::from(table)] {
-            Some(view) if self.store.catalog.table(view.plan.source).is_stream() => view,
-            _ => {
-                return Err(format!(
-                    "unexpected data for view {table}: snapshots store only views over streams"
-                ));
-            }
-        };
+        let view = self.stream_view(table)?;
 
         // Stored view rows have internal aggregate state after the visible columns.
         let layout = Layout { fixed_width: view.plan.stored_width, ..shape.layout.clone() };
         while !bytes.is_empty() {
             let (row, rest) = layout.split(bytes).map_err(|error| error.to_string())?;
+            // Validate the strings, using an image without the aggregate state.
             split_row(shape, &[&row.fixed[..shape.layout.fixed_width], row.tail].concat())
                 .map_err(|error| error.to_string())?;
             if !view.load(row) {
@@ -229,15 +227,7 @@ impl Loader {
     }
 
     fn view_values(&mut self, table: TableId, mut bytes: &[u8]) -> Result<(), String> {
-        let view = match &mut self.store.views[usize::from(table)] {
-            Some(view) if self.store.catalog.table(view.plan.source).is_stream() => view,
-            _ => {
-                return Err(format!(
-                    "unexpected data for view {table}: snapshots store only views over streams"
-                ));
-            }
-        };
-
+        let view = self.stream_view(table)?;
         while !bytes.is_empty() {
             let (count, rest) = bytes.split_first_chunk().ok_or("truncated value count")?;
             let (length, rest) = rest.split_first_chunk().ok_or("truncated value length")?;

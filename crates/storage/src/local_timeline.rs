@@ -89,8 +89,13 @@ impl<'a> LocalTimeline<'a, '_> {
         let Body::History(history) = &self.table.body else {
             let pages = &self.table.rows().rows.pages;
             let ids = entries.iter().filter_map(|(time_us, entry)| Some((*time_us, index.row_id(entry)?)));
-            ids.clone().for_each(|(_, id)| pages.prefetch(id));
-            return ids.for_each(|(time_us, id)| visit(time_us, pages.row(id)));
+            for (_, id) in ids.clone() {
+                pages.prefetch(id);
+            }
+            for (time_us, id) in ids {
+                visit(time_us, pages.row(id));
+            }
+            return;
         };
 
         let clusterings = entries.iter().map(|(_, entry)| index.clustering_of(entry));
@@ -99,7 +104,9 @@ impl<'a> LocalTimeline<'a, '_> {
         for ((rows, (_, wanted_us)), (time_us, entry)) in
             history.up_to_each(&wanted).into_iter().zip(&wanted).zip(entries)
         {
-            index.filter_rows(rows.take_while_at(*wanted_us), entry).for_each(|row| visit(*time_us, row));
+            for row in index.filter_rows(rows.take_while_at(*wanted_us), entry) {
+                visit(*time_us, row);
+            }
         }
     }
 

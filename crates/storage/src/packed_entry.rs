@@ -34,9 +34,11 @@ impl PackedLayout {
         let mut shift = u128::BITS;
         for column in columns {
             let Slot::Fixed { offset } = column.slot else { return None };
-            let is_integer =
-                column.column_type.physical().is_integer() || column.column_type == Type::Timestamp;
-            let width = column.width().filter(|_| is_integer)?;
+            if !column.column_type.physical().is_integer() && column.column_type != Type::Timestamp {
+                return None;
+            }
+
+            let width = column.width()?;
             zeros |= 1 << shift.checked_sub(1)?;
             shift = shift.checked_sub(8 * width as u32)?;
             parts.push(Part { offset: offset as usize, width, shift });
@@ -76,6 +78,7 @@ mod tests {
             let row = RowRef { fixed: &fixed, tail: &[] };
             let mut entry = key::of_row(row, &columns);
             entry.extend(id.into_iter().flat_map(u32::to_be_bytes));
+
             let is_packable = entry.len() <= 16 && !types.contains(&Type::Float);
             entry.resize(16, 0);
             let layout = PackedLayout::new(&columns, id.is_some());

@@ -208,6 +208,7 @@ mod tests {
                     Ok(())
                 })
                 .unwrap();
+
                 now.visit_changed::<Infallible>(Some(then), &mut |page, row| {
                     assert!(!now.is_unchanged_since(then, page));
                     visited += 1;
@@ -215,6 +216,7 @@ mod tests {
                     Ok(())
                 })
                 .unwrap();
+
                 assert_eq!(found.len(), rows.len());
                 assert!(rows.iter().all(|row| found.contains(&(row.fixed.clone(), row.tail.clone()))));
                 assert!(visited <= changes * 1000, "{visited} rows for {changes} changes");

@@ -70,7 +70,9 @@ impl Store {
 
         for id in ids {
             let definition = catalog.table(id);
-            if let (TableKind::View(view), Body::View) = (&definition.kind, &tables[usize::from(id)].body) {
+            if let TableKind::View(view) = &definition.kind
+                && matches!(tables[usize::from(id)].body, Body::View)
+            {
                 let over_stream = catalog.table(view.source).is_stream();
                 let plan = ViewPlan::new(&catalog, definition, view);
                 views[usize::from(id)] = Some(View::new(plan, over_stream));
@@ -269,6 +271,7 @@ impl Store {
         let (key, window) = group.split_at(group.len() - 8);
         let window_of = |row: RowRef<'_>| crate::key::of_row(row, &plan.key[1..]);
         let value = u64::from_be_bytes(window.try_into().expect("eight bytes")) as i64 ^ i64::MIN;
+
         let rows = self.table(plan.source).history_up_to(key, plan.latest_in_window(value));
         Runs::new(plan, rows.map(RowCow::Stored)).next().filter(|run| window_of(run.as_ref()) == window)
     }
@@ -297,7 +300,10 @@ impl Store {
     /// Returns a savepoint for the current state.
     #[inline]
     pub fn mark(&self) -> Savepoint {
-        Savepoint { undo_at: self.undo.end(), effects_at: self.effects_base + self.effects.len() as u64 }
+        Savepoint {
+            undo_position: self.undo.end(),
+            effects_position: self.effects_base + self.effects.len() as u64,
+        }
     }
 
     /// Returns the primary or clustering key of a table, if it has one.
@@ -342,7 +348,9 @@ impl<'a> Iterator for IndexRange<'a> {
     type Item = RowRef<'a>;
 
     fn next(&mut self) -> Option<RowRef<'a>> {
-        if let (Some(rows), Some(disk)) = (&mut self.tiers, &self.table.disk) {
+        if let Some(rows) = &mut self.tiers
+            && let Some(disk) = &self.table.disk
+        {
             return rows.next().map(|row| disk.pin(row));
         }
 

@@ -6,7 +6,7 @@ use crate::{
     cpu_cache::{BATCH_KEYS, prefetch_bytes, prefetch_entry},
     hashed_rows::HashedRows,
     history::HistoryRows,
-    id_table::{IdTable, bytes_tag, integer_tag},
+    id_table::{bytes_tag, integer_tag},
     table::Body,
     view::View,
 };
@@ -91,38 +91,48 @@ impl<'a> RowPrefetch<'a> {
     /// Prefetches the rows of all keys in the batch.
     pub fn run(self) {
         let RowPrefetch { mut rows, mut histories } = self;
-        // Match by hash tag only, because comparing keys would have to wait for the row to load from memory.
-        let find =
-            |ids: &IdTable, number: &mut u32| ids.find(*number, |_| true).map(|id| *number = id).is_some();
+
         for (history, tag, _) in histories.iter() {
             prefetch_entry(history.heads(), *tag as u32);
         }
-
         for (table, tag, _) in rows.iter() {
             prefetch_entry(table.ids(), *tag);
         }
 
+        // Match by hash tag only, because comparing keys would have to wait for the row to load from memory.
         histories.retain_mut(|(history, number, _)| {
-            history.heads().find(*number as u32, |_| true).map(|id| *number = id.0).is_some()
+            let Some(head) = history.heads().find(*number as u32, |_| true) else { return false };
+            *number = head.0;
+            true
         });
-        rows.retain_mut(|(table, number, _)| find(table.ids(), number));
+        rows.retain_mut(|(table, number, _)| {
+            let Some(id) = table.ids().find(*number, |_| true) else { return false };
+            *number = id;
+            true
+        });
 
         for (table, id, _) in rows.iter() {
             table.rows.pages.prefetch(*id);
         }
-
-        let with_strings = rows.iter().filter(|(.., extent)| extent.has_strings);
-        with_strings.for_each(|(table, id, _)| prefetch_bytes(table.rows.pages.row(*id).tail));
+        for (table, id, extent) in &rows {
+            if extent.has_strings {
+                prefetch_bytes(table.rows.pages.row(*id).tail);
+            }
+        }
         for (history, id, _) in histories.iter() {
             history.chunk_pages().prefetch_header(ChunkId(*id));
         }
 
+        // Each pass follows one more link of every history that still lacks rows.
         while !histories.is_empty() {
             histories.retain_mut(
                 #[inline(always)]
                 |(history, id, wanted)| {
-                    let older = history.chunk_pages().prefetch_newest(ChunkId(*id), *wanted);
-                    older.map(|older| (ChunkId(*id), *wanted) = older).is_some()
+                    let next = history.chunk_pages().prefetch_newest(ChunkId(*id), *wanted);
+                    let Some((older, remaining)) = next else { return false };
+                    *id = older.0;
+                    *wanted = remaining;
+                    true
                 },
             );
         }
@@ -144,15 +154,18 @@ impl Store {
         groups: &mut Vec<GroupPrefetch>,
     ) {
         for &view in &self.tables[usize::from(stream)].views {
-            let tag = self.views[usize::from(view)].as_mut().and_then(|stored| stored.prefetch_for(row));
-            groups.extend(tag.map(|tag| GroupPrefetch { view, tag }));
+            if let Some(stored) = &mut self.views[usize::from(view)]
+                && let Some(tag) = stored.prefetch_for(row)
+            {
+                groups.push(GroupPrefetch { view, tag });
+            }
         }
     }
 
     /// Prefetches the group's row. Call this some time after [`Store::prefetch_groups_of`].
     #[inline]
     pub(crate) fn prefetch_group_row(&self, group: GroupPrefetch) {
-        for view in self.stored_view(group.view).iter() {
+        if let Some(view) = self.stored_view(group.view) {
             view.prefetch_row(group.tag);
         }
     }
@@ -160,7 +173,7 @@ impl Store {
     /// Prefetches the strings of the group's row. Call this some time after [`Store::prefetch_group_row`].
     #[inline]
     pub(crate) fn prefetch_group_strings(&self, group: GroupPrefetch) {
-        for view in self.stored_view(group.view).iter() {
+        if let Some(view) = self.stored_view(group.view) {
             view.prefetch_strings(group.tag);
         }
     }

@@ -163,7 +163,8 @@ impl Preparation {
             let old = self.before.table(prepared.id);
             let new = self.after.table(prepared.id);
             matches!(prepared.table, Some(Table { body: Body::Rows(_), .. }))
-                && (&old.kind, &old.primary_key) == (&new.kind, &new.primary_key)
+                && old.kind == new.kind
+                && old.primary_key == new.primary_key
                 && new.visible().starts_with(old.visible())
                 && new.columns.ends_with(&old.columns[old.visible().len()..])
                 && !has_new_indexes(old, new)
@@ -194,8 +195,9 @@ impl Preparation {
         }
 
         self.tracking = ChangeTracking::Starting;
-        let trackable = self.tables.iter().filter(|prepared| prepared.supports_tracking());
-        trackable.for_each(|prepared| store.track_writes(prepared.id, WRITTEN_MAX));
+        for prepared in self.tables.iter().filter(|prepared| prepared.supports_tracking()) {
+            store.track_writes(prepared.id, WRITTEN_MAX);
+        }
         self.tables.iter().all(PreparedTable::supports_tracking)
     }
 
@@ -221,6 +223,7 @@ impl Preparation {
             }
 
             let Some((rows, unlisted)) = store.take_some_written(id, counts) else { continue };
+
             let mut conflicts = Vec::new();
             self.sync_table(
                 position,
@@ -230,7 +233,10 @@ impl Preparation {
             )?;
 
             if let Some(written) = store.written_mut(id) {
-                conflicts.into_iter().for_each(|row| _ = written.push(row));
+                // Retry conflicting rows later, when the rows that hold their keys may have been copied.
+                for row in conflicts {
+                    let _ = written.push(row);
+                }
                 left.written += written.count();
                 left.unlisted += unlisted;
             }
@@ -274,18 +280,13 @@ impl Preparation {
 
         let prepared = &mut self.tables[position];
         let id = prepared.id;
-        let table = usize::from(prepared.id);
-        let conversion =
-            Conversion::new(id, &self.before.tables[table], &self.after.tables[table], self.now_us);
+        let conversion = Conversion::new(id, self.before.table(id), self.after.table(id), self.now_us);
         let now = source.memory_pages();
         let mut last_snapshot = prepared.last_snapshot.take();
 
         // If a flush has replaced the table, start over with the few rows that are still in memory.
-        if prepared
-            .generation
-            .replace(source.generation.clone())
-            .is_some_and(|last| last != *source.generation)
-        {
+        let last_generation = prepared.generation.replace(source.generation.clone());
+        if last_generation.is_some_and(|last| last != *source.generation) {
             pending = PendingRows::SinceSnapshot;
             last_snapshot = None;
         }
@@ -302,7 +303,10 @@ impl Preparation {
 
         // Keep the snapshot, because dropping it is slow and this may run inside the transaction.
         prepared.last_snapshot = last_snapshot;
-        copied.inspect_err(|error| self.failure = Some(*error))
+        if let Err(error) = copied {
+            self.failure = Some(error);
+        }
+        copied
     }
 
     /// Returns whether the change starts from `catalog`. Compares pointers first for speed, because procedure
@@ -317,10 +321,14 @@ impl Preparation {
     }
 
     fn take_tables(&mut self) -> BTreeMap<TableId, StoredTable> {
-        let mut tables = BTreeMap::new();
+        debug_assert!(!self.is_used, "the prepared tables can be taken only once");
         self.is_used = true;
+
+        let mut tables = BTreeMap::new();
         for PreparedTable { id, table, views, .. } in &mut self.tables {
-            tables.extend(table.take().map(|table| (*id, StoredTable { table, view: None })));
+            if let Some(table) = table.take() {
+                tables.insert(*id, StoredTable { table, view: None });
+            }
             for (id, view) in std::mem::take(views) {
                 let table = Table::new(&self.after, id, &Shape::new(self.after.table(id)));
                 tables.insert(id, StoredTable { table, view: Some(view) });
@@ -385,13 +393,15 @@ fn prepare_view(
     }
 
     let view = || (id, View::new(ViewPlan::new(after, new, view_def), false));
-    let prepared = tables.iter_mut().find(|prepared| prepared.id == view_def.source);
-    if let Some(prepared) = prepared {
-        if prepared.table.is_some() || !old.is_some_and(|old| is_same_view(before, old, after, new)) {
+    let is_changed = || !old.is_some_and(|old| is_same_view(before, old, after, new));
+
+    // A view is rebuilt if its source is rewritten or its definition has changed.
+    if let Some(prepared) = tables.iter_mut().find(|prepared| prepared.id == view_def.source) {
+        if prepared.table.is_some() || is_changed() {
             prepared.views.push(view());
         }
     } else if rows_migration(before.tables.get(usize::from(view_def.source)), source) == RowsMigration::Keep
-        && !old.is_some_and(|old| is_same_view(before, old, after, new))
+        && is_changed()
     {
         tables.push(PreparedTable { views: vec![view()], ..PreparedTable::new(view_def.source, None) });
     }
@@ -435,7 +445,9 @@ impl PreparedTable {
             )?;
 
             // The rows were inserted in row ID order, so both tables iterate in the same order.
-            if let (Pages::Rows(old), Pages::Rows(new)) = (rows.0, table.pages().0) {
+            if let Pages::Rows(old) = rows.0
+                && let Pages::Rows(new) = table.pages().0
+            {
                 let mut id_map = RowIdMap::default();
                 for ((id, _), (new_id, _)) in old.iter().zip(new.iter()) {
                     id_map.set(old, id, new_id);
@@ -474,7 +486,9 @@ impl PreparedTable {
             }
         }
 
-        self.indexes().for_each(Index::begin_batch);
+        for index in self.indexes() {
+            index.begin_batch();
+        }
         match (now.0, self.id_map.take()) {
             (Pages::Rows(now), Some(mut id_map)) => {
                 self.apply_by_id(conversion, now, &mut id_map, &differences, pause, None)?;
@@ -482,8 +496,10 @@ impl PreparedTable {
             }
             _ => self.apply_by_image(conversion, &differences, pause)?,
         }
+        for index in self.indexes() {
+            index.end_batch();
+        }
 
-        self.indexes().for_each(Index::end_batch);
         self.check_sums(conversion, &differences)?;
         Ok(differences.len())
     }
@@ -496,12 +512,13 @@ impl PreparedTable {
         written: &[WrittenRow],
         conflicts: Option<&mut Vec<WrittenRow>>,
     ) -> Result<(), CatalogChangeError> {
-        let (Pages::Rows(now), Some(mut id_map)) = (now.0, self.id_map.take()) else {
-            unreachable!("write tracking requires row IDs")
-        };
+        let Pages::Rows(now) = now.0 else { unreachable!("write tracking requires row IDs") };
+        let mut id_map = self.id_map.take().expect("write tracking requires row IDs");
 
         self.is_ahead = true;
-        self.indexes().for_each(Index::begin_batch);
+        for index in self.indexes() {
+            index.begin_batch();
+        }
         for row in written {
             now.prefetch(row.id);
         }
@@ -517,7 +534,9 @@ impl PreparedTable {
         let differences: Vec<_> = differences.collect();
         self.apply_by_id(conversion, now, &mut id_map, &differences, &mut || (), conflicts)?;
         self.id_map = Some(id_map);
-        self.indexes().for_each(Index::end_batch);
+        for index in self.indexes() {
+            index.end_batch();
+        }
         Ok(())
     }
 
@@ -539,8 +558,10 @@ impl PreparedTable {
         let mut inserts = Vec::new();
         for block in differences.chunks(PREFETCH_ROWS) {
             let table = self.table.as_ref().expect(REWRITTEN);
-            let prepared_ids = block.iter().filter_map(|difference| id_map.get(now, difference.id));
-            prepared_ids.for_each(|id| table.rows().rows.pages.prefetch(id));
+            for id in block.iter().filter_map(|difference| id_map.get(now, difference.id)) {
+                table.rows().rows.pages.prefetch(id);
+            }
+
             for difference in block {
                 pause();
                 if let Some(id) = id_map.get(now, difference.id) {
@@ -550,7 +571,9 @@ impl PreparedTable {
                     self.remove_at(id);
                     id_map.set(now, difference.id, NO_ID);
                 }
-                inserts.extend(difference.new.map(|new| (difference.id, new)));
+                if let Some(new) = difference.new {
+                    inserts.push((difference.id, new));
+                }
             }
         }
 
@@ -661,9 +684,9 @@ impl PreparedTable {
         }
 
         if has_same_tail {
-            rows.rows.pages.fixed_mut(id).copy_from_slice(&image.fixed)
+            rows.rows.pages.fixed_mut(id).copy_from_slice(&image.fixed);
         } else {
-            rows.replace(id, image.as_ref())
+            rows.replace(id, image.as_ref());
         }
 
         Ok(true)
@@ -690,9 +713,10 @@ impl PreparedTable {
                     id
                 }
                 Body::History(history) => {
-                    match order {
-                        Some(Order::Preserved) => history.remove_after(row, equals_before),
-                        _ => _ = history.remove_equal(row).expect(ALREADY_COPIED),
+                    if order == Some(Order::Preserved) {
+                        history.remove_after(row, equals_before);
+                    } else {
+                        history.remove_equal(row).expect(ALREADY_COPIED);
                     }
                     0
                 }
@@ -737,11 +761,11 @@ impl RowIdMap {
     }
 
     fn set(&mut self, pages: &RowPages, id: u32, new: u32) {
-        let at = pages.dense_index(id);
-        if at >= self.0.len() {
-            self.0.resize(at + 1, NO_ID);
+        let index = pages.dense_index(id);
+        if index >= self.0.len() {
+            self.0.resize(index + 1, NO_ID);
         }
-        self.0[at] = new;
+        self.0[index] = new;
     }
 }
 

@@ -93,6 +93,7 @@ impl ReadSnapshot {
     /// Restricts the snapshot to the `wanted` tables, streams and views, so that writes to the others no
     /// longer copy pages. Reading an excluded table afterward panics.
     pub fn narrow(&mut self, wanted: &BTreeSet<TableId>) {
+        // A virtual view is computed from its source, which must therefore stay.
         let source = |id: &TableId| match &self.tables[usize::from(*id)] {
             Contents::Runs(plan) => plan.source,
             _ => *id,

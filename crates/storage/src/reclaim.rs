@@ -56,11 +56,13 @@ mod tests {
             }
 
             let mut rows: Vec<_> = store.scan(table).map(|row| row.row().to_buf()).collect();
-            rows.sort_by(|a, b| a.tail.cmp(&b.tail));
+            rows.sort_by(|left, right| left.tail.cmp(&right.tail));
+
             let mark = store.mark();
             let frozen = store.freeze();
             let full = store.memory()[usize::from(table)];
             let digest = frozen.table_digest(table);
+
             let [half, empty] = [0, 1].map(|first| {
                 for row in rows.iter().skip(first).step_by(2) {
                     assert!(dynamic::delete_row(&mut store, table, row.as_ref()).unwrap());

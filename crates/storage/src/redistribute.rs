@@ -36,7 +36,8 @@ impl Store {
         target_of: &dyn Fn(RowRef<'_>) -> usize,
     ) -> Result<(), WriteError> {
         let source = self.view(view);
-        let plan = &self.view(view).plan;
+        let plan = &source.plan;
+
         let mut distinct: BTreeMap<&[u8], Vec<RowRef<'_>>> = BTreeMap::new();
         for (_, value) in source.values.rows.pages.iter() {
             let length = key::encoded_len(&plan.key, value.tail).expect("a value starts with its group key");
@@ -48,11 +49,13 @@ impl Store {
             let target = target.as_mut().expect("the stores have the same catalog");
             let group = key::of_row(row, &plan.key);
             let mut merged = row.to_buf();
+
             if let Some(other) = target.remove(&group) {
                 view_row::merge(plan, &mut merged, other.as_ref())
                     .map_err(|_| WriteError::SumOverflow { view })?;
             }
 
+            // A value that both sides have was counted twice when their distinct counts were added.
             for value in distinct.get(&group[..]).into_iter().flatten() {
                 if !target.values.merge(*value) {
                     view_row::discount_value(plan, &mut merged, &value.tail[group.len()..]);
@@ -94,9 +97,12 @@ mod tests {
         for _ in 0..4 {
             let mut part = new();
             for number in 0..60 {
-                let [g, n, t] = [20, 4, 3].map(|bound: i64| random.random_range(-bound..bound));
-                let text = |n: i64| Value::Varchar(n.to_string());
-                let row = [text(g), Value::BigInt(n), Value::Float(n as f64 / 7.0), text(t)];
+                let group = random.random_range(-20..20i64);
+                let amount = random.random_range(-4..4i64);
+                let label = random.random_range(-3..3i64);
+                let text = |value: i64| Value::Varchar(value.to_string());
+                let row =
+                    [text(group), Value::BigInt(amount), Value::Float(amount as f64 / 7.0), text(label)];
                 let row = row.map(|value| if random.random_bool(0.4) { Value::Null } else { value });
                 dynamic::insert(&mut whole, 0, &row, 0).unwrap();
                 dynamic::insert(if number < 50 { &mut part } else { &mut merged[0] }, 0, &row, 0).unwrap();

@@ -11,16 +11,18 @@ impl Store {
     ///
     /// Panics if `mark` precedes the last released savepoint.
     pub fn rollback_to(&mut self, mark: Savepoint) {
-        assert!(mark.undo_at >= self.undo.start(), "cannot roll back committed changes");
-        self.undo_to(mark.undo_at);
-        self.effects.truncate(mark.effects_at.saturating_sub(self.effects_base) as usize);
+        assert!(mark.undo_position >= self.undo.start(), "cannot roll back committed changes");
+        self.undo_to(mark.undo_position);
+        self.effects.truncate(mark.effects_position.saturating_sub(self.effects_base) as usize);
     }
 
     /// Discards the undo records before `mark`. Call this once those changes are committed.
     pub fn release_to(&mut self, mark: Savepoint) {
-        self.undo.discard_before(mark.undo_at);
+        self.undo.discard_before(mark.undo_position);
+
+        // A trim only hides rows. They can be freed now that it cannot be rolled back.
         while let Some(&(before, stream, first_offset)) = self.trims.front()
-            && before < mark.undo_at
+            && before < mark.undo_position
         {
             self.trims.pop_front();
             // The stream may have been dropped since.
@@ -31,7 +33,7 @@ impl Store {
             }
         }
 
-        self.release_catalogs(mark.undo_at);
+        self.release_catalogs(mark.undo_position);
         self.release_installs();
     }
 
@@ -54,15 +56,17 @@ impl Store {
 
     pub(crate) fn undo_to(&mut self, position: u64) {
         let mut payload = Vec::new();
+        // Inverses use the ordinary write paths, which must not record undo entries of their own.
         let was_recording = std::mem::replace(&mut self.is_recording, false);
         while self.undo.end() > position {
             self.revert_installs();
             let (inverse, table) = self.undo.pop(&mut payload);
             self.invert(inverse, table, &payload);
         }
-
         self.repeat_installs();
         self.is_recording = was_recording;
+
+        // Forget the deferred work of the writes that were undone.
         self.copy_changes.truncate(self.copy_changes.partition_point(|change| change.undo_end <= position));
         while self.trims.back().is_some_and(|(before, ..)| *before >= position) {
             self.trims.pop_back();
@@ -73,15 +77,17 @@ impl Store {
         const RESTORABLE: &str = "restoring a previous state cannot fail";
 
         if inverse == Inverse::Catalog {
-            return self.undo_catalog_change();
+            self.undo_catalog_change();
+            return;
         }
 
         let width = match &self.views[usize::from(table)] {
             Some(view) => view.plan.stored_width,
             None => self.shapes[usize::from(table)].layout.fixed_width,
         };
-        let row = |end: usize| {
-            let (fixed, tail) = payload[..payload.len() - end].split_at(width);
+        // A payload is a row image, followed by a suffix that depends on the operation.
+        let row = |suffix_bytes: usize| {
+            let (fixed, tail) = payload[..payload.len() - suffix_bytes].split_at(width);
             RowRef { fixed, tail }
         };
         let number =
@@ -96,6 +102,7 @@ impl Store {
             }
             Inverse::Insert => {
                 let id = self.add(table, row(4)).expect(RESTORABLE);
+                // Earlier undo records refer to the row by this ID.
                 assert!(id == number(), "row {} was restored with ID {id}", number());
             }
             Inverse::Replace => {
@@ -115,9 +122,9 @@ impl Store {
                 self.table_mut(table).add_to_indexes(row(4), 0);
             }
             Inverse::DiskRestore => {
-                let end = 4 + number() as usize;
-                let locator = &payload[payload.len() - end..payload.len() - 4];
-                self.restore_disk_row(table, row(end), locator);
+                let suffix_bytes = 4 + number() as usize;
+                let locator = &payload[payload.len() - suffix_bytes..payload.len() - 4];
+                self.restore_disk_row(table, row(suffix_bytes), locator);
             }
             Inverse::Pop => {
                 let last = self.table(table).stream().last().expect("the stream has the row").to_buf();

@@ -99,7 +99,12 @@ impl RowPages {
     #[cold]
     fn record_write(&mut self, row: WrittenRow) {
         let page = self.page_of(row.id);
-        self.written.take_if(|written| written.tracks_page(page) && !written.push(row));
+        let Some(written) = &mut self.written else { return };
+
+        // An incomplete list is useless, so tracking stops when the list is full.
+        if written.tracks_page(page) && !written.push(row) {
+            self.written = None;
+        }
     }
 
     #[inline(always)]
@@ -129,8 +134,8 @@ impl RowPages {
 
     #[inline]
     fn row_at<'a>(&'a self, page: &'a BytesPage, slot: u32) -> RowRef<'a> {
-        let at = slot as usize * self.stored_width;
-        let (fixed, location) = page[at..at + self.stored_width].split_at(self.width);
+        let offset = slot as usize * self.stored_width;
+        let (fixed, location) = page[offset..offset + self.stored_width].split_at(self.width);
         let tail = match (&self.tails, location.first_chunk()) {
             (Some(tails), Some(location)) => tails.get(*location),
             _ => &[],
@@ -155,8 +160,8 @@ impl RowPages {
         let page = self.pages.page(self.page_of(id));
         debug_assert!(is_live(page, self.slot_of(id)), "row {id} does not exist");
 
-        let at = self.slot_of(id) as usize * self.stored_width;
-        &page[at..at + self.width]
+        let offset = self.slot_of(id) as usize * self.stored_width;
+        &page[offset..offset + self.width]
     }
 
     /// Returns the fixed part of an existing row for writing.
@@ -171,8 +176,8 @@ impl RowPages {
         let page = self.pages.page_mut(self.page_of(id));
         debug_assert!(is_live(page, slot), "row {id} does not exist");
 
-        let at = slot as usize * self.stored_width;
-        &mut page[at..at + self.width]
+        let offset = slot as usize * self.stored_width;
+        &mut page[offset..offset + self.width]
     }
 
     #[cold]
@@ -193,8 +198,8 @@ impl RowPages {
 
     /// Returns the tail location of an existing row. The table must have tails.
     fn tail_location(&self, id: u32) -> [u8; TAIL_REF_BYTES] {
-        let at = self.slot_of(id) as usize * self.stored_width + self.width;
-        *self.pages.page(self.page_of(id))[at..].first_chunk().expect("a row ends with its tail location")
+        let offset = self.slot_of(id) as usize * self.stored_width + self.width;
+        *self.pages.page(self.page_of(id))[offset..].first_chunk().expect("a row ends with its tail location")
     }
 
     /// Replaces the tail of an existing row.
@@ -213,8 +218,8 @@ impl RowPages {
         let slot = self.slot_of(id);
         if let Some(tails) = &mut self.tails {
             let page = self.pages.page_mut(number);
-            let at = slot as usize * self.stored_width + self.width;
-            let location = page[at..].first_chunk_mut().expect("a row ends with its tail location");
+            let offset = slot as usize * self.stored_width + self.width;
+            let location = page[offset..].first_chunk_mut().expect("a row ends with its tail location");
             *location = tails.replace(*location, tail);
         }
     }
@@ -227,11 +232,12 @@ impl RowPages {
     /// Implements [`TablePages::visit`](crate::TablePages::visit) for keyed tables and heaps.
     pub(crate) fn visit<'a, E>(&'a self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
         let mut rows = Vec::new();
-        prefetched_pages(self.pages.iter()).try_for_each(|page| {
+        for page in prefetched_pages(self.pages.iter()) {
             rows.clear();
             rows.extend(self.on_page(0, page).map(|(_, row)| row));
-            visit(&mut rows)
-        })
+            visit(&mut rows)?;
+        }
+        Ok(())
     }
 
     /// Iterates over the pages and their rows, starting at page `number`.
@@ -261,9 +267,9 @@ impl RowPages {
         let mut pages = self.pages.changed_since(Some(&before.pages)).peekable();
         while let Some((number, page)) = pages.next() {
             if let Some((next, page)) = pages.peek() {
-                let both = [Some(*page), before.pages.get(*next)];
-                for page in both.into_iter().flatten() {
-                    prefetch_bytes(page);
+                prefetch_bytes(*page);
+                if let Some(page_before) = before.pages.get(*next) {
+                    prefetch_bytes(page_before);
                 }
             }
 
@@ -275,7 +281,7 @@ impl RowPages {
 
             for slot in changed.iter(self.rows_per_page) {
                 let old = page_before.filter(|page| is_live(page, slot));
-                let new = Some(page).filter(|page| is_live(page, slot));
+                let new = is_live(page, slot).then_some(page);
                 let (is_same_fixed, is_same_tail) = match (old, new) {
                     (Some(old), Some(new)) => self.is_same_row(new, before, old, slot),
                     (None, None) => continue,
@@ -301,11 +307,14 @@ impl RowPages {
     fn changed_slots(&self, page: &BytesPage, page_before: &BytesPage) -> SlotSet {
         const STEP: usize = 64;
 
+        // A delete changes only the bitmap, so start with the slots whose live bit differs.
         let mut slots = SlotSet::default();
         let live = live_bits(page);
         let live_before = live_bits(page_before);
         let bits = live.iter().zip(live_before).rev().map(|(now, before)| now ^ before);
-        bits.zip(&mut slots.0).for_each(|(changed, slots)| *slots = changed);
+        for (changed, byte) in bits.zip(&mut slots.0) {
+            *byte = changed;
+        }
 
         let rows = self.rows_per_page as usize * self.stored_width;
         let steps = page[..rows].chunks(STEP).zip(page_before[..rows].chunks(STEP));
@@ -330,11 +339,12 @@ impl RowPages {
         page_before: &BytesPage,
         slot: u32,
     ) -> (bool, bool) {
-        let at = slot as usize * self.stored_width;
-        let [now, then] =
-            [page, page_before].map(|page| page[at..at + self.stored_width].split_at(self.width));
-        let is_same_tail = now.1 == then.1
-            && match (&self.tails, &before.tails, now.1.first_chunk()) {
+        let offset = slot as usize * self.stored_width;
+        let (fixed, location) = page[offset..offset + self.stored_width].split_at(self.width);
+        let (old_fixed, old_location) = page_before[offset..offset + self.stored_width].split_at(self.width);
+
+        let is_same_tail = location == old_location
+            && match (&self.tails, &before.tails, location.first_chunk()) {
                 (Some(now), Some(before), Some(location)) if self.external_width > 0 => {
                     now.get(*location) == before.get(*location)
                 }
@@ -342,7 +352,7 @@ impl RowPages {
                 _ => true,
             };
 
-        (now.0 == then.0, is_same_tail)
+        (fixed == old_fixed, is_same_tail)
     }
 
     /// Maps a row ID to a dense index, removing the unused IDs at the end of each page.
@@ -367,11 +377,11 @@ impl RowPages {
     /// Prefetches the fixed part of a row, which may have been deleted.
     #[inline]
     pub(crate) fn prefetch(&self, id: u32) {
-        let at = self.slot_of(id) as usize * self.stored_width;
+        let offset = self.slot_of(id) as usize * self.stored_width;
         let Some(page) = self.pages.get(self.page_of(id)) else { return };
         // A row can straddle two cache lines.
-        prefetch_line(page.as_ptr().wrapping_add(at));
-        prefetch_line(page.as_ptr().wrapping_add(at + self.stored_width).wrapping_sub(1));
+        prefetch_line(page.as_ptr().wrapping_add(offset));
+        prefetch_line(page.as_ptr().wrapping_add(offset + self.stored_width).wrapping_sub(1));
     }
 }
 
@@ -429,17 +439,17 @@ impl Rows {
         debug_assert!(!is_live(page, slot), "row {id} already exists");
 
         page[PAGE_BYTES - 1 - slot as usize / 8] |= 1 << (slot % 8);
-        let at = slot as usize * pages.stored_width;
+        let offset = slot as usize * pages.stored_width;
         if let Some(tails) = &mut pages.tails {
             let tail = match pages.external_width {
                 0 => tails.insert(row.tail),
                 _ => tails.insert(&[row.fixed, row.tail].concat()),
             };
-            page[at + pages.width..][..TAIL_REF_BYTES].copy_from_slice(&tail);
+            page[offset + pages.width..][..TAIL_REF_BYTES].copy_from_slice(&tail);
         }
 
         if pages.external_width == 0 {
-            page[at..at + pages.width].copy_from_slice(row.fixed);
+            page[offset..offset + pages.width].copy_from_slice(row.fixed);
         }
 
         pages.count += 1;
@@ -454,6 +464,7 @@ impl Rows {
     /// Allocates the next never-used row ID.
     fn extend(&mut self) -> Option<u32> {
         let pages = &mut self.pages;
+        // Skip the IDs between the last slot of a page and the first of the next.
         if pages.slot_of(self.next) == pages.rows_per_page {
             self.next = (pages.page_of(self.next) + 1) << pages.slot_bits;
         }
@@ -480,7 +491,9 @@ impl Rows {
 
         page[PAGE_BYTES - 1 - slot as usize / 8] &= !(1 << (slot % 8));
         let tail = self.pages.tails.is_some().then(|| self.pages.tail_location(id));
-        if let (Some(tails), Some(tail)) = (&mut self.pages.tails, tail) {
+        if let Some(tail) = tail
+            && let Some(tails) = &mut self.pages.tails
+        {
             tails.remove(tail);
         }
 
@@ -503,7 +516,9 @@ impl Rows {
 
     pub(crate) fn release_pages(&mut self) {
         self.free.release_pages(&mut self.pages.pages, self.pages.rows_per_page as usize);
-        self.pages.tails.iter_mut().for_each(Tails::release_pages);
+        if let Some(tails) = &mut self.pages.tails {
+            tails.release_pages();
+        }
     }
 }
 

@@ -44,6 +44,7 @@ impl<'a, I: Iterator<Item = RowCow<'a>>> Iterator for Runs<'_, I> {
             let mut image = RowBuf::default();
             plan.init_group(row, &mut image);
 
+            // A row of another group ends the current run and starts the next.
             let group = key::of_row(image.as_ref(), &plan.key);
             let done = match &self.current {
                 Some((_, current, _)) if *current == group => None,

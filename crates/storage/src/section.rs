@@ -120,8 +120,13 @@ impl ReadSnapshot {
         let rows: RowStream<'_> = match flush.and_then(|flush| flush.table(id)) {
             Some(flushed) => {
                 sink(DISK, &flushed.disk.section(self.catalog.table(id)))?;
-                let rows = flushed.has_long_keys.then(|| reader.memory_pages().iter()).into_iter().flatten();
-                Box::new(rows.filter(|row| !flushed.disk.accepts(*row)).map(RowCow::Stored))
+                if flushed.has_long_keys {
+                    // Rows that the disk does not accept stay in memory, so the snapshot must contain them.
+                    let rows = reader.memory_pages().iter();
+                    Box::new(rows.filter(|row| !flushed.disk.accepts(*row)).map(RowCow::Stored))
+                } else {
+                    Box::new(std::iter::empty())
+                }
             }
             None => reader.rows(Direction::Forward),
         };
@@ -139,6 +144,8 @@ impl ReadSnapshot {
     fn write_sections<E>(&self, flush: Option<&Flush>, sink: Sink<'_, E>) -> Result<(), E> {
         let is_tiered = |id| self.disk(id).is_some() || flush.is_some_and(|flush| flush.table(id).is_some());
         sink(HEADER, &header(&self.catalog, &self.shapes, self.tables.len()))?;
+
+        // The end section lists the row counts, which lets the loader detect a missing section.
         let mut end = Vec::new();
         for (id, contents) in self.tables.iter().enumerate() {
             let head = (id as TableId).to_le_bytes();
@@ -224,8 +231,8 @@ impl ReadSnapshot {
             section.push_row(row);
             section.close_if_full()?;
         }
-
         section.close_if_nonempty()?;
+
         let mut section = Section::new(sink, VIEW_VALUES, &id.to_le_bytes());
         for (_, row) in values.iter() {
             section.bytes.extend_from_slice(row.fixed);

@@ -46,8 +46,11 @@ pub(crate) enum Partitioning {
 }
 
 impl Partitioning {
-    fn of(table: &TableDef) -> Partitioning {
-        let Some(column) = table.partition_column.filter(|_| !table.is_view()) else {
+    fn for_table(table: &TableDef) -> Partitioning {
+        if table.is_view() {
+            return Partitioning::Unconstrained;
+        }
+        let Some(column) = table.partition_column else {
             let is_replicated = matches!(table.kind, TableKind::Table(_)) && !table.is_internal();
             return if is_replicated { Partitioning::Replicated } else { Partitioning::Unconstrained };
         };
@@ -80,18 +83,23 @@ impl Shape {
         };
 
         let key: Vec<KeyColumn> = match &table.kind {
-            TableKind::View(view) => (0..view.groups.len()).map(|c| key_column(table, c)).collect(),
-            _ => table.primary_key.iter().flat_map(|k| &k.columns).map(|&c| key_column(table, c)).collect(),
+            TableKind::View(view) => (0..view.groups.len()).map(|column| key_column(table, column)).collect(),
+            _ => table
+                .primary_key
+                .iter()
+                .flat_map(|primary| &primary.columns)
+                .map(|&column| key_column(table, column))
+                .collect(),
         };
         let tail_is_text = table
             .columns
             .iter()
-            .filter(|c| c.column_type.fixed_width().is_none())
-            .map(|c| matches!(c.column_type.physical(), Type::Varchar { .. }))
+            .filter(|column| column.column_type.fixed_width().is_none())
+            .map(|column| matches!(column.column_type.physical(), Type::Varchar { .. }))
             .collect();
 
         let key_is_fixed = key.iter().all(|column| column.width().is_some());
-        let partitioning = Partitioning::of(table);
+        let partitioning = Partitioning::for_table(table);
         let has_added_columns = table.columns.iter().any(|column| column.added > 0);
         let layout = table.layout.clone();
 

@@ -29,9 +29,9 @@ impl HashedRows {
     /// Returns the current version, which is the previous one if no row has been written since.
     fn share(&mut self) -> Arc<SharedRows> {
         let last = self.shared.as_ref();
-        let is_current =
-            |last: &&Arc<SharedRows>| self.rows.pages.changed_since(Some(&last.pages)).next().is_none();
-        if let Some(last) = last.filter(is_current) {
+        if let Some(last) = last
+            && self.rows.pages.changed_since(Some(&last.pages)).next().is_none()
+        {
             return last.clone();
         }
 
@@ -106,7 +106,7 @@ mod tests {
                 }
             }
 
-            for name in (0..200).map(|n| n.to_string()) {
+            for name in (0..200).map(|number| number.to_string()) {
                 let mut encoded = Vec::new();
                 key::push_text(Some(name.as_bytes()), &mut encoded);
                 let row = reader.shared_rows().unwrap().get(&encoded);

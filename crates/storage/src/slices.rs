@@ -48,15 +48,12 @@ impl ReadSnapshot {
     /// table is not a history table, has disk rows or fits in one slice.
     pub fn first_slice(&self, table: TableId, rows: u64) -> Option<SliceCursor> {
         let Contents::History(history) = &self.tables[usize::from(table)] else { return None };
-        let from = DirectoryNumber::default();
-        let layout_version = history.pages.layout_version.clone();
+        if history.count() <= rows || self.disk(table).is_some() {
+            return None;
+        }
 
-        (history.count() > rows && self.disk(table).is_none()).then_some(SliceCursor {
-            history: table,
-            rows,
-            from,
-            layout_version,
-        })
+        let layout_version = history.pages.layout_version.clone();
+        Some(SliceCursor { history: table, rows, from: DirectoryNumber::default(), layout_version })
     }
 }
 
@@ -67,11 +64,13 @@ impl Store {
     /// Continuing could then skip or repeat rows.
     pub fn freeze_slice(&self, cursor: &SliceCursor) -> Option<HistorySlice> {
         let Body::History(history) = &self.tables.get(usize::from(cursor.history))?.body else { return None };
-        (history.chunk_pages().layout_version == cursor.layout_version).then(|| {
-            let (pages, next) = history.chunks.freeze_part(cursor.from, cursor.rows);
-            let next = next.map(|from| SliceCursor { from, ..cursor.clone() });
-            HistorySlice { pages, time: history.time, next }
-        })
+        if history.chunk_pages().layout_version != cursor.layout_version {
+            return None;
+        }
+
+        let (pages, next) = history.chunks.freeze_part(cursor.from, cursor.rows);
+        let next = next.map(|from| SliceCursor { from, ..cursor.clone() });
+        Some(HistorySlice { pages, time: history.time, next })
     }
 }
 
@@ -144,7 +143,7 @@ mod tests {
                 });
 
                 next = slice.next;
-                slices = slices + 1;
+                slices += 1;
             }
 
             assert!(slices > 3, "{slices} slices");
@@ -174,7 +173,11 @@ mod tests {
 
     #[test]
     fn scan_is_invalidated_when_rows_may_have_moved() {
-        let late = |events: &mut Events| (0..50).for_each(|_| events.add(3000));
+        let late = |events: &mut Events| {
+            for _ in 0..50 {
+                events.add(3000);
+            }
+        };
         let deleted = |events: &mut Events| {
             let row = events.any_row();
             assert!(events.store.delete_equal(0, row.as_ref()).unwrap());

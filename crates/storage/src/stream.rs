@@ -25,9 +25,9 @@ struct Chunk {
 impl Chunk {
     /// Returns the bytes of the row at `position`, which is its offset modulo `CHUNK_ROWS`.
     fn entry(&self, position: u64) -> &[u8] {
-        let at = position as usize - self.skipped as usize;
-        let start = if at == 0 { 0 } else { self.ends[at - 1] };
-        &self.bytes[start as usize..self.ends[at] as usize]
+        let index = position as usize - self.skipped as usize;
+        let start = if index == 0 { 0 } else { self.ends[index - 1] };
+        &self.bytes[start as usize..self.ends[index] as usize]
     }
 
     /// Returns the timestamp in microseconds and the row at `position`.
@@ -63,8 +63,8 @@ impl StreamSlice {
     pub fn rows(&self) -> impl ExactSizeIterator<Item = (u64, i64, RowRef<'_>)> {
         let first_chunk = self.from / CHUNK_ROWS;
         let count = (self.to - self.from) as usize;
-        (0..count).map(move |at| {
-            let offset = self.from + at as u64;
+        (0..count).map(move |index| {
+            let offset = self.from + index as u64;
             let chunk = &self.chunks[(offset / CHUNK_ROWS - first_chunk) as usize];
             let (timestamp_us, row) = chunk.row(offset % CHUNK_ROWS, self.fixed_width);
             (offset, timestamp_us, row)
@@ -116,6 +116,7 @@ impl StreamRows {
 
         let number = self.page_of(offset);
         if self.chunks.get(number).is_none() {
+            // Size the chunk like the previous one, so that it rarely has to grow.
             let bytes = match number.checked_sub(1).and_then(|before| self.chunks.get(before)) {
                 Some(before) => Vec::with_capacity(before.bytes.len() + before.bytes.len() / 16),
                 None => Vec::new(),
@@ -125,6 +126,12 @@ impl StreamRows {
         }
 
         let chunk = self.chunks.page_mut(number);
+        debug_assert_eq!(
+            u64::from(chunk.skipped) + chunk.ends.len() as u64,
+            offset % CHUNK_ROWS,
+            "a chunk holds consecutive offsets"
+        );
+
         chunk.bytes.extend_from_slice(&timestamp_us.to_le_bytes());
         chunk.bytes.extend_from_slice(row.fixed);
         chunk.bytes.extend_from_slice(row.tail);
@@ -137,6 +144,7 @@ impl StreamRows {
     pub(crate) fn pop(&mut self) {
         assert!(self.next > self.first, "the stream is empty");
         self.next -= 1;
+
         let number = self.page_of(self.next);
         let chunk = self.chunks.page_mut(number);
         chunk.ends.pop();
@@ -160,7 +168,7 @@ impl StreamRows {
 
             // Usually the whole chunk fits, so its rows need not be measured individually.
             if to.is_multiple_of(CHUNK_ROWS) && taken + chunk.bytes.len() < bytes {
-                taken = taken + chunk.bytes.len();
+                taken += chunk.bytes.len();
                 to = end;
             }
 
@@ -232,7 +240,10 @@ mod tests {
         let append = |stream: &mut StreamRows, byte: u8| {
             stream.append(RowRef { fixed: &row(byte), tail: &[byte] }, i64::from(byte)).expect("an offset")
         };
-        let end = (0..200).map(|byte| append(&mut stream, byte)).last().expect("rows") + 1;
+        let mut end = 0;
+        for byte in 0..200 {
+            end = append(&mut stream, byte) + 1;
+        }
         let slice = stream.slice(0, end - 1, usize::MAX);
 
         // Replace the last row, trim the front and append more rows.
@@ -240,13 +251,15 @@ mod tests {
         append(&mut stream, 250);
         stream.set_first(150);
         stream.free_before(150);
-        (0..100).for_each(|byte| _ = append(&mut stream, byte));
+        for byte in 0..100 {
+            append(&mut stream, byte);
+        }
         assert_eq!(slice.bounds(), (3, end - 1));
         assert_eq!(slice.rows().len(), 199);
 
-        for (at, (offset, timestamp_us, found)) in slice.rows().enumerate() {
-            let byte = at as u8;
-            assert_eq!((offset, timestamp_us), (at as u64 + 3, i64::from(byte)));
+        for (index, (offset, timestamp_us, found)) in slice.rows().enumerate() {
+            let byte = index as u8;
+            assert_eq!((offset, timestamp_us), (index as u64 + 3, i64::from(byte)));
             assert_eq!((found.fixed, found.tail), (&row(byte)[..], &[byte][..]));
         }
 

@@ -159,13 +159,14 @@ impl TableSummaries {
     pub(crate) fn change(&mut self, row: RowRef<'_>, sign: i64) {
         let Some(windows) = self.0.get_mut() else { return };
         let windows = windows.get_mut().unwrap_or_else(PoisonError::into_inner);
+
         let mut key_count = 0;
         for (columns, keys) in &mut windows.timelines {
             key_count += keys.len();
             let key = key::of_row(row, &[columns.key]);
-            let Some(of_key) = keys.get_mut(&key[..]) else { continue };
-            of_key.retain(|_, window| lock(window).change(columns.time.read(row.fixed), row, sign));
-            if of_key.is_empty() {
+            let Some(key_windows) = keys.get_mut(&key[..]) else { continue };
+            key_windows.retain(|_, window| lock(window).change(columns.time.read(row.fixed), row, sign));
+            if key_windows.is_empty() {
                 keys.remove(&key[..]);
             }
         }
@@ -183,9 +184,9 @@ impl Windows {
     fn evict_idle(&mut self) {
         let writes = std::mem::take(&mut self.writes_since_sweep);
         for (_, keys) in &mut self.timelines {
-            keys.retain(|_, of_key| {
-                of_key.retain(|(_, partitions), window| lock(window).age(writes / partitions));
-                !of_key.is_empty()
+            keys.retain(|_, key_windows| {
+                key_windows.retain(|(_, partitions), window| lock(window).age(writes / partitions));
+                !key_windows.is_empty()
             });
         }
     }
@@ -194,18 +195,25 @@ impl Windows {
 impl Window {
     /// Applies a write. Returns whether the window should stay in the cache.
     fn change(&mut self, time_us: i64, row: RowRef<'_>, sign: i64) -> bool {
-        let affected = self.contents.take_if(|it| it.span.0 < time_us && time_us <= it.span.1);
+        let affected =
+            self.contents.take_if(|contents| contents.span.0 < time_us && time_us <= contents.span.1);
         let Some(mut contents) = affected else { return true };
-        self.contents = (contents.change(row, sign) && contents.rows >= ROWS_MIN).then_some(contents);
+        if contents.change(row, sign) && contents.rows >= ROWS_MIN {
+            self.contents = Some(contents);
+        }
         self.contents.is_some()
     }
 
     /// Counts the writes between two sweeps. Returns whether the window should stay in the cache.
     fn age(&mut self, writes: usize) -> bool {
-        let idle_writes = *self.idle_writes.insert(self.idle_writes.map_or(0, |idle| idle + writes));
+        let idle_writes = self.idle_writes.map_or(0, |idle| idle + writes);
+        self.idle_writes = Some(idle_writes);
+
         let rows = self.contents.as_ref().map_or(0, |contents| contents.rows);
         let stays = idle_writes < IDLE_WRITES + IDLE_WRITES_PER_ROW * rows;
-        self.contents.take_if(|_| !stays);
+        if !stays {
+            self.contents = None;
+        }
         stays
     }
 
@@ -224,32 +232,38 @@ impl Window {
             return None;
         }
 
+        // Assume failure, so that the backoff also applies if the summary is too large or this call unwinds.
         self.refusals_left = BACKOFF_READS;
+
         let (mut contents, changes) = self.contents.take().zip(changes).unwrap_or_else(|| {
             let memory = Reservation::new(&self.memory.table_bytes, 0);
             (Contents { summary: Box::new(create()), span: (span.0, span.0), rows: 0, memory }, Vec::new())
         });
+
         let mut fits = changes.into_iter().all(|(row, sign)| contents.change(row, sign));
         let [_, (after_us, until_us)] = difference(span, contents.span);
-
-        for local in timeline.locals(key).filter(|_| after_us < until_us) {
-            local.scan(after_us, ScanEnd { until_us, more_times: 0 }, &mut 0, |_, row| {
-                fits = fits && contents.change(row, 1);
-            });
+        if after_us < until_us {
+            for local in timeline.locals(key) {
+                local.scan(after_us, ScanEnd { until_us, more_times: 0 }, &mut 0, |_, row| {
+                    fits = fits && contents.change(row, 1);
+                });
+            }
+        }
+        if !fits {
+            return None;
         }
 
-        fits.then(|| {
-            contents.span = span;
-            self.refusals_left = DISTANT_READS;
-            self.contents.insert(contents)
-        })
+        contents.span = span;
+        self.refusals_left = DISTANT_READS;
+        Some(self.contents.insert(contents))
     }
 }
 
 /// Calls `access` with the windows of all keys of a timeline in one partition, and the table's byte counter.
 fn with_keys<T>(local: LocalTimeline<'_, '_>, access: impl FnOnce(&mut Keys, &Arc<AtomicUsize>) -> T) -> T {
-    let Windows { timelines, bytes, .. } =
-        &mut *lock(local.table.totals.summaries.0.get_or_init(Mutex::default));
+    let mut windows = lock(local.table.totals.summaries.0.get_or_init(Mutex::default));
+    let Windows { timelines, bytes, .. } = &mut *windows;
+
     let columns = local.columns();
     let position = timelines.iter().position(|(other, _)| *other == columns).unwrap_or_else(|| {
         timelines.push((columns, Keys::new()));
@@ -263,11 +277,14 @@ impl<'a> Timeline<'a> {
     /// Returns whether the key is likely to have a summary with one of the signatures.
     #[inline]
     pub fn has_summary(&self, signatures: &[u128]) -> bool {
-        let is_used = self.stores.first().is_some_and(|it| it.table(self.table).totals.summaries.is_used());
-        let Some(key) = is_used.then(|| self.encoded_key()).flatten() else { return false };
+        if self.stores.first().is_none_or(|store| !store.table(self.table).totals.summaries.is_used()) {
+            return false;
+        }
+        let Some(key) = self.encoded_key() else { return false };
+
         let has_any = |keys: &mut Keys, _: &_| {
             let mut ids = signatures.iter().map(|signature| (*signature, self.stores.len()));
-            keys.get(&key[..]).is_some_and(|of_key| ids.any(|id| of_key.contains_key(&id)))
+            keys.get(&key[..]).is_some_and(|key_windows| ids.any(|id| key_windows.contains_key(&id)))
         };
         self.locals(&key).next().is_some_and(|local| with_keys(local, has_any))
     }
@@ -288,15 +305,18 @@ impl<'a> Timeline<'a> {
         let id = (signature, self.stores.len());
         let span = (after_us.min(until_us), until_us);
         let shared = self.find_window(&key, id).or_else(|| self.add_window(&key, id, span))?;
+
         let mut window = lock(&shared);
         let Contents { summary, rows, .. } = window.slide(self, &key, span, create)?;
         let summary: &mut dyn Any = &mut **summary;
         let rows = *rows;
         let result = read(summary.downcast_mut().expect("a signature has one summary type"), rows);
-
         drop(window);
-        for local in self.locals(&key).filter(|_| rows < ROWS_MIN) {
-            with_keys(local, |keys, _| keys.get_mut(&key[..]).map(|of_key| of_key.remove(&id)));
+
+        if rows < ROWS_MIN {
+            for local in self.locals(&key) {
+                with_keys(local, |keys, _| keys.get_mut(&key[..])?.remove(&id));
+            }
         }
 
         Some(result)
@@ -350,9 +370,11 @@ impl<'a> Timeline<'a> {
         let mut rows = Vec::new();
         if after_us < until_us {
             self.visit(until_us, |row| {
-                let is_inside = time.read(row.fixed) > after_us;
-                rows.extend(is_inside.then_some(row));
-                is_inside && rows.len() <= rows_max
+                if time.read(row.fixed) <= after_us {
+                    return false;
+                }
+                rows.push(row);
+                rows.len() <= rows_max
             });
         }
 

@@ -37,8 +37,8 @@ impl Store {
     ) -> Option<SweepCursor> {
         match &self.table(table).body {
             Body::Rows(rows) => {
-                for (n, (page, mut rows)) in rows.rows.pages.pages_from(from.page).enumerate() {
-                    if n == pages_max || !rows.all(|(_, row)| visit(row)) {
+                for (visited, (page, mut rows)) in rows.rows.pages.pages_from(from.page).enumerate() {
+                    if visited == pages_max || !rows.all(|(_, row)| visit(row)) {
                         return Some(SweepCursor { class: 0, page });
                     }
                 }
@@ -46,8 +46,8 @@ impl Store {
             Body::History(history) => {
                 let pages_max = pages_max.div_ceil(HISTORY_PAGE_WEIGHT);
                 let pages = history.chunk_pages().pages_from(from.class, from.page);
-                for (n, (class, page, mut rows)) in pages.enumerate() {
-                    if n == pages_max || !rows.all(&mut *visit) {
+                for (visited, (class, page, mut rows)) in pages.enumerate() {
+                    if visited == pages_max || !rows.all(&mut *visit) {
                         return Some(SweepCursor { class, page });
                     }
                 }
@@ -75,13 +75,13 @@ mod tests {
 
     fn filled(rows: i32) -> Store {
         let mut store = Store::new(Arc::new(ddl::parse(DDL).unwrap()));
-        for n in 0..rows {
-            let name = Value::Varchar(format!("{n:05}"));
+        for id in 0..rows {
+            let name = Value::Varchar(format!("{id:05}"));
             for table in [0, 1] {
-                dynamic::insert(&mut store, table, &[Value::Integer(n), name.clone()], 0).unwrap();
+                dynamic::insert(&mut store, table, &[Value::Integer(id), name.clone()], 0).unwrap();
             }
 
-            let row = [Value::Integer(n * n % 97), Value::Timestamp(n.into()), Value::Integer(n), name];
+            let row = [Value::Integer(id * id % 97), Value::Timestamp(id.into()), Value::Integer(id), name];
             dynamic::insert(&mut store, 2, &row, 0).unwrap();
         }
 
@@ -156,7 +156,9 @@ mod tests {
                     }
                 }
 
-                sweeps += u32::from(next.is_none());
+                if next.is_none() {
+                    sweeps += 1;
+                }
                 cursor = next.unwrap_or_default();
             }
 

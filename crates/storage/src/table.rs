@@ -54,12 +54,14 @@ pub(crate) enum Body {
 /// `TableDef::uniques`, then the unique indexes in `TableDef::expression_indexes`.
 pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (IndexKey<'_>, Option<UniqueKey>)> {
     let indexes = table.indexes.iter().enumerate();
-    let indexes = indexes
-        .map(|(n, index)| (IndexKey::Columns(&index.columns), index.unique.then_some(UniqueKey::Index(n))));
+    let indexes = indexes.map(|(position, index)| {
+        (IndexKey::Columns(&index.columns), index.unique.then_some(UniqueKey::Index(position)))
+    });
     let uniques = table.uniques.iter().enumerate();
-    let uniques = uniques.map(|(n, key)| (IndexKey::Columns(&key.columns), Some(UniqueKey::Unique(n))));
-    let computed = table.expression_indexes.iter().enumerate().filter_map(|(n, index)| {
-        Some((IndexKey::Expressions(index.unique.as_ref()?), Some(UniqueKey::Expressions(n))))
+    let uniques =
+        uniques.map(|(position, key)| (IndexKey::Columns(&key.columns), Some(UniqueKey::Unique(position))));
+    let computed = table.expression_indexes.iter().enumerate().filter_map(|(position, index)| {
+        Some((IndexKey::Expressions(index.unique.as_ref()?), Some(UniqueKey::Expressions(position))))
     });
     let is_table = matches!(table.kind, TableKind::Table(_));
 
@@ -209,7 +211,9 @@ impl Table {
     /// Replaces the fixed part of a row whose keys and index entries stay the same.
     #[inline]
     pub(crate) fn overwrite_fixed(&mut self, id: u32, fixed: &[u8]) {
-        if let (true, Body::Rows(rows)) = (self.totals.is_used(), &self.body) {
+        if self.totals.is_used()
+            && let Body::Rows(rows) = &self.body
+        {
             let old = rows.rows.pages.row(id);
             self.totals.insert(RowRef { fixed, tail: old.tail }, &self.body);
             self.totals.remove(old, &self.body);
@@ -253,6 +257,12 @@ fn check_indexes(
     row: RowRef<'_>,
     except: Option<u32>,
 ) -> Result<(), WriteError> {
-    let violated = indexes.iter().find_map(|index| index.unique.filter(|_| index.has_conflict(row, except)));
-    violated.map_or(Ok(()), |key| Err(WriteError::Duplicate { table, key }))
+    for index in indexes {
+        if let Some(key) = index.unique
+            && index.has_conflict(row, except)
+        {
+            return Err(WriteError::Duplicate { table, key });
+        }
+    }
+    Ok(())
 }

@@ -34,7 +34,9 @@ const CLASS_OF_STEPS: [u8; SIZES[SIZES.len() - 1] / SIZE_STEP + 1] = {
     let mut steps = 0;
     let mut class = 0;
     while steps < classes.len() {
-        class += (SIZES[class] < steps * SIZE_STEP) as usize;
+        if SIZES[class] < steps * SIZE_STEP {
+            class += 1;
+        }
         classes[steps] = class as u8;
         steps += 1;
     }
@@ -126,8 +128,9 @@ impl Class {
         if let Some((page, slot)) = self.free.pop(|(page, _)| page) {
             return Some((page, slot.into()));
         }
+
         if (self.next_slot + 1) * size > PAGE_BYTES {
-            self.next_page = self.next_page + 1;
+            self.next_page += 1;
             self.next_slot = 0;
         }
         if self.next_page == PAGES_MAX {
@@ -152,7 +155,7 @@ impl Tails {
     pub(crate) fn freeze(&self) -> Tails {
         let class = |class: &Class| Class { pages: class.pages.freeze(), ..Class::default() };
         Tails {
-            classes: std::array::from_fn(|n| class(&self.classes[n])),
+            classes: std::array::from_fn(|index| class(&self.classes[index])),
             large: self.large.freeze(),
             version: AtomicU64::new(self.version.fetch_add(1, Ordering::Relaxed)),
             ..Tails::default()
@@ -167,8 +170,8 @@ impl Tails {
             return self.large.page(page)[slot].as_deref().expect("the tail exists");
         }
 
-        let at = slot * SIZES[class];
-        &self.classes[class].pages.page(page)[at..at + len]
+        let offset = slot * SIZES[class];
+        &self.classes[class].pages.page(page)[offset..offset + len]
     }
 
     /// Returns whether the tail at `location` is the same in the snapshot `before`, which must also use that
@@ -197,8 +200,8 @@ impl Tails {
             return Arc::make_mut(self.large.page_mut(page)[slot].as_mut().expect("the tail exists"));
         }
 
-        let at = slot * SIZES[class];
-        &mut self.classes[class].pages.page_mut(page)[at..at + len]
+        let offset = slot * SIZES[class];
+        &mut self.classes[class].pages.page_mut(page)[offset..offset + len]
     }
 
     /// Stores a tail and returns its location.
@@ -209,8 +212,8 @@ impl Tails {
         if let Some(&size) = SIZES.get(class) {
             let size_class = &mut self.classes[class];
             if let Some((page, slot)) = size_class.allocate(size) {
-                let at = slot * size;
-                size_class.pages.page_mut(page)[at..at + len].copy_from_slice(tail);
+                let offset = slot * size;
+                size_class.pages.page_mut(page)[offset..offset + len].copy_from_slice(tail);
                 return TailLocation { class, page, slot, len, version }.bytes();
             }
         }
@@ -226,6 +229,7 @@ impl Tails {
         });
         let page = number / LARGE_PER_PAGE as u32;
         let slot = number as usize % LARGE_PER_PAGE;
+
         if self.large.get(page).is_none() {
             self.large.set(page, [const { None }; LARGE_PER_PAGE]);
         }

@@ -39,6 +39,7 @@ impl<'a> Timeline<'a> {
         let mut readers = Vec::with_capacity(self.stores.len());
         readers.extend(self.locals(&key).filter_map(|local| Reader::new(local, until_us, end.as_deref())));
 
+        // `max_by_key` returns the last maximum, so later partitions win ties.
         while let Some(newest) = (0..readers.len()).max_by_key(|reader| readers[*reader].time_us) {
             if !readers[newest].visit(&mut visit) {
                 return;
@@ -69,7 +70,8 @@ impl<'a> Timeline<'a> {
         }
 
         let key_bytes = if let Value::Varchar(text) = self.key { 2 * text.len() + 3 } else { 8 };
-        Some(self.stores.len() * measure.rows_min(key_bytes)).filter(|rows| *rows <= rows_max)
+        let rows = self.stores.len() * measure.rows_min(key_bytes);
+        (rows <= rows_max).then_some(rows)
     }
 
     /// Returns [`Measure::width`] running totals for each timestamp in `edges_us`. A running total is not
@@ -84,8 +86,9 @@ impl<'a> Timeline<'a> {
 
         let mut totals = smallvec![0; measure.edges * measure.width];
         if let Some(key) = self.encoded_key() {
-            self.locals(&key)
-                .for_each(|local| local.table.totals.read(local, measure, edges_us, &mut totals));
+            for local in self.locals(&key) {
+                local.table.totals.read(local, measure, edges_us, &mut totals);
+            }
         }
 
         totals
@@ -145,7 +148,8 @@ impl<'a, 'k> Reader<'a, 'k> {
         };
 
         let mut reader = Reader { local, time_us: until_us, position };
-        reader.advance().map(|()| reader)
+        reader.advance()?;
+        Some(reader)
     }
 
     fn advance(&mut self) -> Option<()> {

@@ -120,8 +120,10 @@ impl TableTotals {
 
     /// Returns whether an encoded key of `column` has totals that cover at least `rows` rows.
     pub(crate) fn covers(&self, column: KeyColumn, key: &[u8], rows: usize) -> bool {
-        let has_key = |cached: &MeasureTotals| cached.keys.get(key).is_some_and(|it| it.rows() >= rows);
-        self.has_measures() && self.lock().iter().any(|it| it.columns.key == column && has_key(it))
+        let has_key =
+            |cached: &MeasureTotals| cached.keys.get(key).is_some_and(|totals| totals.rows() >= rows);
+        self.has_measures()
+            && self.lock().iter().any(|cached| cached.columns.key == column && has_key(cached))
     }
 
     /// Returns whether the budget allows another temporary key.
@@ -150,6 +152,8 @@ impl TableTotals {
 
         let mut totals = KeyTotals::new(local, measure, edges_us);
         read(&mut totals, measure);
+
+        // The result is complete. The rest decides whether to cache the totals for the next read.
         let bytes = slot_bytes(local.key.len()) + totals.bytes(measure);
         let is_compact = bytes < ROW_BYTES_MAX * totals.rows();
         if !is_compact && !has_budget(&mut measures, local, measure) {
@@ -166,7 +170,9 @@ impl TableTotals {
         totals.counted_bytes = bytes;
         cached.bytes += bytes;
         cached.keys.insert(local.key.into(), Box::new(totals));
-        cached.temporary_keys.extend((!is_compact).then(|| local.key.into()));
+        if !is_compact {
+            cached.temporary_keys.insert(local.key.into());
+        }
     }
 
     #[inline]
@@ -199,6 +205,7 @@ impl TableTotals {
             }
         }
 
+        // The cache is empty or poisoned. Dropping it lets later writes skip it entirely.
         self.measures.take();
     }
 
@@ -220,8 +227,9 @@ impl TableTotals {
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        let totals = self.has_measures().then(|| self.lock().iter().map(|cached| cached.bytes as u64).sum());
-        totals.unwrap_or(0) + self.summaries.allocated_bytes()
+        let totals: u64 =
+            if self.has_measures() { self.lock().iter().map(|cached| cached.bytes as u64).sum() } else { 0 };
+        totals + self.summaries.allocated_bytes()
     }
 
     /// Locks the cache. If a reader panicked, the totals may be inconsistent, so the cache is cleared.
@@ -261,14 +269,13 @@ fn has_budget(measures: &mut [MeasureTotals], local: LocalTimeline<'_, '_>, meas
 
 impl MeasureTotals {
     fn new(measure: Measure, columns: TimelineColumns) -> MeasureTotals {
-        let (keys, temporary_keys) = Default::default();
         MeasureTotals {
             measure,
             columns,
-            keys,
+            keys: FxHashMap::default(),
             bytes: 0,
             idle_changes: 0,
-            temporary_keys,
+            temporary_keys: FxHashSet::default(),
             changes_since_eviction: 0,
         }
     }
@@ -282,6 +289,7 @@ impl MeasureTotals {
             || self.bytes >= ROW_BYTES_MAX * table_rows
         {
             self.changes_since_eviction = 0;
+            // An empty update evicts the key, unless it now has enough rows to stay.
             for key in std::mem::take(&mut self.temporary_keys) {
                 self.update(&key, |_, _| {});
             }

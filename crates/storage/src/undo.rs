@@ -85,6 +85,8 @@ impl UndoLog {
     /// Appends a record whose payload is the concatenation of `parts`.
     #[inline(always)]
     pub(crate) fn push(&mut self, inverse: Inverse, table: TableId, parts: &[&[u8]]) {
+        debug_assert_eq!(ALL[inverse as usize], inverse, "`pop` decodes the operation through `ALL`");
+
         let length: usize = parts.iter().map(|part| part.len()).sum();
         prefetch_past_end(&self.bytes);
         for part in parts {
@@ -93,17 +95,19 @@ impl UndoLog {
             }
         }
 
-        let [low, high] = table.to_le_bytes();
-        let [a, b, c, d] = (length as u32).to_le_bytes();
-        self.bytes.extend_from_slice(&[a, b, c, d, low, high, inverse as u8, 0]);
+        let mut trailer = [0; TRAILER];
+        trailer[..4].copy_from_slice(&(length as u32).to_le_bytes());
+        trailer[4..6].copy_from_slice(&table.to_le_bytes());
+        trailer[6] = inverse as u8;
+        self.bytes.extend_from_slice(&trailer);
     }
 
     /// Removes the last record and copies its payload into `payload`.
     pub(crate) fn pop(&mut self, payload: &mut Vec<u8>) -> (Inverse, TableId) {
         let end = self.bytes.len() - TRAILER;
-        let &[a, b, c, d, low, high, inverse, _] =
-            self.bytes[end..].first_chunk().expect("a record ends with a trailer");
-        let start = end - u32::from_le_bytes([a, b, c, d]) as usize;
+        let [length @ .., low, high, inverse, _] =
+            *self.bytes.last_chunk::<TRAILER>().expect("a record ends with a trailer");
+        let start = end - u32::from_le_bytes(length) as usize;
         assert!(start >= self.discarded, "the undo record was already discarded");
 
         payload.clear();
@@ -120,6 +124,7 @@ impl UndoLog {
     pub(crate) fn discard_before(&mut self, position: u64) {
         assert!(position <= self.end(), "position {position} is past the end of the undo log");
         self.discarded = self.discarded.max(position.saturating_sub(self.base) as usize);
+
         if self.discarded == self.bytes.len() {
             self.base += self.bytes.len() as u64;
             self.bytes.clear();
@@ -140,8 +145,8 @@ mod tests {
     fn pops_from_end_and_discards_from_front() {
         let mut undo = UndoLog::default();
         let mut marks = vec![undo.end()];
-        for n in 0..20_000u32 {
-            undo.push(ALL[n as usize % ALL.len()], n as u16, &[&n.to_le_bytes(), &[7]]);
+        for number in 0..20_000u32 {
+            undo.push(ALL[number as usize % ALL.len()], number as u16, &[&number.to_le_bytes(), &[7]]);
             marks.push(undo.end());
         }
 
@@ -150,10 +155,10 @@ mod tests {
         assert_eq!(undo.start(), marks[9_000]);
 
         let mut payload = Vec::new();
-        for n in (9_000..20_000u32).rev() {
-            assert_eq!(undo.pop(&mut payload), (ALL[n as usize % ALL.len()], n as u16));
-            assert_eq!(payload, [&n.to_le_bytes()[..], &[7]].concat());
-            assert_eq!(undo.end(), marks[n as usize]);
+        for number in (9_000..20_000u32).rev() {
+            assert_eq!(undo.pop(&mut payload), (ALL[number as usize % ALL.len()], number as u16));
+            assert_eq!(payload, [&number.to_le_bytes()[..], &[7]].concat());
+            assert_eq!(undo.end(), marks[number as usize]);
         }
 
         undo.push(Inverse::Pop, 3, &[]);

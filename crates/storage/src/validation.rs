@@ -64,7 +64,7 @@ pub(crate) fn has_constraints(table: &TableDef) -> bool {
 /// Returns whether a row that is valid in `old` could be invalid after its conversion to `new`.
 fn needs_validation(old: &TableDef, new: &TableDef) -> bool {
     let needs_scan = |column: &ColumnDef| {
-        let is_retyped = |at: usize| old.columns[at].declared_type() != column.declared_type();
+        let is_retyped = |position: usize| old.columns[position].declared_type() != column.declared_type();
         (column.declared_type().is_json() || !new.checks.is_empty())
             && old.column(&column.name).is_some_and(is_retyped)
     };
@@ -93,8 +93,10 @@ impl Store {
 
     /// Checks the existing rows against the constraints that the catalog `next` adds.
     pub(crate) fn validate_tables(&self, next: &Catalog, now_us: i64) -> Result<(), CatalogChangeError> {
-        let mut tables = (0..self.catalog.tables.len() as TableId).zip(&next.tables);
-        tables.try_for_each(|(id, new)| self.validate_table(id, new, now_us))
+        for (id, new) in (0..self.catalog.tables.len() as TableId).zip(&next.tables) {
+            self.validate_table(id, new, now_us)?;
+        }
+        Ok(())
     }
 
     /// Checks that the rows of a table, in memory and on disk, satisfy the constraints of its new definition.
@@ -104,12 +106,17 @@ impl Store {
         let is_needed = matches!(old.kind, TableKind::Table(_))
             && needs_validation(old, new)
             && rows_migration(Some(old), new) != RowsMigration::Empty;
-        let Some(compile) = self.validator_compiler.filter(|_| is_needed) else { return Ok(()) };
+        if !is_needed {
+            return Ok(());
+        }
+        let Some(compile) = self.validator_compiler else { return Ok(()) };
+
         let validator = compile(new, id);
         let conversion = Conversion::new(id, old, new, now_us);
         let mut image = RowBuf::default();
-
-        self.stream_rows(id)
-            .try_for_each(|row| Ok(validator.validate(conversion.row(row.row(), &mut image)?)?))
+        for row in self.stream_rows(id) {
+            validator.validate(conversion.row(row.row(), &mut image)?)?;
+        }
+        Ok(())
     }
 }

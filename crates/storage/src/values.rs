@@ -53,15 +53,13 @@ fn last<'a, V>(keys: &'a BTreeMap<Box<[u8]>, V>, prefix: &[u8]) -> Option<&'a [u
 impl Values for TransientValues {
     fn change(&mut self, key: &[u8], retract: bool) -> bool {
         assert!(!retract, "transient values cannot be retracted");
-        match self.0.get_mut(key) {
-            Some(count) => *count += 1,
-            None => {
-                self.0.insert(key.into(), 1);
-                return true;
-            }
+        if let Some(count) = self.0.get_mut(key) {
+            *count += 1;
+            return false;
         }
 
-        false
+        self.0.insert(key.into(), 1);
+        true
     }
 
     fn first(&self, prefix: &[u8]) -> Option<&[u8]> {

@@ -88,7 +88,8 @@ impl View {
     /// Returns whether rolling back an append requires a copy of the group's old row.
     pub(crate) fn needs_undo_row(&self) -> bool {
         let is_extreme = |kind| matches!(kind, AggregateKind::Min | AggregateKind::Max);
-        self.extremes == Extremes::CurrentOnly && self.plan.aggregates.iter().any(|a| is_extreme(a.kind))
+        self.extremes == Extremes::CurrentOnly
+            && self.plan.aggregates.iter().any(|aggregate| is_extreme(aggregate.kind))
     }
 
     /// Returns the ID and stored row of the group that a source row belongs to.
@@ -134,7 +135,7 @@ impl View {
     /// Prefetches the first row with `tag`, which is most likely the group's row.
     #[inline]
     pub(crate) fn prefetch_row(&self, tag: u32) {
-        for id in self.ids.find(tag, |_| true) {
+        if let Some(id) = self.ids.find(tag, |_| true) {
             self.rows.pages.prefetch(id);
         }
     }
@@ -170,8 +171,7 @@ impl View {
         }
 
         // The old row may belong to a different group, whose sums have not been checked yet.
-        let plan = self.plan.clone();
-        if self.find_group_of(old).is_none_or(|(_, stored)| sums_are_valid(&plan, stored)) {
+        if self.check_sum(old) {
             return Ok(());
         }
 
@@ -206,11 +206,10 @@ impl View {
 
     /// Updates the group of a row that has passed the filter and includes its computed values.
     fn accumulate(&mut self, row: RowRef<'_>, retract: bool, ignore_overflow: bool) -> Result<(), Overflow> {
-        let mut image = std::mem::take(&mut self.image);
-        self.plan.init_group(row, &mut image);
-        self.image = image;
-
+        self.plan.init_group(row, &mut self.image);
         let (tag, id) = self.locate_image();
+
+        // Work on a copy of the group's row, so that an overflow leaves the stored row unchanged.
         let mut image = std::mem::take(&mut self.image);
         if let Some(id) = id {
             let stored = self.rows.pages.row(id);

@@ -87,7 +87,8 @@ impl ViewPlan {
         let types: Vec<Type> = types.chain(view.computed.iter().map(|value| value.column_type)).collect();
         let computed = view.computed.iter().map(|value| value.column_type);
         let slots = source.layout.clone().followed_by(computed).slots;
-        let column = |c: usize| KeyColumn { slot: slots[c], column_type: types[c] };
+        let column = |position: usize| KeyColumn { slot: slots[position], column_type: types[position] };
+
         let visible_width = table.layout.fixed_width;
         let mut stored_width = visible_width + COUNT_BYTES;
         let aggregates = view.aggregates.iter().enumerate().map(|(position, aggregate)| {
@@ -284,6 +285,7 @@ fn push_null(column_type: Type, image: &mut RowBuf) {
         None => image.push_tail(None),
         Some(_) if column_type == Type::Float => image.fixed.extend_from_slice(&NULL_FLOAT.to_le_bytes()),
         Some(width) => {
+            // NULL is the type's minimum value, in little-endian order.
             image.fixed.extend(std::iter::repeat_n(0, width - 1));
             image.fixed.push(0x80);
         }
@@ -301,7 +303,7 @@ pub(crate) fn is_null(row: RowRef<'_>, column: KeyColumn) -> bool {
                 Type::Float => f64::from_le_bytes(value.try_into().expect("eight bytes")) <= NULL_FLOAT,
                 _ => value
                     .split_last()
-                    .is_some_and(|(last, rest)| *last == 0x80 && rest.iter().all(|b| *b == 0)),
+                    .is_some_and(|(last, rest)| *last == 0x80 && rest.iter().all(|byte| *byte == 0)),
             }
         }
     }

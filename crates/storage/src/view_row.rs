@@ -53,8 +53,8 @@ pub(crate) fn accumulate(
 /// Adds the aggregates of `other`, a stored row of the same group, to `image`. The caller must then call
 /// [`discount_value`] for each distinct value that both rows have counted.
 pub(crate) fn merge(plan: &ViewPlan, image: &mut RowBuf, other: RowRef<'_>) -> Result<(), Overflow> {
-    let add = |image: &mut RowBuf, at: usize, bytes: usize| {
-        exact_sum::merge(&mut image.fixed[at..][..bytes], &other.fixed[at..][..bytes]);
+    let add = |image: &mut RowBuf, offset: usize, bytes: usize| {
+        exact_sum::merge(&mut image.fixed[offset..][..bytes], &other.fixed[offset..][..bytes]);
     };
     add(image, plan.visible_width, COUNT_BYTES);
 
@@ -113,6 +113,7 @@ fn sum(
     let sum = &mut image.fixed[state + COUNT_BYTES..][..bytes];
 
     exact_sum::add(sum, column.column_type, &row.fixed[offset as usize..], retract)?;
+    // As in SQL, the sum of no values is NULL.
     if terms == 0 {
         write_value(image, aggregate.target, None);
         return Ok(());
@@ -150,8 +151,8 @@ pub(crate) fn sums_are_valid(plan: &ViewPlan, row: RowRef<'_>) -> bool {
 
 /// Returns whether no counter in a stored row exceeds `COUNT_MAX`.
 pub(crate) fn counts_are_valid(plan: &ViewPlan, row: RowRef<'_>) -> bool {
-    let is_valid = |at: usize| {
-        let count = row.fixed[at..][..COUNT_BYTES].try_into().expect("eight bytes");
+    let is_valid = |offset: usize| {
+        let count = row.fixed[offset..][..COUNT_BYTES].try_into().expect("eight bytes");
         u64::from_le_bytes(count) <= COUNT_MAX
     };
     let is_aggregate_valid = |aggregate: &AggregatePlan| match (aggregate.kind, aggregate.target.slot) {
@@ -193,18 +194,14 @@ pub(crate) fn accumulate_values(
                         step_count(target(aggregate, image), retract);
                     }
                     AggregateKind::CountDistinct => {}
-                    AggregateKind::Min => {
-                        write_value(
-                            image,
-                            aggregate.target,
-                            values.first(&key[..prefix]).map(|k| &k[prefix..]),
-                        );
+                    _ => {
+                        let extreme = if kind == AggregateKind::Min {
+                            values.first(&key[..prefix])
+                        } else {
+                            values.last(&key[..prefix])
+                        };
+                        write_value(image, aggregate.target, extreme.map(|value| &value[prefix..]));
                     }
-                    _ => write_value(
-                        image,
-                        aggregate.target,
-                        values.last(&key[..prefix]).map(|k| &k[prefix..]),
-                    ),
                 }
             }
         }
@@ -243,25 +240,18 @@ fn write_value(image: &mut RowBuf, column: KeyColumn, encoded: Option<&[u8]>) {
     let value = encoded.map(|encoded| key::decode(&[column], encoded));
     match column.slot {
         Slot::Fixed { offset } => {
-            let null;
-            let value = match &value {
-                Some(value) => &value.fixed,
-                None => {
-                    null = crate::view_plan::null(column.column_type).fixed;
-                    &null
-                }
-            };
-            image.fixed[offset as usize..][..value.len()].copy_from_slice(value);
+            let value = value.unwrap_or_else(|| crate::view_plan::null(column.column_type)).fixed;
+            image.fixed[offset as usize..][..value.len()].copy_from_slice(&value);
         }
         Slot::Tail { ordinal } => {
-            let old = std::mem::take(&mut image.tail);
-            let old = RowBuf { fixed: Vec::new(), tail: old };
-            let count = tail_values(&old.tail);
-            for n in 0..count {
-                match (n == ordinal as usize, &value) {
-                    (false, _) => image.push_tail(old.as_ref().tail_value(n)),
-                    (true, Some(value)) => image.push_tail(value.as_ref().tail_value(0)),
-                    (true, None) => image.push_tail(None),
+            // The new value may have another length, so rebuild the whole tail.
+            let old_tail = std::mem::take(&mut image.tail);
+            let old = RowRef { fixed: &[], tail: &old_tail };
+            for position in 0..count_tail_values(&old_tail) {
+                if position == ordinal as usize {
+                    image.push_tail(value.as_ref().and_then(|value| value.as_ref().tail_value(0)));
+                } else {
+                    image.push_tail(old.tail_value(position));
                 }
             }
         }
@@ -269,7 +259,7 @@ fn write_value(image: &mut RowBuf, column: KeyColumn, encoded: Option<&[u8]>) {
 }
 
 /// Returns the number of values in a well-formed tail.
-fn tail_values(mut tail: &[u8]) -> usize {
+pub(crate) fn count_tail_values(mut tail: &[u8]) -> usize {
     let mut count = 0;
     while let Some((length, rest)) = tail.split_first_chunk() {
         let length = u32::from_le_bytes(*length);

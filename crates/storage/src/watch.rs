@@ -38,18 +38,22 @@ impl Store {
         let count = rows.len().saturating_add(counts.unlisted);
         let listed = written.count();
         let mut unlisted_page = written.unlisted_page;
-        let all = &self.table(table).rows().rows;
+        let stored = &self.table(table).rows().rows;
 
         // Move on to uncopied pages only once the queue of written rows is empty. Otherwise the queue would
         // keep growing until all pages are copied.
-        while let Some(page) = unlisted_page.filter(|_| listed == 0 && rows.len() < count) {
-            unlisted_page = all.pages.pages_from(page).next().map(|(page, on_page)| {
+        while listed == 0
+            && rows.len() < count
+            && let Some(from_page) = unlisted_page
+        {
+            unlisted_page = None;
+            if let Some((page, on_page)) = stored.pages.pages_from(from_page).next() {
                 rows.extend(on_page.map(|(id, _)| WrittenRow { id, has_new_tail: true }));
-                page + 1
-            });
+                unlisted_page = Some(page + 1);
+            }
         }
 
-        let unlisted = unlisted_page.map_or(0, |page| all.slots_from(page));
+        let unlisted = unlisted_page.map_or(0, |page| stored.slots_from(page));
         self.written_mut(table)?.unlisted_page = unlisted_page;
         Some((rows, unlisted))
     }
@@ -90,8 +94,8 @@ mod tests {
         store
     }
 
-    fn row(k: i32, n: i32) -> [Value; 2] {
-        [Value::Integer(k), Value::Integer(n)]
+    fn row(key: i32, number: i32) -> [Value; 2] {
+        [Value::Integer(key), Value::Integer(number)]
     }
 
     /// Returns the keys of the written rows.
@@ -107,8 +111,8 @@ mod tests {
     fn take_written_returns_existing_rows_once() {
         let mut store = watched_store();
         let mut replica = watched_store();
-        for n in 1..=3 {
-            dynamic::insert(&mut store, 0, &row(n, 0), 0).expect("a new key");
+        for key in 1..=3 {
+            dynamic::insert(&mut store, 0, &row(key, 0), 0).expect("a new key");
         }
         dynamic::insert(&mut store, 1, &[Value::Integer(7)], 0).expect("a new key");
         dynamic::upsert(&mut store, 0, &row(1, 5), &[], 0).expect("a row");
@@ -116,12 +120,14 @@ mod tests {
         assert_eq!(written(&mut store), [Value::Integer(1), Value::Integer(3)]);
         assert_eq!(written(&mut store), []);
         assert!(store.take_written(1).is_empty());
+
         replica.apply(&store.take_effects()).expect("the effects are valid");
         assert_eq!(written(&mut replica), [Value::Integer(1), Value::Integer(3)]);
 
         let mark = store.mark();
         dynamic::insert(&mut store, 0, &row(9, 0), 0).expect("a new key");
         store.rollback_to(mark);
+
         let id = store.find_int(0, 3).expect("the row exists");
         let fixed = store.row(0, id).fixed.to_vec();
         store.update_fixed(0, id, &fixed).expect("a row");

@@ -54,6 +54,8 @@ impl Store {
         if self.is_recording {
             let id = id.0.to_le_bytes();
             self.undo.push(Inverse::Replace, table, &[&old.fixed, &old.tail, &id]);
+
+            // Replicas find the row by its key, so a changed key is logged as a delete and a put.
             let moved = !self.table(table).rows().same_key(old.as_ref(), row);
             self.push_delete(table, old.as_ref(), moved);
             Effect::Put { table, row }.push(&mut self.effects);
@@ -68,6 +70,7 @@ impl Store {
     pub fn update_fixed(&mut self, table: TableId, id: RowId, fixed: &[u8]) -> Result<(), WriteError> {
         self.guard_space()?;
         self.guard_table(table)?;
+
         let target = &mut self.tables[usize::from(table)];
         if target.is_pinned(id) {
             let tail = target.pinned_row(id).tail.to_vec();
@@ -89,6 +92,7 @@ impl Store {
             old.fixed.len()
         );
 
+        // Overwriting in place is correct only if nothing else depends on the changed values.
         let new = RowRef { fixed, tail: old.tail };
         let needs_full_update = rows.keying.is_none()
             || !target.views.is_empty()
@@ -101,6 +105,7 @@ impl Store {
             let tail = rows.rows.pages.row(id.0).tail.to_vec();
             return self.update(table, id, RowRef { fixed, tail: &tail });
         }
+
         if self.is_recording {
             self.undo.push(Inverse::ReplaceFixed, table, &[old.fixed, &id.0.to_le_bytes()]);
             Effect::PutFixed { table, fixed }.push(&mut self.effects);
@@ -115,6 +120,7 @@ impl Store {
         self.guard_table(table)?;
         let id = self.move_to_memory(table, id)?;
         let old = self.row(table, id).to_buf();
+        // Update the views first, because removing a term can make a sum overflow.
         self.change_views(table, old.as_ref(), true)?;
 
         let target = self.table_mut(table);
@@ -134,6 +140,7 @@ impl Store {
     pub fn delete_equal(&mut self, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
         self.assert_image(table, row);
         self.guard_table(table)?;
+
         match self.table(table).body {
             Body::History(_) => {
                 // The delete may be part of an update that moves the row to another chunk.
@@ -166,6 +173,7 @@ impl Store {
     }
 
     fn delete_from_history(&mut self, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
+        // Among equal rows, those in memory were inserted last.
         let is_found = self.delete_from_memory(table, row)? || self.delete_from_disk(table, row);
         if is_found && self.is_recording {
             Effect::DeleteEqual { table, row }.push(&mut self.effects);
@@ -217,29 +225,27 @@ impl Store {
     pub fn append(&mut self, stream: TableId, row: RowRef<'_>, timestamp_us: i64) -> Result<u64, WriteError> {
         self.assert_image(stream, row);
         self.guard_row(stream, row)?;
+
         let mark = self.undo.end();
         if self.is_recording {
             self.push_view_rows(stream, row);
         }
 
-        let result = self.change_views(stream, row, false).and_then(|()| {
-            let offset = self.table_mut(stream).stream_mut().append(row, timestamp_us);
-            offset.ok_or_else(|| {
-                self.change_views(stream, row, true).expect("a row that was just added can be retracted");
-                WriteError::Full { table: stream }
-            })
-        });
-
-        match result {
-            Ok(_) if self.is_recording => {
-                self.undo.push(Inverse::Pop, stream, &[]);
-                Effect::Append { table: stream, timestamp_us, row }.push(&mut self.effects);
-            }
-            Ok(_) => {}
-            Err(_) => self.undo_to(mark),
+        if let Err(error) = self.change_views(stream, row, false) {
+            self.undo_to(mark);
+            return Err(error);
         }
+        let Some(offset) = self.table_mut(stream).stream_mut().append(row, timestamp_us) else {
+            self.change_views(stream, row, true).expect("a row that was just added can be retracted");
+            self.undo_to(mark);
+            return Err(WriteError::Full { table: stream });
+        };
 
-        result
+        if self.is_recording {
+            self.undo.push(Inverse::Pop, stream, &[]);
+            Effect::Append { table: stream, timestamp_us, row }.push(&mut self.effects);
+        }
+        Ok(offset)
     }
 
     /// Saves the affected rows of views with MIN or MAX to the undo log, because retracting `row` would not
@@ -272,6 +278,7 @@ impl Store {
             return;
         }
 
+        // A rollback may need the rows again, so `release_to` frees them later.
         self.undo.push(Inverse::Untrim, stream, &[&old.to_le_bytes()]);
         self.trims.push_back((before, stream, first_offset));
         Effect::Trim { table: stream, first_offset }.push(&mut self.effects);
@@ -291,6 +298,7 @@ impl Store {
     /// Records the effect that deletes `row`. For a keyed table, it is skipped unless `is_needed`, since a
     /// put with the same key replaces the row.
     fn push_delete(&mut self, table: TableId, row: RowRef<'_>, is_needed: bool) {
+        debug_assert!(self.is_recording, "replay and rollback produce no effects");
         match self.shapes[usize::from(table)].kind {
             ShapeKind::Heap => Effect::DeleteEqual { table, row }.push(&mut self.effects),
             _ if is_needed => {
@@ -316,6 +324,7 @@ impl Store {
             return Err(error);
         }
 
+        // Index updates cannot fail, so they come last and never need to be reverted.
         self.table_mut(table).add_to_indexes(row, id);
         Ok(id)
     }
@@ -330,7 +339,7 @@ impl Store {
     ) -> Result<(), WriteError> {
         self.table(table).check_replacement(table, new, id)?;
         if !self.table(table).views.is_empty() {
-            self.each_view(table, |view| view.replace(old, new), |view| view.replace(new, old))?;
+            self.update_views(table, |view| view.replace(old, new), |view| view.replace(new, old))?;
         }
 
         let target = self.table_mut(table);
@@ -347,11 +356,11 @@ impl Store {
         row: RowRef<'_>,
         retract: bool,
     ) -> Result<(), WriteError> {
-        self.each_view(table, |view| view.change(row, retract), |view| view.change(row, !retract))
+        self.update_views(table, |view| view.change(row, retract), |view| view.change(row, !retract))
     }
 
     /// Applies `change` to all views over the table. If one fails, applies `revert` to those already changed.
-    fn each_view(
+    fn update_views(
         &mut self,
         table: TableId,
         change: impl Fn(&mut View) -> Result<(), ViewUpdateError>,
@@ -359,14 +368,14 @@ impl Store {
     ) -> Result<(), WriteError> {
         let ids = &self.tables[usize::from(table)].views;
         let views = &mut self.views;
-        let mut view = |id: TableId, change: &dyn Fn(&mut View) -> Result<(), ViewUpdateError>| {
+        let mut apply = |id: TableId, change: &dyn Fn(&mut View) -> Result<(), ViewUpdateError>| {
             change(views[usize::from(id)].as_mut().expect("the view is stored"))
         };
 
         for (done, &id) in ids.iter().enumerate() {
-            if let Err(error) = view(id, &change) {
+            if let Err(error) = apply(id, &change) {
                 for &id in &ids[..done] {
-                    view(id, &revert).expect("a change that was just made can be reverted");
+                    apply(id, &revert).expect("a change that was just made can be reverted");
                 }
                 return Err(error.for_view(id));
             }

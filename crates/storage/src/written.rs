@@ -81,7 +81,9 @@ impl WrittenRows {
     /// Removes up to `count` of the oldest entries and returns them deduplicated and sorted by row ID.
     pub(crate) fn take(&mut self, count: usize) -> Vec<WrittenRow> {
         let mut rows = Vec::new();
-        while let Some(part) = self.parts.front_mut().filter(|_| rows.len() < count) {
+        while rows.len() < count
+            && let Some(part) = self.parts.front_mut()
+        {
             let taken = part.len().min(count - rows.len());
             rows.extend(part.drain(..taken));
             if part.is_empty() {
@@ -92,8 +94,11 @@ impl WrittenRows {
         self.count -= rows.len();
         rows.sort_unstable_by_key(|row| row.id);
         rows.dedup_by(|row, retained| {
-            retained.has_new_tail |= row.has_new_tail && row.id == retained.id;
-            row.id == retained.id
+            let is_duplicate = row.id == retained.id;
+            if is_duplicate {
+                retained.has_new_tail |= row.has_new_tail;
+            }
+            is_duplicate
         });
         rows
     }

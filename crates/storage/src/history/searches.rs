@@ -23,10 +23,14 @@ impl HistoryRows {
         for (probe, _) in searches.iter() {
             prefetch_entry(&self.heads, probe.tag);
         }
+
         // Match by hash tag only, because comparing keys would have to wait for the chunk to load from
         // memory.
         let heads = searches.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));
-        heads.for_each(|head| pages.prefetch_oldest(head));
+        for head in heads {
+            pages.prefetch_oldest(head);
+        }
+
         let mut chunks: PerSearch<_> = searches.iter().map(|(probe, _)| self.head(*probe)).collect();
         let times_us: PerSearch<_> = searches.iter().map(|(_, time_us)| *time_us).collect();
         self.seek_chunks(&mut chunks, &times_us);
@@ -38,6 +42,7 @@ impl HistoryRows {
             partition_points(found.iter().map(|history| history.rows.len() / width), |search, row| {
                 self.time.read(&found[search].rows[row * width..]) <= times_us[search]
             });
+
         for (history, count) in found.iter_mut().zip(counts) {
             history.rows = &history.rows[..count * width];
             // Include the preceding row, which callers read to check for more rows with the same timestamp.

@@ -90,7 +90,7 @@ fn random_operations_match_model() {
             let grows = step % 4000 < 2500;
 
             match random.random_range(0..10) {
-                n if n < if grows { 7 } else { 3 } => {
+                choice if choice < if grows { 7 } else { 3 } => {
                     assert!(history.insert(new.as_ref()));
                     model[key].insert(position, (time, new.clone()));
                     undo.push((key, new, None));
@@ -114,13 +114,15 @@ fn random_operations_match_model() {
                 _ if !model[key].is_empty() => {
                     let any = model[key][random.random_range(0..model[key].len())].1.clone();
                     let time = history.time.read(&any.fixed);
-                    let at = model[key].iter().rposition(|(_, r)| *r == any);
-                    let at = at.expect("the row was picked from the model");
+                    let index = model[key]
+                        .iter()
+                        .rposition(|(_, row)| *row == any)
+                        .expect("the row was picked from the model");
                     let position = model[key].partition_point(|(other, _)| *other <= time);
-                    assert_eq!(history.remove_equal(any.as_ref()), Some(position - 1 - at));
+                    assert_eq!(history.remove_equal(any.as_ref()), Some(position - 1 - index));
 
-                    model[key].remove(at);
-                    undo.push((key, any, Some(position - 1 - at)));
+                    model[key].remove(index);
+                    undo.push((key, any, Some(position - 1 - index)));
                     if model[key].iter().all(|(_, other)| *other != new) {
                         assert_eq!(history.remove_equal(new.as_ref()), None);
                     }
@@ -146,7 +148,7 @@ fn bulk_load_matches_model() {
     let mut model = vec![Vec::new(); 300];
     for (key, key_rows) in model.iter_mut().enumerate() {
         let rows: Vec<RowBuf> =
-            (0..key as i32 + 1).map(|n| row(key as i32, i64::from(n / 3), n, true)).collect();
+            (0..key as i32 + 1).map(|number| row(key as i32, i64::from(number / 3), number, true)).collect();
         let refs: Vec<RowRef<'_>> = rows.iter().map(RowBuf::as_ref).collect();
 
         // Load in two parts, as when a key spans two snapshot sections.
@@ -166,9 +168,9 @@ fn supports_maximum_row_width() {
     let mut history = HistoryRows::new(width, true, Keying::new(vec![key]), TimeColumn { offset: 8 });
     let mut rows = Vec::new();
 
-    for n in 0..20u8 {
+    for number in 0..20u8 {
         let mut row = RowBuf { fixed: vec![0; width], tail: vec![0; 4] };
-        row.fixed[8] = n * 7 % 20;
+        row.fixed[8] = number * 7 % 20;
         rows.push(row);
     }
 

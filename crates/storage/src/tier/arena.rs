@@ -43,6 +43,7 @@ impl<T> Arena<T> {
     pub(super) fn clear(&mut self) {
         match (std::mem::take(self.len.get_mut()), self.blocks[0].get_mut()) {
             (0, _) => {}
+            // Keep the first block if it was enough, so that small transactions do not allocate.
             (len @ ..=FIRST_SLOTS, Some(slots)) => slots[..len].fill_with(OnceLock::new),
             _ => *self = Arena::default(),
         }

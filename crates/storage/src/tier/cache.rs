@@ -102,6 +102,7 @@ impl SegmentCache {
         let mut empty_tables = 0;
         while self.bytes.load(Relaxed) > bytes {
             let mut tables = lock(&self.tables);
+            // Pinned segments count toward the size but cannot be evicted, so the target may be out of reach.
             if empty_tables >= tables.len() {
                 return;
             }
@@ -162,8 +163,14 @@ impl TableCache {
     /// Returns the segment that covers `time_us`, or else the uncached time range around it.
     pub(super) fn get(&self, key: &[u8], time_us: i64) -> Result<Arc<Segment>, RangeInclusive<i64>> {
         let mut segments = lock(&self.segments);
-        let segment =
-            segments.find(key, time_us).inspect_err(|_| _ = self.shared.misses.fetch_add(1, Relaxed))?;
+        let segment = match segments.find(key, time_us) {
+            Ok(segment) => segment,
+            Err(gap) => {
+                self.shared.misses.fetch_add(1, Relaxed);
+                return Err(gap);
+            }
+        };
+
         segment.is_referenced.store(true, Relaxed);
         segments.unreported_hits += 1;
         if segments.unreported_hits == HITS_PER_REPORT {
@@ -175,19 +182,23 @@ impl TableCache {
 
     /// Like `get`, but does not count as a hit or miss.
     pub(super) fn peek(&self, key: &[u8], time_us: i64) -> Option<Arc<Segment>> {
-        lock(&self.segments).find(key, time_us).ok().inspect(|it| it.is_referenced.store(true, Relaxed))
+        let segments = lock(&self.segments);
+        let segment = segments.find(key, time_us).ok()?;
+        segment.is_referenced.store(true, Relaxed);
+        Some(segment)
     }
 
     /// Adds a segment, unless another thread has added an overlapping one.
     pub(super) fn insert(&self, segment: &Arc<Segment>) {
         let mut segments = lock(&self.segments);
-        let of_key = segments.by_key.entry(segment.key.clone()).or_default();
-        let at = of_key.partition_point(|other| other.to_us < segment.from_us);
-        if of_key.get(at).is_none_or(|next| next.from_us > segment.to_us) {
-            of_key.insert(at, segment.clone());
+        let key_segments = segments.by_key.entry(segment.key.clone()).or_default();
+        let index = key_segments.partition_point(|other| other.to_us < segment.from_us);
+        if key_segments.get(index).is_none_or(|next| next.from_us > segment.to_us) {
+            key_segments.insert(index, segment.clone());
             segments.clock.push_back(segment.clone());
         }
 
+        // Eviction may lock this table again.
         drop(segments);
         self.shared.evict_to(self.shared.capacity_bytes.load(Relaxed));
     }
@@ -198,7 +209,8 @@ impl TableCache {
         let mut listed = Vec::new();
         let len = lock(&self.segments).clock.len();
         for first in (0..len).step_by(LIST_BATCH) {
-            let entry = |it: &Arc<Segment>| ((bytes_hash(&it.key), it.to_us), Arc::downgrade(it));
+            let entry =
+                |segment: &Arc<Segment>| ((bytes_hash(&segment.key), segment.to_us), Arc::downgrade(segment));
             listed.extend(lock(&self.segments).clock.iter().skip(first).take(LIST_BATCH).map(entry));
         }
 
@@ -209,7 +221,9 @@ impl TableCache {
     /// Passes over a few segments and evicts those unused since the last pass. Returns `false` if there are
     /// no segments.
     fn advance_clock(&self) -> bool {
-        let Segments { by_key, clock, .. } = &mut *lock(&self.segments);
+        let mut segments = lock(&self.segments);
+        let Segments { by_key, clock, .. } = &mut *segments;
+
         for _ in 0..=clock.len() / TURNS_PER_ROTATION {
             let Some(segment) = clock.pop_front() else { return false };
             if segment.is_referenced.swap(false, Relaxed) {
@@ -217,9 +231,9 @@ impl TableCache {
                 continue;
             }
 
-            let of_key = by_key.get_mut(&segment.key).expect("every segment is listed under its key");
-            of_key.remove(of_key.partition_point(|other| other.to_us < segment.from_us));
-            if of_key.is_empty() {
+            let key_segments = by_key.get_mut(&segment.key).expect("every segment is listed under its key");
+            key_segments.remove(key_segments.partition_point(|other| other.to_us < segment.from_us));
+            if key_segments.is_empty() {
                 by_key.remove(&segment.key);
             }
 

@@ -54,8 +54,15 @@ pub(crate) struct DiskRows {
 
 impl DiskRows {
     pub(crate) fn new(table: Arc<DiskTable>) -> Box<DiskRows> {
-        let (tombstones, restored, misses, pinned_segments, pinned_rows, moved) = Default::default();
-        Box::new(DiskRows { table, tombstones, restored, misses, pinned_segments, pinned_rows, moved })
+        Box::new(DiskRows {
+            table,
+            tombstones: Tombstones::default(),
+            restored: Restored::default(),
+            misses: Mutex::default(),
+            pinned_segments: Arena::default(),
+            pinned_rows: Arena::default(),
+            moved: BTreeMap::new(),
+        })
     }
 
     pub(super) fn freeze(&self) -> Box<DiskRows> {
@@ -122,21 +129,30 @@ impl DiskRows {
     /// Writes to many rows of one key read whole segments, which saves a seek per row.
     fn segment_of(&self, row: RowRef<'_>) -> Option<(Arc<Segment>, i64)> {
         let table = &*self.table;
-        let time_us = Some(integer(row, table.clustering[1])).filter(|it| *it <= table.metadata.newest_us)?;
-        let key = key::of_row(row, &table.clustering[..1]);
-        let read = || {
-            let (last, misses) = &mut *lock(&self.misses);
-            *misses = if *last == key { (*misses + 1) % BULK_MISSES } else { 1 };
-            last.clone_from(&key);
-            if *misses == 0 { table.segment(&key, time_us) } else { table.read_segment_at(&key, time_us) }
-        };
+        let time_us = integer(row, table.clustering[1]);
+        if time_us > table.metadata.newest_us {
+            return None;
+        }
 
-        Some((table.cache.peek(&key, time_us).unwrap_or_else(read), time_us))
+        let key = key::of_row(row, &table.clustering[..1]);
+        if let Some(segment) = table.cache.peek(&key, time_us) {
+            return Some((segment, time_us));
+        }
+
+        let mut misses = lock(&self.misses);
+        let (last_key, count) = &mut *misses;
+        *count = if *last_key == key { (*count + 1) % BULK_MISSES } else { 1 };
+        last_key.clone_from(&key);
+
+        let segment =
+            if *count == 0 { table.segment(&key, time_us) } else { table.read_segment_at(&key, time_us) };
+        Some((segment, time_us))
     }
 
     /// Returns the locator of a segment's row, unless the row is deleted.
     fn live_locator(&self, segment: &Segment, index: usize) -> Option<Key> {
-        Some(segment.position(index).locator(&segment.key)).filter(|it| !self.tombstones.contains(it))
+        let locator = segment.position(index).locator(&segment.key);
+        (!self.tombstones.contains(&locator)).then_some(locator)
     }
 
     /// Returns the locator of the last live history row that equals `row`.
@@ -180,6 +196,7 @@ impl DiskRows {
         let all = KeyRange::default();
         let ties = if table.shape.kind == ShapeKind::History { &table.clustering[..] } else { &[] };
         let order = [columns, ties].concat();
+
         let is_within = {
             let range = range.clone();
             let columns = columns.to_vec();
@@ -189,6 +206,7 @@ impl DiskRows {
         let rows = if starts_with(&table.clustering, columns) {
             self.rows(&range, direction)
         } else if starts_with(columns, &table.clustering) {
+            // The stored order covers only a prefix of the index. Scan by that prefix, and sort within it.
             let [from, to] = bounds.map(|bound| match bound {
                 Bound::Included(key) | Bound::Excluded(key) => {
                     key::encoded_len(&table.clustering, key).map_or(bound, |len| Bound::Included(&key[..len]))
@@ -205,6 +223,7 @@ impl DiskRows {
                 Box::new(table.scan(index.space, &range, direction, row_of).flatten().map(RowCow::Computed));
 
             if index.has_overflow {
+                // Rows whose values are too long for an entry are listed separately, in no useful order.
                 let long = table.scan(index.space + 1, &all, direction, |locator, _| self.live_row(locator));
                 let long = sorted(long.flatten().map(RowCow::Computed).filter(is_within), &order, direction);
                 merge(rows, long, order.clone(), direction)
@@ -230,9 +249,10 @@ impl DiskRows {
         let columns = columns.to_vec();
         let mut is_done = false;
         let next_batch = move || {
-            if std::mem::replace(&mut is_done, true) {
+            if is_done {
                 return None;
             }
+            is_done = true;
 
             let entries = table.scan(ROWS, &KeyRange::default(), Direction::Forward, |locator, value| {
                 let mut entry = key::of_row(table.split(&table.image(value)), &columns);
@@ -249,10 +269,11 @@ impl DiskRows {
                     batch.insert(entry, locator_bytes);
                 }
 
+                // Leave the entries at the far end of an oversized batch to the next pass.
                 while bytes > table.cache.shared.sort_bytes() && batch.len() > 1 {
                     let is_forward = direction == Direction::Forward;
                     let (mut split, _) = if is_forward { batch.pop_last()? } else { batch.pop_first()? };
-                    bytes = bytes - split.len();
+                    bytes -= split.len();
                     is_done = false;
 
                     if is_forward {

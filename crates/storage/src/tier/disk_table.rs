@@ -45,11 +45,11 @@ pub(crate) struct DiskTable {
 
 /// Returns whether `columns` starts with `prefix`. Ignores types, because widening one changes no encoding.
 pub(super) fn starts_with(columns: &[KeyColumn], prefix: &[KeyColumn]) -> bool {
-    columns.len() >= prefix.len() && columns.iter().zip(prefix).all(|(a, b)| a.slot == b.slot)
+    columns.len() >= prefix.len() && columns.iter().zip(prefix).all(|(left, right)| left.slot == right.slot)
 }
 
-pub(super) fn is_same(a: &[KeyColumn], b: &[KeyColumn]) -> bool {
-    a.len() == b.len() && starts_with(a, b)
+pub(super) fn is_same(left: &[KeyColumn], right: &[KeyColumn]) -> bool {
+    left.len() == right.len() && starts_with(left, right)
 }
 
 /// Returns the key and timestamp columns of a history table, or `None` for any other table.
@@ -176,7 +176,8 @@ impl DiskTable {
                 image = Cow::Owned(upgrade.apply(&image)?);
             }
 
-            split_row(&self.shape, &image).ok()?.1.is_empty().then_some(image)
+            let (_, rest) = split_row(&self.shape, &image).ok()?;
+            rest.is_empty().then_some(image)
         };
 
         decode().unwrap_or_else(|| self.corrupt("a row does not match its layout"))

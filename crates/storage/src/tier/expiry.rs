@@ -45,23 +45,25 @@ impl Restored {
         self.0.retain(|(_, lowest)| *lowest < value);
         self.0.push((serial, value));
         if self.0.len() > RESTORED_MAX {
-            self.0[0].0 = self.0.remove(1).0;
+            // Merge the two oldest entries. The lower of their bounds is valid for both.
+            let (merged_serial, _) = self.0.remove(1);
+            self.0[0].0 = merged_serial;
         }
     }
 
     /// Returns a lower bound for the rows after the first `count`.
     fn lowest_since(&self, count: u64) -> i64 {
-        let none = if count == self.count() { i64::MAX } else { i64::MIN };
-        self.0.iter().find(|(serial, _)| *serial > count).map_or(none, |(_, lowest)| *lowest)
+        let fallback = if count == self.count() { i64::MAX } else { i64::MIN };
+        self.0.iter().find(|(serial, _)| *serial > count).map_or(fallback, |(_, lowest)| *lowest)
     }
 }
 
 /// Returns the value of an integer or timestamp column.
 pub(super) fn integer(row: RowRef<'_>, column: KeyColumn) -> i64 {
-    let (Slot::Fixed { offset }, Some(width)) = (column.slot, column.width()) else {
+    let Slot::Fixed { offset } = column.slot else {
         unreachable!("integers and timestamps have a fixed width")
     };
-    row.integer(offset as usize, width)
+    row.integer(offset as usize, column.width().expect("a fixed slot has a fixed type"))
 }
 
 /// Returns the NULL sentinel of an integer or timestamp column.
@@ -87,10 +89,11 @@ impl DiskSweep {
     fn rewind(&mut self, disk: &DiskRows, space: u16, column: KeyColumn, is_sorted: bool) {
         let version = (disk.table.metadata.stamp, disk.restored.count());
         let path = Some((space, column.slot));
-        if (self.version, self.path) == (version, path) {
+        if self.version == version && self.path == path {
             return;
         }
 
+        // Only the last flush is remembered. After several, rows may have appeared anywhere.
         let flushed = match disk.table.last_flush {
             _ if self.version.0 == version.0 => i64::MAX,
             Some((stamp, lowest)) if self.version.0 == stamp => lowest,
@@ -121,9 +124,10 @@ impl Store {
         before: i64,
         rows_max: usize,
     ) -> (Vec<RowBuf>, bool) {
-        let disk = self.table(table).disk.as_deref();
-        let column = disk.and_then(|disk| disk.table.expiry_column(self.catalog.table(table)));
-        let Some((disk, column)) = disk.zip(column) else { return (Vec::new(), false) };
+        let Some(disk) = self.disk(table) else { return (Vec::new(), false) };
+        let Some(column) = disk.table.expiry_column(self.catalog.table(table)) else {
+            return (Vec::new(), false);
+        };
         let table = &*disk.table;
 
         // A new TTL has no index until the next flush. Until then, cycle through all rows.
@@ -148,7 +152,7 @@ impl Store {
         for (examined, (key, row)) in entries.enumerate() {
             let value = row.as_ref().map(|row| integer(row.as_ref(), column));
             let is_expired = value.is_some_and(|value| (null_of(column) + 1..before).contains(&value));
-            let next_value = value.filter(|_| is_sorted && !is_expired);
+            let next_value = if is_sorted && !is_expired { value } else { None };
             if examined == rows_max || next_value.is_some() {
                 cursor.from = key;
                 cursor.next_value = next_value;
@@ -156,13 +160,15 @@ impl Store {
                 return (expired, has_more);
             }
 
-            expired.extend(row.filter(|_| is_expired));
+            if is_expired && let Some(row) = row {
+                expired.push(row);
+            }
             from = key;
             from.push(0);
         }
 
-        (cursor.from, cursor.next_value) =
-            if is_sorted { (from, Some(i64::MAX)) } else { (Vec::new(), None) };
+        cursor.from = if is_sorted { from } else { Vec::new() };
+        cursor.next_value = is_sorted.then_some(i64::MAX);
         (expired, false)
     }
 }

@@ -90,16 +90,20 @@ impl ReadSnapshot {
     }
 
     fn is_flushed(&self, table: TableId, options: FlushOptions<'_>) -> bool {
+        if self.disk(table).is_some() {
+            return true;
+        }
+        if !options.tables.contains(&table) || !can_tier(&self.catalog, table) {
+            return false;
+        }
+
+        // The error only stops the visit once the table is known to be large enough.
         let mut bytes = 0;
         let mut add_until_large = |rows: &mut Vec<RowRef<'_>>| {
             bytes += rows.iter().map(|row| image_bytes(*row) as u64).sum::<u64>();
             if bytes < options.bytes_min.max(1) { Ok(()) } else { Err(()) }
         };
-
-        self.disk(table).is_some()
-            || options.tables.contains(&table)
-                && can_tier(&self.catalog, table)
-                && self.reader(table).visit(&mut add_until_large).is_err()
+        self.reader(table).visit(&mut add_until_large).is_err()
     }
 
     /// Makes the disk hold exactly the rows of this snapshot's tiered tables.
@@ -122,6 +126,7 @@ impl ReadSnapshot {
         for id in 0..count {
             let base = self.disk(id).map(|disk| &disk.table);
             let stamp = base.map(|base| base.metadata.stamp.to_le_bytes().to_vec());
+            // A different stamp means that the disk has batches that this snapshot does not build on.
             if actual.get(&disk_key(id, STAMP, &[]))? != stamp {
                 output.repair(id..id + 1, &*actual, base.map(|base| &*base.view))?;
             }
@@ -133,7 +138,9 @@ impl ReadSnapshot {
             }
         }
 
+        // Remove the entries of tables beyond the end of the catalog.
         output.repair(count..TableId::MAX, &*actual, None)?;
+
         let mut rows_written = 0;
         if tables.iter().any(FlushedTable::has_changes) {
             output.write(|put| {
@@ -180,7 +187,7 @@ impl DiskTable {
         );
 
         rows.reverse();
-        for equals in rows.chunk_by_mut(|a, b| a.0.time_us == b.0.time_us) {
+        for equals in rows.chunk_by_mut(|(left, _), (right, _)| left.time_us == right.time_us) {
             for ((position, _), ordinal) in equals.iter_mut().zip(0..) {
                 position.ordinal = ordinal;
             }
@@ -235,10 +242,12 @@ impl FlushedTable {
             return rows.into_iter().try_for_each(|(locator, id)| visit(&locator, pages.row(id)));
         }
 
-        self.heads.0.iter().try_for_each(|(key, head)| {
-            let rows = self.disk.positions(self.rows.pages().chain(*head));
-            rows.into_iter().try_for_each(|(position, row)| visit(&position.locator(key), row))
-        })
+        for (key, head) in &self.heads.0 {
+            for (position, row) in self.disk.positions(self.rows.pages().chain(*head)) {
+                visit(&position.locator(key), row)?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes the table's part of the batch, and returns the number of rows written.
@@ -256,6 +265,8 @@ impl FlushedTable {
         let expiry_column = disk.expiry_column(definition);
         let mut lowest = i64::MAX;
         let mut written = 0;
+
+        // A batch needs ascending keys, so the tombstones are merged into the sorted rows.
         let mut deleted = self.tombstones.iter().peekable();
         self.visit_rows(|locator, row| {
             if !disk.accepts(row) {
@@ -265,8 +276,9 @@ impl FlushedTable {
             while let Some(earlier) = deleted.next_if(|other| *other < locator) {
                 batch.put(ROWS, earlier, None)?;
             }
-
+            // A new row with the same locator overwrites the deleted one.
             deleted.next_if(|other| *other == locator);
+
             if let Some(column) = expiry_column.filter(|column| integer(row, *column) != null_of(*column)) {
                 lowest = lowest.min(integer(row, column));
             }
@@ -278,7 +290,10 @@ impl FlushedTable {
             changes.add(locator, row);
             batch.put_row(locator, row)
         })?;
-        deleted.try_for_each(|locator| batch.put(ROWS, locator, None))?;
+
+        for locator in deleted {
+            batch.put(ROWS, locator, None)?;
+        }
         changes.entries.write(&mut batch)?;
 
         let digest = disk.digest.get().map(|digest| OnceLock::from(digest.wrapping_add(changes.digest)));

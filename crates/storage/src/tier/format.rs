@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use std::ops::{Bound, RangeInclusive};
 use tollgate_schema::{
     catalog::{TableDef, TableId},
-    row::{Layout, RowBuf, RowRef},
+    row::{Layout, RowBuf},
 };
 
 /// The number of a keyspace within a table.
@@ -63,7 +63,7 @@ impl Position {
     }
 
     /// Decodes a locator. Returns `None` if it does not belong to `key`.
-    pub(super) fn of(locator: &[u8], key: &[u8]) -> Option<Position> {
+    pub(super) fn decode(locator: &[u8], key: &[u8]) -> Option<Position> {
         let bits = u128::from_be_bytes(locator.strip_prefix(key)?.try_into().ok()?);
         let time_us = (bits >> 64) as i64 ^ i64::MIN;
         Some(Position { time_us, flush: (bits >> 32) as u32, ordinal: bits as u32 })
@@ -96,8 +96,9 @@ impl KeyRange {
     }
 
     pub(super) fn times(key: &[u8], times: &RangeInclusive<i64>) -> KeyRange {
-        let [from, to] = [times.start(), times.end()].map(|time_us| [key, &encode_time(*time_us)].concat());
-        KeyRange { from, to: successor(to) }
+        let from = [key, &encode_time(*times.start())].concat();
+        let last = [key, &encode_time(*times.end())].concat();
+        KeyRange { from, to: successor(last) }
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
@@ -148,18 +149,18 @@ impl Upgrade {
     /// Converts a row image. Returns `None` if it does not have the old layout.
     pub(super) fn apply(&self, image: &[u8]) -> Option<Vec<u8>> {
         let Upgrade { fixed_width, tail_columns, .. } = *self;
-        let (RowRef { fixed, tail }, []) =
-            Layout { fixed_width, tail_columns, ..Layout::new([]) }.split(image).ok()?
-        else {
+        let layout = Layout { fixed_width, tail_columns, ..Layout::new([]) };
+        let (row, rest) = layout.split(image).ok()?;
+        if !rest.is_empty() {
             return None;
-        };
+        }
 
         let mut new = RowBuf::default();
         for part in &self.parts {
             match part {
-                Part::Fixed { from, to } => new.fixed.extend_from_slice(fixed.get(*from..*to)?),
+                Part::Fixed { from, to } => new.fixed.extend_from_slice(row.fixed.get(*from..*to)?),
                 Part::Tail { ordinal } if *ordinal < tail_columns => {
-                    new.push_tail(RowRef { fixed, tail }.tail_value(*ordinal));
+                    new.push_tail(row.tail_value(*ordinal));
                 }
                 Part::Constant(constant) => {
                     new.fixed.extend_from_slice(&constant.fixed);
@@ -196,8 +197,8 @@ impl Metadata {
         let head = head.into_iter().chain([self.newest_us as u64, digest.is_some().into()]).chain(digest);
         out.extend(head.flat_map(u64::to_le_bytes));
         push_columns(out, self.order.as_slice());
-        push(out, &[self.indexes.len()]);
 
+        push(out, &[self.indexes.len()]);
         for index in &self.indexes {
             push(out, &[index.space.into(), index.has_overflow.into()]);
             push_columns(out, &index.columns);
@@ -242,6 +243,7 @@ impl Metadata {
 
         let digest = input.list(Decoder::number)?.pop();
         metadata.order = input.list(column)?.pop();
+
         metadata.indexes = input.list(|input| {
             let space = input.number().filter(|space| (FIRST_INDEX..STAMP - 1).contains(space))?;
             Some(DiskIndex { space, has_overflow: input.number::<u8>()? > 0, columns: input.list(column)? })
@@ -275,9 +277,11 @@ impl Decoder<'_> {
             0 => Some(Part::Fixed { from: self.number()?, to: self.number()? }),
             1 => Some(Part::Tail { ordinal: self.number()? }),
             2 => {
-                let lengths = [self.number::<usize>()?, self.number()?];
-                let [fixed, tail] = lengths.map(|len| self.0.split_off(..len).map(<[u8]>::to_vec));
-                Some(Part::Constant(RowBuf { fixed: fixed?, tail: tail? }))
+                let fixed_len = self.number::<usize>()?;
+                let tail_len = self.number::<usize>()?;
+                let fixed = self.0.split_off(..fixed_len)?.to_vec();
+                let tail = self.0.split_off(..tail_len)?.to_vec();
+                Some(Part::Constant(RowBuf { fixed, tail }))
             }
             _ => None,
         }

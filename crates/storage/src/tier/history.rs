@@ -49,9 +49,10 @@ impl<'a> DiskHistory<'a> {
     }
 
     #[inline(never)]
-    fn of_integer(rows: &'a DiskRows, key: i64) -> DiskHistory<'a> {
+    fn for_integer(rows: &'a DiskRows, key: i64) -> DiskHistory<'a> {
         let column_type = rows.table.clustering[0].column_type;
-        let encoded = &mut [0; 8][..column_type.fixed_width().expect("the key is an integer")];
+        let mut buffer = [0; 8];
+        let encoded = &mut buffer[..column_type.fixed_width().expect("the key is an integer")];
         key::encode_fixed(&key.to_le_bytes(), column_type, encoded);
         DiskHistory::new(rows, encoded, i64::MAX)
     }
@@ -74,6 +75,8 @@ impl<'a> DiskHistory<'a> {
     /// Moves to the next live row. Returns `None` if there is none.
     #[inline(never)]
     fn skip_deleted(mut self) -> Option<DiskHistory<'a>> {
+        debug_assert!(self.live_from <= self.left, "the known live rows are among the remaining ones");
+
         while self.left == self.live_from {
             if self.left == 0 {
                 self = DiskHistory::new(self.rows, &self.segment.key, self.segment.from_us.checked_sub(1)?);
@@ -137,19 +140,19 @@ impl<'a> History<'a> {
                 Run { stored, width: pages.row_width(), segment: None }
             };
 
-            while let Some(at) = stored.len().checked_sub(width) {
+            while let Some(offset) = stored.len().checked_sub(width) {
                 let row = match &mut segment {
-                    _ if !WITH_TAILS => RowRef { fixed: &stored[at..][..fixed_width], tail: &[] },
-                    None => pages.row(&stored[at..]),
+                    _ if !WITH_TAILS => RowRef { fixed: &stored[offset..][..fixed_width], tail: &[] },
+                    None => pages.row(&stored[offset..]),
                     Some((segment, index)) => {
                         *index -= 1;
-                        RowRef { fixed: &stored[at..], tail: segment.tail(*index) }
+                        RowRef { fixed: &stored[offset..], tail: segment.tail(*index) }
                     }
                 };
                 if !visit(row) {
                     return;
                 }
-                stored = &stored[..at];
+                stored = &stored[..offset];
             }
         }
     }
@@ -177,6 +180,7 @@ impl<'a> History<'a> {
         let memory_us = self.memory.next_time();
         if left == live_from {
             let disk = DiskHistory { rows, segment, left, live_from };
+            // Advancing may read the disk, so wait until the rows in memory are no longer the newest.
             if memory_us < Some(disk.latest_us()) {
                 self.disk = disk.skip_deleted();
             }
@@ -231,7 +235,7 @@ impl Table {
             return History::in_memory(history.empty());
         };
 
-        let disk = self.disk.as_deref().map(|disk| DiskHistory::of_integer(disk, key));
+        let disk = self.disk.as_deref().map(|disk| DiskHistory::for_integer(disk, key));
         History { memory: history.rows_of(probe), disk }
     }
 
@@ -272,10 +276,11 @@ impl<'a> LocalTimeline<'a, '_> {
         if let Some(index) = self.index {
             let time = self.columns().time;
             for row in self.index_rows(index, first_us..=i64::MAX, Direction::Forward) {
-                match time.read(row.row().fixed) {
-                    time_us if end.admits(time_us) => visit(time_us, row.row()),
-                    time_us => return time_us,
+                let time_us = time.read(row.row().fixed);
+                if !end.admits(time_us) {
+                    return time_us;
                 }
+                visit(time_us, row.row());
             }
             return i64::MAX;
         }
@@ -291,6 +296,8 @@ impl<'a> LocalTimeline<'a, '_> {
             for index in segment.live_rows(segment.count_up_to(from_us - 1), &disk.tombstones) {
                 let time_us = segment.time(index);
                 let row = segment.row(index);
+
+                // First visit the rows in memory that precede this disk row.
                 while memory_us < time_us {
                     let part = ScanEnd { until_us: end.until_us.min(time_us - 1), more_times: 0 };
                     memory_us = history.scan(probe, memory_us - 1, part, hint, &mut *visit);

@@ -48,19 +48,22 @@ impl Store {
 
     fn install_table(&mut self, flushed: FlushedTable) -> bool {
         let id = flushed.disk.id;
-        let old = self.tables.get(usize::from(id)).filter(|old| old.generation == flushed.generation);
-        let Some(old) = old.filter(|_| can_tier(&self.catalog, id)) else { return false };
-        let mut disk = DiskRows::new(Arc::new(flushed.disk.clone()));
+        let Some(old) = self.tables.get(usize::from(id)) else { return false };
+        if old.generation != flushed.generation || !can_tier(&self.catalog, id) {
+            return false;
+        }
 
+        let mut disk = DiskRows::new(Arc::new(flushed.disk.clone()));
         if let Some(old) = &old.disk {
             // If the snapshot was not committed, the flush may have deleted a row that exists again.
             if flushed.tombstones.difference(&old.tombstones).next().is_some() {
                 return false;
             }
 
-            old.tombstones
-                .difference(&flushed.tombstones)
-                .for_each(|locator| disk.tombstones.insert(locator));
+            // Rows that were deleted after the snapshot are still on disk.
+            for locator in old.tombstones.difference(&flushed.tombstones) {
+                disk.tombstones.insert(locator);
+            }
             disk.restored.clone_from(&old.restored);
         }
 
@@ -88,12 +91,16 @@ impl Store {
     /// Restores the tables that the last undo record refers to.
     pub(crate) fn revert_installs(&mut self) {
         let end = self.undo.end();
-        while let Some((_, mut old)) = self.tier.earlier.pop_back_if(|(undo_at, _)| *undo_at >= end) {
+        while let Some((_, mut old)) =
+            self.tier.earlier.pop_back_if(|(undo_position, _)| *undo_position >= end)
+        {
             let flushed = *old.flushed.take().expect("a replaced table holds its flush");
             let table = self.swap_table(flushed.disk.id, old);
 
             // Sweeps may have passed rows whose deletion is being rolled back.
-            if let (Some(old), Some(new)) = (&mut self.table_mut(flushed.disk.id).disk, &table.disk) {
+            if let Some(old) = &mut self.table_mut(flushed.disk.id).disk
+                && let Some(new) = &table.disk
+            {
                 old.restored.clone_from(&new.restored);
             }
 
@@ -104,21 +111,25 @@ impl Store {
 
     /// Installs the flushes that a rollback has reverted.
     pub(crate) fn repeat_installs(&mut self) {
-        if !self.tier.reverted.is_empty() {
-            let tables = self.tier.reverted.drain(..).rev().collect();
-            self.install(Flush { rows_written: 0, entries_deleted: 0, tables });
+        if self.tier.reverted.is_empty() {
+            return;
+        }
 
-            // Rows that the rollback restored in memory may now be on disk, behind a sweep.
-            for disk in self.tables.iter_mut().filter_map(|table| table.disk.as_mut()) {
-                disk.restored.push(i64::MIN);
-            }
+        let tables = self.tier.reverted.drain(..).rev().collect();
+        self.install(Flush { rows_written: 0, entries_deleted: 0, tables });
+
+        // Rows that the rollback restored in memory may now be on disk, behind a sweep.
+        for disk in self.tables.iter_mut().filter_map(|table| table.disk.as_mut()) {
+            disk.restored.push(i64::MIN);
         }
     }
 
     /// Releases the pinned rows, and the replaced tables that no undo record refers to.
     pub(crate) fn release_installs(&mut self) {
         let start = self.undo.start();
-        while let Some((_, table)) = self.tier.earlier.pop_front_if(|(undo_at, _)| *undo_at <= start) {
+        while let Some((_, table)) =
+            self.tier.earlier.pop_front_if(|(undo_position, _)| *undo_position <= start)
+        {
             self.replaced.push(StoredTable { table, view: None });
         }
         self.release_pins();
@@ -177,10 +188,12 @@ impl FlushedTable {
     /// flushed row that the table no longer has.
     fn later_changes<'a>(&'a self, table: &'a Table, tombstones: &mut Tombstones) -> Vec<RowRef<'a>> {
         let differences = table.pages().differences(self.rows.pages());
-        let old = differences.iter().filter_map(|it| it.old);
-        let new = differences.iter().filter_map(|it| it.new);
+        let old = differences.iter().filter_map(|difference| difference.old);
+        let new = differences.iter().filter_map(|difference| difference.new);
         let accepts = |row: &RowRef<'_>| self.disk.accepts(*row);
         let with_key = |row| (key::of_row(row, &self.disk.clustering), row);
+
+        // Rows whose keys are too long for the disk stay in memory, whether or not they have changed.
         let mut rows = Vec::new();
         if self.has_long_keys || !new.clone().all(|row| accepts(&row)) {
             rows.extend(table.pages().iter().filter(|row| !accepts(row)));
@@ -193,7 +206,9 @@ impl FlushedTable {
                 rows.extend(self.compare_equal_times(history, key, row, tombstones));
             }
         } else {
-            old.filter(accepts).map(with_key).for_each(|(locator, _)| tombstones.insert(&locator));
+            for (locator, _) in old.filter(accepts).map(with_key) {
+                tombstones.insert(&locator);
+            }
             rows.extend(new.filter(accepts));
         }
 

@@ -36,7 +36,10 @@ impl Store {
     /// lookup reads all disk rows of the table.
     pub fn has_unbuilt_indexes(&self) -> bool {
         self.tables.iter().filter_map(|table| Some(&table.disk.as_ref()?.table)).any(|table| {
-            table.wanted_indexes(self.catalog.table(table.id)).iter().any(|it| table.index(it).is_none())
+            table
+                .wanted_indexes(self.catalog.table(table.id))
+                .iter()
+                .any(|columns| table.index(columns).is_none())
         })
     }
 }
@@ -55,7 +58,9 @@ impl Output<'_> {
         self.writer.write(&mut |put| {
             DiskError::catch(|| {
                 fill(&mut |key, value| {
-                    self.deleted += u64::from(value.is_none());
+                    if value.is_none() {
+                        self.deleted += 1;
+                    }
                     put(key, value)
                 })
             })?
@@ -93,6 +98,7 @@ impl Output<'_> {
             return Ok(());
         }
 
+        // Merge the two sorted scans, and write only the differences.
         self.write(|put| {
             for (key, value) in wanted.into_iter().flat_map(entries) {
                 while let Some((extra, _)) = actual.next_if(|(other, _)| *other < key) {
@@ -115,6 +121,7 @@ impl Output<'_> {
         let wanted = old.wanted_indexes(definition);
         let is_wanted = |index: &DiskIndex| wanted.iter().any(|columns| is_same(columns, &index.columns));
 
+        // Delete both keyspaces of each dropped index: its entries and its overflow list.
         for index in old.metadata.indexes.iter().filter(|index| !is_wanted(index)) {
             self.write_table(table, |batch| {
                 (index.space..index.space + 2).try_for_each(|space| {
@@ -143,7 +150,8 @@ impl Output<'_> {
                 };
                 old.scan(ROWS, &all, Forward, convert).collect()
             })?;
-            (table.metadata.bytes, table.view) = (bytes, self.writer.view()?);
+            table.view = self.writer.view()?;
+            table.metadata.bytes = bytes;
         }
 
         Ok(())
@@ -233,8 +241,10 @@ impl SortBuffer {
     /// Adds an entry whose key consists of the bytes from `offset` on, followed by `key_end`.
     fn push_from(&mut self, offset: usize, space: Space, key_end: &[u8], value: Option<&[u8]>) {
         self.bytes.extend_from_slice(key_end);
+        debug_assert!(self.bytes.len() - offset <= usize::from(u16::MAX), "long keys never reach the disk");
         let key_len = (self.bytes.len() - offset) as u16;
         let value_len = value.map(|value| value.len() as u8);
+
         self.bytes.extend_from_slice(value.unwrap_or_default());
         self.entries.push(SortEntry { offset, space, key_len, value_len });
     }
@@ -251,13 +261,15 @@ impl SortBuffer {
             key::push_column(row, *column, &mut self.bytes);
         }
 
-        let is_too_long = self.bytes.len() - offset > COLUMNS_BYTES_MAX;
-        if is_too_long {
+        let mut space = index.space;
+        if self.bytes.len() - offset > COLUMNS_BYTES_MAX {
+            // List only the locator, in the index's overflow keyspace.
+            space += 1;
             self.bytes.truncate(offset);
             index.has_overflow = true;
         }
 
-        self.push_from(offset, index.space + Space::from(is_too_long), locator, value);
+        self.push_from(offset, space, locator, value);
     }
 
     /// Writes the entries. If a key is both deleted and added, it is added.
@@ -266,9 +278,10 @@ impl SortBuffer {
         self.entries.sort_unstable_by_key(|entry| (key(entry), entry.value_len.is_none()));
         self.entries.dedup_by_key(|entry| key(entry));
 
-        self.entries.iter().try_for_each(|entry| {
+        for entry in &self.entries {
             let (key, rest) = self.bytes[entry.offset..].split_at(entry.key_len.into());
-            batch.put(entry.space, key, entry.value_len.map(|len| &rest[..len.into()]))
-        })
+            batch.put(entry.space, key, entry.value_len.map(|len| &rest[..len.into()]))?;
+        }
+        Ok(())
     }
 }

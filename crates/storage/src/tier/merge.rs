@@ -30,7 +30,8 @@ pub(super) fn merge<'a>(
             (Some((older, _)), Some((newer, _))) => (older <= newer) == (direction == Direction::Forward),
             (older, _) => older.is_some(),
         };
-        if takes_older { older.next() } else { newer.next() }.map(|(_, row)| row)
+        let (_, row) = if takes_older { older.next()? } else { newer.next()? };
+        Some(row)
     }))
 }
 

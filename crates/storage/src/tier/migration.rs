@@ -28,12 +28,15 @@ const LOOKUP_BYTES: u64 = 48;
 impl Store {
     /// Estimates the memory needed for the disk rows that a change to catalog `next` would load.
     pub fn bytes_to_load(&self, next: &Catalog) -> u64 {
-        let tables = self.tables.iter().zip(&next.tables).zip(0..);
-        let loaded = tables.filter(|(_, id)| self.must_load(next, *id)).filter_map(|((table, new), _)| {
-            let disk = table.disk.as_ref()?;
-            Some(disk.image_bytes() + disk.count() * LOOKUP_BYTES * (1 + new.indexes.len() as u64))
-        });
-        loaded.sum()
+        let mut bytes = 0;
+        for (id, (table, new)) in (0..).zip(self.tables.iter().zip(&next.tables)) {
+            if let Some(disk) = &table.disk
+                && self.must_load(next, id)
+            {
+                bytes += disk.image_bytes() + disk.count() * LOOKUP_BYTES * (1 + new.indexes.len() as u64);
+            }
+        }
+        bytes
     }
 
     /// Returns whether a table has disk rows that a change to `next` loads into memory.
@@ -50,9 +53,13 @@ impl Store {
         id: TableId,
         now_us: i64,
     ) -> Option<Box<DiskRows>> {
-        let mut disk =
-            self.tables.get(usize::from(id))?.disk.as_ref().filter(|_| can_tier(next, id))?.freeze();
-        disk.restored.clone_from(&self.disk(id)?.restored);
+        let current = self.tables.get(usize::from(id))?.disk.as_ref()?;
+        if !can_tier(next, id) {
+            return None;
+        }
+
+        let mut disk = current.freeze();
+        disk.restored.clone_from(&current.restored);
 
         let old = self.catalog.table(id);
         let new = next.table(id);
@@ -83,6 +90,7 @@ impl Store {
             index.columns = renumber(&index.columns).unwrap_or_default();
         }
 
+        // The stored rows keep their layout, and are converted whenever they are read.
         metadata.upgrades.push(Upgrade {
             fixed_width: old.layout.fixed_width,
             tail_columns: old.layout.tail_columns,

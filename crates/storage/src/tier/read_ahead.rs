@@ -57,8 +57,8 @@ impl ReadAhead {
         DiskError::catch(|| {
             if table.shape.kind == ShapeKind::History {
                 has_segments(times, |time_us| Some(table.segment(&key, time_us)));
-            } else if let (Some(time), Some(_)) =
-                (table.get(table.primary_space(), &key), table.metadata.order)
+            } else if let Some(time) = table.get(table.primary_space(), &key)
+                && table.metadata.order.is_some()
             {
                 table.get(ROWS, &concat(&[&time, &key]));
             }
@@ -88,7 +88,10 @@ fn has_segments(times: RangeInclusive<i64>, segment_at: impl Fn(i64) -> Option<A
     // A read of a history starts at its newest segment, even if it then skips to an earlier time.
     let mut next_us = Some(i64::MAX);
     let mut bytes = 0;
-    while let Some(time_us) = next_us.filter(|time_us| time_us >= times.start() && bytes < KEY_BYTES_MAX) {
+    while let Some(time_us) = next_us
+        && time_us >= *times.start()
+        && bytes < KEY_BYTES_MAX
+    {
         let Some(segment) = segment_at(time_us) else { return false };
         next_us = segment.from_us.checked_sub(1).map(|time_us| time_us.min(*times.end()));
         bytes += segment.bytes();

@@ -48,7 +48,7 @@ impl Heads {
         let key_of = |head| key::of_row(pages.row(&pages.chunk(head).rows[..pages.row_width()]), key);
         let mut heads: Vec<(Box<[u8]>, _)> =
             pages.heads().into_iter().map(|head| (key_of(head).into(), head)).collect();
-        heads.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        heads.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
         Heads(heads)
     }
 
@@ -291,8 +291,8 @@ impl<'a> TableReader<'a> {
         let memory: Vec<_> =
             self.pages.iter().filter(|row| range.contains(&key::of_row(*row, &columns))).collect();
         let memory = sorted(direction.apply(memory.into_iter()).map(RowCow::Stored), &order, direction);
-        let Some(disk) = self.disk else { return memory };
 
+        let Some(disk) = self.disk else { return memory };
         disk.index_range(&columns, [from, to], direction, memory)
     }
 
@@ -302,6 +302,7 @@ impl<'a> TableReader<'a> {
         let mut rows = self.disk_rows().peekable();
         let mut batch = Vec::new();
         let mut bytes = 0;
+
         while let Some(row) = rows.next() {
             bytes += image_bytes(row.row());
             batch.push(row);
@@ -319,15 +320,6 @@ impl<'a> TableReader<'a> {
     /// so, their memory pages can be compared, and disk rows can only have been deleted.
     pub fn is_same_generation(self, before: TableReader<'_>) -> bool {
         self.generation == before.generation
-    }
-
-    /// Returns whether `before` has the same generation and the same disk rows.
-    pub fn has_same_disk_rows(self, before: TableReader<'_>) -> bool {
-        self.is_same_generation(before)
-            && self.disk.zip(before.disk).is_none_or(|(now, before)| {
-                now.count() == before.count()
-                    && now.tombstones.difference(&before.tombstones).next().is_none()
-            })
     }
 
     /// Returns the disk rows that were deleted or updated since `before`.
@@ -359,12 +351,10 @@ impl Table {
             let entries =
                 index.entries_before(range.to.as_deref()).take_while(move |entry| range.contains(entry));
             let rows = entries.flat_map(move |entry| {
+                // An entry refers either to one row by its ID, or to any number of history rows.
                 let row = index.row_id(entry).map(|id| self.rows().rows.pages.row(id));
-                row.is_none()
-                    .then(|| index.history_rows_rev(self.history(), entry))
-                    .into_iter()
-                    .flatten()
-                    .chain(row)
+                let history_rows = row.is_none().then(|| index.history_rows_rev(self.history(), entry));
+                history_rows.into_iter().flatten().chain(row)
             });
 
             Box::new(rows.map(RowCow::Stored))

@@ -77,7 +77,8 @@ impl Segment {
             tails.push(bytes as u32);
         }
 
-        let serials = rows.iter().zip(0..).map(|((at, _), index)| [index, at.flush, at.ordinal]);
+        let serials =
+            rows.iter().zip(0..).map(|((position, _), index)| [index, position.flush, position.ordinal]);
         let mut serials = Vec::from_iter(serials);
         serials.dedup_by_key(|[_, flush, ordinal]| (*flush, *ordinal));
 
@@ -159,8 +160,13 @@ impl Segment {
     /// Returns the index of the last deleted row before index `end`.
     #[inline]
     pub(super) fn last_deleted(&self, end: usize, tombstones: &Tombstones) -> Option<usize> {
-        let last = end.checked_sub(1).filter(|_| tombstones.len() > 0)?;
-        let deleted = Position::of(tombstones.floor(&self.position(last).locator(&self.key))?, &self.key)?;
+        if end == 0 || tombstones.len() == 0 {
+            return None;
+        }
+
+        let last = end - 1;
+        let deleted =
+            Position::decode(tombstones.floor(&self.position(last).locator(&self.key))?, &self.key)?;
         (deleted.time_us >= self.from_us)
             .then(|| partition_point(last, |index| self.position(index) < deleted))
     }
@@ -171,11 +177,13 @@ impl Segment {
         let locator = |distance| self.position(end - 1 - distance).locator(&self.key);
         let last = locator(0);
         let is_in_run = |distance| tombstones.before(&last, distance) == Some(&locator(distance));
-        match end {
-            1 => 1,
-            _ if !is_in_run(1) => 1,
-            _ if is_in_run(end - 1) => end,
-            _ => partition_point(end, is_in_run),
+
+        if end == 1 || !is_in_run(1) {
+            1
+        } else if is_in_run(end - 1) {
+            end
+        } else {
+            partition_point(end, is_in_run)
         }
     }
 
@@ -206,7 +214,7 @@ pub(super) fn image_bytes(row: RowRef<'_>) -> usize {
 #[derive(Default)]
 struct ReadRows {
     images: Vec<u8>,
-    places: Vec<(Position, Range<usize>)>,
+    spans: Vec<(Position, Range<usize>)>,
 }
 
 impl DiskTable {
@@ -230,21 +238,24 @@ impl DiskTable {
 
     /// Reads the rows on both sides of `time_us`, within `gap`.
     fn read_segment(&self, key: &[u8], time_us: i64, gap: RangeInclusive<i64>) -> Arc<Segment> {
+        debug_assert!(gap.contains(&time_us), "the uncached range surrounds the requested time");
+
         let (mut from_us, mut to_us) = gap.into_inner();
         let mut rows = ReadRows::default();
         if let Some(unread_us) = self.read_rows(key, from_us..=time_us, Direction::Backward, &mut rows) {
             from_us = unread_us + 1;
         }
 
-        rows.places.reverse();
+        rows.spans.reverse();
         if time_us < to_us.min(self.metadata.newest_us)
             && let Some(unread_us) = self.read_rows(key, time_us + 1..=to_us, Direction::Forward, &mut rows)
         {
             to_us = unread_us - 1;
         }
 
-        let ReadRows { images, places } = rows;
-        let rows: Vec<_> = places.into_iter().map(|(at, image)| (at, self.split(&images[image]))).collect();
+        let ReadRows { images, spans } = rows;
+        let rows: Vec<_> =
+            spans.into_iter().map(|(position, image)| (position, self.split(&images[image]))).collect();
         Segment::new(self, key, from_us..=to_us, &rows)
     }
 
@@ -255,10 +266,11 @@ impl DiskTable {
         key: &[u8],
         times: RangeInclusive<i64>,
         direction: Direction,
-        ReadRows { images, places }: &mut ReadRows,
+        ReadRows { images, spans }: &mut ReadRows,
     ) -> Option<i64> {
         let decode = |locator: &[u8], value: &[u8]| {
-            let position = Position::of(locator, key).unwrap_or_else(|| self.corrupt("a key is malformed"));
+            let position =
+                Position::decode(locator, key).unwrap_or_else(|| self.corrupt("a key is malformed"));
             let start = images.len();
             images.extend_from_slice(&self.image(value));
             (position, start..images.len())
@@ -266,11 +278,11 @@ impl DiskTable {
 
         let mut bytes_left = self.cache.shared.segment_bytes();
         for (position, image) in self.scan(ROWS, &KeyRange::times(key, &times), direction, decode) {
-            if bytes_left == 0 && places.last().is_some_and(|(last, _)| last.time_us != position.time_us) {
+            if bytes_left == 0 && spans.last().is_some_and(|(last, _)| last.time_us != position.time_us) {
                 return Some(position.time_us);
             }
             bytes_left = bytes_left.saturating_sub(image.len());
-            places.push((position, image));
+            spans.push((position, image));
         }
 
         None
@@ -284,7 +296,8 @@ impl DiskTable {
         mut rows: Vec<(Position, RowRef<'a>)>,
     ) {
         if rows.is_empty() && old.last_deleted(old.len, deleted).is_none() {
-            return self.cache.insert(old);
+            self.cache.insert(old);
+            return;
         }
 
         rows.extend(old.live_rows(0, deleted).map(|index| (old.position(index), old.row(index))));

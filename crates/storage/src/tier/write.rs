@@ -18,7 +18,8 @@ impl DiskRows {
     /// Looks up a row by its encoded primary key, and pins it.
     #[inline(never)]
     pub(crate) fn find(&self, key: &[u8]) -> Option<RowId> {
-        Some(RowId(FIRST_PINNED_ID + self.pinned_rows.push(self.get(key)?).0 as u32))
+        let (slot, _) = self.pinned_rows.push(self.get(key)?);
+        Some(RowId(FIRST_PINNED_ID + slot as u32))
     }
 
     #[inline(never)]
@@ -32,7 +33,12 @@ impl DiskRows {
     fn resolve(&self, id: RowId) -> Result<RowRef<'_>, u32> {
         let row = self.pinned_rows.get((id.0 - FIRST_PINNED_ID) as usize).as_ref();
         let locator = key::of_row(row, &self.table.clustering);
-        self.moved.get(&locator).filter(|_| self.tombstones.contains(&locator)).map_or(Ok(row), |id| Err(*id))
+
+        // Rolling back a move removes the tombstone, but not the entry in `moved`.
+        match self.moved.get(&locator) {
+            Some(&moved_id) if self.tombstones.contains(&locator) => Err(moved_id),
+            _ => Ok(row),
+        }
     }
 }
 
@@ -115,6 +121,7 @@ impl Store {
             Ok(row) => row.to_buf(),
             Err(id) => return Ok(RowId(id)),
         };
+
         let locator = key::of_row(row.as_ref(), &disk.table.clustering);
         let id = self.add(table, row.as_ref())?;
         if self.is_recording {
@@ -129,8 +136,9 @@ impl Store {
     /// Deletes the last disk row of a history table that equals `row`, and returns whether there was one. The
     /// caller records the effect.
     pub(crate) fn delete_from_disk(&mut self, history: TableId, row: RowRef<'_>) -> bool {
-        let locator = self.table(history).disk.as_ref().and_then(|disk| disk.locate_equal(row));
-        locator.inspect(|locator| self.add_tombstone(history, row, locator)).is_some()
+        let Some(locator) = self.disk(history).and_then(|disk| disk.locate_equal(row)) else { return false };
+        self.add_tombstone(history, row, &locator);
+        true
     }
 
     fn add_tombstone(&mut self, table: TableId, row: RowRef<'_>, locator: &[u8]) {

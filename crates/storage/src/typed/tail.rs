@@ -86,7 +86,8 @@ mod tests {
     proptest! {
         #[test]
         fn encoding_matches_row_buf(values in proptest::collection::vec(any_value(), 0..5)) {
-            let (mut tail, mut expected) = (Tail::new(), RowBuf::default());
+            let mut tail = Tail::new();
+            let mut expected = RowBuf::default();
             for value in &values {
                 tail.push(value.as_deref());
                 expected.push_tail(value.as_deref());

@@ -3,7 +3,7 @@
 //! Added columns get their default on insert and are preserved on update. For tables without added columns,
 //! the only overhead is one flag check.
 
-use crate::{RowId, Store, WriteError};
+use crate::{RowId, Store, WriteError, view_row::count_tail_values};
 use tollgate_schema::{
     catalog::TableId,
     record::{self, default_value},
@@ -57,7 +57,7 @@ fn update_extended(store: &mut Store, table: TableId, id: RowId, row: RowRef<'_>
     extended.fixed[..row.fixed.len()].copy_from_slice(row.fixed);
     extended.tail.clear();
     extended.tail.extend_from_slice(row.tail);
-    extended.tail.extend_from_slice(rest_of_tail(old.tail, count_strings(row.tail)));
+    extended.tail.extend_from_slice(rest_of_tail(old.tail, count_tail_values(row.tail)));
     store.update(table, id, extended.as_ref())
 }
 
@@ -103,17 +103,8 @@ fn delete_extended(store: &mut Store, table: TableId, row: RowRef<'_>) -> Result
         .stream_rows(table)
         .map(|extended| extended.row().to_buf())
         .find(|extended| is_match(&extended.as_ref()));
-    found.map_or(Ok(false), |extended| store.delete_equal(table, extended.as_ref()))
-}
-
-/// Returns the number of values in a well-formed tail.
-fn count_strings(mut tail: &[u8]) -> usize {
-    let mut count = 0;
-    while !tail.is_empty() {
-        tail = tollgate_schema::row::split_tail_value(tail).1;
-        count += 1;
-    }
-    count
+    let Some(extended) = found else { return Ok(false) };
+    store.delete_equal(table, extended.as_ref())
 }
 
 /// Skips the first `strings` values of a tail.

@@ -41,8 +41,11 @@ impl DdlGenerator<'_> {
 
     fn source(&mut self) {
         let is_stream = self.random.random_range(0..5) == 0;
-        let columns =
-            self.types.iter().enumerate().map(|(n, column_type)| format!("c{n} {column_type} NOT NULL"));
+        let columns = self
+            .types
+            .iter()
+            .enumerate()
+            .map(|(position, column_type)| format!("c{position} {column_type} NOT NULL"));
         let columns = columns.collect::<Vec<_>>().join(", ");
         let name = self.name.clone();
 
@@ -65,8 +68,11 @@ impl DdlGenerator<'_> {
         }
 
         // An index on the partition key and a timestamp makes a table without a primary key a history table.
-        if let Some(time) =
-            self.types.iter().rposition(|column_type| *column_type == "TIMESTAMP").filter(|at| *at > 0)
+        if let Some(time) = self
+            .types
+            .iter()
+            .rposition(|column_type| *column_type == "TIMESTAMP")
+            .filter(|position| *position > 0)
         {
             self.ddl += &format!("CREATE INDEX {name}_time ON {name} (c0, c{time});");
         }
@@ -89,7 +95,8 @@ impl DdlGenerator<'_> {
         });
 
         let aggregates: String = aggregates.collect();
-        let names = (0..groups.len() + count).map(|n| format!("v{n}")).collect::<Vec<_>>().join(", ");
+        let names =
+            (0..groups.len() + count).map(|position| format!("v{position}")).collect::<Vec<_>>().join(", ");
         let name = self.name.clone();
         let groups = groups.join(", ");
 

@@ -130,21 +130,20 @@ impl Run {
 
         let catalog = Arc::new(catalog);
         let mut preparation = self.prepare(&catalog);
+
         let before = self.store.state_digest();
         let mark = self.store.mark();
         let expected = self.model.migrate(&catalog);
+
         let changed = match &mut preparation {
             Some(preparation) => self.store.change_catalog_prepared(&catalog, NOW_US, preparation),
             None => self.store.change_catalog(&catalog, NOW_US),
         };
 
-        match changed {
-            Ok(()) => {}
-            Err(error) => {
-                assert!(!error.message(&catalog).is_empty());
-                assert_eq!(self.store.state_digest(), before, "a rejected change must not modify the store");
-                return;
-            }
+        if let Err(error) = changed {
+            assert!(!error.message(&catalog).is_empty());
+            assert_eq!(self.store.state_digest(), before, "a rejected change must not modify the store");
+            return;
         }
 
         let Some(expected) = expected else {
@@ -221,8 +220,7 @@ impl Run {
             .collect();
 
         if dynamic::insert(&mut self.store, id, &values, NOW_US).is_ok() {
-            let all = table.columns.iter().enumerate();
-            let row = all.map(|(position, column)| {
+            let row = table.columns.iter().enumerate().map(|(position, column)| {
                 let value =
                     values.get(position).cloned().unwrap_or_else(|| record::default_value(column, NOW_US));
                 (column.name.clone(), value)
@@ -315,9 +313,9 @@ fn random_schema_changes_match_model() {
         run.flushers = (seed >= 60).then(|| [seed, !seed].map(Flusher::new));
         for _ in 0..80 {
             if run.random.random_range(0..5) == 0 {
-                run.change_schema()
+                run.change_schema();
             } else {
-                run.write()
+                run.write();
             }
 
             if run.random.random_range(0..6) == 0 {
@@ -404,29 +402,30 @@ fn typed_writes_preserve_added_columns() {
 
     let mut store = Store::new(Arc::new(after));
     let table = before.table(0);
-    let compiled_row = |k: i32, s: &str| {
+    let compiled_row = |key: i32, text: &str| {
         let mut row = RowBuf::default();
-        let values = [Value::Integer(k), Value::Varchar(s.to_owned())];
+        let values = [Value::Integer(key), Value::Varchar(text.to_owned())];
         record::encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
         row
     };
 
     typed::insert(&mut store, 0, compiled_row(1, "one").as_ref(), 0).expect("a new row");
-    let all = |store: &Store| {
+    let only_row = |store: &Store| {
         record::decode_row(store.catalog().table(0), store.scan(0).next().expect("one row").row())
     };
-    let expected =
-        |s: &str, n, x| vec![Value::Integer(1), Value::Varchar(s.to_owned()), Value::SmallInt(n), x];
-    assert_eq!(all(&store), expected("one", 4, Value::Null));
+    let expected = |text: &str, number, added| {
+        vec![Value::Integer(1), Value::Varchar(text.to_owned()), Value::SmallInt(number), added]
+    };
+    assert_eq!(only_row(&store), expected("one", 4, Value::Null));
 
-    let x = Value::Varchar("x".to_owned());
-    let values = [Value::Integer(1), Value::Null, Value::SmallInt(5), x.clone()];
+    let added_text = Value::Varchar("x".to_owned());
+    let values = [Value::Integer(1), Value::Null, Value::SmallInt(5), added_text.clone()];
     assert!(dynamic::update(&mut store, 0, &[Value::Integer(1)], &values, 0).expect("the row exists"));
 
     let id = store.find_int(0, 1).expect("the row exists");
     typed::update(&mut store, 0, id, compiled_row(1, "eins").as_ref()).expect("the update succeeds");
-    assert_eq!(all(&store), expected("eins", 5, x.clone()));
+    assert_eq!(only_row(&store), expected("eins", 5, added_text.clone()));
 
     typed::update_fixed(&mut store, 0, id, &compiled_row(1, "").fixed).expect("the update succeeds");
-    assert_eq!(all(&store), expected("eins", 5, x));
+    assert_eq!(only_row(&store), expected("eins", 5, added_text));
 }

@@ -129,7 +129,8 @@ fn check_table(model: &Model, store: &Store, table: TableId, random: &mut SmallR
     }
 
     let indexes = def.indexes.iter().map(|index| &index.columns);
-    for (index, index_columns) in indexes.chain(def.uniques.iter().map(|k| &k.columns)).enumerate() {
+    for (index, index_columns) in indexes.chain(def.uniques.iter().map(|unique| &unique.columns)).enumerate()
+    {
         check_index(model, store, table, index, index_columns, random);
     }
 }
@@ -172,7 +173,7 @@ fn check_index(
     let def = model.def(table);
     let key_of = |row: &RowBuf| key(def, index_columns, row);
     let mut rows: Vec<(Vec<u8>, &RowBuf)> = model.rows(table).iter().map(|row| (key_of(row), row)).collect();
-    rows.sort_by(|a, b| a.0.cmp(&b.0));
+    rows.sort_by(|(left, _), (right, _)| left.cmp(right));
 
     // Like real callers, use bounds that consist of whole columns.
     let mut bound = || -> Bound<Vec<u8>> {

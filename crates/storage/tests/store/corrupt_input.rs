@@ -10,11 +10,11 @@ fn filled(random: &mut SmallRng) -> (Store, Vec<u8>) {
     let catalog = generate::catalog();
     let mut store = Store::new(catalog.clone());
     for table in 0..catalog.tables.len() as TableId {
-        for n in 0..12 {
+        for time_us in 0..12 {
             let row = generate::row(&catalog, table, random);
             let def = catalog.table(table);
             if def.is_stream() {
-                let _ = store.append(table, row.as_ref(), n);
+                let _ = store.append(table, row.as_ref(), time_us);
             } else if !def.is_view() {
                 let _ = store.insert(table, row.as_ref());
             }
@@ -37,17 +37,19 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut SmallRng) {
             return;
         }
 
-        let at = random.random_range(0..bytes.len());
+        let offset = random.random_range(0..bytes.len());
         match random.random_range(0..6) {
-            0 => bytes.truncate(at),
-            1 => drop(bytes.remove(at)),
-            2 => bytes.insert(at, random.random()),
-            3 => bytes[at] ^= 1 << random.random_range(0..8),
-            4 => bytes[at] = [0, 1, 0x7F, 0x80, 0xFF][random.random_range(0..5)],
+            0 => bytes.truncate(offset),
+            1 => {
+                bytes.remove(offset);
+            }
+            2 => bytes.insert(offset, random.random()),
+            3 => bytes[offset] ^= 1 << random.random_range(0..8),
+            4 => bytes[offset] = [0, 1, 0x7F, 0x80, 0xFF][random.random_range(0..5)],
             _ => {
-                let end = random.random_range(at..=bytes.len().min(at + 200));
-                let duplicate = bytes[at..end].to_vec();
-                bytes.splice(at..at, duplicate);
+                let end = random.random_range(offset..=bytes.len().min(offset + 200));
+                let duplicate = bytes[offset..end].to_vec();
+                bytes.splice(offset..offset, duplicate);
             }
         }
     }
@@ -110,15 +112,17 @@ fn corrupt_sections_do_not_panic() {
     let mut succeeded = 0;
     for _ in 0..3000 {
         let mut mutated = sections.clone();
-        let at = random.random_range(0..mutated.len());
+        let index = random.random_range(0..mutated.len());
         match random.random_range(0..8) {
-            0 => drop(mutated.remove(at)),
-            1 => mutated[at].0 = random.random_range(0..8),
-            2 => {
-                let duplicate = mutated[at].clone();
-                mutated.insert(at, duplicate);
+            0 => {
+                mutated.remove(index);
             }
-            _ => mutate(&mut mutated[at].1, &mut random),
+            1 => mutated[index].0 = random.random_range(0..8),
+            2 => {
+                let duplicate = mutated[index].clone();
+                mutated.insert(index, duplicate);
+            }
+            _ => mutate(&mut mutated[index].1, &mut random),
         }
 
         match Store::load(catalog.clone(), mutated) {

@@ -50,7 +50,8 @@ fn check(store: &Store, model: &[Row]) {
 fn updates_preserve_row_order_on_all_replicas() {
     let catalog = catalog();
     let mut random = SmallRng::seed_from_u64(1);
-    let [mut leader, mut follower] = [(); 2].map(|()| Store::new(catalog.clone()));
+    let mut leader = Store::new(catalog.clone());
+    let mut follower = Store::new(catalog);
     let mut model: Vec<Row> = Vec::new();
 
     for _ in 0..300 {
@@ -65,13 +66,14 @@ fn updates_preserve_row_order_on_all_replicas() {
             let note: u32 = note.parse().unwrap();
             (*key, *at, if notes >> note & 1 == 1 { 9 } else { note }.to_string())
         };
+
         let next: Vec<Row> = model.iter().map(changed).collect();
         let changes = model.iter().zip(&next).filter(|(old, new)| old != new);
         let changes: Vec<_> = changes
             .map(|(old, new)| RowChange { old: image(&leader, old), new: Some(image(&leader, new)) })
             .collect();
-        let mark = leader.mark();
 
+        let mark = leader.mark();
         dynamic::change_rows(&mut leader, 0, &changes).unwrap();
         check(&leader, &next);
         if random.random_bool(0.9) {

@@ -20,7 +20,7 @@ const INDEX: &str = "CREATE UNIQUE INDEX once ON t (k, LOWER(name)) WHERE state 
 fn has_duplicates(rows: &[Vec<Value>]) -> bool {
     let counted = rows.iter().filter(|row| row[4].as_integer() > Some(0));
     let keys: Vec<_> = counted.map(|row| (row[0].clone(), row[3].to_string().to_lowercase())).collect();
-    (0..keys.len()).any(|at| keys[..at].contains(&keys[at]))
+    (0..keys.len()).any(|index| keys[..index].contains(&keys[index]))
 }
 
 fn key_bytes(value: &Value) -> Vec<u8> {
@@ -36,7 +36,8 @@ fn unique_expression_index_matches_brute_force() {
             "CREATE TABLE t (k INTEGER NOT NULL, n INTEGER NOT NULL, at TIMESTAMP, name VARCHAR(4), state TINYINT{keys};
              PARTITION TABLE t ON COLUMN k;"
         );
-        let [plain, indexed] = [text.clone(), text + INDEX].map(|text| Arc::new(ddl::parse(&text).unwrap()));
+        let plain = Arc::new(ddl::parse(&text).unwrap());
+        let indexed = Arc::new(ddl::parse(&(text + INDEX)).unwrap());
         let mut store = Store::new(indexed.clone());
         let mut random = SmallRng::seed_from_u64(seed);
         let image = |row: &[Value]| {
@@ -47,12 +48,14 @@ fn unique_expression_index_matches_brute_force() {
 
         let mut rows = Vec::<Vec<Value>>::new();
         let mut rejections = 0;
-        for n in 0..600 {
+        for step in 0..600 {
             let name = [Value::Null, "a".into(), "A".into(), "ab".into()][random.random_range(0..4)].clone();
             let state = [Value::Null, Value::TinyInt(0), Value::TinyInt(1), Value::TinyInt(2)]
                 [random.random_range(0..4)]
             .clone();
-            let mut new = vec![Value::Integer(n % 2), Value::Integer(n), Value::Timestamp(7), name, state];
+            let mut new =
+                vec![Value::Integer(step % 2), Value::Integer(step), Value::Timestamp(7), name, state];
+
             let mut after = rows.clone();
             let mark = store.mark();
             let is_accepted = if random.random_range(0..12) < rows.len() {
@@ -63,7 +66,8 @@ fn unique_expression_index_matches_brute_force() {
                 after.extend(new);
 
                 let key = [key_bytes(&old[0]), key_bytes(&old[1])].concat();
-                match (change.new.as_ref(), (seed == 0).then(|| store.find(0, &key)).flatten()) {
+                let id = if seed == 0 { store.find(0, &key) } else { None };
+                match (change.new.as_ref(), id) {
                     (Some(new), Some(id)) if new.tail == change.old.tail => {
                         store.update_fixed(0, id, &new.fixed).is_ok()
                     }
@@ -77,12 +81,12 @@ fn unique_expression_index_matches_brute_force() {
 
             rejections += usize::from(!is_accepted);
             if is_accepted && random.random_bool(0.8) {
-                rows = after
+                rows = after;
             } else {
-                store.rollback_to(mark)
+                store.rollback_to(mark);
             }
 
-            if n % 50 == 0 {
+            if step % 50 == 0 {
                 // Rebuild the index from the existing rows.
                 store.change_catalog(&plain, 0).unwrap();
                 store.change_catalog(&indexed, 0).unwrap();
@@ -95,9 +99,14 @@ fn unique_expression_index_matches_brute_force() {
         );
 
         store.change_catalog(&plain, 0).unwrap();
-        for (n, name) in [(-1, "x"), (-2, "X")] {
-            let row =
-                [Value::Integer(0), Value::Integer(n), Value::Timestamp(7), name.into(), Value::TinyInt(1)];
+        for (number, name) in [(-1, "x"), (-2, "X")] {
+            let row = [
+                Value::Integer(0),
+                Value::Integer(number),
+                Value::Timestamp(7),
+                name.into(),
+                Value::TinyInt(1),
+            ];
             store.insert(0, image(&row).as_ref()).unwrap();
         }
 

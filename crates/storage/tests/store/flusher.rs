@@ -57,18 +57,18 @@ impl Flusher {
     pub(crate) fn step(&mut self, store: &mut Store) {
         store.release_pins();
         match self.random.random_range(0..24) {
-            n @ 0..8 if n == 0 || self.pending.is_empty() => {
+            choice @ 0..8 if choice == 0 || self.pending.is_empty() => {
                 let flush = self.flush(&store.freeze()).unwrap();
                 self.pending.push(flush);
             }
             0..8 => {
                 let flush = self.pending.swap_remove(self.random.random_range(0..self.pending.len()));
-                self.without_reads(|| _ = store.install(flush));
+                self.without_reads(|| store.install(flush));
             }
             8 => self.pending.clear(),
             9 => {
                 self.disk.fail_writes(true);
-                drop(self.flush(&store.freeze()));
+                let _ = self.flush(&store.freeze());
                 self.disk.fail_writes(false);
             }
             10 => self.cache.set_capacity(*[0, 4 << 10, 32 << 10, 4 << 20].choose(&mut self.random).unwrap()),

@@ -80,10 +80,10 @@ pub(crate) fn catalog() -> Arc<Catalog> {
 
 /// Returns the catalog without the stored views and constraints that keep its tables in memory.
 pub(crate) fn tiered_catalog() -> Arc<Catalog> {
-    let kept = |statement: &&str| {
+    let is_retained = |statement: &&str| {
         !statement.contains("VIEW") || statement.contains("tap_seconds") || statement.contains("tap_windows")
     };
-    let text = String::from_iter(DDL.split_inclusive(';').filter(kept));
+    let text = String::from_iter(DDL.split_inclusive(';').filter(is_retained));
     Arc::new(ddl::parse(&text.replace(", CONSTRAINT numbers UNIQUE (number, card)", "")).unwrap())
 }
 

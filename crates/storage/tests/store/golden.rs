@@ -37,10 +37,11 @@ fn tap(card: i32, time_us: i64, code: i8) -> RowBuf {
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
+    let mut text = String::new();
+    for byte in bytes {
         write!(text, "{byte:02x}").expect("writing to a string never fails");
-        text
-    })
+    }
+    text
 }
 
 /// Applies one change of each kind. Returns the store and a hex dump of each change's effects.
@@ -51,6 +52,7 @@ fn changed() -> (Store, String) {
         change(store);
         writeln!(text, "{label}: {}", hex(&store.take_effects())).expect("writing to a string never fails");
     };
+
     let id = |store: &Store, name: &str| store.catalog().find(name).expect("the table exists");
     let [cards, accounts, taps, loose, alerts] =
         ["cards", "accounts", "taps", "loose", "alerts"].map(|name| id(&store, name));
@@ -59,38 +61,46 @@ fn changed() -> (Store, String) {
     };
     let found = |store: &Store, key: i64| -> RowId { store.find_int(cards, key).expect("the row exists") };
 
-    step(&mut store, "insert", &|s| insert(s, cards, &card(1, 500, Some(b"Ann"))));
-    step(&mut store, "insert", &|s| insert(s, cards, &card(-2, i16::MIN, None)));
-    step(&mut store, "update_fixed", &|s| {
-        s.update_fixed(cards, found(s, 1), &card(1, 250, None).fixed).expect("the write succeeds");
+    step(&mut store, "insert", &|store| insert(store, cards, &card(1, 500, Some(b"Ann"))));
+    step(&mut store, "insert", &|store| insert(store, cards, &card(-2, i16::MIN, None)));
+    step(&mut store, "update_fixed", &|store| {
+        store.update_fixed(cards, found(store, 1), &card(1, 250, None).fixed).expect("the write succeeds");
     });
-    step(&mut store, "update", &|s| {
-        s.update(cards, found(s, 1), card(1, 250, Some(b"Bob")).as_ref()).expect("the write succeeds");
+    step(&mut store, "update", &|store| {
+        store
+            .update(cards, found(store, 1), card(1, 250, Some(b"Bob")).as_ref())
+            .expect("the write succeeds");
     });
-    step(&mut store, "update the key", &|s| {
-        s.update(cards, found(s, 1), card(3, 250, Some(b"Bob")).as_ref()).expect("the write succeeds");
+    step(&mut store, "update the key", &|store| {
+        store
+            .update(cards, found(store, 1), card(3, 250, Some(b"Bob")).as_ref())
+            .expect("the write succeeds");
     });
-    step(&mut store, "delete", &|s| s.delete(cards, found(s, -2)).expect("the delete succeeds"));
-    step(&mut store, "insert", &|s| insert(s, accounts, &row(&[&[2]], &[Some(b"a\0b")])));
-    step(&mut store, "insert", &|s| insert(s, accounts, &row(&[&[0x80]], &[Some(b"c")])));
-    step(&mut store, "delete by text", &|s| {
-        let id = s.find(accounts, b"\x01a\0\xFFb\0\0").expect("the row exists");
-        s.delete(accounts, id).expect("the delete succeeds");
+    step(&mut store, "delete", &|store| store.delete(cards, found(store, -2)).expect("the delete succeeds"));
+
+    step(&mut store, "insert", &|store| insert(store, accounts, &row(&[&[2]], &[Some(b"a\0b")])));
+    step(&mut store, "insert", &|store| insert(store, accounts, &row(&[&[0x80]], &[Some(b"c")])));
+    step(&mut store, "delete by text", &|store| {
+        let id = store.find(accounts, b"\x01a\0\xFFb\0\0").expect("the row exists");
+        store.delete(accounts, id).expect("the delete succeeds");
     });
+
     for (time_us, code) in [(20, 1), (10, 2), (20, 3)] {
-        step(&mut store, "insert", &|s| insert(s, taps, &tap(7, time_us, code)));
+        step(&mut store, "insert", &|store| insert(store, taps, &tap(7, time_us, code)));
     }
-    step(&mut store, "delete_equal", &|s| {
-        assert_eq!(s.delete_equal(taps, tap(7, 10, 2).as_ref()), Ok(true));
+    step(&mut store, "delete_equal", &|store| {
+        assert_eq!(store.delete_equal(taps, tap(7, 10, 2).as_ref()), Ok(true));
     });
-    step(&mut store, "insert", &|s| insert(s, loose, &row(&[&[5, 0]], &[Some(b"\xFF")])));
+
+    step(&mut store, "insert", &|store| insert(store, loose, &row(&[&[5, 0]], &[Some(b"\xFF")])));
+
     for words in ["x", "y", "x"] {
-        step(&mut store, "append", &|s| {
+        step(&mut store, "append", &|store| {
             let row = row(&[&9i32.to_le_bytes()], &[Some(words.as_bytes())]);
-            s.append(alerts, row.as_ref(), 1_000_000).expect("the write succeeds");
+            store.append(alerts, row.as_ref(), 1_000_000).expect("the write succeeds");
         });
     }
-    step(&mut store, "trim_stream", &|s| s.trim_stream(alerts, 1));
+    step(&mut store, "trim_stream", &|store| store.trim_stream(alerts, 1));
     (store, text)
 }
 
@@ -98,7 +108,7 @@ fn changed() -> (Store, String) {
 pub(crate) fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     text.lines().map(|line| {
         let (label, digits) = line.split_once(": ").expect("a line has a colon");
-        let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("two digits");
+        let byte = |offset| u8::from_str_radix(&digits[offset..offset + 2], 16).expect("two digits");
         (label, (0..digits.len()).step_by(2).map(byte).collect())
     })
 }
@@ -152,6 +162,7 @@ fn sections_of_version_1_load() {
     let loaded = Store::load(Arc::new(grown.clone()), sections()).expect("the golden sections load");
     let sums = grown.find("sums").expect("the table exists");
     assert_eq!(loaded.scan(sums).count(), 1);
+
     grown.tables.swap(0, 1);
     assert!(Store::load(Arc::new(grown), sections()).is_err());
 }

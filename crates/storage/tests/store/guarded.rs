@@ -84,18 +84,21 @@ impl Pair {
         let expected_error = self.expected_error(scope, table, &row);
         let table_error = expected_error.filter(|error| matches!(error, WriteError::Replicated { .. }));
         if def.is_stream() {
-            return self.apply_to_both(expected_error, |store| store.append(table, row.as_ref(), 7));
+            self.apply_to_both(expected_error, |store| store.append(table, row.as_ref(), 7));
+            return;
         }
 
         let Some(primary) = &def.primary_key else {
-            return match self.random.random_range(0..3) {
+            match self.random.random_range(0..3) {
                 // Deletes do not check the partition key, because a foreign row is simply not found.
                 0 => self.apply_to_both(table_error, |store| store.delete_equal(table, row.as_ref())),
                 _ => self.apply_to_both(expected_error, |store| store.insert(table, row.as_ref())),
-            };
+            }
+            return;
         };
         let Some(old) = self.pick(table) else {
-            return self.apply_to_both(expected_error, |store| store.insert(table, row.as_ref()));
+            self.apply_to_both(expected_error, |store| store.insert(table, row.as_ref()));
+            return;
         };
 
         let id = |store: &Store| -> RowId {
@@ -115,8 +118,8 @@ impl Pair {
 
     fn pick(&mut self, table: TableId) -> Option<RowBuf> {
         let count = self.unguarded.count(table);
-        let at = self.random.random_range(0..count.max(1));
-        self.unguarded.scan(table).nth(at as usize).map(|row| row.row().to_buf())
+        let position = self.random.random_range(0..count.max(1));
+        self.unguarded.scan(table).nth(position as usize).map(|row| row.row().to_buf())
     }
 
     fn transaction(&mut self) {

@@ -34,8 +34,10 @@ pub(crate) struct Rows {
 }
 
 pub(crate) fn columns(table: &TableDef, columns: &[usize]) -> Vec<KeyColumn> {
-    let column =
-        |&c: &usize| KeyColumn { slot: table.layout.slots[c], column_type: table.columns[c].column_type };
+    let column = |&position: &usize| KeyColumn {
+        slot: table.layout.slots[position],
+        column_type: table.columns[position].column_type,
+    };
     columns.iter().map(column).collect()
 }
 
@@ -59,10 +61,14 @@ impl Model {
 
     fn unique_keys(&self, table: TableId) -> Vec<(UniqueKey, Vec<usize>)> {
         let def = self.def(table);
-        let primary = def.primary_key.iter().map(|k| (UniqueKey::Primary, k.columns.clone()));
-        let indexes = def.indexes.iter().enumerate().filter(|(_, i)| i.unique);
-        let indexes = indexes.map(|(n, i)| (UniqueKey::Index(n), i.columns.clone()));
-        let uniques = def.uniques.iter().enumerate().map(|(n, k)| (UniqueKey::Unique(n), k.columns.clone()));
+        let primary = def.primary_key.iter().map(|primary| (UniqueKey::Primary, primary.columns.clone()));
+        let indexes = def.indexes.iter().enumerate().filter(|(_, index)| index.unique);
+        let indexes = indexes.map(|(position, index)| (UniqueKey::Index(position), index.columns.clone()));
+        let uniques = def
+            .uniques
+            .iter()
+            .enumerate()
+            .map(|(position, unique)| (UniqueKey::Unique(position), unique.columns.clone()));
         primary.chain(indexes).chain(uniques).collect()
     }
 
@@ -76,7 +82,8 @@ impl Model {
         if let Some(new) = &new {
             for (unique, key_columns) in self.unique_keys(table) {
                 let wanted = key(self.def(table), &key_columns, new);
-                let others = self.rows(table).iter().enumerate().filter(|(at, _)| Some(*at) != old);
+                let others =
+                    self.rows(table).iter().enumerate().filter(|(position, _)| Some(*position) != old);
                 if others.into_iter().any(|(_, other)| key(self.def(table), &key_columns, other) == wanted) {
                     return Err(WriteError::Duplicate { table, key: unique });
                 }
@@ -87,12 +94,18 @@ impl Model {
         let rows = &mut self.tables[usize::from(table)].rows;
         match (old, new) {
             (Some(old), Some(new)) => rows[old] = new,
-            (Some(old), None) => drop(rows.remove(old)),
+            (Some(old), None) => {
+                rows.remove(old);
+            }
             (None, Some(new)) => rows.push(new),
             (None, None) => {}
         }
 
-        self.check_sums(table).inspect_err(|_| self.tables[usize::from(table)] = before)
+        let result = self.check_sums(table);
+        if result.is_err() {
+            self.tables[usize::from(table)] = before;
+        }
+        result
     }
 
     pub(crate) fn append(
@@ -102,12 +115,16 @@ impl Model {
         row: RowBuf,
     ) -> Result<(), WriteError> {
         self.tables[usize::from(stream)].appended.push((timestamp_us, row));
-        self.check_sums(stream).inspect_err(|_| drop(self.tables[usize::from(stream)].appended.pop()))
+
+        let result = self.check_sums(stream);
+        if result.is_err() {
+            self.tables[usize::from(stream)].appended.pop();
+        }
+        result
     }
 
     fn check_sums(&self, source: TableId) -> Result<(), WriteError> {
-        let views = 0..self.catalog.tables.len() as TableId;
-        for view in views {
+        for view in 0..self.catalog.tables.len() as TableId {
             if let TableKind::View(definition) = &self.def(view).kind
                 && definition.source == source
             {

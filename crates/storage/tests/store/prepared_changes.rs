@@ -108,7 +108,9 @@ impl Run {
     }
 
     fn write(&mut self) {
-        if let Some(flusher) = self.flusher.as_mut().filter(|_| self.random.random_ratio(1, 4)) {
+        if let Some(flusher) = &mut self.flusher
+            && self.random.random_ratio(1, 4)
+        {
             flusher.step(&mut self.store);
         }
 
@@ -134,9 +136,11 @@ impl Run {
             (4..7, Some(other)) if name == "keyed" => {
                 let key = [record::column_value(self.store.catalog().table(table), other.as_ref(), 0)];
                 let values = record::decode_row(self.store.catalog().table(table), row.as_ref());
-                _ = dynamic::update(&mut self.store, table, &key, &values, NOW_US);
+                let _ = dynamic::update(&mut self.store, table, &key, &values, NOW_US);
             }
-            _ => _ = self.store.insert(table, row.as_ref()),
+            _ => {
+                let _ = self.store.insert(table, row.as_ref());
+            }
         }
     }
 
@@ -218,9 +222,8 @@ impl Run {
         expected.change_catalog(&after, NOW_US).expect("all rows convert");
         let digest = self.store.state_digest();
         let mark = self.store.mark();
-        let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
 
-        changed.expect("all rows convert");
+        self.store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows convert");
         assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
         assert_eq!(self.store.catalog(), &after);
 
@@ -234,8 +237,7 @@ impl Run {
             assert_eq!(self.store.state_digest(), digest, "state differs after rolling back {statement}");
 
             // A preparation that was already used is ignored.
-            let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
-            changed.expect("all rows convert");
+            self.store.change_catalog_prepared(&after, NOW_US, &mut preparation).expect("all rows convert");
             assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
         }
 
@@ -300,8 +302,8 @@ fn prepared_change_of_tiered_tables_matches_direct_change() {
 fn small(statement: &str) -> (Store, Arc<Catalog>, Preparation) {
     let ddl = "CREATE TABLE t (k INTEGER NOT NULL, n BIGINT, PRIMARY KEY (k))";
     let mut store = Store::new(Arc::new(ddl::parse(ddl).expect("valid DDL")));
-    for k in [1, 2] {
-        insert(&mut store, k, k.into());
+    for key in [1, 2] {
+        insert(&mut store, key, key.into());
     }
 
     let after = changed(store.catalog(), statement);
@@ -310,8 +312,8 @@ fn small(statement: &str) -> (Store, Arc<Catalog>, Preparation) {
     (store, after, preparation)
 }
 
-fn insert(store: &mut Store, k: i32, n: i64) {
-    dynamic::insert(store, 0, &[Value::Integer(k), Value::BigInt(n)], NOW_US).expect("a new row");
+fn insert(store: &mut Store, key: i32, number: i64) {
+    dynamic::insert(store, 0, &[Value::Integer(key), Value::BigInt(number)], NOW_US).expect("a new row");
 }
 
 #[test]
@@ -323,7 +325,7 @@ fn incompatible_row_fails_catch_up_or_transaction() {
         ("CREATE UNIQUE INDEX u ON t (n)", 2, duplicate.into()),
     ];
 
-    for (statement, n, error) in cases {
+    for (statement, number, error) in cases {
         for snapshots_before in 0..2 {
             for snapshots_after in 0..2 {
                 let (mut store, after, mut preparation) = small(statement);
@@ -331,7 +333,7 @@ fn incompatible_row_fails_catch_up_or_transaction() {
                     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(2));
                 }
 
-                insert(&mut store, 3, n);
+                insert(&mut store, 3, number);
                 for _ in 0..snapshots_after {
                     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Err(error));
                 }
@@ -353,10 +355,10 @@ fn transient_conflicts_and_overflows_are_ignored() {
         small("CREATE UNIQUE INDEX u ON t (n); CREATE VIEW v AS SELECT SUM(n) FROM t");
     preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
 
-    let update = |store: &mut Store, k: i32, n: i64| {
-        let values = [Value::Integer(k), Value::BigInt(n)];
+    let update = |store: &mut Store, key: i32, number: i64| {
+        let values = [Value::Integer(key), Value::BigInt(number)];
         assert!(
-            dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("the update succeeds")
+            dynamic::update(store, 0, &[Value::Integer(key)], &values, NOW_US).expect("the update succeeds")
         );
     };
 
@@ -386,10 +388,10 @@ fn conflicting_row_is_retried() {
     assert!(preparation.start_tracking(&mut store), "all tables should support tracking");
 
     preparation.catch_up(store.freeze(), &mut || ()).expect("all rows convert");
-    let update = |store: &mut Store, k: i32, new_k: i32| {
-        let values = [Value::Integer(new_k), Value::BigInt(0)];
+    let update = |store: &mut Store, key: i32, new_key: i32| {
+        let values = [Value::Integer(new_key), Value::BigInt(0)];
         assert!(
-            dynamic::update(store, 0, &[Value::Integer(k)], &values, NOW_US).expect("the update succeeds")
+            dynamic::update(store, 0, &[Value::Integer(key)], &values, NOW_US).expect("the update succeeds")
         );
     };
 
@@ -410,31 +412,32 @@ fn conflicting_row_is_retried() {
 /// Rows too wide for a page are stored out of line and updated in place.
 #[test]
 fn detects_changes_to_out_of_line_rows() {
-    let columns: String = (0..300).map(|n| format!(", c{n} DECIMAL")).collect();
+    let columns: String = (0..300).map(|number| format!(", c{number} DECIMAL")).collect();
     let ddl = format!("CREATE TABLE t (k INTEGER NOT NULL{columns}, PRIMARY KEY (k))");
     let mut store = Store::new(Arc::new(ddl::parse(&ddl).expect("valid DDL")));
-    let row = |k: i32, n: i64| {
+    let row = |key: i32, number: i64| {
         let definition = ddl::parse(&ddl).expect("valid DDL").table(0).clone();
-        let n = tollgate_schema::value::convert(&Value::BigInt(n), definition.columns[1].column_type);
-        let mut values = vec![n.expect("the value converts"); 301];
-        values[0] = Value::Integer(k);
+        let number =
+            tollgate_schema::value::convert(&Value::BigInt(number), definition.columns[1].column_type);
+        let mut values = vec![number.expect("the value converts"); 301];
+        values[0] = Value::Integer(key);
 
         let mut row = RowBuf::default();
         record::encode_row(&definition, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
         row
     };
 
-    for k in 0..9 {
-        store.insert(0, row(k, 1).as_ref()).expect("a new row");
+    for key in 0..9 {
+        store.insert(0, row(key, 1).as_ref()).expect("a new row");
     }
 
     let after = changed(store.catalog(), "ALTER TABLE t ADD COLUMN s VARCHAR(9) DEFAULT 's'");
     let mut preparation = Preparation::new(store.catalog(), &after, 0).expect("the change needs preparation");
     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(9));
 
-    for n in 2..4 {
+    for number in 2..4 {
         let id = store.find_int(0, 5).expect("the row exists");
-        store.update_fixed(0, id, &row(5, n).fixed).expect("the update succeeds");
+        store.update_fixed(0, id, &row(5, number).fixed).expect("the update succeeds");
         assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(1));
     }
 
@@ -462,9 +465,10 @@ fn adds_column_without_snapshot_during_writes() {
                 Value::from(random.random::<u8>().to_string()),
             ];
 
-            match random.random_range(0..3) {
-                0 => _ = dynamic::delete(store, 0, &row[..1]).unwrap(),
-                _ => dynamic::upsert(store, 0, &row, &[], NOW_US).unwrap(),
+            if random.random_range(0..3) == 0 {
+                dynamic::delete(store, 0, &row[..1]).unwrap();
+            } else {
+                dynamic::upsert(store, 0, &row, &[], NOW_US).unwrap();
             }
         };
 

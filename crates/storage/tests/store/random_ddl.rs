@@ -35,7 +35,7 @@ fn check_any(text: &str) {
 
 /// Splits `text` into words with their trailing separators, so that they concatenate to the original.
 fn pieces(text: &str) -> Vec<&str> {
-    text.split_inclusive(|c: char| c.is_whitespace() || "(),;.".contains(c)).collect()
+    text.split_inclusive(|character: char| character.is_whitespace() || "(),;.".contains(character)).collect()
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,17 +60,24 @@ proptest! {
     ) {
         let statements = METRO.split_inclusive(';').filter(|statement| !statement.contains("DROP"));
         let text: String = statements.zip(included).filter(|(_, keep)| *keep).map(|(statement, _)| statement).collect();
-        let (mut words, all) = (pieces(&text), pieces(METRO));
-        for (mutation, at, other) in mutations {
-            let at = at.index(words.len().max(1));
+        let mut words = pieces(&text);
+        let vocabulary = pieces(METRO);
+
+        for (mutation, target, other) in mutations {
+            if words.is_empty() {
+                break;
+            }
+
+            let target = target.index(words.len());
             match mutation {
-                _ if words.is_empty() => break,
-                Mutation::Remove => drop(words.remove(at)),
-                Mutation::Double => words.insert(at, words[at]),
-                Mutation::Replace => words[at] = all[other.index(all.len())],
+                Mutation::Remove => {
+                    words.remove(target);
+                }
+                Mutation::Double => words.insert(target, words[target]),
+                Mutation::Replace => words[target] = vocabulary[other.index(vocabulary.len())],
                 Mutation::Swap => {
                     let other = other.index(words.len());
-                    words.swap(at, other);
+                    words.swap(target, other);
                 }
             }
         }
@@ -132,7 +139,7 @@ fn expression() -> impl Strategy<Value = String> {
             parts
                 .iter()
                 .enumerate()
-                .fold(form.to_owned(), |text, (n, part)| text.replace(&format!("{{{n}}}"), part))
+                .fold(form.to_owned(), |text, (index, part)| text.replace(&format!("{{{index}}}"), part))
         })
     })
 }

@@ -63,7 +63,8 @@ impl Workload {
     fn change(&mut self) {
         let table = self.any_table();
         if self.catalog.table(table).is_stream() {
-            return self.change_stream(table);
+            self.change_stream(table);
+            return;
         }
 
         let row = generate::row(&self.catalog, table, &mut self.random);
@@ -72,8 +73,10 @@ impl Workload {
         // Favor inserts while the table is small, and deletes once it is large.
         let deletes = if count > 80 { 5 } else { 2 };
         match self.random.random_range(0..10) {
-            n if n < deletes && count > 0 => self.delete(table),
-            n if n < 6 && count > 0 && self.model.history(table).is_none() => self.update(table, row),
+            choice if choice < deletes && count > 0 => self.delete(table),
+            choice if choice < 6 && count > 0 && self.model.history(table).is_none() => {
+                self.update(table, row)
+            }
             _ => {
                 let expected = self.model.change(table, None, Some(row.clone()));
                 self.rejections += u32::from(expected.is_err());
@@ -88,14 +91,14 @@ impl Workload {
 
     /// Picks a random existing row and returns it with its position in the model.
     fn pick(&mut self, table: TableId) -> (usize, RowBuf) {
-        let at = self.random.random_range(0..self.model.rows(table).len());
-        (at, self.model.rows(table)[at].clone())
+        let position = self.random.random_range(0..self.model.rows(table).len());
+        (position, self.model.rows(table)[position].clone())
     }
 
     fn delete(&mut self, table: TableId) {
-        let (mut at, row) = self.pick(table);
+        let (mut position, row) = self.pick(table);
         if self.is_keyed(table) {
-            let expected = self.model.change(table, Some(at), None);
+            let expected = self.model.change(table, Some(position), None);
             let id = self.store.find(table, &self.primary(table, &row)).expect("the row is found");
             self.rejections += u32::from(expected.is_err());
             assert_eq!(self.store.delete(table, id), expected);
@@ -107,8 +110,8 @@ impl Workload {
             assert_eq!(self.store.delete_equal(table, other.as_ref()), Ok(false));
         }
 
-        at = self.model.last_equal(table, &row).unwrap_or(at);
-        let expected = self.model.change(table, Some(at), None);
+        position = self.model.last_equal(table, &row).unwrap_or(position);
+        let expected = self.model.change(table, Some(position), None);
         assert_eq!(self.store.delete_equal(table, row.as_ref()), expected.map(|()| true));
     }
 
@@ -122,7 +125,7 @@ impl Workload {
             return;
         }
 
-        let (at, old) = self.pick(table);
+        let (position, old) = self.pick(table);
         let id = self.store.find(table, &self.primary(table, &old)).expect("the row is found");
         let def = self.catalog.table(table).clone();
         let primary = &def.primary_key.as_ref().expect("a keyed table").columns;
@@ -140,11 +143,11 @@ impl Workload {
 
         if self.random.random() {
             row.tail = old.tail;
-            let expected = self.model.change(table, Some(at), Some(row.clone()));
+            let expected = self.model.change(table, Some(position), Some(row.clone()));
             self.rejections += u32::from(expected.is_err());
             assert_eq!(self.store.update_fixed(table, id, &row.fixed), expected);
         } else {
-            let expected = self.model.change(table, Some(at), Some(row.clone()));
+            let expected = self.model.change(table, Some(position), Some(row.clone()));
             self.rejections += u32::from(expected.is_err());
             assert_eq!(self.store.update(table, id, row.as_ref()), expected);
         }
@@ -217,8 +220,8 @@ impl Workload {
     fn freeze(&mut self) {
         self.frozen.push((self.store.freeze(), self.model.clone(), self.store.state_digest()));
         if self.frozen.len() > 4 {
-            let at = self.random.random_range(0..self.frozen.len());
-            let (frozen, model, digest) = self.frozen.swap_remove(at);
+            let index = self.random.random_range(0..self.frozen.len());
+            let (frozen, model, digest) = self.frozen.swap_remove(index);
             check_snapshot(&model, &frozen);
 
             let loaded = reload(&self.catalog, &frozen);

@@ -34,15 +34,15 @@ fn new_store() -> Store {
     Store::new(Arc::new(ddl::parse(DDL).unwrap()))
 }
 
-fn row(store: &Store, k: &str, at: i64, n: i64, s: &str) -> RowBuf {
-    let values = [k.into(), Value::Timestamp(at), Value::BigInt(n), s.into()];
+fn row(store: &Store, key: &str, at: i64, number: i64, text: &str) -> RowBuf {
+    let values = [key.into(), Value::Timestamp(at), Value::BigInt(number), text.into()];
     let mut row = RowBuf::default();
     record::encode_row(store.catalog().table(EVENTS), &values, 0, &mut row.fixed, &mut row.tail).unwrap();
     row
 }
 
-fn insert(store: &mut Store, table: u16, k: &str, at: i64) {
-    store.insert(table, row(store, k, at, 1, "secret").as_ref()).unwrap();
+fn insert(store: &mut Store, table: u16, key: &str, at: i64) {
+    store.insert(table, row(store, key, at, 1, "secret").as_ref()).unwrap();
 }
 
 fn alter(store: &mut Store, statement: &str) {
@@ -106,14 +106,16 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
     let text = |random: &mut SmallRng| texts[random.random_range(0..texts.len())];
 
     for now in (0..steps).map(|step| 4 * step) {
-        let marks = (memory.mark(), tiered.mark());
+        let memory_mark = memory.mark();
+        let tiered_mark = tiered.mark();
         for _ in 0..writes {
             let table = if random.random_ratio(1, 5) { DECISIONS } else { EVENTS };
-            let old = random.random_ratio(1, 4).then(|| memory.scan(table).choose(&mut random)).flatten();
+            let old = if random.random_ratio(1, 4) { memory.scan(table).choose(&mut random) } else { None };
             let old = old.map(|row| row.row().to_buf());
             let at = now - random.random_range(0..30);
-            let n = random.random_range(1..4);
-            let new = row(&memory, text(&mut random), at, n, text(&mut random));
+            let number = random.random_range(1..4);
+            let new = row(&memory, text(&mut random), at, number, text(&mut random));
+
             let [expected, found] = [&mut memory, &mut tiered].map(|store| match &old {
                 Some(old) => dynamic::delete_row(store, table, old.as_ref()),
                 None => store.insert(table, new.as_ref()).map(|()| true),
@@ -123,8 +125,8 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
 
         flusher.step(&mut tiered);
         if random.random_ratio(1, 6) {
-            memory.rollback_to(marks.0);
-            flusher.without_reads(|| tiered.rollback_to(marks.1));
+            memory.rollback_to(memory_mark);
+            flusher.without_reads(|| tiered.rollback_to(tiered_mark));
         }
 
         tiered.release_to(tiered.mark());
@@ -148,7 +150,9 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
         alter(&mut memory, "DROP INDEX by_z IF EXISTS; CREATE INDEX by_z ON events (n)");
         flusher.cache.set_capacity(32 << 10);
 
-        for (index, direction) in (0..3).flat_map(|n| [(n, Direction::Forward), (n, Direction::Backward)]) {
+        for (index, direction) in
+            (0..3).flat_map(|index| [(index, Direction::Forward), (index, Direction::Backward)])
+        {
             let rows = |store: &Store| {
                 owned(store.reader(EVENTS).index_range(index, Unbounded, Unbounded, direction))
             };
@@ -181,19 +185,20 @@ fn sweep_finds_exactly_the_expired_disk_rows() {
         let mut expired = 0;
 
         for now in 0..200 {
-            for n in 0..4 {
-                insert(&mut store, table, &format!("{now}.{n}"), now + random.random_range(-9..40))
+            for number in 0..4 {
+                insert(&mut store, table, &format!("{now}.{number}"), now + random.random_range(-9..40));
             }
 
             flusher.step(&mut store);
             let mark = store.mark();
-            let mut has_more = true;
-            while has_more {
-                let rows;
-                (rows, has_more) = store.sweep_disk(table, &mut cursor, now, 3);
+            loop {
+                let (rows, has_more) = store.sweep_disk(table, &mut cursor, now, 3);
                 assert!(rows.len() <= 3 && rows.iter().all(|row| row.as_ref().integer(0, 8) < now));
                 assert!(rows.iter().all(|row| dynamic::delete_row(&mut store, table, row.as_ref()).unwrap()));
                 expired += rows.len();
+                if !has_more {
+                    break;
+                }
             }
 
             assert!(store.reader(table).disk_rows().all(|row| row.row().integer(0, 8) >= now));
@@ -246,7 +251,7 @@ fn scattered_updates_do_not_pin_whole_histories() {
     let (mut store, flusher) = spilled_events(10);
     let changes: Vec<_> = (1000..1010)
         .map(|at| {
-            let [old, new] = [1, 2].map(|n| row(&store, &(at % 10).to_string(), at, n, "secret"));
+            let [old, new] = [1, 2].map(|number| row(&store, &(at % 10).to_string(), at, number, "secret"));
             dynamic::RowChange { old, new: Some(new) }
         })
         .collect();
@@ -258,16 +263,16 @@ fn scattered_updates_do_not_pin_whole_histories() {
 #[test]
 fn bulk_deletes_read_segments_and_later_reads_skip_them() {
     let (mut store, flusher) = spilled_events(1);
-    let kept = [1500, 1499, 1497, 700];
+    let retained = [1500, 1499, 1497, 700];
     let reads = flusher.disk.reads();
-    for at in (0..2000).filter(|at| !kept.contains(at)) {
+    for at in (0..2000).filter(|at| !retained.contains(at)) {
         delete(&mut store, at);
     }
 
     assert!(flusher.disk.reads() - reads < 2500, "{}", flusher.disk.reads() - reads);
 
     let times = visited(&store, "0", 2000).into_iter().map(|row| row.integer(0, 8));
-    assert_eq!((Vec::from_iter(times), total(&store, None, "0", [0, 2000])), (kept.repeat(2), 4));
+    assert_eq!((Vec::from_iter(times), total(&store, None, "0", [0, 2000])), (retained.repeat(2), 4));
 
     insert(&mut store, EVENTS, "0", 2000);
     let hits = flusher.cache.stats().hits;
@@ -278,8 +283,8 @@ fn bulk_deletes_read_segments_and_later_reads_skip_them() {
 #[test]
 fn cached_rows_are_compact() {
     let (store, flusher) = spilled_events(5);
-    for k in 0..5 {
-        assert_eq!(store.history_bytes(EVENTS, &key(&k.to_string())).len(), 400);
+    for number in 0..5 {
+        assert_eq!(store.history_bytes(EVENTS, &key(&number.to_string())).len(), 400);
     }
     assert!(flusher.cache.stats().bytes < store.memory()[0].disk_bytes + 8 * 2000);
 }
@@ -350,7 +355,7 @@ fn cache_is_bounded_and_survives_flushes() {
 
 #[test]
 fn totals_of_disk_rows_are_limited_by_the_cache_capacity() {
-    for (capacity_bytes, is_kept) in [(1 << 20, true), (100, false)] {
+    for (capacity_bytes, is_cached) in [(1 << 20, true), (100, false)] {
         let mut store = new_store();
         let mut flusher = Flusher::new(0);
         for at in 0..500 {
@@ -360,7 +365,7 @@ fn totals_of_disk_rows_are_limited_by_the_cache_capacity() {
         assert_eq!(total(&store, None, "a", [0, 499]), 499);
         flusher.cache.set_capacity(capacity_bytes);
         flusher.spill(&mut store);
-        assert_eq!(store.memory()[0].index_bytes > new_store().memory()[0].index_bytes, is_kept);
+        assert_eq!(store.memory()[0].index_bytes > new_store().memory()[0].index_bytes, is_cached);
         assert_eq!(total(&store, None, "a", [9, 499]), 490);
     }
 }
@@ -442,7 +447,7 @@ fn deleted_and_dropped_data_leaves_the_disk() {
             entries
                 .iter()
                 .flat_map(|(key, value)| key.windows(6).chain(value.windows(6)))
-                .any(|it| it == b"secret")
+                .any(|window| window == b"secret")
         };
         assert!(has_secret(&mut store));
 
@@ -500,9 +505,9 @@ fn tiered_tables_of_version_1_load_and_corruption_never_panics() {
     assert_eq!(load(&golden[..golden.len() - 1]), None, "the last stamp is missing");
 
     for (line, (_, bytes)) in golden.iter().enumerate() {
-        for at in 1..bytes.len() {
+        for offset in 1..bytes.len() {
             let mut corrupt = golden.clone();
-            corrupt[line].1[at] ^= 1 << (at % 7);
+            corrupt[line].1[offset] ^= 1 << (offset % 7);
             load(&corrupt);
         }
     }
