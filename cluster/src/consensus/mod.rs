@@ -481,10 +481,7 @@ impl Consensus {
             actions.events.push(LogEvent::ReadIndexConfirmed(number));
         }
 
-        for mut message in messages.drain(..) {
-            message.add_checksums();
-            actions.frames.push((message.to(), Frame::Raft(message)));
-        }
+        actions.frames.extend(messages.drain(..).map(|message| (message.to(), Frame::Raft(message))));
     }
 
     /// Returns whether `member` is this node or has sent a heartbeat recently.

@@ -20,7 +20,13 @@ pub(crate) fn add(entry: &mut Entry) {
     }
 }
 
-/// Returns whether the entry has a checksum that does not match.
+/// Returns whether the entry has a matching checksum, as every entry from a peer must.
+pub(crate) fn is_valid(entry: &Entry) -> bool {
+    entry.context[..] == compute(entry)
+}
+
+/// Returns whether the entry has a checksum that does not match. A local entry has none if Raft, a standalone
+/// node or a restore created it.
 pub(crate) fn is_corrupt(entry: &Entry) -> bool {
-    !entry.context.is_empty() && entry.context[..] != compute(entry)
+    !entry.context.is_empty() && !is_valid(entry)
 }

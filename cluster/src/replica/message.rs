@@ -82,11 +82,13 @@ impl RaftMessage {
         self.0.entries.iter().map(|entry| entry.data.len()).sum()
     }
 
-    /// Adds checksums to the entries that have none because Raft created them or they were read from disk.
-    pub(crate) fn add_checksums(&mut self) {
-        for entry in self.0.entries.iter_mut() {
+    /// Wraps a message for sending. Adds checksums to the entries that have none yet, such as those that Raft
+    /// created or that were read from disk.
+    pub(super) fn outgoing(mut message: Message) -> Self {
+        for entry in message.entries.iter_mut() {
             checksum::add(entry);
         }
+        Self(message)
     }
 
     /// Returns whether this message requests that the recipient take over as leader.
@@ -152,7 +154,7 @@ impl RaftMessage {
         if message.index > INDEX_MAX {
             return reject("the index is out of range");
         }
-        if message.entries.iter().any(checksum::is_corrupt) {
+        if !message.entries.iter().all(checksum::is_valid) {
             return reject("an entry does not match its checksum; check the network and both nodes' memory");
         }
 

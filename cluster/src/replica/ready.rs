@@ -57,7 +57,7 @@ impl Replica {
             return false;
         }
 
-        out.messages.extend(self.released.messages.drain(..).map(RaftMessage));
+        out.messages.extend(self.released.messages.drain(..).map(RaftMessage::outgoing));
         let committed = std::mem::take(&mut self.released.committed);
         self.deliver(committed, out);
         true
@@ -104,7 +104,7 @@ impl Replica {
             // Everything is durable, so nothing has to wait.
             self.node.on_persist_ready(number);
             debug_assert!(first_change.is_none(), "a membership change waits for its append");
-            out.messages.extend(messages.into_iter().chain(persisted_messages).map(RaftMessage));
+            out.messages.extend(messages.into_iter().chain(persisted_messages).map(RaftMessage::outgoing));
             self.deliver(committed, out);
             return;
         };
@@ -115,7 +115,7 @@ impl Replica {
         let can_send_now =
             |message: &Message| !hold_messages && message.msg_type == MessageType::MsgHeartbeatResponse;
         let (immediate, deferred): (Vec<_>, Vec<_>) = persisted_messages.into_iter().partition(can_send_now);
-        out.messages.extend(immediate.into_iter().map(RaftMessage));
+        out.messages.extend(immediate.into_iter().map(RaftMessage::outgoing));
         last.messages.extend(deferred);
 
         if hold_messages {
@@ -123,7 +123,7 @@ impl Replica {
             // the vote.
             last.messages.extend(messages);
         } else {
-            out.messages.extend(messages.into_iter().map(RaftMessage));
+            out.messages.extend(messages.into_iter().map(RaftMessage::outgoing));
         }
 
         // Entries are delivered in order, so all that follow a held entry must wait too.

@@ -439,11 +439,16 @@ fn invalid_messages_are_rejected() {
     misaddressed.0.to = 2;
     let mut gap = message_of(MessageType::MsgAppend);
     gap.0.entries = vec![Entry { index: 9, ..Entry::default() }].into();
+    checksum::add(&mut gap.0.entries[0]);
+
+    let mut no_checksum = message_of(MessageType::MsgAppend);
+    no_checksum.0.entries = vec![Entry { index: 1, term: 1, ..Entry::default() }].into();
+
     let mut overflowing = message_of(MessageType::MsgAppend);
     overflowing.0.index = u64::MAX;
     overflowing.0.entries = vec![Entry::default()].into();
 
-    for message in [no_term, misaddressed, gap, overflowing] {
+    for message in [no_term, misaddressed, gap, no_checksum, overflowing] {
         assert!(matches!(rejected(&mut peers[0], message), MessageError::Rejected { .. }));
     }
 
