@@ -110,13 +110,12 @@ impl<'a> Measurements<'a> {
         }
 
         self.comparison.add(&sample, evaluation.outcome, &evaluation.action, &evaluation.rules);
+
         // A file has only the action of a decision.
         let is_from_file = *original == import::evaluation_of(policy, Cow::from(&*original.action));
-        self.differing += u64::from(if is_from_file {
-            evaluation.action != original.action
-        } else {
-            evaluation != original
-        });
+        let differs =
+            if is_from_file { evaluation.action != original.action } else { evaluation != original };
+        self.differing += u64::from(differs);
     }
 }
 
@@ -189,7 +188,7 @@ impl Backtest<'_> {
     }
 
     fn tally<'p>(&self, policy: &'p Policy, scratch: &Rc<dyn Scratch>) -> PolicyResults<'p> {
-        let active = self.active.get(self.pack, &policy.id.name).filter(|_| !self.reinstates);
+        let active = if self.reinstates { None } else { self.active.get(self.pack, &policy.id.name) };
         let demoted = active
             .iter()
             .flat_map(|known| guards::demoted_in(&policy.logic, known))
@@ -209,6 +208,7 @@ impl Backtest<'_> {
     ) -> bool {
         let Some(candidate) = self.candidate else { return false };
         let key_of = |table: &TableDef| table.partition_column.map(|key| table.columns[key].name.clone());
+
         let mut shared_rows = shared.lists.len();
         for id in tables_read(policies).into_iter().chain(policies.iter().map(|policy| policy.event.table)) {
             let Some(known) = snapshot.catalog().find(&candidate.table(id).name) else { continue };
@@ -217,7 +217,9 @@ impl Backtest<'_> {
             if key_of(snapshot.catalog().table(known)) != key_of(candidate.table(id)) {
                 return false;
             }
-            shared_rows += if snapshot.catalog().is_replicated(known) { snapshot.count(known) } else { 0 };
+            if snapshot.catalog().is_replicated(known) {
+                shared_rows += snapshot.count(known);
+            }
         }
 
         let repeated_rows = shared_rows * (snapshot.snapshots.len() - 1);
@@ -254,10 +256,13 @@ impl Backtest<'_> {
         let readers: Vec<&Policy> = policies.iter().copied().chain(historical.values().flatten()).collect();
         sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
         let reads_labels = readers.iter().any(|policy| !policy.sources.labeled.is_empty());
+
         gaps.stored += chronology.count;
         gaps.imported += chronology.imported;
         gaps.has_events_in_period |= !chronology.rulesets.is_empty();
-        gaps.without_label_time += if reads_labels { chronology.without_label_time } else { 0 };
+        if reads_labels {
+            gaps.without_label_time += chronology.without_label_time;
+        }
 
         let labels = LabelSchedule::new(snapshot, &chronology, reads_labels, progress)?;
         Ok(Replay { chronology, historical, sandbox, labels, reads_labels })
@@ -271,7 +276,10 @@ impl Backtest<'_> {
         chronology: &Chronology<'_>,
     ) -> Vec<tollgate_rules::model::ListUse> {
         let listed_us = |name: &str, wanted: &str| {
-            let is_match = |change: &Change<'_>| matches!(*change, Change::List { list, entry, .. } if (list, entry) == (name, wanted));
+            let is_match = |change: &Change<'_>| match *change {
+                Change::List { list, entry, .. } => list == name && entry == wanted,
+                _ => false,
+            };
             chronology.changes.iter().find(|(_, change)| is_match(change)).map(|(at_us, _)| *at_us)
         };
         let mut lists: Vec<_> = policies.iter().flat_map(|policy| policy.sources.lists.clone()).collect();
@@ -290,6 +298,10 @@ impl Backtest<'_> {
         snapshot: &HistorySnapshot<'_>,
         chronology: &Chronology<'_>,
     ) -> Result<FxHashMap<Ruleset, Vec<Policy>>, Abort> {
+        if self.candidate.is_some() {
+            return Ok(FxHashMap::default());
+        }
+
         let compile = |ruleset: &Ruleset| {
             let error = || {
                 Abort::user(format!(
@@ -302,7 +314,7 @@ impl Backtest<'_> {
             Ok((*ruleset, policies.into_iter().filter(Policy::stores_decisions).collect()))
         };
 
-        chronology.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
+        chronology.rulesets.iter().map(compile).collect()
     }
 
     pub(crate) fn result(&self, tallies: Vec<Measurements<'_>>) -> BacktestResult {
@@ -319,7 +331,9 @@ impl Backtest<'_> {
 
             comparison.after.include(policy);
             let expected = self.expected_declines(policy, &comparison);
-            guards.extend((!expected.is_empty()).then(|| (policy.id.name.clone(), expected)));
+            if !expected.is_empty() {
+                guards.insert(name.clone(), expected);
+            }
 
             policies.push(PolicyBacktest {
                 comparison: comparison.result(),
@@ -366,7 +380,8 @@ impl Replay<'_> {
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
         let mut changes = changes.iter().peekable();
         let mut labels = LabelReplay::new(&self.labels, &policies);
-        let mut decisions = chronology.decisions().take_while(|it| Some(it.position) <= *end).peekable();
+        let mut decisions =
+            chronology.decisions().take_while(|decision| Some(decision.position) <= *end).peekable();
         let mut left = chronology.count;
 
         while decisions.peek().is_some() {
@@ -407,7 +422,7 @@ impl Sandbox {
         const EXTENT: Extent = Extent { newest_rows: 32, has_strings: false };
 
         let mut rows = RowPrefetch::default();
-        for decision in next.iter() {
+        for decision in next {
             prefetch_bytes(&decision.entry);
         }
 
@@ -432,7 +447,7 @@ impl Sandbox {
     ) -> Result<(), Abort> {
         progress.begin("reading other rows", None);
         let read = tables_read(policies);
-        let written = BTreeSet::from_iter(policies.iter().map(|it| it.event.table));
+        let written = BTreeSet::from_iter(policies.iter().map(|policy| policy.event.table));
         for &id in read.union(&written) {
             let Some(source) = snapshot.catalog().find(&self.store.catalog().table(id).name) else {
                 continue;
@@ -451,13 +466,14 @@ impl Sandbox {
 
             let rows = snapshot.rows(source);
             let source = snapshot.catalog().table(source);
-            if policies.iter().flat_map(|policy| &policy.sources.labeled).any(|it| it.path.table == id) {
+            if policies.iter().flat_map(|policy| &policy.sources.labeled).any(|read| read.path.table == id) {
                 gaps.copied_labels.insert(source.name.clone());
             }
 
             let target = self.store.catalog().table(id).visible().to_vec();
             let columns: Vec<_> = target.iter().map(|column| (source.column(&column.name), column)).collect();
             let mut wanted = undecided.as_ref().map(|rows| rows.iter().peekable());
+
             for (index, row) in (0..).zip(rows) {
                 progress.step()?;
                 if wanted.as_mut().is_some_and(|rows| rows.next_if(|(key, _)| *key == [index]).is_none()) {
@@ -480,7 +496,9 @@ impl Sandbox {
         let tables = &policies[0].sources.system_tables;
         let tx = &mut tables.tx(&mut self.store, at);
         match *change {
-            Change::Unlist { list, entry } => _ = tx.tollgate_lists().delete(list, entry)?,
+            Change::Unlist { list, entry } => {
+                tx.tollgate_lists().delete(list, entry)?;
+            }
             Change::List { list, entry, until } => {
                 tx.tollgate_lists().upsert(TollgateLists {
                     list,
@@ -494,7 +512,7 @@ impl Sandbox {
             Change::Revocation(entry) => {
                 // Match by timestamp and decision, because renaming a rule changes its entry IDs.
                 let has_same_origin = |other: &TollgateLedgersRef<'_>| {
-                    (other.at(), other.decision()) == (entry.at(), entry.decision())
+                    other.at() == entry.at() && other.decision() == entry.decision()
                 };
                 let all = ledgers::entries(
                     tx.store(),
@@ -512,7 +530,9 @@ impl Sandbox {
             }
             // Ignore duplicate-key errors. If the entry came from a delayed rule that is no longer delayed,
             // the replayed decision has already added it.
-            Change::LedgerEntry(row) => _ = self.store.insert(tables.table_id(TollgateLedgers::ID), row),
+            Change::LedgerEntry(row) => {
+                let _ = self.store.insert(tables.table_id(TollgateLedgers::ID), row);
+            }
         }
 
         self.commit();

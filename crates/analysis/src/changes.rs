@@ -65,18 +65,18 @@ pub struct BacktestDecision {
 }
 
 impl ChangedDecision {
-    fn of(event: &Replayed<'_>) -> Option<ChangedDecision> {
+    fn from_event(event: &Replayed<'_>) -> Option<ChangedDecision> {
         let Replayed { policy, id, decision, label, evaluation, .. } = *event;
         let before = Some(&decision.evaluation).filter(|before| before.outcome != Outcome::None);
-        let side = |it: &Evaluation<'_>| BacktestDecision {
-            action: it.action.to_string(),
-            outcome: outcome_name(it.outcome).to_owned(),
-            score: it.score.filter(|score| *score >= 0),
-            rules: it.rules.iter().map(ToString::to_string).collect(),
+        let side = |evaluation: &Evaluation<'_>| BacktestDecision {
+            action: evaluation.action.to_string(),
+            outcome: outcome_name(evaluation.outcome).to_owned(),
+            score: evaluation.score.filter(|score| *score >= 0),
+            rules: evaluation.rules.iter().map(ToString::to_string).collect(),
         };
 
         let is_changed =
-            before.map_or(evaluation.outcome != Outcome::Accept, |it| it.action != evaluation.action);
+            before.map_or(evaluation.outcome != Outcome::Accept, |before| before.action != evaluation.action);
         let text = |position: usize| text_of(&decision.event[position]).map(String::from);
 
         is_changed.then(|| ChangedDecision {
@@ -121,7 +121,7 @@ impl ChangeFilter {
             && self
                 .before
                 .as_ref()
-                .is_none_or(|action| before.as_ref().is_some_and(|it| it.action == *action))
+                .is_none_or(|action| before.as_ref().is_some_and(|before| before.action == *action))
             && self.after.as_ref().is_none_or(|action| *action == after.action)
             && self.rule.as_ref().is_none_or(has_rule)
             && self.entity.as_ref().is_none_or(|entity| *entity == change.entity)
@@ -159,7 +159,9 @@ impl ChangeLog {
             }
 
             scanned_bytes += value.len();
-            found.extend(is_match.then_some(change));
+            if is_match {
+                found.push(change);
+            }
         }
 
         Ok((found, None))
@@ -201,20 +203,23 @@ impl Backtest<'_> {
         baseline: Baseline,
         stores_changes: bool,
     ) -> Result<(BacktestResult, Option<ChangeLog>), Abort> {
-        let active =
-            (baseline == Baseline::Active).then(|| self.replay_active(snapshot, progress)).transpose()?;
+        let active = match baseline {
+            Baseline::Active => Some(self.replay_active(snapshot, progress)?),
+            Baseline::Recorded => None,
+        };
+
         let mut changes = stores_changes.then(|| Sorter::new(&snapshot.scratch));
         let result =
             self.replay(snapshot, progress, false, &mut |event, measurements: &mut Measurements<'_>| {
                 let bytes = active.as_ref().and_then(|active| active.get(event_key(event)));
                 let replaced = bytes.as_deref().map(StoredDecision::read).transpose()?;
-                let replaced =
-                    replaced.map(|it| StoredDecision { evaluation: it.evaluation, ..event.decision.clone() });
+                let replaced = replaced
+                    .map(|stored| StoredDecision { evaluation: stored.evaluation, ..event.decision.clone() });
                 let event = Replayed { decision: replaced.as_ref().unwrap_or(event.decision), ..*event };
 
                 measurements.record(&event);
                 if let Some(changes) = &mut changes
-                    && let Some(change) = ChangedDecision::of(&event)
+                    && let Some(change) = ChangedDecision::from_event(&event)
                 {
                     let json = serde_json::to_vec(&change).expect("a change has no maps");
                     changes.insert([!ordered(event.decision.at_us), !changes.inserts()], &[&json]);

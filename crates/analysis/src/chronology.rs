@@ -78,9 +78,10 @@ impl PastDecision<'_> {
     /// Returns the key tag of the first entity, for prefetching.
     pub(crate) fn key_tag(&self, policy: &Policy) -> Result<KeyTag, Abort> {
         let key = &DecisionHeader::read(self.bytes())?.value_at(&policy.event, policy.home())?;
-        Ok(key
-            .as_integer()
-            .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer))
+        Ok(match key.as_integer() {
+            Some(number) => KeyTag::of_integer(number),
+            None => KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)),
+        })
     }
 
     /// Reconstructs the row, with both timestamp columns set to zero.
@@ -129,7 +130,7 @@ impl EventDigest {
     pub(crate) fn add(&mut self, fingerprint: (i64, u64)) {
         // Avoid the Fx hasher here: a sum of Fx hashes stays the same when two events swap their timestamps.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(fingerprint);
-        self.count = self.count + 1;
+        self.count += 1;
         self.sum = self.sum.wrapping_add(hash);
     }
 }
@@ -148,12 +149,12 @@ pub(crate) fn event_fingerprint(policy: &Policy, at_us: i64, key: &Value) -> (i6
 /// must not starve live decisions.
 fn paced<T, K: Ord>(progress: &mut dyn Progress, key: impl Fn(&T) -> K) -> impl FnMut(&T, &T) -> Ordering {
     let mut comparisons = 0_u8;
-    move |one, other| {
+    move |left, right| {
         comparisons = comparisons.wrapping_add(1);
         if comparisons == 0 {
             progress.pace();
         }
-        key(one).cmp(&key(other))
+        key(left).cmp(&key(right))
     }
 }
 
@@ -184,20 +185,25 @@ impl<'v> Chronology<'v> {
                 let lacks_time = !labels.is_empty() && labels.iter().all(|label| label.known_us.is_none());
                 chronology.without_label_time += usize::from(import.is_some() && lacks_time);
 
-                let (decided_us, is_in_period) = match import.filter(|_| is_verification) {
-                    Some(import) => (if import.is_adopted { 0 } else { import.imported_us }, false),
-                    None => (row.at(), period.contains(&decision.at_us)),
+                let (decided_us, is_in_period) = match import {
+                    Some(import) if is_verification => {
+                        (if import.is_adopted { 0 } else { import.imported_us }, false)
+                    }
+                    _ => (row.at(), period.contains(&decision.at_us)),
                 };
+
                 let key = &decision.value_at(&policy.event, policy.home())?;
                 let fingerprint = event_fingerprint(policy, decision.at_us, key);
-
                 chronology.digests.entry(policy.event.table).or_default().add(fingerprint);
-                chronology.rulesets.extend(is_in_period.then_some(decision.ruleset));
 
                 // Live decisions with equal timestamps share no partition, so their order does not matter.
-                let origin = import.map_or([0; 2], |it| [it.imported_us, it.position.into()].map(ordered));
+                let origin =
+                    import.map_or([0; 2], |import| [import.imported_us, import.position.into()].map(ordered));
                 let position = [ordered(decided_us), origin[0], origin[1], decisions.inserts()];
-                chronology.end = chronology.end.max(is_in_period.then_some(position));
+                if is_in_period {
+                    chronology.rulesets.insert(decision.ruleset);
+                    chronology.end = chronology.end.max(Some(position));
+                }
 
                 let fields = [number as u16, index, is_in_period.into()].map(u16::to_le_bytes);
                 decisions.insert(position, &[fields.as_flattened(), strings]);
@@ -258,9 +264,15 @@ impl<'v> SharedHistory<'v> {
         let writes = ledgers
             .map(|entry| entry.decision().map(|_| entry.at()))
             .chain(listings(snapshot).map(|listing| listing.decision.map(|_| listing.at_us)));
-        let times_us: FxHashSet<i64> = writes.inspect(|_| progress.pace()).flatten().collect();
-        let mut shared = SharedHistory::default();
+        let mut times_us = FxHashSet::default();
+        for written_us in writes {
+            progress.pace();
+            if let Some(written_us) = written_us {
+                times_us.insert(written_us);
+            }
+        }
 
+        let mut shared = SharedHistory::default();
         if !times_us.is_empty() {
             snapshot.visit(snapshot.tables.table_id(TollgateDecisions::ID), false, progress, |row| {
                 let row = TollgateDecisionsRef::from(row);
@@ -332,7 +344,7 @@ mod tests {
 
     fn digest(fingerprints: &[(i64, u64)]) -> EventDigest {
         let mut digest = EventDigest::default();
-        for fingerprint in fingerprints.iter() {
+        for fingerprint in fingerprints {
             digest.add(*fingerprint);
         }
         digest

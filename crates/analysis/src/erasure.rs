@@ -190,7 +190,7 @@ pub fn search(
     let spellings = normalized.chain([first.literal_key(key).or_else(|_| first.key(key))?]);
     let columns = KeyColumns::new(&paths);
     for key in BTreeSet::from_iter(spellings.map(|key| key.to_string())) {
-        let word = Some(key.clone()).filter(|key| is_searchable_in_reasons(key, pack));
+        let word = is_searchable_in_reasons(&key, pack).then(|| key.clone());
         let mut search = Search { snapshot, progress: &mut *progress, key, word, matches };
         search.tables(pack, &columns)?;
 
@@ -243,12 +243,16 @@ impl Search<'_, '_> {
                 let is_match = |row: RowRef<'_>| {
                     let value = |column| column_value(table, row, column);
                     columns.iter().any(|column| is_key(&value(*column), &key))
-                        || (0..texts)
-                            .any(|at| matches!(value(at), Value::Varchar(text) if has_word(&text, &key)))
+                        || (0..texts).any(
+                            |column| matches!(value(column), Value::Varchar(text) if has_word(&text, &key)),
+                        )
                 };
 
                 // A copy can outlive its source row, because each table expires at its own pace.
-                [id].into_iter().chain(catalog.copies_of(id)).try_for_each(|id| self.table(id, is_match))?;
+                self.table(id, is_match)?;
+                for copy in catalog.copies_of(id) {
+                    self.table(copy, is_match)?;
+                }
                 if table.is_stream() {
                     self.groups(id, &columns)?;
                 }
@@ -264,11 +268,13 @@ impl Search<'_, '_> {
         for (id, table) in (0..).zip(&self.snapshot.catalog().tables) {
             let TableKind::View(view) = &table.kind else { continue };
             let is_key_group =
-                |group: &GroupExpr| matches!(group, GroupExpr::Column(at) if columns.contains(at));
+                |group: &GroupExpr| matches!(group, GroupExpr::Column(index) if columns.contains(index));
             let groups: Vec<usize> =
-                (0..view.groups.len()).filter(|at| is_key_group(&view.groups[*at])).collect();
+                (0..view.groups.len()).filter(|index| is_key_group(&view.groups[*index])).collect();
             if view.source == stream && !groups.is_empty() {
-                self.table(id, |row| groups.iter().any(|at| is_key(&column_value(table, row, *at), &key)))?;
+                self.table(id, |row| {
+                    groups.iter().any(|group| is_key(&column_value(table, row, *group), &key))
+                })?;
             }
         }
 
@@ -293,7 +299,8 @@ impl Search<'_, '_> {
             entries.extend(forms.map(|entry| (&list.name, entry)));
         }
 
-        let is_key = |list: &str, entry: &str| entries.iter().any(|(its, own)| *its == list && own == entry);
+        let is_key =
+            |list: &str, entry: &str| entries.iter().any(|(name, form)| *name == list && form == entry);
         self.table(self.snapshot.tables.table_id(TollgateLists::ID), |row| {
             let row = TollgateListsRef::from(row);
             let is_by_decision =
@@ -318,8 +325,9 @@ impl Search<'_, '_> {
         let key_values = |policy: &Policy| {
             let columns =
                 columns.positions(policy.event.table, self.snapshot.catalog().table(policy.event.table));
-            let is_key =
-                |value: &usize| policy.event.column_of(*value).is_some_and(|at| columns.contains(&at));
+            let is_key = |value: &usize| {
+                policy.event.column_of(*value).is_some_and(|column| columns.contains(&column))
+            };
             (0..policy.event.names.len()).filter(is_key).collect::<Vec<_>>()
         };
 
@@ -343,8 +351,9 @@ impl Search<'_, '_> {
                     None => continue,
                 };
 
-                for (policy, value) in
-                    candidates.iter().flat_map(|(policy, all)| all.iter().map(move |it| (policy, *it)))
+                for (policy, value) in candidates
+                    .iter()
+                    .flat_map(|(policy, values)| values.iter().map(move |value| (policy, *value)))
                 {
                     if is_key(&decision.value_at(&policy.event, value)?, &self.key)
                         && (is_own || retention::belongs_to_table(&policy.event, row.id(), &decision))
@@ -409,8 +418,9 @@ impl Search<'_, '_> {
             let is_subject = data["entity"] == entity && data["entity_key"] == clip(&key);
 
             // Another customer's decision can have the same ID.
-            let id = data["decision_id"].as_str().and_then(parse_id).filter(|_| data["entity"] != entity);
-            id.is_some_and(|id| ids.contains(&id))
+            let id = data["decision_id"].as_str().and_then(parse_id);
+            let is_by_decision = data["entity"] != entity && id.is_some_and(|id| ids.contains(&id));
+            is_by_decision
                 || data["pack"] == pack && (is_subject || mentions(data["reasons"].as_str(), word.as_deref()))
         };
 
@@ -514,17 +524,18 @@ impl Search<'_, '_> {
                 }
 
                 if !is_undeletable {
-                    let [fixed, tail] = [row.fixed, row.tail].map(Bytes::copy_from_slice);
                     matches.rows.push(MatchedRow {
                         partition: (!is_replicated).then_some(partition),
                         table,
-                        fixed,
-                        tail,
+                        fixed: Bytes::copy_from_slice(row.fixed),
+                        tail: Bytes::copy_from_slice(row.tail),
                     });
                 }
             }
 
-            if let Some(index) = last_index.filter(|_| definition.is_stream()) {
+            if definition.is_stream()
+                && let Some(index) = last_index
+            {
                 let offset = view.stream_bounds(table).0 + index;
                 matches.stream_ends.push(MatchedStreamRow { partition, stream: table, offset });
             }
@@ -537,8 +548,8 @@ impl Search<'_, '_> {
 /// Returns everything in a response that parses as a length-prefixed string. This works for the response
 /// layout of any policy version.
 fn embedded_strings(reply: &[u8]) -> impl Iterator<Item = &str> {
-    (0..reply.len()).filter_map(|at| {
-        let (length, rest) = reply[at..].split_first_chunk()?;
+    (0..reply.len()).filter_map(|offset| {
+        let (length, rest) = reply[offset..].split_first_chunk()?;
         str::from_utf8(rest.get(..u32::from_be_bytes(*length) as usize)?).ok()
     })
 }
@@ -549,15 +560,17 @@ fn mentions(reason: Option<&str>, word: Option<&str>) -> bool {
 
 /// Returns whether `text` contains `word` as a whole word.
 fn has_word(text: &str, word: &str) -> bool {
-    text.match_indices(word).any(|(at, _)| {
-        !text[..at].ends_with(char::is_alphanumeric)
-            && !text[at + word.len()..].starts_with(char::is_alphanumeric)
+    text.match_indices(word).any(|(start, _)| {
+        !text[..start].ends_with(char::is_alphanumeric)
+            && !text[start + word.len()..].starts_with(char::is_alphanumeric)
     })
 }
 
 fn check_schema(store: &Store, fingerprint: u32) -> Result<(), Abort> {
-    let is_same = store.fingerprint() == fingerprint;
-    is_same.then_some(()).ok_or_else(|| Abort::user("the schema changed during the erasure; try again"))
+    if store.fingerprint() != fingerprint {
+        return Err(Abort::user("the schema changed during the erasure; try again"));
+    }
+    Ok(())
 }
 
 fn is_key(value: &Value, key: &str) -> bool {
@@ -569,7 +582,7 @@ pub(crate) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
     for (partition, store) in (0..).zip(tx.stores()) {
         check_schema(store, call.fingerprint)?;
         for matched in
-            call.matches.iter().filter(|matched| matched.partition.is_none_or(|its| its == partition))
+            call.matches.iter().filter(|matched| matched.partition.is_none_or(|owner| owner == partition))
         {
             let row = RowRef { fixed: &matched.fixed, tail: &matched.tail };
             cases::before_delete(store, matched.table, [row], now_us)?;
@@ -578,7 +591,9 @@ pub(crate) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
     }
 
     let tables = SystemTables::new(tx.stores()[0].catalog());
-    for matched in call.matches.iter().filter(|it| it.table == tables.table_id(TollgateDecisions::ID)) {
+    for matched in
+        call.matches.iter().filter(|matched| matched.table == tables.table_id(TollgateDecisions::ID))
+    {
         let decision = TollgateDecisionsRef::from(RowRef { fixed: &matched.fixed, tail: &matched.tail });
         decision_ids::forget(tx, &tables, &id_of(decision.id()))?;
     }
@@ -591,14 +606,15 @@ pub(crate) fn erase_from_streams(tx: &mut MultiTx<'_>, call: EraseFromStreams) -
     for MatchedStreamRow { partition, stream, offset } in call.matches {
         let store = &mut *tx.stores()[usize::from(partition)];
         check_schema(store, call.fingerprint)?;
+
         let name = &store.catalog().table(stream).name;
         let exporters = call.exporters.iter().filter(|exporter| exporter.stream == *name);
         let positions =
             exporters.map(|exporter| exports::position(store, &exporter.export, name).unwrap_or(0));
         let positions = positions.chain(exports::slowest_webhook(store, name));
         let first_offset = positions.fold(offset + 1, u64::min);
-        let before = store.stream_bounds(stream).0;
 
+        let before = store.stream_bounds(stream).0;
         store.trim_stream(stream, first_offset);
         rows += first_offset.saturating_sub(before);
     }

@@ -60,6 +60,7 @@ impl ImportedEvent {
             policy.event.id.and_then(|id| text_of(&event.values[id])).map(|id| policy.event.decision_id(&id));
         let occurrence = id.is_none().then_some(0);
         let id = id.unwrap_or_else(|| content_hash(&policy.event, &event.values));
+
         let decision = StoredDecision {
             policy: Cow::from(&policy.id.name),
             pack: Cow::from(&policy.id.pack),
@@ -90,7 +91,7 @@ fn computable<'p>(policy: &'p Policy, source: &ColumnSource) -> Option<&'p Compu
 /// Returns the key and value of each [`computable`] column.
 fn computed_values(policy: &Policy, event: &PastEvent<'_>) -> Result<Vec<(i64, Value)>, Abort> {
     let outputs: Vec<_> =
-        policy.event.column_sources.iter().filter_map(|it| computable(policy, it)).collect();
+        policy.event.column_sources.iter().filter_map(|source| computable(policy, source)).collect();
     if outputs.is_empty() {
         return Ok(Vec::new());
     }
@@ -103,12 +104,14 @@ fn computed_values(policy: &Policy, event: &PastEvent<'_>) -> Result<Vec<(i64, V
 
 /// Hashes an event's values. Adding or reordering columns does not change the result.
 fn content_hash(table: &EventTable, values: &[Value]) -> DecisionId {
-    let given = table.identifying_values().filter(|at| table.defaults.get(*at) != Some(&values[*at]));
-    let mut given = Vec::from_iter(given.map(|at| (&table.names[at], values[at].to_string())));
-    given.sort_unstable();
+    let positions =
+        table.identifying_values().filter(|&index| table.defaults.get(index) != Some(&values[index]));
+    let mut fields: Vec<_> =
+        positions.map(|index| (&table.names[index], values[index].to_string())).collect();
+    fields.sort_unstable();
 
     let mut text = String::new();
-    for (name, value) in given {
+    for (name, value) in fields {
         write!(text, "{name} {} {value}", value.len()).expect("writing to a String cannot fail");
     }
 
@@ -167,12 +170,13 @@ system_call! {
 /// Returns the named policy if it can import events.
 pub fn target<'p>(policies: &'p Policies, name: &PolicyName) -> Result<&'p Policy, Abort> {
     let policy = policies.find(name)?;
-    policy.stores_decisions().then_some(&**policy).ok_or_else(|| {
-        Abort::user(format!(
+    if !policy.stores_decisions() {
+        return Err(Abort::user(format!(
             "{} stores no decisions; use `tollgate load` for its history",
             policy.id.full_name
-        ))
-    })
+        )));
+    }
+    Ok(policy)
 }
 
 /// Returns a warning if rules read columns from the history that only an evaluation can fill.
@@ -232,24 +236,20 @@ fn import(
         return Ok(None);
     }
 
-    let partitions = &mut Partitions::all(tx, &policy.sources);
+    let mut partitions = Partitions::all(tx, &policy.sources);
     let mut horizon = Horizon::NONE;
-    let results: Vec<_> = call
-        .events
-        .iter()
-        .zip(0..)
-        .map(|(event, position)| {
-            let result =
-                partitions.with_savepoint(|all| import_event(policy, all, event, position, &mut horizon));
-            result.unwrap_or_else(|error| RowResult {
-                status: RowStatus::Rejected,
-                is_labeled: false,
-                error: Some(error.to_string()),
-            })
-        })
-        .collect();
+    let mut results = Vec::with_capacity(call.events.len());
+    for (position, event) in (0..).zip(&call.events) {
+        let result =
+            partitions.with_savepoint(|all| import_event(policy, all, event, position, &mut horizon));
+        results.push(result.unwrap_or_else(|error| RowResult {
+            status: RowStatus::Rejected,
+            is_labeled: false,
+            error: Some(error.to_string()),
+        }));
+    }
 
-    horizon.store(&policy.event.table_name, partitions)?;
+    horizon.store(&policy.event.table_name, &mut partitions)?;
     Ok(Some(results))
 }
 
@@ -269,6 +269,7 @@ fn import_event(
     let id = event.occurrence.map_or(event.id, |nth| table.decision_id(&format!("{} {nth}", hex(&event.id))));
     let home = partitions.index_of(&decision.event[table.home]);
     let label = label_of(policy, event, now_us)?;
+
     if let Some(known) = previous(policy, partitions, home, &id, &decision)? {
         let is_labeled = match label {
             Some((column, record)) => labels::log_label(policy, partitions, (home, &known), column, record)?,
@@ -358,9 +359,9 @@ fn previous(
         // A live decision may have stored its arrival time instead of the caller's time.
         let has_own_time =
             known.decision.extras.import.is_some() || known.decision.at_us != known.decision.decided_us;
-        let mut compared = table.identifying_values().filter(|at| *at != table.time || has_own_time);
+        let mut compared = table.identifying_values().filter(|index| *index != table.time || has_own_time);
 
-        return match compared.find(|at| known.decision.event[*at] != new.event[*at]) {
+        return match compared.find(|index| known.decision.event[*index] != new.event[*index]) {
             Some(position) => Err(conflict(table, position)),
             None => Ok(Some(known)),
         };
@@ -383,10 +384,11 @@ fn loaded_row(
 ) -> Result<Option<RowBuf>, Abort> {
     let definition = store.catalog().table(table.table);
     let values = &decision.event;
-    let differs = |row: RowRef<'_>, at: usize| {
-        table.column_of(at).is_some_and(|column| column_value(definition, row, column) != values[at])
+    let differs = |row: RowRef<'_>, index: usize| {
+        table.column_of(index).is_some_and(|column| column_value(definition, row, column) != values[index])
     };
-    let difference = |row: RowRef<'_>| table.identifying_values().find(|at| differs(row, *at));
+    let difference = |row: RowRef<'_>| table.identifying_values().find(|index| differs(row, *index));
+
     let mut copies = 0;
     let row = labels::find_row(table, store, values, Some(decision.at_us), |row| match occurrence {
         None => table.id.is_some_and(|id| !differs(row, id)),
@@ -396,15 +398,23 @@ fn loaded_row(
         }
     })?;
 
-    row.as_ref().and_then(|row| difference(row.as_ref())).map_or(Ok(row), |at| Err(conflict(table, at)))
+    match row.as_ref().and_then(|row| difference(row.as_ref())) {
+        Some(position) => Err(conflict(table, position)),
+        None => Ok(row),
+    }
 }
 
 /// Copies the action and labels of a loaded row to its new decision.
 fn adopt<'a>(policy: &'a Policy, store: &Store, row: RowRef<'_>, decision: &mut StoredDecision<'a>) {
     let table = store.catalog().table(policy.event.table);
-    let action =
-        policy.event.column_sources.iter().position(|it| *it == ColumnSource::Output(OutputField::Action));
-    if let Some(action) = action.and_then(|at| text_of(&column_value(table, row, at)).map(String::from)) {
+    let action = policy
+        .event
+        .column_sources
+        .iter()
+        .position(|source| *source == ColumnSource::Output(OutputField::Action));
+    if let Some(action) =
+        action.and_then(|column| text_of(&column_value(table, row, column)).map(String::from))
+    {
         decision.evaluation = evaluation_of(policy, action.into());
     }
 
@@ -427,7 +437,9 @@ pub(crate) fn insert_row(
     let at_us = decision.at_us;
     let action = &*decision.evaluation.action;
     Ok(dynamic::insert_columns(store, table.table, at_us, |position, writer| {
-        if let Some(label) = label.filter(|_| table.label == Some(position)) {
+        if let Some(label) = label
+            && table.label == Some(position)
+        {
             return writer.put_value(&label.into());
         }
 

@@ -59,23 +59,26 @@ impl LabelSchedule {
             progress.advance(0)?;
             let header = DecisionHeader::read(past.bytes())?;
             let key @ [high, low, partition] = id_key(&past.id(), past.partition());
-            at_us = if past.is_in_period() { at_us.max(header.at_us) } else { at_us };
+            if past.is_in_period() {
+                at_us = at_us.max(header.at_us);
+            }
 
-            let own = match rows.get([high, low, partition, 0, 0]) {
+            let stored_labels = match rows.get([high, low, partition, 0, 0]) {
                 Some(_) => rows.with_prefix(&key).skip(1).collect::<Vec<_>>(),
                 None if header.extras()?.labels.is_empty() => continue,
                 None => Vec::new(),
             };
 
             let mut decision = StoredDecision::read(past.bytes())?;
+
             // Labels go to the label table only until the decision has a log.
-            let records = own.iter().map(|(_, row)| {
+            let records = stored_labels.iter().map(|(_, row)| {
                 let (fixed, tail) = row.split_at(2 * size_of::<i64>());
                 let row = TollgateLabelsRef::from(RowRef { fixed, tail });
                 LabelRecord::new(row.column_name(), row.label(), row.at())
             });
-
             decision.extras.labels.splice(..0, records);
+
             // A label cannot be written before the event's row.
             let mut after = |position: Position| {
                 let [time, import, index, sequence] = position.max(past.position);
@@ -162,15 +165,19 @@ impl<'a> LabelReplay<'a> {
     /// Writes the labels of one event that are due. Returns false if there are none.
     pub(crate) fn write_next(&mut self, store: &mut Store) -> Result<bool, Abort> {
         let due = self.by_event_time.next_if(|(key, _)| key[0] <= ordered(self.at_us));
-        let due = due.map(|([_, key @ ..], _)| key).or_else(|| {
-            let ([_, _, _, _, key @ ..], _) =
-                self.by_position.next_if(|(key, _)| key[..4] < self.position[..])?;
-            Some(key)
-        });
+        let key = if let Some(([_, key @ ..], _)) = due {
+            key
+        } else if let Some(([_, _, _, _, key @ ..], _)) =
+            self.by_position.next_if(|(key, _)| key[..4] < self.position[..])
+        {
+            key
+        } else {
+            return Ok(false);
+        };
 
-        let Some(key) = due else { return Ok(false) };
         let entry = self.schedule.decisions.get(key).expect("scheduled decisions are stored");
-        self.write(store, &entry).map(|()| true)
+        self.write(store, &entry)?;
+        Ok(true)
     }
 
     /// Returns whether a record counts for the current decision. New rules see a label from the time at which
@@ -201,7 +208,7 @@ impl<'a> LabelReplay<'a> {
             self.horizon.include(decision.at_us, record);
         }
 
-        for records in log.chunk_by(|one, other| one.column == other.column) {
+        for records in log.chunk_by(|left, right| left.column == right.column) {
             let name = &records[0].column;
             if let Some(column) = store.catalog().table(policy.event.table).column(name) {
                 let label = label_at(log.iter().filter(|record| record.is_for(name)), self.at_us);

@@ -135,7 +135,7 @@ impl<'v> HistorySnapshot<'v> {
 
     /// Returns a separate snapshot for each partition, including the replicated tables.
     fn partitions(&self) -> impl Iterator<Item = HistorySnapshot<'v>> {
-        self.snapshots.chunks(1).map(|one| HistorySnapshot::new(one, self.scratch.clone()))
+        self.snapshots.chunks(1).map(|partition| HistorySnapshot::new(partition, self.scratch.clone()))
     }
 
     fn catalog(&self) -> &'v Arc<Catalog> {
@@ -168,14 +168,19 @@ impl<'v> HistorySnapshot<'v> {
 
         self.snapshots_for(table).iter().try_for_each(|snapshot| {
             snapshot.reader(table).visit(&mut |rows| {
-                for row in rows.iter().filter(|_| with_strings) {
-                    prefetch_bytes(row.tail);
+                if with_strings {
+                    for row in rows.iter() {
+                        prefetch_bytes(row.tail);
+                    }
                 }
 
-                rows.chunks(BATCH_ROWS).try_for_each(|rows| {
-                    progress.advance(rows.len() as u64)?;
-                    rows.iter().try_for_each(|row| visit(*row))
-                })
+                for batch in rows.chunks(BATCH_ROWS) {
+                    progress.advance(batch.len() as u64)?;
+                    for row in batch {
+                        visit(*row)?;
+                    }
+                }
+                Ok(())
             })
         })
     }
@@ -221,11 +226,12 @@ impl<'v> HistorySnapshot<'v> {
         let mut labels = Sorter::new(&self.scratch);
         let found = event.label.and(self.catalog().find(&event.table_name)).and_then(|number| {
             let table = self.catalog().table(number);
-            let [id, home] = [event.id?, policy.home()].map(|value| table.column(&event.names[value]));
-            Some((number, table, id?, home?, table.column(&event.label_columns[0].0)?))
+            let id = table.column(&event.names[event.id?])?;
+            let home = table.column(&event.names[policy.home()])?;
+            Some((number, table, id, home, table.column(&event.label_columns[0].0)?))
         });
-
         let Some((number, table, id, home, label)) = found else { return Ok(Labels::default()) };
+
         progress.begin("reading labels", None);
         self.visit(number, true, progress, |row| {
             if let Some(label) = text_of(&column_value(table, row, label))
@@ -276,8 +282,9 @@ pub fn select_policy<'p>(
     name: Option<&str>,
 ) -> Result<&'p Policy, Abort> {
     let all = policies_with_decisions(policies, pack)?;
-    let is_selected =
-        |it: &&Policy| name.map_or(all.len() == 1, |name| it.id.name == name || it.id.full_name == name);
+    let is_selected = |policy: &&Policy| {
+        name.map_or(all.len() == 1, |name| policy.id.name == name || policy.id.full_name == name)
+    };
 
     all.iter().copied().find(is_selected).ok_or_else(|| {
         let problem = name.map_or("several policies".to_string(), |name| format!("no policy {name}"));

@@ -118,9 +118,10 @@ impl Header<'_> {
         }
 
         let names = self.names;
-        let mut found: Vec<_> = (0..names.len()).filter(|at| names[*at].trim() == name.trim()).collect();
+        let mut found: Vec<_> =
+            (0..names.len()).filter(|index| names[*index].trim() == name.trim()).collect();
         if found.is_empty() {
-            found.extend((0..names.len()).filter(|at| folded(&names[*at]).eq(folded(name))));
+            found.extend((0..names.len()).filter(|index| folded(&names[*index]).eq(folded(name))));
         }
 
         if found.len() > 1 {
@@ -130,7 +131,9 @@ impl Header<'_> {
             )));
         }
 
-        Ok(found.pop().inspect(|at| self.is_used[*at] = true))
+        let Some(column) = found.pop() else { return Ok(None) };
+        self.is_used[column] = true;
+        Ok(Some(column))
     }
 
     /// Finds a column that an option names. An empty name means no column.
@@ -168,8 +171,11 @@ impl Header<'_> {
             let input = inputs.find(|input| input.member() == *name || input.member() == self.names[column]);
             return Ok(Origin::Column(column, input.map_or(Conversion::Value, |input| input.conversion)));
         }
+        if mapped.is_some() {
+            return Ok(Origin::Absent);
+        }
 
-        for input in inputs.filter(|_| mapped.is_none()) {
+        for input in inputs {
             if let Some(column) = self.find(&input.member())? {
                 return Ok(Origin::Column(column, input.conversion));
             }
@@ -261,16 +267,23 @@ impl ColumnMapping {
         }
 
         let time_column = if event.is_time_given { None } else { header.column_for(time)? };
-        missing.extend((!event.is_time_given && time_column.is_none()).then_some((time, true)));
+        if !event.is_time_given && time_column.is_none() {
+            missing.push((time, true));
+        }
+
         let label = label_name.map_or(Ok(None), |name| header.column_for(name))?.zip(event.label);
         let has_timing = overrides.label_time.is_some() || overrides.label_delay_us.is_some();
-        missing.extend(label_name.filter(|_| label.is_none()).map(|name| (name, has_timing)));
+        if let Some(name) = label_name
+            && label.is_none()
+        {
+            missing.push((name, has_timing));
+        }
 
         let label_time = header.require(label.and(options.label_time.as_deref()).unwrap_or_default())?;
         let action = event.action_column().map_or(Ok(None), |name| header.column_for(name))?;
         let warnings = header.check(&missing)?;
-        let readers = policies.of_pack(&policy.id.pack).flat_map(|policy| policy.with_follow_ups());
 
+        let readers = policies.of_pack(&policy.id.pack).flat_map(|policy| policy.with_follow_ups());
         if label_time.is_none()
             && options.label_delay_us.is_none()
             && label.is_some_and(|(_, column)| is_read(readers, catalog, event.table, column))
@@ -283,7 +296,8 @@ impl ColumnMapping {
             ));
         }
 
-        let label = label.map(|(at, column)| (at, catalog.table(event.table).columns[column].column_type));
+        let label =
+            label.map(|(index, column)| (index, catalog.table(event.table).columns[column].column_type));
         let headers = headers.to_vec();
         Ok(Self { warnings, headers, options, fields, time_field, time_column, label, label_time, action })
     }
@@ -313,7 +327,8 @@ impl ColumnMapping {
         let invalid = |column: usize, reason: String| {
             RowError(tokens::masked(event, format!("{}: {reason}", self.headers[column])))
         };
-        let text_in = |column: usize| Some((column, cell(column)?.trim())).filter(|it| !it.1.is_empty());
+        let text_in =
+            |column: usize| Some((column, cell(column)?.trim())).filter(|(_, text)| !text.is_empty());
         let time_in = |column: Option<usize>| {
             let time = |(column, text)| self.time(text).map_err(|reason| invalid(column, reason));
             column.and_then(text_in).filter(|(_, text)| !is_null_marker(text)).map(time).transpose()
@@ -355,7 +370,8 @@ impl ColumnMapping {
             && let Some((_, text)) = text_in(column)
         {
             label = Some(label_text(text, label_type).map_err(|reason| invalid(column, reason))?);
-            label_known_us = time_in(self.label_time)?.or(self.options.label_delay_us.map(|it| at_us + it));
+            label_known_us =
+                time_in(self.label_time)?.or(self.options.label_delay_us.map(|delay_us| at_us + delay_us));
         }
 
         if let Some(known_us) = label_known_us.filter(|known_us| *known_us < at_us) {
@@ -377,6 +393,7 @@ impl ColumnMapping {
             let Origin::Column(column, _) = origin else { return None };
             (!policy.has_tokens() || field.column_type == Type::Timestamp).then_some(*column)
         });
+
         let cells = columns.chain(self.time_column).map(|column| cell(column).unwrap_or_default());
         let hash = decision_id(&number.to_string(), &Vec::from_iter(cells).join("\0"));
         Value::BigInt((u128::from_be_bytes(hash) >> 65) as i64)
@@ -431,10 +448,13 @@ fn push_integer(text: &str, column_type: Type, values: &mut Vec<Value>) -> Optio
 
 #[inline]
 fn parse(text: &str, column_type: Type) -> Result<Value, String> {
-    let value = match column_type.physical().is_integer() {
-        // pandas writes 5.0 in an integer column that has missing values.
-        true => text.strip_suffix(".0").unwrap_or(text).parse().map_or_else(|_| text.into(), Value::BigInt),
-        false => text.into(),
+    // pandas writes 5.0 in an integer column that has missing values.
+    let value = if column_type.physical().is_integer()
+        && let Ok(number) = text.strip_suffix(".0").unwrap_or(text).parse()
+    {
+        Value::BigInt(number)
+    } else {
+        text.into()
     };
     convert(&value, column_type).map_err(|error| error.to_string())
 }

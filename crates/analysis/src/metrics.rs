@@ -296,6 +296,7 @@ impl Comparison {
         let original = &sample.decision.evaluation;
         self.before.add(sample, original.outcome, &original.rules);
         self.after.add(sample, outcome, rules);
+
         if original.action != action {
             let change = self.changes.entry((original.action.to_string(), action.to_string())).or_default();
             change.total.add(sample);

@@ -182,14 +182,13 @@ fn cutoffs(events: Ranked<'_>) -> impl Iterator<Item = (Cutoff, Cutoff)> {
         let above = total;
         total.score = events.peek()?.score;
         while let Some(event) = events.next_if(|event| event.score.to_bits() == total.score.to_bits()) {
-            let (count, money) = if event.is_fraud {
-                (&mut total.frauds, &mut total.fraud_money)
+            if event.is_fraud {
+                total.frauds += 1;
+                total.fraud_money += event.money;
             } else {
-                (&mut total.genuine, &mut total.genuine_money)
-            };
-
-            *count += 1;
-            *money += event.money;
+                total.genuine += 1;
+                total.genuine_money += event.money;
+            }
         }
 
         Some((above, total))
@@ -216,10 +215,10 @@ pub(crate) fn measure(score: String, events: ScoredEvents, k: usize, period_days
     // The other metrics treat the whole period as one day.
     let events = events.map_keys(|[_, rank, entity, money, last]| [ordered(0), rank, entity, money, last]);
     let events = Ranked { events: &events, day: 0 };
+
     let mut all = Cutoff::default();
     let mut precision_sum = 0.0;
     let mut ordered_pairs = 0.0;
-
     for (above, cutoff) in cutoffs(events) {
         precision_sum += (cutoff.frauds - above.frauds) as f64 * cutoff.precision();
         ordered_pairs +=
@@ -322,12 +321,8 @@ fn threshold_metrics(cutoff: &Cutoff, all: &Cutoff, days: f64) -> ThresholdMetri
 fn curve(events: Ranked<'_>, all: &Cutoff) -> Vec<CurvePoint> {
     let mut points: Vec<CurvePoint> = Vec::new();
     for (_, cutoff) in cutoffs(events) {
-        let recall = ratio(cutoff.frauds as f64, all.frauds as f64);
-        let Some((recall, false_positive_rate)) =
-            recall.zip(ratio(cutoff.genuine as f64, all.genuine as f64))
-        else {
-            break;
-        };
+        let Some(recall) = ratio(cutoff.frauds as f64, all.frauds as f64) else { break };
+        let Some(false_positive_rate) = ratio(cutoff.genuine as f64, all.genuine as f64) else { break };
 
         let precision = round(cutoff.precision());
         let is_distant = |last: &CurvePoint| {
@@ -380,7 +375,8 @@ mod tests {
     #[test]
     fn the_threshold_curve_has_every_decision_score_but_is_bounded() {
         let curve = |count| {
-            run(&(0..count).map(|n: i32| (0, 1, n.into(), n >= 90)).collect::<Vec<_>>(), 1).threshold_curve
+            run(&(0..count).map(|score: i32| (0, 1, score.into(), score >= 90)).collect::<Vec<_>>(), 1)
+                .threshold_curve
         };
         let few = curve(101);
         let many = curve(500);
@@ -411,11 +407,17 @@ mod tests {
                 1..40,
             )
         ) {
-            let scores = |is_fraud| Vec::from_iter(events.iter().filter(|e| e.3 == is_fraud).map(|e| e.2));
-            let (frauds, genuine) = (scores(true), scores(false));
-            let at_least = |scores: &[f64], cut: f64| scores.iter().filter(|s| **s >= cut).count() as f64;
-            let precision = |s: &f64| at_least(&frauds, *s) / (at_least(&frauds, *s) + at_least(&genuine, *s));
-            let wins = |s: &f64| (at_least(&frauds, *s) + at_least(&frauds, s + 1.0)) / 2.0;
+            let scores = |is_fraud| {
+                Vec::from_iter(events.iter().filter(|event| event.3 == is_fraud).map(|event| event.2))
+            };
+            let frauds = scores(true);
+            let genuine = scores(false);
+            let at_least =
+                |scores: &[f64], cut: f64| scores.iter().filter(|score| **score >= cut).count() as f64;
+            let precision =
+                |cut: &f64| at_least(&frauds, *cut) / (at_least(&frauds, *cut) + at_least(&genuine, *cut));
+            let wins = |cut: &f64| (at_least(&frauds, *cut) + at_least(&frauds, cut + 1.0)) / 2.0;
+
             let result = run(&events, 3);
             for (found, sum, count) in [
                 (result.average_precision, frauds.iter().map(precision).sum::<f64>(), frauds.len()),
@@ -423,6 +425,7 @@ mod tests {
             ] {
                 prop_assert!(found.map_or(count == 0, |found| (found - sum / count as f64).abs() < 1e-4));
             }
+
             events.reverse();
             prop_assert_eq!(format!("{result:?}"), format!("{:?}", run(&events, 3)));
         }

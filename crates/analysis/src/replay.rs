@@ -135,7 +135,10 @@ impl Sandbox {
         mem::swap(&mut decided.decision.evaluation, &mut evaluation);
         decided.decision.observations = observations;
 
-        Ok(written.map_or_else(ReplayOutcome::Rejected, |()| ReplayOutcome::Decided(evaluation)))
+        Ok(match written {
+            Ok(()) => ReplayOutcome::Decided(evaluation),
+            Err(error) => ReplayOutcome::Rejected(error),
+        })
     }
 
     /// Describes the event that was replayed last.
@@ -199,7 +202,11 @@ impl Sandbox {
     fn restore_rows(&mut self, policy: &Policy, decision: &StoredDecision<'_>) {
         for entity in &policy.sources.entities {
             let key = &decision.event[entity.value];
-            let Some(table) = entity.row.filter(|_| *key != Value::Null) else { continue };
+            let Some(table) = entity.row else { continue };
+            if *key == Value::Null {
+                continue;
+            }
+
             let known = entity.row_columns.iter().filter_map(|(column, mark)| {
                 let (_, value) = decision.extras.row_values.iter().find(|(known, _)| known == mark)?;
                 Some(value.as_ref().map(|value| (*column, value)))
@@ -267,9 +274,9 @@ impl Sandbox {
         work: impl FnOnce(&mut Partitions<'_, '_>, &mut String) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
         let mark = self.store.mark();
-        let stores = &mut [&mut self.store];
-        let partitions = &mut Partitions::one(stores, &policy.sources, now_us, Checkpoint::NEVER);
-        let result = work(partitions, &mut self.buffers.text);
+        let mut stores = [&mut self.store];
+        let mut partitions = Partitions::one(&mut stores, &policy.sources, now_us, Checkpoint::NEVER);
+        let result = work(&mut partitions, &mut self.buffers.text);
 
         if result.is_err() {
             self.store.rollback_to(mark);

@@ -40,11 +40,18 @@ pub fn run(
     let mut reports = Vec::new();
     let policies = policies_with_decisions(policies, pack)?;
     ranking.check(&policies)?;
+
     for policy in policies {
-        let labels = snapshot.labels(policy, progress)?;
-        let scores = Scores::new(ranking, &snapshot.scratch);
-        let (all, historical, versions, shadows) = Default::default();
-        reports.push((policy, Report { labels, imported: 0, all, scores, historical, versions, shadows }));
+        let report = Report {
+            labels: snapshot.labels(policy, progress)?,
+            imported: 0,
+            all: Scorecard::default(),
+            scores: Scores::new(ranking, &snapshot.scratch),
+            historical: FxHashMap::default(),
+            versions: FxHashMap::default(),
+            shadows: FxHashMap::default(),
+        };
+        reports.push((policy, report));
     }
 
     snapshot.visit_decisions(progress, |row| {
@@ -52,7 +59,9 @@ pub fn run(
         let decision = StoredDecision::read(row.decision())?;
         let entry =
             reports.iter_mut().find(|(policy, _)| policy.id.name == decision.policy && pack == decision.pack);
-        if let Some((policy, report)) = entry.filter(|_| period.contains(&decision.at_us)) {
+        if let Some((policy, report)) = entry
+            && period.contains(&decision.at_us)
+        {
             report.add(snapshot, policy, &id_of(row.id()), decision);
         }
 
@@ -158,13 +167,13 @@ impl Report {
     ) -> PolicyReport {
         self.all.include(policy);
         self.versions.entry(policy.id.ruleset).and_modify(|active| active.include(policy));
+
         let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
         let declining = policy
             .logic
             .rules
             .iter()
             .filter(|rule| policy.logic.may_mute(rule) && policy.logic.is_adverse(rule));
-
         let mut idle: Vec<_> = declining.map(|rule| rule.name.as_str()).collect();
         idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
         let untested = self.untested_rules(snapshot, policy, idle.clone());

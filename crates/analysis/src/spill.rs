@@ -82,12 +82,12 @@ impl<const N: usize> Buffer<N> {
 
     fn sort(&mut self, scratch: &dyn Scratch) {
         let mut comparisons = 0_u8;
-        self.entries.sort_unstable_by(|one, other| {
+        self.entries.sort_unstable_by(|left, right| {
             comparisons = comparisons.wrapping_add(1);
             if comparisons == 0 {
                 scratch.pace();
             }
-            one.0.cmp(&other.0)
+            left.0.cmp(&right.0)
         });
         self.entries.dedup_by_key(|(key, _)| *key);
     }
@@ -120,7 +120,7 @@ impl<const N: usize> Sorter<N> {
         if length > 0 {
             values.extend((length as u32).to_le_bytes());
             offset = NonZeroUsize::new(values.len());
-            for part in parts.iter() {
+            for part in parts {
                 values.extend_from_slice(part);
             }
         }
@@ -141,6 +141,7 @@ impl<const N: usize> Sorter<N> {
                 put(encode(*key).as_flattened(), Some(buffer.value(*offset)))
             })
         }));
+
         buffer.entries.clear();
         buffer.values.clear();
     }
@@ -239,17 +240,20 @@ mod tests {
             buffer_bytes in 0..1000_usize,
         ) {
             let scratch: Rc<dyn Scratch> = Rc::new(MemoryScratch { buffer_bytes });
-            let (mut sorter, mut model) = (Sorter::new(&scratch), BTreeMap::new());
+            let mut sorter = Sorter::new(&scratch);
+            let mut model = BTreeMap::new();
             for key in keys {
                 let value = vec![key[0] as u8; key[1].unsigned_abs() as usize];
                 sorter.insert(key.map(i64::cast_unsigned), &[&value]);
                 model.insert([key[1], key[0]].map(i64::cast_unsigned), value);
                 prop_assert!(sorter.buffer.values.len() <= buffer_bytes);
             }
-            let sorted = sorter.finish().map_keys(|[one, other]| [other, one]);
+
+            let sorted = sorter.finish().map_keys(|[first, second]| [second, first]);
             for prefix in [&[][..], &[0], &[u64::MAX], &[1, u64::MAX]] {
                 let expected = model.iter().filter(|(key, _)| key.starts_with(prefix));
-                prop_assert!(sorted.with_prefix(prefix).eq(expected.map(|(key, it)| (*key, Cow::from(it)))));
+                let expected = expected.map(|(key, value)| (*key, Cow::from(value)));
+                prop_assert!(sorted.with_prefix(prefix).eq(expected));
             }
             prop_assert_eq!(sorted.get([1, 2]), model.get(&[1, 2]).map(Cow::from));
         }

@@ -47,11 +47,15 @@ pub fn parse_with(format: &str, text: &str) -> Option<i64> {
 /// Parses the most common format, `2026-03-02 10:00:00`. The general parser handles the end of a month.
 fn parse_plain(text: &[u8]) -> Option<i64> {
     let text: &[u8; 19] = text.strip_suffix(b"Z").unwrap_or(text).try_into().ok()?;
-    let [b'-', b'-', b' ' | b'T', b':', b':'] = [4, 7, 10, 13, 16].map(|at| text[at]) else { return None };
-    let number = |at: usize, max: u32| {
-        Some(char::from(text[at]).to_digit(10)? * 10 + char::from(text[at + 1]).to_digit(10)?)
-            .filter(|number| *number <= max)
+    let [b'-', b'-', b' ' | b'T', b':', b':'] = [4, 7, 10, 13, 16].map(|offset| text[offset]) else {
+        return None;
     };
+    let number = |offset: usize, max: u32| {
+        let tens = char::from(text[offset]).to_digit(10)?;
+        let number = tens * 10 + char::from(text[offset + 1]).to_digit(10)?;
+        (number <= max).then_some(number)
+    };
+
     let year = (number(0, 99)? * 100 + number(2, 99)?) as i32;
     let date = Date { year, month: number(5, 12)?, day: number(8, 28)? };
     let seconds = i64::from(number(11, 23)? * 3600 + number(14, 59)? * 60 + number(17, 59)?);

@@ -44,7 +44,8 @@ impl<'p> TrainingSet<'p> {
     /// Returns the columns for `policy`, or an error if it has no features or uses a reserved name.
     pub fn new(policy: &'p Policy) -> Result<TrainingSet<'p>, Abort> {
         let Policy { id, event, logic, sources, .. } = policy;
-        let features = logic.features.iter().map(|it| (it.name.as_str(), it.kind.column_type()));
+        let features =
+            logic.features.iter().map(|feature| (feature.name.as_str(), feature.kind.column_type()));
         let models = logic.program.code().models.iter().map(|model| (&*model.name, Type::Float));
         let computed: Vec<_> = features.chain(models).collect();
         if computed.is_empty() {
@@ -63,15 +64,18 @@ impl<'p> TrainingSet<'p> {
         }
 
         columns.extend(computed);
-        if let Some((name, _)) = columns.iter().find(|(name, _)| LABEL_COLUMNS.iter().any(|it| it.0 == *name))
+        if let Some((name, _)) =
+            columns.iter().find(|(name, _)| LABEL_COLUMNS.iter().any(|(reserved, _)| reserved == name))
         {
             return Err(Abort::user(format!("a training set has its own column {name}; rename yours")));
         }
 
         // Training libraries do not accept decimals. An ID must remain exact.
         let ids = usize::from(values.first() == event.id.as_ref());
-        for it in columns[ids..].iter_mut().filter(|it| it.1 == Type::Decimal) {
-            it.1 = Type::Float;
+        for (_, column_type) in &mut columns[ids..] {
+            if *column_type == Type::Decimal {
+                *column_type = Type::Float;
+            }
         }
 
         columns.extend(LABEL_COLUMNS);
@@ -80,7 +84,8 @@ impl<'p> TrainingSet<'p> {
 
     /// Returns the key-value metadata of the file.
     pub fn metadata(&self, warnings: &[String]) -> [(&'static str, String); 4] {
-        let features: Vec<_> = self.policy.logic.features.iter().map(|it| it.name.as_str()).collect();
+        let features: Vec<_> =
+            self.policy.logic.features.iter().map(|feature| feature.name.as_str()).collect();
         [
             ("tollgate.features", serde_json::json!(features).to_string()),
             ("tollgate.policy", self.policy.id.full_name.clone()),
@@ -113,6 +118,7 @@ impl<'p> TrainingSet<'p> {
 
         let scores = logic.program.model_scores(event, at_us, observations);
         row.extend(scores.map(|(_, score)| score.map_or(Value::Null, Value::Float)));
+
         let (label, known_us) = label.unzip();
         row.push(label.map_or(Value::Null, Value::from));
         row.push(Value::from(self.policy.event.is_fraud(label)));
@@ -174,33 +180,35 @@ impl HistoryExport<'_> {
             }
 
             // Expired rows cannot be replayed, but a decision by the same rules has stored what it saw.
-            let stored = (!is_complete && decision.ruleset == policy.id.ruleset)
-                .then(|| Observations::decode(&policy.logic.program, &decision.observations).ok())
-                .flatten();
+            let stored = if !is_complete && decision.ruleset == policy.id.ruleset {
+                Observations::decode(&policy.logic.program, &decision.observations).ok()
+            } else {
+                None
+            };
             incomplete += u64::from(!is_complete && stored.is_none());
 
-            let log = label_times::current(decision.extras.labels.iter().filter(|it| it.is_for(column)));
+            let log =
+                label_times::current(decision.extras.labels.iter().filter(|record| record.is_for(column)));
             let known_us = match log.iter().max_by_key(|record| record.known_us) {
-                Some(it) => it.known_us.or(Some(it.recorded_us).filter(|it| *it != LabelRecord::LOADED_US)),
+                Some(record) if record.recorded_us == LabelRecord::LOADED_US => record.known_us,
+                Some(record) => record.known_us.or(Some(record.recorded_us)),
                 None => label.and_then(|_| recorded_us(id)),
             };
             let observations = stored.as_ref().unwrap_or(observations);
-            let label = label.zip(Some(known_us));
+            let label = label.map(|label| (label, known_us));
 
             set.fill(&mut row, &decision.event, decision.at_us, observations, label)?;
             sink(&row)
         };
 
         // Earlier events are evaluated too, because features can depend on their side effects.
-        let pack = &policy.id.pack;
-        let period = i64::MIN..period.end;
         let backtest = Backtest {
-            pack,
+            pack: &policy.id.pack,
             active,
             candidate: Some(catalog),
             reinstates: false,
             ranking: Default::default(),
-            period,
+            period: i64::MIN..period.end,
         };
 
         let mut warnings = backtest
@@ -209,7 +217,9 @@ impl HistoryExport<'_> {
             })?
             .warnings;
 
-        if let Some(since) = complete_us.filter(|_| incomplete > 0).map(iso) {
+        if incomplete > 0
+            && let Some(since) = complete_us.map(iso)
+        {
             warnings.push(format!(
                 "the windows of {incomplete} events reach back to rows that may have expired; events since \
                  {since} are not affected"

@@ -35,12 +35,12 @@ pub(crate) fn undecided_rows(
         Value::Timestamp(at_us) => Some(event_fingerprint(policy, at_us, &column_value(table, row, key))),
         _ => None,
     };
+
     let has_strings = table.columns[key].column_type.fixed_width().is_none();
     let mut digest = EventDigest::default();
-
     snapshot.visit(id, has_strings, progress, |row| {
-        for mark in fingerprint_of(row) {
-            digest.add(mark);
+        if let Some(fingerprint) = fingerprint_of(row) {
+            digest.add(fingerprint);
         }
         Ok(())
     })?;
@@ -64,9 +64,10 @@ pub(crate) fn undecided_rows(
     for (index, row) in (0_u64..).zip(snapshot.rows(id)) {
         progress.step()?;
         let Some((at_us, hash)) = fingerprint_of(row.row()) else { continue };
-        let own = id_column.map(|column| column_value(table, row.row(), column)).filter(|it| !it.is_null());
-        let own = own.map(|own| policy.event.decision_id(&own.to_string()));
-        events.insert([ordered(at_us), hash, ROW, !index], &[own.as_slice().as_flattened()]);
+        let event_id =
+            id_column.map(|column| column_value(table, row.row(), column)).filter(|id| !id.is_null());
+        let decision_id = event_id.map(|id| policy.event.decision_id(&id.to_string()));
+        events.insert([ordered(at_us), hash, ROW, !index], &[decision_id.as_slice().as_flattened()]);
     }
 
     let events = events.finish();
@@ -87,9 +88,9 @@ pub(crate) fn undecided_rows(
         let mut left = decisions.len();
         for (key, id) in rows {
             if left > 0 && (id.is_empty() || ids.contains(id)) {
-                left -= 1
+                left -= 1;
             } else {
-                undecided.insert([!key[3]], &[])
+                undecided.insert([!key[3]], &[]);
             }
         }
     }

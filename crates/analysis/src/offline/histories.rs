@@ -67,11 +67,14 @@ impl Rows {
 
         rows.fixed = vec![0; rows.width * spans.len()];
         rows.tail_numbers = vec![0; if strings.is_empty() { 0 } else { spans.len() }];
+
         let mut numbers = FxHashMap::<Vec<u8>, u32>::default();
         let mut row = RowBuf::default();
-
         for (event, (entry, span)) in log.entries.iter().zip(spans).enumerate() {
-            spans.get(event + 16).inspect(|next| prefetch_line(&rows.fixed[next.end as usize * rows.width]));
+            if let Some(next) = spans.get(event + 16) {
+                prefetch_line(&rows.fixed[next.end as usize * rows.width]);
+            }
+
             let index = span.end as usize;
             for &(column, offset) in &fixed {
                 let bytes = cell(entry, column).unwrap_or_default();
@@ -80,14 +83,19 @@ impl Rows {
 
             if !strings.is_empty() {
                 row.tail.clear();
-                for column in strings.iter() {
-                    row.push_tail(column.and_then(|it| cell(entry, it)));
+                for column in &strings {
+                    row.push_tail(column.and_then(|column| cell(entry, column)));
                 }
 
-                rows.tail_numbers[index] = numbers.get(&row.tail).copied().unwrap_or_else(|| {
-                    rows.tails.push(row.tail[..].into());
-                    *numbers.entry(row.tail.clone()).or_insert(rows.tails.len() as u32 - 1)
-                });
+                rows.tail_numbers[index] = match numbers.get(&row.tail) {
+                    Some(&number) => number,
+                    None => {
+                        let number = rows.tails.len() as u32;
+                        rows.tails.push(row.tail[..].into());
+                        numbers.insert(row.tail.clone(), number);
+                        number
+                    }
+                };
             }
         }
 
@@ -118,6 +126,7 @@ impl History {
         let usage = logic.program.history_use(source);
         let path = entity.histories[source.1];
         let time = event.column_of(event.time)?;
+
         let is_read = |column: &usize| *column == time || logic.program.reads_column(source, table, *column);
         let columns: Vec<_> = (0..event.column_sources.len()).filter(is_read).collect();
         let is_label = |column: usize| event.label == Some(column);
@@ -138,6 +147,7 @@ impl History {
             Some(column) => encoded_labels(log, table, *column)?,
             None => Vec::new(),
         };
+
         let spans = group(log, entity.value);
         let rows = |has_labels: bool| {
             Rows::new(log, &spans, table, &columns, |entry, column| match event.column_sources[column] {
@@ -152,8 +162,8 @@ impl History {
         if labels.len() > 1 {
             labeled = rows(true);
             known_us = vec![0; spans.len()];
-            for (it, span) in log.entries.iter().zip(&spans) {
-                known_us[span.end as usize] = it.known_us;
+            for (entry, span) in log.entries.iter().zip(&spans) {
+                known_us[span.end as usize] = entry.known_us;
             }
         }
 
@@ -181,13 +191,12 @@ impl History {
         let end = span.end as usize;
         let count = span.len().min(self.scan_rows).min(32);
         let rows = if self.known_us.is_empty() { &self.unlabeled } else { &self.labeled };
-        rows.fixed[(end - count) * rows.width..end * rows.width]
-            .iter()
-            .step_by(64)
-            .for_each(|it| prefetch_line(it));
 
-        for it in self.known_us.get(end - count..end).into_iter().flatten().step_by(8) {
-            prefetch_line(it);
+        for byte in rows.fixed[(end - count) * rows.width..end * rows.width].iter().step_by(64) {
+            prefetch_line(byte);
+        }
+        for known_us in self.known_us.get(end - count..end).into_iter().flatten().step_by(8) {
+            prefetch_line(known_us);
         }
     }
 }
@@ -211,21 +220,18 @@ fn group(log: &EventLog<'_>, key: usize) -> Vec<Range<u32>> {
     let mut strings = FxHashMap::default();
     let mut counts = Vec::new();
     let is_integer = log.policies[0].event.parameters[key].column_type.is_integer();
-    let ranks: Vec<_> = log
-        .entries
-        .iter()
-        .map(|entry| {
-            let number = if is_integer {
-                *integers.entry(log.value(entry, key).as_integer()).or_insert(counts.len())
-            } else {
-                *strings.entry(log.encoded(entry, key)).or_insert(counts.len())
-            };
+    let mut ranks = Vec::with_capacity(log.entries.len());
+    for entry in &log.entries {
+        let number = if is_integer {
+            *integers.entry(log.value(entry, key).as_integer()).or_insert(counts.len())
+        } else {
+            *strings.entry(log.encoded(entry, key)).or_insert(counts.len())
+        };
 
-            counts.resize(counts.len().max(number + 1), 0_u32);
-            counts[number] += 1;
-            (number as u32, counts[number] - 1)
-        })
-        .collect();
+        counts.resize(counts.len().max(number + 1), 0_u32);
+        counts[number] += 1;
+        ranks.push((number as u32, counts[number] - 1));
+    }
 
     let starts =
         Vec::from_iter(counts.iter().scan(0, |end, count| Some(std::mem::replace(end, *end + count))));
@@ -252,7 +258,7 @@ impl<'a> PrebuiltInputs<'a> {
         event: &'a [Value],
         at_us: i64,
     ) -> PrebuiltInputs<'a> {
-        for history in histories.iter() {
+        for history in histories {
             history.prefetch(index + 1);
         }
         let store = StoreInputs::new(&policy.sources, Stores::without_transaction(store, &[], at_us), event);
@@ -286,7 +292,11 @@ impl RuleInputs for PrebuiltInputs<'_> {
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let found = self.histories.iter().find(|known| known.source == (entity, history));
-        let Some(history) = found.filter(|_| self.is_known(entity)) else { return };
+        let Some(history) = found else { return };
+        if !self.is_known(entity) {
+            return;
+        }
+
         let History { unlabeled, labeled, known_us, spans, time_offset, .. } = history;
         let start = spans[self.index].start as usize;
         let mut end = spans[self.index].end as usize;
@@ -302,22 +312,24 @@ impl RuleInputs for PrebuiltInputs<'_> {
         if !timed.tail_numbers.is_empty() {
             for index in (start..end).rev() {
                 let is_labeled = known_us.next().is_some_and(|known_us| *known_us <= at_us);
-                if !visit(if is_labeled { labeled } else { unlabeled }.get(index)) {
+                let rows = if is_labeled { labeled } else { unlabeled };
+                if !visit(rows.get(index)) {
                     break;
                 }
             }
             return;
         }
 
-        let [mut rest, labeled] = [unlabeled, timed].map(|rows| &rows.fixed[start * width..end * width]);
-        while let Some(at) = rest.len().checked_sub(width) {
+        let mut rest = &unlabeled.fixed[start * width..end * width];
+        let labeled = &timed.fixed[start * width..end * width];
+        while let Some(offset) = rest.len().checked_sub(width) {
             let is_labeled = known_us.next().is_some_and(|known_us| *known_us <= at_us);
             let rows = if is_labeled { &labeled[..rest.len()] } else { rest };
-            if !visit(RowRef { fixed: &rows[at..], tail: &[] }) {
+            if !visit(RowRef { fixed: &rows[offset..], tail: &[] }) {
                 return;
             }
 
-            rest = &rest[..at];
+            rest = &rest[..offset];
         }
     }
 }

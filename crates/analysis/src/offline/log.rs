@@ -56,7 +56,9 @@ impl Dictionary {
         }
 
         self.texts.push(text.to_string());
-        *self.numbers.entry(text.to_string()).or_insert(self.texts.len() as u32)
+        let number = self.texts.len() as u32;
+        self.numbers.insert(text.to_string(), number);
+        number
     }
 
     pub(super) fn get(&self, number: u32) -> Option<&str> {
@@ -136,7 +138,9 @@ impl<'p> EventLog<'p> {
     pub(super) fn encoded(&self, entry: &Entry, position: usize) -> Option<&[u8]> {
         match self.cell(entry, position) {
             (row, Slot::Tail { ordinal }, _) => row.tail_value(ordinal as usize),
-            (row, Slot::Fixed { offset }, it) => Some(&row.fixed[offset as usize..][..it.fixed_width()?]),
+            (row, Slot::Fixed { offset }, value_type) => {
+                Some(&row.fixed[offset as usize..][..value_type.fixed_width()?])
+            }
         }
     }
 
@@ -158,14 +162,14 @@ impl<'p> EventLog<'p> {
             let id = self.value(entry, self.policy(entry).event.id?);
             id.as_integer().or_else(|| Some(FxBuildHasher.hash_one(text_of(&id)?) as i64))
         };
-        let mut ids = Vec::with_capacity(self.entries.len());
 
+        let mut ids = Vec::with_capacity(self.entries.len());
         ids.extend(self.entries.iter().enumerate().filter_map(|(index, entry)| Some((hash(entry)?, index))));
         ids.sort_unstable();
+
         let mut is_removed = vec![false; self.entries.len()];
         let mut retries = 0;
-
-        for similar in ids.chunk_by(|one, other| one.0 == other.0).filter(|similar| similar.len() > 1) {
+        for similar in ids.chunk_by(|left, right| left.0 == right.0).filter(|similar| similar.len() > 1) {
             let mut firsts = FxHashMap::default();
             for &(_, index) in similar {
                 let entry = self.entries[index];
@@ -173,7 +177,7 @@ impl<'p> EventLog<'p> {
 
                 // A single-partition policy accepts the same ID for customers in different partitions.
                 let home = trigger.is_local.then_some(event.home);
-                let key = [event.id, home].map(|at| Some(self.value(&entry, at?).to_string()));
+                let key = [event.id, home].map(|position| Some(self.value(&entry, position?).to_string()));
                 let first = *firsts.entry((event.table, key)).or_insert(index);
                 if first != index {
                     is_removed[index] = true;
@@ -194,16 +198,16 @@ impl<'p> EventLog<'p> {
     fn merge(&mut self, first: usize, retry: Entry) -> Result<(), String> {
         let original = self.entries[first];
         let event = &self.policy(&retry).event;
-        let differs = |at: &usize| {
+        let differs = |position: &usize| {
             let is_clock =
-                !event.uses_caller_time() && self.value(&retry, *at) == Value::Timestamp(retry.at_us);
-            !is_clock && self.value(&original, *at) != self.value(&retry, *at)
+                !event.uses_caller_time() && self.value(&retry, *position) == Value::Timestamp(retry.at_us);
+            !is_clock && self.value(&original, *position) != self.value(&retry, *position)
         };
 
         let difference = match [original.label, retry.label] {
             _ if original.policy != retry.policy => Some("policy"),
-            [one @ (1..), other @ (1..)] if one != other => Some("label"),
-            _ => (0..event.parameters.len()).find(differs).map(|at| event.names[at].as_str()),
+            [old @ (1..), new @ (1..)] if old != new => Some("label"),
+            _ => (0..event.parameters.len()).find(differs).map(|position| event.names[position].as_str()),
         };
 
         if let Some(name) = difference {

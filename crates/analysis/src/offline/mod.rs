@@ -68,14 +68,15 @@ impl<'p> OfflineRun<'p> {
         rejected: &mut Vec<Rejection>,
     ) -> Result<OfflineRun<'p>, Abort> {
         let retries = log.sort(rejected);
-        let Some((first, last)) = log.entries.first().zip(log.entries.last()) else {
+        let Some(last) = log.entries.last() else {
             return Err(Abort::user("there are no events to evaluate: the input has no valid rows"));
         };
 
         let position = |at_us: i64| log.entries.partition_point(|entry| entry.at_us < at_us);
         let selected = position(period.start)..position(period.end);
         if selected.is_empty() {
-            let [first, last] = [first.at_us, last.at_us].map(iso);
+            let first = iso(log.entries[0].at_us);
+            let last = iso(last.at_us);
             return Err(Abort::user(format!(
                 "there are no events in the period; the input has events from {first} to {last}"
             )));
@@ -98,8 +99,10 @@ impl<'p> OfflineRun<'p> {
             event.ttl.as_ref().filter(|ttl| Some(ttl.column) == event.column_of(event.time))?.period_us;
         let span_us = self.log.entries.last()?.at_us - self.log.entries.first()?.at_us;
         let is_visible = |reader: &Policy| {
-            let mut own = crate::histories_read(reader).filter(|(_, table)| *table == event.table);
-            own.any(|(it, _)| reader.logic.program.history_use(it).reach_us.is_none_or(|it| it > ttl_us))
+            crate::histories_read(reader)
+                .filter(|(_, table)| *table == event.table)
+                .map(|(source, _)| reader.logic.program.history_use(source).reach_us)
+                .any(|reach_us| reach_us.is_none_or(|reach_us| reach_us > ttl_us))
         };
 
         (span_us >= ttl_us && self.readers().any(is_visible)).then_some(ttl_us)
@@ -112,8 +115,9 @@ impl<'p> OfflineRun<'p> {
         // Removing duplicates has enforced the keys that include the ID and the first entity.
         let identity = [event.id.and_then(|id| event.column_of(id)), table.partition_column];
         let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.columns);
-        let mut keys = keys.chain(table.indexes.iter().filter(|it| it.unique).map(|it| &it.columns));
-        if !keys.all(|key| identity.iter().all(|column| column.is_some_and(|it| key.contains(&it))))
+        let mut keys =
+            keys.chain(table.indexes.iter().filter(|index| index.unique).map(|index| &index.columns));
+        if !keys.all(|key| identity.iter().all(|column| column.is_some_and(|column| key.contains(&column))))
             || table.expression_indexes.iter().any(|index| index.unique.is_some())
             || logic.program.reads_state() && self.readers().any(|policy| policy.logic.has_side_effects())
             || self.visible_ttl_us(policy).is_some()
@@ -121,9 +125,12 @@ impl<'p> OfflineRun<'p> {
             return None;
         }
 
-        let own = crate::histories_read(policy).filter(|(_, id)| *id == event.table);
-        let built = Vec::from_iter(own.map(|(source, _)| (source, OnceLock::new())));
-        for_each(built.len(), &|at| _ = built[at].1.set(History::new(&self.log, table, built[at].0)));
+        let histories = crate::histories_read(policy).filter(|(_, id)| *id == event.table);
+        let built = Vec::from_iter(histories.map(|(source, _)| (source, OnceLock::new())));
+        for_each(built.len(), &|index| {
+            let (source, history) = &built[index];
+            history.get_or_init(|| History::new(&self.log, table, *source));
+        });
         built.into_iter().map(|(_, history)| history.into_inner().flatten()).collect()
     }
 
@@ -218,8 +225,12 @@ impl<'p> OfflineRun<'p> {
         backtest.ranking.check(&self.log.policies)?;
 
         let scratch = &MemoryScratch::unlimited();
-        let mut tallies: Vec<_> =
-            self.log.policies.iter().map(|it| Measurements::new(it, &backtest.ranking, scratch)).collect();
+        let mut tallies: Vec<_> = self
+            .log
+            .policies
+            .iter()
+            .map(|policy| Measurements::new(policy, &backtest.ranking, scratch))
+            .collect();
         self.replay(progress, rejected, &mut |entry, event| {
             tallies[entry.policy as usize].record(event);
             Ok(())
@@ -233,7 +244,10 @@ impl<'p> OfflineRun<'p> {
     /// Splits the period into parts of up to `events` events for [`OfflineRun::export_part`]. Returns `None`
     /// if each event depends on the decisions before it.
     pub fn independent_parts(&self, set: &TrainingSet<'_>, events: usize) -> Option<Vec<Range<usize>>> {
-        self.histories.as_ref().filter(|_| std::ptr::eq(set.policy, self.log.policies[0]))?;
+        if self.histories.is_none() || !std::ptr::eq(set.policy, self.log.policies[0]) {
+            return None;
+        }
+
         let starts = self.selected.clone().step_by(events);
         Some(starts.map(|start| start..self.selected.end.min(start + events)).collect())
     }
@@ -288,7 +302,8 @@ impl<'p> OfflineRun<'p> {
     }
 
     fn label(&self, entry: &Entry) -> Option<(&str, Option<i64>)> {
-        Some((self.log.labels.get(entry.label)?, Some(entry.known_us).filter(|it| *it != NEVER_US)))
+        let label = self.log.labels.get(entry.label)?;
+        Some((label, (entry.known_us != NEVER_US).then_some(entry.known_us)))
     }
 }
 

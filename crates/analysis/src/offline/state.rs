@@ -49,6 +49,7 @@ impl<'r> State<'r> {
         let entry @ &Entry { at_us, known_us, label, .. } = &log.entries[index];
         let policy = log.policy(entry);
         let (reads_labels, ttl_us) = self.visible[entry.policy as usize];
+
         let mut schedule =
             |due_us, task| self.tasks.push(Reverse((due_us, task != Task::Label, index, task)));
         if known_us != NEVER_US && (reads_labels || policy.event.is_fraud(log.labels.get(label))) {
@@ -102,8 +103,8 @@ impl<'r> State<'r> {
                     let outcome = if is_denied { Outcome::Reject } else { policy.logic.outcome(&action) };
                     let mut values = decided.decision.event_for(&rules.event);
                     values.push(Value::Varchar(action));
-                    decide::evaluate_in_background(rules, partitions, decided.id, values, due_us, outcome)
-                        .map(drop)
+                    decide::evaluate_in_background(rules, partitions, decided.id, values, due_us, outcome)?;
+                    Ok(())
                 }
                 Task::Expiry => {
                     let store = partitions.store_mut(0);

@@ -9,23 +9,23 @@ use tollgate_rules::{Policy, compile::past_action};
 impl OfflineRun<'_> {
     /// Returns a message for everything that the run cannot reproduce, and for likely mistakes in the input.
     pub fn warnings(&self) -> Vec<String> {
-        let mut found = Vec::new();
+        let mut warnings = Vec::new();
         if self.retries > 0 {
-            found.push(format!("duplicate rows, which count once like a retried call: {}", self.retries));
+            warnings.push(format!("duplicate rows, which count once like a retried call: {}", self.retries));
         }
 
         for policy in self.policies.of_pack(&self.log.policies[0].id.pack) {
             let name = &policy.id.name;
             if self.log.policies.iter().any(|known| known.id.name == *name) {
-                let own = [self.missing_data(policy), self.input_problems(policy)].concat();
-                found.extend(own.iter().map(|message| format!("{name}: {message}")));
+                let messages = [self.missing_data(policy), self.input_problems(policy)].concat();
+                warnings.extend(messages.iter().map(|message| format!("{name}: {message}")));
             } else if policy.with_follow_ups().any(|policy| policy.logic.has_side_effects()) {
                 let reason = if policy.stores_decisions() { "has no events" } else { "is scheduled" };
-                found.push(format!("{name} {reason} and does not run, so its side effects are missing"));
+                warnings.push(format!("{name} {reason} and does not run, so its side effects are missing"));
             }
         }
 
-        found
+        warnings
     }
 
     fn missing_data(&self, policy: &Policy) -> Vec<String> {
@@ -37,7 +37,9 @@ impl OfflineRun<'_> {
         }
 
         for (number, entity) in sources.entities.iter().enumerate() {
-            if let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) {
+            if let Some(table) = entity.row
+                && !entity.row_columns.is_empty()
+            {
                 let table = &self.catalog.table(table).name;
                 let name = &entity.name;
                 found.push(format!("table {table} starts empty, so each {name} has the column defaults"));
@@ -85,11 +87,11 @@ impl OfflineRun<'_> {
 
     /// Returns whether two events have the same timestamp and the same value at index `key`.
     fn has_ties(&self, policy: &Policy, key: usize) -> bool {
-        let ties = self.log.entries.chunk_by(|one, other| one.at_us == other.at_us);
+        let ties = self.log.entries.chunk_by(|left, right| left.at_us == right.at_us);
         ties.filter(|ties| ties.len() > 1).any(|ties| {
             let mut keys = FxHashSet::default();
-            let mut own = ties.iter().filter(|entry| std::ptr::eq(self.log.policy(entry), policy));
-            own.any(|entry| !keys.insert(self.log.encoded(entry, key)))
+            let mut entries = ties.iter().filter(|entry| std::ptr::eq(self.log.policy(entry), policy));
+            entries.any(|entry| !keys.insert(self.log.encoded(entry, key)))
         })
     }
 
@@ -97,8 +99,8 @@ impl OfflineRun<'_> {
         let log = &self.log;
         let event = &policy.event;
         let mut found = Vec::new();
-        let own = || log.entries.iter().filter(|entry| std::ptr::eq(log.policy(entry), policy));
-        let labeled = || own().filter(|entry| entry.label != 0);
+        let entries = || log.entries.iter().filter(|entry| std::ptr::eq(log.policy(entry), policy));
+        let labeled = || entries().filter(|entry| entry.label != 0);
 
         if !labeled().any(|entry| event.is_fraud(log.labels.get(entry.label))) && labeled().next().is_some() {
             found.push(format!(
@@ -115,7 +117,8 @@ impl OfflineRun<'_> {
         }
 
         let actions = log.actions.texts.iter().map(String::as_str);
-        let unknown = Vec::from_iter(actions.filter(|it| past_action(&policy.logic, it).1 == Outcome::None));
+        let unknown =
+            Vec::from_iter(actions.filter(|action| past_action(&policy.logic, action).1 == Outcome::None));
         if !unknown.is_empty() {
             found.push(format!("the baseline omits actions of unknown meaning: {:.200}", unknown.join(", ")));
         }
