@@ -61,11 +61,12 @@ fn merge_text(texts: [&String; 3], prefer: Option<Side>) -> Option<String> {
     }
 
     let lines = texts.map(|text| Vec::from_iter(text.split_inclusive('\n')));
-    let [in_draft, in_active] = [1, 2].map(|side| align(&lines[0], &lines[side]));
+    let in_draft = align(&lines[0], &lines[1]);
+    let in_active = align(&lines[0], &lines[2]);
     let unchanged = (0..lines[0].len()).filter_map(|line| Some([line, in_draft[line]?, in_active[line]?]));
+
     let mut merged = String::new();
     let mut from = [0; 3];
-
     for to in unchanged.chain([lines.each_ref().map(Vec::len)]) {
         let parts @ [base, draft, active] = [0, 1, 2].map(|side| &lines[side][from[side]..to[side]]);
         // Two rules that were added at the same position do not conflict.
@@ -84,10 +85,10 @@ fn merge_text(texts: [&String; 3], prefer: Option<Side>) -> Option<String> {
 
 /// Returns the index in `new` of each line of `old` that is in their longest common subsequence.
 fn align(old: &[&str], new: &[&str]) -> Vec<Option<usize>> {
-    let prefix = old.iter().zip(new).take_while(|(a, b)| a == b).count();
+    let prefix = old.iter().zip(new).take_while(|(left, right)| left == right).count();
     let old = &old[prefix..];
     let new = &new[prefix..];
-    let suffix = old.iter().rev().zip(new.iter().rev()).take_while(|(a, b)| a == b).count();
+    let suffix = old.iter().rev().zip(new.iter().rev()).take_while(|(left, right)| left == right).count();
     let rows = old.len() - suffix;
     let columns = new.len() - suffix;
     let mut middle = vec![None; rows];
@@ -110,8 +111,8 @@ fn align(old: &[&str], new: &[&str]) -> Vec<Option<usize>> {
         while row < rows && column < columns {
             if old[row] == new[column] {
                 middle[row] = Some(prefix + column);
-                row = row + 1;
-                column = column + 1;
+                row += 1;
+                column += 1;
             } else if lengths[cell(row + 1, column)] >= lengths[cell(row, column + 1)] {
                 row += 1;
             } else {

@@ -51,7 +51,7 @@ pub enum PolicyEdit {
 }
 
 impl RuleFields {
-    fn of(table: &Table) -> RuleFields {
+    fn from_table(table: &Table) -> RuleFields {
         let text = |key| string(table, key).map(|text| text.replace("\r\n", "\n"));
         RuleFields {
             name: text("name").unwrap_or_default(),
@@ -68,7 +68,7 @@ impl RuleFields {
 
     /// Returns each key with its value in TOML syntax.
     fn entries(&self) -> [(&'static str, Option<String>); 9] {
-        let is_literal = !self.when.contains(|c: char| c == '\'' || c.is_control());
+        let is_literal = !self.when.contains(|character: char| character == '\'' || character.is_control());
         [
             ("name", Some(quote(&self.name))),
             ("when", Some(if is_literal { format!("'{}'", self.when) } else { quote(&self.when) })),
@@ -111,9 +111,9 @@ pub fn apply(files: &mut Files, policy: &str, edit: &PolicyEdit) -> Result<(), E
         Some(text) => PolicyFile::parse(source.file, text).map_err(EditError::Layout)?,
         None => source,
     };
+
     let file = source.file.to_string();
     let text = edit.apply(&source).map_err(EditError::Invalid)?;
-
     PolicyFile::parse(&file, &text).map_err(EditError::Layout)?;
     files.insert(file, text);
     Ok(())
@@ -135,18 +135,20 @@ impl PolicyEdit {
                 insert_rule(&PolicyFile::parse(source.file, &rest)?, &lines, before.as_deref())
             }
             PolicyEdit::DeleteRule { name } => delete_rule(source, name),
-            PolicyEdit::AddList { name, field } => declare(source, ["list", "lists"], name, field),
-            PolicyEdit::AddEntity { name, field } => declare(source, ["entity", "entities"], name, field),
+            PolicyEdit::AddList { name, field } => declare(source, "list", "lists", name, field),
+            PolicyEdit::AddEntity { name, field } => declare(source, "entity", "entities", name, field),
         }
     }
 }
 
 fn check_new_name(kind: &str, name: &str, is_taken: bool) -> Result<(), String> {
-    match (is_name(name), is_taken) {
-        (false, _) => Err(format!("invalid {kind} name '{name:.100}': {NAME_RULE}")),
-        (_, true) => Err(format!("{kind} {name} already exists; choose another name")),
-        _ => Ok(()),
+    if !is_name(name) {
+        return Err(format!("invalid {kind} name '{name:.100}': {NAME_RULE}"));
     }
+    if is_taken {
+        return Err(format!("{kind} {name} already exists; choose another name"));
+    }
+    Ok(())
 }
 
 fn insert_rule(source: &PolicyFile<'_>, lines: &str, before: Option<&str>) -> Result<String, String> {
@@ -160,7 +162,7 @@ fn insert_rule(source: &PolicyFile<'_>, lines: &str, before: Option<&str>) -> Re
 }
 
 fn update_rule(source: &PolicyFile<'_>, name: &str, rule: &RuleFields) -> Result<String, String> {
-    let old = RuleFields::of(source.rule(name)?);
+    let old = RuleFields::from_table(source.rule(name)?);
     if rule.name != name {
         check_new_name("rule", &rule.name, source.rule(&rule.name).is_ok())?;
     }
@@ -193,7 +195,8 @@ fn delete_rule(source: &PolicyFile<'_>, name: &str) -> Result<String, String> {
 
 fn declare(
     source: &PolicyFile<'_>,
-    [kind, section]: [&str; 2],
+    kind: &str,
+    section: &str,
     name: &str,
     field: &str,
 ) -> Result<String, String> {
@@ -219,8 +222,8 @@ fn declare(
         }
         _ => {
             let entities = source.document.get("entities").and_then(Item::as_table);
-            let at = entities.filter(|table| !table.is_dotted()).map(|table| source.lines_of(table).end);
-            source.insert(at.unwrap_or(source.text.len()), &format!("\n[{section}]\n{name} = {field}\n"))
+            let offset = entities.filter(|table| !table.is_dotted()).map(|table| source.lines_of(table).end);
+            source.insert(offset.unwrap_or(source.text.len()), &format!("\n[{section}]\n{name} = {field}\n"))
         }
     })
 }

@@ -167,6 +167,7 @@ fn read_only_rules(source: &PolicyFile<'_>, policy: &Policy) -> Vec<RuleOutline>
     let tables = BTreeMap::from_iter(tables);
     let editable = BTreeSet::from_iter(source.sections("rule").filter_map(|rule| string(rule, "name")));
     let has_inline = ["rule", "table"].iter().any(|key| source.document.get(key).is_some_and(Item::is_array));
+
     let rules = policy.logic.rules.iter().filter(|rule| !editable.contains(&*rule.name));
     let outlines = rules.filter_map(|rule| {
         let row = rule.name.rsplit_once('_').filter(|(_, number)| number.parse::<u32>().is_ok());
@@ -188,7 +189,8 @@ fn read_only_rules(source: &PolicyFile<'_>, policy: &Policy) -> Vec<RuleOutline>
 
 pub(super) fn editable_rules(source: &PolicyFile<'_>, findings: &[Diagnostic]) -> Vec<RuleOutline> {
     let text = source.text;
-    let line_starts: Vec<_> = [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
+    let line_starts: Vec<_> =
+        [0].into_iter().chain(text.match_indices('\n').map(|(offset, _)| offset + 1)).collect();
     let located = findings.iter().filter(|finding| finding.file == source.file).filter_map(|finding| {
         let start = *line_starts.get(finding.line.checked_sub(1)?)?;
         let mut rest = text[start..].chars();
@@ -200,23 +202,23 @@ pub(super) fn editable_rules(source: &PolicyFile<'_>, findings: &[Diagnostic]) -
     let editable = RuleFields::default().entries().map(|(key, _)| key);
     let describe = |table: &Table| {
         let lines = source.lines_of(table);
-        let name_at = table.get("name").and_then(Item::span).map_or(lines.start, |span| span.start);
+        let name_offset = table.get("name").and_then(Item::span).map_or(lines.start, |span| span.start);
         let others = table.iter().filter(|(key, _)| !editable.contains(key));
         let source_of = |item: &Item| match item {
             Item::Table(inner) => text[source.lines_of(inner)].trim().to_string(),
             item => text[item.span().unwrap_or_default()].to_string(),
         };
-        let own = located.iter().filter(|(at, _)| lines.contains(at));
+        let in_rule = located.iter().filter(|(offset, _)| lines.contains(offset));
 
         RuleOutline {
-            rule: RuleFields::of(table),
+            rule: RuleFields::from_table(table),
             other_keys: others
                 .take(OTHER_KEYS_MAX)
                 .map(|(key, item)| (key.into(), format!("{:.1000}", source_of(item))))
                 .collect(),
             file: source.file.to_string(),
-            line: Some(line_starts.partition_point(|start| *start <= name_at)),
-            findings: own.map(|(at, finding)| locate(text, table, *at, finding)).collect(),
+            line: Some(line_starts.partition_point(|start| *start <= name_offset)),
+            findings: in_rule.map(|(offset, finding)| locate(text, table, *offset, finding)).collect(),
         }
     };
 
@@ -227,14 +229,14 @@ pub(super) fn editable_rules(source: &PolicyFile<'_>, findings: &[Diagnostic]) -
 const OTHER_KEYS_MAX: usize = 16;
 
 /// Converts a file offset to a position within a value of a rule.
-fn locate(text: &str, table: &Table, at: usize, finding: &Diagnostic) -> RuleFinding {
+fn locate(text: &str, table: &Table, file_offset: usize, finding: &Diagnostic) -> RuleFinding {
     let found = table.iter().find_map(|(key, item)| {
-        let span = item.span().filter(|span| span.contains(&at))?;
+        let span = item.span().filter(|span| span.contains(&file_offset))?;
         let value = item.as_str().unwrap_or_default();
         let is_multiline = ["'''", "\"\"\""].iter().any(|quotes| text[span.clone()].starts_with(quotes));
 
         // The compiler adds the offset in the decoded string to the position after the opening quotes.
-        let offset = (at - span.start).saturating_sub(if is_multiline { 3 } else { 1 });
+        let offset = (file_offset - span.start).saturating_sub(if is_multiline { 3 } else { 1 });
         Some((key, &value[..value.floor_char_boundary(offset)]))
     });
 
@@ -242,7 +244,7 @@ fn locate(text: &str, table: &Table, at: usize, finding: &Diagnostic) -> RuleFin
     RuleFinding {
         key: found.map(|(key, _)| key.to_string()),
         line: 1 + before.matches('\n').count(),
-        column: 1 + before.chars().rev().take_while(|c| *c != '\n').count(),
+        column: 1 + before.chars().rev().take_while(|character| *character != '\n').count(),
         is_error: finding.is_error,
         message: finding.message.clone(),
     }
@@ -272,8 +274,9 @@ fn scope(source: &PolicyFile<'_>, policy: &Policy, catalog: &Catalog) -> PolicyS
     let Policy { event, sources, logic, .. } = policy;
     let field = |index: usize| event.names.get(index).cloned();
     let table = catalog.table(event.table);
-    let kind_of =
-        |name: &str| table.column(name).map_or(Kind::Time, |at| Kind::of(table.columns[at].column_type));
+    let kind_of = |name: &str| {
+        table.column(name).map_or(Kind::Time, |index| Kind::of(table.columns[index].column_type))
+    };
     let entity = |entity: &EntityPath| {
         let ledgers = entity.ledgers.iter().map(|ledger| {
             typed(

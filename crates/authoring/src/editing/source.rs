@@ -41,13 +41,13 @@ impl<'a> PolicyFile<'a> {
         found.ok_or_else(|| format!("{} has no [[rule]] section named {name:.100}", self.file))
     }
 
-    pub(super) fn line_start(&self, at: usize) -> usize {
-        self.text[..at].rfind('\n').map_or(0, |newline| newline + 1)
+    pub(super) fn line_start(&self, offset: usize) -> usize {
+        self.text[..offset].rfind('\n').map_or(0, |newline| newline + 1)
     }
 
     /// Returns the offset of the next line.
-    pub(super) fn line_end(&self, at: usize) -> usize {
-        self.text[at..].find('\n').map_or(self.text.len(), |newline| at + newline + 1)
+    pub(super) fn line_end(&self, offset: usize) -> usize {
+        self.text[offset..].find('\n').map_or(self.text.len(), |newline| offset + newline + 1)
     }
 
     /// Returns the lines of a section, including its subsections and the comments directly above it.
@@ -61,9 +61,9 @@ impl<'a> PolicyFile<'a> {
         start..self.line_end(end_of(table, true))
     }
 
-    /// Returns the line that ends at `at`.
-    pub(super) fn previous_line(&self, at: usize) -> &'a str {
-        self.text[..at].split_inclusive('\n').next_back().unwrap_or_default()
+    /// Returns the line that ends at `offset`.
+    pub(super) fn previous_line(&self, offset: usize) -> &'a str {
+        self.text[..offset].split_inclusive('\n').next_back().unwrap_or_default()
     }
 
     /// Returns the text with a range replaced. The replacement gets the file's line endings.
@@ -73,9 +73,9 @@ impl<'a> PolicyFile<'a> {
     }
 
     /// Returns the text with lines inserted at the start of a line or at the end of the file.
-    pub(super) fn insert(&self, at: usize, lines: &str) -> String {
-        let separator = if self.line_start(at) == at { "" } else { "\n" };
-        self.replace(at..at, &format!("{separator}{lines}"))
+    pub(super) fn insert(&self, offset: usize, lines: &str) -> String {
+        let separator = if self.line_start(offset) == offset { "" } else { "\n" };
+        self.replace(offset..offset, &format!("{separator}{lines}"))
     }
 
     /// Returns the text with an inline `rule = […]` array rewritten as sections, if the file has one.
@@ -86,9 +86,9 @@ impl<'a> PolicyFile<'a> {
             let all = self.text.get(gap).unwrap_or_default().lines().filter_map(|line| line.split_once('#'));
             all.flat_map(|(_, comment)| ["#", comment, "\n"]).collect::<String>()
         };
+
         let mut sections = String::new();
         let mut copied = lines.start;
-
         for rule in array {
             sections += "\n[[rule]]\n";
             for (keys, value) in rule.as_inline_table()?.get_values() {

@@ -70,28 +70,30 @@ proptest! {
 
 fn check_edits(text: &str, rule: &RuleFields, from: Index, to: Index) {
     let original = rules(text);
-    let name_at = |rules: &[(RuleFields, Files)], at: usize| rules.get(at).map(|(rule, _)| rule.name.clone());
+    let name_at =
+        |rules: &[(RuleFields, Files)], index: usize| rules.get(index).map(|(rule, _)| rule.name.clone());
 
     let mut model = original.clone();
-    let at = to.index(original.len() + 1);
+    let position = to.index(original.len() + 1);
     let added =
-        edited(text, PolicyEdit::AddRule { rule: rule.clone(), before: name_at(&model, at) }).unwrap();
-    model.insert(at, (rule.clone(), Files::new()));
+        edited(text, PolicyEdit::AddRule { rule: rule.clone(), before: name_at(&model, position) }).unwrap();
+    model.insert(position, (rule.clone(), Files::new()));
     assert_eq!(rules(&added), model);
     assert_eq!(text.contains('\r'), !added.replace("\r\n", "").contains('\n'));
+
     let restored = edited(&added, PolicyEdit::DeleteRule { name: rule.name.clone() }).unwrap();
     assert!(restored == text || !text.ends_with('\n') && sorted_lines(&restored) == sorted_lines(text));
 
     let taken = model.remove(from.index(model.len()));
-    let edit = PolicyEdit::MoveRule { name: taken.0.name.clone(), before: name_at(&model, at) };
+    let edit = PolicyEdit::MoveRule { name: taken.0.name.clone(), before: name_at(&model, position) };
     let moved = edited(&added, edit).unwrap();
-    model.insert(at, taken.clone());
+    model.insert(position, taken.clone());
     assert_eq!((rules(&moved), sorted_lines(&moved)), (model.clone(), sorted_lines(&added)));
 
     let update = |rule| edited(&moved, PolicyEdit::UpdateRule { name: taken.0.name.clone(), rule }).unwrap();
     assert_eq!(update(taken.0.clone()), moved);
-    model[at].0 = RuleFields { name: "renamed".into(), ..rule.clone() };
-    let updated = update(model[at].0.clone());
+    model[position].0 = RuleFields { name: "renamed".into(), ..rule.clone() };
+    let updated = update(model[position].0.clone());
     assert_eq!((rules(&updated), comments(&updated)), (model, comments(&moved)));
 }
 

@@ -75,9 +75,13 @@ struct Builder<'a> {
 
 impl Design {
     pub(super) fn new(file: FileProfile, roles: Roles) -> Design {
-        let names = Names::default();
-        let warnings = Vec::new();
-        let mut builder = Builder { file: &file, roles: &roles, columns: Vec::new(), names, warnings };
+        let mut builder = Builder {
+            file: &file,
+            roles: &roles,
+            columns: Vec::new(),
+            names: Names::default(),
+            warnings: Vec::new(),
+        };
         builder.columns = (0..file.columns.len()).map(|index| builder.column(index)).collect();
 
         let id = match roles.id {
@@ -90,6 +94,7 @@ impl Design {
         let amount = roles.amount.map(|index| builder.amount(index));
         let currency_column = roles.currency_column.map(|index| builder.source(index, TEXT));
         let others: Vec<_> = (0..file.columns.len()).filter_map(|index| builder.other(index)).collect();
+
         let Builder { names, mut warnings, .. } = builder;
         if file.malformed_rows > 0 {
             warnings.push(format!("skipped {}", counted(file.malformed_rows, "malformed row")));
@@ -182,7 +187,7 @@ impl Builder<'_> {
         key.is_required = is_first;
 
         let name = &key.name;
-        key.input = normalizer(profile, name).filter(|_| key.column_type == TEXT);
+        key.input = if key.column_type == TEXT { normalizer(profile, name) } else { None };
         if needs_fallback {
             let value = key.input.as_ref().unwrap_or(name);
             key.input = Some(format!("coalesce({value}, join_key(\"unknown\", {id}))"));

@@ -21,12 +21,14 @@ const NAME_BYTES_MAX: usize = 48;
 
 /// Converts a header such as `Card ID` or `cardID` to `card_id`.
 pub(super) fn snake_case(header: &str) -> String {
-    let characters = Vec::from_iter(header.nfkd().filter(|it| !is_combining_mark(*it)));
+    let characters = Vec::from_iter(header.nfkd().filter(|character| !is_combining_mark(*character)));
     let mut spaced = String::new();
     for (index, character) in characters.iter().enumerate() {
         let follows_word = characters[..index].last().is_some_and(char::is_ascii_lowercase);
         let starts_word = characters.get(index + 1).is_some_and(char::is_ascii_lowercase);
-        spaced.extend((character.is_ascii_uppercase() && (follows_word || starts_word)).then_some(' '));
+        if character.is_ascii_uppercase() && (follows_word || starts_word) {
+            spaced.push(' ');
+        }
         spaced.push(if character.is_ascii_alphanumeric() { character.to_ascii_lowercase() } else { ' ' });
     }
 
@@ -41,9 +43,10 @@ pub(super) struct Names(BTreeSet<String>);
 impl Names {
     /// Returns a name for the entity whose key is `column`: `card` for `card_id`, and `by_card` for `card`.
     pub(super) fn add_entity(&mut self, column: &str) -> String {
-        let stem = ["_id", "_uuid", "_number", "_fingerprint"].iter().find_map(|it| column.strip_suffix(it));
+        let stem =
+            ["_id", "_uuid", "_number", "_fingerprint"].iter().find_map(|suffix| column.strip_suffix(suffix));
         // An entity's name never appears in SQL.
-        match stem.filter(|stem| !RESERVED.split(' ').any(|it| it == *stem)) {
+        match stem.filter(|stem| !RESERVED.split(' ').any(|word| word == *stem)) {
             Some(stem) if self.0.insert(stem.to_owned()) => stem.to_owned(),
             _ => self.add(&format!("by_{column}")),
         }
@@ -52,8 +55,9 @@ impl Names {
     /// Returns `wanted`, with a prefix if it is reserved or invalid, and with a number if it is taken.
     pub(super) fn add(&mut self, wanted: &str) -> String {
         let mut reserved = RESERVED.split(' ').chain(SQL_KEYWORDS.split(' '));
-        let is_valid = wanted.starts_with(char::is_alphabetic) && !reserved.any(|it| it == wanted);
+        let is_valid = wanted.starts_with(char::is_alphabetic) && !reserved.any(|word| word == wanted);
         let base = if is_valid { wanted.to_owned() } else { format!("source_{wanted}") };
+
         let numbered = (2..).map(|number| format!("{base}_{number}"));
         let mut candidates = [base.clone()].into_iter().chain(numbered);
         candidates.find(|name| self.0.insert(name.clone())).expect("the candidates are unlimited")

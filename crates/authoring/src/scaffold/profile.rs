@@ -84,7 +84,7 @@ impl FileProfile {
         let malformed_rows = data.scan(&mut |row| {
             file.rows += 1;
             for (index, column) in file.columns.iter_mut().enumerate() {
-                for text in cell(row, index) {
+                if let Some(text) = cell(row, index) {
                     column.add(text);
                 }
             }
@@ -116,9 +116,10 @@ const SEPARATORS: [(char, char); 2] = [(',', '.'), ('.', ',')];
 
 pub(super) fn formatted_amount(text: &str, (thousands, point): (char, char)) -> Option<f64> {
     let (whole, fraction) = text.split_once(point).unwrap_or((text, ""));
-    let is_grouped = whole.split(thousands).skip(1).all(|it| it.trim_matches(AMOUNT_SYMBOLS).len() == 3);
+    let is_grouped =
+        whole.split(thousands).skip(1).all(|group| group.trim_matches(AMOUNT_SYMBOLS).len() == 3);
     let plain = format!("{}.{fraction}", whole.replace(thousands, "")).replace(AMOUNT_SYMBOLS, "");
-    number(&plain).filter(|_| is_grouped)
+    if is_grouped { number(&plain) } else { None }
 }
 
 /// Returns the common formats that [`parse_time`] does not recognize because they are ambiguous.
@@ -143,7 +144,10 @@ impl Profile {
         self.add_formatted_time(text);
         self.booleans += u64::from(parse_boolean(text).is_some());
         let number = number(text);
-        if text.chars().all(|it| matches!(it, '0'..='9' | '-' | '.' | ',') || AMOUNT_SYMBOLS.contains(&it)) {
+        let is_amount_character = |character: char| {
+            matches!(character, '0'..='9' | '-' | '.' | ',') || AMOUNT_SYMBOLS.contains(&character)
+        };
+        if text.chars().all(is_amount_character) {
             self.has_negative |= text.contains('-');
             for (count, separators) in self.formatted.iter_mut().zip(SEPARATORS) {
                 *count += u64::from(match number {
@@ -167,7 +171,8 @@ impl Profile {
         self.codes += u64::from(is_padded || !is_integer && !text.contains(['.', 'e', 'E']));
         self.numbers += 1;
         self.integers += u64::from(is_integer);
-        self.float_integers += u64::from(text.strip_suffix(".0").is_some_and(|it| it.parse::<i64>().is_ok()));
+        self.float_integers +=
+            u64::from(text.strip_suffix(".0").is_some_and(|whole| whole.parse::<i64>().is_ok()));
         self.decimals += u64::from(is_integer || text.parse::<Decimal>().is_ok());
         self.epochs += u64::from(number >= 315_532_800.0);
 
@@ -179,7 +184,8 @@ impl Profile {
     fn add_formatted_time(&mut self, text: &str) {
         // The range excludes misreadings, such as a two-digit year as %Y: it spans 1980 to 2100.
         let plausible_us = 315_532_800_000_000..4_102_444_800_000_000;
-        let fits = |format: &str| parse_with(format, text).is_some_and(|it| plausible_us.contains(&it));
+        let fits =
+            |format: &str| parse_with(format, text).is_some_and(|time_us| plausible_us.contains(&time_us));
         if self.formats.is_empty() && self.present <= 10 {
             self.formats.extend(time_formats().filter(|format| fits(format)).map(|format| (format, 0)));
         }
@@ -233,7 +239,7 @@ impl Profile {
 
     /// Returns the thousands and decimal separators if the values are formatted amounts.
     pub(super) fn separators(&self) -> Option<(char, char)> {
-        let style = usize::from(self.formatted[1] > self.formatted[0]);
+        let style = if self.formatted[1] > self.formatted[0] { 1 } else { 0 };
         let count = self.formatted[style];
         (count > self.numbers && self.is_mostly(count)).then_some(SEPARATORS[style])
     }
@@ -243,7 +249,9 @@ impl Profile {
         let valid = match column_type {
             Type::Boolean => self.booleans,
             Type::BigInt | Type::Decimal | Type::Float => self.numbers,
-            Type::Timestamp => self.formats.iter().map(|it| it.1).fold(self.times + self.epochs, u64::max),
+            Type::Timestamp => {
+                self.formats.iter().map(|(_, count)| *count).fold(self.times + self.epochs, u64::max)
+            }
             _ => self.present,
         };
         self.present - valid
@@ -272,10 +280,11 @@ impl Profile {
     /// Returns the type for a column without a role. Up to 1% of the values can be invalid.
     pub(super) fn value_type(&self) -> Type {
         let fits = |count: u64| count > 0 && count * 100 >= self.present * 99;
-        let is_flag = match self.numbers * 2 > self.present {
-            true => self.is_named("is has flag") && self.booleans >= self.numbers,
+        let is_flag = if self.numbers * 2 > self.present {
+            self.is_named("is has flag") && self.booleans >= self.numbers
+        } else {
             // A lone F or N is as likely to be a code.
-            false => self.bytes_max > 2 || self.values.len() > 1,
+            self.bytes_max > 2 || self.values.len() > 1
         };
 
         match self.declared {

@@ -17,6 +17,7 @@ pub(super) fn files(
     let mut schema = String::new();
     let mut policy = String::new();
     write_schema(&mut schema, &table, design)?;
+
     writeln!(
         policy,
         "# Scores each event from 0 to 100. The rules are a starting point: backtest and adjust them.\n"
@@ -24,20 +25,24 @@ pub(super) fn files(
     writeln!(policy, "policy = \"events\"\nprocedure = \"{pack}_decide\"")?;
     write_event(&mut policy, &table, design, starter)?;
     writeln!(policy, "\n[http]\npath = \"/api/v1/decide/{pack}\"\n\n[http.answer]")?;
-
     for field in ["id", "action", "score", "rules", "reasons"] {
         writeln!(policy, "{field} = \"decision.{field}\"")?;
     }
 
     writeln!(policy, "\n[review]\na_day = 100  # the number of reviews that your team can handle")?;
     write_import(&mut policy, design)?;
+
     let lists = list_rules(pack, design);
     write_lists(&mut policy, &lists)?;
     write_rules(&mut policy, starter)?;
 
     let mut tests = "# Each case starts with an empty database. All values are made up.\n".to_owned();
-    starter.rules.iter().try_for_each(|rule| write_case(&mut tests, design, &rule.name, &rule.scenario))?;
-    lists.iter().try_for_each(|rule| write_list_case(&mut tests, design, rule))?;
+    for rule in &starter.rules {
+        write_case(&mut tests, design, &rule.name, &rule.scenario)?;
+    }
+    for rule in &lists {
+        write_list_case(&mut tests, design, rule)?;
+    }
 
     let files = [("events.test.toml", tests), ("events.toml", policy), ("schema.sql", schema)];
     Ok(files.map(|(name, text)| (name.to_owned(), text)).into())
@@ -99,15 +104,23 @@ fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter
         writeln!(out, "fraud = {}", quoted_list(&starter.fraud))?;
     }
 
-    design.amount.iter().try_for_each(|amount| writeln!(out, "money = \"{}\"", amount.name))?;
-    design.roles.currency.iter().try_for_each(|code| writeln!(out, "currency = \"{code}\""))?;
-    design.currency_column.iter().try_for_each(|name| writeln!(out, "currency_column = \"{name}\""))?;
+    if let Some(amount) = &design.amount {
+        writeln!(out, "money = \"{}\"", amount.name)?;
+    }
+    if let Some(code) = &design.roles.currency {
+        writeln!(out, "currency = \"{code}\"")?;
+    }
+    if let Some(name) = &design.currency_column {
+        writeln!(out, "currency_column = \"{name}\"")?;
+    }
     if design.amount.is_some() {
         writeln!(out, "minor_units = {}", design.roles.has_minor_units)?;
     }
 
-    let fields = design.columns().filter_map(|it| Some(format!("{} = \"TEXT\"", it.text_field.as_ref()?)));
+    let fields =
+        design.columns().filter_map(|column| Some(format!("{} = \"TEXT\"", column.text_field.as_ref()?)));
     write_table(out, "[event.fields]", fields)?;
+
     let is_signed = design.roles.amount.is_some_and(|index| design.file.columns[index].has_negative);
     let inputs = design.columns().filter_map(|Column { name, input, .. }| {
         if is_signed || design.amount.as_ref().is_none_or(|amount| amount.name != *name) {
@@ -115,8 +128,8 @@ fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter
         }
         Some(format!("{name} = {{ from = '{}', at_least = 0 }}", input.as_ref().unwrap_or(name)))
     });
-
     write_table(out, "# Computed and validated before the rules run.\n[event.inputs]", inputs)?;
+
     if design.entities.len() > 1 {
         write!(out, "\n# Reading any entity but the first requires a slower, multi-partition transaction.")?;
     }
@@ -183,6 +196,7 @@ fn write_lists(out: &mut String, rules: &[ListRule<'_>]) -> fmt::Result {
     let lists =
         rules.iter().flat_map(|rule| &rule.lists).map(|(list, key)| format!("{list} = \"{}\"", key.name));
     write_table(out, "# The Block and Allow buttons in the console edit these lists.\n[lists]", lists)?;
+
     for ListRule { name, precedence, action, lists } in rules {
         let when: Vec<_> = lists.iter().map(|(list, key)| format!("{} in lists.{list}", key.name)).collect();
         let keys = lists.iter().map(|(_, key)| key.name.as_str()).collect::<Vec<_>>().join(" or ");
@@ -260,7 +274,9 @@ fn write_case(out: &mut String, design: &Design, name: &str, scenario: &Scenario
             Some((_, point)) => quoted(&amount.to_string().replace('.', &point.to_string())),
             None => amount.to_string(),
         };
-        design.amount.iter().try_for_each(|column| write!(out, ", {} = {amount}", column.field()))?;
+        if let Some(column) = &design.amount {
+            write!(out, ", {} = {amount}", column.field())?;
+        }
 
         match scenario.amounts.len() - number {
             0 => writeln!(out, " }}, expect.rules = [\"{name}\"] }},")?,

@@ -60,11 +60,14 @@ impl Candidates<'_> {
         let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(None) };
         let option = self.style.name(option);
         let headers = || self.columns.iter().map(|column| column.header.as_str());
-        let loose = |name: &str| name.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "");
+        let loose =
+            |name: &str| name.to_lowercase().replace(|character: char| !character.is_alphanumeric(), "");
         let index = headers().position(|header| header == name);
         let Some(index) = index.or_else(|| headers().position(|header| loose(header) == loose(name))) else {
-            let hint = Some(did_you_mean(name, headers())).filter(|hint| !hint.is_empty());
-            let hint = hint.unwrap_or_else(|| format!("; use one of: {}", self.headers()));
+            let mut hint = did_you_mean(name, headers());
+            if hint.is_empty() {
+                hint = format!("; use one of: {}", self.headers());
+            }
             bail!("{option}: the file has no column {name}{hint}");
         };
 
@@ -77,9 +80,15 @@ impl Candidates<'_> {
 
     /// Takes the remaining column with the lowest rank, unless the option for this role `is_given`.
     fn guess<R: Ord>(&mut self, is_given: bool, rank: impl Fn(&Profile) -> Option<R>) -> Option<usize> {
-        let free =
-            self.columns.iter().enumerate().filter(|(index, _)| !is_given && !self.taken.contains(index));
-        let free = free.filter(|(_, column)| !column.header.is_empty());
+        if is_given {
+            return None;
+        }
+
+        let free = self
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(index, column)| !self.taken.contains(index) && !column.header.is_empty());
         let (_, index) = free.filter_map(|(index, column)| Some((rank(column)?, index))).min()?;
         self.taken.push(index);
         Some(index)
@@ -101,15 +110,14 @@ impl Roles {
         let label = free.named("label", options.label.as_ref())?;
         let label_time = free.named("label_time", options.label_time.as_ref())?;
         let currency_column = free.named("currency_column", options.currency_column.as_ref())?;
-        let entities = options
-            .entities
-            .iter()
-            .flatten()
-            .filter_map(|name| free.named("entities", Some(name)).transpose());
-        let mut entities = entities.collect::<Result<Vec<_>>>()?;
+        let mut entities = Vec::new();
+        for name in options.entities.iter().flatten() {
+            entities.extend(free.named("entities", Some(name))?);
+        }
 
         let is_sparse = |column: &Profile| column.present * 10 < file.rows * 9;
-        let time = time.or(free.guess(time.is_some(), |it| Some((is_sparse(it), time_rank(it)?))));
+        let time =
+            time.or(free.guess(time.is_some(), |column| Some((is_sparse(column), time_rank(column)?))));
         let time = time.with_context(|| {
             format!(
                 "cannot find the event time; {} with one of these headers: {}",
@@ -118,11 +126,13 @@ impl Roles {
             )
         })?;
         let is_date = columns[time].bytes_max == 10 && columns[time].value_type() == Type::Timestamp;
-        let clock = free.guess(!is_date, |it| it.is_mostly(it.clocks).then_some(()));
-        let label = label.or(free.guess(options.label.is_some(), |it| {
+        let clock = free.guess(!is_date, |column| column.is_mostly(column.clocks).then_some(()));
+
+        let label = label.or(free.guess(options.label.is_some(), |column| {
+            let rank = column.rank(LABELS)?;
             let has_values =
-                it.categories().is_some_and(|all| options.fraud.iter().any(|it| all.contains(it)));
-            Some((it.rank(LABELS).filter(|_| has_values || fraud_values(it).is_some())?, it.name.len()))
+                column.categories().is_some_and(|all| options.fraud.iter().any(|label| all.contains(label)));
+            (has_values || fraud_values(column).is_some()).then_some((rank, column.name.len()))
         }));
         let has_timing = options.label_time.is_some() || options.label_delay.is_some();
         ensure!(
@@ -131,33 +141,42 @@ impl Roles {
             style.instruction("label"),
             free.headers()
         );
-        let label_time = label_time.or(free.guess(has_timing || label.is_none(), |it| {
-            it.rank(LABEL_TIMES).filter(|_| has_times(it) && !it.is_named(OTHER_TIMES) && !it.is_named(KEYS))
+        let label_time = label_time.or(free.guess(has_timing || label.is_none(), |column| {
+            let rank = column.rank(LABEL_TIMES)?;
+            (has_times(column) && !column.is_named(OTHER_TIMES) && !column.is_named(KEYS)).then_some(rank)
         }));
-        let amount = amount.or(free.guess(options.amount.is_some(), |it| {
-            Some((is_sparse(it), it.rank(MONEY).filter(|_| has_amounts(it))?, it.name.len()))
+
+        let amount = amount.or(free.guess(options.amount.is_some(), |column| {
+            let rank = column.rank(MONEY)?;
+            has_amounts(column).then(|| (is_sparse(column), rank, column.name.len()))
         }));
-        let id = id.or(free.guess(options.id.is_some(), |it| {
-            let is_id = it.is_unique() && !is_sparse(it) && is_key(it, EVENTS);
-            is_id.then(|| it.rank(&format!("{EVENTS} id uuid")).map(|rank| (it.name != "id", rank)))?
+        let id = id.or(free.guess(options.id.is_some(), |column| {
+            let rank = column.rank(&format!("{EVENTS} id uuid"))?;
+            let is_id = column.is_unique() && !is_sparse(column) && is_key(column, EVENTS);
+            is_id.then_some((column.name != "id", rank))
         }));
         if options.entities.is_none() {
             entities = guess_entities(&mut free, is_sparse);
         }
+
         let has_currency = options.currency.is_some() || options.currency_column.is_some();
-        let currency_column = currency_column.or(free.guess(has_currency, |it| {
-            it.rank("currency ccy wahrung devise moneda").filter(|_| it.bytes_max == 3).map(|_| it.name.len())
+        let currency_column = currency_column.or(free.guess(has_currency, |column| {
+            let is_currency = column.is_named("currency ccy wahrung devise moneda") && column.bytes_max == 3;
+            is_currency.then_some(column.name.len())
         }));
 
-        if let Some(column) = amount.map(|index| &columns[index]).filter(|it| !has_amounts(it)) {
+        if let Some(column) = amount.map(|index| &columns[index])
+            && !has_amounts(column)
+        {
             bail!(
                 "{}: {} does not hold numbers; use another column, or none",
                 style.name("amount"),
                 column.header
             );
         }
-        if let Some(column) =
-            label_time.map(|index| &columns[index]).filter(|it| it.present > 0 && !has_times(it))
+        if let Some(column) = label_time.map(|index| &columns[index])
+            && column.present > 0
+            && !has_times(column)
         {
             bail!(
                 "{}: {} does not hold timestamps; use another column or {}",
@@ -166,6 +185,7 @@ impl Roles {
                 style.name("label_delay")
             );
         }
+
         Ok(Roles {
             id,
             time,
@@ -182,7 +202,7 @@ impl Roles {
             currency_column: currency_column.filter(|_| amount.is_some()),
             has_minor_units: options
                 .minor_units
-                .unwrap_or(amount.is_some_and(|it| columns[it].is_named("cents minor"))),
+                .unwrap_or(amount.is_some_and(|index| columns[index].is_named("cents minor"))),
             label,
             fraud: label.map_or(Ok(Vec::new()), |index| fraud(&columns[index], &options.fraud, style))?,
             label_time,
@@ -195,23 +215,21 @@ impl Roles {
 
 /// Guesses a payer, a payee and a device, or else any repeating ID.
 fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> bool) -> Vec<usize> {
-    let mut entities: Vec<_> = [PAYERS, PAYEES, "device"]
-        .into_iter()
-        .filter_map(|words| {
-            free.guess(false, |it| {
-                let rank = it.rank(words).filter(|_| is_key(it, &format!("{PAYERS} {PAYEES}")))?;
-                Some((
-                    is_sparse(it),
-                    it.is_named(PAYEES),
-                    rank,
-                    it.rank("fingerprint id").unwrap_or(usize::MAX),
-                ))
-            })
-        })
-        .collect();
+    let mut entities = Vec::new();
+    for words in [PAYERS, PAYEES, "device"] {
+        entities.extend(free.guess(false, |column| {
+            if !is_key(column, &format!("{PAYERS} {PAYEES}")) {
+                return None;
+            }
+            let key_rank = column.rank("fingerprint id").unwrap_or(usize::MAX);
+            Some((is_sparse(column), column.is_named(PAYEES), column.rank(words)?, key_rank))
+        }));
+    }
 
     let is_found = !entities.is_empty();
-    entities.extend(free.guess(is_found, |it| it.rank("id").filter(|_| !it.is_unique() && !is_sparse(it))));
+    entities.extend(free.guess(is_found, |column| {
+        if column.is_unique() || is_sparse(column) { None } else { column.rank("id") }
+    }));
     entities
 }
 
@@ -225,7 +243,7 @@ fn currency(options: &PackOptions, column: Option<usize>) -> Result<Option<Strin
         style.name("currency_column")
     );
     ensure!(
-        code.len() == 3 && code.chars().all(|it| it.is_ascii_alphabetic()),
+        code.len() == 3 && code.chars().all(|letter| letter.is_ascii_alphabetic()),
         "{}: {code:.20} is not a currency code; use three letters, such as USD",
         style.name("currency")
     );
@@ -297,20 +315,20 @@ fn time_unit_us(column: &Profile, given_us: Option<i64>, style: OptionStyle) -> 
 }
 
 /// Returns the labels that mean fraud, as the file spells them.
-fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<String>> {
+fn fraud(column: &Profile, requested: &[String], style: OptionStyle) -> Result<Vec<String>> {
     let header = &column.header;
     let Some(values) = column.categories() else {
         ensure!(
-            !given.is_empty(),
+            !requested.is_empty(),
             "{header} has too many distinct labels; {}, or another {}",
             style.instruction("fraud"),
             style.name("label")
         );
-        return Ok(given.to_vec());
+        return Ok(requested.to_vec());
     };
 
     let all = values.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-    if given.is_empty() {
+    if requested.is_empty() {
         return fraud_values(column).with_context(|| {
             format!(
                 "cannot determine which labels in {header} mean fraud; {} with any of: {all}",
@@ -320,9 +338,10 @@ fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<S
     }
 
     let mut found = Vec::new();
-    for wanted in given {
-        let is_same = |it: &&String| {
-            it.eq_ignore_ascii_case(wanted) || number(it).is_some_and(|it| Some(it) == number(wanted))
+    for wanted in requested {
+        let is_same = |label: &&String| {
+            label.eq_ignore_ascii_case(wanted)
+                || number(label).is_some_and(|value| Some(value) == number(wanted))
         };
         let spellings: Vec<_> = values.iter().filter(is_same).cloned().collect();
         ensure!(
@@ -338,7 +357,11 @@ fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<S
 
 /// Guesses the labels that mean fraud. Returns `None` if the column does not appear to hold labels.
 pub(super) fn fraud_values(column: &Profile) -> Option<Vec<String>> {
-    let values = column.categories().filter(|_| !column.is_named("score amount count rate id"))?;
+    if column.is_named("score amount count rate id") {
+        return None;
+    }
+
+    let values = column.categories()?;
     let with = |meaning| values.iter().filter(move |value| means_fraud(value) == Some(meaning));
     let fraud = Vec::from_iter(with(true).cloned());
     match (with(false).next(), &fraud[..]) {

@@ -42,8 +42,8 @@ impl Starter {
         let labels = design.roles.label.and_then(|index| design.file.columns[index].categories());
 
         // pandas writes `True` and `1.0` for labels that clients send as `true` and `1`.
-        let sent = design.roles.fraud.iter().filter_map(|it| {
-            if it.eq_ignore_ascii_case("true") { Some("true") } else { it.strip_suffix(".0") }
+        let sent = design.roles.fraud.iter().filter_map(|label| {
+            if label.eq_ignore_ascii_case("true") { Some("true") } else { label.strip_suffix(".0") }
         });
         for label in sent.chain(["fraud", "chargeback"]).map(String::from) {
             if !fraud.contains(&label) && labels.is_none_or(|all| !all.contains(&label)) {
@@ -88,7 +88,8 @@ impl Starter {
     }
 
     fn add_amount_rules(&mut self, design: &Design, large: f64, usual: f64) {
-        let Some((column, index)) = design.amount.as_ref().zip(design.roles.amount) else { return };
+        let Some(column) = &design.amount else { return };
+        let Some(index) = design.roles.amount else { return };
         let size = |row: &str| {
             if design.file.columns[index].has_negative {
                 format!("math.abs({row}{})", column.name)

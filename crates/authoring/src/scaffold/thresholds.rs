@@ -30,7 +30,10 @@ impl Thresholds {
     pub(super) fn measure(data: &dyn Source, design: &mut Design) -> Result<Thresholds> {
         let roles = &design.roles;
         let separators = roles.amount.and_then(|index| design.file.columns[index].separators());
-        let amount = |text: &str| separators.map_or_else(|| number(text), |it| formatted_amount(text, it));
+        let amount = |text: &str| match separators {
+            Some(separators) => formatted_amount(text, separators),
+            None => number(text),
+        };
         let mut ids = Vec::new();
         let mut amounts = Vec::new();
         let mut rows = 0;
@@ -48,13 +51,12 @@ impl Thresholds {
 
             rows < ROWS_MAX
         })?;
-        ids.sort_unstable();
 
+        ids.sort_unstable();
         if let repeats @ 1.. = ids.array_windows().filter(|[left, right]| left == right).count() {
             let name = &design.id.name;
             let rows = counted(repeats, "row");
             let option = roles.style.name("id");
-
             design
                 .warnings
                 .push(format!("{name} repeats in {rows}; if they are separate events, set {option} to none"));
