@@ -79,7 +79,9 @@ pub fn send_in_batches(
     bar.set_length(file.metadata()?.len());
 
     let outcome = read(BufReader::new(bar.wrap_read(file)), columns, |lines| {
-        send(lines).inspect(|()| sent += lines.len())
+        send(lines)?;
+        sent += lines.len();
+        Ok(())
     });
     let has_footer = outcome.with_context(|| match sent {
         0 => path.display().to_string(),
@@ -105,14 +107,15 @@ fn read(
     csv_reader::skip_byte_order_mark(&mut file)?;
     let separator = columns.separator(file.fill_buf()?);
     let mut reader = Records::new(file, separator);
+
     let first = next_line(&mut reader)?.unwrap_or_default();
     let indexes = columns.indexes(&first.fields)?;
     let width = first.fields.len();
     let mut batch = Vec::new();
     let mut has_footer = false;
+
     let rest = std::iter::from_fn(|| next_line(&mut reader).transpose());
     let mut records = std::iter::once(Ok(first)).chain(rest).skip(usize::from(has_headings)).peekable();
-
     while let Some(record) = records.next() {
         let Record { line: number, fields: record, .. } = record?;
         let line_context = || format!("line {number}");
@@ -217,10 +220,11 @@ mod tests {
             Ok(())
         });
 
-        outcome.map_or_else(
-            |error| format!("{error:#}"),
-            |has_footer| all.join(" ") + if has_footer { "…" } else { "" },
-        )
+        match outcome {
+            Ok(true) => all.join(" ") + "…",
+            Ok(false) => all.join(" "),
+            Err(error) => format!("{error:#}"),
+        }
     }
 
     #[test]

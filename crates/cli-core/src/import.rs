@@ -129,6 +129,7 @@ impl<'a> Upload<'a> {
             if batch.rows.is_empty() {
                 batch.first_row = self.file.rows;
             }
+
             batch.occurrences.push(*occurrence);
             batch.rows.push(row);
             batch.encoded_bytes += encoded_bytes;
@@ -162,6 +163,7 @@ impl<'a> Upload<'a> {
                 print_warning(warning);
             }
         }
+
         Ok(result)
     }
 

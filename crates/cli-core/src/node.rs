@@ -63,7 +63,9 @@ impl NodeUrl {
                 Ok(response) if response.status == 200 => return Ok(node),
                 Ok(response) => {
                     print_warning(&format!("{node} is not ready ({})", response.error_message()));
-                    unready = unready.or((response.status == 503).then_some(node));
+                    if unready.is_none() && response.status == 503 {
+                        unready = Some(node);
+                    }
                 }
                 Err(error) => print_warning(&format!("skipping a node: {error}")),
             }
@@ -78,7 +80,11 @@ fn loopback(port: u16) -> ServerAddress {
 }
 
 fn get_or_try<T>(cell: &OnceLock<T>, create: impl FnOnce() -> Result<T>) -> Result<&T> {
-    cell.get().map_or_else(|| create().map(|value| cell.get_or_init(|| value)), Ok)
+    if let Some(value) = cell.get() {
+        return Ok(value);
+    }
+    let value = create()?;
+    Ok(cell.get_or_init(|| value))
 }
 
 /// An explicit address that replaces port discovery.
@@ -225,7 +231,10 @@ impl VoltPort {
 
     /// Returns the address of the VoltDB port, for commands that open several connections.
     pub fn address(&self) -> Result<&ServerAddress> {
-        self.direct().map_or_else(|| get_or_try(&self.verified, || Ok(self.connect()?.server().clone())), Ok)
+        match self.direct() {
+            Some(address) => Ok(address),
+            None => get_or_try(&self.verified, || Ok(self.connect()?.server().clone())),
+        }
     }
 
     /// Discovers the address of the Kafka port.

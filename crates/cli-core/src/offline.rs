@@ -42,7 +42,7 @@ impl OfflinePack {
     fn read(directory: &Path) -> Result<OfflinePack> {
         let pack = packs::read(directory)?;
         let (registry, _) = check_pack(&Registry::new(), &pack).map_err(|diagnostics| {
-            let errors = diagnostics.iter().filter(|it| it.is_error).map(ToString::to_string);
+            let errors = diagnostics.iter().filter(|diagnostic| diagnostic.is_error).map(ToString::to_string);
             anyhow!("{} has errors:\n{}", directory.display(), Vec::from_iter(errors).join("\n"))
         })?;
         Ok(OfflinePack { name: pack.name, registry })
@@ -69,9 +69,9 @@ impl FileReplay<'_> {
         let (mut result, rejected) = self.with_events(&pack, |run, rejected| {
             Ok(run.backtest(ranking, &mut ProgressDisplay::new(), rejected)?)
         })?;
-        result
-            .warnings
-            .extend((rejected > 0).then(|| format!("rejected rows, which are omitted: {rejected}")));
+        if rejected > 0 {
+            result.warnings.push(format!("rejected rows, which are omitted: {rejected}"));
+        }
 
         Ok((result, rejected))
     }
@@ -81,15 +81,19 @@ impl FileReplay<'_> {
         let pack = OfflinePack::read(self.directory)?;
         let policy = policy.or_else(|| self.files.first()?.0);
         let set = TrainingSet::new(pack.policy(policy)?)?;
-        let fields: Vec<_> = set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)).collect();
+        let fields: Vec<_> =
+            set.columns.iter().map(|&(name, column_type)| Field::new(name, column_type)).collect();
         let mut writer = DatasetWriter::new(&fields, file)?;
+
         let (warnings, rejected) = self.with_events(&pack, |run, rejected| {
             if let Some(parts) = run.independent_parts(&set, RowGroup::ROWS) {
                 export_parts(run, &set, &parts, &fields, &mut writer)?;
             } else {
                 let mut group = RowGroup::new(&fields);
-                let progress = &mut ProgressDisplay::new();
-                run.export(&set, progress, rejected, &mut |row| writer.push(&mut group, row).map_err(abort))?;
+                let mut progress = ProgressDisplay::new();
+                run.export(&set, &mut progress, rejected, &mut |row| {
+                    writer.push(&mut group, row).map_err(abort)
+                })?;
                 writer.write(&mut group)?;
             }
 
@@ -119,10 +123,9 @@ impl FileReplay<'_> {
             let mapping =
                 ColumnMapping::new(policy, policies, catalog, &file.data.headers, &self.options.overrides())
                     .map_err(|error| anyhow!("{}: {error}", path.display()))?;
-            mapping
-                .warnings
-                .iter()
-                .for_each(|it| eprintln!("warning: {}: {}", path.display(), sanitized(it)));
+            for warning in &mapping.warnings {
+                eprintln!("warning: {}: {}", path.display(), sanitized(warning));
+            }
 
             while file.advance()? {
                 let line = file.data.line();
@@ -153,6 +156,7 @@ impl FileReplay<'_> {
         let catalog = pack.registry.catalog();
         let mut files = Vec::new();
         let mut rejected = Vec::new();
+
         let result = self.read(pack, &mut files).and_then(|log| {
             let run = OfflineRun::new(log, policies, catalog, &self.period, &in_parallel, &mut rejected)?;
             work(&run, &mut rejected)
@@ -168,7 +172,11 @@ impl FileReplay<'_> {
 }
 
 fn in_parallel(count: usize, task: &(dyn Fn(usize) + Sync)) {
-    thread::scope(|scope| (0..count).for_each(|number| drop(scope.spawn(move || task(number)))));
+    thread::scope(|scope| {
+        for number in 0..count {
+            scope.spawn(move || task(number));
+        }
+    });
 }
 
 fn abort(error: ColumnarError) -> Abort {
@@ -190,14 +198,18 @@ fn export_parts(
     };
 
     thread::scope(|scope| {
-        let results: Vec<_> = (0..threads)
-            .map(|first| {
-                let (sender, receiver) = mpsc::sync_channel(1);
-                let mut own = parts.iter().skip(first).step_by(threads);
-                scope.spawn(move || own.all(|part| sender.send(evaluate(part)).is_ok()));
-                receiver
-            })
-            .collect();
+        let mut results = Vec::new();
+        for first in 0..threads {
+            let (sender, receiver) = mpsc::sync_channel(1);
+            scope.spawn(move || {
+                for part in parts.iter().skip(first).step_by(threads) {
+                    if sender.send(evaluate(part)).is_err() {
+                        break;
+                    }
+                }
+            });
+            results.push(receiver);
+        }
 
         let mut progress = ProgressDisplay::new();
         progress.begin("evaluating", Some(parts.iter().map(|part| part.len() as u64).sum()));
@@ -236,7 +248,8 @@ impl Progress for ProgressDisplay {
             self.bar.inc(std::mem::take(&mut self.pending));
             if self.bar.is_hidden() && self.last_line.elapsed() >= Duration::from_secs(10) {
                 self.last_line = clock::now();
-                let [done, all] = [self.bar.position(), self.bar.length().unwrap_or(0)].map(grouped);
+                let done = grouped(self.bar.position());
+                let all = grouped(self.bar.length().unwrap_or(0));
                 eprintln!("{done} of {all} events evaluated");
             }
         }

@@ -38,7 +38,7 @@ pub struct OutputError(pub io::Error);
 
 /// Prints one or more lines, followed by a newline.
 pub fn print_line(text: &str) -> Result<()> {
-    write_line(&escaped(text, |c| c != '\n' && is_hidden(c)))
+    write_line(&escaped(text, |character| character != '\n' && is_hidden(character)))
 }
 
 /// Prints one line of JSON. Invisible characters are written as JSON escapes, which preserves the value.
@@ -49,13 +49,13 @@ pub fn print_json(value: &impl Serialize) -> Result<()> {
 /// Escapes the invisible characters in one line of JSON.
 pub fn escape_json(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
-    for c in text.chars() {
-        if is_hidden(c) {
-            for unit in c.encode_utf16(&mut [0; 2]) {
+    for character in text.chars() {
+        if is_hidden(character) {
+            for unit in character.encode_utf16(&mut [0; 2]) {
                 let _ = write!(line, "\\u{unit:04x}");
             }
         } else {
-            line.push(c);
+            line.push(character);
         }
     }
 
@@ -77,7 +77,7 @@ pub fn print_error(error: &str) {
 
 /// Prints the notices of a procedure to standard error.
 pub fn print_notices(notices: &[String]) {
-    for notice in notices.iter() {
+    for notice in notices {
         eprintln!("{}", sanitized(notice));
     }
 }
@@ -111,20 +111,20 @@ fn escaped(text: &str, is_escaped: impl Fn(char) -> bool) -> Cow<'_, str> {
     }
 
     let mut out = String::with_capacity(text.len() + 16);
-    for c in text.chars() {
-        if is_escaped(c) { out.extend(c.escape_default()) } else { out.push(c) }
+    for character in text.chars() {
+        if is_escaped(character) { out.extend(character.escape_default()) } else { out.push(character) }
     }
 
     Cow::Owned(out)
 }
 
-/// Returns whether `c` is a control, bidirectional or zero-width character. Joiners are allowed because some
+/// Returns whether this is a control, bidirectional or zero-width character. Joiners are allowed because some
 /// scripts need them.
-fn is_hidden(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}')
-        || matches!(c, '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}')
-        || matches!(c, '\u{e0000}'..='\u{e007f}')
+fn is_hidden(character: char) -> bool {
+    character.is_control()
+        || matches!(character, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}')
+        || matches!(character, '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}')
+        || matches!(character, '\u{e0000}'..='\u{e007f}')
 }
 
 /// Returns a progress bar that is shown only on a terminal and is cleared when dropped.
@@ -146,9 +146,9 @@ impl Grid {
         Grid {
             headings: headings
                 .iter()
-                .map(|h| sanitized(h.strip_prefix('>').unwrap_or(h)).into_owned())
+                .map(|heading| sanitized(heading.strip_prefix('>').unwrap_or(heading)).into_owned())
                 .collect(),
-            right: headings.iter().map(|h| h.starts_with('>')).collect(),
+            right: headings.iter().map(|heading| heading.starts_with('>')).collect(),
             rows: Vec::new(),
         }
     }
@@ -252,8 +252,8 @@ fn value_json(value: &Value, type_code: i8) -> Json {
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             out.push(',');
         }
         out.push(digit);
@@ -366,7 +366,7 @@ mod tests {
             rows: vec![vec![Value::Varchar(HOSTILE.to_string())]],
             ..ResultTable::default()
         };
-        assert!(!table_text(&table).contains(|c| c != '\n' && is_hidden(c)));
+        assert!(!table_text(&table).contains(|character| character != '\n' && is_hidden(character)));
 
         let line = escape_json(&table_json(&table).to_string());
         assert!(!line.contains(is_hidden) && line.contains("\\u009b2J"), "{line}");

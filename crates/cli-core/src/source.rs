@@ -75,7 +75,10 @@ impl ReadAhead {
                 // The bytes before an error are delivered too.
                 match (sender.send(Ok(chunk)), read) {
                     (Ok(()), Ok(1..)) => {}
-                    (_, Err(error)) => return drop(sender.send(Err(error))),
+                    (_, Err(error)) => {
+                        let _ = sender.send(Err(error));
+                        return;
+                    }
                     _ => return,
                 }
             }
@@ -98,19 +101,19 @@ impl Read for ReadAhead {
 
 impl Source {
     pub fn open(path: &Path) -> Result<Source> {
-        let read_bytes = Arc::new(AtomicU64::new(0));
-        let counting = |inner| Counting { inner, read_bytes: read_bytes.clone() };
-        let (input, total_bytes): (Box<dyn Read + Send>, _) = if path == Path::new("-") {
-            (Box::new(counting(Box::new(io::stdin()) as Box<dyn Read + Send>)), None)
+        let (inner, total_bytes): (Box<dyn Read + Send>, _) = if path == Path::new("-") {
+            (Box::new(io::stdin()), None)
         } else {
             let file = File::open(path).with_context(|| format!("{} could not be opened", path.display()))?;
             let total = file.metadata().ok().map(|metadata| metadata.len());
-            (Box::new(counting(Box::new(file) as Box<dyn Read + Send>)), total)
+            (Box::new(file), total)
         };
+        let read_bytes = Arc::new(AtomicU64::new(0));
+        let input = Counting { inner, read_bytes: read_bytes.clone() };
 
         let compressed = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"));
         let input: Box<dyn Read> =
-            if compressed { Box::new(ReadAhead::new(MultiGzDecoder::new(input))?) } else { input };
+            if compressed { Box::new(ReadAhead::new(MultiGzDecoder::new(input))?) } else { Box::new(input) };
         Ok(Source { reader: BufReader::with_capacity(BUFFER_BYTES, input), total_bytes, read_bytes })
     }
 

@@ -88,7 +88,10 @@ impl ColumnMap {
             let mut fields = (0..named.len()).filter(|&field| named[field] == Some(column));
             let field = fields.next();
             ensure!(fields.next().is_none(), "duplicate column {} in the header", declared.name);
-            let origin = field.map_or_else(|| Origin::Default(default_of(declared, now_us)), Origin::Field);
+            let origin = match field {
+                Some(field) => Origin::Field(field),
+                None => Origin::Default(default_of(declared, now_us)),
+            };
             Ok((declared.clone(), origin))
         };
 
@@ -105,7 +108,7 @@ impl ColumnMap {
     /// Returns the column name for a field, or the field's number if it has no column.
     pub(super) fn name_of(&self, field: usize) -> String {
         let column =
-            self.columns.iter().find(|(_, origin)| matches!(origin, Origin::Field(f) if *f == field));
+            self.columns.iter().find(|(_, origin)| matches!(origin, Origin::Field(index) if *index == field));
         column.map_or_else(|| format!("field {}", field + 1), |(declared, _)| declared.name.clone())
     }
 
@@ -156,8 +159,8 @@ fn parse_field(declared: &DeclaredField, text: &str) -> Result<Value> {
 
 fn looks_like_name(field: &str) -> bool {
     let field = field.trim();
-    field.starts_with(|c: char| c.is_alphabetic() || c == '_')
-        && field.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | ' '))
+    field.starts_with(|character: char| character.is_alphabetic() || character == '_')
+        && field.chars().all(|character| character.is_alphanumeric() || matches!(character, '_' | '-' | ' '))
 }
 
 fn default_of(declared: &DeclaredField, now_us: i64) -> Value {

@@ -58,10 +58,13 @@ impl DataFile {
         let read_bytes = source.read_bytes.clone();
         let total_bytes = source.total_bytes;
         let (first_line, rest) = read_first_line(source.skip_lines(0)?).with_context(|| name.to_string())?;
+
         let separators = SEPARATORS.iter().rev().map(|(separator, _)| *separator);
-        let separator = separators.max_by_key(|it| csv_reader::first_record(&first_line, *it).len());
+        let separator =
+            separators.max_by_key(|&candidate| csv_reader::first_record(&first_line, candidate).len());
         let input: Box<dyn BufRead> = Box::new(io::Cursor::new(first_line).chain(rest));
         let mut records = Box::new(Records::new(input, separator.unwrap_or(b',')));
+
         let headers = match records.next_record().with_context(|| name.to_string())? {
             None => bail!("{name} is empty; expected a header and at least one row"),
             Some(Record { malformed: Some((_, reason)), .. }) => bail!("{name}: invalid header: {reason}"),
@@ -85,6 +88,7 @@ impl DataFile {
 
         self.current.line += 1;
         self.current.fields.clear();
+
         let mut text = String::with_capacity(32);
         for (value, (_, column_type)) in row.iter().zip(reader.columns()) {
             text.clear();

@@ -11,6 +11,7 @@ pub use data_file::DataFile;
 
 use super::{
     csv_reader::{ReadError, Records},
+    event_file::is_same_file,
     node::VoltPort,
     options,
     output::{counted, grouped, print_line, sanitized},
@@ -149,11 +150,10 @@ impl Load {
 
         // Fail early: views have no such procedures, and upsert requires a primary key.
         catalog::procedure(&mut connection, &procedure)?;
+
         let (input, mut progress) = self.open(&table)?;
         let rejects = self.rejects.clone().unwrap_or_else(|| rejects::default_path(&self.file));
-        let is_input =
-            rejects.canonicalize().is_ok_and(|path| self.file.canonicalize().is_ok_and(|f| f == path));
-        ensure!(!is_input, "--rejects must not be the input file");
+        ensure!(!is_same_file(&rejects, &self.file), "--rejects must not be the input file");
 
         let outcome = Outcome { loaded: 0, rejects: Rejects::new(rejects), unavailable: None };
         let outcome = Arc::new(Mutex::new(outcome));
@@ -161,9 +161,9 @@ impl Load {
             self.send_rows(connection.server(), input, &procedure, &outcome, stop, &mut progress);
         progress.end();
 
-        let outcome = &mut *outcome.lock();
+        let mut outcome = outcome.lock();
         outcome.rejects.finish()?;
-        print_line(&summary(&table.name, outcome, started.elapsed().as_secs_f64()))?;
+        print_line(&summary(&table.name, &outcome, started.elapsed().as_secs_f64()))?;
         send_result?;
 
         let succeeded = outcome.rejects.count == 0 && !stop.is_stopped();
@@ -220,9 +220,10 @@ impl Load {
                 }
             };
 
-            let malformed =
-                record.malformed.map(|(field, reason)| anyhow!("{}: {reason}", map.name_of(field)));
-            let values = malformed.map_or_else(|| map.values(&record.fields), Err);
+            let values = match record.malformed {
+                Some((field, reason)) => Err(anyhow!("{}: {reason}", map.name_of(field))),
+                None => map.values(&record.fields),
+            };
             return Ok(Some(InputRow { line: self.skip + record.line, record: record.fields, values }));
         }
 
@@ -242,6 +243,7 @@ impl Load {
         let on_reply = move |row: Row, reply: Reply<'_>| record_reply(&mut totals.lock(), row, &reply);
         let mut pipeline = Pipeline::open(server, self.window, on_reply)?;
         let mut rows = 0_u64;
+
         let read = loop {
             if stop.is_stopped() {
                 break Ok(());

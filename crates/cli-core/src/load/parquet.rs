@@ -43,8 +43,10 @@ impl ParquetInput {
         let reader = ParquetReader::open(file).with_context(|| path.display().to_string())?;
         let mut names: Vec<&str> = reader.columns().iter().map(|(name, _)| name.as_str()).collect();
         let is_declared = |name| table.columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
+        while names.last().is_some_and(|name| name.starts_with(METADATA_PREFIX) && !is_declared(*name)) {
+            names.pop();
+        }
 
-        while names.pop_if(|name| name.starts_with(METADATA_PREFIX) && !is_declared(*name)).is_some() {}
         let width = names.len();
         let (map, _) = ColumnMap::new(table, &names.into(), Header::Yes, clock::wall_us())?;
         Ok(ParquetInput { reader, map, width, total_bytes, read_bytes: Arc::default() })

@@ -56,7 +56,10 @@ fn counts(loaded: u64, failed: u64) -> String {
 
 fn line(read: u64, total: Option<u64>, loaded: u64, failed: u64) -> String {
     let percent = total.and_then(|total| (read.min(total) * 100).checked_div(total));
-    percent.map_or_else(String::new, |percent| format!("{percent} %: ")) + &counts(loaded, failed)
+    match percent {
+        Some(percent) => format!("{percent} %: {}", counts(loaded, failed)),
+        None => counts(loaded, failed),
+    }
 }
 
 #[cfg(test)]

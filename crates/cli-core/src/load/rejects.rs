@@ -50,6 +50,7 @@ impl Rejects {
     pub fn reasons(&self) -> Vec<String> {
         let mut reasons: Vec<&Reason> = self.reasons.iter().collect();
         reasons.sort_by_key(|reason| reason.line);
+
         let text = |reason: &Reason| match reason.count {
             1 => format!("line {}: {}", reason.line, reason.text),
             count => format!("line {} and {} more: {}", reason.line, grouped(count - 1), reason.text),

@@ -31,8 +31,8 @@ fn stations() -> Stations {
     let mut schema = tollgate_schema::catalog::Catalog::default();
     let text = "CREATE TABLE stations (station_id SMALLINT NOT NULL PRIMARY KEY, name VARCHAR(9),
                 fare SMALLINT DEFAULT 250 NOT NULL);";
-
     ddl::extend(&mut schema, text).unwrap();
+
     let procedures = ["STATIONS.insert", "STATIONS.upsert"].map(|name| ProcedureInfo {
         name: name.to_string(),
         read_only: false,
@@ -52,7 +52,7 @@ fn stations() -> Stations {
 
         let params = ParamReader::new(call.params).unwrap();
         let row: Vec<Value> =
-            params.map(|p: Result<RawParam<'_>, _>| p.unwrap().to_value().unwrap()).collect();
+            params.map(|param: Result<RawParam<'_>, _>| param.unwrap().to_value().unwrap()).collect();
         let id = row[0].as_integer().unwrap();
 
         match inserted.lock().entry(id) {
