@@ -69,7 +69,7 @@ impl AuditResults {
     fn add(&mut self, tap_outcome: TapOutcome, rows: &[i8]) {
         self.twice += u64::from(rows.len() > 1);
         match tap_outcome {
-            TapOutcome::Decision(given) => self.found += u64::from(rows.contains(&given)),
+            TapOutcome::Decision(accept) => self.found += u64::from(rows.contains(&accept)),
             TapOutcome::NotApplied => self.refused_but_there += u64::from(!rows.is_empty()),
             TapOutcome::Unknown => {}
         }
@@ -104,9 +104,11 @@ impl CallLog {
             return;
         };
 
-        self.outcomes[tap] = TapOutcome::Decision(
-            i8::from(outcome == Outcome::Accepted) - i8::from(outcome == Outcome::Fraud),
-        );
+        self.outcomes[tap] = TapOutcome::Decision(match outcome {
+            Outcome::Accepted => 1,
+            Outcome::Fraud => -1,
+            _ => 0,
+        });
         self.seen.acknowledged += 1;
         self.seen.late += u64::from(reply.latency > LATE);
         self.latency.record(reply.latency);
@@ -158,7 +160,8 @@ impl Audit {
         let mut connection = Connection::open(node)?;
         let mut results = AuditResults { seen: log.seen, ..AuditResults::default() };
         for (page, outcomes) in log.outcomes.chunks(TAPS_PER_QUERY).enumerate() {
-            let [from_us, to_us] = [page, page + 1].map(|page| time_ms(page * TAPS_PER_QUERY) * 1000);
+            let from_us = time_ms(page * TAPS_PER_QUERY) * 1000;
+            let to_us = time_ms((page + 1) * TAPS_PER_QUERY) * 1000;
             let sql = "SELECT date_time, accept FROM card_events WHERE date_time >= ? AND date_time < ?";
             let parameters =
                 [Value::Varchar(sql.to_string()), Value::Timestamp(from_us), Value::Timestamp(to_us)];
@@ -203,7 +206,11 @@ struct Gate {
 
 impl Gate {
     fn run(&self) {
-        while self.tap().is_err() && !self.stop.wait_until(clock::now() + Duration::from_millis(100)) {}
+        while self.tap().is_err() {
+            if self.stop.wait_until(clock::now() + Duration::from_millis(100)) {
+                break;
+            }
+        }
     }
 
     /// Sends taps until the audit stops or the connection is lost.
@@ -216,7 +223,9 @@ impl Gate {
 
         while !self.stop.wait_until(clock::now() + Duration::from_millis(1)) {
             let now_us = began.elapsed().as_micros() as u64;
-            while let Some(due_us) = pacer.take(now_us).filter(|_| !self.stop.is_stopped()) {
+            while let Some(due_us) = pacer.take(now_us)
+                && !self.stop.is_stopped()
+            {
                 let tap = self.log.lock().begin();
                 let card = 1 + (tap % self.cards as usize) as i32;
                 let station = STATIONS[tap % STATIONS.len()].id;

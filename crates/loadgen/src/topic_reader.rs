@@ -72,11 +72,15 @@ impl TopicReader {
         let read = Arc::default();
         let stop = Arc::new(StopSignal::default());
         let expected = Arc::default();
-        let on_value = Box::new(on_value);
-        let worker_progress = Arc::clone(&read);
-        let worker_stop = Arc::clone(&stop);
-        let worker =
-            Worker { consumer, topic, start_offsets, on_value, read: worker_progress, stop: worker_stop };
+        let worker = Worker {
+            consumer,
+            topic,
+            start_offsets,
+            on_value: Box::new(on_value),
+            read: Arc::clone(&read),
+            stop: Arc::clone(&stop),
+        };
+
         let worker_expected = Arc::clone(&expected);
         let thread = std::thread::Builder::new().name("topic-reader".to_string());
         let thread = thread.spawn(move || worker.run(&worker_expected)).with_context(failed)?;
@@ -157,7 +161,10 @@ impl Worker {
             return;
         }
 
-        value.into_iter().for_each(&self.on_value);
+        if let Some(value) = value {
+            (self.on_value)(value);
+        }
+
         let mut read = self.read.lock();
         read.records += 1;
         read.last = value.map(|value| String::from_utf8_lossy(value).into_owned());

@@ -79,7 +79,7 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let path = temporary.path().join("taps.csv.gz");
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        let text: String = (0..20_000).map(|n| format!("Sun,{n},x'\"y\n")).collect();
+        let text: String = (0..20_000).map(|number| format!("Sun,{number},x'\"y\n")).collect();
         encoder.write_all(text.as_bytes()).unwrap();
 
         let compressed = encoder.finish().unwrap();

@@ -101,7 +101,7 @@ fn truncate_name(mut name: String) -> String {
 /// and `rd`.
 fn normalize(name: &str) -> String {
     let cleaned = name.to_lowercase().replace('&', " and ").replace(['\'', '.', '’'], "");
-    let words = cleaned.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
+    let words = cleaned.split(|character: char| !character.is_alphanumeric()).filter(|word| !word.is_empty());
     let words: Vec<&str> = words.map(|word| if word == "rd" { "road" } else { word }).collect();
     words.join(" ")
 }
@@ -167,7 +167,8 @@ mod tests {
         assert_eq!(locations.id(Location::Station("25")), None);
         assert!(locations.inexact_matches.is_empty());
 
-        let stations: Vec<_> = locations.new_stations().map(|s| (s.id, s.name, s.fare_cents)).collect();
+        let stations: Vec<_> =
+            locations.new_stations().map(|station| (station.id, station.name, station.fare_cents)).collect();
         assert_eq!(stations[0], (1001, "Angel".to_string(), 250));
         assert_eq!(stations[3], (10_002, "Bus N15".to_string(), 100));
     }

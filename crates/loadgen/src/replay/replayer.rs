@@ -98,6 +98,7 @@ impl Replayer {
         let style = ProgressStyle::with_template("replaying {bar:40} {pos}/{len} {per_sec} {eta}");
         let bar = ProgressBar::new(lines);
         bar.set_style(style.expect("the progress template should be valid"));
+
         file::for_each_line(path, |line, fields| {
             if line.is_multiple_of(PROGRESS_EVERY) {
                 bar.set_position(line);

@@ -98,13 +98,13 @@ mod tests {
     #[test]
     fn names_are_bounded() {
         let mut survey = Survey::default();
-        let fields = |n: usize| {
-            let name = format!("Station {n}");
+        let fields = |number: usize| {
+            let name = format!("Station {number}");
             StringRecord::from(vec!["Sun", "05:23", "BEGINTRIP", "5", "HEX", &name])
         };
 
-        for n in 0..NAMES_MAX {
-            survey.add(1, &fields(n)).unwrap();
+        for number in 0..NAMES_MAX {
+            survey.add(1, &fields(number)).unwrap();
         }
 
         assert!(survey.add(1, &fields(0)).is_ok(), "a repeated name does not count");

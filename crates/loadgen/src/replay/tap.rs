@@ -67,8 +67,7 @@ const HOURS_OF_SERVICE: u32 = 30;
 
 /// Parses the fields of one line.
 pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
-    let [day, time, event, card] = [0, 1, 2, 3].map(|n| fields.get(n));
-    let (Some(day), Some(time), Some(event), Some(card)) = (day, time, event, card) else {
+    let [Some(day), Some(time), Some(event), Some(card)] = [0, 1, 2, 3].map(|index| fields.get(index)) else {
         return Err(LineError::Truncated);
     };
 
@@ -87,9 +86,12 @@ pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
     }
 
     let day = DAYS.iter().zip(0u32..).find(|(name, _)| **name == day).ok_or(LineError::Day)?.1;
-    let name =
-        Some(fields[location_index].trim()).filter(|name| !name.is_empty()).ok_or(LineError::Location)?;
-    let ticket = match ticket_index.map(|at| &fields[at]) {
+    let name = fields[location_index].trim();
+    if name.is_empty() {
+        return Err(LineError::Location);
+    }
+
+    let ticket = match ticket_index.map(|index| &fields[index]) {
         None => None,
         // `MIX` means that a season ticket covers only part of the journey.
         Some("PPY" | "MIX") => Some(Ticket::PayPerRide),
@@ -108,7 +110,8 @@ pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
 
 fn minute_of_day(time: &str) -> Option<u32> {
     let (hours, minutes) = time.split_once(':')?;
-    let number = |text: &str| text.parse::<u32>().ok().filter(|_| text.len() == 2 && !text.starts_with('+'));
+    let number =
+        |text: &str| if text.len() == 2 && !text.starts_with('+') { text.parse::<u32>().ok() } else { None };
     let hours = number(hours)?;
     let minutes = number(minutes)?;
     (hours < HOURS_OF_SERVICE && minutes < 60).then_some(hours * 60 + minutes)

@@ -117,8 +117,10 @@ mod tests {
         }
 
         let verdicts = tally.verdicts();
-        let verdicts: Vec<_> =
-            verdicts.iter().map(|v| (v.level.as_str(), v.action.as_str(), v.count)).collect();
+        let verdicts: Vec<_> = verdicts
+            .iter()
+            .map(|verdict| (verdict.level.as_str(), verdict.action.as_str(), verdict.count))
+            .collect();
         assert_eq!(verdicts, [("MINIMAL", "APPROVE", 2), ("HIGH", "REJECT", 1)]);
         assert_eq!((tally.answered, tally.failures.count), (3, 3));
         assert!(tally.failures.reasons.contains_key("422: must be greater than 0"));

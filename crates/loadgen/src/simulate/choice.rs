@@ -55,7 +55,7 @@ mod tests {
             drawn[choice.draw(&mut random).id as usize - 1] += 1;
         }
 
-        let total: i32 = STATIONS.iter().map(|s| s.weight).sum();
+        let total: i32 = STATIONS.iter().map(|station| station.weight).sum();
         for (station, count) in STATIONS.iter().zip(drawn) {
             let expected = f64::from(station.weight) / f64::from(total) * f64::from(DRAWS);
             let deviation = (f64::from(count) / expected - 1.0).abs();

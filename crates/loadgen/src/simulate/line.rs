@@ -53,6 +53,8 @@ mod tests {
     #[test]
     fn station_ids_match_positions() {
         assert!(STATIONS.iter().zip(1..).all(|(station, position)| station.id == position));
-        assert!(STATIONS.iter().all(|s| s.weight > 0 && s.run_us > 0 && s.dwell_us > 0));
+        assert!(
+            STATIONS.iter().all(|station| station.weight > 0 && station.run_us > 0 && station.dwell_us > 0)
+        );
     }
 }

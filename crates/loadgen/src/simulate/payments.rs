@@ -237,8 +237,9 @@ mod tests {
         assert!(share(&|payment| payment.transaction_amount < 1000.0) > 0.95);
 
         let blocked: BTreeSet<String> = blocked_users().collect();
-        let is_risky =
-            |payment: &Payment| payment.location_info.as_ref().is_some_and(|at| at.country == "XX");
+        let is_risky = |payment: &Payment| {
+            payment.location_info.as_ref().is_some_and(|location| location.country == "XX")
+        };
         let signals: [&dyn Fn(&Payment) -> bool; 5] = [
             &|payment| payment.transaction_amount > 50_000.0,
             &|payment| blocked.contains(&payment.user_id),
@@ -253,7 +254,7 @@ mod tests {
         }
 
         let mut per_user: BTreeMap<&str, u32> = BTreeMap::new();
-        for payment in all.iter() {
+        for payment in &all {
             *per_user.entry(&payment.user_id).or_default() += 1;
         }
 

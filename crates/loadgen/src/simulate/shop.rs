@@ -89,6 +89,7 @@ impl Shop {
         history.extend(retries.map(|(at_us, customer)| (at_us, self.fraud_by(customer))));
         history.extend(self.ring(end_us));
         history.extend(self.attack(end_us));
+
         history.retain(|(at_us, _)| period.contains(at_us));
         history
     }
@@ -198,10 +199,13 @@ mod tests {
         for half_hour in 0..48 {
             let end_us = 20_000 * DAY_US + half_hour * HOUR_US / 2;
             let history = Shop::new(0).history(2, end_us);
-            let ring = history.iter().filter(|(_, it)| it.device_id.as_deref() == Some("dev_7000"));
-            assert_eq!(BTreeSet::from_iter(ring.map(|(_, it)| &it.account_id)).len(), 6);
+            let ring =
+                history.iter().filter(|(_, checkout)| checkout.device_id.as_deref() == Some("dev_7000"));
+            assert_eq!(BTreeSet::from_iter(ring.map(|(_, checkout)| &checkout.account_id)).len(), 6);
 
-            let probes = history.iter().filter(|(at_us, it)| it.cents < 300 && at_us % DAY_US / HOUR_US == 2);
+            let probes = history
+                .iter()
+                .filter(|(at_us, checkout)| checkout.cents < 300 && at_us % DAY_US / HOUR_US == 2);
             assert_eq!(probes.count(), ATTACK_CHECKOUTS as usize);
         }
     }

@@ -241,11 +241,12 @@ mod tests {
         tally.add(&Reply { response: Some(response), latency: Duration::ZERO });
         tally.add(&Reply { response: None, latency: Duration::ZERO });
 
-        let reasons: Vec<_> = tally.failures.reasons.iter().map(|(r, n)| (r.as_str(), *n)).collect();
+        let reasons: Vec<_> =
+            tally.failures.reasons.iter().map(|(reason, count)| (reason.as_str(), *count)).collect();
         assert_eq!(reasons, [("USER_ABORT: no station 99", 1), (LOST, 1)]);
 
-        for n in 0..100 {
-            tally.failures.add(&format!("reason {n}"));
+        for number in 0..100 {
+            tally.failures.add(&format!("reason {number}"));
         }
 
         assert_eq!((tally.failures.count, tally.failures.reasons.len()), (102, REASONS_MAX));

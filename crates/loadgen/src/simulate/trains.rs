@@ -37,9 +37,9 @@ struct Train {
 impl Trains {
     /// Spreads the trains along the line in alternating directions, each about to arrive at a station.
     pub(crate) fn new(start_us: u64) -> Trains {
-        let trains = (0..TRAINS.len()).map(|n| Train {
-            station: n * (STATIONS.len() - 1) / (TRAINS.len() - 1),
-            outbound: n % 2 == 0,
+        let trains = (0..TRAINS.len()).map(|index| Train {
+            station: index * (STATIONS.len() - 1) / (TRAINS.len() - 1),
+            outbound: index % 2 == 0,
             next: Activity::Arrival,
             next_us: start_us,
         });
@@ -53,7 +53,7 @@ impl Trains {
 
     /// Returns the next event if it is due.
     pub(crate) fn take(&mut self, now_us: u64) -> Option<TrainEvent> {
-        let train_id = (0..self.trains.len()).min_by_key(|&n| self.trains[n].next_us)?;
+        let train_id = (0..self.trains.len()).min_by_key(|&index| self.trains[index].next_us)?;
         let train = &mut self.trains[train_id];
         (train.next_us <= now_us).then(|| train.advance(train_id as i32 + 1))
     }
@@ -137,11 +137,11 @@ mod tests {
 
             let stops: Vec<i32> = train_events
                 .iter()
-                .filter(|e| e.activity == Activity::Arrival)
-                .map(|e| e.station_id)
+                .filter(|event| event.activity == Activity::Arrival)
+                .map(|event| event.station_id)
                 .collect();
 
-            let turns = stops.windows(3).filter(|w| w[0] == w[2]).map(|w| w[1]);
+            let turns = stops.windows(3).filter(|window| window[0] == window[2]).map(|window| window[1]);
             assert!(turns.clone().all(|id| id == 1 || id == 17), "trains reverse only at the ends");
             assert!(turns.count() >= 2);
         }

@@ -57,6 +57,7 @@ pub fn client_config(address: &str, node: &ServerAddress) -> Result<ClientConfig
     let sasl = if credentials.user.is_empty() { "" } else { "sasl_" };
     let transport = if credentials.uses_tls(node) { "ssl" } else { "plaintext" };
     config.set("bootstrap.servers", address).set("security.protocol", format!("{sasl}{transport}"));
+
     if !credentials.user.is_empty() {
         config.set("sasl.mechanism", "SCRAM-SHA-256");
         config.set("sasl.username", &credentials.user).set("sasl.password", &credentials.password);
@@ -114,11 +115,10 @@ impl Sender {
         tally: &Arc<Mutex<CallTally>>,
     ) -> Result<Sender> {
         let mut config = client_config(kafka, &drive.server)?;
-        let window = drive.window;
         config.set("client.id", "tollgate-simulator");
         config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "5");
         config.set("message.timeout.ms", DELIVERY_MAX_MS);
-        config.set("queue.buffering.max.messages", window.to_string());
+        config.set("queue.buffering.max.messages", drive.window.to_string());
 
         let producer = ThreadedProducer::from_config_and_context(&config, Counter(tally.clone()));
         let producer = producer.with_context(|| format!("cannot create a producer for {kafka}"))?;

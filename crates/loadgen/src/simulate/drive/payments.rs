@@ -102,7 +102,10 @@ fn call_each<T>(
 
     pipeline.finish(DRAIN_TIMEOUT)?;
     let tally = tally.lock();
-    tally.failures.reasons.keys().next().map_or(Ok(()), |reason| Err(anyhow!("{reason}")))
+    match tally.failures.reasons.keys().next() {
+        Some(reason) => Err(anyhow!("{reason}")),
+        None => Ok(()),
+    }
 }
 
 /// Sends payments on a fixed schedule. Latency is measured from each payment's due time.
@@ -143,7 +146,8 @@ impl Schedule {
     /// harmless, because the payments of other threads are due later.
     fn next(&mut self, drive: &DriverContext) -> Option<(Payment, Instant)> {
         let due = match &mut self.pacer {
-            None => drive.is_running().then(clock::now)?,
+            None if drive.is_running() => clock::now(),
+            None => return None,
             Some(pacer) => {
                 let due_us = pacer.next_us();
                 let due = self.watch.at(due_us);
@@ -190,8 +194,7 @@ impl Sender<'_> {
                 Ok(response) => response.status != UNAVAILABLE,
                 Err(error) => matches!(error, ClientError::WrongProtocol { .. }),
             };
-            let gives_up = || clock::now() >= end || self.drive.stop.wait_until(clock::now() + RETRY_DELAY);
-            if is_final || gives_up() {
+            if is_final || clock::now() >= end || self.drive.stop.wait_until(clock::now() + RETRY_DELAY) {
                 return response;
             }
 

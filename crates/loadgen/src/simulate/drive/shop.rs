@@ -115,17 +115,21 @@ impl<'a> Replay<'a> {
             advance(at_us)?;
             match step {
                 Step::Checkout(checkout) => self.submit(at_us, &checkout)?,
-                Step::Post(path, body) => drop(request(&self.client, "POST", path, &body)?),
+                Step::Post(path, body) => {
+                    request(&self.client, "POST", path, &body)?;
+                }
             }
         }
 
         let mut files = self.files(&[LOWER_AMOUNT]);
+
         // The server stores tests separately, so they would count as a change.
         files.retain(|name, _| !name.ends_with(".test.toml"));
 
         let base = VersionReference::Number(VERSIONS.len() as u32);
         let draft = DraftUpdate { files, base, revision: None, author: Some(analyst(2)) };
-        request(&self.client, "PUT", "packs/shop/drafts/default", &draft).map(drop)
+        request(&self.client, "PUT", "packs/shop/drafts/default", &draft)?;
+        Ok(())
     }
 
     /// Sends a checkout, and schedules the verdict or label that follows from its decision.
@@ -161,6 +165,7 @@ impl<'a> Replay<'a> {
             "DECLINE" if checkout.is_fraud => (HOUR_US / 6..HOUR_US, label("fraud")?),
             _ => return Ok(()),
         };
+
         let due_us = at_us + self.random.random_range(delay_us);
         self.schedule(due_us, step);
         Ok(())

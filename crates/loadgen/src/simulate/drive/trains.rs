@@ -96,8 +96,9 @@ mod tests {
                 assert_eq!(call.name, "TRAIN_EVENTS.insert");
 
                 let params = ParamReader::new(call.params).unwrap();
-                seen.lock()
-                    .push(params.map(|p: Result<RawParam<'_>, _>| p.unwrap().to_value().unwrap()).collect());
+                seen.lock().push(
+                    params.map(|param: Result<RawParam<'_>, _>| param.unwrap().to_value().unwrap()).collect(),
+                );
                 if seen.lock().len() == 50 {
                     stop.stop();
                 }
