@@ -2,7 +2,7 @@
 
 use crate::{
     replay::{locations::Locations, survey::Survey, tap::Ticket},
-    simulate::tally::CallTally,
+    simulate::{drive::card_loader::CardLoader, tally::CallTally},
 };
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
@@ -19,7 +19,12 @@ const SEASON_US: i64 = 366 * 24 * 3_600 * 1_000_000;
 
 /// Upserts the stations and bus routes.
 pub fn stations(server: &ServerAddress, locations: &Locations) -> Result<()> {
-    let (tally, mut pipeline) = open(server, STATION_WINDOW, false)?;
+    let tally = Arc::new(Mutex::new(CallTally::default()));
+    let counted = tally.clone();
+    let mut pipeline = Pipeline::open(server, STATION_WINDOW, move |(), reply| {
+        counted.lock().add(&reply);
+    })?;
+
     for station in locations.new_stations() {
         pipeline.call("STATIONS.upsert", (), clock::now(), |params| {
             params.put_i16(station.id).put_str(&station.name).put_i16(station.fare_cents).put_i32(0);
@@ -35,10 +40,10 @@ pub fn stations(server: &ServerAddress, locations: &Locations) -> Result<()> {
 
 /// Creates the missing cards.
 pub fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_us: i64) -> Result<()> {
-    let (tally, mut pipeline) = open(server, window, true)?;
+    let mut loader = CardLoader::open(server, window)?;
     for (card_id, ticket) in survey.cards() {
         let season = ticket == Ticket::Season;
-        pipeline.call("CARDS.insert", (), clock::now(), |params| {
+        loader.insert(card_id, |params| {
             params.put_i32(card_id).put_i8(1).put_i8(i8::from(season));
             if season {
                 params.put_i32(0).put_timestamp(start_us + SEASON_US);
@@ -49,27 +54,5 @@ pub fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_us: i64
         })?;
     }
 
-    pipeline.finish(DRAIN_TIMEOUT)?;
-    let tally = tally.lock();
-    let reason = tally.failures.reasons.keys().next();
-    ensure!(reason.is_none(), "CARDS.insert: {}", reason.map_or("", String::as_str));
-    Ok(())
-}
-
-fn open(
-    server: &ServerAddress,
-    window: u32,
-    ignores_duplicates: bool,
-) -> Result<(Arc<Mutex<CallTally>>, Pipeline<()>)> {
-    let tally = Arc::new(Mutex::new(CallTally::default()));
-    let counted = tally.clone();
-    let pipeline = Pipeline::open(server, window, move |(), reply| {
-        if ignores_duplicates {
-            counted.lock().add_insert(&reply);
-        } else {
-            counted.lock().add(&reply);
-        }
-    })?;
-
-    Ok((tally, pipeline))
+    loader.finish()
 }

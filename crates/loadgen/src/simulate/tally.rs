@@ -112,14 +112,6 @@ pub struct CallTally {
 }
 
 impl CallTally {
-    /// Records an insert of a row that may exist already. The VoltDB protocol reports a duplicate key as a
-    /// graceful failure, which is ignored.
-    pub fn add_insert(&mut self, reply: &Reply<'_>) {
-        if reply.response.as_ref().is_none_or(|response| response.status != Status::GracefulFailure) {
-            self.add(reply);
-        }
-    }
-
     /// Records a call and returns whether it succeeded.
     pub fn add(&mut self, reply: &Reply<'_>) -> bool {
         self.latency.record(reply.latency);

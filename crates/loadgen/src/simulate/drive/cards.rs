@@ -1,54 +1,40 @@
 //! Creates and recharges cards over the VoltDB protocol.
 
-use super::{DRAIN_TIMEOUT, DriverContext, DriverResult, Stopwatch};
+use super::{DRAIN_TIMEOUT, DriverContext, DriverResult, Stopwatch, card_loader::CardLoader};
 use crate::simulate::{
     cards::{self, Card, Recharge},
     choice::StationChoice,
     tally::CallTally,
 };
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use std::{sync::Arc, time::Instant};
-use tollgate_client::{ClientError, Connection, Pipeline, ServerAddress, pacer::Pacer};
+use tollgate_client::{Connection, Pipeline, ServerAddress, pacer::Pacer};
 use tollgate_schema::{codec::ParamWriter, value::Value};
-use tollgate_sys::clock;
 
 /// Creates cards 1 to `count`, reporting the number sent to `progress`. Returns `false` if they already
 /// exist.
 pub fn create(drive: &DriverContext, count: i32, progress: &mut dyn FnMut(i32)) -> Result<bool> {
-    let mut connection = Connection::open(&drive.server)?;
-    if card_exists(&mut connection, count)? {
+    if all_exist(&drive.server, count)? {
         return Ok(false);
     }
 
-    let tally = Arc::new(Mutex::new(CallTally::default()));
-    let counted = tally.clone();
-    let mut pipeline = Pipeline::open(&drive.server, drive.window, move |(), reply| {
-        // An interrupted run may have created some of the cards.
-        counted.lock().add_insert(&reply);
-    })?;
-
-    // The last card marks the set as complete, so it is inserted only after all others have succeeded.
+    // An interrupted run may have created some of the cards.
+    let mut loader = CardLoader::open(&drive.server, drive.window)?;
     for card_id in 1..count {
         if card_id % PROGRESS_EVERY == 0 {
             progress(card_id);
             ensure!(!drive.stop.is_stopped(), "stopped before all cards were created; run again to continue");
         }
-        insert(&mut pipeline, &cards::card(card_id))?;
+        loader.insert(card_id, |params| put_card(params, &cards::card(card_id)))?;
     }
+    loader.finish()?;
 
-    pipeline.finish(DRAIN_TIMEOUT)?;
-    if let Some(reason) = tally.lock().failures.reasons.keys().next() {
-        bail!("cards could not be created: {reason}");
-    }
-
-    let mut last = Pipeline::open(&drive.server, 1, move |(), reply| {
-        tally.lock().add(&reply);
-    })?;
-    insert(&mut last, &cards::card(count))?;
-    last.finish(DRAIN_TIMEOUT)?;
-    ensure!(card_exists(&mut connection, count)?, "the last card could not be created");
+    // The last card marks the set as complete, so it is inserted only after all others have succeeded.
+    let mut last = CardLoader::open(&drive.server, 1)?;
+    last.insert(count, |params| put_card(params, &cards::card(count)))?;
+    last.finish()?;
 
     progress(count);
     Ok(true)
@@ -58,17 +44,9 @@ const PROGRESS_EVERY: i32 = 1_000;
 
 /// Returns whether cards 1 to `count` exist.
 pub fn all_exist(server: &ServerAddress, count: i32) -> Result<bool> {
-    card_exists(&mut Connection::open(server)?, count)
-}
-
-fn card_exists(connection: &mut Connection, card_id: i32) -> Result<bool> {
-    let response = connection.call("CARDS.select", &[Value::Integer(card_id)])?;
+    let response = Connection::open(server)?.call("CARDS.select", &[Value::Integer(count)])?;
     ensure!(response.is_success(), "CARDS.select: {}", response.status_text);
     Ok(!response.into_first_table().rows.is_empty())
-}
-
-fn insert(pipeline: &mut Pipeline<()>, card: &Card) -> Result<(), ClientError> {
-    pipeline.call("CARDS.insert", (), clock::now(), |params| put_card(params, card))
 }
 
 /// Writes a card's values in column order.
@@ -152,6 +130,9 @@ mod tests {
     };
     use tollgate_sys::stop::StopSignal;
 
+    /// A card that the mock server rejects although it does not exist.
+    const INVALID_CARD: i64 = 2_600;
+
     /// Starts a mock server that stores `cards` and rejects duplicates.
     fn server(cards: &Arc<Mutex<BTreeSet<i64>>>, connections: usize) -> tollgate_client::ServerAddress {
         let cards = cards.clone();
@@ -168,8 +149,8 @@ mod tests {
                     });
                     response::write_success(out, call.handle, Tables { count: 1, bytes: &table });
                 }
-                "CARDS.insert" if !cards.lock().insert(card_id) => {
-                    let text = "violates the PRIMARY KEY of CARDS";
+                "CARDS.insert" if card_id == INVALID_CARD || !cards.lock().insert(card_id) => {
+                    let text = "violates a constraint";
                     response::write_failure(out, call.handle, Status::GracefulFailure, text);
                 }
                 _ => response::write_success(out, call.handle, Tables::default()),
@@ -182,13 +163,27 @@ mod tests {
     #[test]
     fn create_adds_only_missing_cards() {
         let cards = Arc::new(Mutex::new(BTreeSet::from([5, 6])));
-        let server = server(&cards, 4);
+        let server = server(&cards, 5);
         let drive = DriverContext { server, stop: Arc::new(StopSignal::default()), end: None, window: 16 };
         let mut reported = Vec::new();
         assert!(create(&drive, 2_500, &mut |sent| reported.push(sent)).unwrap());
         assert_eq!(*cards.lock(), (1..=2_500).collect());
         assert_eq!(reported, [1_000, 2_000, 2_500]);
         assert!(!create(&drive, 2_500, &mut |_| panic!("nothing to do")).unwrap());
+    }
+
+    #[test]
+    fn create_reports_a_failure_that_is_not_a_duplicate() {
+        let cards = Arc::new(Mutex::new(BTreeSet::from([5, 6])));
+        let server = server(&cards, 3);
+        let drive = DriverContext { server, stop: Arc::new(StopSignal::default()), end: None, window: 16 };
+
+        let error = create(&drive, 2_700, &mut |_| ()).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "card 2600 could not be created: GRACEFUL_FAILURE: violates a constraint"
+        );
+        assert!(!cards.lock().contains(&2_700));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Runs the simulators against a server. Each driver blocks its calling thread until it is stopped.
 
+pub(crate) mod card_loader;
 pub mod cards;
 pub mod kafka;
 pub mod line;
