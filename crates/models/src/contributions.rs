@@ -46,9 +46,18 @@ impl Scorer {
         };
         let trees = self.trees(inputs);
 
-        (trees.as_ref().and_then(|trees| named("tree_shap", trees.shap()?)))
-            .or_else(|| named("sampled_shapley", self.sampled_shapley(inputs)?))
-            .or_else(|| named("tree_path", trees?.path_changes()?))
+        if let Some(trees) = &trees
+            && let Some(values) = trees.shap()
+            && let Some(contributions) = named("tree_shap", values)
+        {
+            return Some(contributions);
+        }
+        if let Some(values) = self.sampled_shapley(inputs)
+            && let Some(contributions) = named("sampled_shapley", values)
+        {
+            return Some(contributions);
+        }
+        named("tree_path", trees?.path_changes()?)
     }
 
     /// Turns each sample row into the event, one input at a time in a pseudorandom order, and averages the
@@ -98,7 +107,8 @@ impl Scorer {
 
         for (position, (step, _)) in model.steps.iter().enumerate() {
             let operands = step.operands().iter().filter_map(|operand| source(&sources, operand));
-            let result = match (step, operands.reduce(|a, b| if a == b { a } else { Source::Mixed })?) {
+            let common = operands.reduce(|left, right| if left == right { left } else { Source::Mixed })?;
+            let result = match (step, common) {
                 (Step::Forest(..), _) => Source::Forest(position),
                 // After a lookup, a greater sum no longer means a greater score.
                 (Step::Lookup(..), Source::Forest(_)) => Source::Mixed,
@@ -120,8 +130,8 @@ impl Scorer {
             _ => None,
         };
         let origins = row.iter().map(origin).collect::<Option<_>>()?;
-        let mut buffer = Buffer::from_slice(inputs);
 
+        let mut buffer = Buffer::from_slice(inputs);
         model.run(&mut buffer);
         let row = row.iter().map(|operand| operand.get(&buffer)).collect();
         Some(Trees { forest, row, origins, inputs: inputs.len(), output, sign })
@@ -202,21 +212,31 @@ impl Trees<'_> {
 
     /// Returns the path-dependent TreeSHAP values (Lundberg et al., 2018), unless they cost too much.
     fn shap(&self) -> Option<Vec<f64>> {
-        let budget = self.has_covers().then_some(OPERATIONS_MAX)?;
-        let mut traversal = Traversal { path: Vec::new(), values: vec![0.0; self.inputs], budget };
-        self.forest.roots.iter().try_for_each(|root| self.visit(*root, 0, &mut traversal))?;
+        if !self.has_covers() {
+            return None;
+        }
+
+        let mut traversal =
+            Traversal { path: Vec::new(), values: vec![0.0; self.inputs], budget: OPERATIONS_MAX };
+        for root in &self.forest.roots {
+            self.visit(*root, 0, &mut traversal)?;
+        }
         Some(traversal.values)
     }
 
     fn visit(&self, position: usize, depth: usize, traversal: &mut Traversal) -> Option<()> {
+        if depth >= DEPTH_MAX {
+            return None;
+        }
+
         let node = &self.forest.nodes[position];
         let length = traversal.path.len();
-        traversal.budget = traversal.budget.checked_sub(length + 4).filter(|_| depth < DEPTH_MAX)?;
+        traversal.budget = traversal.budget.checked_sub(length + 4)?;
 
         let Node::Branch(branch) = node else { return traversal.distribute(self.leaf(node)) };
         let input = self.origins[branch.input as usize];
         let taken = self.forest.side(branch, &self.row);
-        let index = traversal.path.iter().position(|it| it.input == input).unwrap_or(length);
+        let index = traversal.path.iter().position(|condition| condition.input == input).unwrap_or(length);
         if index == length {
             traversal.path.push(Condition { input, share: 1.0, holds: true });
         }
@@ -238,11 +258,12 @@ impl Traversal {
     /// Distributes a leaf's value among the inputs on its path.
     fn distribute(&mut self, leaf: f64) -> Option<()> {
         let length = self.path.len();
-        if leaf == 0.0 || self.path.iter().any(|it| !it.holds && it.share == 0.0) {
+        if leaf == 0.0 || self.path.iter().any(|condition| !condition.holds && condition.share == 0.0) {
             return Some(());
         }
 
         self.budget = self.budget.checked_sub(length * length)?;
+
         // Coefficient k of the product of all (share + holds * t) is the probability of reaching the leaf,
         // summed over the subsets of k known inputs.
         let mut product = [0.0; DEPTH_MAX];

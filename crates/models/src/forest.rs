@@ -130,24 +130,22 @@ impl Forest {
                     "tree references input {input}, but the model has only {inputs} inputs"
                 );
                 require!(!threshold.is_nan(), "split threshold is NaN");
-
                 require!(
                     test != Test::InSet || (threshold as usize) < self.sets.len(),
                     "split has no categories"
                 );
             }
 
-            require!(node.weights().iter().all(|it| it.output < self.outputs()), "leaf has an unknown class");
+            require!(
+                node.weights().iter().all(|weight| weight.output < self.outputs()),
+                "leaf has an unknown class"
+            );
             let below = node.children().iter().map(|child| costs[*child as usize]).max();
             costs[position] = below.unwrap_or(0) + node.weights().len().max(1);
         }
 
-        Ok(self
-            .roots
-            .iter()
-            .map(|root| costs.get(*root))
-            .sum::<Option<usize>>()
-            .ok_or("tree has no nodes")?)
+        let total: Option<usize> = self.roots.iter().map(|root| costs.get(*root)).sum();
+        Ok(total.ok_or("tree has no nodes")?)
     }
 
     /// Returns the node indexes with children before their parents. Branches may share a child, because

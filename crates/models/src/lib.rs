@@ -68,6 +68,7 @@ const CATBOOST: &str = "CatBoost's own formats are not supported; use save_model
 pub fn read(file: &str, bytes: &[u8]) -> Result<Model, ModelError> {
     require!(bytes.len() <= BYTES_MAX, "model is larger than {} MiB; train a smaller model", BYTES_MAX >> 20);
     require!(!bytes.starts_with(b"CBM1"), "{CATBOOST}");
+
     let text = || str::from_utf8(bytes).map_err(|error| format!("file is not text: {error}"));
     let model = match file.rsplit('.').next() {
         Some("json") => xgboost::read_json(text()?),

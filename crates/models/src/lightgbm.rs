@@ -44,6 +44,7 @@ pub(crate) fn read(text: &str) -> Result<Model, String> {
     let (body, footer) = text.split_once("\nend of trees").ok_or(INVALID)?;
     let mut sections = body.split("\nTree=");
     let header = Section::new(sections.next().ok_or(INVALID)?)?;
+
     let inputs = header.number::<u32>("max_feature_idx")? as usize + 1;
     let (mut model, mut row) = Model::new(inputs, Precision::Double)?;
     let names: Vec<&str> = header.words("feature_names").take(inputs).collect();
@@ -61,6 +62,7 @@ pub(crate) fn read(text: &str) -> Result<Model, String> {
     }
 
     encode_categories(&header, footer, &mut model, &mut row)?;
+
     let sigmoid = header.words("objective").find_map(|word| word.strip_prefix("sigmoid:"));
     let mut scale: f64 = number("sigmoid", sigmoid.unwrap_or("1"))?;
     if header.get("average_output").is_some() {
@@ -91,9 +93,9 @@ fn append_tree(tree: &Section<'_>, class: usize, forest: &mut Forest) -> Result<
     let leaves = tree.number::<u32>("num_leaves")? as usize;
     let branches = leaves.checked_sub(1).ok_or("num_leaves is 0")?;
     let root = forest.begin_tree(branches + leaves)?;
+
     let first_set = forest.sets.len();
     let sets: usize = tree.number("num_cat")?;
-
     require!(sets <= branches, "num_cat exceeds the number of splits");
     if sets > 0 {
         let boundaries: Vec<usize> = tree.list("cat_boundaries", sets + 1)?;
@@ -137,11 +139,11 @@ fn append_tree(tree: &Section<'_>, class: usize, forest: &mut Forest) -> Result<
     }
 
     forest.covers.extend(tree.list::<f32>("internal_count", branches).unwrap_or_default());
-    forest.covers.extend(if leaves == 1 {
-        vec![1.0]
+    if leaves == 1 {
+        forest.covers.push(1.0);
     } else {
-        tree.list("leaf_count", leaves).unwrap_or_default()
-    });
+        forest.covers.extend(tree.list::<f32>("leaf_count", leaves).unwrap_or_default());
+    }
     Ok(())
 }
 

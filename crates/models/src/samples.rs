@@ -61,7 +61,6 @@ impl Samples {
         let expected = model.inputs.len();
         let found = header.len();
         let columns = if named.len() == expected { named } else { (0..found).collect() };
-
         require!(
             columns.len() == expected,
             "found {found} columns before `score`, but the model has {expected} inputs; write one column for \
@@ -124,7 +123,7 @@ impl Samples {
         };
 
         let remedy = self.matching_option(&scorer).unwrap_or_else(|| {
-            if wrong.iter().all(|it| it.2) {
+            if wrong.iter().all(|(_, _, has_missing)| *has_missing) {
                 "all of them have missing values, which a converter may handle differently; train with an \
                  imputer, or save an XGBoost or LightGBM model in its own format"
                     .into()
@@ -135,8 +134,9 @@ impl Samples {
             }
         });
 
-        let [found, expected] =
-            [*found, row.score].map(|it| it.map_or("nothing".into(), |it| format!("{it:.6}")));
+        let describe = |score: Option<f64>| score.map_or("nothing".into(), |score| format!("{score:.6}"));
+        let found = describe(*found);
+        let expected = describe(row.score);
         Err(ModelError::ScoreMismatch(format!(
             "line {} scores {found}, but the training library scored {expected} ({} of {} rows differ); {remedy}",
             row.line,
@@ -151,14 +151,15 @@ impl Samples {
         let missing = scorer.missing;
         let markers =
             MISSING_MARKERS.map(|marker| (class, Some(marker), format!("set `missing = {marker}`")));
-        let classes =
-            (0..scorer.model.outputs.len().min(4)).map(|it| (it, missing, format!("set `class = {it}`")));
+        let classes = (0..scorer.model.outputs.len().min(4))
+            .map(|class| (class, missing, format!("set `class = {class}`")));
         let mut options =
             [(class, None, "remove `missing`".into())].into_iter().chain(markers).chain(classes);
 
         options.find_map(|(class, missing, remedy)| {
             let other = Scorer { class, missing, ..scorer.clone() };
-            let matches = |row: &Row| self.encode(row, &other).is_ok_and(|it| row.matches(&other, &it));
+            let matches =
+                |row: &Row| self.encode(row, &other).is_ok_and(|inputs| row.matches(&other, &inputs));
             self.rows.iter().all(matches).then(|| format!("{remedy}, which makes all rows match"))
         })
     }
@@ -167,9 +168,9 @@ impl Samples {
 impl Row {
     fn matches(&self, scorer: &Scorer, inputs: &[f64]) -> bool {
         // pandas writes a float32 with too few digits to recover it as a double.
-        [Precision::Double, Precision::Single]
-            .iter()
-            .any(|precision| self.has_score(scorer.predict(inputs.iter().map(|it| precision.round(*it)))))
+        [Precision::Double, Precision::Single].iter().any(|precision| {
+            self.has_score(scorer.predict(inputs.iter().map(|input| precision.round(*input))))
+        })
     }
 
     fn has_score(&self, found: Option<f64>) -> bool {

@@ -82,7 +82,8 @@ impl Scorer {
         self.model.run(&mut buffer);
 
         let score = self.model.outputs[self.class].get(&buffer);
-        let is_missing = score.is_nan() || self.model.required.iter().any(|it| it.get(&buffer).is_nan());
+        let is_missing =
+            score.is_nan() || self.model.required.iter().any(|operand| operand.get(&buffer).is_nan());
         (!is_missing).then(|| score.clamp(-1e12, 1e12))
     }
 }

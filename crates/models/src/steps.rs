@@ -124,12 +124,15 @@ impl Step {
             Step::Lookup(operand, table) => *table.entries.get(&key(get(operand))).unwrap_or(&table.default),
             Step::Dense(row, weights) => {
                 let row: Buffer = row.iter().map(get).collect();
-                let sum = |weights: &[f64]| row.iter().zip(weights).map(|(a, b)| a * b).sum();
-                return buffer.extend(weights.chunks(row.len()).map(|weights| precision.round(sum(weights))));
+                let sum =
+                    |weights: &[f64]| row.iter().zip(weights).map(|(value, weight)| value * weight).sum();
+                buffer.extend(weights.chunks(row.len()).map(|weights| precision.round(sum(weights))));
+                return;
             }
             Step::Forest(row, forest) => {
                 let sums = forest.sums(&row.iter().map(get).collect::<Buffer>());
-                return buffer.extend(sums.map(|sum| precision.round(sum)));
+                buffer.extend(sums.map(|sum| precision.round(sum)));
+                return;
             }
         };
         buffer.push(precision.round(result));
@@ -222,7 +225,6 @@ impl Model {
                     "found {count} weights for {width} inputs"
                 );
                 require!(weights.iter().all(|weight| weight.is_finite()), "weight is infinite or NaN");
-
                 count
             }
             _ => 1,
@@ -334,7 +336,10 @@ impl Model {
             Link::Softmax => self.softmax(&sums)?,
             Link::Other(function) => self.map(&sums, function)?,
         };
-        if let (Link::Logistic, &[second]) = (link, &self.outputs[..]) {
+
+        if matches!(link, Link::Logistic)
+            && let [second] = self.outputs[..]
+        {
             self.outputs = vec![self.binary(Operand::Constant(1.0), second, f64::sub)?, second];
         }
 

@@ -33,7 +33,9 @@ impl Reader<'_> {
     }
 
     fn skip(&mut self, byte: u8) -> bool {
-        self.bytes.strip_prefix(&[byte]).map(|rest| self.bytes = rest).is_some()
+        let Some(rest) = self.bytes.strip_prefix(&[byte]) else { return false };
+        self.bytes = rest;
+        true
     }
 
     fn integer(&mut self, marker: u8) -> Result<i64, Error> {
@@ -58,7 +60,12 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let implied = self.marker.take();
-        match implied.map_or_else(|| self.take().map(|[marker]| marker), Ok)? {
+        let marker = match implied {
+            Some(marker) => marker,
+            None => self.take::<1>()?[0],
+        };
+
+        match marker {
             // In a typed array, these would consume no input.
             b'Z' | b'T' | b'F' if implied.is_none() => visitor.visit_unit(),
             b'd' => visitor.visit_f32(f32::from_be_bytes(self.take()?)),
@@ -102,9 +109,14 @@ struct Members<'a, 'de> {
 
 impl Members<'_, '_> {
     fn advance(&mut self, close: u8) -> bool {
-        let has_more = self.remaining.map_or_else(|| !self.reader.skip(close), |count| count > 0);
-        self.remaining = self.remaining.map(|count| count.saturating_sub(1));
-        has_more
+        match &mut self.remaining {
+            None => !self.reader.skip(close),
+            Some(0) => false,
+            Some(count) => {
+                *count -= 1;
+                true
+            }
+        }
     }
 }
 
@@ -112,7 +124,10 @@ impl<'de> SeqAccess<'de> for Members<'_, 'de> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        self.advance(b']').then(|| self.next_value_seed(seed)).transpose()
+        if !self.advance(b']') {
+            return Ok(None);
+        }
+        self.next_value_seed(seed).map(Some)
     }
 }
 

@@ -223,10 +223,13 @@ fn translate(Document { learner }: Document) -> Result<Model, String> {
     }));
 
     for (input, categories) in ensemble.cats.enc.iter().enumerate().take(row.len()) {
-        match (categories.values.is_empty(), used.contains(&input)) {
-            (true, _) => {}
-            (false, true) => row[input] = categories.encode(&mut model, input)?,
-            (false, false) => model.inputs[input] = InputKind::Unused,
+        if categories.values.is_empty() {
+            continue;
+        }
+        if used.contains(&input) {
+            row[input] = categories.encode(&mut model, input)?;
+        } else {
+            model.inputs[input] = InputKind::Unused;
         }
     }
 
@@ -284,7 +287,7 @@ fn category_set(codes: &[u32]) -> CategorySet {
     let mut codes = codes.to_vec();
     codes.sort_unstable();
     let word = |codes: &[u32]| (codes[0] / 32, codes.iter().fold(0, |word, code| word | (1 << (code % 32))));
-    codes.chunk_by(|a, b| a / 32 == b / 32).map(word).collect()
+    codes.chunk_by(|left, right| left / 32 == right / 32).map(word).collect()
 }
 
 impl Tree {
@@ -301,13 +304,12 @@ impl Tree {
             self.split_indices.len(),
             self.split_conditions.len(),
         ];
-
         require!(count > 0 && lengths == [count; 4], "node arrays are empty or differ in length");
+
         let root = forest.begin_tree(count)?;
         let first_set = forest.sets.len();
         let mut codes = &self.categories[..];
         let sets = self.categories_sizes.len();
-
         require!(sets <= count && sets == self.categories_nodes.len(), "category arrays differ in length");
         for size in self.categories_sizes.iter() {
             forest.sets.push(category_set(codes.split_off(..*size as usize).ok_or("too few categories")?));

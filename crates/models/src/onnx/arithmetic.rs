@@ -73,7 +73,9 @@ pub(super) fn reduce(model: &mut Model, kind: &str, row: &[Operand]) -> Result<O
         }
         "ReduceL1" => model.map(row, f64::abs).and_then(|row| model.fold(&row, f64::add)),
         "ReduceL2" => model.map(row, f64::abs).and_then(|row| model.fold(&row, libm::hypot)),
-        "ReduceSumSquare" => model.map(row, |it| it * it).and_then(|row| model.fold(&row, f64::add)),
+        "ReduceSumSquare" => {
+            model.map(row, |number| number * number).and_then(|row| model.fold(&row, f64::add))
+        }
         "ReduceLogSumExp" => {
             let (greatest, powers) = model.shifted_powers(row)?;
             let sum = model.fold(&powers, f64::add)?;
@@ -166,8 +168,9 @@ impl Translator<'_> {
         self.charge(N * count)?;
 
         let tensors = tensors.iter().map(|tensor| tensor.broadcast(&shape)).collect::<Result<Vec<_>, _>>()?;
-        let values =
-            (0..count).map(|at| self.model.scalar(step(std::array::from_fn(|it| tensors[it].values[at]))));
+        let values = (0..count).map(|index| {
+            self.model.scalar(step(std::array::from_fn(|operand| tensors[operand].values[index])))
+        });
         Tensor::new(element, shape, values.collect::<Result<Vec<_>, _>>()?)
     }
 
@@ -210,13 +213,14 @@ impl Translator<'_> {
         let reduces_all = axes.is_empty() && operator.integer("noop_with_empty_axes", 0) == 0;
         let (reduced, others): (Vec<_>, Vec<_>) =
             (0..tensor.shape.len()).partition(|axis| reduces_all || axes.contains(axis));
+
         let rows = tensor.transpose(&[&others[..], &reduced].concat())?.values;
         let rows = rows.chunks(reduced.iter().map(|axis| tensor.shape[*axis]).product());
         let values =
             rows.map(|row| reduce(&mut self.model, operator.kind, row)).collect::<Result<Vec<_>, _>>()?;
+
         let reduced_size = (operator.integer("keepdims", 1) != 0).then_some(1);
         let size = |axis| if others.contains(&axis) { Some(tensor.shape[axis]) } else { reduced_size };
-
         Tensor::new(element, (0..tensor.shape.len()).filter_map(size).collect(), values)
     }
 
@@ -231,8 +235,8 @@ impl Translator<'_> {
         let (width, rows) = left.shape.split_last().ok_or("input is a scalar")?;
         let columns = right.shape.strip_suffix(&[*width]);
         let columns = columns.ok_or_else(|| format!("weights must be a matrix for {width} inputs"))?;
-        let mut values = Vec::new();
 
+        let mut values = Vec::new();
         for row in left.values.chunks(*width) {
             values.extend(self.model.push(Step::Dense(row.to_vec(), right.constants()?))?);
         }

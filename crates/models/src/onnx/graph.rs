@@ -228,9 +228,11 @@ impl<'a> Operator<'a> {
 
     /// Returns a list of floats, or its double-precision variant.
     pub(super) fn floats(&self, name: &str, model: &mut Model) -> Result<Vec<f64>, String> {
-        match format!("{name}_as_tensor") {
-            name if self.has(&name) => self.tensor(&name, model)?.constants(),
-            _ => self.attribute(name).floats(tag::ATTRIBUTE_FLOATS),
+        let tensor_name = format!("{name}_as_tensor");
+        if self.has(&tensor_name) {
+            self.tensor(&tensor_name, model)?.constants()
+        } else {
+            self.attribute(name).floats(tag::ATTRIBUTE_FLOATS)
         }
     }
 

@@ -162,11 +162,11 @@ impl<'a> Translator<'a> {
     fn predictor(&mut self, operator: &Operator<'a>, row: Tensor) -> Result<Tensor, String> {
         let is_classifier = operator.kind.ends_with("Classifier");
         let labels =
-            is_classifier.then(|| operator.typed_list("classlabels", &mut self.model)).transpose()?;
+            if is_classifier { Some(operator.typed_list("classlabels", &mut self.model)?) } else { None };
         let targets = operator.integer("n_targets", operator.integer("targets", 1)) as usize;
         let width = labels.as_ref().map_or(targets, |labels| labels.values.len());
-
         require!(!is_classifier || width > 1, "model has one class; train with both kinds of labels");
+
         let transform = operator.text("post_transform", "NONE")?;
         let element = row.element;
         let (sums, has_negative) = if operator.kind.starts_with("Tree") {
@@ -176,7 +176,7 @@ impl<'a> Translator<'a> {
         };
 
         let mut scores = sums.values.to_vec();
-        if let (true, &[second]) = (is_classifier, &scores[..]) {
+        if is_classifier && let [second] = scores[..] {
             // The sum is either the margin or the probability of the second class.
             let other = if has_negative || transform != "NONE" { f64::neg } else { |share| 1.0 - share };
             scores.insert(0, self.model.scalar(Step::Unary(second, other))?);
@@ -190,7 +190,8 @@ impl<'a> Translator<'a> {
             _ => return Err(format!("post_transform {transform:.40} is not supported")),
         };
 
-        if let (Some(labels), Some(name)) = (labels, operator.outputs.first())
+        if let Some(labels) = labels
+            && let Some(name) = operator.outputs.first()
             && self.graph.needed.contains(name)
         {
             let best = Tensor::new(Type::Int64, vec![1], [reduce(&mut self.model, "ArgMax", &scores)?])?;

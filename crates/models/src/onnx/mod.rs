@@ -92,9 +92,12 @@ impl<'a> Translator<'a> {
         };
 
         self.charge(result.values.len())?;
+
         // The first output of a classifier is its label.
-        let name = operator.outputs.get(usize::from(operator.kind.ends_with("Classifier")));
-        self.tensors.extend(name.map(|name| (*name, result)));
+        let position = if operator.kind.ends_with("Classifier") { 1 } else { 0 };
+        if let Some(name) = operator.outputs.get(position) {
+            self.tensors.insert(name, result);
+        }
         Ok(())
     }
 

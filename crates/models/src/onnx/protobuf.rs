@@ -15,8 +15,8 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     while let [byte, rest @ ..] = *bytes
         && shift < 64
     {
-        value = value | (u64::from(byte & 0x7f) << shift);
-        shift = shift + 7;
+        value |= u64::from(byte & 0x7f) << shift;
+        shift += 7;
         *bytes = rest;
         if *byte < 0x80 {
             return Some(value);
@@ -56,7 +56,8 @@ impl<'a> Message<'a> {
     }
 
     pub(super) fn fields(mut self, tag: u64) -> impl Iterator<Item = &'a [u8]> {
-        std::iter::from_fn(move || field(&mut self.0)).filter_map(move |it| (it.0 == tag).then_some(it.1))
+        std::iter::from_fn(move || field(&mut self.0))
+            .filter_map(move |(number, payload)| (number == tag).then_some(payload))
     }
 
     pub(super) fn bytes(self, tag: u64) -> &'a [u8] {

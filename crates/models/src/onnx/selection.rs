@@ -43,9 +43,9 @@ impl<'a> Translator<'a> {
         self.model.precision = data.element.precision();
         let from_start = |index, size| if index < 0.0 { index + size } else { index };
         let indices = self.model.map_with(&indices.values, Operand::Constant(size as f64), from_start)?;
+
         let keys = positions(size);
         let mut values = Vec::new();
-
         for row in data.values.chunks(size) {
             for index in &indices {
                 values.push(find(&mut self.model, &keys, *index, row)?);
@@ -64,10 +64,10 @@ impl<'a> Translator<'a> {
             0 => [|a, b| f64::from(a <= b), |a, b| f64::from(a < b)],
             _ => [|a, b| f64::from(a >= b), |a, b| f64::from(a > b)],
         };
+
         let mut ranks = Vec::new();
         let mut values = Vec::new();
         let mut indices = Vec::new();
-
         for (position, value) in row.values.iter().enumerate() {
             let mut ahead = self.model.map_with(&row.values[..position], *value, is_ahead[0])?;
             ahead.extend(self.model.map_with(&row.values[position..], *value, is_ahead[1])?);
@@ -82,7 +82,9 @@ impl<'a> Translator<'a> {
         let mut shape = row.shape.clone();
         shape[axis] = count;
         let indices = Tensor::new(Type::Int64, shape.clone(), indices)?;
-        self.tensors.extend(operator.outputs.get(1).map(|name| (*name, indices)));
+        if let Some(name) = operator.outputs.get(1) {
+            self.tensors.insert(name, indices);
+        }
         Tensor::new(row.element, shape, values)
     }
 }

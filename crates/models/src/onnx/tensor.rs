@@ -59,7 +59,10 @@ pub(super) fn to_shape(sizes: &[i64]) -> Result<Vec<usize>, String> {
 /// Resolves an index or axis, which counts from the end if it is negative.
 pub(super) fn resolve(index: i64, count: usize) -> Result<usize, String> {
     let resolved = usize::try_from(if index < 0 { index + count as i64 } else { index });
-    resolved.ok().filter(|it| *it < count).ok_or_else(|| format!("index or axis {index} is out of range"))
+    resolved
+        .ok()
+        .filter(|position| *position < count)
+        .ok_or_else(|| format!("index or axis {index} is out of range"))
 }
 
 /// Returns the shape to which NumPy would broadcast two compatible shapes.
@@ -127,8 +130,8 @@ impl Tensor {
         let value = |mut position: usize| {
             let mut offset = 0;
             for (size, stride) in shape.iter().zip(strides).rev() {
-                offset = offset + position % size * stride;
-                position = position / size;
+                offset += position % size * stride;
+                position /= size;
             }
             self.values[offset]
         };

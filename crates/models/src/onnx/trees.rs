@@ -13,8 +13,8 @@ struct Positions(Vec<(i64, i64, u32)>);
 
 impl Positions {
     fn get(&self, tree: i64, node: i64) -> Result<u32, String> {
-        let found = self.0.binary_search_by_key(&(tree, node), |it| (it.0, it.1));
-        found.map(|at| self.0[at].2).map_err(|_| format!("tree {tree} has no node {node}"))
+        let found = self.0.binary_search_by_key(&(tree, node), |&(tree, node, _)| (tree, node));
+        found.map(|index| self.0[index].2).map_err(|_| format!("tree {tree} has no node {node}"))
     }
 }
 
@@ -31,7 +31,7 @@ pub(super) fn forest(
     model: &mut Model,
 ) -> Result<(Forest, bool), String> {
     let (mut nodes, positions) = nodes(operator, model)?;
-    let trees = positions.0.chunk_by(|a, b| a.0 == b.0);
+    let trees = positions.0.chunk_by(|left, right| left.0 == right.0);
     let roots: Vec<usize> = trees.filter_map(|tree| tree.iter().map(|node| node.2 as usize).min()).collect();
     let divisor = match operator.text("aggregate_function", "SUM")? {
         "SUM" => 1.0,
@@ -47,8 +47,8 @@ pub(super) fn forest(
     // A binary classifier can have leaves for only one class, which are those of the second.
     let is_single = prefix == "class" && width == 2 && leaves.iter().all(|leaf| leaf.1 == leaves[0].1);
     leaves.sort_by_key(|leaf| (leaf.0, leaf.1));
-    for entries in leaves.chunk_by(|a, b| a.0 == b.0) {
-        let weights = entries.chunk_by(|a, b| a.1 == b.1).map(|parts| {
+    for entries in leaves.chunk_by(|left, right| left.0 == right.0) {
+        let weights = entries.chunk_by(|left, right| left.1 == right.1).map(|parts| {
             let output = if is_single { 0 } else { parts[0].1 as usize };
             Weight::new(output, parts.iter().map(|part| part.2).sum::<f64>() / divisor)
         });
@@ -87,7 +87,7 @@ fn nodes(operator: &Operator<'_>, model: &mut Model) -> Result<(Vec<Node>, Posit
     let mut positions = Positions(ids.map(|((tree, node), index)| (*tree, node, index)).collect());
     positions.0.sort_unstable();
     require!(
-        positions.0.is_sorted_by(|a, b| (a.0, a.1) < (b.0, b.1)),
+        positions.0.is_sorted_by(|left, right| (left.0, left.1) < (right.0, right.1)),
         "nodes_nodeids contains a duplicate node"
     );
 
@@ -133,12 +133,17 @@ fn leaves(
 ) -> Result<Vec<(u32, u32, f64)>, String> {
     let weights = operator.floats(&format!("{prefix}_weights"), model)?;
     require!(!weights.is_empty(), "{prefix}_weights is missing");
+
     let list = |name| list(operator, &format!("{prefix}_{name}"), weights.len());
     let trees = list("treeids")?;
     let nodes = list("nodeids")?;
     let outputs = list("ids")?;
-    let leaf = |at: usize| {
-        Ok((positions.get(trees[at], nodes[at])?, outputs[at].try_into().unwrap_or(u32::MAX), weights[at]))
+    let leaf = |index: usize| {
+        Ok((
+            positions.get(trees[index], nodes[index])?,
+            outputs[index].try_into().unwrap_or(u32::MAX),
+            weights[index],
+        ))
     };
 
     (0..weights.len()).map(leaf).collect()

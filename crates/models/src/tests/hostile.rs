@@ -87,16 +87,19 @@ fn amplification_is_rejected() {
 }
 
 fn mutate(bytes: &mut Vec<u8>, random: &mut SmallRng) {
-    let at = random.random_range(0..bytes.len());
+    let offset = random.random_range(0..bytes.len());
     let other = random.random_range(0..bytes.len());
     match random.random_range(0..10) {
-        0 => bytes.truncate(at + 1),
-        1 => bytes.insert(at, bytes[other]),
-        2 => bytes[at..].iter_mut().take(other % 10).for_each(|byte| *byte = 0xFF),
-        3 => bytes.swap(at, other),
-        4 | 5 => bytes[at] = random.random_range(0..16),
+        0 => bytes.truncate(offset + 1),
+        1 => bytes.insert(offset, bytes[other]),
+        2 => {
+            let end = bytes.len().min(offset + other % 10);
+            bytes[offset..end].fill(0xFF);
+        }
+        3 => bytes.swap(offset, other),
+        4 | 5 => bytes[offset] = random.random_range(0..16),
         // Flipping a low bit usually turns a digit into another digit, which keeps JSON valid.
-        _ => bytes[at] ^= 1 << random.random_range(0..3),
+        _ => bytes[offset] ^= 1 << random.random_range(0..3),
     }
 }
 

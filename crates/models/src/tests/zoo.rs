@@ -8,7 +8,7 @@ fn path(file: &str) -> std::path::PathBuf {
 }
 
 pub(super) fn files(directory: &str) -> Vec<String> {
-    let names = path(directory).read_dir().unwrap().map(|it| it.unwrap().path().display().to_string());
+    let names = path(directory).read_dir().unwrap().map(|entry| entry.unwrap().path().display().to_string());
     let mut files = Vec::from_iter(names.filter(|name| !name.ends_with(".csv") && !name.ends_with(".shap")));
     files.sort();
     files
@@ -121,7 +121,9 @@ fn invalid_samples_and_classes_are_rejected() {
         ("a,b,c,d,score\n1,x,3,4,5", "line 2: `b` is 'x'"),
         ("a,b,c,d,score\n1,2,3,4,inf", "1 of 1 rows differ"),
     ] {
-        let error = Samples::parse(text, &scorer.model).and_then(|it| it.verify(scorer.clone())).unwrap_err();
+        let error = Samples::parse(text, &scorer.model)
+            .and_then(|samples| samples.verify(scorer.clone()))
+            .unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
 
