@@ -9,13 +9,16 @@ fn every_crate_has_the_workspace_license() {
     let license = fs::read_to_string(root().join("LICENSE")).unwrap();
     assert!(license.contains("Apache License") && license.contains("Version 2.0"));
 
-    for source in sources().iter().filter(|s| s.path.ends_with("Cargo.toml") && !s.path.contains("src/")) {
+    for source in
+        sources().iter().filter(|source| source.path.ends_with("Cargo.toml") && !source.path.contains("src/"))
+    {
         let manifest: toml::Table = source.text.parse().unwrap();
         if let Some(workspace) = manifest.get("workspace") {
             let package = workspace.get("package").unwrap_or(&manifest["package"]);
             assert_eq!(package["license"].as_str(), Some("Apache-2.0"), "{}", source.path);
         } else {
-            let inherited = manifest["package"].get("license").and_then(|l| l.get("workspace")?.as_bool());
+            let inherited =
+                manifest["package"].get("license").and_then(|license| license.get("workspace")?.as_bool());
             assert_eq!(inherited, Some(true), "{} must inherit the license", source.path);
         }
     }
@@ -72,7 +75,7 @@ pub(crate) fn is_server(source: &Source) -> bool {
 fn listed_paths_exist() {
     let sources = sources();
     let listed = [CORE, CORE_EXCEPTIONS, DEVELOPMENT_CRATES].concat();
-    let missing = listed.into_iter().filter(|path| !sources.iter().any(|s| s.is_under(&[path])));
+    let missing = listed.into_iter().filter(|path| !sources.iter().any(|source| source.is_under(&[path])));
     assert_no_violations(
         "paths listed in this file must exist",
         &missing.map(String::from).collect::<Vec<_>>(),
@@ -97,7 +100,7 @@ fn front_ends_do_not_depend_on_each_other() {
         let dependencies = package.get("dependencies").and_then(toml::Value::as_array).into_iter().flatten();
         let forbidden = dependencies
             .filter_map(toml::Value::as_str)
-            .filter(|d| d.starts_with("tollgate-api-") || *d == "tollgate")
+            .filter(|dependency| dependency.starts_with("tollgate-api-") || *dependency == "tollgate")
             // These two crates form one front end.
             .filter(|dependency| (name, *dependency) != ("tollgate-api-http-admin", "tollgate-api-http"));
         found.extend(forbidden.map(|dependency| format!("{name} depends on {dependency}")));
@@ -109,8 +112,10 @@ fn front_ends_do_not_depend_on_each_other() {
 
 /// Returns whether `name` occurs in `program`, other than as the suffix of a longer identifier.
 fn names_crate(program: &str, name: &str) -> bool {
-    let before = |at: usize| program[..at].chars().next_back();
-    program.match_indices(name).any(|(at, _)| !before(at).is_some_and(|c| c.is_alphanumeric() || c == '_'))
+    let before = |offset: usize| program[..offset].chars().next_back();
+    program.match_indices(name).any(|(offset, _)| {
+        !before(offset).is_some_and(|character| character.is_alphanumeric() || character == '_')
+    })
 }
 
 /// Returns the direct children of `root` that `text` refers to. For example, `std::{fs, net::TcpStream}`
@@ -124,7 +129,7 @@ fn modules<'a>(text: &'a str, root: &str) -> Vec<&'a str> {
         }
 
         let mut depth = 0;
-        for (at, letter) in rest.char_indices() {
+        for (offset, letter) in rest.char_indices() {
             match letter {
                 '{' => depth += 1,
                 '}' => depth -= 1,
@@ -132,7 +137,7 @@ fn modules<'a>(text: &'a str, root: &str) -> Vec<&'a str> {
             }
 
             if depth == 1 && (letter == '{' || letter == ',') {
-                modules.push(first_name(rest[at + 1..].trim_start()));
+                modules.push(first_name(rest[offset + 1..].trim_start()));
             }
             if depth == 0 {
                 break;
@@ -144,7 +149,7 @@ fn modules<'a>(text: &'a str, root: &str) -> Vec<&'a str> {
 }
 
 pub(super) fn first_name(text: &str) -> &str {
-    let end = text.find(|c: char| !(c.is_alphanumeric() || c == '_'));
+    let end = text.find(|character: char| !(character.is_alphanumeric() || character == '_'));
     &text[..end.unwrap_or(text.len())]
 }
 
@@ -164,7 +169,7 @@ fn the_core_has_no_clock_disk_network_or_thread() {
     let mut found = Vec::new();
     let sources = sources();
 
-    for source in sources.iter().filter(|s| is_core(s)) {
+    for source in sources.iter().filter(|source| is_core(source)) {
         let program = source.non_test_code();
         let modules = modules(&program, "std::").into_iter().filter(|module| banned.contains(module));
         found.extend(modules.map(|module| format!("{} uses std::{module}", source.path)));
@@ -173,7 +178,10 @@ fn the_core_has_no_clock_disk_network_or_thread() {
     }
 
     assert_no_violations("the deterministic core must receive time, randomness and I/O as arguments", &found);
-    assert!(sources.iter().filter(|s| is_core(s)).count() > 10, "the deterministic core was not found");
+    assert!(
+        sources.iter().filter(|source| is_core(source)).count() > 10,
+        "the deterministic core was not found"
+    );
 }
 
 /// Reading each statistic in only one place prevents different parts of the server from measuring it
@@ -181,27 +189,32 @@ fn the_core_has_no_clock_disk_network_or_thread() {
 #[test]
 fn only_one_module_reads_procfs() {
     let sources = sources();
-    let readers = sources.iter().filter(|s| is_server(s));
-    let readers = readers.filter(|s| s.non_test_code().contains("\"/proc/")).map(|s| s.path.as_str());
+    let readers = sources.iter().filter(|source| is_server(source));
+    let readers = readers
+        .filter(|source| source.non_test_code().contains("\"/proc/"))
+        .map(|source| source.path.as_str());
     assert_eq!(readers.collect::<Vec<_>>(), ["crates/sys/src/process.rs"]);
 }
 
 #[test]
 fn every_limit_is_used() {
     let sources = sources();
-    let limits = sources.iter().find(|s| s.path == "crates/config/src/limits.rs").unwrap();
-    let names = limits.text.lines().filter_map(|l| l.strip_prefix("pub const ")?.split(':').next());
+    let limits = sources.iter().find(|source| source.path == "crates/config/src/limits.rs").unwrap();
+    let names = limits.text.lines().filter_map(|line| line.strip_prefix("pub const ")?.split(':').next());
 
     // Crates that cannot import these limits may have their own with the same names.
-    let imports_config = |s: &Source| s.is_under(&["crates/config/"]) || s.text.contains("tollgate_config");
-    let users: Vec<_> =
-        sources.iter().filter(|s| is_server(s) && imports_config(s) && s.path != limits.path).collect();
+    let imports_config =
+        |source: &Source| source.is_under(&["crates/config/"]) || source.text.contains("tollgate_config");
+    let users: Vec<_> = sources
+        .iter()
+        .filter(|source| is_server(source) && imports_config(source) && source.path != limits.path)
+        .collect();
     let mut count = 0;
     let mut found = Vec::new();
 
     for name in names {
         count += 1;
-        if !users.iter().any(|s| s.text.contains(name)) {
+        if !users.iter().any(|source| source.text.contains(name)) {
             found.push(name.to_string());
         }
     }
@@ -219,7 +232,9 @@ fn openapi_schema_names_are_unique() {
         let code = source.non_test_code();
         for (derives, item) in code.split("#[derive(").skip(1).filter_map(|rest| rest.split_once(")]")) {
             let lines = item.lines().filter(|line| !line.trim_start().starts_with("//"));
-            let words = lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+            let words = lines.flat_map(|line| {
+                line.split(|character: char| !character.is_alphanumeric() && character != '_')
+            });
 
             // `#[schema(as = Name)]` precedes the name of the type, and overrides it.
             let name = words
@@ -227,7 +242,8 @@ fn openapi_schema_names_are_unique() {
                 .skip_while(|word| !["as", "struct", "enum"].contains(word))
                 .nth(1);
 
-            if let Some(name) = name.filter(|_| derives.contains("ToSchema"))
+            if let Some(name) = name
+                && derives.contains("ToSchema")
                 && let Some(other) = owners.insert(name.to_string(), source.path.clone())
             {
                 found.push(format!("{name}: {other} and {}", source.path));

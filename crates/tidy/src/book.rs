@@ -12,7 +12,9 @@ fn has_anchor(page: &str, anchor: &str) -> bool {
     let prose = page.split("```").step_by(2).flat_map(str::lines);
     prose.filter(|line| line.starts_with('#')).any(|heading| {
         let slug = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
-        slug.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).eq(anchor.chars())
+        slug.chars()
+            .filter(|character| character.is_alphanumeric() || "-_".contains(*character))
+            .eq(anchor.chars())
     })
 }
 
@@ -20,8 +22,10 @@ fn has_anchor(page: &str, anchor: &str) -> bool {
 fn every_page_is_in_the_table_of_contents() {
     let sources = sources();
     let summary = read("docs/SUMMARY.md");
-    let pages =
-        sources.iter().filter(|s| s.has_extension(&["md"])).filter_map(|s| s.path.strip_prefix("docs/"));
+    let pages = sources
+        .iter()
+        .filter(|source| source.has_extension(&["md"]))
+        .filter_map(|source| source.path.strip_prefix("docs/"));
     let missing = pages.filter(|page| *page != "SUMMARY.md" && !summary.contains(&format!("({page})")));
     assert_no_violations("docs/SUMMARY.md must list every page", &Vec::from_iter(missing.map(str::to_owned)));
 }
@@ -30,7 +34,7 @@ fn every_page_is_in_the_table_of_contents() {
 fn links_resolve_to_headings_and_stay_within_the_book() {
     let book = root().join("docs").canonicalize().expect("docs exists");
     let mut found = Vec::new();
-    for source in sources().iter().filter(|s| s.has_extension(&["md"])) {
+    for source in sources().iter().filter(|source| source.has_extension(&["md"])) {
         let links = source.text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for link in links.filter(|link| !link.contains("://")) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));

@@ -24,7 +24,9 @@ struct Source {
 
 impl Source {
     fn has_extension(&self, extensions: &[&str]) -> bool {
-        Path::new(&self.path).extension().is_some_and(|found| extensions.iter().any(|e| found == *e))
+        Path::new(&self.path)
+            .extension()
+            .is_some_and(|found| extensions.iter().any(|extension| found == *extension))
     }
 
     fn is_under(&self, prefixes: &[&str]) -> bool {
@@ -44,9 +46,9 @@ impl Source {
         while let Some(line) = lines.next() {
             if line.trim_start().starts_with("#[cfg(test)]") {
                 let end = line.replace("#[cfg(test)]", "}");
-                let mut item = lines.by_ref().skip_while(|l| l.trim_start().starts_with("#["));
+                let mut item = lines.by_ref().skip_while(|line| line.trim_start().starts_with("#["));
                 if item.next().is_some_and(|first| !first.ends_with(';')) {
-                    item.find(|l| *l == end);
+                    item.find(|line| *line == end);
                 }
             } else {
                 program.push_str(line);
@@ -74,14 +76,20 @@ fn root() -> PathBuf {
 fn sources() -> Vec<Source> {
     let mut sources = Vec::new();
     collect(&root(), &mut sources);
-    assert!(sources.iter().any(|s| s.path == "crates/tidy/src/lib.rs"), "the scan must find this file");
+    assert!(
+        sources.iter().any(|source| source.path == "crates/tidy/src/lib.rs"),
+        "the scan must find this file"
+    );
     sources
 }
 
 fn collect(directory: &Path, sources: &mut Vec<Source>) {
-    let mut entries: Vec<PathBuf> =
-        fs::read_dir(directory).expect("readable directory").map(|e| e.expect("an entry").path()).collect();
+    let mut entries: Vec<PathBuf> = fs::read_dir(directory)
+        .expect("readable directory")
+        .map(|entry| entry.expect("an entry").path())
+        .collect();
     entries.sort();
+
     for path in entries {
         let name = path.file_name().expect("an entry has a name").to_string_lossy().into_owned();
         let hidden = name.starts_with('.') && ![".ci", ".cargo", ".gitignore"].contains(&name.as_str());

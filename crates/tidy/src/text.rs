@@ -8,9 +8,9 @@ const CODE_EXTENSIONS: [&str; 8] = ["rs", "js", "css", "sql", "py", "java", "sh"
 /// Returns the offending lines of the selected files as `path:line: text`.
 fn lines_where(is_selected: impl Fn(&Source) -> bool, is_violation: impl Fn(&str) -> bool) -> Vec<String> {
     let mut found = Vec::new();
-    for source in sources().iter().filter(|s| is_selected(s)) {
+    for source in sources().iter().filter(|source| is_selected(source)) {
         let lines = source.text.lines().enumerate().filter(|(_, line)| is_violation(line));
-        found.extend(lines.map(|(n, line)| format!("{}:{}: {}", source.path, n + 1, line.trim())));
+        found.extend(lines.map(|(index, line)| format!("{}:{}: {}", source.path, index + 1, line.trim())));
     }
     found
 }
@@ -22,9 +22,11 @@ fn is_long(line: &str) -> bool {
 #[test]
 fn lines_are_short() {
     // Golden files were written by a server and must not be edited.
-    let checked = |s: &Source| s.has_extension(&CODE_EXTENSIONS) && !s.path.starts_with("tests/golden/data-");
+    let checked = |source: &Source| {
+        source.has_extension(&CODE_EXTENSIONS) && !source.path.starts_with("tests/golden/data-")
+    };
     let mut found = lines_where(
-        |s| checked(s) && s.has_extension(&["rs"]),
+        |source| checked(source) && source.has_extension(&["rs"]),
         |line| {
             // Check only comments, because rustfmt wraps code and some string literals cannot be split.
             line.trim_start().starts_with("//") && is_long(line)
@@ -33,7 +35,7 @@ fn lines_are_short() {
 
     // Strings and the expected output in SQL scripts may exceed the limit.
     found.extend(lines_where(
-        |s| checked(s) && !s.has_extension(&["rs"]),
+        |source| checked(source) && !source.has_extension(&["rs"]),
         |line| is_long(line) && !line.contains('"') && !line.starts_with("> "),
     ));
     assert_no_violations("lines must not exceed 110 columns", &found);
@@ -42,15 +44,15 @@ fn lines_are_short() {
 #[test]
 fn no_trailing_whitespace() {
     // rustfmt handles Rust files, whose string literals may need trailing whitespace.
-    let checked = |s: &Source| s.path != "LICENSE" && !s.has_extension(&["rs"]);
+    let checked = |source: &Source| source.path != "LICENSE" && !source.has_extension(&["rs"]);
     let found = lines_where(checked, |line| line.ends_with([' ', '\t']));
     assert_no_violations("lines must not have trailing whitespace", &found);
 }
 
 #[test]
 fn every_module_has_a_doc_comment() {
-    let lacks_header = |s: &Source| s.has_extension(&["rs"]) && !s.text.starts_with("//! ");
-    let found: Vec<String> = sources().into_iter().filter(lacks_header).map(|s| s.path).collect();
+    let lacks_header = |source: &Source| source.has_extension(&["rs"]) && !source.text.starts_with("//! ");
+    let found: Vec<String> = sources().into_iter().filter(lacks_header).map(|source| source.path).collect();
     assert_no_violations("Rust files must start with a `//!` comment", &found);
 }
 
@@ -64,14 +66,14 @@ fn no_reminders_or_debug_prints() {
         let rest = || codes.iter().fold(line.to_string(), |rest, code| rest.replace(code, ""));
         words.iter().any(|word| line.contains(word) && rest().contains(word))
     };
-    let found = lines_where(|s| s.has_extension(&CODE_EXTENSIONS), is_reminder);
+    let found = lines_where(|source| source.has_extension(&CODE_EXTENSIONS), is_reminder);
     assert_no_violations("remove debug prints, and file issues instead of leaving reminders", &found);
 }
 
 #[test]
 fn a_document_has_one_title() {
     let mut found = Vec::new();
-    for source in sources().iter().filter(|s| s.has_extension(&["md"])) {
+    for source in sources().iter().filter(|source| source.has_extension(&["md"])) {
         let mut fenced = false;
         let mut titles = 0;
         for line in source.text.lines() {
@@ -90,7 +92,7 @@ fn a_document_has_one_title() {
 #[test]
 fn relative_links_resolve() {
     let mut found = Vec::new();
-    for source in sources().iter().filter(|s| s.has_extension(&["md"])) {
+    for source in sources().iter().filter(|source| source.has_extension(&["md"])) {
         let directory = source.path.rsplit_once('/').map_or("", |(directory, _)| directory);
         for link in source.text.split("](").skip(1) {
             let target = link.split([')', '#', ' ']).next().expect("a split has a first part");
@@ -107,7 +109,7 @@ fn relative_links_resolve() {
 #[test]
 fn no_machine_specific_paths() {
     let directories = [concat!("/wo", "rk/"), concat!("/ro", "ot/"), concat!("/ho", "me/")];
-    let found = lines_where(|_| true, |line| directories.iter().any(|d| line.contains(d)));
+    let found = lines_where(|_| true, |line| directories.iter().any(|directory| line.contains(directory)));
     assert_no_violations("files must not contain machine-specific paths", &found);
 }
 
@@ -135,12 +137,14 @@ fn urls_use_allowed_hosts() {
     let known = |host: &str| HOSTS.iter().any(|name| host == *name || host.ends_with(&format!(".{name}")));
     let has_unknown_host = |line: &str| {
         let hosts = line.split("://").skip(1).map(|rest| {
-            let end = rest.find(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '-'));
+            let end = rest.find(|character: char| {
+                !(character.is_ascii_alphanumeric() || character == '.' || character == '-')
+            });
             &rest[..end.unwrap_or(rest.len())]
         });
         hosts.into_iter().any(|host| host.contains('.') && !known(host))
     };
 
-    let found = lines_where(|s| s.path != "Cargo.lock", has_unknown_host);
+    let found = lines_where(|source| source.path != "Cargo.lock", has_unknown_host);
     assert_no_violations("URLs must use a host listed in `HOSTS`", &found);
 }
