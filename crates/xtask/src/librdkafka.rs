@@ -56,10 +56,10 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
 
         let logs = workspace.tools().join("librdkafka-logs");
         fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
+
         let mut passed = 0;
         let mut skipped = 0;
         let mut slow = Vec::new();
-
         for (number, outcome) in outcomes(workspace, &numbers, &logs)? {
             match outcome {
                 Outcome::Passed(_) => passed += 1,
@@ -144,8 +144,8 @@ fn start_server(workspace: &Workspace) -> Result<Server> {
         "[listen]\nvolt = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\nkafka = \"{address}\"\n\
          postgres = \"127.0.0.1:0\"\n[kafka]\nauto_create_topics = true\n"
     );
-
     fs::write(directory.join("tollgate.toml"), config)?;
+
     let log = fs::File::create(directory.join("server.log"))?;
     let mut command = Command::new(workspace.target.join("debug/tollgate"));
     command.arg("serve").current_dir(directory).stdin(Stdio::null()).stderr(log);
@@ -295,10 +295,10 @@ fn run_one(workspace: &Workspace, test: &str, logs: &Path) -> Result<Outcome> {
     let mut command = Command::new("timeout");
     command.arg("--kill-after=5").arg(TIMEOUT_S.to_string()).args(["./test-runner", "-p1", "-E"]);
 
-    let number = test.strip_suffix(FULL).unwrap_or_else(|| {
+    let number = test.strip_suffix(FULL).unwrap_or(test);
+    if !test.ends_with(FULL) {
         command.arg("-Q");
-        test
-    });
+    }
     command.current_dir(tests_directory(workspace)).stdin(Stdio::null());
     command.env("LD_LIBRARY_PATH", "../src:../src-cpp").env("TESTS", number);
     command.stdout(file.try_clone().context("cannot duplicate the log file handle")?).stderr(file);

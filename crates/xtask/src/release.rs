@@ -48,6 +48,7 @@ pub(crate) fn run(steps: &mut Steps<'_>) {
         }
 
         run_checked(Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&raw_profiles))?;
+
         let guided = build(workspace, &directory, "-Cprofile-use", &profile)?;
         let server = output.join("tollgate");
         let bench = guided.join("bench");
@@ -70,8 +71,8 @@ fn build(workspace: &Workspace, directory: &Path, option: &str, path: &Path) -> 
     let existing_flags = std::env::var("RUSTFLAGS").unwrap_or_default();
     let option = format!("{option}={}", path.display());
     let flags: Vec<&str> = existing_flags.split_whitespace().chain([option.as_str()]).collect();
-    let mut cargo = cargo(workspace);
 
+    let mut cargo = cargo(workspace);
     cargo.args([
         "build",
         "--profile=dist",
@@ -109,9 +110,9 @@ fn train(server: &Path, data: &Path) -> Result<()> {
         let analysis = format!("{} --url {address}", ANALYSES[completed % ANALYSES.len()]);
         // The command fails while the node is starting or stopping.
         if tollgate(&analysis).output()?.status.success() {
-            completed += 1
+            completed += 1;
         } else {
-            std::thread::park_timeout(Duration::from_millis(200))
+            std::thread::park_timeout(Duration::from_millis(200));
         }
     }
 

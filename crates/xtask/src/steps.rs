@@ -90,11 +90,15 @@ impl<'a> Steps<'a> {
     }
 
     /// Runs two sequences of steps concurrently and collects the failures of both.
-    pub(crate) fn concurrently(&mut self, one: impl FnOnce(&mut Self) + Send, other: impl FnOnce(&mut Self)) {
+    pub(crate) fn concurrently(
+        &mut self,
+        first: impl FnOnce(&mut Self) + Send,
+        second: impl FnOnce(&mut Self),
+    ) {
         let mut background = Steps::new(self.workspace);
         std::thread::scope(|scope| {
-            scope.spawn(|| one(&mut background));
-            other(self);
+            scope.spawn(|| first(&mut background));
+            second(self);
         });
         self.done += background.done;
         self.failures.append(&mut background.failures);
@@ -167,6 +171,7 @@ pub(crate) fn run_recorded(mut command: Command) -> Result<()> {
     let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
     // The command holds the write end of the pipe, which must be closed for the loop to end.
     drop(command);
+
     let mut output = String::new();
     for line in BufReader::new(reader).split(b'\n') {
         let line = line?;

@@ -127,7 +127,8 @@ pub(crate) fn probe_succeeds(probe: &[&str]) -> bool {
 
 fn install_programs() -> Result<()> {
     let programs = PROGRAMS.iter().chain(&tools_kafka::PROGRAMS).chain(&tools_packages::PROGRAMS);
-    let missing: Vec<&str> = programs.filter(|p| !probe_succeeds(p.probe)).map(|p| p.package).collect();
+    let missing: Vec<&str> =
+        programs.filter(|program| !probe_succeeds(program.probe)).map(|program| program.package).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -197,7 +198,6 @@ fn install_java_client(workspace: &Workspace, version: &str) -> Result<()> {
             .arg(&pom);
         maven.arg(format!("-Dvoltdbclient.version={version}"));
         maven.arg(format!("-DoutputDirectory={}", directory.display()));
-
         run_checked(&mut maven)
     })
 }

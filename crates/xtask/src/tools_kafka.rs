@@ -99,7 +99,6 @@ pub(crate) fn install_jars(
             .arg(&pom);
         maven.args(version.map(|version| format!("-Dkafka-clients.version={version}")));
         maven.arg(format!("-DoutputDirectory={}", directory.display()));
-
         run_checked(&mut maven)
     })
 }

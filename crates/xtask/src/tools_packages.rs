@@ -31,7 +31,6 @@ pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
             install_from_conda(workspace, "helm", HELM, "helm version --short | grep ^v4")
         });
         steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
-
         steps.step("CycloneDX validator", |workspace, _| {
             install_python(workspace, "cyclonedx", &["cyclonedx-python-lib", "jsonschema"])
         });
@@ -54,7 +53,11 @@ fn install_prometheus(workspace: &Workspace) -> Result<()> {
 fn unpack(package: &str, directory: &Path) -> Result<()> {
     let download =
         || run_checked(Command::new("apt-get").args(["download", "-qq", package]).current_dir(directory));
-    download().or_else(|_| apt_get(&["update", "--quiet"]).and_then(|()| download()))?;
+    if download().is_err() {
+        apt_get(&["update", "--quiet"])?;
+        download()?;
+    }
+
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "deb") {

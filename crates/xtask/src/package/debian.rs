@@ -20,6 +20,7 @@ pub(super) fn libraries(release: &Release<'_>) -> Result<String> {
     // dpkg-shlibdeps requires a `debian/control` file and expects the binary to be inside a package tree.
     fs::create_dir_all(release.staging.join("DEBIAN"))?;
     write(&release.staging.join("debian/control"), "")?;
+
     let mut shlibdeps = Command::new("dpkg-shlibdeps");
     shlibdeps.args(["-O", "--warnings=0"]).arg(release.server()).current_dir(&release.staging);
 
@@ -34,14 +35,17 @@ pub(super) fn build(release: &Release<'_>, libraries: &str) -> Result<String> {
     for (from, to) in FILES {
         copy(&release.sources.join("packaging/debian").join(from), &tree.join(to))?;
     }
+
     let listing = capture_stdout(Command::new("find").args(["usr", "-type", "f"]).current_dir(&tree))?;
     let mut files: Vec<&str> = listing.lines().collect();
     files.sort_unstable();
+
     let sizes = files.iter().map(|file| Ok(fs::metadata(tree.join(file))?.len().div_ceil(1024)));
     let kibibytes = sizes.sum::<Result<u64>>()?.to_string();
     let control =
         release.template("debian/control", &[("LIBRARIES", libraries), ("KIBIBYTES", &kibibytes)])?;
     write(&tree.join("DEBIAN/control"), &control)?;
+
     // `dpkg --verify` uses these checksums.
     let sums = capture_stdout(Command::new("md5sum").args(&files).current_dir(&tree))?;
     write(&tree.join("DEBIAN/md5sums"), &format!("{sums}\n"))?;

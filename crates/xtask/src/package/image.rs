@@ -29,6 +29,7 @@ pub(super) fn build(release: &Release<'_>, libraries: &str) -> Result<String> {
     let tree = release.staging.join("image");
     let layout = release.staging.join("layout");
     fill(release, libraries, &tree)?;
+
     let layer = release.staging.join("layer.tar");
     let mut tar = release.tar(0);
     run_checked(tar.arg("--create").arg("--file").arg(&layer).args(top_entries(&tree)?).current_dir(&tree))?;
@@ -59,7 +60,10 @@ fn fill(release: &Release<'_>, libraries: &str, tree: &Path) -> Result<()> {
     let loaded = capture_stdout(Command::new("ldd").arg(release.server()))?;
     ensure!(!loaded.contains("not found"), "a shared library is missing:\n{loaded}");
 
-    loaded.split_whitespace().filter(|word| word.starts_with('/')).try_for_each(copy_from_host)?;
+    for library in loaded.split_whitespace().filter(|word| word.starts_with('/')) {
+        copy_from_host(library)?;
+    }
+
     // Use only Mozilla's certificates, because the host's bundle may include private CAs.
     let public = Path::new("/usr/share/ca-certificates/mozilla");
     let authorities = capture_stdout(Command::new("cat").args(top_entries(public)?).current_dir(public))?;

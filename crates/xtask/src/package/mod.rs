@@ -153,7 +153,9 @@ impl Release<'_> {
         run_checked(Command::new("strip").arg(strip_flag).arg(server).arg("-o").arg(self.server()))?;
 
         let share = self.usr().join("share");
-        SHARED_FILES.iter().try_for_each(|(from, to)| copy(&self.sources.join(from), &share.join(to)))?;
+        for (from, to) in SHARED_FILES {
+            copy(&self.sources.join(from), &share.join(to))?;
+        }
         for (shell, path) in COMPLETIONS {
             let script = capture_stdout(Command::new(self.server()).args(["completions", shell]))?;
             write(&share.join(path), &format!("{script}\n"))?;

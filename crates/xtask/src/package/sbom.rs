@@ -37,8 +37,9 @@ fn component(package: &Crate) -> Value {
 }
 
 fn npm_component(package: &Value) -> Value {
-    let [name, version, license] =
-        ["name", "version", "license"].map(|key| package[key].as_str().unwrap_or_default());
+    let name = package["name"].as_str().unwrap_or_default();
+    let version = package["version"].as_str().unwrap_or_default();
+    let license = package["license"].as_str().unwrap_or_default();
     library(&format!("pkg:npm/{}@{version}", name.replace('@', "%40")), name, version, license)
 }
 
