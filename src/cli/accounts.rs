@@ -186,14 +186,14 @@ impl Name {
         );
 
         let is_first = !api.get::<SessionInfo>(&path(&["session"]))?.login_required;
-        let password = has_password.then(new_password).transpose()?;
+        let password = if has_password { Some(new_password()?) } else { None };
         let change = UserChange { password, roles: Some(roles), disabled: None };
         let response: UserInfo = api.post(&path(&["users", name]), &change)?;
+
         let advice = format!(
             "\nAuthentication is now required on every port. Set TOLLGATE_USER={name} and \
              TOLLGATE_PASSWORD for further commands."
         );
-
         api.print(&response, |user| {
             format!("{name} created; roles: {}{}", cell(&user.roles), if is_first { &advice } else { "" })
         })
@@ -305,10 +305,10 @@ impl ApiKey {
                     cell(&created.key)
                 })
             }
-            ApiKeyAction::Revoke { name, api } => api
-                .print(&api.delete::<RemovedAccount>(&path(&["api-keys", &name]))?, |_| {
-                    format!("{name} revoked")
-                }),
+            ApiKeyAction::Revoke { name, api } => {
+                let removed: RemovedAccount = api.delete(&path(&["api-keys", &name]))?;
+                api.print(&removed, |_| format!("{name} revoked"))
+            }
         }
     }
 }

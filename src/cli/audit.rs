@@ -79,7 +79,9 @@ fn for_each_row(api: &Api, mut from: u64, mut visit: impl FnMut(AuditRow) -> Res
         let next = rows.last().map(|last| last.serial + 1).filter(|next| *next > from);
         from =
             next.with_context(|| format!("the server returned no rows starting at serial number {from}"))?;
-        rows.into_iter().map(AuditRow::from).try_for_each(&mut visit)?;
+        for row in rows {
+            visit(AuditRow::from(row))?;
+        }
         bar.set_position(from);
     }
 
@@ -90,6 +92,7 @@ fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Re
     let mut first = None;
     let mut last = None::<AuditRow>;
     let mut is_anchored = anchor.is_none();
+
     let mut visit = |row: AuditRow| {
         row.verify(last.as_ref())?;
         if let Some((serial, hash)) = anchor.as_ref().filter(|(serial, _)| *serial == row.serial) {
@@ -125,7 +128,8 @@ fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Re
     );
 
     let Some((first, last)) = first.zip(last) else {
-        return print_line("the audit log is empty").map(|()| ExitCode::SUCCESS);
+        print_line("the audit log is empty")?;
+        return Ok(ExitCode::SUCCESS);
     };
 
     let anchor = format!("{}:{}", last.serial, last.hash);
@@ -156,7 +160,8 @@ impl Audit {
                 api.print(&page, |_| grid.render())
             }
             Action::Export { from, api } => {
-                for_each_row(&api, from, |row| print_json(&row)).map(|()| ExitCode::SUCCESS)
+                for_each_row(&api, from, |row| print_json(&row))?;
+                Ok(ExitCode::SUCCESS)
             }
             Action::Verify { file, anchor, api } => verify(&api, file, anchor),
         }

@@ -75,6 +75,7 @@ impl Backup {
 
         // Check the address first, because reading the existing backups can take a long time.
         http::get(self.url.address()?, "/api/v1/health")?;
+
         let path =
             format!("/api/v1/admin/backup{}", if self.without_leader { "?without-leader" } else { "" });
         let mut send = |request: &Request| {
@@ -121,7 +122,7 @@ impl Progress for Bar {
     }
 
     fn add(&mut self, bytes: u64) {
-        for bar in self.0.iter() {
+        if let Some(bar) = &self.0 {
             bar.inc(bytes);
         }
     }
@@ -135,7 +136,9 @@ impl Bar {
     }
 
     fn clear(&mut self) {
-        self.0.take().iter().for_each(ProgressBar::finish_and_clear);
+        if let Some(bar) = self.0.take() {
+            bar.finish_and_clear();
+        }
     }
 }
 

@@ -90,8 +90,10 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
     // The server decides which trailing columns can be omitted.
     let is_row = [".insert", ".upsert"].iter().any(|end| procedure.name.ends_with(end));
     if texts.len() > parameters.len() || texts.len() + procedure.optional < parameters.len() && !is_row {
-        let usage: Vec<String> =
-            parameters.iter().map(|p| format!("{} {}", p.name, p.declared_type)).collect();
+        let usage: Vec<String> = parameters
+            .iter()
+            .map(|parameter| format!("{} {}", parameter.name, parameter.declared_type))
+            .collect();
         bail!(
             "{} expects {} parameters, got {}; the parameters are ({})",
             procedure.name,
@@ -150,7 +152,7 @@ mod tests {
             parameters: vec![parameter("count", Type::TinyInt), parameter("since", Type::Timestamp)],
         };
 
-        let texts = |texts: &[&str]| texts.iter().map(|t| t.to_string()).collect::<Vec<_>>();
+        let texts = |texts: &[&str]| texts.iter().map(|text| text.to_string()).collect::<Vec<_>>();
         assert_eq!(
             convert(&procedure, &texts(&["-1", "1970-01-01 00:00:01"])).unwrap(),
             [Value::TinyInt(-1), Value::Timestamp(1_000_000)]

@@ -98,7 +98,7 @@ impl Cluster {
         let done = match self.action {
             Action::Init(node) => {
                 let config = node.config()?;
-                for warning in config.warnings.iter() {
+                for warning in &config.warnings {
                     print_warning(warning);
                 }
 
@@ -167,7 +167,6 @@ fn contact(
         .parse::<ServerAddress>()
         .ok()
         .with_context(|| format!("the address of {name} is not known"))?;
-
     let address = address.with_tls_of(origin);
     let reached = report(&address)?;
     ensure!(
@@ -186,9 +185,9 @@ fn member<'a>(report: &'a ClusterReport, name: &str) -> Result<&'a NodeReport> {
 fn status(node: &ServerAddress, as_json: bool) -> Result<ExitCode> {
     let report = report(node)?;
     if as_json {
-        print_json(&report)?
+        print_json(&report)?;
     } else {
-        print_line(&status_text(&report))?
+        print_line(&status_text(&report))?;
     }
 
     let is_healthy = report
@@ -239,11 +238,14 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
     let mut text =
         format!("{}reported by {name} (term {term}, cluster version {version}): {summary}", grid.render());
 
-    text.extend(report.outage.map(|outage| format!("\nno decisions are being made: {outage}")));
+    if let Some(outage) = report.outage {
+        text += &format!("\nno decisions are being made: {outage}");
+    }
+
     let newest = report.members().map(|node| node.cluster_version).max();
-    text.extend(
-        newest.and_then(|newest| report.upgrade_blocker(newest)).map(|blocker| format!("\n{blocker}")),
-    );
+    if let Some(blocker) = newest.and_then(|newest| report.upgrade_blocker(newest)) {
+        text += &format!("\n{blocker}");
+    }
     text
 }
 
@@ -264,7 +266,9 @@ fn state_text(report: &ClusterReport, node: &NodeReport) -> String {
     }
     .to_string();
 
-    text.extend(view.impediment.map(|impediment| format!("; {impediment}")));
+    if let Some(impediment) = view.impediment {
+        text += &format!("; {impediment}");
+    }
     text.extend(view.warnings.iter().map(|warning| format!("; {warning}")));
     if !node.differs_in.is_empty() {
         text += &format!("; differs in {}", node.differs_in.join(", "));
@@ -295,7 +299,7 @@ fn wait_for(node: &ServerAddress, pending: impl Fn(&ClusterReport) -> Option<Str
 
 fn add(node: &ServerAddress, name: &str) -> Result<String> {
     let reachable: Vec<_> =
-        report(node)?.nodes.into_iter().map(|node| node.view).filter(|it| it.is_alive).collect();
+        report(node)?.nodes.into_iter().map(|node| node.view).filter(|view| view.is_alive).collect();
     match reachable.iter().filter(|node| node.name == name).min_by_key(|node| node.role == Role::Outsider) {
         Some(known) if known.role == Role::Outsider => {
             eprintln!("{name} was removed; waiting for it to restart with an empty data directory")

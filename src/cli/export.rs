@@ -98,8 +98,8 @@ fn text(partition_exports: &[PartitionExportStatus]) -> String {
             text.push_str(&format!("\n{export} {stream}:{partition}: the last file is {file}"));
         }
 
-        if let Some(error) =
-            partition_export.last_error.as_deref().filter(|_| partition_export.state != ExportState::Running)
+        if let Some(error) = &partition_export.last_error
+            && partition_export.state != ExportState::Running
         {
             text.push_str(&format!("\n{export} {stream}:{partition}: {error}"));
         }

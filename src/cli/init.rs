@@ -40,8 +40,8 @@ impl Init {
         }
 
         let Config { data_dir, warnings, .. } = Config::load(Some(&path))?;
-        for warning in warnings.iter() {
-            print_warning(warning);
+        for warning in warnings {
+            print_warning(&warning);
         }
 
         if directory::is_database(&data_dir) {
@@ -63,6 +63,7 @@ fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result
     let sample = sample_for(directory)?;
     let sample =
         sample.replacen("compiled_schemas = false", &format!("compiled_schemas = {compiled_schemas}"), 1);
+
     let display_path = path.display();
     let mut file = match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
         Ok(file) => file,
@@ -87,12 +88,14 @@ fn sample_for(directory: &Path) -> Result<String> {
     }
 
     let data_dir = directory.join(&default);
-    let line = |path: &Path| path.to_str().map(|path| format!("data_dir = {}\n", toml::Value::from(path)));
-    let (Some(new), Some(old)) = (line(&data_dir), line(&default)) else {
-        bail!("{}: paths in the configuration must be valid UTF-8", directory.display());
+    let line = |path: &Path| -> Result<String> {
+        let Some(path) = path.to_str() else {
+            bail!("{}: paths in the configuration must be valid UTF-8", directory.display());
+        };
+        Ok(format!("data_dir = {}\n", toml::Value::from(path)))
     };
 
-    Ok(SAMPLE.replacen(&old, &new, 1))
+    Ok(SAMPLE.replacen(&line(&default)?, &line(&data_dir)?, 1))
 }
 
 #[cfg(test)]

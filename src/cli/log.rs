@@ -123,8 +123,11 @@ impl Verify {
 fn check_snapshots(groups: &[RecoveredGroup], data_dir: &Path) -> Result<()> {
     let snapshots = data_dir.join("snapshots");
     let Some(log) = groups.iter().find(|group| group.group == GROUP) else { return Ok(()) };
-    let mut partitions = (0..).zip(recover::blocks_by_partition(log, directory::partitions(data_dir)?)?);
-    partitions.try_for_each(|(partition, blocks)| check_snapshot(partition, log, &blocks, &snapshots))
+    for (partition, blocks) in (0..).zip(recover::blocks_by_partition(log, directory::partitions(data_dir)?)?)
+    {
+        check_snapshot(partition, log, &blocks, &snapshots)?;
+    }
+    Ok(())
 }
 
 /// Checks that a partition's newest valid snapshot is consistent with the log, and that its data files are

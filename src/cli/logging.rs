@@ -64,7 +64,8 @@ struct JsonWriter;
 impl Write for JsonWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let escaped = escape_json(String::from_utf8_lossy(line).trim_end()) + "\n";
-        Stderr.write_all(escaped.as_bytes()).map(|()| line.len())
+        Stderr.write_all(escaped.as_bytes())?;
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -178,7 +178,9 @@ fn run(command: Command, program: Program) -> Result<ExitCode> {
 /// Returns whether the reader closed standard output, as `head` does.
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| {
-        cause.downcast_ref::<output::OutputError>().is_some_and(|e| e.0.kind() == io::ErrorKind::BrokenPipe)
+        cause
+            .downcast_ref::<output::OutputError>()
+            .is_some_and(|error| error.0.kind() == io::ErrorKind::BrokenPipe)
     })
 }
 

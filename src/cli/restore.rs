@@ -44,28 +44,27 @@ impl Restore {
         let until_us = until_us.context("--until")?;
         let target = target::open_for_read(self.source.location(), &self.source.s3())?;
         let archive = Archive::open(&*target)?;
+
         let mut bar = Bar::default();
         let restorable = Restorable::verify(&archive, until_us, &mut bar)?;
         let partitions = self.partitions.unwrap_or(restorable.partitions());
-        let mut warnings = Vec::new();
-        let written = self.data_dir.as_ref().map(|data_dir| {
-            if partitions == restorable.partitions() {
-                return Ok((data_dir, restorable.write(data_dir, &mut bar)?));
+        let (written, warnings) = match &self.data_dir {
+            None => (None, Vec::new()),
+            Some(data_dir) if partitions == restorable.partitions() => {
+                (Some((data_dir, restorable.write(data_dir, &mut bar)?)), Vec::new())
             }
-
-            let options = Repartition { partitions, drops_duplicate_ids: self.drop_duplicate_ids };
-            let contents;
-            (contents, warnings) = restorable.write_repartitioned(data_dir, options, &mut bar)?;
-            anyhow::Ok((data_dir, contents))
-        });
-
-        let written = written.transpose()?;
+            Some(data_dir) => {
+                let options = Repartition { partitions, drops_duplicate_ids: self.drop_duplicate_ids };
+                let (contents, warnings) = restorable.write_repartitioned(data_dir, options, &mut bar)?;
+                (Some((data_dir, contents)), warnings)
+            }
+        };
         drop(bar);
+
         for corruption in archive.corrupt.values().chain(&restorable.corrupt) {
             eprintln!("warning: {corruption}; this restore does not need it");
         }
-
-        for warning in warnings.iter() {
+        for warning in warnings {
             eprintln!("warning: {warning}");
         }
 

@@ -82,9 +82,9 @@ impl Comparison {
         let source = schema_file(&self.file)?;
         let mut target = Catalog::default();
         let warnings = source.extend(&mut target).map_err(|(file, error)| anyhow!("{file}: {error}"))?;
-        warnings
-            .iter()
-            .for_each(|(file, warning)| eprintln!("warning: {}", sanitized(&format!("{file}: {warning}"))));
+        for (file, warning) in &warnings {
+            eprintln!("warning: {}", sanitized(&format!("{file}: {warning}")));
+        }
 
         let mut current = fetch_schema(connection)?;
         let migration = ddl::migration(&current, &target, self.drop);

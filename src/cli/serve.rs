@@ -58,6 +58,7 @@ impl Serve {
         let format = config.as_ref().ok().map(|config| config.log_format).or(self.log_format);
         start_logging("info", format.unwrap_or_else(|| LogFormat::of_invalid_config(self.file())))?;
         let mut config = config?;
+
         // A misspelled variable can be the reason that the node never finds its cluster, so warn first.
         for warning in config.warnings.drain(..) {
             tracing::warn!("{warning}");
@@ -72,6 +73,7 @@ impl Serve {
         let Some(index) = joining::wait_for_cluster(&config, &candidates, &stop)? else {
             return Ok(ExitCode::SUCCESS);
         };
+
         let node = Node::start(config, Arc::new(candidates.swap_remove(index)))?;
         stop.wait();
         tracing::info!("stopping; send the signal again to exit immediately");

@@ -121,10 +121,10 @@ impl Tail {
 
             for row in &page.rows {
                 if self.json {
-                    print_json(&row.json(partition))
+                    print_json(&row.json(partition))?;
                 } else {
-                    print_line(&row.text(partition, stream))
-                }?;
+                    print_line(&row.text(partition, stream))?;
+                }
             }
 
             printed += page.rows.len();

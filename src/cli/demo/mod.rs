@@ -137,11 +137,11 @@ impl Demo {
 
         // The live table already shows a stalled export, so suppress those warnings.
         start_logging("warn,tollgate_export::stats=error", tollgate_config::LogFormat::Text)?;
+
         let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
-
-        for line in replaced.iter() {
+        for line in replaced {
             eprintln!("{line}");
         }
 

@@ -61,14 +61,14 @@ impl Report<'_> {
             self.seconds,
             grouped(self.per_second() as u64)
         );
-
         out.push_str(&latency_text(&self.entries.latency.summary()));
+
         let mut grid = Grid::new(&["outcome", ">entries"]);
         for outcome in Outcome::ALL {
             grid.row(vec![outcome.name().to_string(), grouped(self.entries.count(outcome))]);
         }
-
         out.push_str(&grid.render());
+
         let mut others = vec![format!("exits {}", grouped(self.exits.done))];
         others.extend(self.others.iter().map(|(name, tally)| format!("{name} {}", grouped(tally.done))));
         out.push_str(&others.join(", "));

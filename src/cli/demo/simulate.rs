@@ -144,6 +144,7 @@ impl Simulate {
 
         workload::require_metro(server)?;
         drive::line::create(server)?;
+
         let started = clock::now();
         match self.command {
             Command::Trains(command) => command.run(stop, started),
@@ -272,11 +273,11 @@ impl RidersCommand {
         let tallies = RideTallies::default();
         let riders = Riders::new(cards, self.common.random());
         let result = drive::riders::riders(&self.common.drive(stop)?, self.rate, riders, &tallies);
+
         let entries = tallies.entries.lock();
         let exits = tallies.exits.lock();
         let seconds = started.elapsed().as_secs_f64();
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };
-
         if self.common.json {
             print_json(&Json::Object(report.json()))?;
         } else {

@@ -95,8 +95,8 @@ impl View {
         let now = Counts { seconds: self.began.elapsed().as_secs_f64(), decisions: self.entries.decisions() };
         let since = now.seconds - self.last.seconds;
         let added = now.decisions - self.last.decisions;
-
         self.last = now;
+
         let frame = Frame {
             seconds: now.seconds,
             now_per_second: if since > 0.0 { (added as f64 / since).round() as u64 } else { 0 },
@@ -192,8 +192,10 @@ impl Frame<'_> {
         if let Some(last) = &self.fraud_read.last {
             let alert = sanitized(last);
             let mut ends = alert.char_indices();
-            let cut = ends.find(|(at, c)| alert[..at + c.len_utf8()].width() > ALERT_WIDTH_MAX);
-            text.push_str(&format!("\nalert    {}", &alert[..cut.map_or(alert.len(), |(at, _)| at)]));
+            let cut = ends
+                .find(|(start, character)| alert[..start + character.len_utf8()].width() > ALERT_WIDTH_MAX);
+            let end = cut.map_or(alert.len(), |(start, _)| start);
+            text.push_str(&format!("\nalert    {}", &alert[..end]));
         }
 
         if let Some(exported) = &self.stats.exported {

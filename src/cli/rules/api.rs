@@ -136,7 +136,11 @@ impl Api {
         response: &T,
         text: impl FnOnce(&T) -> String,
     ) -> Result<ExitCode> {
-        if self.json { print_json(response) } else { print_line(text(response).trim_end()) }?;
+        if self.json {
+            print_json(response)?;
+        } else {
+            print_line(text(response).trim_end())?;
+        }
         Ok(ExitCode::SUCCESS)
     }
 }

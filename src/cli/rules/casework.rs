@@ -87,7 +87,8 @@ pub(super) enum Ledger {
     /// Show an entity's balance and ledger entries
     Show(Holding),
     /// Add points or a tag to an entity
-    Give {
+    #[command(name = "give")]
+    AddEntry {
         #[command(flatten)]
         holding: Holding,
         /// Number of points; omit it for a tag
@@ -225,7 +226,7 @@ impl Ledger {
                 api.print(&api.get(&ledger.ledger_path(&[&holder]))?, statement)
             }
             Ledger::Appeals { ledger, api } => api.print(&api.get(&ledger.ledger_path(&[]))?, appeals),
-            Ledger::Give { holding: Holding { ledger, holder, api }, points, lasts, attribution } => {
+            Ledger::AddEntry { holding: Holding { ledger, holder, api }, points, lasts, attribution } => {
                 let entry = NewLedgerEntry {
                     points,
                     lasts: lasts.map(DurationArg),
@@ -377,10 +378,9 @@ fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
         );
     }
 
-    let nodes = result.left_on_nodes.iter();
-    text.extend(
-        nodes.map(|node| format!("node {node} is unreachable and will rewrite its files when it rejoins\n")),
-    );
+    for node in &result.left_on_nodes {
+        text += &format!("node {node} is unreachable and will rewrite its files when it rejoins\n");
+    }
 
     text + if result.are_files_replaced {
         "the deleted data was purged from the log and snapshots; backups and exports are not affected"

@@ -75,25 +75,26 @@ fn score_section(score: &ScorePerformance) -> Result<String> {
 
 fn plots(score: &ScorePerformance) -> Result<[String; 3]> {
     // Draw steps, because linear interpolation would overstate precision.
-    let steps = score
-        .curve
-        .iter()
-        .map(|point| (point.recall, point.precision))
-        .scan(0.0, |last, (x, y)| Some([(std::mem::replace(last, x), y), (x, y)]))
-        .flatten();
+    let mut steps = Vec::new();
+    let mut previous_recall = 0.0;
+    for point in &score.curve {
+        steps.extend([(previous_recall, point.precision), (point.recall, point.precision)]);
+        previous_recall = point.recall;
+    }
 
     let roc = [(0.0, 0.0)]
         .into_iter()
         .chain(score.curve.iter().map(|point| (point.false_positive_rate, point.recall)));
     let days = &score.days;
     let daily = (0..).zip(days).flat_map(|(x, day)| [x, x + 1].map(|x| (f64::from(x), day.precision_at_k)));
-    let date = |x: &f64| {
-        days.get(*x as usize).filter(|_| x.fract() == 0.0).map_or_else(String::new, |day| cell(&day.day))
+    let date = |x: &f64| match days.get(*x as usize) {
+        Some(day) if x.fract() == 0.0 => cell(&day.day),
+        _ => String::new(),
     };
     let fraction = |x: &f64| format!("{x:.1}");
 
     Ok([
-        plot("Precision-recall curve", ["Recall", "Precision"], steps.collect(), &fraction)?,
+        plot("Precision-recall curve", ["Recall", "Precision"], steps, &fraction)?,
         plot("ROC curve", ["False positive rate", "Recall"], roc.collect(), &fraction)?,
         plot(&format!("Precision at {} per day", score.k), ["Day", "Precision"], daily.collect(), &date)?,
     ])

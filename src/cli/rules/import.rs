@@ -55,6 +55,7 @@ impl Import {
         let is_wanted = |name: &String| name.replace('-', "_") == wanted;
         let (found, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|name| is_wanted(&name.join(".")) || name.iter().any(is_wanted));
+
         let list =
             |names: &[[String; 2]]| names.iter().map(|name| name.join(".")).collect::<Vec<_>>().join(", ");
         match &found[..] {

@@ -157,7 +157,9 @@ fn test(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCode> {
         outcomes.extend(pack_tests::run(with_packs.as_ref().unwrap_or(registry), pack)?);
     }
 
-    if let ([], [.., directory]) = (&outcomes[..], directories) {
+    if outcomes.is_empty()
+        && let Some(directory) = directories.last()
+    {
         bail!("{} has no test cases; put the tests for NAME.toml in NAME.test.toml", directory.display());
     }
 

@@ -88,6 +88,7 @@ pub(super) fn download(api: &Api, file: &str, hash: &str) -> Result<Vec<u8>> {
     let list: ModelFileList = api.get(&path(&[ENDPOINT]))?;
     let model = list.models.iter().find(|model| model.sha256 == hash);
     let chunks = model.with_context(|| model_store::missing(hash))?.chunks;
+
     let bar = progress_bar().with_message(format!("downloading {file}"));
     let mut bytes = Vec::new();
 

@@ -139,8 +139,10 @@ impl Pull {
         for name in skipped {
             eprintln!("warning: skipped {name:?}, which is not a valid name for a file in a pack directory");
         }
+
         let changes = self.update(&decode(base_files)?.0, &remote)?;
         record_base(&self.directory, &ruleset)?;
+
         let result = json!({ "pack": pack, "ruleset": ruleset, "version": version, "changes": changes });
         self.api.print(&result, |_| {
             let changes: String = changes.iter().map(|line| cell(line) + "\n").collect();
@@ -155,7 +157,8 @@ impl Pull {
         let mut report = Vec::new();
         for name in base.keys().chain(remote.keys()).map(String::as_str).collect::<BTreeSet<_>>() {
             let local = read_if_exists(&self.directory.join(name))?.map(|bytes| model_store::hash(&bytes));
-            let [base, remote] = [base, remote].map(|files| files.get(name).map(|content| &content.hash));
+            let base = base.get(name).map(|content| &content.hash);
+            let remote = remote.get(name).map(|content| &content.hash);
             if local.as_ref() == remote {
                 continue;
             }
@@ -179,11 +182,14 @@ impl Pull {
         );
 
         // Download first, so that a failure leaves the directory unchanged.
-        let fetch = |name, Content { hash, bytes }: &Content| {
-            bytes.clone().map_or_else(|| models::download(&self.api, name, hash), Ok)
-        };
-        let updates = outdated.iter().map(|&name| remote.get(name).map(|it| fetch(name, it)).transpose());
-        let updates = updates.collect::<Result<Vec<_>>>()?;
+        let mut updates = Vec::new();
+        for &name in &outdated {
+            updates.push(match remote.get(name) {
+                Some(Content { bytes: Some(bytes), .. }) => Some(bytes.clone()),
+                Some(Content { hash, bytes: None }) => Some(models::download(&self.api, name, hash)?),
+                None => None,
+            });
+        }
 
         fs::create_dir_all(&self.directory)
             .with_context(|| format!("cannot create {}", self.directory.display()))?;

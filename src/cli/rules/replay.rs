@@ -96,7 +96,7 @@ impl Backtest {
             self.replay.offline().backtest(self.report.ranking())?
         };
 
-        for warning in result.warnings.iter() {
+        for warning in &result.warnings {
             print_warning(warning);
         }
 
@@ -147,9 +147,12 @@ impl Export {
 
         // The file gets its name only when it is complete.
         let partial = output.with_added_extension("partial");
-        let result = self.write(&partial).inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        let result = self.write(&partial).inspect_err(|_| {
+            let _ = fs::remove_file(&partial);
+        })?;
         fs::rename(&partial, output).with_context(|| format!("cannot create {name}"))?;
-        for warning in result.warnings.iter() {
+
+        for warning in &result.warnings {
             print_warning(warning);
         }
 
@@ -164,10 +167,11 @@ impl Export {
     fn write(&self, path: &Path) -> Result<ExportSummary> {
         let file = File::create(path).with_context(|| format!("cannot create {}", path.display()))?;
         let rejected = if self.replay.events.is_empty() {
-            self.download(file).map(|()| 0)
+            self.download(file)?;
+            0
         } else {
-            self.replay.offline().export(self.replay.policy.as_deref(), file)
-        }?;
+            self.replay.offline().export(self.replay.policy.as_deref(), file)?
+        };
 
         let written = ParquetReader::open(File::open(path)?).context("the export is incomplete")?;
         Ok(ExportSummary {
@@ -188,6 +192,7 @@ impl Export {
 
         let path = local.path(&["export"]);
         let mut response = local.api.download(&path, &request)?;
-        io::copy(&mut response, &mut file).map(drop).context("the export is incomplete; see the server log")
+        io::copy(&mut response, &mut file).context("the export is incomplete; see the server log")?;
+        Ok(())
     }
 }

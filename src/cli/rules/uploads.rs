@@ -107,16 +107,20 @@ impl Label {
         let id = &line[0];
         let mut fields = line[1..].iter();
         let label = self.label.as_ref().or_else(|| fields.next()).filter(|label| !label.is_empty());
-        let [time, key] =
-            [&self.label_time, &self.key_column].map(|name| name.as_ref().and_then(|_| fields.next()));
-        let known_at = time.filter(|_| label.is_some()).map(|text| {
-            let known_at = parse_time(text).map(TimestampArg);
-            known_at.with_context(|| {
-                format!("invalid label time {text:?} for {id}; use the format 2026-03-02 10:00:00")
-            })
-        });
+        let time = if self.label_time.is_some() { fields.next() } else { None };
+        let key = if self.key_column.is_some() { fields.next() } else { None };
 
-        Ok(LabelEntry(id.clone(), label.cloned().map(LabelValue::Text), known_at.transpose()?, key.cloned()))
+        let mut known_at = None;
+        if label.is_some()
+            && let Some(text) = time
+        {
+            let known_us = parse_time(text).with_context(|| {
+                format!("invalid label time {text:?} for {id}; use the format 2026-03-02 10:00:00")
+            })?;
+            known_at = Some(TimestampArg(known_us));
+        }
+
+        Ok(LabelEntry(id.clone(), label.cloned().map(LabelValue::Text), known_at, key.cloned()))
     }
 
     fn run(self) -> Result<ExitCode> {
@@ -158,7 +162,7 @@ impl Label {
             Ok(())
         })?;
 
-        for warning in warnings.iter() {
+        for warning in warnings {
             eprintln!("warning: {warning}");
         }
 
@@ -212,9 +216,11 @@ impl List {
             count += if self.remove { result.removed } else { result.put as i64 };
             Ok(())
         };
+
         match &self.file {
             Some(file) => {
-                let columns = self.heading.clone().map_or(Columns::First, |one| Columns::Headings(vec![one]));
+                let columns =
+                    self.heading.clone().map_or(Columns::First, |heading| Columns::Headings(vec![heading]));
                 send_in_batches(file, &columns, &mut |lines| {
                     send(lines.iter().map(|line| &*line[0]).filter(|entry| !entry.is_empty()).collect())
                 })

@@ -126,16 +126,18 @@ pub(super) fn describe(session: &mut Session, name: &str) -> Result<()> {
     };
 
     session.print(&table)?;
+
     // The columns are already shown, so print only the keys and TTL of a CREATE TABLE statement.
     let declared =
         ddl::declarations(&catalog).into_iter().find(|(known, _)| known.eq_ignore_ascii_case(&key));
     for line in declared.iter().flat_map(|(_, text)| text.lines()) {
         if line.starts_with("CREATE TABLE ") {
-            ddl::table_clauses(catalog.table(catalog.find(name).expect("a declared table is in the catalog")))
-                .iter()
-                .try_for_each(|clause| print_line(clause))?
+            let id = catalog.find(name).expect("a declared table is in the catalog");
+            for clause in &ddl::table_clauses(catalog.table(id)) {
+                print_line(clause)?;
+            }
         } else {
-            print_line(line)?
+            print_line(line)?;
         }
     }
 

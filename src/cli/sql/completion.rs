@@ -38,7 +38,8 @@ impl Names {
         let before = before[start..].to_uppercase();
         let statement = format!("{before} {}", after.to_uppercase());
         let words: Vec<&str> =
-            statement.split(|c| !is_word_part(c)).filter(|word| !word.is_empty()).collect();
+            statement.split(|character| !is_word_part(character)).filter(|word| !word.is_empty()).collect();
+
         let tables = || self.tables.iter().map(|(name, _)| name.as_str());
         let procedures = || self.procedures.iter().map(String::as_str);
         let mut qualifier = String::new();
@@ -57,16 +58,19 @@ impl Names {
                     prefix = column;
                     let table = table.to_uppercase();
                     let has_alias = |name: &str| {
-                        words.windows(2).any(|two| two == [name, &table])
-                            || words.windows(3).any(|three| three == [name, "AS", &table])
+                        words.windows(2).any(|pair| pair == [name, &table])
+                            || words.windows(3).any(|triple| triple == [name, "AS", &table])
                     };
 
                     self.columns_of(|name| name == table || has_alias(name))
                 }
                 None => {
                     let has_table = tables().any(|name| words.contains(&name));
-                    let columns = self.columns_of(|name| !has_table || words.contains(&name));
-                    columns.into_iter().chain(KEYWORDS.split(' ').filter(|_| !word.is_empty())).collect()
+                    let mut names = self.columns_of(|name| !has_table || words.contains(&name));
+                    if !word.is_empty() {
+                        names.extend(KEYWORDS.split(' '));
+                    }
+                    names
                 }
             },
         };

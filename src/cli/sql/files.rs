@@ -1,6 +1,6 @@
 //! Writes query results as CSV or Parquet files that `tollgate load` can read.
 
-use super::super::output::{OutputError, cell_text, grouped, print_line, sanitized, text_type};
+use super::super::output::{OutputError, cell_text, counted, grouped, print_line, sanitized, text_type};
 use anyhow::{Context, Result};
 use std::{
     fs::File,
@@ -58,22 +58,16 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
     let write = || -> Result<()> {
         let mut file = BufWriter::new(File::create(path)?);
         if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("parquet")) {
-            parquet(table, &mut file)?
+            parquet(table, &mut file)?;
         } else {
-            file.write_all(&csv(table)?)?
+            file.write_all(&csv(table)?)?;
         }
         Ok(file.flush()?)
     };
 
     write().with_context(|| format!("{} could not be written", path.display()))?;
-    let rows = table.rows.len();
-    let name = path.display().to_string();
-    eprintln!(
-        "{} row{} written to {}",
-        grouped(rows as u64),
-        if rows == 1 { "" } else { "s" },
-        sanitized(&name)
-    );
 
+    let rows = counted(grouped(table.rows.len() as u64), "row");
+    eprintln!("{rows} written to {}", sanitized(&path.display().to_string()));
     Ok(())
 }

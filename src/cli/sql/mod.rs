@@ -76,7 +76,8 @@ impl Sql {
             (Some(text), _) => session.run(&text, None)?,
             (None, Some(path)) => session.run_file(path)?,
             (None, None) if io::stdin().is_terminal() && io::stderr().is_terminal() => {
-                return terminal::run_shell(&mut session).map(|()| ExitCode::SUCCESS);
+                terminal::run_shell(&mut session)?;
+                return Ok(ExitCode::SUCCESS);
             }
             (None, None) => {
                 let mut text = String::new();

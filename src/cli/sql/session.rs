@@ -85,13 +85,16 @@ impl Session {
     }
 
     fn take_connection(&mut self) -> Result<Connection> {
-        self.connection.take().map_or_else(|| self.server.connect(), Ok)
+        match self.connection.take() {
+            Some(connection) => Ok(connection),
+            None => self.server.connect(),
+        }
     }
 
     /// Returns a signal that the next Ctrl-C triggers.
     fn next_stop(&self) -> Result<Arc<StopSignal>> {
-        let stop = self.interrupts.as_ref().map_or_else(|| Some(Arc::default()), Interrupts::next_stop);
-        stop.context("interrupted; skipping the remaining statements")
+        let Some(interrupts) = &self.interrupts else { return Ok(Arc::default()) };
+        interrupts.next_stop().context("interrupted; skipping the remaining statements")
     }
 
     /// Runs `work` on the connection, and discards the connection if it fails.
@@ -121,9 +124,11 @@ impl Session {
         });
         stop.wait();
 
-        let interrupted = "interrupted while waiting for the response; the statement may still take effect";
-        let (connection, response) =
-            outcome.try_recv().inspect_err(|_| hang_up()).ok().context(interrupted)??;
+        let Ok(result) = outcome.try_recv() else {
+            hang_up();
+            bail!("interrupted while waiting for the response; the statement may still take effect");
+        };
+        let (connection, response) = result?;
         self.connection = Some(connection);
         ensure!(response.is_success(), "{}", response.status_text);
 
@@ -145,8 +150,8 @@ impl Session {
 
         let text =
             std::fs::read_to_string(path).with_context(|| format!("{} could not be read", path.display()))?;
-        self.depth += 1;
 
+        self.depth += 1;
         let outcome = self.run(&text, Some(path));
         self.depth -= 1;
         outcome
@@ -155,7 +160,9 @@ impl Session {
     /// Runs a script and prints any statement errors. Returns an error only if standard output fails.
     pub(super) fn run(&mut self, text: &str, file: Option<&Path>) -> Result<()> {
         let pieces = ddl::pieces(text);
-        for group in pieces.chunk_by(|left, right| [left.kind, right.kind] == [PieceKind::Ddl; 2]) {
+        for group in
+            pieces.chunk_by(|left, right| left.kind == PieceKind::Ddl && right.kind == PieceKind::Ddl)
+        {
             if self.has_ended || self.has_failed && !self.keeps_going {
                 break;
             }
@@ -230,7 +237,8 @@ impl Session {
 
         let is_call = matches!(word.as_str(), "EXEC" | "EXECUTE" | "CALL");
         for table in &tables {
-            match (changed_rows(table).filter(|_| !is_call), &self.output) {
+            let changed = if is_call { None } else { changed_rows(table) };
+            match (changed, &self.output) {
                 (Some(rows), Output::Table) => print_line(&format!("{} changed", counted(rows, "row")))?,
                 (Some(_), _) => {}
                 (None, _) => self.print(table)?,
@@ -263,7 +271,9 @@ impl Session {
             "FILE" if piece.batch_end().is_some() => {}
             "FILE" => {
                 ensure!(!piece.files().is_empty(), "FILE requires a file name");
-                piece.files().into_iter().try_for_each(|name| self.run_file(&resolve_include(file, name)))?;
+                for name in piece.files() {
+                    self.run_file(&resolve_include(file, name))?;
+                }
             }
             "\\IMPORT" => {
                 Load::from_shell_args(&words(name), &self.server)?.run_in_shell(&*self.next_stop()?)?

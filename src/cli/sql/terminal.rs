@@ -21,11 +21,15 @@ const HISTORY_MAX: usize = 1000;
 pub(super) fn run_shell(session: &mut Session) -> Result<()> {
     let mut history = History::read();
     let mut editor = line_editor(&history)?;
-    (session.is_timing, session.interrupts) = (true, Some(Interrupts::catch()?));
+    session.is_timing = true;
+    session.interrupts = Some(Interrupts::catch()?);
     eprintln!("HELP lists the commands, Tab completes names, Ctrl-D exits.");
 
     while !session.has_ended {
-        session.interrupts.iter().for_each(Interrupts::reset);
+        if let Some(interrupts) = &session.interrupts {
+            interrupts.reset();
+        }
+
         let draft = editor.helper_mut().expect("the editor has a helper");
         if std::mem::take(&mut session.has_new_schema) {
             // Users who cannot read the schema still get keyword and procedure completion.
@@ -98,7 +102,9 @@ impl Completer for Draft {
 
         let (before, word) = typed.split_at(typed.trim_end_matches(is_word_part).len());
         let mut found = self.names.candidates(&format!("{}{before}", self.lines), word, after);
-        if let ([only], "") = (&mut found[..], after) {
+        if after.is_empty()
+            && let [only] = &mut found[..]
+        {
             only.push(' ');
         }
 
@@ -129,7 +135,9 @@ impl History {
         let text = path.as_ref().and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         let recent = &lines[lines.len().saturating_sub(HISTORY_MAX)..];
-        if let Some(path) = path.as_ref().filter(|_| lines.len() > 2 * HISTORY_MAX) {
+        if let Some(path) = &path
+            && lines.len() > 2 * HISTORY_MAX
+        {
             let _ = fs::write(path, recent.join("\n") + "\n");
         }
 

@@ -79,7 +79,7 @@ impl ClusterDemo {
 
         let stop = StopSignal::on_signals()?;
         let (listen, replaced) = self.ports.choose(Listen::default())?;
-        for line in replaced.iter() {
+        for line in replaced {
             eprintln!("{line}");
         }
 
@@ -93,6 +93,7 @@ impl ClusterDemo {
         eprintln!("starting {} nodes in temporary directory {}", self.nodes, directory.display());
         let cluster =
             DemoCluster { nodes: nodes::start(&directory, self.nodes, &listen)?, fault: None, faults: 0 };
+
         let (results, faults) = self.run_workload(cluster, rate, &stop)?;
         let AuditResults { seen, found, twice, .. } = results;
 
@@ -154,10 +155,17 @@ impl ClusterDemo {
         let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{msg}")?);
         let mut pending_fault = None;
 
-        for step in (1..).take_while(|_| !stop.wait_until(clock::now() + STEP) && !stop::has_passed(end)) {
+        for step in 1.. {
+            if stop.wait_until(clock::now() + STEP) || stop::has_passed(end) {
+                break;
+            }
             cluster.tick(step)?;
-            pending_fault = pending_fault
-                .or_else(|| keys.pressed().and_then(|key| FAULTS.iter().find(|fault| fault.0 == key)));
+
+            if pending_fault.is_none()
+                && let Some(key) = keys.pressed()
+            {
+                pending_fault = FAULTS.iter().find(|fault| fault.0 == key);
+            }
             if self.chaos && cluster.fault.is_none() && step % (2 * STEPS_PER_FRAME) == 0 {
                 pending_fault = Some(&FAULTS[cluster.faults % FAULTS.len()]);
             }
@@ -194,7 +202,10 @@ impl DemoCluster {
     }
 
     fn report_if_healthy(&self) -> Option<ClusterReport> {
-        self.fault.is_none().then(|| self.report())?.filter(|report| report.caught_up() == self.nodes.len())
+        if self.fault.is_some() {
+            return None;
+        }
+        self.report().filter(|report| report.caught_up() == self.nodes.len())
     }
 
     fn wait_until_healthy(&mut self) -> Result<()> {
@@ -215,9 +226,13 @@ impl DemoCluster {
     fn inject(&mut self, fault: Fault) -> Option<String> {
         let name = self.report_if_healthy()?.leader()?.view.name.clone();
         let victim = self.nodes.iter().position(|node| node.config.cluster.name == name)?;
-        self.nodes[victim].process.take_if(|_| fault == Fault::Kill);
+        if fault == Fault::Kill {
+            // Dropping the handle kills the process.
+            self.nodes[victim].process = None;
+        }
+
         self.fault = Some((fault, victim, clock::now() + FAULT_DURATION));
-        self.faults = self.faults + 1;
+        self.faults += 1;
         Some(name)
     }
 
@@ -245,8 +260,10 @@ impl DemoCluster {
 }
 
 fn client_stats_text(seen: ClientStats) -> String {
-    let [stall, refused, unknown, late] =
-        [seen.longest_silence_ms, seen.refused, seen.unknown, seen.late].map(grouped);
+    let stall = grouped(seen.longest_silence_ms);
+    let refused = grouped(seen.refused);
+    let unknown = grouped(seen.unknown);
+    let late = grouped(seen.late);
     format!(
         "longest stall {stall} ms; calls: {refused} rejected, {unknown} with unknown outcome, {late} \
          slower than 100 ms"
@@ -264,7 +281,8 @@ fn draw(bar: &ProgressBar, report: Option<&ClusterReport>, audit: &Audit) {
     );
     if bar.is_hidden() {
         let leader = report.and_then(ClusterReport::leader).map_or("none", |leader| &leader.view.name);
-        return eprintln!("leader: {leader}; {taps}; {}", client_stats_text(seen));
+        eprintln!("leader: {leader}; {taps}; {}", client_stats_text(seen));
+        return;
     }
 
     let nodes = report.map(status_text).unwrap_or_default();

@@ -29,10 +29,11 @@ pub(super) fn start(directory: &Path, count: u8, first: &Listen) -> Result<Vec<D
 
     for (peers, name) in seeds.iter().zip('a'..) {
         let mut port = |preferred: SocketAddr| {
-            Some(preferred)
-                .filter(|preferred| name == 'a' && preferred.port() != 0)
-                .or_else(|| free.next())
-                .context("no port is free")
+            if name == 'a' && preferred.port() != 0 {
+                Ok(preferred)
+            } else {
+                free.next().context("no port is free")
+            }
         };
 
         let volt = port(first.volt)?;
@@ -44,9 +45,10 @@ pub(super) fn start(directory: &Path, count: u8, first: &Listen) -> Result<Vec<D
             "data_dir = \"data\"\n\n[listen]\nvolt = \"{volt}\"\nhttp = \"{http}\"\nkafka = \"{kafka}\"\n\
              {postgres}\n[cluster]\nname = \"{name}\"\nlisten = \"{peers}\"\nseeds = {seeds:?}\n"
         );
-        let directory = directory.join(name.to_string());
 
-        fs::create_dir(&directory).and_then(|()| fs::write(directory.join("tollgate.toml"), &text))?;
+        let directory = directory.join(name.to_string());
+        fs::create_dir(&directory)?;
+        fs::write(directory.join("tollgate.toml"), &text)?;
         nodes.push(DemoNode {
             config: Config { data_dir: directory.join("data"), ..Config::parse(&text)? },
             directory,

@@ -18,14 +18,18 @@ fn stty(arguments: &[&str]) -> Option<String> {
 impl KeyMode {
     /// Disables line buffering and echo. Does nothing if standard input is not a terminal.
     pub(super) fn enter() -> KeyMode {
-        let settings_before = io::stdin().is_terminal().then(|| stty(&["-g"])).flatten();
-        settings_before.as_ref().and_then(|_| stty(&["-icanon", "-echo"]));
+        let settings_before = if io::stdin().is_terminal() { stty(&["-g"]) } else { None };
+        if settings_before.is_some() {
+            stty(&["-icanon", "-echo"]);
+        }
         KeyMode { settings_before }
     }
 }
 
 impl Drop for KeyMode {
     fn drop(&mut self) {
-        self.settings_before.as_ref().and_then(|settings| stty(&[settings]));
+        if let Some(settings) = &self.settings_before {
+            stty(&[settings]);
+        }
     }
 }

@@ -46,6 +46,7 @@ fn replay(config: Config, registry: Arc<Registry>, days: i64, stop: &StopSignal)
     let start_us = end_us - days * MICROS_PER_DAY;
     let clock = Backdate::to(start_us);
     let node = Node::start(config, registry)?;
+
     let result = Replay::new(&node.http_address.into(), SHOP, days, end_us).and_then(|replay| {
         replay.run(&mut |at_us| {
             ensure!(!stop.is_stopped(), "interrupted");

@@ -96,13 +96,14 @@ impl PaymentsDemo {
         // An empty directory counts as new. `remove_dir` fails for any other.
         let is_new = !self.data_dir.exists() || fs::remove_dir(&self.data_dir).is_ok();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
-        for line in replaced.iter() {
+        for line in replaced {
             eprintln!("{line}");
         }
 
         let pack_dir = self.data_dir.parent().unwrap_or(Path::new("")).join(PACK_DIRECTORY);
         packs::write(&pack_dir, PAYMENTS)?;
         let pack = packs::read(&pack_dir)?.name;
+
         let mut config = Config {
             data_dir: self.data_dir.clone(),
             create_data_dir: true,
@@ -152,9 +153,9 @@ impl PaymentsDemo {
         let drive =
             DriverContext { server, stop: stop.clone(), end: self.seconds.end(), window: KAFKA_WINDOW };
         let simulators = run.start(&drive, node, self.rate, self.kafka_rate)?;
+
         let mut view = View::new();
         let mut next = run.began();
-
         loop {
             next += REDRAW_INTERVAL;
             let stopped = stop.wait_until(stop::earlier(next, drive.end));
@@ -167,6 +168,7 @@ impl PaymentsDemo {
 
         view.end();
         stop.stop();
+
         let seconds = run.began().elapsed().as_secs_f64();
         let run_result = simulators.join();
         reader.finish(run.transactions());

@@ -77,10 +77,10 @@ impl Run {
         let payments =
             |kind: &str| Payments::new(&format!("{kind}{run}"), SmallRng::seed_from_u64(clock::entropy()));
         let mut simulators = Simulators::default();
+
         let http = node.http_address.into();
         let tally = self.assessments.clone();
         let generator = payments("h");
-
         simulators.spawn("payments over HTTP", drive, move |drive| {
             drive::payments::payments(drive, &http, rate, generator, &tally)
         })?;
@@ -91,6 +91,7 @@ impl Run {
         simulators.spawn("payments over Kafka", drive, move |drive| {
             drive::kafka::payments(drive, &kafka, kafka_rate, generator, &tally)
         })?;
+
         if node.router().registry().find("ShopCheckout").is_some() {
             let http = node.http_address.into();
             simulators.spawn("marketplace", drive, move |drive| drive::shop::checkouts(drive, &http))?;

@@ -107,6 +107,7 @@ impl PaymentStats {
         );
         let rules: Map<String, Json> =
             self.rule_hits.iter().map(|(rule, hits)| (rule.clone(), json!(hits))).collect();
+
         let Json::Object(mut line) = json!({
             "seconds": rounded(self.seconds),
             "payments_per_s": rounded(self.per_second()),

@@ -90,6 +90,7 @@ impl Tfl {
         let (survey, truncation) = file::survey(&self.file)?;
         let known = self.stations.as_deref().map(file::station_names).transpose()?;
         let locations = Locations::new(&survey.stations, &survey.bus_routes, known.as_ref());
+
         let server = self.server.address()?;
         prepare::stations(server, &locations)?;
         prepare::cards(server, self.window, &survey, start_us)?;
@@ -101,6 +102,7 @@ impl Tfl {
         let replayed = replayer.run(&self.file, survey.lines, stop);
         let (unknown, finished) = replayer.finish();
         let seconds = started.elapsed().as_secs_f64();
+
         let entries = tallies.entries.lock();
         let exits = tallies.exits.lock();
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };
@@ -112,6 +114,7 @@ impl Tfl {
         } else {
             print_line(&(summary.text() + report.text().trim_end()))?;
         }
+
         replayed?;
         finished?;
         let succeeded = report.errors() == 0 && !stop.is_stopped();

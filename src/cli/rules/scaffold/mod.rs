@@ -89,6 +89,15 @@ impl Source for FileSource<'_> {
     }
 }
 
+/// Quotes a path for use in a shell command, if necessary.
+fn shell_quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    if text.chars().all(|character| character.is_alphanumeric() || "/._-".contains(character)) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 impl Scaffold {
     pub(super) fn run(self) -> Result<ExitCode> {
         let Generated { pack, options, rows, warnings } = self.generate()?;
@@ -109,17 +118,14 @@ impl Scaffold {
 
         let rows = counted(grouped(rows), "row");
         print_line(&format!("Created {directory} from {rows} of {file}.\n\n{}", grid.render().trim_end()))?;
-        for warning in warnings.iter() {
+        for warning in &warnings {
             print_warning(warning);
         }
 
         let program = program();
         let name = &pack.name;
-        let [directory, file] = [directory, file].map(|path| match path.to_string() {
-            path if path.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) => path,
-            path => format!("'{}'", path.replace('\'', r"'\''")),
-        });
-
+        let directory = shell_quoted(&self.directory);
+        let file = shell_quoted(&self.from);
         print_line(&format!(
             "\nIf a guess is wrong, delete the directory and pass that option. Next steps:\n  \
              {program} rules backtest {directory} --events {file}\n  \
@@ -148,8 +154,9 @@ impl Scaffold {
     }
 
     fn options(&self) -> PackOptions {
-        let column =
-            |name: &Option<String>| name.clone().map(|it| if it == "none" { String::new() } else { it });
+        let column = |name: &Option<String>| {
+            name.clone().map(|name| if name == "none" { String::new() } else { name })
+        };
         let entities = self.entity.iter().filter(|name| *name != "none").cloned();
 
         PackOptions {
@@ -180,7 +187,7 @@ impl Scaffold {
         ];
 
         all.extend(
-            chosen.entities.into_iter().flatten().map(|it| ("entity", Some(it), !self.entity.is_empty())),
+            chosen.entities.into_iter().flatten().map(|name| ("entity", Some(name), !self.entity.is_empty())),
         );
         all.extend([
             ("amount", chosen.amount, self.amount.is_some()),

@@ -15,7 +15,8 @@ struct Command {
 /// Writes a file with 200 rows, and returns a command that reads it.
 fn command(header: &str, row: impl Fn(u32) -> String, options: &str) -> (Scaffold, tempfile::TempDir) {
     let temporary = tempfile::tempdir().unwrap();
-    let [directory, file] = ["shop", "in.csv"].map(|name| temporary.path().join(name).display().to_string());
+    let directory = temporary.path().join("shop").display().to_string();
+    let file = temporary.path().join("in.csv").display().to_string();
     fs::write(&file, format!("{header}\n{}\n", Vec::from_iter((0..200).map(row)).join("\n"))).unwrap();
     let arguments = ["new", &directory, "--from", &file].into_iter().chain(options.split_whitespace());
     (Command::parse_from(arguments).scaffold, temporary)
@@ -44,7 +45,8 @@ fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String 
         if let Ok(event) = mapping.read(policy, None, data.line(), |index| data.cell(index), Vec::new()) {
             assert_eq!(event.action, None);
             times_us.push(event.at_us);
-            frauds += u32::from(event.label.is_some_and(|it| policy.event.fraud.contains(&it.to_string())));
+            frauds +=
+                u32::from(event.label.is_some_and(|label| policy.event.fraud.contains(&label.to_string())));
         }
     }
 
@@ -54,7 +56,7 @@ fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String 
 }
 
 fn assert_contains(text: &str, parts: &[&str]) {
-    for part in parts.iter() {
+    for part in parts {
         assert!(text.contains(part), "`{part}` is not in: {text}");
     }
 }
@@ -63,20 +65,20 @@ fn assert_contains(text: &str, parts: &[&str]) {
 fn infers_types_and_roles_despite_awkward_headers_and_bad_rows() {
     let header =
         "\u{feff},Payment ID,createdAt,Customer ID,Email,Amount,Mcc,3DS,Score,action,in,Größe,scenario";
-    let row = |n| {
-        let amount = if n == 9 { "oops".into() } else { format!("{n}.25") };
-        let mcc = if n == 199 { 0 } else { 1 };
-        let id = format!("aaaaaaaa-0000-4000-8000-{n:012}");
-        let size = if n < 50 { "NA" } else { "4" };
+    let row = |index| {
+        let amount = if index == 9 { "oops".into() } else { format!("{index}.25") };
+        let mcc = if index == 199 { 0 } else { 1 };
+        let id = format!("aaaaaaaa-0000-4000-8000-{index:012}");
+        let size = if index < 50 { "NA" } else { "4" };
         let row = format!(
-            "{n},{id},{}000,secret{},secret@x.example,{amount},{mcc}1067,{},0.12345,buy,x,{size},{}",
-            1_772_445_600 + n * 3600,
-            n % 4,
-            n % 2 == 0,
-            n % 100 / 49
+            "{index},{id},{}000,secret{},secret@x.example,{amount},{mcc}1067,{},0.12345,buy,x,{size},{}",
+            1_772_445_600 + index * 3600,
+            index % 4,
+            index % 2 == 0,
+            index % 100 / 49
         );
 
-        if n == 5 { "cut,short".to_owned() } else { row }
+        if index == 5 { "cut,short".to_owned() } else { row }
     };
 
     let text = generate(header, row, "");
@@ -99,22 +101,22 @@ fn infers_types_and_roles_despite_awkward_headers_and_bad_rows() {
 
 #[test]
 fn supplies_ids_and_times_for_simulated_data() {
-    let row = |n| format!("{n},{n}.5,C{n},M{},{},0", n % 3, n / 190);
+    let row = |index| format!("{index},{index}.5,C{index},M{},{},0", index % 3, index / 190);
     let text = generate("step,amount,nameOrig,nameDest,isFraud,isFlaggedFraud", row, "--label-delay 1d");
     assert_contains(&text, &["ON COLUMN name_orig;", "(name_dest, at)", "omitted isFlaggedFraud"]);
     assert_contains(&text, &["200 events, 10 frauds, second at 2000-01-01T01:00:00"]);
 
-    let text = generate("Time,V1,Amount,Class", |n| format!("{n}.0,-1e-3,{n},0"), "");
+    let text = generate("Time,V1,Amount,Class", |index| format!("{index}.0,-1e-3,{index},0"), "");
     assert_contains(&text, &["pass --entity", "200 events, 0 frauds, second at 2000-01-01T00:00:01"]);
 }
 
 #[test]
 fn accepts_guest_payments_and_dispute_dates() {
-    let row = |n| {
-        let dispute = if n % 20 == 0 { "fraudulent,2026-04-01 00:00" } else { "," };
+    let row = |index| {
+        let dispute = if index % 20 == 0 { "fraudulent,2026-04-01 00:00" } else { "," };
         format!(
-            "ch_{n},2026-03-02 10:00,\"$1,{n:03}.50\",{},{dispute}",
-            if n < 50 { "" } else { "A@b.example" }
+            "ch_{index},2026-03-02 10:00,\"$1,{index:03}.50\",{},{dispute}",
+            if index < 50 { "" } else { "A@b.example" }
         )
     };
 
@@ -127,9 +129,9 @@ fn accepts_guest_payments_and_dispute_dates() {
 
 #[test]
 fn keys_and_labels_written_by_pandas_match_live_values() {
-    let row = |n: u32| {
-        let customer = if n < 20 { String::new() } else { format!("{}.0", n % 9) };
-        format!("{n},2026-03-02 10:00,{customer},{}.0,{}.0", n % 7, n / 190)
+    let row = |index: u32| {
+        let customer = if index < 20 { String::new() } else { format!("{}.0", index % 9) };
+        format!("{index},2026-03-02 10:00,{customer},{}.0,{}.0", index % 7, index / 190)
     };
     let text = generate("id,at,customer,shop,is_fraud", row, "--entity customer --entity shop");
     assert_contains(&text, &["customer.extract(", "shop BIGINT", r#"["1.0", "1","#, "200 events, 10 frauds"]);
@@ -137,19 +139,25 @@ fn keys_and_labels_written_by_pandas_match_live_values() {
 
 #[test]
 fn reads_local_dates_and_amounts() {
-    let row =
-        |n| format!("{}/03/2026 10:00;{};-{n},5;{}", n % 28 + 1, n % 9, ["it's bad", "x"][n as usize % 2]);
+    let row = |index| {
+        format!(
+            "{}/03/2026 10:00;{};-{index},5;{}",
+            index % 28 + 1,
+            index % 9,
+            ["it's bad", "x"][index as usize % 2]
+        )
+    };
     let text = generate("Datum;Kunde;Betrag;Urteil", row, "--entity kunde --label Urteil");
     assert_contains(&text, &["math.abs(betrag) > 200", "200 events, 100 frauds, second at 2026-03-02T10:00"]);
 
-    let text = generate("date,time,user,label", |n| format!("2026-03-02,10:30,{n},gift"), "");
+    let text = generate("date,time,user,label", |index| format!("2026-03-02,10:30,{index},gift"), "");
     assert_contains(&text, &["source_label TEXT", "200 events, 0 frauds, second at 2026-03-02T10:30"]);
 }
 
 #[test]
 fn declares_the_currency_lists_and_a_review_queue() {
     let header = "at,user,shop,device,cents,ccy";
-    let row = |n| format!("2026-03-02,{n},s,d,{n},usd");
+    let row = |index| format!("2026-03-02,{index},s,d,{index},usd");
     let text = generate(header, row, "");
     assert_contains(&text, &["currency_column = \"ccy\" minor_units = true", "[review]", "(device, at)"]);
     assert_contains(&text, &["device in lists.shop_blocked_device", "shop_allowed_source_user ="]);
@@ -168,7 +176,7 @@ fn errors_name_the_remedy_and_write_nothing() {
         ("--label-delay 1d", "pass --label"),
         ("--id card --entity card", "already has a role"),
     ] {
-        let row = |n| format!("2026-03-02T10:00:00Z,03/02/2026,{n},open");
+        let row = |index| format!("2026-03-02T10:00:00Z,03/02/2026,{index},open");
         let (scaffold, temporary) = command("at,day,card,status", row, options);
         assert_contains(&scaffold.run().unwrap_err().to_string(), &[remedy]);
         assert!(!temporary.path().join("shop").exists());
@@ -177,7 +185,7 @@ fn errors_name_the_remedy_and_write_nothing() {
 
 #[test]
 fn existing_files_are_not_overwritten() {
-    let (scaffold, _temporary) = command("at,amount", |n| format!("2026-03-02,{n}"), "");
+    let (scaffold, _temporary) = command("at,amount", |index| format!("2026-03-02,{index}"), "");
     let schema = scaffold.directory.join("schema.sql");
     packs::write(&scaffold.directory, &[("schema.sql", "mine")]).unwrap();
     assert_contains(&scaffold.run().unwrap_err().to_string(), &["already exists"]);
