@@ -29,6 +29,7 @@ fn main() {
     let registry = Registry::new();
     let deployed = registry
         .bind(SchemaChange::by_pack(&registry, &pack, 0).expect("the pack is valid").0.after().clone());
+
     measure("compile", || tollgate_rules::compile(deployed.catalog(), &pack).expect("the pack is valid"));
     measure("deploy", || {
         let (change, _) = SchemaChange::by_pack(&registry, &pack, 0).expect("the pack is valid");

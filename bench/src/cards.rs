@@ -103,6 +103,7 @@ fn run_one(payments: &[Payment], expected: &RuleResults, options: &Options) -> a
     let pack = pack(temporary.path(), "cards", &expected.known_within)?;
     node.deploy(&pack)?;
     node.rules(&["shadow"], &pack)?;
+
     let labels_after_us = duration::parse_us(&expected.labels_after)?;
     let style =
         ProgressStyle::with_template("labels after {msg}  {bar:40} {percent:>3} %  {per_sec}  {eta} left");
@@ -126,20 +127,27 @@ fn run_one(payments: &[Payment], expected: &RuleResults, options: &Options) -> a
     let counts = caller.finish()?;
     let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
     bar.finish_and_clear();
+
     let [large, unlike_before, bad_terminal, review] = counts;
     let results = RuleResults { large, unlike_before, bad_terminal, review, ..expected.clone() };
     ensure!(results == *expected, "found hit counts {results:?}, expected {expected:?}");
     let resident_mib = machine::resident_bytes(node.process_id()) >> 20;
+
     // The reference counts cover every payment, so send the remaining labels before requesting reports.
     let mut caller = Caller::new(node.connect()?, payments);
-    (labeled..payments.len()).try_for_each(|number| caller.label(number))?;
+    for number in labeled..payments.len() {
+        caller.label(number)?;
+    }
     caller.finish()?;
+
     let report = &node.rules(&["report"], "cards")?["policies"][0];
     expected.compare("report", &report["all"])?;
     expected.compare("shadow", &report["shadows"][0]["after"])?;
+
     let start_ns = clock::now_ns();
     expected.compare("backtest", &node.rules(&["backtest"], &pack)?["policies"][0]["after"])?;
     let backtest_seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
+
     Ok(Run {
         backtest_seconds,
         tuned: HitCounts::deserialize(
@@ -240,13 +248,13 @@ impl<'a> Caller<'a> {
     }
 
     fn read(&mut self, mut in_flight: usize) -> anyhow::Result<()> {
-        let mut at = 0;
+        let mut offset = 0;
         while in_flight > 0 {
-            if let Some((used, number, response)) = any_reply(&self.input[at..])? {
+            if let Some((used, number, response)) = any_reply(&self.input[offset..])? {
                 let response = response.map_err(anyhow::Error::msg)?;
                 count(response, self.payments[number as usize].is_fraud, &mut self.counts);
-                at = at + used;
-                in_flight = in_flight - 1;
+                offset += used;
+                in_flight -= 1;
                 continue;
             }
 
@@ -257,7 +265,7 @@ impl<'a> Caller<'a> {
             }
         }
 
-        self.input.drain(..at);
+        self.input.drain(..offset);
         Ok(())
     }
 
@@ -324,7 +332,8 @@ mod tests {
         count(b"[]", true, &mut counts);
         count(b"[\"A large amount\"]", false, &mut counts);
 
-        let [one, two] = [(1, 1), (2, 1)].map(|(hits, frauds)| HitCounts { hits, frauds });
-        assert_eq!(counts, [two, one, HitCounts::default(), two]);
+        let one_hit = HitCounts { hits: 1, frauds: 1 };
+        let two_hits = HitCounts { hits: 2, frauds: 1 };
+        assert_eq!(counts, [two_hits, one_hit, HitCounts::default(), two_hits]);
     }
 }

@@ -41,7 +41,10 @@ pub(crate) fn run(calls: u32) -> anyhow::Result<Vec<Measurement>> {
         harness(&payments, "AssessPayment", assessment)?,
     ];
 
-    harnesses.iter_mut().for_each(|harness| _ = harness.decide(calls));
+    for harness in &mut harnesses {
+        harness.decide(calls);
+    }
+
     let times_ns = run_interleaved(&mut harnesses, calls);
     let measurement = |((title, harness), decision_ns): ((&str, &PolicyHarness), f64)| {
         let counters = &harness.policy()?.stats.counters;
@@ -67,7 +70,11 @@ fn harness(
 /// Generates a payment. Each of 10,000 users pays about four times a day, or 28 times in the longest window.
 fn payment(number: u32, out: &mut ParamWriter<'_>) {
     let mut random = Random::new(number.into());
-    let [user, amount, merchant, country] = [(); 4].map(|()| i64::from(random.below(10_000)));
+    let user = i64::from(random.below(10_000));
+    let amount = i64::from(random.below(10_000));
+    let merchant = i64::from(random.below(10_000));
+    let country = i64::from(random.below(10_000));
+
     out.put_i64(user).put_timestamp(START_US + i64::from(number) * 2_160_000);
     out.put_i64(amount).put_i64(merchant).put_i64(country);
 }

@@ -37,6 +37,7 @@ pub(crate) fn run(options: &Options, samples: &mut Samples) -> Result<()> {
 
     let node = Tollgate::start(options, "sync", Purpose::State)?;
     deploy(&node)?;
+
     let connect = |_| Connection::new(TcpStream::connect(node.http())?, Box::new(HttpCodec));
     let mut connections = (0..CALLERS).map(connect).collect::<Result<Vec<_>>>()?;
     let mut random = Random::new(1);
@@ -78,13 +79,12 @@ fn round(node: &Tollgate, slowest_ms: &mut impl FnMut() -> Result<f64>) -> Resul
             during.push(slowest_ms()?);
         }
 
-        let baseline = during.iter().map(|_| slowest_ms()).collect::<Result<_>>()?;
-        let [during, baseline] = [during, baseline].map(|slices| slices.into_iter().fold(0.0, f64::max));
+        let baseline = during.iter().map(|_| slowest_ms()).collect::<Result<Vec<_>>>()?;
         Ok([
             deployment.join().expect("deployment thread panicked")?,
             node.schema_hold_ms()?,
-            during,
-            baseline,
+            during.into_iter().fold(0.0, f64::max),
+            baseline.into_iter().fold(0.0, f64::max),
         ])
     })
 }
@@ -101,7 +101,9 @@ fn deploy(node: &Tollgate) -> Result<f64> {
 }
 
 fn payment(random: &mut Random) -> Vec<u8> {
-    let [user, amount, risk] = [100_000, 10_000, 10_000].map(|bound| random.below(bound));
+    let user = random.below(100_000);
+    let amount = random.below(10_000);
+    let risk = random.below(10_000);
     let risks = format_args!(r#""merchant_risk":{risk},"country_risk":{risk}"#);
     post("/pay", &format!(r#"{{"user_id":{user},"amount":{amount},{risks}}}"#))
 }

@@ -64,16 +64,16 @@ fn sync(preallocated: bool, write_bytes: usize, seconds: f64) -> anyhow::Result<
     let mut latency_ns = Histogram::<u64>::new(3)?;
     let start_ns = now_ns();
     let deadline_ns = start_ns + (seconds * 1e9) as u64;
-    let mut at = 0;
+    let mut offset = 0;
 
     while now_ns() < deadline_ns {
         let before_ns = now_ns();
-        file.write_all_at(&block, at as u64)?;
+        file.write_all_at(&block, offset as u64)?;
         file.sync_data()?;
         latency_ns.record(now_ns() - before_ns)?;
-        at += write_bytes;
-        if preallocated && at + write_bytes > PREALLOCATED_BYTES {
-            at = 0;
+        offset += write_bytes;
+        if preallocated && offset + write_bytes > PREALLOCATED_BYTES {
+            offset = 0;
         }
     }
 
@@ -94,6 +94,7 @@ fn echo_peer() -> anyhow::Result<TcpStream> {
     let (mut peer, _) = listener.accept()?;
     socket.set_nodelay(true)?;
     peer.set_nodelay(true)?;
+
     std::thread::spawn(move || {
         let mut buffer = vec![0; 256 * 1024];
         // An error or EOF means that the measurement has finished.

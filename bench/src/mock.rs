@@ -49,11 +49,12 @@ fn serve(mut socket: TcpStream, model: &Mutex<ReferenceModel>, ignore_fraud: boo
     let mut frame = [0; TAP_BYTES];
     loop {
         socket.read_exact(&mut frame).ok()?;
-        let number = |at: usize| i32::from_be_bytes(frame[at..at + 4].try_into().unwrap());
+        let number = |offset: usize| i32::from_be_bytes(frame[offset..offset + 4].try_into().unwrap());
         let handle = u64::from_be_bytes(frame[22..30].try_into().unwrap());
         let time_ms = i64::from_be_bytes(frame[38..46].try_into().unwrap());
         let tap = Tap { card_id: number(33), time_ms, station_id: number(47) };
         let (mut outcome, mut message) = model.lock().unwrap().evaluate(&tap);
+
         if ignore_fraud && outcome == Outcome::Fraud {
             outcome = Outcome::Accepted;
             message = "Remaining Balance: 0.00".into();

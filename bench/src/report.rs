@@ -25,8 +25,8 @@ pub(crate) fn taps(samples: &mut Samples, run: &taps::Measurement) {
         ("Connections", run.connections as f64),
         ("Calls in flight", run.window as f64),
     ];
-
     samples.record(table, run.name, &saturated);
+
     samples.record("Open loop", run.name, &[("Calls/s", run.half_rate_per_s)]);
     samples.record_latency("Open loop", run.name, [run.p50_ms, run.p99_ms, run.p999_ms, run.max_ms]);
 
@@ -36,8 +36,8 @@ pub(crate) fn taps(samples: &mut Samples, run: &taps::Measurement) {
         ("Max generator lag ms", run.generator_lag_ms),
         ("Max calls in flight", run.half_rate_max_in_flight as f64),
     ];
-
     samples.record("Open-loop cost", run.name, &open_loop);
+
     samples.record(
         "One call at a time",
         run.name,
@@ -53,8 +53,8 @@ pub(crate) fn taps(samples: &mut Samples, run: &taps::Measurement) {
         ("Card load s", run.load_seconds),
         ("Resident MiB", run.resident_mib as f64),
     ];
-
     samples.record("Workload", run.name, &workload);
+
     samples.versions.insert(run.name.to_owned(), run.version.clone());
 }
 
@@ -136,7 +136,8 @@ pub(crate) fn rule_lifecycle(samples: &mut Samples, phases: &[rule_lifecycle::Ph
 
 pub(crate) fn windows(samples: &mut Samples, results: &[windows::Measurement]) {
     for run in results {
-        let [users, events] = [run.users, run.events].map(|count| format_number(count.into()));
+        let users = format_number(run.users.into());
+        let events = format_number(run.events.into());
         let users = if run.users > 1 { format!(" with {users} users") } else { String::new() };
         let columns = [("ns/decision", run.decision_ns), ("Relative to 10 events", run.ratio)];
         samples.record("Entity", &format!("{}{users}, {events} events", run.entity), &columns);
@@ -258,7 +259,6 @@ pub(crate) fn schema(samples: &mut Samples, run: &Schema) {
             &[("Duration s", phase.change_s), ("Max pause ms", phase.longest_hold_ms)],
         );
         samples.record_latency(table, row, [phase.p50_ms, phase.p99_ms, phase.p999_ms, phase.max_ms]);
-
         samples.record(
             table,
             row,

@@ -85,8 +85,8 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
         next_id: 0,
         per_second: LIVE_PER_SECOND,
     };
-
     load.fill(events)?;
+
     let import_rows = events / 10;
     std::fs::write(ids, (0..import_rows).map(|id| format!("{}\n", id * 10)).collect::<String>())?;
     machine::settle()?;
@@ -115,6 +115,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
     write_pack(pack, &POLICY.replace("> 3 *", "> 2 *"))?;
     // Let background work from the initial load finish, so that it does not inflate the baseline.
     load.send_during("warming up", || idle(3.0))?;
+
     let mut phases = Vec::new();
     for per_second in [LIVE_PER_SECOND, HIGH_LOAD_PER_SECOND] {
         load.per_second = per_second;
@@ -143,12 +144,14 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
             count(&["edit-list", "blocked", "--file"], ids, "/put", import_rows)
         })?,
     ]);
+
     write_pack(pack, &[POLICY, FINDING].concat())?;
     node.deploy(pack)?;
 
     let mut findings = None;
     phases.push(load.send_during("one timer per payment", || {
-        measure_finding_delay(node.connect()?).map(|phase| findings = Some(phase))
+        findings = Some(measure_finding_delay(node.connect()?)?);
+        Ok(())
     })?);
     phases.extend(findings);
     Ok(phases)
@@ -188,7 +191,8 @@ fn measure_finding_delay(mut socket: TcpStream) -> Result<Phase> {
         for cents in 0.. {
             id -= 1;
             socket.write_all(&payment(0, [-user, id, cents]))?;
-            if reply(&mut socket)?.1 {
+            let (_, is_blocked) = reply(&mut socket)?;
+            if is_blocked {
                 break;
             }
 
@@ -209,12 +213,13 @@ struct Load {
 
 impl Load {
     fn next(&mut self, handle: u64) -> Vec<u8> {
-        let mut random = Random::new(self.next_id as u64);
+        let id = self.next_id;
         self.next_id += 1;
-        payment(
-            handle,
-            [random.below(self.users as u32) as i32, self.next_id - 1, 1 + random.below(10_000) as i32],
-        )
+
+        let mut random = Random::new(id as u64);
+        let user = random.below(self.users as u32) as i32;
+        let cents = 1 + random.below(10_000) as i32;
+        payment(handle, [user, id, cents])
     }
 
     fn fill(&mut self, events: i32) -> Result<()> {

@@ -32,8 +32,12 @@ impl Samples {
     pub(crate) fn record(&mut self, table: &str, row: &str, columns: &[(&str, f64)]) {
         for &(column, value) in columns {
             let index = self.position(table, row, column).unwrap_or_else(|| {
-                let [table, row, column] = [table, row, column].map(str::to_owned);
-                self.cells.push(Cell { table, row, column, values: Vec::new() });
+                self.cells.push(Cell {
+                    table: table.to_owned(),
+                    row: row.to_owned(),
+                    column: column.to_owned(),
+                    values: Vec::new(),
+                });
                 self.cells.len() - 1
             });
             self.cells[index].values.push(value);
@@ -118,7 +122,13 @@ fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 /// Formats a number with thousands separators, or with up to two decimals if it is below 100.
 pub(crate) fn format_number(number: f64) -> String {
     if number < 100.0 {
-        let decimals = if number.fract() == 0.0 { 0 } else { 1 + usize::from(number < 10.0) };
+        let decimals = if number.fract() == 0.0 {
+            0
+        } else if number < 10.0 {
+            2
+        } else {
+            1
+        };
         return format!("{number:.decimals$}");
     }
 

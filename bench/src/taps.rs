@@ -116,8 +116,10 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Measure
         connections: plan.connections.unwrap_or(preferred.connections),
         window: plan.window.unwrap_or(preferred.window),
     };
+
     let mut stream = TapStream::new(plan.seed, plan.population);
     let mut connections = connect(&*contender, &concurrency)?;
+
     let before = cpu_seconds(&*contender);
     let closed = ClosedLoop { window: concurrency.window, seconds: plan.seconds, max_calls: plan.max_taps };
     let saturated = closed_loop::run(&closed, &mut || stream.next_tap(), &mut connections, &mut |_, _| {})?;
@@ -133,10 +135,12 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Measure
     let (contender, _) = prepare(kind, plan, options)?;
     let mut stream = TapStream::new(plan.seed, plan.population);
     let mut connections = connect(&*contender, &concurrency)?;
+
     // New connections can be slow, notably in PostgreSQL. Warm them up with the verification cards.
     let mut others = VerificationStream::new(plan.seed, plan.population);
     let warm_up = ClosedLoop { max_calls: WARM_UP_CALLS.min(plan.max_taps), ..closed };
     closed_loop::run(&warm_up, &mut || others.next_tap(), &mut connections, &mut |_, _| {})?;
+
     let calls_per_s = plan.rate.unwrap_or(per_second / 2.0);
     let open = OpenLoop { calls_per_s, seconds: plan.seconds.min(plan.max_taps as f64 / calls_per_s) };
     let half_before = cpu_seconds(&*contender);
@@ -148,11 +152,13 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Measure
     let mut caller = Caller::new(contender.connect()?, contender.codec())?;
     let single =
         single::run(&mut caller, &mut || stream.next_tap(), plan.seconds.min(5.0), MAX_SINGLE_CALLS)?;
+
     let tallies = [&saturated.tally, &half.tally, &single];
     let errors = tallies.iter().map(|tally| tally.counts.failed).sum();
     if let Some(text) = tallies.iter().find_map(|tally| tally.first_failure.as_ref()) {
         eprintln!("{name}: {errors} calls failed; first error: {text}");
     }
+
     Ok(Measurement {
         name,
         version: contender.version(),

@@ -55,6 +55,7 @@ pub(crate) fn compare(
     let mut model = ReferenceModel::new(population);
     let taps: Vec<Tap> = (0..taps).map(|_| stream.next_tap()).collect();
     let expected: Vec<(Outcome, String)> = taps.iter().map(|tap| model.evaluate(tap)).collect();
+
     let mut differences = Vec::new();
     let mut mismatches = 0u64;
     let counts = send(&taps, &mut |call, reply| {

@@ -84,8 +84,10 @@ fn measure(size: u32, options: &Options, samples: &mut Samples) -> Result<Vec<(&
 
     load(&node, size as usize)?;
     let end_ms = clock::wall_ms();
-    let is_counted =
-        || get("/totals").is_ok_and(|it| it["rows"][0]["count"] == size && it["rows"][0]["fraud"] == RARE);
+    let is_counted = || {
+        get("/totals")
+            .is_ok_and(|totals| totals["rows"][0]["count"] == size && totals["rows"][0]["fraud"] == RARE)
+    };
     ensure!(clock::wait_until(Duration::from_secs(600), is_counted), "the totals are wrong");
 
     let columns = [
@@ -122,8 +124,9 @@ fn measure(size: u32, options: &Options, samples: &mut Samples) -> Result<Vec<(&
         let mut count = 0.0;
         while clock::now_ns() < until_ns {
             let response = get(&path)?;
-            let is_full =
-                response["decisions"].as_array().map_or(response["complete"] == true, |it| it.len() == 50);
+            let is_full = response["decisions"]
+                .as_array()
+                .map_or(response["complete"] == true, |page| page.len() == 50);
             ensure!(is_full, "{name}: the response is partial");
             count += 1.0;
         }
@@ -152,24 +155,30 @@ fn load(node: &Tollgate, size: usize) -> Result<()> {
         let mut calls = Vec::new();
         for id in ids.clone() {
             let is_rare = rare.binary_search(&id).is_ok();
-            let [user, cents] =
-                [size as u32 / 20, 10_000].map(|max| if is_rare { 0 } else { 1 + random.below(max) });
+            let user = if is_rare { 0 } else { 1 + random.below(size as u32 / 20) };
+            let cents = if is_rare { 0 } else { 1 + random.below(10_000) };
 
             encode_call(
                 "pay",
                 0,
-                &[user, id as u32, cents].map(|it| Parameter::Integer(it as i32)),
+                &[user, id as u32, cents].map(|value| Parameter::Integer(value as i32)),
                 &mut calls,
             );
         }
 
         // Two batches are in flight, so that the server never waits.
         socket.write_all(&calls)?;
-        (0..std::mem::replace(&mut in_flight, ids.len())).try_for_each(|_| reply(&mut replies).map(drop))?;
+        for _ in 0..in_flight {
+            reply(&mut replies)?;
+        }
+        in_flight = ids.len();
+    }
+    for _ in 0..in_flight {
+        reply(&mut replies)?;
     }
 
-    (0..in_flight).try_for_each(|_| reply(&mut replies).map(drop))?;
-    rare.iter().try_for_each(|id| {
-        node.post("/api/v1/procedures/pay.label", &json!({ "parameters": [id, "fraud"] }).to_string())
-    })
+    for id in rare {
+        node.post("/api/v1/procedures/pay.label", &json!({ "parameters": [id, "fraud"] }).to_string())?;
+    }
+    Ok(())
 }

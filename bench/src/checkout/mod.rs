@@ -65,7 +65,9 @@ pub(crate) fn run(args: &CheckoutArgs, samples: &mut Samples) -> Result<()> {
         }
     }
 
-    if let Some((tollgate, peer)) = tollgate.zip(peers.into_iter().reduce(f64::max)) {
+    if let Some(tollgate) = tollgate
+        && let Some(peer) = peers.into_iter().reduce(f64::max)
+    {
         samples.record_values(&[("decisions per CPU-second, Tollgate / best peer", tollgate / peer)]);
     }
 
@@ -75,13 +77,15 @@ pub(crate) fn run(args: &CheckoutArgs, samples: &mut Samples) -> Result<()> {
 /// Sends the checkouts one at a time, so that every response must match. Then checks that the system rejects
 /// an ID that another card has used.
 fn verify(system: &System, checkouts: &[Checkout]) -> Result<()> {
-    let connection = &mut [system.connect()?];
-    if let Some((index, response)) = send(system, connection, checkouts)?.1.first() {
+    let mut connections = [system.connect()?];
+    let (_, different) = send(system, &mut connections, checkouts)?;
+    if let Some((index, response)) = different.first() {
         bail!("request {index} returned {response}: {:?}", checkouts[*index]);
     }
 
     let reused = Checkout { card: "another".to_owned(), ..checkouts[0].clone() };
-    ensure!(send(system, connection, &[reused])?.0.tally.counts.failed == 1, "a reused ID was accepted");
+    let (result, _) = send(system, &mut connections, &[reused])?;
+    ensure!(result.tally.counts.failed == 1, "a reused ID was accepted");
     Ok(())
 }
 
@@ -96,13 +100,14 @@ fn measure(
     system.checkpoint()?;
     machine::settle()?;
     let mut connections = (0..count).map(|_| system.connect()).collect::<Result<Vec<_>>>()?;
+
     let cpu_seconds = || machine::cpu_seconds(system.process_id());
     let start = cpu_seconds();
     let (result, different) = send(system, &mut connections, checkouts)?;
     let responded = cpu_seconds();
-
     system.checkpoint()?;
     let end = cpu_seconds();
+
     let decisions = checkouts.len() as f64;
     if let Some(error) = &result.tally.first_failure {
         bail!("{} requests failed, the first with: {error}", result.tally.counts.failed);
@@ -121,16 +126,16 @@ fn measure(
         ("CPU µs/decision", 1e6 / rate),
         ("Of which final checkpoint", (end - responded) * 1e6 / decisions),
     ];
-
     samples.record("Server CPU", name, &cost);
+
     let load = [
         ("Decisions/s", result.per_second()),
         ("p99 ms", result.tally.latency_ms(0.99)),
         ("Connections", count.into()),
         ("Differ from sequential order %", different_percent),
     ];
-
     samples.record("Saturated", name, &load);
+
     samples.versions.insert(name.to_owned(), system.version());
     Ok(rate)
 }

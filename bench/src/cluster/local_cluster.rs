@@ -76,13 +76,9 @@ impl LocalCluster {
         let is_ready = clock::wait_until(START_LIMIT, || {
             let is_healthy =
                 |node: &Tollgate| http::request(node.http(), "GET", "/api/v1/health", START_LIMIT).is_ok();
-            leader = self
-                .nodes
-                .iter()
-                .all(is_healthy)
-                .then(|| self.nodes.iter().position(leads_healthy_cluster))
-                .flatten();
-
+            if self.nodes.iter().all(is_healthy) {
+                leader = self.nodes.iter().position(leads_healthy_cluster);
+            }
             leader.is_some()
         });
         ensure!(

@@ -55,6 +55,7 @@ pub(crate) fn run(plan: &Plan, options: &Options, samples: &mut Samples) -> anyh
     let leader = cluster.leader()?;
     let rate = run.fill("three nodes", &mut cluster.nodes, leader)?;
     run.samples.record("Saturated", "three nodes", &[("Relative to one node", rate / single_rate)]);
+
     run.latencies(&cluster)?;
     run.restarts(&mut cluster)?;
     run.measure_multi_partition(&cluster)?;
@@ -72,7 +73,7 @@ fn cpu_seconds(nodes: &[Tollgate]) -> Vec<f64> {
 impl Run<'_> {
     fn record_latency(&mut self, table: &str, row: &str, OpenResult { tally, .. }: &OpenResult) {
         eprintln!("measured: {row}");
-        for failure in tally.first_failure.iter() {
+        if let Some(failure) = &tally.first_failure {
             eprintln!("first failure: {failure}");
         }
 
@@ -117,7 +118,9 @@ impl Run<'_> {
         std::thread::scope(|scope| {
             let worker = scope.spawn(|| {
                 clock::pause(MARGIN);
-                work().inspect(|()| clock::pause(MARGIN))
+                work()?;
+                clock::pause(MARGIN);
+                anyhow::Ok(())
             });
             let open = OpenLoop { calls_per_s, seconds: 600.0 };
             let result = open_loop::run_until(

@@ -22,6 +22,7 @@ impl Run<'_> {
 
         let leader = cluster.leader()?;
         self.restart("SIGKILL of a follower", cluster, [(leader + 1) % 3, leader], rate, Tollgate::kill)?;
+
         let wipe: StopFn = |node| node.kill().and_then(|()| Ok(std::fs::remove_dir_all(node.data_dir())?));
         let leader = cluster.leader()?;
         self.restart("a follower loses its disk", cluster, [(leader + 1) % 3, leader], rate, wipe)?;
@@ -50,7 +51,8 @@ impl Run<'_> {
             Ok(())
         };
 
-        self.record_during("half load, no fault", connections, rate, wait).map(drop)
+        self.record_during("half load, no fault", connections, rate, wait)?;
+        Ok(())
     }
 
     /// Restarts the node `victim` while sending taps to `client_node`.
@@ -70,6 +72,7 @@ impl Run<'_> {
             cluster.leader().map(drop)
         };
 
-        self.record_during(&format!("half load, {name}"), connections, rate, restart).map(drop)
+        self.record_during(&format!("half load, {name}"), connections, rate, restart)?;
+        Ok(())
     }
 }

@@ -33,6 +33,7 @@ pub(crate) fn run(
     run.fill("three nodes", &mut cluster.nodes, leader)?;
     // docs/operations/upgrade.md recommends a snapshot before an upgrade.
     cluster.take_snapshots()?;
+
     let mut decisions = plan.history.taps;
     let mut step = |name: String, connections, work: &mut (dyn FnMut() -> anyhow::Result<()> + Send)| {
         let result = run.record_during(&name, connections, rate, work)?;
@@ -59,7 +60,9 @@ pub(crate) fn run(
         step("restart a node and wait for readiness".to_owned(), connections, &mut || {
             cluster.nodes[number].stop();
             cluster.nodes[number].restart()?;
-            cluster.leader().map(|_| clock::pause(READY_FOR))
+            cluster.leader()?;
+            clock::pause(READY_FOR);
+            Ok(())
         })?;
     }
 

@@ -115,23 +115,24 @@ impl Caller {
             Err(error) => return Err(error),
         }
 
-        let mut at = 0;
+        let mut offset = 0;
         if !self.logged_in && self.filled >= login_request().len() {
-            at = login_request().len();
+            offset = login_request().len();
             self.logged_in = true;
             self.out.extend_from_slice(&encode_login_reply("null"));
         }
 
         let mut response = encode_tap_reply(0, true, "Remaining Balance: 12.50");
-        while self.logged_in && self.filled - at >= TAP_BYTES {
-            let handle = &self.input[at + HANDLE_AT..at + HANDLE_AT + 8];
+        while self.logged_in && self.filled - offset >= TAP_BYTES {
+            let handle = &self.input[offset + HANDLE_AT..offset + HANDLE_AT + 8];
             response[RESPONSE_HANDLE_AT..RESPONSE_HANDLE_AT + 8].copy_from_slice(handle);
             self.out.extend_from_slice(&response);
-            at += TAP_BYTES;
+            offset += TAP_BYTES;
         }
 
-        self.input.copy_within(at..self.filled, 0);
-        self.filled -= at;
+        self.input.copy_within(offset..self.filled, 0);
+        self.filled -= offset;
+
         match self.socket.write(&self.out[self.written..]) {
             Ok(count) => self.written += count,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

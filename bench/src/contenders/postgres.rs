@@ -56,6 +56,7 @@ impl Postgres {
         let version =
             Command::new(&binary).arg("--version").output().context("reading the PostgreSQL version")?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
+
         let directory = tempfile::Builder::new().prefix("bench-postgres-").tempdir()?;
         let identity = server_identity()?;
         if let Some((user_id, group_id)) = identity {
@@ -64,11 +65,11 @@ impl Postgres {
 
         let data = directory.path().join("data");
         initialize(&binary.with_file_name("initdb"), &data, identity)?;
+
         let port = free_port()?;
         let mut command = Command::new(&binary);
         as_user(&mut command, identity).current_dir(directory.path()).arg("-D").arg(&data);
         command.arg("-p").arg(port.to_string()).args(["-h", "127.0.0.1"]);
-
         for setting in SETTINGS {
             command.args(["-c", setting]);
         }

@@ -47,10 +47,10 @@ impl Redis {
         let version = Command::new(&binary).arg("--version").output().context("reading the Redis version")?;
         let version = String::from_utf8_lossy(&version.stdout).into_owned();
         let version = version.split_whitespace().find_map(|word| word.strip_prefix("v=")).unwrap_or("?");
+
         let directory = tempfile::Builder::new().prefix("bench-redis-").tempdir()?;
         let port = free_port()?;
         let mut command = Command::new(&binary);
-
         command.arg("--port").arg(port.to_string()).args(["--bind", "127.0.0.1"]);
         command.arg("--dir").arg(directory.path());
 
@@ -168,14 +168,14 @@ impl Loader {
                 count => filled += count,
             }
 
-            let mut at = 0;
-            while let Some(used) = simple_reply(&input[at..filled])? {
-                at += used;
+            let mut offset = 0;
+            while let Some(used) = simple_reply(&input[offset..filled])? {
+                offset += used;
                 self.waiting -= 1;
             }
 
-            input.copy_within(at..filled, 0);
-            filled -= at;
+            input.copy_within(offset..filled, 0);
+            filled -= offset;
         }
 
         Ok(())

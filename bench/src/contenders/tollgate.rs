@@ -78,12 +78,13 @@ impl Tollgate {
 
         let version = Command::new(&binary).arg("-V").output().context("reading the Tollgate version")?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
+
         let directory = tempfile::Builder::new().prefix("bench-tollgate-").tempdir_in(&options.directory)?;
         let volt = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
         let kafka = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
-        let mut config = String::new();
 
+        let mut config = String::new();
         writeln!(config, "data_dir = {:?}", directory.path().join("data"))?;
         if let Some(partitions) = options.partitions {
             writeln!(config, "partitions = {partitions}")?;
@@ -241,7 +242,8 @@ impl Tollgate {
         ]);
 
         let output = command.output().context("starting tollgate rules")?;
-        let [response, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        let response = String::from_utf8_lossy(&output.stdout);
+        let error = String::from_utf8_lossy(&output.stderr);
         anyhow::ensure!(output.status.success(), "tollgate rules {}: {error}{response}", args[0]);
         Ok(serde_json::from_str(&response)?)
     }
@@ -410,15 +412,15 @@ impl Loader {
                 count => self.filled += count,
             }
 
-            let mut at = 0;
-            while let Some((used, result)) = call_reply(&self.input[at..self.filled])? {
+            let mut offset = 0;
+            while let Some((used, result)) = call_reply(&self.input[offset..self.filled])? {
                 first_error = first_error.or(result.err());
-                at += used;
+                offset += used;
                 self.waiting -= 1;
             }
 
-            self.input.copy_within(at..self.filled, 0);
-            self.filled -= at;
+            self.input.copy_within(offset..self.filled, 0);
+            self.filled -= offset;
         }
 
         first_error.map_or(Ok(()), |text| Err(anyhow::Error::msg(text).context("loading Tollgate")))

@@ -28,6 +28,7 @@ pub(super) fn run(target: SocketAddr, options: &Options) -> anyhow::Result<Vec<M
     let mut node = super::start(options)?;
     node.load(Population { cards: CARDS })?;
     recharges::run(node.kafka(), node.http(), BACKLOG_ROWS).context("writing the backlog")?;
+
     node.stop();
     node.configure(&format!(
         "\n[[export]]\nname = \"bench\"\nbrokers = \"{target}\"\nstreams = [\"{STREAM}\"]\n"
@@ -51,10 +52,10 @@ fn catch_up(node: &mut Tollgate) -> anyhow::Result<Measurement> {
     let first = exports::progress(node.http())?;
     let first_ns = clock::now_ns();
     let done_ns = wait_for(node.http(), BACKLOG_ROWS)?;
+
     let rate = (BACKLOG_ROWS - first.acknowledged) as f64 * 1e9 / (done_ns - first_ns) as f64;
     let start_s = (first_ns - launched_ns) as f64 / 1e9;
     let done_s = (done_ns - launched_ns) as f64 / 1e9;
-
     eprintln!(
         "kafka: tollgate: export: node ready after {start_s:.1} s with {} rows exported; backlog empty \
          after {done_s:.1} s",

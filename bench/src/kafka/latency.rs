@@ -67,6 +67,7 @@ pub(super) fn decision_to_consumer(node: &Tollgate, population: Population) -> a
         double_taps.tally.latency_ms(0.99),
         double_taps.max_lag_ns as f64 / 1e6
     );
+
     let receipts = reader.finish()?;
     let call_of = |receipt: &Receipt| call_by_card.get(&(receipt.number as i32)).copied();
     summarize("tollgate", "decision to consumer", &double_taps.schedule, &receipts, call_of)

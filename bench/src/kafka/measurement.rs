@@ -43,9 +43,14 @@ impl Measurement {
     }
 
     pub(super) fn with_latency(self, latency_ns: &Histogram<u64>) -> Measurement {
-        let at = |quantile| latency_ns.value_at_quantile(quantile) as f64 / 1e6;
+        let quantile_ms = |quantile| latency_ns.value_at_quantile(quantile) as f64 / 1e6;
         let max_ms = latency_ns.max() as f64 / 1e6;
-        let latency = Latency { p50_ms: at(0.5), p99_ms: at(0.99), p999_ms: at(0.999), max_ms };
+        let latency = Latency {
+            p50_ms: quantile_ms(0.5),
+            p99_ms: quantile_ms(0.99),
+            p999_ms: quantile_ms(0.999),
+            max_ms,
+        };
         eprintln!("kafka: {}: {}: {latency:?}", self.name, self.workload);
         Measurement { latency: Some(latency), ..self }
     }

@@ -86,6 +86,7 @@ fn measure_kafka(
     // Warm up the broker's JIT compiler.
     generator.produce(address, "warm", plan.records, VALUE_BYTES, false)?;
     generator.consume(address, "warm", "warm", plan.records)?;
+
     let produce_latency = latency::producer_to_consumer("kafka", address, "timed")?;
     let synced = generator.produce(address, "synced", plan.records, VALUE_BYTES, false)?;
     let plain = generator.produce(address, "plain", plan.records, VALUE_BYTES, false)?;
@@ -121,18 +122,22 @@ fn measure_tollgate(
     let population = Population { cards: CARDS };
 
     node.load(population)?;
+
     let decision_latency =
         latency::decision_to_consumer(&node, population).context("from decision to consumer")?;
     let produce_latency =
         latency::producer_to_consumer("tollgate", address, "timed").context("from producer to consumer")?;
+
     let synced = generator.produce(address, "plain", plan.records, VALUE_BYTES, false)?;
     let idempotent = generator.produce(address, "numbered", plan.records, VALUE_BYTES, true)?;
     let calls_per_s = recharges::run(address, node.http(), plan.records)?;
+
     let consumed = generator.consume(address, "CARD_ALERT_EXPORT", "short", plan.records)?;
     let long = LONG_STREAM_FACTOR * plan.records;
 
     recharges::run(address, node.http(), long - plan.records)?;
     let consumed_long = generator.consume(address, "CARD_ALERT_EXPORT", "long", long)?;
+
     let measurements = vec![
         measurement("append, synced", synced.records_per_s),
         measurement("append, idempotent, synced", idempotent.records_per_s),

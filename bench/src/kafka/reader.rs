@@ -42,6 +42,7 @@ impl Reader {
         }
 
         consumer.assign(&assignment)?;
+
         let mut ends = 0;
         while ends < partitions.len() {
             match consumer.poll(POLL_TIMEOUT) {

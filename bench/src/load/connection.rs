@@ -89,17 +89,17 @@ impl<Call> Connection<Call> {
             Err(error) => return Err(error).context("reading replies"),
         }
 
-        let mut at = 0;
+        let mut offset = 0;
         let mut replies = 0;
-        while let Some((used, reply)) = self.codec.decode_reply(&self.input[at..self.filled])? {
-            at += used;
+        while let Some((used, reply)) = self.codec.decode_reply(&self.input[offset..self.filled])? {
+            offset += used;
             replies += 1;
             let oldest = self.in_flight.pop_front().context("received a reply with no call in flight")?;
             on_reply(reply.handle.unwrap_or(oldest), reply);
         }
 
-        self.input.copy_within(at..self.filled, 0);
-        self.filled -= at;
+        self.input.copy_within(offset..self.filled, 0);
+        self.filled -= offset;
         Ok(replies)
     }
 }

@@ -75,6 +75,7 @@ pub(crate) fn run_until(
     let start_ns = now_ns();
     let schedule = Schedule::new(start_ns, plan.calls_per_s);
     let intended_ns = |call: u64| schedule.intended_ns(call);
+
     let mut sent = 0u64;
     let mut completed = 0u64;
     let mut max_in_flight = 0u64;

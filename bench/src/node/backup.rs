@@ -52,6 +52,7 @@ pub(crate) fn run(
 
     let address = node.http();
     catch_up(address)?;
+
     let mut stream = TapStream::new(history.seed, history.population);
     let mut connections = history::connections(&node)?;
     let mut taps = 0;
@@ -60,6 +61,7 @@ pub(crate) fn run(
     eprintln!("sending {} taps in {:.0} s, with backups to {destination}", history.taps, plan.seconds);
     let is_done = AtomicBool::new(false);
     let start_ns = clock::now_ns();
+
     let (load, max_lag_s) = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| monitor_lag(address, &is_done));
         let snapshot = scope.spawn(|| {

@@ -48,7 +48,9 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
                 (0..consoles).map(|_| scope.spawn(|| poll_live_page(address, &is_done))).collect();
             let load = history::saturate(&plan, &mut stream, &mut connections);
             is_done.store(true, Ordering::Relaxed);
-            open.into_iter().try_for_each(|console| console.join().expect("console thread panicked"))?;
+            for console in open {
+                console.join().expect("console thread panicked")?;
+            }
             anyhow::Ok(load?.per_second())
         })
     };

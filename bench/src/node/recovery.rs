@@ -36,10 +36,11 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Recove
     let mut filled = history.fill(history.start(options)?)?;
     let directory_mib = directory_bytes(&filled.node.data_dir()) >> 20;
     let log_only_s = crash_and_recover(&mut filled, history.taps).context("recovering from the log")?;
+
     let start_ns = clock::now_ns();
     http::request(filled.node.http(), "POST", SNAPSHOT_PATH, SNAPSHOT_LIMIT)?;
-
     let taking_snapshot_s = seconds_since(start_ns);
+
     let snapshot_s =
         crash_and_recover(&mut filled, history.taps + 1).context("recovering from the snapshot")?;
     Ok(Recovery { taps: history.taps, directory_mib, log_only_s, snapshot_s, taking_snapshot_s })

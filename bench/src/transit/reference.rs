@@ -166,7 +166,7 @@ mod tests {
 
         for _ in 0..10 * VERIFICATION_CARDS {
             let (outcome, message) = model.evaluate(&stream.next_tap());
-            let kind: String = message.chars().take_while(|c| !c.is_ascii_digit()).collect();
+            let kind: String = message.chars().take_while(|character| !character.is_ascii_digit()).collect();
             *counts.entry(format!("{outcome:?} {kind}")).or_default() += 1;
         }
 

@@ -86,7 +86,6 @@ impl TapStream {
         let mut time_ms = self.time_us / 1000;
         let station_id = self.stations.pick(&mut self.random);
         let anomaly = self.random.below(256);
-
         if anomaly == 0 {
             time_ms -= i64::from(self.random.below(600_000));
         } else if anomaly == 1 {
@@ -168,10 +167,10 @@ mod tests {
 
     #[test]
     fn stream_is_deterministic() {
-        let mut one = TapStream::new(3, SMALL);
-        let mut other = TapStream::new(3, SMALL);
+        let mut first = TapStream::new(3, SMALL);
+        let mut second = TapStream::new(3, SMALL);
         for _ in 0..10_000 {
-            assert_eq!(one.next_tap(), other.next_tap());
+            assert_eq!(first.next_tap(), second.next_tap());
         }
     }
 

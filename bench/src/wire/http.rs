@@ -48,10 +48,10 @@ mod tests {
     fn consecutive_responses_decode_only_when_complete() {
         let two = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nserver: x\r\n\r\n{}HTTP/1.1 422 No\r\nContent-Length:3\r\n\r\nbad";
         let mut responses = Vec::new();
-        let mut at = 0;
-        while let Some((used, reply)) = HttpCodec.decode_reply(&two[at..]).unwrap() {
+        let mut offset = 0;
+        while let Some((used, reply)) = HttpCodec.decode_reply(&two[offset..]).unwrap() {
             responses.push((reply.outcome, reply.message));
-            at += used;
+            offset += used;
         }
 
         assert_eq!(responses, [(Outcome::Accepted, &b"{}"[..]), (Outcome::Failed, &b"bad"[..])]);

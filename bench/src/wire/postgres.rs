@@ -82,12 +82,12 @@ fn first_message(bytes: &[u8]) -> Parsed<(u8, &[u8], usize)> {
 
 /// Parses messages through the next ReadyForQuery. Returns their total length and the first error, if any.
 pub(crate) fn until_ready(bytes: &[u8]) -> Parsed<CallResult> {
-    let mut at = 0;
+    let mut offset = 0;
     let mut result = Ok(());
-    while let Some((kind, body, used)) = first_message(&bytes[at..])? {
-        at += used;
+    while let Some((kind, body, used)) = first_message(&bytes[offset..])? {
+        offset += used;
         match kind {
-            b'Z' => return Ok(Some((at, result))),
+            b'Z' => return Ok(Some((offset, result))),
             b'E' if result.is_ok() => result = Err(String::from_utf8_lossy(error_text(body)).into_owned()),
             _ => {}
         }
@@ -126,10 +126,10 @@ impl Codec for PostgresCodec {
     }
 
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {
-        let mut at = 0;
+        let mut offset = 0;
         let mut result = None;
-        while let Some((kind, body, used)) = first_message(&bytes[at..])? {
-            at += used;
+        while let Some((kind, body, used)) = first_message(&bytes[offset..])? {
+            offset += used;
             match kind {
                 b'D' => result = Some(decode_row(body)?),
                 b'E' => result = Some((Outcome::Failed, error_text(body))),
@@ -137,7 +137,7 @@ impl Codec for PostgresCodec {
                     let (outcome, message) = result.ok_or_else(|| {
                         WireError::new("result", "ReadyForQuery arrived without a row or an error")
                     })?;
-                    return Ok(Some((at, Reply { handle: None, outcome, message })));
+                    return Ok(Some((offset, Reply { handle: None, outcome, message })));
                 }
                 _ => {}
             }
@@ -176,13 +176,13 @@ mod tests {
 
         // The output is exactly Bind, Execute and Sync.
         let mut kinds = Vec::new();
-        let mut at = 0;
-        while let Some((kind, _, used)) = first_message(&out[at..]).unwrap() {
+        let mut offset = 0;
+        while let Some((kind, _, used)) = first_message(&out[offset..]).unwrap() {
             kinds.push(kind);
-            at += used;
+            offset += used;
         }
 
-        assert_eq!((kinds.as_slice(), at), (&b"BES"[..], out.len()));
+        assert_eq!((kinds.as_slice(), offset), (&b"BES"[..], out.len()));
     }
 
     #[test]

@@ -45,6 +45,7 @@ impl Codec for RespCodec {
         let mut key = [0u8; 16];
         key[..2].copy_from_slice(b"c:");
         let key_len = 2 + write_decimal(tap.card_id as u64, &mut key[2..]);
+
         if self.0 == Form::Packed {
             let mut packed = [0u8; PACKED_BYTES];
             packed[..6].copy_from_slice(&tap.time_ms.to_le_bytes()[..6]);
@@ -129,18 +130,18 @@ fn line_at(bytes: &[u8], start: usize) -> Option<(&[u8], usize)> {
     Some((&bytes[start..start + len], start + len + 2))
 }
 
-/// Parses `<digits>\r\n` at offset `at`, and returns the offset and length of the bulk string that follows.
+/// Parses `<digits>\r\n` at `offset`, and returns the offset and length of the bulk string that follows.
 #[inline]
-fn bulk_length(bytes: &[u8], mut at: usize) -> Parsed<(usize, usize)> {
+fn bulk_length(bytes: &[u8], mut offset: usize) -> Parsed<(usize, usize)> {
     let mut len = 0usize;
     loop {
-        match bytes.get(at) {
+        match bytes.get(offset) {
             None => return Ok(None),
             Some(&digit @ b'0'..=b'9') if len < MAX_BULK_BYTES => len = len * 10 + usize::from(digit - b'0'),
-            Some(b'\r') => return Ok(Some((at + 2, len))),
+            Some(b'\r') => return Ok(Some((offset + 2, len))),
             Some(other) => return Err(WireError::new("bulk length", format!("byte {other}"))),
         }
-        at += 1;
+        offset += 1;
     }
 }
 
@@ -169,6 +170,7 @@ fn push_bulk(bytes: &[u8], out: &mut Vec<u8>) {
     let len = 1 + write_decimal(bytes.len() as u64, &mut head[1..]);
     head[len] = b'\r';
     head[len + 1] = b'\n';
+
     out.extend_from_slice(&head[..len + 2]);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
@@ -178,18 +180,18 @@ fn push_bulk(bytes: &[u8], out: &mut Vec<u8>) {
 #[inline]
 fn write_decimal(mut number: u64, out: &mut [u8]) -> usize {
     let mut digits = [0u8; 20];
-    let mut at = digits.len();
+    let mut start = digits.len();
     loop {
-        at -= 1;
-        digits[at] = b'0' + (number % 10) as u8;
+        start -= 1;
+        digits[start] = b'0' + (number % 10) as u8;
         number /= 10;
         if number == 0 {
             break;
         }
     }
 
-    let len = digits.len() - at;
-    out[..len].copy_from_slice(&digits[at..]);
+    let len = digits.len() - start;
+    out[..len].copy_from_slice(&digits[start..]);
     len
 }
 

@@ -143,6 +143,7 @@ impl Codec for VoltCodec {
     fn encode(&mut self, handle: u64, tap: &Tap, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&self.tap);
+
         let call = &mut out[start..start + TAP_BYTES];
         call[HANDLE_AT..HANDLE_AT + 8].copy_from_slice(&handle.to_be_bytes());
         call[CARD_AT..CARD_AT + 4].copy_from_slice(&tap.card_id.to_be_bytes());
@@ -154,16 +155,15 @@ impl Codec for VoltCodec {
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {
         let Some((used, body)) = frame(bytes)? else { return Ok(None) };
         let mut reader = Reader::new(body);
-        let handle = read_reply_header(&mut reader)?;
-        let (handle, message) = match handle {
-            Ok(handle) => handle,
+        let (handle, tables) = match read_reply_header(&mut reader)? {
+            Ok(header) => header,
             Err((handle, text)) => {
                 let reply = Reply { handle: Some(handle), outcome: Outcome::Failed, message: text };
                 return Ok(Some((used, reply)));
             }
         };
 
-        let (accepted, message) = message_row(message)?;
+        let (accepted, message) = message_row(tables)?;
         let outcome = Outcome::of(accepted, message);
         Ok(Some((used, Reply { handle: Some(handle), outcome, message })))
     }
@@ -253,6 +253,7 @@ pub(crate) fn encode_tap_reply(handle: u64, accepted: bool, message: &str) -> Ve
     let mut row = vec![u8::from(accepted)];
     push_text(message, &mut row);
     let table = [&framed(&header)[..], &1u32.to_be_bytes(), &framed(&row)].concat();
+
     let mut body = vec![0];
     body.extend_from_slice(&handle.to_be_bytes());
     body.extend_from_slice(&[0, STATUS_SUCCESS as u8, 0x80, 0, 0, 0, 0, 0, 1]);
@@ -329,8 +330,8 @@ mod tests {
         for _ in 0..20_000 {
             let mut bytes = whole.clone();
             for _ in 0..=random.below(4) {
-                let at = random.below(bytes.len() as u32) as usize;
-                bytes[at] = random.next_u64() as u8;
+                let offset = random.below(bytes.len() as u32) as usize;
+                bytes[offset] = random.next_u64() as u8;
             }
             rejected += u32::from(VoltCodec::new().decode_reply(&bytes).is_err());
         }

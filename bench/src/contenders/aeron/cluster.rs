@@ -122,8 +122,8 @@ impl Cluster {
             file.write_all(&message)?;
             calls += 1;
         }
-
         file.flush()?;
+
         let input = self.client.0.stdin.as_mut().expect("stdin is piped");
         match pace {
             Pace::Closed { window, seconds } => writeln!(input, "{calls} {window} 0 {seconds}")?,
@@ -134,9 +134,9 @@ impl Cluster {
         let line = output.lines().map_while(Result::ok).find(|line| line.starts_with('{'));
         let mut phase: Phase =
             serde_json::from_str(&line.context("the Aeron client exited; see its error above")?)?;
+
         let responses = fs::read(self.shared_memory.path().join("answers"))?;
         let mut responses = responses.chunks(RESPONSE_BYTES);
-
         for call in 0..phase.calls {
             let (reply, latency_ns) =
                 responses.next().and_then(messages::decode_response).context("malformed response")?;

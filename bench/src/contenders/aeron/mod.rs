@@ -29,8 +29,8 @@ pub(crate) fn run(plan: &Plan) -> anyhow::Result<Measurement> {
     eprintln!("aeron: {}; loading {} cards", cluster.version, plan.population.len());
     let start_ns = clock::now_ns();
     load(&mut cluster, plan.population)?;
-
     let load_seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
+
     eprintln!("aeron: verifying {} responses", plan.verification_taps);
     verify::compare(plan.population, plan.seed, plan.verification_taps, |taps, on_reply| {
         Ok(cluster.send(taps.iter().map(messages::tap), UNTIMED, on_reply)?.tally.counts)

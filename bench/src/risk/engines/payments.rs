@@ -82,6 +82,7 @@ pub(crate) fn stream(seed: u64, payments: usize, users: u32) -> Vec<Payment> {
         fields[1] = i64::from(random.below(100));
         fields[2] = i64::from(random.below(100));
         fields[COLUMNS.len()..].copy_from_slice(&history.windows_at(at_ms));
+
         history.add(at_ms, amount);
         stream.push(Payment { user, at_ms, fields });
     }

@@ -152,10 +152,9 @@ impl Engine for Tollgate {
             let start_ns = clock::now_ns();
             let mut sum = 0_i64;
             for (payment, number) in task.payments.iter().zip(1_i64..) {
-                event
-                    .iter_mut()
-                    .zip(&payment.fields)
-                    .for_each(|(value, field)| *value = Value::BigInt(*field));
+                for (value, field) in event.iter_mut().zip(&payment.fields) {
+                    *value = Value::BigInt(*field);
+                }
 
                 let at_us = payment.at_ms * 1000;
                 program.observe_into(

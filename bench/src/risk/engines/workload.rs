@@ -47,13 +47,13 @@ impl Workload {
             let mut add =
                 |position: i64, value: i64| sum += Wrapping(number) * Wrapping(position) * Wrapping(value);
             if self == Workload::Windows {
-                for (value, at) in payment.fields[COLUMNS.len()..].iter().zip(1..) {
-                    add(at, *value);
+                for (value, position) in payment.fields[COLUMNS.len()..].iter().zip(1..) {
+                    add(position, *value);
                 }
             }
 
-            for (_, at) in rules.iter().zip(1..).filter(|(rule, _)| rule.matches(payment)) {
-                add(at, 1);
+            for (_, position) in rules.iter().zip(1..).filter(|(rule, _)| rule.matches(payment)) {
+                add(position, 1);
             }
         }
 

@@ -66,6 +66,7 @@ impl FastApi {
 
         let mut server = Server::start(&mut command, &directory.path().join("log"))?;
         server.wait_for_port(address, START_LIMIT)?;
+
         let versions = "import platform, fastapi, uvicorn; \
                         print('FastAPI', fastapi.__version__, 'uvicorn', uvicorn.__version__, \
                         'Python', platform.python_version())";

@@ -98,12 +98,14 @@ fn measure(name: &'static str, service: &dyn Service, plan: &Plan) -> anyhow::Re
     let mut next = requests.iter().cycle();
     let mut next_call = || next.next().expect("a cycle never ends").clone();
     let saturation = Calls { per_second: None, seconds: plan.seconds, max_calls: u64::MAX };
+
     let cpu_seconds = || service.process_ids().into_iter().map(machine::cpu_seconds).sum::<f64>();
     let before = cpu_seconds();
     let saturated = callers::run(&saturation, &mut next_call, &mut connections, &mut |_, _| {})?;
     let responses_per_s = saturated.per_second();
     let cpu_us = (cpu_seconds() - before) * 1e6;
     eprintln!("{name}: {responses_per_s:.0} responses/s saturated");
+
     let measurement = Measurement {
         name,
         version: service.version(),
@@ -141,7 +143,7 @@ fn open_loop(
 
 /// Prints the first error, if any, and returns the number of failed calls.
 fn failures(name: &str, tally: &Tally) -> u64 {
-    for text in tally.first_failure.iter() {
+    if let Some(text) = &tally.first_failure {
         eprintln!("{name}: first error: {text}");
     }
     tally.counts.failed

@@ -66,7 +66,10 @@ pub(in crate::risk) fn run(
 
 /// Serves requests until any client disconnects.
 fn serve(mut sockets: Vec<TcpStream>, log: &File) -> std::io::Result<()> {
-    sockets.iter().try_for_each(|socket| socket.set_nodelay(true))?;
+    for socket in &sockets {
+        socket.set_nodelay(true)?;
+    }
+
     let mut interests: Vec<_> =
         sockets.iter().map(|socket| Interest::new(socket.as_raw_fd(), false)).collect();
     let mut input = [0; 4096];
@@ -93,7 +96,10 @@ fn serve(mut sockets: Vec<TcpStream>, log: &File) -> std::io::Result<()> {
         log.sync_data()?;
         offset = (offset + record.len()) % LOG_BYTES;
         record.clear();
-        callers.drain(..).try_for_each(|caller| sockets[caller].write_all(RESPONSE))?;
+
+        for caller in callers.drain(..) {
+            sockets[caller].write_all(RESPONSE)?;
+        }
     }
 }
 

@@ -15,6 +15,7 @@ impl Tollgate {
         let node = Tollgate(tollgate::Tollgate::start(options, "sync", tollgate::Purpose::Speed)?);
         let pack = Path::new(env!("CARGO_MANIFEST_DIR")).join("../procedures/packs/payments");
         node.0.deploy(&pack)?;
+
         for (list, entry) in [("blocked_users", BLOCKED_USER), ("blocked_merchants", BLOCKED_MERCHANT)] {
             node.0.post(
                 &format!("/api/v1/lists/{list}"),

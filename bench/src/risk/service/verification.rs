@@ -43,6 +43,7 @@ pub(super) fn run(connections: &mut [Connection<Vec<u8>>], seed: u64, requests: 
     let mut bodies = requests.iter().map(|request| post(PATH, &request.body()));
     let mut next_call = || bodies.next().expect("the loop stops at max_calls");
     let calls = Calls { per_second: None, seconds: f64::from(u16::MAX), max_calls: requests.len() as u64 };
+
     let mut counters = Counters::default();
     let mut mismatches = 0;
     let mut shown = Vec::new();
