@@ -20,7 +20,7 @@ pub(crate) enum Outcome {
 impl Outcome {
     /// Classifies a result row. "Fraudulent transaction" is the only message that starts with `F`.
     #[inline]
-    pub(crate) fn of(card_accepted: bool, message: &[u8]) -> Self {
+    pub(crate) fn from_reply(card_accepted: bool, message: &[u8]) -> Self {
         if card_accepted {
             Self::Accepted
         } else if message.first() == Some(&b'F') {

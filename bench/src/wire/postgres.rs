@@ -156,7 +156,7 @@ fn decode_row(body: &[u8]) -> Result<(Outcome, &[u8]), WireError> {
 
     let accepted = reader.length_prefixed("card_accepted")? == [0, 1];
     let message = reader.length_prefixed("message")?;
-    Ok((Outcome::of(accepted, message), message))
+    Ok((Outcome::from_reply(accepted, message), message))
 }
 
 #[cfg(test)]

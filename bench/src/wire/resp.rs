@@ -96,7 +96,7 @@ impl Codec for RespCodec {
         }
 
         let message = &bytes[start..end];
-        Ok(Some((end + 2, Reply { handle: None, outcome: Outcome::of(accepted, message), message })))
+        Ok(Some((end + 2, Reply { handle: None, outcome: Outcome::from_reply(accepted, message), message })))
     }
 }
 
@@ -120,7 +120,7 @@ fn decode_packed(bytes: &[u8]) -> Parsed<(usize, Reply<'_>)> {
 
     Ok(Some((
         start + len + 2,
-        Reply { handle: None, outcome: Outcome::of(*accepted == b'1', message), message },
+        Reply { handle: None, outcome: Outcome::from_reply(*accepted == b'1', message), message },
     )))
 }
 

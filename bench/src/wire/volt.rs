@@ -164,7 +164,7 @@ impl Codec for VoltCodec {
         };
 
         let (accepted, message) = message_row(tables)?;
-        let outcome = Outcome::of(accepted, message);
+        let outcome = Outcome::from_reply(accepted, message);
         Ok(Some((used, Reply { handle: Some(handle), outcome, message })))
     }
 }
