@@ -79,8 +79,8 @@ impl PastDecision<'_> {
     pub(crate) fn key_tag(&self, policy: &Policy) -> Result<KeyTag, Abort> {
         let key = &DecisionHeader::read(self.bytes())?.value_at(&policy.event, policy.home())?;
         Ok(match key.as_integer() {
-            Some(number) => KeyTag::of_integer(number),
-            None => KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)),
+            Some(number) => KeyTag::from_integer(number),
+            None => KeyTag::from_encoded(&encoded(key, VARCHAR_DEFAULT)),
         })
     }
 

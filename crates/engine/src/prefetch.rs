@@ -69,16 +69,16 @@ impl<'a> UpcomingCall<'a> {
         if parameter == 0
             && let Some(key) = reader.take_integer()
         {
-            return Some(KeyTag::of_integer(key));
+            return Some(KeyTag::from_integer(key));
         }
 
         match reader.nth(parameter)?.ok()? {
             RawParam::Varchar(text) => {
                 scratch.clear();
                 key::push_text(Some(text.as_bytes()), scratch);
-                Some(KeyTag::of_encoded(scratch))
+                Some(KeyTag::from_encoded(scratch))
             }
-            other => other.as_integer().map(KeyTag::of_integer),
+            other => other.as_integer().map(KeyTag::from_integer),
         }
     }
 }

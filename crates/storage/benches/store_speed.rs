@@ -179,7 +179,7 @@ impl Riders {
                         prefetch.add(
                             &metro.store,
                             table,
-                            KeyTag::of_integer(i64::from(*card_id)),
+                            KeyTag::from_integer(i64::from(*card_id)),
                             Extent { newest_rows: 4, has_strings: false },
                         );
                     }

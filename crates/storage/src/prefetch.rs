@@ -48,13 +48,13 @@ pub struct KeyTag(u32);
 impl KeyTag {
     /// Hashes a key that is a single integer.
     #[inline]
-    pub fn of_integer(key: i64) -> KeyTag {
+    pub fn from_integer(key: i64) -> KeyTag {
         KeyTag(integer_tag(key))
     }
 
     /// Hashes any other key, encoded as described in [`crate::key`].
     #[inline]
-    pub fn of_encoded(key: &[u8]) -> KeyTag {
+    pub fn from_encoded(key: &[u8]) -> KeyTag {
         KeyTag(bytes_tag(key))
     }
 }
@@ -84,7 +84,7 @@ impl<'a> RowPrefetch<'a> {
     pub(crate) fn add_row(&mut self, store: &'a Store, table: TableId, fixed: &[u8]) {
         let key = store.keying_of(table).and_then(|keying| keying.integer(RowRef { fixed, tail: &[] }));
         if let Some(key) = key {
-            self.add(store, table, KeyTag::of_integer(key), Extent { newest_rows: 1, has_strings: false });
+            self.add(store, table, KeyTag::from_integer(key), Extent { newest_rows: 1, has_strings: false });
         }
     }
 
@@ -201,7 +201,7 @@ mod tests {
             dynamic::insert(&mut store, table, &[Value::Integer(7), Value::Timestamp(at)], 0).unwrap();
         }
 
-        let tags = [KeyTag::of_integer(7), KeyTag::of_integer(i64::MIN), KeyTag::of_encoded(b"")];
+        let tags = [KeyTag::from_integer(7), KeyTag::from_integer(i64::MIN), KeyTag::from_encoded(b"")];
         for newest_rows in [0, 1, 100, usize::MAX] {
             let extent = Extent { newest_rows, has_strings: newest_rows > 0 };
             let mut prefetch = RowPrefetch::default();

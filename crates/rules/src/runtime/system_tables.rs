@@ -26,7 +26,7 @@ impl SystemTables {
     pub(crate) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
         let tag = with_key(|key| {
             key::push_text(Some(id), key);
-            KeyTag::of_encoded(key)
+            KeyTag::from_encoded(key)
         });
         store.prefetch_key(self.table_id(TollgateDecisions::ID), tag);
     }
