@@ -1,6 +1,5 @@
 //! Golden files of the log and snapshot formats. They must remain readable, and the writers must reproduce
-//! them
-//! exactly.
+//! them exactly.
 //!
 //! `UPDATE_EXPECT=1 cargo test --workspace golden` regenerates them.
 
