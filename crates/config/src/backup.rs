@@ -113,7 +113,10 @@ pub(crate) fn optional_location<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<StorageLocation>, D::Error> {
     let text = String::deserialize(deserializer)?;
-    (!text.is_empty()).then(|| text.parse()).transpose().map_err(de::Error::custom)
+    if text.is_empty() {
+        return Ok(None);
+    }
+    text.parse().map(Some).map_err(de::Error::custom)
 }
 
 /// An invalid storage location. The messages omit the URL, which may contain a secret.
@@ -146,9 +149,7 @@ impl FromStr for StorageLocation {
             (None, _) if !resembles_url => {
                 return Ok(StorageLocation::Directory(units::expand_home(text.into())?));
             }
-            _ => {
-                return Err(LocationError::Scheme);
-            }
+            _ => return Err(LocationError::Scheme),
         };
 
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -158,7 +159,9 @@ impl FromStr for StorageLocation {
         }
 
         let parts = prefix.split('/').filter(|part| !part.is_empty());
-        if parts.clone().any(|part| matches!(part, "." | "..") || part.bytes().any(|b| b.is_ascii_control()))
+        if parts
+            .clone()
+            .any(|part| matches!(part, "." | "..") || part.bytes().any(|byte| byte.is_ascii_control()))
         {
             return Err(LocationError::Prefix);
         }

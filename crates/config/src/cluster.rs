@@ -86,7 +86,7 @@ impl Config {
         }
 
         let is_valid_name =
-            |text: &str| text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+            |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         ensure!(
             is_valid_name(name) && name.len() <= 63,
             "invalid cluster.name {name:?}; use at most 63 letters, digits, '-', '_' and '.'"

@@ -166,7 +166,8 @@ impl ExportConfig {
     /// Returns an error that names the invalid key.
     pub fn check(&self) -> anyhow::Result<()> {
         let name = &self.name;
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+        let is_allowed =
+            |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
         anyhow::ensure!(
             (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed),
             "export.name must consist of 1 to {NAME_BYTES_MAX} letters, digits, '_' and '-', not {name:?}"
@@ -186,7 +187,6 @@ impl ExportConfig {
             ("a format other than \"parquet\"", self.format() != ExportFormat::Parquet),
             ("a mode other than \"exactly_once\"", self.mode() != ExportMode::ExactlyOnce),
         ];
-
         if let Some((key, _)) = kafka_only.iter().find(|(_, is_given)| *is_given) {
             anyhow::bail!(
                 "export {name}: {key} applies only to Kafka exports, but `to` selects a Parquet export"
@@ -234,7 +234,6 @@ impl ExportConfig {
             ("tables_every_ms", self.tables_every_ms != defaults.tables_every_ms),
             ("s3", self.s3 != defaults.s3),
         ];
-
         if let Some((key, _)) = parquet_only.iter().find(|(_, is_given)| *is_given) {
             anyhow::bail!(
                 "export {name}: {key} applies only to Parquet exports, which set `to` instead of `brokers`"
@@ -265,7 +264,6 @@ impl ExportConfig {
                 let hint = did_you_mean(stream, catalog.streams().map(|def| def.name.as_str()));
                 anyhow::bail!("export {name}: streams: unknown stream {stream}{hint}")
             };
-
             anyhow::ensure!(
                 found.iter().all(|other| other.id != id),
                 "export {name}: streams: {stream} is listed twice"
@@ -286,7 +284,8 @@ impl ExportConfig {
 
         for (index, stream) in found.iter().enumerate() {
             let topic = &stream.topic;
-            let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+            let is_allowed =
+                |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
             anyhow::ensure!(
                 (1..=TOPIC_BYTES_MAX).contains(&topic.len())
                     && topic.chars().all(is_allowed)
@@ -296,7 +295,6 @@ impl ExportConfig {
                  letters, digits, '.', '_' and '-'",
                 stream.def.name
             );
-
             anyhow::ensure!(
                 found[..index].iter().all(|other| other.topic != *topic),
                 "export {name}: topics: two streams would be written to {topic}"
@@ -454,11 +452,11 @@ mod tests {
             let text = format!("{}{more}", EXPORT.replace("\"s\"", streams));
             let config = Config::parse(&text).unwrap();
             let found = config.export[0].streams(&catalog);
-
             found
                 .map(|found| found.into_iter().map(|stream| stream.topic).collect::<Vec<_>>())
                 .map_err(|error| error.to_string())
         };
+
         assert_eq!(topics("topic_prefix = \"x.\"", "\"s\", \"T\"").unwrap(), ["x.S", "x.T"]);
         assert_eq!(topics("topics = { S = \"one\" }", "\"s\", \"T\"").unwrap(), ["one", "T"]);
         assert!(topics("", "\"u\"").unwrap_err().contains("unknown stream u"));

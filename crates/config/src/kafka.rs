@@ -113,7 +113,10 @@ impl KafkaConfig {
     pub fn advertised_parts(&self) -> Option<(&str, u16)> {
         let (host, port) = self.advertised.rsplit_once(':')?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        Some((host, port.parse().ok()?)).filter(|(host, _)| !host.is_empty())
+        if host.is_empty() {
+            return None;
+        }
+        Some((host, port.parse().ok()?))
     }
 }
 
@@ -184,6 +187,7 @@ mod tests {
             let config = Config::parse(text).unwrap();
             config.kafka.mechanisms(config.is_encrypted())
         };
+
         assert_eq!(offered(""), [ScramSha256, ScramSha512]);
         assert_eq!(offered("[tls]\ncertificate = 'c'\nkey = 'k'"), [Plain, ScramSha256, ScramSha512]);
         assert_eq!(offered("[kafka]\nsasl = ['PLAIN']\nplain_without_tls = true"), [Plain]);

@@ -359,7 +359,8 @@ impl Config {
         anyhow::ensure!(self.limits.connections > 0, "limits.connections must be at least 1");
 
         for name in &self.listen.names {
-            let is_name = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
+            let is_name =
+                name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
             anyhow::ensure!(
                 is_name && !name.is_empty(),
                 "listen.names: {name:?} must be a host name without a scheme or port, such as \
@@ -380,12 +381,12 @@ impl Config {
             *segment_bytes >= 1 << 20,
             "log.segment_bytes must be at least \"1MiB\", not {segment_bytes}"
         );
+
         kafka::check(&self.kafka, self.is_encrypted())?;
         self.check_security()?;
         self.schema_registry.check()?;
         self.backup.check()?;
         self.traces.check()?;
-
         export_config::check(&self.export)
     }
 

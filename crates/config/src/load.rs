@@ -43,6 +43,7 @@ impl Config {
         // A misspelled variable can be the reason for an error.
         let failure =
             |message: String| Error::msg([&[message], &environment.warnings[..]].concat().join("\n"));
+
         let config = parse(&prefix, text, environment).map_err(failure)?;
         config.check().map_err(|error| failure(format!("{prefix}{}", config.name_variables(error))))?;
         Ok(config)

@@ -13,8 +13,8 @@ pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Resu
     let mut root = DeTable::parse(text).map_err(|error| {
         format!("{prefix}line {}: {}", line_of(text, &error), describe_syntax_error(text, &error))
     })?;
-    let mut warnings = environment.warnings.clone();
 
+    let mut warnings = environment.warnings.clone();
     if let Some(DeValue::Table(memory)) = root.get_mut().get_mut("memory").map(Spanned::get_mut)
         && memory.remove("ahead_bytes").is_some()
     {
@@ -45,8 +45,8 @@ pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Resu
 }
 
 fn line_of(text: &str, error: &toml::de::Error) -> usize {
-    let at = error.span().map_or(0, |span| span.start).min(text.len());
-    text.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1
+    let offset = error.span().map_or(0, |span| span.start).min(text.len());
+    text.as_bytes()[..offset].iter().filter(|byte| **byte == b'\n').count() + 1
 }
 
 /// Formats a syntax error on one line. Names a duplicate key, which the TOML parser omits.
@@ -77,10 +77,12 @@ fn describe_error(path: &str, message: &str) -> String {
     let number =
         ["u16", "u32", "u64", "usize", "i32"].into_iter().find_map(|name| message.strip_suffix(name));
     let message = number.map_or_else(|| message.to_string(), |start| format!("{start}an integer"));
+
     let has_example = !message.starts_with("invalid type") || message.contains("such as");
-    let example = default_of(path).filter(|_| !has_example);
-    let example = example.map_or_else(String::new, |value| format!("; for example {value}"));
-    format!("{path}: {message}{example}")
+    if !has_example && let Some(example) = default_of(path) {
+        return format!("{path}: {message}; for example {example}");
+    }
+    format!("{path}: {message}")
 }
 
 fn sample() -> Table {
@@ -103,9 +105,9 @@ fn expected_section(key: &str) -> Option<String> {
             return Some(name.to_string());
         }
 
-        let inner = table.iter().filter_map(|(inner, value)| Some((inner, value.as_table()?)));
-        inner.into_iter().find_map(|(inner, table)| {
-            section(table, &if name.is_empty() { inner.clone() } else { format!("{name}.{inner}") }, key)
+        table.iter().find_map(|(inner, value)| {
+            let path = if name.is_empty() { inner.clone() } else { format!("{name}.{inner}") };
+            section(value.as_table()?, &path, key)
         })
     }
 
@@ -172,7 +174,6 @@ mod tests {
             "line 2: listen.volt: invalid address \"21212\"; expected an IP address and port, such as \
              \"127.0.0.1:21212\" or \"localhost:21212\"",
         );
-
         check(
             "durability = 'sink'",
             "line 1: durability: unknown variant `sink`, expected `sync` or `async`",

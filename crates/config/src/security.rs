@@ -215,6 +215,7 @@ impl Config {
     /// Validates the security sections. User names and passwords are validated later, at startup.
     pub(crate) fn check_security(&self) -> Result<()> {
         self.tls.check()?;
+
         let mut names = BTreeSet::new();
         for UserConfig { name, password, password_file, roles } in &self.users {
             ensure!(names.insert(name), "users: {name:?} is listed twice");

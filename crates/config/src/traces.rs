@@ -38,6 +38,7 @@ impl TracesConfig {
         if self.endpoint.is_empty() {
             return Ok(None);
         }
+
         let url: Url = self.endpoint.parse().map_err(|error| anyhow!("traces.endpoint {error}"))?;
         Ok(Some(if url.path == "/" { url.join("/v1/traces", &url.query) } else { url }))
     }

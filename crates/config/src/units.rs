@@ -64,7 +64,8 @@ fn parse_size(text: &str) -> Option<u64> {
     // An `f64` cannot represent every integer above 2^53.
     const EXACT_INTEGER_MAX: f64 = (1_u64 << 53) as f64;
 
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let end =
+        text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());
     let (number, suffix) = text.split_at(end);
     let (_, factor) = SIZE_UNITS.iter().find(|(known, _)| known.eq_ignore_ascii_case(suffix.trim()))?;
     let bytes = number.parse::<f64>().ok()? * factor;
@@ -77,8 +78,8 @@ fn parse_size(text: &str) -> Option<u64> {
 impl de::Visitor<'_> for Unit {
     type Value = u64;
 
-    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
             Unit::Byte => r#"a size such as "8GB", "512MiB" or a number of bytes"#,
             Unit::Time { .. } => r#"a duration such as "10s", "5m", "24h" or a number"#,
         })

@@ -66,7 +66,9 @@ impl Environment {
             }
         }
 
-        environment.variables.sort_by(|a, b| (&a.path, &a.name).cmp(&(&b.path, &b.name)));
+        environment
+            .variables
+            .sort_by(|left, right| (&left.path, &left.name).cmp(&(&right.path, &right.name)));
         environment
     }
 }
@@ -126,7 +128,7 @@ pub(crate) fn dotted(path: &[Step]) -> String {
 
 /// Returns a key as it is spelled in a variable's name.
 pub(crate) fn spelling(key: &str) -> String {
-    key.to_uppercase().replace(|c: char| !c.is_alphanumeric(), "_")
+    key.to_uppercase().replace(|character: char| !character.is_alphanumeric(), "_")
 }
 
 /// Returns the warning for an unknown variable. It suggests a name that has the same words in another order,
@@ -164,6 +166,7 @@ impl Variable {
         let text = self.value.to_str().ok_or("the value is not valid UTF-8")?;
         let mut slot = root;
         let mut path = Vec::new();
+
         for step in &self.path {
             let step = existing_entry(slot.get_ref(), step).unwrap_or_else(|| step.clone());
             let parent = dotted(&path);
