@@ -1,8 +1,10 @@
 //! The `[backup]` section, which configures continuous backup on the leader (docs/operations/backup.md). The
 //! `backup` and `restore` commands share its syntax for storage locations.
 
-use crate::units;
-use anyhow::{Result, anyhow, ensure};
+use crate::{
+    units,
+    validation::{InvalidSetting, invalid, require},
+};
 use serde::{Deserialize, Deserializer, de};
 use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 use tollgate_sys::http_client::Url;
@@ -99,10 +101,17 @@ impl BackupConfig {
         Duration::from_millis(self.every_ms)
     }
 
-    pub(crate) fn check(&self) -> Result<()> {
-        ensure!(self.every_ms >= 10, "backup.every_ms must be at least \"10ms\" (the default is \"3s\")");
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+        require!(
+            ["backup.every_ms"],
+            self.every_ms >= 10,
+            "backup.every_ms must be at least \"10ms\" (the default is \"3s\")"
+        );
         if !self.s3.endpoint.is_empty() {
-            self.s3.endpoint.parse::<Url>().map_err(|error| anyhow!("backup.s3.endpoint {error}"))?;
+            self.s3
+                .endpoint
+                .parse::<Url>()
+                .map_err(|error| invalid!(["backup.s3.endpoint"], "backup.s3.endpoint {error}"))?;
         }
         Ok(())
     }

@@ -1,7 +1,9 @@
 //! The `[cluster]` section: node identity, peer discovery and peer TLS (docs/operations/cluster.md).
 
-use crate::{Config, Durability, units};
-use anyhow::{Result, ensure};
+use crate::{
+    Config, Durability, units,
+    validation::{InvalidSetting, require},
+};
 use serde::Deserialize;
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -72,43 +74,53 @@ impl Config {
     /// # Errors
     ///
     /// Returns an error that names the invalid key.
-    pub fn check_cluster(&self) -> Result<()> {
+    pub fn check_cluster(&self) -> Result<(), InvalidSetting> {
         let ClusterConfig { name, listen, host, seeds, compare_every_ms, election_timeout_ms, tls } =
             &self.cluster;
-        ensure!(
+        require!(
+            ["cluster.election_timeout_ms"],
             (300..=60_000).contains(election_timeout_ms),
             "cluster.election_timeout_ms is {election_timeout_ms}; set it between \"300ms\" and \"60s\""
         );
 
         if !self.cluster.is_enabled() {
-            ensure!(seeds.is_empty(), "cluster.seeds requires cluster.name; give each node a unique name");
+            require!(
+                ["cluster.seeds", "cluster.name"],
+                seeds.is_empty(),
+                "cluster.seeds requires cluster.name; give each node a unique name"
+            );
             return Ok(());
         }
 
         let is_valid_name =
             |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        ensure!(
+        require!(
+            ["cluster.name"],
             is_valid_name(name) && name.len() <= 63,
             "invalid cluster.name {name:?}; use at most 63 letters, digits, '-', '_' and '.'"
         );
-        ensure!(
+        require!(
+            ["cluster.host"],
             is_valid_name(host) || host.parse::<std::net::IpAddr>().is_ok(),
             "cluster.host must be a host name or IP address without a port, such as \"risk-1.example\", \
              not {host:?}"
         );
-        ensure!(
+        require!(
+            ["durability", "cluster"],
             self.durability == Durability::Sync,
             "a cluster requires durability = \"sync\"; otherwise a crash of one node could lose committed \
              transactions"
         );
 
         let ports = [*listen, self.listen.volt, self.listen.http, self.listen.kafka];
-        ensure!(
+        require!(
+            ["cluster.host"],
             !host.is_empty() || !ports.iter().any(|port| port.ip().is_unspecified()),
             "cluster.host must be set when listening on all interfaces; use the name or address at which \
              peers and clients reach this node"
         );
-        ensure!(
+        require!(
+            ["cluster.listen", "listen"],
             listen.ip().is_loopback() || !ports.iter().any(|port| port.ip().is_loopback()),
             "[listen] cannot use loopback addresses unless cluster.listen does, because clients must be \
              able to reach every node"
@@ -116,14 +128,26 @@ impl Config {
 
         for seed in seeds {
             let has_port = seed.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-            ensure!(has_port, "cluster.seeds: {seed:?} must be host:port, such as \"risk-1.example:3021\"");
+            require!(
+                ["cluster.seeds"],
+                has_port,
+                "cluster.seeds: {seed:?} must be host:port, such as \"risk-1.example:3021\""
+            );
         }
 
-        ensure!(*compare_every_ms >= 1_000, "cluster.compare_every_ms must be at least \"1s\"");
+        require!(
+            ["cluster.compare_every_ms"],
+            *compare_every_ms >= 1_000,
+            "cluster.compare_every_ms must be at least \"1s\""
+        );
 
         let is_consistent =
             [&tls.key, &tls.ca].iter().all(|file| file.as_os_str().is_empty() != tls.is_enabled());
-        ensure!(is_consistent, "[cluster.tls] requires certificate, key and ca to be set together");
+        require!(
+            ["cluster.tls"],
+            is_consistent,
+            "[cluster.tls] requires certificate, key and ca to be set together"
+        );
         Ok(())
     }
 }

@@ -1,6 +1,9 @@
 //! The `[[export]]` sections, which select the streams and tables to export to Kafka or to a data lake.
 
-use crate::{S3Config, StorageLocation, backup, units};
+use crate::{
+    S3Config, StorageLocation, backup, units,
+    validation::{InvalidSetting, invalid, require},
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_schema::{
@@ -164,63 +167,79 @@ impl ExportConfig {
     /// # Errors
     ///
     /// Returns an error that names the invalid key.
-    pub fn check(&self) -> anyhow::Result<()> {
+    pub fn check(&self) -> Result<(), InvalidSetting> {
         let name = &self.name;
         let is_allowed =
             |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
-        anyhow::ensure!(
+        require!(
+            ["export.name"],
             (1..=NAME_BYTES_MAX).contains(&name.len()) && name.chars().all(is_allowed),
             "export.name must consist of 1 to {NAME_BYTES_MAX} letters, digits, '_' and '-', not {name:?}"
         );
-        anyhow::ensure!(self.backlog_rows_max > 0, "export {name}: backlog_rows_max must be at least 1");
+        require!(
+            ["export.backlog_rows_max"],
+            self.backlog_rows_max > 0,
+            "export {name}: backlog_rows_max must be at least 1"
+        );
 
         if self.is_lake() { self.check_lake() } else { self.check_kafka() }
     }
 
-    fn check_lake(&self) -> anyhow::Result<()> {
+    fn check_lake(&self) -> Result<(), InvalidSetting> {
         let name = &self.name;
         let kafka_only = [
             ("brokers", !self.brokers.is_empty()),
             ("topic_prefix", !self.topic_prefix.is_empty()),
             ("topics", !self.topics.is_empty()),
             ("properties", !self.properties.is_empty()),
-            ("a format other than \"parquet\"", self.format() != ExportFormat::Parquet),
-            ("a mode other than \"exactly_once\"", self.mode() != ExportMode::ExactlyOnce),
+            ("format", self.format() != ExportFormat::Parquet),
+            ("mode", self.mode() != ExportMode::ExactlyOnce),
         ];
-        if let Some((key, _)) = kafka_only.iter().find(|(_, is_given)| *is_given) {
-            anyhow::bail!(
-                "export {name}: {key} applies only to Kafka exports, but `to` selects a Parquet export"
-            );
+        if let Some(&(key, _)) = kafka_only.iter().find(|(_, is_set)| *is_set) {
+            let label = match key {
+                "format" => "a format other than \"parquet\"",
+                "mode" => "a mode other than \"exactly_once\"",
+                _ => key,
+            };
+            return Err(invalid!(
+                ["export.{key}", "export.to"],
+                "export {name}: {label} applies only to Kafka exports, but `to` selects a Parquet export"
+            ));
         }
 
-        anyhow::ensure!(
+        require!(
+            ["export.streams", "export.tables"],
             !(self.streams.is_empty() && self.tables.is_empty()),
             "export {name}: streams and tables cannot both be empty"
         );
 
         for (key, ms) in [("every_ms", self.every_ms), ("tables_every_ms", self.tables_every_ms)] {
-            anyhow::ensure!(
+            require!(
+                ["export.{key}"],
                 (10..=YEAR_MS).contains(&ms),
                 "export {name}: {key} must be between \"10ms\" and \"365d\""
             );
         }
 
-        anyhow::ensure!(
+        require!(
+            ["export.file_bytes"],
             (1 << 10..=1 << 30).contains(&self.file_bytes),
             "export {name}: file_bytes must be between \"1KiB\" and \"1GiB\""
         );
         if !self.s3.endpoint.is_empty() {
             let endpoint = self.s3.endpoint.parse::<Url>();
-            endpoint.map_err(|error| anyhow::anyhow!("export {name}: s3.endpoint {error}"))?;
+            endpoint
+                .map_err(|error| invalid!(["export.s3.endpoint"], "export {name}: s3.endpoint {error}"))?;
         }
 
         Ok(())
     }
 
-    fn check_kafka(&self) -> anyhow::Result<()> {
+    fn check_kafka(&self) -> Result<(), InvalidSetting> {
         let name = &self.name;
         let defaults = ExportConfig::default();
-        anyhow::ensure!(
+        require!(
+            ["export.brokers", "export.to"],
             !self.brokers.trim().is_empty(),
             "export {name}: brokers is empty; list the Kafka brokers, or set `to` to a directory or \
              a bucket URL such as s3://BUCKET/PREFIX"
@@ -228,22 +247,31 @@ impl ExportConfig {
 
         let parquet_only = [
             ("tables", !self.tables.is_empty()),
-            ("format = \"parquet\"", self.format() == ExportFormat::Parquet),
+            ("format", self.format() == ExportFormat::Parquet),
             ("every_ms", self.every_ms != defaults.every_ms),
             ("file_bytes", self.file_bytes != defaults.file_bytes),
             ("tables_every_ms", self.tables_every_ms != defaults.tables_every_ms),
             ("s3", self.s3 != defaults.s3),
         ];
-        if let Some((key, _)) = parquet_only.iter().find(|(_, is_given)| *is_given) {
-            anyhow::bail!(
-                "export {name}: {key} applies only to Parquet exports, which set `to` instead of `brokers`"
-            );
+        if let Some(&(key, _)) = parquet_only.iter().find(|(_, is_set)| *is_set) {
+            let label = if key == "format" { "format = \"parquet\"" } else { key };
+            return Err(invalid!(
+                ["export.{key}", "export.to", "export.brokers"],
+                "export {name}: {label} applies only to Parquet exports, which set `to` instead of `brokers`"
+            ));
         }
 
-        anyhow::ensure!(!self.streams.is_empty(), "export {name}: streams must list at least one stream");
+        require!(
+            ["export.streams"],
+            !self.streams.is_empty(),
+            "export {name}: streams must list at least one stream"
+        );
         for property in self.properties.keys() {
             if let Some((_, reason)) = RESERVED_PROPERTIES.iter().find(|(reserved, _)| reserved == property) {
-                anyhow::bail!("export {name}: cannot override property {property}: {reason}");
+                return Err(invalid!(
+                    ["export.properties"],
+                    "export {name}: cannot override property {property}: {reason}"
+                ));
             }
         }
 
@@ -350,10 +378,11 @@ impl ExportConfig {
 }
 
 /// Validates each export and rejects duplicate names and conflicting destinations.
-pub(crate) fn check(exports: &[ExportConfig]) -> anyhow::Result<()> {
+pub(crate) fn check(exports: &[ExportConfig]) -> Result<(), InvalidSetting> {
     for (index, export) in exports.iter().enumerate() {
         export.check()?;
-        anyhow::ensure!(
+        require!(
+            ["export.name"],
             exports[..index].iter().all(|other| other.name != export.name),
             "export.name: duplicate export {}",
             export.name
@@ -364,11 +393,12 @@ pub(crate) fn check(exports: &[ExportConfig]) -> anyhow::Result<()> {
                 export.streams.iter().chain(&export.tables).map(|name| name.to_uppercase()).collect()
             };
             if let Some(name) = names(export).iter().find(|name| names(other).contains(name)) {
-                anyhow::bail!(
+                return Err(invalid!(
+                    ["export.to"],
                     "export {}: to: export {} already writes {name} to this location",
                     export.name,
                     other.name
-                );
+                ));
             }
         }
     }

@@ -1,6 +1,9 @@
 //! The `[kafka]` section, which configures the Kafka port and its topics.
 
-use crate::units;
+use crate::{
+    units,
+    validation::{InvalidSetting, require},
+};
 use serde::{Deserialize, Deserializer, de};
 use std::collections::BTreeMap;
 
@@ -122,43 +125,54 @@ impl KafkaConfig {
 
 impl TopicConfig {
     /// Validates everything except names, which are checked once all topics are known.
-    fn check(&self) -> anyhow::Result<()> {
+    fn check(&self) -> Result<(), InvalidSetting> {
         let name = &self.name;
         let is_plain = self.procedure.is_none() && self.stream.is_none();
-        anyhow::ensure!(
+        require!(
+            ["kafka.topics.procedure", "kafka.topics.stream"],
             self.procedure.is_none() || self.stream.is_none(),
             "kafka.topics: {name:?} cannot set both procedure and stream"
         );
-        anyhow::ensure!(
+        require!(
+            ["kafka.topics.partitions"],
             is_plain || self.partitions.is_none(),
             "kafka.topics: {name:?} cannot set partitions because it uses the database's partition count"
         );
-        anyhow::ensure!(
+        require!(
+            ["kafka.topics.settings", "kafka.topics.procedure", "kafka.topics.stream"],
             is_plain || self.settings.is_empty(),
             "kafka.topics: {name:?} cannot have settings because it is bound to a procedure or stream"
         );
-        anyhow::ensure!(
+        require!(
+            ["kafka.topics.properties"],
             !is_plain || self.properties.is_empty(),
             "kafka.topics: {name:?} cannot have properties without a procedure or stream"
         );
 
         let is_in_range = self.partitions.is_none_or(|count| (1..=1000).contains(&count));
-        anyhow::ensure!(is_in_range, "kafka.topics: partitions of {name:?} must be from 1 to 1000");
+        require!(
+            ["kafka.topics.partitions"],
+            is_in_range,
+            "kafka.topics: partitions of {name:?} must be from 1 to 1000"
+        );
         Ok(())
     }
 }
 
 /// Validates `[kafka]`, given whether client connections are encrypted.
-pub(crate) fn check(kafka: &KafkaConfig, is_encrypted: bool) -> anyhow::Result<()> {
-    anyhow::ensure!(
+pub(crate) fn check(kafka: &KafkaConfig, is_encrypted: bool) -> Result<(), InvalidSetting> {
+    require!(
+        ["kafka.topic_partitions"],
         (1..=1000).contains(&kafka.topic_partitions),
         "kafka.topic_partitions must be from 1 to 1000"
     );
-    anyhow::ensure!(
+    require!(
+        ["kafka.offsets_retention_minutes"],
         kafka.offsets_retention_minutes > 0,
         "kafka.offsets_retention_minutes must be at least 1"
     );
-    anyhow::ensure!(
+    require!(
+        ["kafka.advertised"],
         kafka.advertised.is_empty() || kafka.advertised_parts().is_some(),
         "kafka.advertised must be host:port, such as \"gate-1:9092\", not {:?}",
         kafka.advertised
@@ -166,10 +180,16 @@ pub(crate) fn check(kafka: &KafkaConfig, is_encrypted: bool) -> anyhow::Result<(
     kafka.topics.iter().try_for_each(TopicConfig::check)?;
 
     for (index, name) in kafka.sasl.iter().enumerate() {
-        anyhow::ensure!(!kafka.sasl[..index].contains(name), "kafka.sasl: {} is listed twice", name.name());
+        require!(
+            ["kafka.sasl"],
+            !kafka.sasl[..index].contains(name),
+            "kafka.sasl: {} is listed twice",
+            name.name()
+        );
     }
 
-    anyhow::ensure!(
+    require!(
+        ["kafka.sasl", "kafka.plain_without_tls", "tls"],
         is_encrypted || kafka.plain_without_tls || !kafka.sasl.contains(&Mechanism::Plain),
         "kafka.sasl: PLAIN sends passwords unencrypted; set [tls] or kafka.plain_without_tls = true"
     );

@@ -18,6 +18,7 @@ pub mod schema_registry;
 mod security;
 mod traces;
 pub mod units;
+mod validation;
 
 pub use backup::{BackupConfig, BucketLocation, LocationError, S3Config, StorageLocation, StorageProvider};
 pub use cluster::{ClusterConfig, PeerTlsConfig};
@@ -26,11 +27,13 @@ pub use kafka::{KafkaConfig, Mechanism, TopicConfig};
 pub use load::LogFormat;
 pub use security::{ClientCertificateRule, OidcConfig, ProxyConfig, SecurityConfig, TlsConfig, UserConfig};
 pub use traces::TracesConfig;
+pub use validation::InvalidSetting;
 
 use export::{self as export_config, ExportConfig};
 use schema_registry::SchemaRegistryConfig;
 use serde::{Deserialize, de};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use validation::require;
 
 /// The point at which a transaction is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -350,18 +353,31 @@ impl Default for LogConfig {
 pub const SAMPLE: &str = include_str!("sample.toml");
 
 impl Config {
-    fn check(&self) -> anyhow::Result<()> {
+    fn check(&self) -> Result<(), InvalidSetting> {
         let Config { partitions, log, .. } = self;
-        anyhow::ensure!((1..=256).contains(partitions), "partitions must be from 1 to 256, not {partitions}");
+        require!(
+            ["partitions"],
+            (1..=256).contains(partitions),
+            "partitions must be from 1 to 256, not {partitions}"
+        );
         let threads = self.network_threads;
-        anyhow::ensure!(threads <= 256, "network_threads must be from 0 to 256, not {threads}");
-        anyhow::ensure!(!self.data_dir.as_os_str().is_empty(), "data_dir is empty; specify a directory");
-        anyhow::ensure!(self.limits.connections > 0, "limits.connections must be at least 1");
+        require!(["network_threads"], threads <= 256, "network_threads must be from 0 to 256, not {threads}");
+        require!(
+            ["data_dir"],
+            !self.data_dir.as_os_str().is_empty(),
+            "data_dir is empty; specify a directory"
+        );
+        require!(
+            ["limits.connections"],
+            self.limits.connections > 0,
+            "limits.connections must be at least 1"
+        );
 
         for name in &self.listen.names {
             let is_name =
                 name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
-            anyhow::ensure!(
+            require!(
+                ["listen.names"],
                 is_name && !name.is_empty(),
                 "listen.names: {name:?} must be a host name without a scheme or port, such as \
                  \"risk-1.example\""
@@ -369,15 +385,18 @@ impl Config {
         }
 
         let LogConfig { segment_bytes, ready_segments, commit_delay } = log;
-        anyhow::ensure!(
+        require!(
+            ["log.commit_delay"],
             *commit_delay <= Duration::from_millis(100),
             "log.commit_delay must be at most \"100ms\", not {commit_delay:?}"
         );
-        anyhow::ensure!(
+        require!(
+            ["log.ready_segments"],
             *ready_segments <= 1024,
             "log.ready_segments must be at most 1024, not {ready_segments}"
         );
-        anyhow::ensure!(
+        require!(
+            ["log.segment_bytes"],
             *segment_bytes >= 1 << 20,
             "log.segment_bytes must be at least \"1MiB\", not {segment_bytes}"
         );

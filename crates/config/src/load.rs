@@ -1,7 +1,7 @@
 //! Loads the configuration from a file and the environment.
 
 use crate::{
-    Config,
+    Config, InvalidSetting,
     environment::{self, Environment},
     parse::parse,
 };
@@ -49,10 +49,14 @@ impl Config {
         Ok(config)
     }
 
-    /// Extends a validation error with the environment variables that set the keys it mentions.
-    pub fn name_variables(&self, error: Error) -> Error {
-        let variables = environment::mentioned(&self.overrides, &error.to_string()).join(", ");
-        if variables.is_empty() { error } else { anyhow!("{error:#} (the environment sets {variables})") }
+    /// Extends a validation error with the environment variables that set its keys.
+    pub fn name_variables(&self, error: InvalidSetting) -> Error {
+        let variables = environment::variables_for(&self.overrides, &error.keys).join(", ");
+        if variables.is_empty() {
+            error.into()
+        } else {
+            anyhow!("{error} (the environment sets {variables})")
+        }
     }
 }
 

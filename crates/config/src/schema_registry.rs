@@ -1,6 +1,9 @@
 //! The `[schema_registry]` section, which selects the registry for record schemas.
 
-use crate::units;
+use crate::{
+    units,
+    validation::{InvalidSetting, invalid, require},
+};
 use serde::Deserialize;
 use std::path::PathBuf;
 use tollgate_sys::{http_client::Url, password::Password};
@@ -26,24 +29,34 @@ impl SchemaRegistryConfig {
     /// # Errors
     ///
     /// Returns an error that names the invalid key.
-    pub fn location(&self) -> anyhow::Result<Option<Url>> {
+    pub fn location(&self) -> Result<Option<Url>, InvalidSetting> {
         if self.url.is_empty() {
             let others_unset =
                 self.user.is_empty() && self.password.is_none() && self.ca.as_os_str().is_empty();
-            anyhow::ensure!(
+            require!(
+                ["schema_registry.url"],
                 others_unset,
                 "schema_registry.url is missing, but other schema_registry keys are set"
             );
             return Ok(None);
         }
 
-        let url: Url = self.url.parse().map_err(|error| anyhow::anyhow!("schema_registry.url {error}"))?;
-        anyhow::ensure!(url.query.is_empty(), "schema_registry.url must not have a query string");
-        anyhow::ensure!(
+        let url: Url = self
+            .url
+            .parse()
+            .map_err(|error| invalid!(["schema_registry.url"], "schema_registry.url {error}"))?;
+        require!(
+            ["schema_registry.url"],
+            url.query.is_empty(),
+            "schema_registry.url must not have a query string"
+        );
+        require!(
+            ["schema_registry.ca", "schema_registry.url"],
             url.is_https || self.ca.as_os_str().is_empty(),
             "schema_registry.ca is set, but schema_registry.url is not https"
         );
-        anyhow::ensure!(
+        require!(
+            ["schema_registry.user", "schema_registry.password"],
             self.user.is_empty() == self.password.is_none(),
             "schema_registry.user and schema_registry.password must be set together"
         );
@@ -52,7 +65,7 @@ impl SchemaRegistryConfig {
     }
 
     /// Validates the section.
-    pub fn check(&self) -> anyhow::Result<()> {
+    pub fn check(&self) -> Result<(), InvalidSetting> {
         self.location().map(drop)
     }
 }

@@ -1,8 +1,10 @@
 //! The `[tls]`, `[[users]]` and `[security]` sections (docs/operations/security.md). Error messages and
 //! `Debug` output never include passwords.
 
-use crate::{Config, units};
-use anyhow::{Result, anyhow, ensure};
+use crate::{
+    Config, units,
+    validation::{InvalidSetting, invalid, require},
+};
 use hyper::header::HeaderName;
 use serde::Deserialize;
 use std::{
@@ -155,13 +157,30 @@ impl TlsConfig {
         is_set(&self.certificate)
     }
 
-    fn check(&self) -> Result<()> {
+    fn check(&self) -> Result<(), InvalidSetting> {
         let verifies_clients = self.client_certificates != ClientCertificateRule::None;
-        ensure!(is_set(&self.key) || !self.is_enabled(), "tls.key is missing, but tls.certificate is set");
-        ensure!(self.is_enabled() || !is_set(&self.key), "tls.certificate is missing, but tls.key is set");
-        ensure!(self.is_enabled() || !verifies_clients, "tls.client_certificates needs tls.certificate");
-        ensure!(is_set(&self.client_ca) || !verifies_clients, "tls.client_certificates needs tls.client_ca");
-        ensure!(
+        require!(
+            ["tls.key", "tls.certificate"],
+            is_set(&self.key) || !self.is_enabled(),
+            "tls.key is missing, but tls.certificate is set"
+        );
+        require!(
+            ["tls.key", "tls.certificate"],
+            self.is_enabled() || !is_set(&self.key),
+            "tls.certificate is missing, but tls.key is set"
+        );
+        require!(
+            ["tls.client_certificates", "tls.certificate"],
+            self.is_enabled() || !verifies_clients,
+            "tls.client_certificates needs tls.certificate"
+        );
+        require!(
+            ["tls.client_certificates", "tls.client_ca"],
+            is_set(&self.client_ca) || !verifies_clients,
+            "tls.client_certificates needs tls.client_ca"
+        );
+        require!(
+            ["tls.client_certificates", "tls.client_ca"],
             verifies_clients || !is_set(&self.client_ca),
             "tls.client_ca is set, but tls.client_certificates is \"none\""
         );
@@ -175,23 +194,37 @@ impl OidcConfig {
         !self.issuer.is_empty()
     }
 
-    fn check(&self) -> Result<()> {
+    fn check(&self) -> Result<(), InvalidSetting> {
         if !self.is_enabled() {
-            ensure!(self.client_id.is_empty(), "security.oidc.issuer is missing, but client_id is set");
+            require!(
+                ["security.oidc.issuer", "security.oidc.client_id"],
+                self.client_id.is_empty(),
+                "security.oidc.issuer is missing, but client_id is set"
+            );
             return Ok(());
         }
 
-        let issuer: Url = self.issuer.parse().map_err(|error| anyhow!("security.oidc.issuer {error}"))?;
-        ensure!(
+        let issuer: Url = self
+            .issuer
+            .parse()
+            .map_err(|error| invalid!(["security.oidc.issuer"], "security.oidc.issuer {error}"))?;
+        require!(
+            ["security.oidc.issuer"],
             issuer.is_secure(),
             "security.oidc.issuer must begin with https:// so that its signing keys cannot be forged"
         );
-        ensure!(!self.client_id.is_empty(), "security.oidc.client_id is missing");
+        require!(
+            ["security.oidc.client_id"],
+            !self.client_id.is_empty(),
+            "security.oidc.client_id is missing"
+        );
 
-        self.public_url
-            .parse::<Url>()
-            .map(drop)
-            .map_err(|error| anyhow!("security.oidc.public_url (the external URL of the HTTP port) {error}"))
+        self.public_url.parse::<Url>().map(drop).map_err(|error| {
+            invalid!(
+                ["security.oidc.public_url"],
+                "security.oidc.public_url (the external URL of the HTTP port) {error}"
+            )
+        })
     }
 }
 
@@ -213,17 +246,19 @@ impl Config {
     }
 
     /// Validates the security sections. User names and passwords are validated later, at startup.
-    pub(crate) fn check_security(&self) -> Result<()> {
+    pub(crate) fn check_security(&self) -> Result<(), InvalidSetting> {
         self.tls.check()?;
 
         let mut names = BTreeSet::new();
         for UserConfig { name, password, password_file, roles } in &self.users {
-            ensure!(names.insert(name), "users: {name:?} is listed twice");
-            ensure!(
+            require!(["users"], names.insert(name), "users: {name:?} is listed twice");
+            require!(
+                ["users.password", "users.password_file"],
                 password.is_none() || !is_set(password_file),
                 "users: {name:?} sets both password and password_file; remove password"
             );
-            ensure!(
+            require!(
+                ["users.roles"],
                 !roles.is_empty(),
                 "users: {name:?} has no roles; add roles = \
                  [\"application\"] for an application or roles = [\"admin\"] for an administrator"
@@ -231,18 +266,28 @@ impl Config {
         }
 
         let SecurityConfig { login_attempts, session_ms, session_idle_ms, proxy, oidc, .. } = &self.security;
-        ensure!(*login_attempts > 0, "security.login_attempts must be at least 1");
-        ensure!(
+        require!(
+            ["security.login_attempts"],
+            *login_attempts > 0,
+            "security.login_attempts must be at least 1"
+        );
+        require!(
+            ["security.session_ms", "security.session_idle_ms"],
             *session_ms.min(session_idle_ms) >= 1000,
             "security.session_ms and security.session_idle_ms must be at least \"1s\""
         );
 
         for (key, header) in [("user_header", &proxy.user_header), ("groups_header", &proxy.groups_header)] {
             let is_header = header.is_empty() || header.parse::<HeaderName>().is_ok();
-            ensure!(is_header, "security.proxy.{key}: invalid header name {header:?}");
+            require!(
+                ["security.proxy.{key}"],
+                is_header,
+                "security.proxy.{key}: invalid header name {header:?}"
+            );
         }
 
-        ensure!(
+        require!(
+            ["security.proxy.user_header", "security.proxy.addresses"],
             proxy.user_header.is_empty() || !proxy.addresses.is_empty(),
             "security.proxy.user_header requires security.proxy.addresses, because any client could forge \
              the header"

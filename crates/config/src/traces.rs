@@ -1,7 +1,9 @@
 //! The `[traces]` section, which configures OpenTelemetry tracing (docs/operations/monitoring.md).
 
-use crate::units;
-use anyhow::{Result, anyhow, ensure};
+use crate::{
+    units,
+    validation::{InvalidSetting, invalid, require},
+};
 use hyper::header::{HeaderName, HeaderValue};
 use serde::Deserialize;
 use std::{collections::BTreeMap, path::PathBuf};
@@ -34,23 +36,34 @@ impl TracesConfig {
     /// # Errors
     ///
     /// Fails if the endpoint is not a valid URL.
-    pub fn url(&self) -> Result<Option<Url>> {
+    pub fn url(&self) -> Result<Option<Url>, InvalidSetting> {
         if self.endpoint.is_empty() {
             return Ok(None);
         }
 
-        let url: Url = self.endpoint.parse().map_err(|error| anyhow!("traces.endpoint {error}"))?;
+        let url: Url = self
+            .endpoint
+            .parse()
+            .map_err(|error| invalid!(["traces.endpoint"], "traces.endpoint {error}"))?;
         Ok(Some(if url.path == "/" { url.join("/v1/traces", &url.query) } else { url }))
     }
 
-    pub(crate) fn check(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         let sample = self.sample;
-        ensure!((0.0..=1.0).contains(&sample), "traces.sample must be between 0 and 1, not {sample}");
+        require!(
+            ["traces.sample"],
+            (0.0..=1.0).contains(&sample),
+            "traces.sample must be between 0 and 1, not {sample}"
+        );
 
         for (name, value) in &self.headers {
             let is_header =
                 name.parse::<HeaderName>().is_ok() && value.reveal().parse::<HeaderValue>().is_ok();
-            ensure!(is_header, "traces.headers: header {name:?} has an invalid name or value");
+            require!(
+                ["traces.headers"],
+                is_header,
+                "traces.headers: header {name:?} has an invalid name or value"
+            );
         }
 
         self.url().map(drop)

@@ -265,12 +265,14 @@ fn with_span<'a>(value: DeValue<'a>, span: &Range<usize>) -> Spanned<DeValue<'a>
     Spanned::new(span.clone(), value)
 }
 
-/// Returns the variables whose keys best match those that a validation message mentions.
-pub(crate) fn mentioned<'a>(overrides: &'a [Override], message: &str) -> Vec<&'a str> {
-    let words: Vec<&str> = message.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+/// Returns the variables that set one of `keys` or, if there are none, the closest keys in their sections.
+pub(crate) fn variables_for<'a>(overrides: &'a [Override], keys: &[String]) -> Vec<&'a str> {
     let score = |item: &Override| {
         let names = item.key.split('.').filter(|name| name.parse::<usize>().is_err());
-        let matched = names.clone().take_while(|name| words.contains(name)).count();
+        let shared_depth = |key: &String| {
+            names.clone().zip(key.split('.')).take_while(|(left, right)| left == right).count()
+        };
+        let matched = keys.iter().map(shared_depth).max().unwrap_or(0);
         if matched == names.count() { usize::MAX } else { matched }
     };
 
