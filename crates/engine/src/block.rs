@@ -55,9 +55,10 @@ pub fn decode(bytes: &Bytes) -> Result<Block, BlockError> {
     if bytes.len() < HEADER_BYTES {
         return Err(BlockError::Short(bytes.len()));
     }
-
     check_version(bytes[0].into())?;
-    let read_u32 = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
+
+    let read_u32 =
+        |offset: usize| u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"));
     Ok(Block {
         catalog: read_u32(1),
         timestamp_us: i64::from_le_bytes(bytes[5..13].try_into().expect("eight bytes")),

@@ -106,7 +106,7 @@ impl Pipeline {
             committed: partitions
                 .iter()
                 .map(Partition::applied)
-                .min_by_key(|it| it.index)
+                .min_by_key(|position| position.index)
                 .unwrap_or_default(),
             watermarks: partitions.first().and_then(Partition::high_watermarks),
             ..Pipeline::default()
@@ -148,8 +148,11 @@ impl Pipeline {
         replies: &mut Replies,
         receipts: &mut Vec<u8>,
     ) {
+        debug_assert!(receipts.is_empty() || !self.written.is_empty(), "receipts need a block");
         self.open_bytes += receipts.len();
         self.receipts.append(receipts);
+
+        // Even a job that wrote nothing may have read the writes of the open round.
         if partitions.intersects(self.written) {
             self.open.replies.append(replies);
         } else if !replies.is_empty() {
@@ -167,8 +170,10 @@ impl Pipeline {
         }
 
         let has_reads = !self.open_reads.replies.is_empty();
+        let needs_latest =
+            self.open_captures.iter().any(|(_, capture)| capture.freshness == Freshness::Latest);
         let mut ticket = None;
-        if (has_reads || self.open_captures.iter().any(|(_, it)| it.freshness == Freshness::Latest))
+        if (has_reads || needs_latest)
             && let ReadIndexTicket::Number(number) = log.request_read_index(epoch)?
         {
             ticket = Some(number);
@@ -185,7 +190,7 @@ impl Pipeline {
 
         for (id, capture) in self.open_captures.drain(..) {
             let position = later(self.proposed[usize::from(id)], self.committed);
-            let ticket = ticket.filter(|_| capture.freshness == Freshness::Latest);
+            let ticket = if capture.freshness == Freshness::Latest { ticket } else { None };
             self.captures.push(PendingCapture { capture, position, ticket });
         }
 
@@ -203,13 +208,17 @@ impl Pipeline {
 
         for id in written.iter() {
             let mut open = take(&mut self.blocks[usize::from(id)]);
+            debug_assert!(open.transactions > 0, "partition {id} has an empty block");
             writer.add(id, open.needs_digest, |out| {
                 let start = out.len();
                 block::begin(out);
                 out.append(&mut open.effects);
                 block::finish(&mut out[start..], open.fingerprint, open.timestamp_us, open.transactions);
             });
-            self.open.ends.extend(open.end.map(|end| (id, end)));
+
+            if let Some(end) = open.end {
+                self.open.ends.push((id, end));
+            }
             if open.effects.capacity() <= BUFFER_BYTES_MAX {
                 self.blocks[usize::from(id)].effects = open.effects;
             }
@@ -230,6 +239,7 @@ impl Pipeline {
     }
 
     fn release_reads(&mut self, mut reads: Reads) {
+        // If the round that the reads saw is still pending, they share its outcome.
         match self.pending.iter_mut().find(|round| round.position.index == reads.index) {
             Some(round) => round.replies.append(&mut reads.replies),
             None => self.batcher.add(reads.replies),
@@ -264,20 +274,22 @@ impl Pipeline {
         self.committed = later(self.committed, position);
         let round = self.pending.pop_front_if(|round| round.position == position)?;
         if leads && let Some(watermarks) = &self.watermarks {
-            for (id, advance) in round.advances.iter() {
+            for (id, advance) in &round.advances {
                 watermarks.publish(*id, advance);
             }
         }
 
         self.publish_captures();
         self.batcher.add(round.replies);
+        // A deposed leader rolls its stores back, so it has to apply the entry like any follower.
         leads.then_some(round.ends)
     }
 
     /// Publishes the read snapshots whose content has committed (invariant 9).
     fn publish_captures(&mut self) {
         let committed = self.committed.index;
-        let is_due = |it: &mut PendingCapture| it.ticket.is_none() && it.position.index <= committed;
+        let is_due =
+            |pending: &mut PendingCapture| pending.ticket.is_none() && pending.position.index <= committed;
         for due in self.captures.extract_if(.., is_due) {
             (due.capture.publish)(due.position);
         }
@@ -285,7 +297,10 @@ impl Pipeline {
 
     /// Discards everything that has not been proposed. Proposed rounds keep waiting for their outcome.
     pub(crate) fn step_down(&mut self) {
-        (self.written, self.open_bytes, self.receipts, self.idle_ticks) = Default::default();
+        self.written = PartitionSet::EMPTY;
+        self.open_bytes = 0;
+        self.receipts = Vec::new();
+        self.idle_ticks = 0;
         self.blocks.fill_with(OpenBlock::default);
         self.proposed.fill(Position::default());
         self.open_captures.clear();
@@ -314,8 +329,8 @@ impl Pipeline {
 }
 
 /// Returns the position with the higher index.
-pub(crate) fn later(a: Position, b: Position) -> Position {
-    if b.index > a.index { b } else { a }
+pub(crate) fn later(left: Position, right: Position) -> Position {
+    if right.index > left.index { right } else { left }
 }
 
 const _: () = assert!(limits::ROUND_CUT_BYTES < 64 << 20, "a round must fit in a Raft message");

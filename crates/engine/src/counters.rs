@@ -240,7 +240,9 @@ impl JobCounters {
             total.procedures[index].add(&std::mem::take(&mut procedures[index]));
         }
 
-        total.add(&std::mem::replace(&mut self.new, Counters { procedures, ..Counters::default() }));
+        // With the procedures taken out, this adds only the node-wide counters.
+        total.add(&self.new);
+        self.new = Counters { procedures, ..Counters::default() };
     }
 }
 
@@ -265,6 +267,7 @@ mod tests {
                 job.drain_into(&mut counters);
             }
         }
+
         let timed = counters.procedures[1].timed;
         assert_eq!(timed.calls, 4, "0, 64, 128, 192");
         assert_eq!(timed.execution_ns, Range { min: 100, max: 292, sum: 784 });

@@ -94,7 +94,10 @@ impl Engine {
     ///
     /// Panics unless `partitions` holds all partitions of the ring in order.
     pub fn new(registry: Arc<SharedRegistry>, ring: Arc<Ring>, mut partitions: Vec<Partition>) -> Engine {
-        assert!(partitions.iter().map(|it| it.id).eq(0..ring.partitions()), "expected all partitions");
+        assert!(
+            partitions.iter().map(|partition| partition.id).eq(0..ring.partitions()),
+            "expected all partitions"
+        );
         for (partition, id) in partitions.iter_mut().zip(0..) {
             partition.store_mut().set_partition(ring.clone(), id);
             partition.store_mut().enforce_constraints(tollgate_procedures::sql::constraints::compile);
@@ -110,7 +113,11 @@ impl Engine {
         Engine {
             queue: Queue::new(ring.partitions()),
             pipeline: Pipeline::new(&partitions),
-            tiered: partitions.iter().filter(|it| it.store().is_tiered()).map(|it| it.id).collect(),
+            tiered: partitions
+                .iter()
+                .filter(|partition| partition.store().is_tiered())
+                .map(|partition| partition.id)
+                .collect(),
             slots: partitions.into_iter().map(slot).collect(),
             registry,
             ring,
@@ -148,7 +155,8 @@ impl Engine {
             LogEvent::EpochStart(leader_epoch) => {
                 assert!(self.pipeline.is_settled(), "uncommitted writes at the start of a leader epoch");
                 self.leader_epoch = Some(*leader_epoch);
-                (self.unready, self.lagging) = (self.all_partitions(), self.all_partitions());
+                self.unready = self.all_partitions();
+                self.lagging = self.all_partitions();
             }
             LogEvent::EpochEnd => self.step_down(),
             LogEvent::ReadIndexConfirmed(number) => self.pipeline.confirm(*number),
@@ -160,13 +168,15 @@ impl Engine {
     fn commit(&mut self, entry: &CommittedEntry) -> Result<(), FatalError> {
         if let Some(ends) = self.pipeline.commit(entry.position, self.leader_epoch.is_some()) {
             for (id, end) in ends {
+                // Releasing up to a later savepoint includes the earlier one.
                 let events = &mut self.slots[usize::from(id)].events;
                 events.pop_if(|event| matches!(event, PartitionEvent::Release(_)));
                 events.push(PartitionEvent::Release(end));
             }
         } else if matches!(entry.kind, EntryKind::Block) {
-            let parts = round::decode(&entry.data, self.ring.partitions());
-            for part in parts.map_err(|error| FatalError::Round { index: entry.position.index, error })? {
+            let parts = round::decode(&entry.data, self.ring.partitions())
+                .map_err(|error| FatalError::Round { index: entry.position.index, error })?;
+            for part in parts {
                 self.notify(part.partition, PartitionEvent::Apply(entry.position, part));
             }
         }
@@ -181,6 +191,8 @@ impl Engine {
             slot.snapshot_index = state.position.index;
             state.store.set_partition(self.ring.clone(), id);
             state.store.enforce_constraints(tollgate_procedures::sql::constraints::compile);
+
+            // The snapshot does not reveal whether the pending rounds committed.
             self.step_down();
             self.pipeline.abandon_pending();
             self.notify(id, PartitionEvent::Snapshot(state));
@@ -212,14 +224,14 @@ impl Engine {
     /// sends all released replies.
     pub fn flush(&mut self, log: &mut dyn ReplicatedLog, should_cut: bool) {
         let pipeline = &mut self.pipeline;
-        if (should_cut
-            || pipeline.open_bytes >= limits::ROUND_CUT_BYTES
-            || !pipeline.open_captures.is_empty())
+        let is_full = pipeline.open_bytes >= limits::ROUND_CUT_BYTES;
+        if (should_cut || is_full || !pipeline.open_captures.is_empty())
             && let Some(leader_epoch) = self.leader_epoch
             && pipeline.cut(log, leader_epoch).is_none()
         {
             self.step_down();
         }
+
         self.pipeline.batcher.send();
     }
 
@@ -235,7 +247,7 @@ impl Engine {
 
     /// Returns the number of uncommitted rounds of the current leader epoch.
     pub fn rounds_in_flight(&self) -> usize {
-        self.leader_epoch.map_or(0, |_| self.pipeline.rounds_in_flight())
+        if self.leader_epoch.is_some() { self.pipeline.rounds_in_flight() } else { 0 }
     }
 
     /// Returns a log index that every partition reaches before its next job.

@@ -78,6 +78,7 @@ impl Retention {
             let position = exports::position(store, &export.export, name).unwrap_or(0);
             position.max(next.saturating_sub(export.backlog_rows_max))
         });
+
         let before = unexported.fold(before, u64::min);
         if before > first {
             store.trim_stream(stream, before);
@@ -159,14 +160,15 @@ impl Expiry {
     pub(crate) fn sync_catalog(&mut self, catalog: &Catalog) {
         let before = std::mem::replace(self, Expiry::new(catalog));
         for expiring in &mut self.tables {
-            let previous = before.tables.iter().find(|previous| previous.table == expiring.table);
-            expiring.expired = previous.map_or(expiring.expired, |previous| previous.expired);
+            if let Some(previous) = before.tables.iter().find(|previous| previous.table == expiring.table) {
+                expiring.expired = previous.expired;
+            }
         }
     }
 
     /// Restarts the passes over disk rows. Call this after a rollback, which may have restored rows.
     pub(crate) fn rewind(&mut self) {
-        for expiring in self.tables.iter_mut() {
+        for expiring in &mut self.tables {
             expiring.disk = DiskExpiry::default();
         }
     }
@@ -190,7 +192,8 @@ impl Expiry {
                 // The rows that were found but not deleted must be found again.
                 expiring.disk = DiskExpiry::default();
                 expiring.pages_left = 0;
-                if !std::mem::replace(&mut expiring.is_failing, true) {
+                if !expiring.is_failing {
+                    expiring.is_failing = true;
                     let table = &store.catalog().table(expiring.table).name;
                     tracing::error!(%table, %error, "cannot expire rows; retrying");
                 }
@@ -201,6 +204,7 @@ impl Expiry {
         store.discard_copy_changes();
         self.trim_streams(store, retention);
         self.expire_notifications(store, now_us, retention);
+
         if !builtin::has_tables(store) {
             return;
         }
@@ -232,7 +236,7 @@ impl Expiry {
             if store.catalog().table(stream).is_notification_stream() {
                 let oldest = store.stream_read(stream, 0, ROWS_PER_TICK_MAX);
                 let last = oldest.take_while(|(_, at_us, _)| *at_us < cutoff_us).last().map(|row| row.0);
-                for last in last {
+                if let Some(last) = last {
                     retention.trim(store, stream, last + 1);
                 }
             }
@@ -254,7 +258,9 @@ impl TtlTable {
         // The clock may have been set back.
         self.due_us = self.due_us.min(now_us.saturating_add(interval_us));
         if now_us < self.due_us && (self.pages_left > 0 || self.disk.is_behind()) {
-            return self.expire_batch(store, registry, now_us, false);
+            // Between runs, continue the unfinished scan of the last one.
+            self.expire_batch(store, registry, now_us, false);
+            return;
         }
 
         for _ in 0..RUNS_PER_TICK_MAX {
@@ -264,7 +270,8 @@ impl TtlTable {
 
             // Do not catch up on runs that are more than a second overdue.
             let late_us = now_us.saturating_sub(self.due_us);
-            self.due_us = if late_us > 1_000_000 { now_us } else { self.due_us } + interval_us;
+            let start_us = if late_us > 1_000_000 { now_us } else { self.due_us };
+            self.due_us = start_us + interval_us;
             self.expired.last_rows = 0;
             self.pages_left = SWEEP_PAGES_MAX;
             self.expire_batch(store, registry, now_us, true);
@@ -280,6 +287,7 @@ impl TtlTable {
         let cutoff_us = now_us.saturating_sub(self.ttl.period_us);
         let cutoff =
             cutoff_us.div_euclid(self.ttl.unit_us) + i64::from(cutoff_us.rem_euclid(self.ttl.unit_us) > 0);
+
         let table = self.table;
         let column = self.ttl.column;
         let has_disk_rows = store.has_disk_rows(self.table);
@@ -288,17 +296,17 @@ impl TtlTable {
         }
 
         // An index scan would read the expired disk rows again until a flush has removed them.
-        let expired = match self.index.filter(|_| !has_disk_rows) {
-            Some(index) => {
+        let expired = match self.index {
+            Some(index) if !has_disk_rows => {
                 self.pages_left = 0;
                 find_by_index(store, table, &def, column, index, cutoff, batch)
             }
-            None if store.count(table) == 0 => {
+            _ if store.count(table) == 0 => {
                 self.pages_left = 0;
                 self.disk = DiskExpiry::default();
                 Vec::new()
             }
-            None => {
+            _ => {
                 let retention = DecisionRetention::of(table, store, registry.policies(), registry.catalog());
                 let search = Search { store, table, retention: retention.as_ref(), cutoff, is_first };
                 let mut expired = if has_disk_rows { self.disk.step(&search, batch) } else { Vec::new() };
@@ -306,16 +314,21 @@ impl TtlTable {
                     Some(retention) => retention.has_expired(row, cutoff_us),
                     None => ttl_value(&column_value(&def, row, column)).is_some_and(|value| value < cutoff),
                 }));
-
                 expired
             }
         };
+
         if let Err(error) = cases::before_delete(store, table, expired.iter().map(RowBuf::as_ref), now_us) {
             tracing::error!(%error, "cannot remove expired reviews from their cases");
         }
 
-        let deleted =
-            expired.iter().filter(|row| delete(store, self.table, &def, row.as_ref())).count() as u64;
+        let mut deleted = 0;
+        for row in &expired {
+            if delete(store, table, &def, row.as_ref()) {
+                deleted += 1;
+            }
+        }
+
         self.is_failing &= deleted == 0;
         self.expired.rows += deleted;
         self.expired.last_rows += deleted;
@@ -491,7 +504,7 @@ mod tests {
             let expired = |value: i64| value * ttl.unit_us < self.now_us - ttl.period_us;
             let values =
                 self.store.scan(table).map(|row| ttl_value(&column_value(def, row.row(), ttl.column)));
-            let (expired, live): (Vec<_>, Vec<_>) = values.partition(|v| v.is_some_and(expired));
+            let (expired, live): (Vec<_>, Vec<_>) = values.partition(|value| value.is_some_and(expired));
 
             (expired.len(), live.len())
         }
@@ -509,16 +522,16 @@ mod tests {
         let stream = store.catalog().find(name).unwrap();
         let row = vec![Value::from(""); 12];
 
-        for at in 0..rows as i64 + 5 {
-            dynamic::insert(&mut store, stream, &row, now_us + at).unwrap();
+        for offset_us in 0..rows as i64 + 5 {
+            dynamic::insert(&mut store, stream, &row, now_us + offset_us).unwrap();
         }
 
         let later_us = now_us + notifications::RETENTION_US + 30;
         for (position, at_us, first) in
             [(0, now_us, 5), (9, now_us, 9), (9, later_us, 30), (rows, later_us, rows - 45)]
         {
-            let tx = &mut Tx::new(&mut store, &builtin::FIRST_TABLES, at_us, 0);
-            exports::commit_position(tx, "webhook:app", name, position as i64).unwrap();
+            let mut tx = Tx::new(&mut store, &builtin::FIRST_TABLES, at_us, 0);
+            exports::commit_position(&mut tx, "webhook:app", name, position as i64).unwrap();
             expiry.run(&mut store, &registry, at_us, &RETENTION);
             assert_eq!(store.stream_bounds(stream).0, first);
         }
@@ -607,8 +620,8 @@ mod tests {
     #[test]
     fn row_expires_only_after_ttl_boundary() {
         let mut world = World::new();
-        for (n, table) in TABLES.iter().enumerate() {
-            world.add(table, n as i32, Some(10 * SECOND_US));
+        for (id, table) in TABLES.iter().enumerate() {
+            world.add(table, id as i32, Some(10 * SECOND_US));
         }
 
         world.run();
@@ -646,11 +659,11 @@ mod tests {
     fn streams_keep_their_newest_rows() {
         let mut world = World::new();
         let stream = world.id("NOTICES");
-        for n in 0..120 {
-            dynamic::insert(&mut world.store, stream, &[Value::Integer(n)], world.now_us).unwrap();
+        for id in 0..120 {
+            dynamic::insert(&mut world.store, stream, &[Value::Integer(id)], world.now_us).unwrap();
             world.run();
             let (first, next) = world.store.stream_bounds(stream);
-            assert_eq!((first, next), ((n as u64 + 1).saturating_sub(50), n as u64 + 1));
+            assert_eq!((first, next), ((id as u64 + 1).saturating_sub(50), id as u64 + 1));
         }
     }
 
@@ -672,11 +685,11 @@ mod tests {
         };
         let mut positions = [0, 0];
 
-        for n in 0..1_000u64 {
-            dynamic::insert(&mut world.store, stream, &[Value::Integer(n as i32)], world.now_us).unwrap();
+        for id in 0..1_000u64 {
+            dynamic::insert(&mut world.store, stream, &[Value::Integer(id as i32)], world.now_us).unwrap();
             for (position, export) in positions.iter_mut().zip(["near", "far"]) {
                 if rng.random_ratio(1, 40) {
-                    *position = rng.random_range(*position..=n + 1);
+                    *position = rng.random_range(*position..=id + 1);
                     let mut tx = Tx::new(&mut world.store, &builtin::FIRST_TABLES, world.now_us, 0);
                     exports::commit_position(&mut tx, export, "NOTICES", *position as i64).unwrap();
                 }
@@ -684,7 +697,7 @@ mod tests {
 
             world.expiry.run(&mut world.store, &world.registry, world.now_us, &retention);
             let (first, next) = world.store.stream_bounds(stream);
-            assert_eq!(next, n + 1);
+            assert_eq!(next, id + 1);
             assert!(first <= next.saturating_sub(50), "the base retention still applies");
 
             let unexported = [(positions[0], 80), (positions[1], 200)];

@@ -42,9 +42,11 @@ pub struct TopicWatermarks {
 
 impl HighWatermarks {
     pub fn new(partitions: u16) -> HighWatermarks {
-        let streams = RwLock::default();
-        let logs = Arc::default();
-        HighWatermarks { streams, partitions: usize::from(partitions), logs }
+        HighWatermarks {
+            streams: RwLock::default(),
+            partitions: usize::from(partitions),
+            logs: Arc::default(),
+        }
     }
 
     /// Returns a stream's watermarks, creating them if necessary.
@@ -62,7 +64,7 @@ impl HighWatermarks {
 
     /// Publishes the watermarks of a committed block and wakes readers.
     pub(crate) fn publish(&self, partition: PartitionId, advance: &WatermarkAdvance) {
-        for (stream, end) in advance.streams.iter() {
+        for (stream, end) in &advance.streams {
             stream.publish(partition, *end);
         }
 
@@ -209,7 +211,7 @@ impl PartitionHighWatermarks {
     /// Resets the end offsets to the published ones after a rollback. If the blocks commit after all,
     /// applying them then counts as an advance.
     pub(crate) fn roll_back(&mut self) {
-        for stream in self.streams.iter_mut() {
+        for stream in &mut self.streams {
             stream.seen = stream.ends.end(self.partition);
         }
     }

@@ -198,7 +198,6 @@ mod tests {
                     let rows_max = rng.random_range(0..20);
                     let deleted = expire(&mut store, before_us, rows_max);
                     let mut expected = 0;
-
                     while expected < rows_max
                         && let Some(oldest) = model.oldest().filter(|oldest| model.0[oldest].0 < before_us)
                     {
@@ -217,7 +216,7 @@ mod tests {
 
                 match model.0.get(&identity) {
                     None => assert_eq!(state, KeyState::Unused),
-                    Some((_, given, _)) if *given != parameters => assert_eq!(state, KeyState::Conflict),
+                    Some((_, stored, _)) if *stored != parameters => assert_eq!(state, KeyState::Conflict),
                     Some((_, _, variant)) => {
                         let KeyState::Reply(reply) = state else { panic!("{state:?}") };
                         let mut frame = Vec::new();
@@ -236,6 +235,7 @@ mod tests {
                     CommittedCall { procedure, key: &key, parameters: &parameters, timestamp_us: now_us };
                 let mark = store.mark();
                 store_reply(&mut store, call, &frame_of(3, variant), 30).unwrap();
+
                 if rng.random_ratio(1, 4) {
                     store.rollback_to(mark);
                     continue;

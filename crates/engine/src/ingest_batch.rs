@@ -199,6 +199,7 @@ impl<'a> Iterator for IngestReader<'a> {
         let payload = self.read_nullable().expect("the payload is never null");
         let call =
             if kind == 0 { IngestCall::Parameters(payload) } else { IngestCall::Unreadable(text(payload)) };
+
         let key = self.read_nullable();
         let value = self.read_nullable();
         let headers = self.read_nullable().expect("the header list is never null");
@@ -253,10 +254,9 @@ mod tests {
         ];
 
         let mut writer = IngestWriter::new(&header);
-        for record in records.iter() {
+        for record in &records {
             writer.push(record);
         }
-
         assert_eq!(writer.records, 2);
 
         let (read, reader) = IngestReader::new(&writer.bytes);

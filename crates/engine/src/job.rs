@@ -157,8 +157,10 @@ impl Job {
 
     /// Returns the call if the job is a single long call, which should get its own thread.
     pub fn long_call(&self) -> Option<&Call> {
-        let assignment = self.assignments.first().filter(|_| self.running.is_isolated())?;
-        assignment.work.remaining().next().map(|(_, call)| call)
+        if !self.running.is_isolated() {
+            return None;
+        }
+        self.assignments.first()?.work.remaining().next().map(|(_, call)| call)
     }
 
     pub fn has_calls(&self) -> bool {
@@ -181,10 +183,14 @@ impl Job {
     ///
     /// Fails if a partition cannot apply the committed entries that it has yet to process.
     pub fn run(&mut self, now_us: i64) -> Result<(), FatalError> {
-        self.held.iter().try_for_each(|id| self.partition(id).catch_up())?;
+        for id in self.held.iter() {
+            self.partition(id).catch_up()?;
+        }
+
         let mut assignments = take(&mut self.assignments);
-        let holds_all = assignments.iter().any(|it| it.locks.len() == self.partitions.len());
-        let started = self.stopwatch.filter(|_| holds_all).map(|stopwatch| (stopwatch, stopwatch()));
+        let holds_all = assignments.iter().any(|assignment| assignment.locks.len() == self.partitions.len());
+        let stopwatch = if holds_all { self.stopwatch } else { None };
+        let started = stopwatch.map(|stopwatch| (stopwatch, stopwatch()));
 
         if let [Assignment { work: Work { visitor: Some(visitor), .. }, .. }] = &mut assignments[..] {
             for id in self.held.iter() {
@@ -215,13 +221,17 @@ impl Job {
         let mut prefetcher = Prefetcher::new(
             calls.map(|(batch, call)| UpcomingCall::from_call(initial.get(call.procedure), batch, call)),
         );
+
         let calls_max = if self.running.is_isolated() { 1 } else { usize::MAX };
         let mut scope = take(&mut self.scope);
         let mut current_batch = std::ptr::null();
         let mut forwarded = None;
 
         for Assignment { locks, work, .. } in assignments {
+            debug_assert!(locks.is_subset(self.held), "the job lacks a locked partition");
             scope.assign(*locks);
+
+            // Stop at the first restart, so that the entry's later calls do not overtake that call.
             let mut done = 0;
             let outcome = work.remaining().take(calls_max).try_for_each(|(batch, call)| {
                 prefetcher.advance(&self.partitions[..]);
@@ -236,11 +246,15 @@ impl Job {
                     Request { registered: registry.get(call.procedure), batch, call, scope: &scope, now_us };
                 self.check_deferral(&request, work)?;
 
-                let outcome = match forwarded {
-                    _ if !self.leads(work) => Ok(reject(batch, call, NOT_LEADER)),
-                    None => self.run_sampled(&request),
-                    Some(forwarded) => self.run_forwarded(forwarded, &request),
-                }?;
+                let outcome = if !self.leads(work) {
+                    reject(batch, call, NOT_LEADER)
+                } else if let Some(forwarded) = forwarded {
+                    self.run_forwarded(forwarded, &request)?
+                } else {
+                    self.run_sampled(&request)?
+                };
+
+                // An ingest batch counts each of its records instead.
                 if call.payload_kind == PayloadKind::Parameters {
                     self.counters.count(call.procedure, outcome);
                 }
@@ -253,7 +267,9 @@ impl Job {
                     && self.is_all(&scope)
                     && self.partitions[0].as_ref().is_some_and(|first| first.sync_registry(&self.registry))
                 {
-                    self.counters.grow(changed.insert(self.registry.get_owned()).procedures().len());
+                    let rebound = self.registry.get_owned();
+                    self.counters.grow(rebound.procedures().len());
+                    changed = Some(rebound);
                 }
 
                 done += 1;
@@ -283,6 +299,7 @@ impl Job {
             return Ok(());
         }
 
+        // A call is parked at most once, so it makes progress even if its rows leave the cache again.
         if work.is_keyed && !work.was_parked {
             let mut held = request.scope.ids.iter().flat_map(|id| &self.partitions[usize::from(*id)]);
             if let Some(policy) = &request.registered.policy
@@ -297,7 +314,8 @@ impl Job {
             }
         }
 
-        let is_short = self.short_procedures.as_ref().is_none_or(|it| it.is_short(request.call.procedure));
+        let is_short =
+            self.short_procedures.as_ref().is_none_or(|known| known.is_short(request.call.procedure));
         if is_short { Ok(()) } else { Err(Restart::Long) }
     }
 
@@ -315,9 +333,14 @@ impl Job {
             return Ok(reject(batch, call, "the topic's procedure is being replaced; please try again"));
         }
 
-        let stopwatch = self.stopwatch.filter(|_| self.counters.wants_sample(call.procedure));
-        let before = stopwatch.map(|stopwatch| (stopwatch, stopwatch(), self.replies.bytes.len()));
+        let before = match self.stopwatch {
+            Some(stopwatch) if self.counters.wants_sample(call.procedure) => {
+                Some((stopwatch, stopwatch(), self.replies.bytes.len()))
+            }
+            _ => None,
+        };
         let outcome = self.run_transaction(request)?;
+
         if let Some((stopwatch, started_ns, reply_start)) = before {
             let sample = Sample {
                 execution_ns: stopwatch().saturating_sub(started_ns),

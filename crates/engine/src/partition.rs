@@ -79,8 +79,10 @@ pub struct Partition {
     transactions: u32,
     /// Whether the replicas compare digests after those transactions.
     needs_digest: bool,
-    /// The events to process before the partition is used, and the log position that they lead up to.
-    events: (Vec<PartitionEvent>, Position),
+    /// The events to process before the partition is used.
+    events: Vec<PartitionEvent>,
+    /// The log position that `events` lead up to.
+    events_end: Position,
     /// The end of the last committed block. Undo records reach back to this savepoint.
     committed: Savepoint,
     /// The end of the drained effects.
@@ -162,7 +164,8 @@ impl Partition {
             store,
             transactions: 0,
             needs_digest: false,
-            events: (Vec::new(), position),
+            events: Vec::new(),
+            events_end: position,
             committed,
             drained: committed,
             applied: position,
@@ -238,9 +241,9 @@ impl Partition {
         // Measure age by the wall clock. If the clock was set back, transaction time is still ahead of it and
         // would expire rows too early.
         if by_age {
-            self.expiry.run(&mut self.store, registry, now_us, retention)
+            self.expiry.run(&mut self.store, registry, now_us, retention);
         } else {
-            self.expiry.trim_streams(&mut self.store, retention)
+            self.expiry.trim_streams(&mut self.store, retention);
         }
 
         if self.store.mark() != savepoint {
@@ -251,7 +254,9 @@ impl Partition {
 
     /// Counts a transaction, which ensures that the leader proposes a block for this partition.
     pub fn record_transaction(&mut self) {
-        self.transactions += u32::from(self.is_serving);
+        if self.is_serving {
+            self.transactions += 1;
+        }
     }
 
     pub(crate) fn has_transactions(&self) -> bool {

@@ -115,9 +115,11 @@ impl<T: Default> Queue<T> {
             self.entries.push(Entry::default());
             self.entries.len() - 1
         });
-        let entry = &mut self.entries[id];
 
+        let entry = &mut self.entries[id];
+        debug_assert!(entry.blockers == 0 && entry.successors.is_empty(), "the entry is still in use");
         entry.locks = locks;
+        // The caller removes this initial blocker once it has counted the predecessors.
         entry.blockers = 1;
         entry.is_keyed = false;
         entry.has_started = false;
@@ -136,7 +138,9 @@ impl<T: Default> Queue<T> {
         self.entries[id].order.partitions = partitions;
         for partition in partitions.iter() {
             let lane = &mut self.lanes[usize::from(partition)];
-            self.entries[id].blockers += usize::from(!lane.is_empty());
+            if !lane.is_empty() {
+                self.entries[id].blockers += 1;
+            }
             lane.push_back(Turn { id, is_multi_partition: partitions.len() > 1, followers: Vec::new() });
         }
 
@@ -155,6 +159,7 @@ impl<T: Default> Queue<T> {
         }
 
         for key in &footprint.keys {
+            // A footprint can list a key twice, and an entry must not wait for itself.
             if let Some(previous) = self.last_with_key.insert(*key, id).filter(|previous| *previous != id) {
                 self.entries[previous].successors.push(id);
                 self.entries[id].blockers += 1;
@@ -169,7 +174,8 @@ impl<T: Default> Queue<T> {
 
     /// Returns the exclusive entry for exactly these partitions to which more work can be appended, if any.
     pub(crate) fn tail(&self, partitions: PartitionSet) -> Option<EntryId> {
-        let mut tails = partitions.iter().map(|it| self.lanes[usize::from(it)].back().map(|turn| turn.id));
+        let mut tails =
+            partitions.iter().map(|lane| self.lanes[usize::from(lane)].back().map(|turn| turn.id));
         let id = tails.next()??;
         let entry = &self.entries[id];
         (!entry.has_started && entry.locks == partitions && tails.all(|tail| tail == Some(id))).then_some(id)
@@ -227,14 +233,17 @@ impl<T: Default> Queue<T> {
         let mut index = 0;
 
         loop {
-            let keyed = self.keyed.get(index).filter(|_| index < SEARCH_WINDOW);
-            let is_busy = |it: &Candidate| it.locks.intersects(taken) && !it.locks.intersects(self.stalled);
+            let keyed = if index < SEARCH_WINDOW { self.keyed.get(index) } else { None };
+            let is_busy = |candidate: &Candidate| {
+                candidate.locks.intersects(taken) && !candidate.locks.intersects(self.stalled)
+            };
             if index > 0 && keyed.is_some_and(is_busy) {
                 index += 1;
                 continue;
             }
 
-            let keyed = keyed.map(|it| it.id);
+            // Merge the two ready lists by ticket.
+            let keyed = keyed.map(|candidate| candidate.id);
             let keyed_ticket = keyed.map_or(u64::MAX, |id| self.entries[id].ticket);
             let id = ready.next_if(|id| self.entries[*id].ticket < keyed_ticket).or(keyed)?;
             let entry = &self.entries[id];
@@ -242,6 +251,7 @@ impl<T: Default> Queue<T> {
             let is_stalled = entry.locks.intersects(self.stalled);
 
             if is_stalled && is_keyed {
+                // Keep the search window free for entries that can run. `unlock` puts this one back.
                 self.set_aside.extend(self.keyed.remove(index));
             } else if is_stalled || entry.is_long && entry.locks.intersects(taken_for_long) {
                 taken_for_long = taken_for_long.union(entry.locks);
@@ -251,7 +261,9 @@ impl<T: Default> Queue<T> {
                 if !is_keyed || index == 0 {
                     taken = taken.union(entry.locks);
                 }
-                index += usize::from(is_keyed);
+                if is_keyed {
+                    index += 1;
+                }
             }
         }
     }
@@ -261,24 +273,31 @@ impl<T: Default> Queue<T> {
     pub(crate) fn start(&mut self, id: EntryId, started: &mut Vec<EntryId>) {
         let entry = &mut self.entries[id];
         let locks = entry.locks;
-        let is_new = !std::mem::replace(&mut entry.has_started, true);
+        debug_assert!(!locks.intersects(self.locked), "a partition is already locked");
+        debug_assert_eq!(entry.blockers, 0, "the entry has predecessors");
+
+        let is_new = !entry.has_started;
+        entry.has_started = true;
         self.locked = self.locked.union(locks);
         if entry.is_long {
             self.long = self.long.union(locks);
             self.stalled = self.stalled.union(locks);
         }
+
         if !(entry.is_keyed && is_new) {
             let index = self.ready.iter().position(|ready| *ready == id).expect("the entry is ready");
-            return started.extend(self.ready.remove(index));
+            self.ready.remove(index);
+            started.push(id);
+            return;
         }
 
         let home = entry.home;
         let mut index = 0;
         for _ in 0..self.keyed.len().min(SEARCH_WINDOW) {
             if self.keyed[index].locks.is_subset(locks) {
-                started.push(self.start_keyed(index))
+                started.push(self.start_keyed(index));
             } else {
-                index += 1
+                index += 1;
             }
         }
 
@@ -296,8 +315,10 @@ impl<T: Default> Queue<T> {
     /// Starts further entries with the same home. They could not run in parallel anyway, and running them
     /// consecutively keeps that partition's tables in the CPU cache.
     fn start_group(&mut self, home: Option<u16>, mut held: PartitionSet, started: &mut Vec<EntryId>) {
+        // Leave the oldest waiting entries their partitions, so that groups cannot starve them.
         let oldest = &self.entries[self.keyed[0].id];
-        let older = self.ready.iter().map(|id| &self.entries[*id]).filter(|it| it.ticket < oldest.ticket);
+        let older =
+            self.ready.iter().map(|id| &self.entries[*id]).filter(|entry| entry.ticket < oldest.ticket);
         let reserved = older.fold(oldest.locks, |reserved, entry| reserved.union(entry.locks));
         let taken = self.locked.union(reserved).difference(held);
         let mut index = 0;
@@ -320,9 +341,11 @@ impl<T: Default> Queue<T> {
     }
 
     pub(crate) fn unlock(&mut self, partitions: PartitionSet) {
+        debug_assert!(partitions.is_subset(self.locked), "a partition is not locked");
+
         if self.stalled.intersects(partitions) {
-            for it in self.set_aside.drain(..).rev() {
-                self.keyed.push_front(it);
+            for candidate in self.set_aside.drain(..).rev() {
+                self.keyed.push_front(candidate);
             }
         }
 
@@ -337,14 +360,16 @@ impl<T: Default> Queue<T> {
         // Multi-partition entries that have left their lanes rely on this list for their mutual order.
         let entry = &self.entries[id];
         if !entry.is_keyed && entry.locks.len() > 1 {
-            self.ready.push_front(id)
+            self.ready.push_front(id);
         } else {
-            self.ready.push_back(id)
+            self.ready.push_back(id);
         }
     }
 
     /// Removes a started entry and unblocks its successors.
     pub(crate) fn remove(&mut self, id: EntryId) {
+        debug_assert!(self.entries[id].has_started, "the entry has not run");
+
         let Footprint { partitions, keys } = std::mem::take(&mut self.entries[id].order);
         for lane in partitions.iter() {
             self.end_turn(lane.into());
@@ -365,10 +390,13 @@ impl<T: Default> Queue<T> {
     }
 
     pub(crate) fn tick(&mut self) {
-        self.stalled = self.stalled.union(std::mem::replace(&mut self.locked_at_tick, self.locked));
+        self.stalled = self.stalled.union(self.locked_at_tick);
+        self.locked_at_tick = self.locked;
+
         self.ticks += 1;
         if self.ticks.is_multiple_of(STUCK_TICKS) {
-            self.long = self.long.union(std::mem::replace(&mut self.locked_at_check, self.locked));
+            self.long = self.long.union(self.locked_at_check);
+            self.locked_at_check = self.locked;
         }
     }
 }
@@ -390,16 +418,16 @@ mod tests {
 
     fn start(queue: &mut Queue<()>) -> Vec<EntryId> {
         let mut started = Vec::new();
-        for id in queue.find(|_| true) {
+        if let Some(id) = queue.find(|_| true) {
             queue.start(id, &mut started);
         }
         started
     }
 
-    /// Returns whether `b` must wait for the earlier entry `a`. An entry without keys is exclusive.
-    fn conflict(a: &Footprint, b: &Footprint) -> bool {
-        let shares_key = a.keys.iter().any(|key| b.keys.contains(key));
-        shares_key || a.partitions.intersects(b.partitions) && a.keys.is_empty()
+    /// Returns whether `later` must wait for `earlier`. An entry without keys is exclusive.
+    fn conflict(earlier: &Footprint, later: &Footprint) -> bool {
+        let shares_key = earlier.keys.iter().any(|key| later.keys.contains(key));
+        shares_key || earlier.partitions.intersects(later.partitions) && earlier.keys.is_empty()
     }
 
     #[test]
@@ -422,7 +450,11 @@ mod tests {
                             unfinished.push((queue.push_keyed(new.clone(), None), new));
                         }
                     }
-                    1 => parked.drain(..).for_each(|id| queue.resume(id)),
+                    1 => {
+                        for id in parked.drain(..) {
+                            queue.resume(id);
+                        }
+                    }
                     2 => {
                         // Stuck entries relax the order, so do not let any get that old.
                         queue.ticks = 0;
@@ -447,11 +479,14 @@ mod tests {
                         assert!(jobs.iter().all(|(other, _)| !other.intersects(held)), "seed {seed}");
 
                         for id in &ids {
-                            let at = unfinished.iter().position(|(other, _)| other == id).unwrap();
-                            assert!(!unfinished[..at].iter().any(|it| conflict(&it.1, &unfinished[at].1)));
+                            let index = unfinished.iter().position(|(other, _)| other == id).unwrap();
+                            let (_, later) = &unfinished[index];
+                            assert!(!unfinished[..index].iter().any(|(_, earlier)| conflict(earlier, later)));
                         }
 
-                        jobs.extend((!ids.is_empty()).then_some((held, ids)));
+                        if !ids.is_empty() {
+                            jobs.push((held, ids));
+                        }
                     }
                 }
             }
@@ -467,7 +502,9 @@ mod tests {
         assert_eq!(start(&mut queue), [busy]);
 
         let ids = [1, 2, 3, 4].map(|key| queue.push_keyed(footprint([key * PARTITIONS, key]), Some(0)));
-        (1..50).for_each(|key| _ = queue.push_keyed(footprint([key * PARTITIONS + 3]), Some(3)));
+        for key in 1..50 {
+            queue.push_keyed(footprint([key * PARTITIONS + 3]), Some(3));
+        }
         assert_eq!(start(&mut queue), [ids[0], ids[2]]);
         assert!(start(&mut queue).is_empty());
     }
@@ -479,7 +516,8 @@ mod tests {
         assert_eq!(start(&mut queue), [parked]);
 
         queue.unlock(PartitionSet::one(1));
-        let [_, other_key] = [1, 1 + PARTITIONS].map(|key| queue.push_keyed(footprint([key]), None));
+        queue.push_keyed(footprint([1]), None);
+        let other_key = queue.push_keyed(footprint([1 + PARTITIONS]), None);
         assert_eq!(start(&mut queue), [other_key]);
     }
 
@@ -490,8 +528,9 @@ mod tests {
         queue.entry(long).is_long = true;
         assert_eq!(start(&mut queue), [long]);
 
-        (0..500)
-            .for_each(|key| _ = queue.push_keyed(footprint([key * PARTITIONS, key * PARTITIONS + 3]), None));
+        for key in 0..500 {
+            queue.push_keyed(footprint([key * PARTITIONS, key * PARTITIONS + 3]), None);
+        }
         queue.push_exclusive(PartitionSet::all(PARTITIONS));
 
         let other = queue.push_keyed(footprint([1, 2]), None);

@@ -18,8 +18,11 @@ impl ParkedCall {
     /// Loads the rows into the cache, blocking on the disk. If that fails, the call repeats the read and
     /// reports the error.
     pub fn load(&mut self) {
-        let load = |DiskRead(disk, read)| disk.load(read.table, &read.key, read.times);
-        let _ = self.reads.drain(..).try_for_each(load);
+        for DiskRead(disk, read) in self.reads.drain(..) {
+            if disk.load(read.table, &read.key, read.times).is_err() {
+                break;
+            }
+        }
     }
 }
 

@@ -54,9 +54,11 @@ impl Replies {
     /// Records a failed call.
     #[cold]
     pub(crate) fn fail(&mut self, batch: &Batch, call: &Call, failure: Failure) {
-        let sink = batch.sink.clone();
-        let received_us = batch.received_us;
-        self.failed.push(Failed { sink, received_us, call: (call.handle, failure) });
+        self.failed.push(Failed {
+            sink: batch.sink.clone(),
+            received_us: batch.received_us,
+            call: (call.handle, failure),
+        });
     }
 
     pub(crate) fn failure_count(&self) -> usize {
@@ -70,7 +72,8 @@ impl Replies {
     /// Moves all replies of `other` to the end of these.
     pub(crate) fn append(&mut self, other: &mut Replies) {
         if self.is_empty() {
-            return std::mem::swap(self, other);
+            std::mem::swap(self, other);
+            return;
         }
 
         let offset = self.bytes.len();
@@ -180,8 +183,12 @@ impl ReplyBatcher {
         let address = Arc::as_ptr(sink).cast::<()>() as usize;
         let index = *self.group_indexes.entry(address).or_insert_with(|| {
             let arrivals = self.spare_arrivals.pop().unwrap_or_default();
-            let (sink, frames) = (sink.clone(), sink.buffer());
-            self.groups.push(ConnectionReplies { sink, frames, failed: Vec::new(), arrivals });
+            self.groups.push(ConnectionReplies {
+                sink: sink.clone(),
+                frames: sink.buffer(),
+                failed: Vec::new(),
+                arrivals,
+            });
             self.groups.len() - 1
         });
 
@@ -280,8 +287,12 @@ mod tests {
                 assert_eq!(responses, expected_responses);
 
                 for at in 0..3 {
-                    let counted: u32 = arrivals.iter().filter(|a| a.received_us == at).map(|a| a.calls).sum();
-                    assert_eq!(counted as usize, expected.iter().filter(|(_, _, t)| *t == at).count());
+                    let counted: u32 = arrivals
+                        .iter()
+                        .filter(|arrival| arrival.received_us == at)
+                        .map(|arrival| arrival.calls)
+                        .sum();
+                    assert_eq!(counted as usize, expected.iter().filter(|(.., time)| *time == at).count());
                 }
             }
         }

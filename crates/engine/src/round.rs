@@ -110,6 +110,7 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
         let partition = rest.get_u16_le();
         let flag = rest.get_u8();
         let length = rest.get_u32_le() as usize;
+
         let first = parts.last().map_or(0, |last| last.partition + 1);
         if !(first..partitions).contains(&partition) || flag > 1 || length > rest.len() {
             return Err(RoundError::Malformed);
@@ -118,6 +119,7 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
         parts.push(Part { partition, needs_digest: flag == 1, block: bytes.slice_ref(&rest[..length]) });
         rest.advance(length);
     }
+
     if rest.is_empty() { Ok(parts) } else { Err(RoundError::Malformed) }
 }
 

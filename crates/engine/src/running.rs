@@ -62,6 +62,7 @@ impl CallTracker {
     /// Records the start of a call and returns its number.
     #[inline]
     pub fn begin(&self, partition: Option<PartitionId>, procedure: ProcedureId) -> u64 {
+        // Skip 0 on wraparound, because a packed value of 0 means idle.
         let number = self.last.load(Ordering::Relaxed).wrapping_add(1).max(1);
         self.last.store(number, Ordering::Relaxed);
         let target = u64::from(partition.unwrap_or(ALL)) << 16 | u64::from(procedure);

@@ -44,7 +44,8 @@ impl Submission {
                     footprint.partitions.contains(id).then_some((index, (footprint, Some(id))))
                 }
                 Target::All => {
-                    let home = registered.policy.as_ref().and_then(|it| it.partition_of(ring, parameters));
+                    let home =
+                        registered.policy.as_ref().and_then(|policy| policy.partition_of(ring, parameters));
                     Some((index, (footprint, home)))
                 }
             }

@@ -35,10 +35,14 @@ impl Engine {
         submission.leader_epoch = self.leader_epoch;
         let address = address(&submission.batch);
         let mut connection = self.connections.remove(&address).unwrap_or_default();
+
+        // A new batch must not overtake those that wait for their phase.
         if !connection.waiting.is_empty() || !self.queue_phase(&mut connection, &mut submission) {
             self.queued_bytes += waiting_bytes(&submission);
             connection.waiting.push_back(submission);
         }
+
+        debug_assert!(connection.references > 0 || connection.waiting.is_empty(), "calls would be lost");
         if connection.references > 0 {
             self.connections.insert(address, connection);
         }

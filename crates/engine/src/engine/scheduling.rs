@@ -48,7 +48,11 @@ impl Visit {
     /// Creates an ordered visit of one partition.
     pub fn once(partition: u16, visitor: impl FnOnce(&mut Partition) + Send + 'static) -> Visit {
         let mut visitor = Some(visitor);
-        Visit::new(PartitionSet::one(partition), move |it| visitor.take().map_or((), |visitor| visitor(it)))
+        Visit::new(PartitionSet::one(partition), move |partition| {
+            if let Some(visitor) = visitor.take() {
+                visitor(partition);
+            }
+        })
     }
 }
 
@@ -64,14 +68,15 @@ impl Engine {
         // The partitions whose `Slot::tail` is valid.
         let mut cached = PartitionSet::EMPTY;
         for (index, call) in batch.calls.iter().enumerate().skip(submission.next) {
-            let phase = footprints.front().filter(|(keyed, _)| *keyed == index).map(|_| call.procedure);
+            let is_keyed = footprints.front().is_some_and(|(keyed, _)| *keyed == index);
+            let phase = is_keyed.then_some(call.procedure);
             if phase != connection.phase && connection.references > 0 {
                 submission.next = index;
                 return false;
             }
 
             connection.phase = phase;
-            let footprint = phase.and_then(|_| footprints.pop_front()).map(|(_, footprint)| footprint);
+            let footprint = if is_keyed { footprints.pop_front().map(|(_, keys)| keys) } else { None };
             let (partitions, slot) = match (&footprint, call.target) {
                 (Some((footprint, _)), _) => (footprint.partitions, None),
                 (None, Target::All) => (self.all_partitions(), None),
@@ -94,15 +99,20 @@ impl Engine {
                 continue;
             }
 
-            let tail = slot.filter(|_| cached.intersects(partitions)).and_then(|slot| self.slots[slot].tail);
+            let tail = match slot {
+                Some(slot) if cached.intersects(partitions) => self.slots[slot].tail,
+                _ => None,
+            };
             let id = tail.unwrap_or_else(|| self.entry_for(partitions, footprint, epoch));
             let is_full = self.add_call(connection, id, batch, index, needs_executor);
-            match slot.filter(|_| !is_full) {
-                Some(slot) => {
+
+            // After a full, keyed or multi-partition entry, later calls must not join an older tail.
+            match slot {
+                Some(slot) if !is_full => {
                     self.slots[slot].tail = Some(id);
                     cached = cached.union(partitions);
                 }
-                None => cached = cached.difference(partitions),
+                _ => cached = cached.difference(partitions),
             }
         }
 
@@ -146,7 +156,6 @@ impl Engine {
         };
         let tail = self.queue.tail(partitions).filter(|id| has_space(&self.queue.entry(*id).work));
         let id = tail.unwrap_or_else(|| self.queue.push_exclusive(partitions));
-
         self.queue.entry(id).work.leader_epoch = epoch;
         id
     }
@@ -170,12 +179,13 @@ impl Engine {
         }
 
         work.calls.push((work.batches.len() as u32 - 1, index as u32));
+
         let weight = 1 + call.parameters.len() / limits::BYTES_PER_WEIGHT;
         let bytes = queued_bytes(call);
-        work.weight = work.weight + weight;
-        work.bytes = work.bytes + bytes;
-        self.waiting_weight = self.waiting_weight + weight;
-        self.queued_bytes = self.queued_bytes + bytes;
+        work.weight += weight;
+        work.bytes += bytes;
+        self.waiting_weight += weight;
+        self.queued_bytes += bytes;
 
         work.weight >= limits::JOB_CALLS_MAX
     }
@@ -235,13 +245,16 @@ impl Engine {
     /// Moves runnable work and its partitions into an empty job. Returns `false` if there is none. Otherwise,
     /// run the job and pass it to [`Engine::finish`].
     pub fn assign(&mut self, job: &mut Job, is_executor: bool) -> bool {
+        debug_assert!(job.assignments.is_empty(), "the previous job was not finished");
+
         // Later writes must not join the round that a read snapshot ends with.
         if !self.pipeline.open_captures.is_empty() {
             return false;
         }
 
         let can_run = |entry: &Entry<Work>| is_executor || !entry.work.needs_executor;
-        let can_share = |it: &Entry<Work>| !it.is_long && !it.work.is_keyed && it.work.visitor.is_none();
+        let can_share =
+            |entry: &Entry<Work>| !entry.is_long && !entry.work.is_keyed && entry.work.visitor.is_none();
         let mut next = self.queue.find(can_run);
         let mut weight = 0;
 
@@ -252,7 +265,9 @@ impl Engine {
             if entry.is_long {
                 job.suspended = Some(std::mem::replace(&mut job.running, Arc::new(CallTracker::isolated())));
             } else if can_share(entry) && weight < JOB_WEIGHT_MIN {
-                next = self.queue.find(|it| can_run(it) && can_share(it) && it.work.weight < JOB_WEIGHT_MIN);
+                next = self
+                    .queue
+                    .find(|other| can_run(other) && can_share(other) && other.work.weight < JOB_WEIGHT_MIN);
             }
         }
 
@@ -282,6 +297,7 @@ impl Engine {
         let held = take(&mut job.held);
         let is_current = job.leader_epoch == self.leader_epoch;
         self.tiered = self.tiered.difference(held);
+
         for id in held.iter() {
             let mut partition = job.partitions[usize::from(id)].take().expect("the job holds the partition");
             if is_current {
@@ -293,6 +309,7 @@ impl Engine {
             }
 
             let slot = &mut self.slots[usize::from(id)];
+            debug_assert!(slot.partition.is_none(), "partition {id} was not lent out");
             slot.partition = Some(partition);
             slot.delayed_bytes = 0;
         }
@@ -311,15 +328,15 @@ impl Engine {
         }
 
         self.queue.unlock(held);
-        assert_eq!(job.assignments.len(), job.progress.len(), "the job has not run");
 
+        assert_eq!(job.assignments.len(), job.progress.len(), "the job has not run");
         for (assignment, (done, restart)) in job.assignments.drain(..).zip(job.progress.drain(..)) {
             let Assignment { id, mut work, .. } = assignment;
             work.done += done;
             if work.done == work.calls.len() {
-                self.remove(id, work)
+                self.remove(id, work);
             } else {
-                self.requeue(id, work, restart)
+                self.requeue(id, work, restart);
             }
         }
     }
@@ -339,6 +356,8 @@ impl Engine {
     }
 
     fn requeue(&mut self, id: EntryId, work: Work, restart: Option<Restart>) {
+        debug_assert!(work.done < work.calls.len(), "finished work was requeued");
+
         self.waiting_weight += work.weight;
         let all = self.all_partitions();
         let entry = self.queue.entry(id);
@@ -350,7 +369,8 @@ impl Engine {
             Some(Restart::After(reads)) => {
                 work.was_parked = true;
                 self.counters.parked += 1;
-                return self.parked.push(ParkedCall { id, reads });
+                self.parked.push(ParkedCall { id, reads });
+                return;
             }
             Some(Restart::With(partitions)) => {
                 work.restarts += 1;

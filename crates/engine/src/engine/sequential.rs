@@ -97,7 +97,9 @@ impl Engine {
         for id in self.all_partitions().iter() {
             let registry = self.registry.clone();
             let retention = retention.clone();
-            let expire = Visit::once(id, move |it| it.expire(&registry.get(), now_us, by_age, &retention));
+            let expire = Visit::once(id, move |partition| {
+                partition.expire(&registry.get(), now_us, by_age, &retention)
+            });
             self.visit(Visit { is_ordered: false, ..expire });
         }
         self.run_queued(now_us);

@@ -67,8 +67,12 @@ impl DiskExpiry {
         if self.passes.is_empty() {
             let lags = search.retention.map_or(Some((vec![0], None)), DecisionRetention::lags_us);
             let (usual, shortest) = lags.unwrap_or_default();
-            let pass = |is_slow| move |lag_us| Pass { lag_us, is_slow, ..Pass::default() };
-            self.passes.extend(usual.into_iter().map(pass(false)).chain(shortest.map(pass(true))));
+            for lag_us in usual {
+                self.passes.push(Pass { lag_us, ..Pass::default() });
+            }
+            if let Some(lag_us) = shortest {
+                self.passes.push(Pass { lag_us, is_slow: true, ..Pass::default() });
+            }
         }
 
         let mut expired = Vec::new();
@@ -92,7 +96,8 @@ impl Pass {
         let has_live_rows = !rows.is_empty();
 
         rows.retain(|row| {
-            let expiry_us = retention.map_or(i64::MIN, |it| it.earliest_expiry_us(row.as_ref(), cutoff));
+            let expiry_us =
+                retention.map_or(i64::MIN, |retention| retention.earliest_expiry_us(row.as_ref(), cutoff));
             if expiry_us >= cutoff {
                 let first = || Skipped { cursor: start.clone(), expiry_us, revisit_us: cutoff };
                 let skipped = self.skipped.get_or_insert_with(first);
@@ -102,12 +107,19 @@ impl Pass {
 
             expiry_us < cutoff
         });
-        self.catch_up_rows = if has_more && !(self.is_slow && has_live_rows && rows.is_empty()) {
+
+        let found_nothing = has_live_rows && rows.is_empty();
+        self.catch_up_rows = if has_more && !(self.is_slow && found_nothing) {
             (step + step / 8).min(8 * STEP_ROWS)
         } else {
             0
         };
-        if let Some(due) = self.skipped.take_if(|it| !has_more && it.expiry_us.max(it.revisit_us) < cutoff) {
+
+        // Return to the skipped rows only after the pass has caught up.
+        if !has_more
+            && let Some(due) =
+                self.skipped.take_if(|skipped| skipped.expiry_us.max(skipped.revisit_us) < cutoff)
+        {
             self.cursor = due.cursor;
             self.catch_up_rows = STEP_ROWS;
         }

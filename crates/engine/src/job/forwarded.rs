@@ -23,6 +23,7 @@ impl Job {
         let failures_before = self.replies.failure_count();
         let bytes_before = self.round_bytes;
         let outcome = self.run_sampled(request)?;
+
         let has_written = self.round_bytes != bytes_before;
         if !has_written && (registered.procedure.read_only || forwarded.write_failure.is_none()) {
             return Ok(outcome);
@@ -30,7 +31,8 @@ impl Job {
 
         let mut reply = &self.replies.bytes[reply_start..];
         let mut failure_frame = Vec::new();
-        if let Some((failed, write)) = self.replies.failure(failures_before).zip(forwarded.write_failure)
+        if let Some(failed) = self.replies.failure(failures_before)
+            && let Some(write) = forwarded.write_failure
             && !matches!(
                 failed.1.kind,
                 FailureKind::Interrupted | FailureKind::Unavailable | FailureKind::NoSpace
@@ -45,6 +47,7 @@ impl Job {
             let start = self.receipts.len();
             Receipt { request: id, step, reply }.write(&mut self.receipts);
             self.round_bytes += self.receipts.len() - start;
+            // The receipt reaches the log only if the round has a block.
             if !has_written {
                 self.partition(request.home()).record_transaction();
             }

@@ -33,12 +33,15 @@ impl Job {
         let is_multi = call.target == Target::All;
         let owners = if is_multi { &scope.ids[..] } else { &home[..] };
         let share_of = |partition| if is_multi { usize::from(partition) } else { 0 };
+
         let mut shares: Vec<_> = owners.iter().map(|id| self.partition(*id).admit(&header, now_us)).collect();
         let find = |wanted| shares.iter().copied().find(|(admission, _)| *admission == wanted);
         if let Some(rejection) = find(Admission::Fenced).or(find(Admission::OutOfOrder)) {
             write_reply(&mut self.replies.bytes, call, rejection);
             return Ok(());
         }
+
+        // Duplicates store nothing, so they are acknowledged even during a shortage.
         if batch.shortage.is_some() && find(Admission::New).is_some() {
             return Err(Abort::Write(WriteError::NoSpace).into());
         }
@@ -53,7 +56,9 @@ impl Job {
 
         for record in records {
             prefetcher.advance(&self.partitions[..]);
-            letters[share_of(record.partition)].extend(self.run_record(request, record, &mut narrow)?);
+            if let Some(letter) = self.run_record(request, record, &mut narrow)? {
+                letters[share_of(record.partition)].push(letter);
+            }
         }
 
         check_effect_bytes(self.effect_bytes(scope))?;
@@ -93,8 +98,11 @@ impl Job {
             attempt = Some(self.try_record(&Request { scope: narrow, ..*request }, parameters));
         }
 
-        let attempt = attempt.filter(|result| !matches!(result, Err(Rollback::Restart(Restart::With(_)))));
-        let (letter, outcome) = match attempt.unwrap_or_else(|| self.try_record(request, parameters)) {
+        let result = match attempt {
+            None | Some(Err(Rollback::Restart(Restart::With(_)))) => self.try_record(request, parameters),
+            Some(result) => result,
+        };
+        let (letter, outcome) = match result {
             Ok(decision) => (None, CallOutcome::Committed(decision)),
             // The record is not at fault.
             Err(error @ (Rollback::Restart(_) | Rollback::Abort(Abort::Unavailable(_)))) => {

@@ -44,7 +44,7 @@ impl Job {
     #[inline]
     pub(super) fn run_transaction(&mut self, request: &Request<'_>) -> Result<CallOutcome, Restart> {
         let Request { registered, batch, call, scope, .. } = *request;
-        let key = batch.idempotency_key(call).filter(|_| !registered.procedure.read_only);
+        let key = if registered.procedure.read_only { None } else { batch.idempotency_key(call) };
         let session = key.map(|key| (self.session_partition(request), key));
         if let Some((home, key)) = session
             && let Some(outcome) = self.deduplicate(request, home, key)?
@@ -97,10 +97,12 @@ impl Job {
         // Save the catalog, because the error may refer to a table that the rollback removes.
         let catalog = self.partition(request.home()).store().catalog().clone();
         self.roll_back(request.scope, 0);
+
         let mut failure = match rollback {
             Rollback::Abort(abort) => Failure::from_abort(abort, &catalog),
             Rollback::Restart(restart) => return Err(restart),
         };
+
         if let (FailureKind::NoSpace, Some(shortage)) = (failure.kind, &request.batch.shortage) {
             failure = Failure::no_space(shortage);
         }
@@ -120,6 +122,8 @@ impl Job {
 
     /// Rolls back to the savepoints that start at index `first`.
     pub(super) fn roll_back(&mut self, scope: &Scope, first: usize) {
+        debug_assert_eq!(self.savepoints.len(), first + scope.ids.len(), "unbalanced savepoints");
+
         for (index, &id) in (first..).zip(&scope.ids) {
             let savepoint = self.savepoints[index];
             self.partition(id).store_mut().rollback_to(savepoint);
@@ -155,7 +159,6 @@ impl Job {
         let (tables, text, decision) = self.execute(request, parameters)?;
         let bytes = &mut self.replies.bytes;
         let handle = request.call.handle;
-
         match text {
             None => response::end_success(bytes, start, handle, tables),
             Some(text) => response::end_success_with_text(bytes, start, handle, tables, &text),
@@ -171,7 +174,9 @@ impl Job {
                 .map_err(|error| Abort::Statement(error.to_string()))?;
         }
 
-        if let Some((home, key)) = session.filter(|_| !PlantedBug::DuplicateExecution.is_planted()) {
+        if let Some((home, key)) = session
+            && !PlantedBug::DuplicateExecution.is_planted()
+        {
             let home = self.partitions[usize::from(home)].as_mut().expect("the partition is in scope");
             let procedure = request.registered.procedure.name.as_str();
             let rows_max = home.sessions_max;
@@ -189,7 +194,9 @@ impl Job {
     #[inline]
     fn next_timestamp_us(&mut self, scope: &Scope, now_us: i64) -> i64 {
         let time_us = scope.ids.iter().fold(now_us, |time_us, id| self.partition(*id).earliest_us(time_us));
-        scope.ids.iter().for_each(|id| _ = self.partition(*id).next_timestamp_us(time_us));
+        for &id in &scope.ids {
+            self.partition(id).next_timestamp_us(time_us);
+        }
         time_us
     }
 
@@ -239,24 +246,26 @@ impl Job {
             (Code::Multi(code), Target::All) => {
                 let mut stores = stores(&mut self.partitions, scope);
                 let write_scope = if is_all { WriteScope::All } else { WriteScope::One };
-                for store in stores.iter_mut() {
+                for store in &mut stores {
                     guard(store, write_scope);
                 }
 
                 let mut tx = MultiTx::new(stores, &self.ring, &registered.tables, time_us, time_us as u64)
                     .holding(scope.set)
                     .interrupted_by(&running.interrupt, running.begin(None, registered.id));
-                (catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results))), tx.decision())
+                let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
+                (outcome, tx.decision())
             }
             _ => unreachable!("the router derives a call's target from its procedure"),
         };
 
         running.finish();
         let tables = results.tables();
-        let mut violation = None;
-        let mut has_copy_changes = false;
         let text = results.app_status_text;
 
+        // Remove the guards before any early return, or they would apply to later work.
+        let mut violation = None;
+        let mut has_copy_changes = false;
         for &id in &scope.ids {
             let store = self.partition(id).store_mut();
             violation = violation.or(store.unguard());
@@ -276,7 +285,10 @@ impl Job {
             _ => outcome.map_err(|panic| self.rollback_from_panic(request, &*panic))??,
         }
 
-        violation.map_or(Ok(()), |error| Err(Abort::Write(error)))?;
+        // A violation fails the call even if the procedure ignored the error.
+        if let Some(error) = violation {
+            return Err(Abort::Write(error).into());
+        }
         if has_copy_changes {
             self.deliver_copies(request)?;
         }
@@ -319,7 +331,8 @@ impl Job {
         } else if self.running.is_isolated() {
             Abort::Interrupted(self.running.reason()).into()
         } else {
-            for short in self.short_procedures.iter() {
+            // The call ran too long on a shared executor. Later calls start on a thread of their own.
+            if let Some(short) = &self.short_procedures {
                 short.record(request.call.procedure, false);
             }
             Rollback::Restart(Restart::Long)
@@ -370,10 +383,14 @@ impl Job {
 
 /// Returns the stores of the partitions in scope, in ascending order.
 fn stores<'a>(partitions: &'a mut [Option<Box<Partition>>], scope: &Scope) -> Vec<&'a mut Store> {
+    debug_assert!(scope.ids.is_sorted(), "the scope is out of order");
+
+    // A single pass lets the borrow checker see that the stores are distinct.
     let mut slots = partitions.iter_mut();
     let mut next = 0;
     let store = |&id: &PartitionId| {
-        let slot = slots.nth(usize::from(id - std::mem::replace(&mut next, id + 1)));
+        let slot = slots.nth(usize::from(id - next));
+        next = id + 1;
         slot.and_then(Option::as_mut).expect("the job holds the partition").store_mut()
     };
     scope.ids.iter().map(store).collect()

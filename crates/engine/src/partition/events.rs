@@ -31,9 +31,12 @@ impl Partition {
     /// Moves the effects of the recorded transactions to `block`. Returns the high watermarks to publish when
     /// it commits.
     pub(crate) fn drain_into(&mut self, block: &mut OpenBlock) -> WatermarkAdvance {
+        debug_assert!(self.has_transactions(), "there is nothing to drain");
+
         if block.transactions == 0 {
             block.fingerprint = self.block_fingerprint;
         }
+        // Move a large buffer instead of copying it.
         if block.effects.is_empty() && self.store.effect_bytes() > limits::ROUND_CUT_BYTES {
             block.effects = self.store.take_effects();
         }
@@ -56,13 +59,14 @@ impl Partition {
         committed: Position,
         leader_epoch: Option<LeaderEpoch>,
     ) {
-        self.events.0.append(events);
-        self.events.1 = committed;
+        self.events.append(events);
+        self.events_end = committed;
         self.is_serving = leader_epoch.is_some();
     }
 
     pub(crate) fn catch_up(&mut self) -> Result<(), FatalError> {
-        let (mut events, committed) = take(&mut self.events);
+        let mut events = take(&mut self.events);
+        let committed = take(&mut self.events_end);
         for event in events.drain(..) {
             match event {
                 PartitionEvent::Release(end) => {
@@ -74,7 +78,9 @@ impl Partition {
                 PartitionEvent::Apply(position, _) if position.index <= self.applied.index => {}
                 PartitionEvent::Apply(position, part) => {
                     self.apply(position, Some(&part.block))?;
-                    if let Some(publish) = self.digest_publisher.as_ref().filter(|_| part.needs_digest) {
+                    if part.needs_digest
+                        && let Some(publish) = &self.digest_publisher
+                    {
                         publish(self.read_snapshot());
                     }
                 }
@@ -82,7 +88,8 @@ impl Partition {
             }
         }
 
-        self.events.0 = events;
+        self.events = events;
+        // Entries without a block for this partition advance its position too.
         self.applied = later(self.applied, committed);
         Ok(())
     }
@@ -93,7 +100,7 @@ impl Partition {
             self.store.rollback_to(self.committed);
             self.begin_block();
             self.unpublished_logs.clear();
-            for watermarks in self.watermarks.iter_mut() {
+            if let Some(watermarks) = &mut self.watermarks {
                 watermarks.roll_back();
             }
         }
@@ -119,10 +126,12 @@ impl Partition {
         assert!(!self.has_uncommitted_writes(), "cannot apply a block over uncommitted writes");
         self.applied = position;
         let Some(block) = block else { return Ok(()) };
+
         let partition = self.id;
         let index = position.index;
         let Block { catalog, timestamp_us, effects, .. } =
             block::decode(block).map_err(|error| FatalError::Block { partition, index, error })?;
+
         let expected = self.store.fingerprint();
         if catalog != expected {
             return Err(FatalError::Catalog { partition, index, found: catalog, expected });
@@ -131,6 +140,7 @@ impl Partition {
         DiskError::catch(|| self.store.apply(&effects))
             .map_err(|error| FatalError::Disk { partition, index, error })?
             .map_err(|error| FatalError::Effects { partition, index, error })?;
+
         self.last_timestamp_us = self.last_timestamp_us.max(timestamp_us);
         self.committed = self.store.mark();
         self.drained = self.store.mark();
@@ -138,11 +148,12 @@ impl Partition {
         // Drop the tables that a schema change replaced, because only the leader collects them later.
         drop(self.store.take_replaced());
         self.begin_block();
+
         let advance = self.take_watermark_advance();
-        if !PlantedBug::UnpublishedHighWatermark.is_planted() {
-            for watermarks in self.watermarks.iter() {
-                watermarks.publish(&advance);
-            }
+        if !PlantedBug::UnpublishedHighWatermark.is_planted()
+            && let Some(watermarks) = &self.watermarks
+        {
+            watermarks.publish(&advance);
         }
 
         Ok(())
@@ -158,13 +169,10 @@ impl Partition {
             return;
         }
 
-        let watermarks = self.watermarks.take();
-        let digest_publisher = self.digest_publisher.take();
-        let sessions_max = self.sessions_max;
         *self = Partition {
-            watermarks,
-            digest_publisher,
-            sessions_max,
+            watermarks: self.watermarks.take(),
+            digest_publisher: self.digest_publisher.take(),
+            sessions_max: self.sessions_max,
             is_serving: self.is_serving,
             ..Partition::new(self.id, state)
         };
@@ -205,7 +213,9 @@ impl Partition {
 
     /// Makes all replicas compare digests of the current rows. Does nothing on a follower.
     pub fn request_digest(&mut self) {
-        if let Some(publish) = self.digest_publisher.clone().filter(|_| self.is_serving) {
+        if self.is_serving
+            && let Some(publish) = self.digest_publisher.clone()
+        {
             self.record_transaction();
             self.needs_digest = true;
             self.freeze(Freshness::Local, publish);

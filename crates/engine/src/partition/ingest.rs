@@ -50,7 +50,10 @@ impl<'a> DeadLetter<'a> {
         let failure = Failure::from_abort(abort, catalog);
         // For a policy, name the event field. Its producers are not aware of procedure parameters or VoltDB
         // error formats.
-        let kafka = registered.policy.as_ref().and_then(|it| Some((&it.event, it.trigger.kafka.as_ref()?)));
+        let kafka = registered
+            .policy
+            .as_ref()
+            .and_then(|policy| Some((&policy.event, policy.trigger.kafka.as_ref()?)));
         let reason = match (kafka, &failure.parameter) {
             (Some((event, kafka)), Some(invalid)) => {
                 format!("{}: {}", event.path_of(&kafka.inputs, &invalid.name), failure.text)
@@ -99,6 +102,7 @@ impl Partition {
         let log = (header.topic, header.part);
         let mut tx = Tx::new(&mut self.store, &FIRST_TABLES, timestamp_us, 0);
         let mut base_offset = NO_OFFSET;
+
         if header.home == self.id {
             base_offset = logs::advance(&mut tx, log, header.count, 0)?;
             logs::discard_records(&mut tx, log)?;
@@ -106,6 +110,7 @@ impl Partition {
         if let Some(batch) = producer_batch(header) {
             producers::record(&mut tx, &batch, base_offset)?;
         }
+
         if let Some(dead_letters) = header.dead_letters {
             write_dead_letters(&mut tx, header, (dead_letters, i32::from(self.id)), letters)?;
         }
@@ -144,8 +149,8 @@ fn write_dead_letters(
         if writer.bytes() >= DEAD_LETTER_BATCH_BYTES || number + 1 == letters.len() {
             let full = std::mem::take(&mut writer);
             let count = full.count();
-            let batch = full.finish(Compression::None, None);
-            let batch = batch.map_err(|error| Abort::Internal(error.to_string()))?;
+            let batch =
+                full.finish(Compression::None, None).map_err(|error| Abort::Internal(error.to_string()))?;
             logs::append(tx, log, count, max_time_ms.saturating_mul(1000), &batch)?;
             max_time_ms = i64::MIN;
         }

@@ -29,16 +29,19 @@ impl World {
             event = { table = 'e', time = 'at', id = 'id' }
             rule = [{ name = 'r', when = 'id % 2 == 0', action = 'REVIEW' }]";
         let files = vec![("p.toml".into(), policy.into()), ("schema.sql".into(), schema.into())];
+
         let registry = Registry::new().pack(&PackDef { name: "p".into(), files }).unwrap();
         let mut database = Database::new(registry.bind(registry.catalog().clone()));
 
         for id in 0..EVENTS as i64 {
-            let [at, due] = [0, id % 21 - 10].map(|days| Value::Timestamp(database.now_us + days * DAY_US));
+            let at = Value::Timestamp(database.now_us);
+            let due = Value::Timestamp(database.now_us + (id % 21 - 10) * DAY_US);
             database.call("p", (1, at, id, due)).unwrap();
         }
 
         let ddl = format!("ALTER TABLE e ALTER USING TTL {days} DAYS ON COLUMN due");
         database.change(SchemaChange::by_ddl(database.registry(), &ddl, database.now_us).unwrap().0);
+
         let catalog = database.catalog();
         let snapshots = database.read_snapshots();
         let tables = ["E", "TOLLGATE_DECISIONS", "TOLLGATE_REVIEWS"].map(|name| catalog.find(name).unwrap());
