@@ -31,7 +31,9 @@ impl ChangeControl {
     /// Rejects new DDL and rules during a rolling upgrade, because an older member might not parse them.
     /// A rollback does not need this check.
     pub fn require_upgrade_complete(&self) -> Result<(), SchemaRejection> {
-        let upgrade = self.cluster.as_ref().and_then(|cluster| cluster.unfinished_upgrade());
-        upgrade.map(SchemaRejection::Upgrade).map_or(Ok(()), Err)
+        match self.cluster.as_ref().and_then(|cluster| cluster.unfinished_upgrade()) {
+            Some(upgrade) => Err(SchemaRejection::Upgrade(upgrade)),
+            None => Ok(()),
+        }
     }
 }

@@ -65,6 +65,7 @@ impl Request {
         let registry = router.registry();
         let mut steps = FxHashMap::default();
         let arrivals = [Arrival::one(batch.received_us)];
+
         for call in std::mem::take(&mut batch.calls) {
             let procedure = &registry.get(call.procedure).procedure;
             // A handler derives its system calls from the current data, which an earlier attempt may have
@@ -92,10 +93,11 @@ impl Request {
         }
 
         let id = self.id;
-        let channel = self.channel.clone();
-        let write_failure = self.write_failure;
-        let forwarded =
-            Forwarded { channel, identify: Box::new(move |handle| (id, steps[&handle])), write_failure };
+        let forwarded = Forwarded {
+            channel: self.channel.clone(),
+            identify: Box::new(move |handle| (id, steps[&handle])),
+            write_failure: self.write_failure,
+        };
         batch.sink = Arc::new(Sink { inner: batch.sink.clone(), forwarded });
     }
 }

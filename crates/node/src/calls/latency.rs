@@ -30,10 +30,7 @@ const LATENCY_MAX_US: u64 = 60_000_000;
 
 impl Latency {
     pub fn new(now_ms: i64) -> Latency {
-        let histogram = || {
-            let histogram = Histogram::new_with_bounds(1, LATENCY_MAX_US, 3);
-            histogram.expect("the histogram bounds are valid")
-        };
+        let histogram = || Histogram::new_with_bounds(1, LATENCY_MAX_US, 3).expect("the bounds are valid");
 
         Latency(Mutex::new(Inner {
             total: histogram(),
@@ -47,13 +44,13 @@ impl Latency {
     /// Records the latency of calls that complete at `now_us`, which must come from the same clock as
     /// `arrivals`.
     pub fn record(&self, arrivals: &[Arrival], now_us: u64) {
-        let inner = &mut *self.0.lock();
+        let mut inner = self.0.lock();
         for arrival in arrivals {
-            let us = now_us.saturating_sub(arrival.received_us).clamp(1, LATENCY_MAX_US);
+            let latency_us = now_us.saturating_sub(arrival.received_us).clamp(1, LATENCY_MAX_US);
             let calls = u64::from(arrival.calls);
-            inner.total.saturating_record_n(us, calls);
-            inner.current.saturating_record_n(us, calls);
-            inner.sum_us += us * calls;
+            inner.total.saturating_record_n(latency_us, calls);
+            inner.current.saturating_record_n(latency_us, calls);
+            inner.sum_us += latency_us * calls;
         }
     }
 

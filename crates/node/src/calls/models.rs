@@ -49,6 +49,7 @@ pub async fn load(router: &CallRouter, pack: &PackDef) -> Result<ModelSet, Schem
         return Ok(models);
     }
 
+    // Another request may load the files while this one waits for the lock.
     let mut recent = RECENT.lock().await;
     let hashes = Vec::from_iter(models.unloaded().map(|file| file.hash.clone()));
     if !hashes.is_empty() {
@@ -62,7 +63,9 @@ pub async fn load(router: &CallRouter, pack: &PackDef) -> Result<ModelSet, Schem
 
         // The thread owns the lock, because it continues if the request is canceled.
         recent = run_in_background(move || {
-            models.unloaded().filter(|file| file.hash == hash).for_each(|file| file.load(&bytes));
+            for file in models.unloaded().filter(|file| file.hash == hash) {
+                file.load(&bytes);
+            }
             recent
         })
         .await?;
@@ -78,12 +81,14 @@ pub async fn begin_upload(router: &CallRouter, call: ModelBegin) -> Result<Store
         remove(router, &model).await?;
         model = call_on_executor(router, Some(0), call).await?;
     }
+
     verify_if_complete(router, model).await
 }
 
 /// Stores a chunk, and verifies the file if it was the last one.
 pub async fn upload_chunk(router: &CallRouter, call: ModelAppend) -> Result<StoredModel, SchemaRejection> {
-    verify_if_complete(router, call_on_executor(router, Some(0), call).await?).await
+    let model = call_on_executor(router, Some(0), call).await?;
+    verify_if_complete(router, model).await
 }
 
 async fn verify_if_complete(router: &CallRouter, model: StoredModel) -> Result<StoredModel, SchemaRejection> {
@@ -93,7 +98,12 @@ async fn verify_if_complete(router: &CallRouter, model: StoredModel) -> Result<S
 
     let lock = RECENT.lock().await;
     let bytes = read(router, &model.sha256).await?;
-    let sha256 = run_in_background(move || (model_store::hash(&bytes), lock).0).await?;
+    let sha256 = run_in_background(move || {
+        let _lock = lock;
+        model_store::hash(&bytes)
+    })
+    .await?;
+
     if sha256 != model.sha256 {
         remove(router, &model).await?;
         let reason = format!(
@@ -123,6 +133,7 @@ pub async fn remove(router: &CallRouter, model: &StoredModel) -> Result<(), Call
 /// Removes the files that are no longer needed at `now_us`, and frees the parsed models that are not in use.
 pub async fn remove_expired(router: &CallRouter, now_us: i64) -> Result<(), CallError> {
     RECENT.lock().await.clear();
+
     let mut oldest = Vec::new();
     for partition in 0..router.ring().partitions() {
         oldest.extend(call_on_executor(router, Some(partition), OldestDecision {}).await?);

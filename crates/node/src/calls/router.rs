@@ -167,6 +167,7 @@ impl CallRouter {
         if self.is_paused() && !self.registry.get().get(id).procedure.read_only {
             return Err(AdmissionError::WritesRefused("paused by an operator".to_string()));
         }
+
         Ok(id)
     }
 
@@ -185,6 +186,7 @@ impl CallRouter {
 
     /// Pauses or resumes writes on behalf of an operator. This is independent of `refuse_writes`.
     pub fn pause(&self, pause: bool) {
+        // The lock orders this update of `refusing` with the one in `refuse_writes`.
         let refused = self.writes_refused.write();
         self.paused.store(pause, Ordering::Relaxed);
         self.refusing.store(pause || refused.is_some(), Ordering::Relaxed);
@@ -279,6 +281,7 @@ impl CallRouter {
         {
             return Ok(Target::Partition(self.ring.partition_of_int(key)));
         }
+
         self.target_of_any(procedure, parameters, destination)
     }
 
@@ -295,7 +298,7 @@ impl CallRouter {
             Kind::Directed => {
                 let number =
                     destination.ok_or_else(|| AdmissionError::NeedsDestination(procedure.name.clone()))?;
-                let partition = u16::try_from(number).ok().filter(|&p| p < self.ring.partitions());
+                let partition = u16::try_from(number).ok().filter(|&id| id < self.ring.partitions());
                 partition.map(Target::Partition).ok_or(AdmissionError::NoSuchPartition(number))
             }
             Kind::Anywhere => {
@@ -322,7 +325,6 @@ impl CallRouter {
         let Some(raw) = reader.next_param()? else {
             return Err(ParameterError::count(&procedure.name, procedure.parameters.len(), reader.total()));
         };
-
         let raw =
             if raw == RawParam::Omitted { resolve_omitted(procedure, position, parameters)? } else { raw };
         partition_of(&self.ring, key.column_type, &raw)
@@ -347,6 +349,7 @@ impl CallRouter {
             }
         }
 
+        // The permit is returned when the batch leaves the mailbox.
         permit.forget();
         let mut calls = Submission::new(batch, &self.registry.get(), &self.ring, self.executors.is_tiered());
         calls.needs_executor |= run_on != RunOn::NetThread;
@@ -364,8 +367,8 @@ fn resolve_omitted<'a>(
 ) -> Result<RawParam<'a>, ParameterError> {
     let name = &procedure.routed_parameters()[omitted].name;
     let first = procedure.parameters.iter().position(|parameter| parameter.name == *name).unwrap_or(omitted);
-    let given = ParamReader::new(parameters)?.nth(first).transpose()?;
-    Ok(given.unwrap_or(RawParam::Omitted))
+    let value = ParamReader::new(parameters)?.nth(first).transpose()?;
+    Ok(value.unwrap_or(RawParam::Omitted))
 }
 
 const _: () = assert!(limits::EXECUTOR_BATCHES_MAX <= Semaphore::MAX_PERMITS);

@@ -218,6 +218,7 @@ impl SchemaChanges {
         let started = clock::now();
         let leader_epoch = self.replication.leadership().leader_epoch;
         let dependents: Vec<_> = self.dependents.lock().iter().filter_map(Weak::upgrade).collect();
+
         let planner = Planner {
             registry: self.router.registry(),
             router: self.router.clone(),
@@ -230,9 +231,9 @@ impl SchemaChanges {
         let plan = move || planner.plan(build_change).map(|plan| (plan, planner));
         let (Plan { mut change, next, is_prepared, warnings }, planner) = run_in_background(plan).await??;
         let registry = self.router.registry();
+
         let mut rows_left = 0;
         let hold = LongestHold::default();
-
         if change.needs_snapshots() {
             (rows_left, change) = self.catch_up(planner, change, &hold).await?;
         } else if is_prepared {
@@ -250,6 +251,7 @@ impl SchemaChanges {
         self.router.shared_registry().prepare(next);
         Self::run(SystemCalls::new(&self.router), &registry, hold.measure(change)).await?;
         self.changed.notify_waiters();
+
         tracing::info!(
             prepared_ms = (planned - started).as_millis() as u64,
             transaction_us = planned.elapsed().as_micros() as u64,
@@ -277,7 +279,7 @@ impl SchemaChanges {
         let outdated = self.previous_registry.lock().replace(registry);
         let registry = self.router.registry();
         run_in_background(move || {
-            for dependent in dependents.iter() {
+            for dependent in &dependents {
                 dependent.on_schema_change(&registry);
             }
             drop(outdated);
@@ -295,16 +297,20 @@ impl SchemaChanges {
         mut change: SchemaChange,
         hold: &LongestHold,
     ) -> Result<(usize, SchemaChange), SchemaRejection> {
+        // Copy from read snapshots first, and track individual writes only for the remainder.
         // Not throttled, because the backlog would grow during each pause.
         let rounds = move || planner.copy_in_rounds(&mut change, 1, &mut || ()).map(|_| (planner, change));
         let (planner, mut change) = run_in_background(rounds).await??;
+
         let follows = self.run_steps(hold, |partition| change.track_writes(partition)).await?;
         let follows_all = follows.iter().all(|result| result[0] == 1);
+
         let last_views = move || planner.copy_round(&mut change, &mut || ()).map(|rows| (rows, change));
         let (rows_by_views, change) = on_thread(last_views).await??;
         let rows_left = self.copy_pending_rows(&change, hold).await?;
 
-        Ok((rows_left + if follows_all { 0 } else { rows_by_views }, change))
+        let untracked_rows = if follows_all { 0 } else { rows_by_views };
+        Ok((rows_left + untracked_rows, change))
     }
 
     /// Copies the missing rows in short steps inside each partition. Returns the number of remaining rows.
@@ -327,20 +333,28 @@ impl SchemaChanges {
             };
 
             let results = self.run_steps(hold, step).await?;
-            let [written, unlisted]: [Vec<usize>; 2] =
-                [0, 1].map(|column| results.iter().map(|result| result[column] as usize).collect());
+            let written: Vec<usize> = results.iter().map(|result| result[0] as usize).collect();
+            let unlisted: Vec<usize> = results.iter().map(|result| result[1] as usize).collect();
             for (backlog, &left) in backlogs.iter_mut().zip(&written) {
                 backlog.after_step(left);
             }
 
-            let left = written.iter().chain(&unlisted).sum();
-            (fewest, stalled_steps) = if left < fewest { (left, 0) } else { (fewest, stalled_steps + 1) };
+            let left: usize = written.iter().chain(&unlisted).sum();
+            if left < fewest {
+                fewest = left;
+                stalled_steps = 0;
+            } else {
+                stalled_steps += 1;
+            }
             if left <= ROWS_PER_STEP || stalled_steps == STALLED_STEPS_MAX {
                 return Ok(left);
             }
 
             unlisted_steps.fill(ROWS_PER_STEP);
-            if let Some(next_partition) = unlisted.iter().position(|&rows| rows > 0).filter(|_| has_calls()) {
+
+            if let Some(next_partition) = unlisted.iter().position(|&rows| rows > 0)
+                && has_calls()
+            {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 unlisted_steps.fill(0);
                 unlisted_steps[next_partition] = row_budget(started.elapsed());
@@ -359,11 +373,10 @@ impl SchemaChanges {
         let registry = self.router.registry();
         let mut calls = SystemCalls::new(&self.router);
         let mut steps = Vec::new();
-
         for partition in 0..self.router.ring().partitions() {
             let ticket = registry.tasks().put(hold.measure(step(partition)));
-            steps
-                .push((calls.add(Some(partition), &RunTaskInPartition { number: ticket.number() })?, ticket));
+            let handle = calls.add(Some(partition), &RunTaskInPartition { number: ticket.number() })?;
+            steps.push((handle, ticket));
         }
 
         // Steps do not wait for the log, so running them back to back on the network thread would starve the
@@ -383,20 +396,18 @@ impl SchemaChanges {
         let before = Arc::default();
 
         // A node must be able to become leader even while it rejects writes.
-        Self::run(
-            SystemCalls::essential(&self.router),
-            &registry,
-            StartupTask {
-                registry: registry.clone(),
-                ring: self.router.shared_ring(),
-                given_us,
-                before: Arc::clone(&before),
-                models: ModelSet::default(),
-            },
-        )
-        .await?;
+        let calls = SystemCalls::essential(&self.router);
+        let task = StartupTask {
+            registry: registry.clone(),
+            ring: self.router.shared_ring(),
+            given_us,
+            before: Arc::clone(&before),
+            models: ModelSet::default(),
+        };
+        Self::run(calls, &registry, task).await?;
 
-        let (before, catalog) = (before.lock().clone(), self.router.registry().catalog().clone());
+        let before = before.lock().clone();
+        let catalog = self.router.registry().catalog().clone();
         let is_known = |name: &str| before.tables.is_empty() || before.find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_known(&table.name)) {
             tracing::info!("created {} {} from the startup schema", table.kind_word(), table.name);
@@ -406,9 +417,9 @@ impl SchemaChanges {
         for pack in catalog.packs.iter().filter(|pack| !before.packs.contains(pack)) {
             let ruleset = tollgate_rules::ruleset(pack);
             let previous = before.packs.iter().find(|known| known.name == pack.name);
-            tollgate_rules::rollback_warnings(&catalog, &pack.name)
-                .iter()
-                .for_each(|warning| tracing::warn!("{warning}"));
+            for warning in tollgate_rules::rollback_warnings(&catalog, &pack.name) {
+                tracing::warn!("{warning}");
+            }
 
             if let Some(previous) =
                 previous.map(tollgate_rules::ruleset).filter(|previous| *previous != ruleset)
@@ -423,12 +434,15 @@ impl SchemaChanges {
         if before.packs != catalog.packs {
             let previous = CompiledCatalog::from(before.clone()).policies();
             let now = self.router.registry();
-            change_warnings::find(&previous, now.policies())
-                .iter()
-                .for_each(|warning| tracing::warn!("{warning}"));
+            for warning in change_warnings::find(&previous, now.policies()) {
+                tracing::warn!("{warning}");
+            }
         }
 
-        ddl::change_warnings(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
+        for warning in ddl::change_warnings(&before, &catalog) {
+            tracing::warn!("{warning}");
+        }
+
         let is_declared = |name: &str| registry.declared().find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_declared(&table.name)) {
             let kind = table.kind_word();
@@ -504,7 +518,10 @@ struct Plan {
 
 /// Rejects work that adds tables or copies rows while the node is short of memory or disk space.
 fn require_space(router: &CallRouter) -> Result<(), CallError> {
-    router.shortage().map_or(Ok(()), |shortage| Err(CallError::Failed(Failure::no_space(&shortage))))
+    match router.shortage() {
+        Some(shortage) => Err(CallError::Failed(Failure::no_space(&shortage))),
+        None => Ok(()),
+    }
 }
 
 struct Planner {
@@ -520,10 +537,10 @@ impl Planner {
     fn plan(&self, build_change: ChangeBuilder) -> Result<Plan, SchemaRejection> {
         let (mut change, warnings) = build_change(&self.registry, clock::wall_us())?;
         let next = Arc::new(self.registry.bind(change.after().clone()));
-        self.dependents
-            .iter()
-            .try_for_each(|dependent| dependent.check(&next))
-            .map_err(|error| SchemaRejection::User(format!("{error:#}")))?;
+
+        for dependent in &self.dependents {
+            dependent.check(&next).map_err(|error| SchemaRejection::User(format!("{error:#}")))?;
+        }
         disk_tier::check_schema_change(&self.executors, &self.board, next.catalog())
             .map_err(|error| SchemaRejection::User(error.to_string()))?;
 
@@ -571,8 +588,7 @@ impl Planner {
         change: &mut SchemaChange,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, SchemaRejection> {
-        (0..self.partitions)
-            .try_fold(0, |rows, partition| Ok(rows + self.copy_partition(partition, change, pause)?))
+        (0..self.partitions).map(|partition| self.copy_partition(partition, change, pause)).sum()
     }
 
     /// Copies from a read snapshot of one partition. Partitions are processed one at a time, because
@@ -583,8 +599,7 @@ impl Planner {
         change: &mut SchemaChange,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, SchemaRejection> {
-        let view = self.executors.freeze_one(partition, READ_SNAPSHOT_TIMEOUT);
-        let view = view.map_err(|error| {
+        let view = self.executors.freeze_one(partition, READ_SNAPSHOT_TIMEOUT).map_err(|error| {
             CallError::Failed(Failure::new(FailureKind::Unavailable, format!("{error}; please try again")))
         })?;
 
@@ -639,7 +654,8 @@ impl Backlog {
     /// size grows while progress is poor. It grows slowly, so that a single disk stall does not cause a long
     /// step.
     fn after_step(&mut self, left: usize) {
-        let gained = std::mem::replace(&mut self.left, left).saturating_sub(left);
+        let gained = self.left.saturating_sub(left);
+        self.left = left;
         self.step = if left > 0 && gained < self.step / 4 {
             self.step.saturating_add(self.step / 8)
         } else {
@@ -705,7 +721,7 @@ impl Task for StartupTask {
                 clock::wall_us(),
             )?;
 
-            for warning in skipped.iter() {
+            for warning in skipped {
                 tracing::warn!("{warning}");
             }
 

@@ -75,10 +75,10 @@ impl SingleCall<'_> {
             bytes.extend_from_slice(identity);
             parameters.end..bytes.len() as u32
         });
-        let procedure = self.procedure;
+
         let call = Call {
             handle: 0,
-            procedure,
+            procedure: self.procedure,
             target,
             payload_kind: PayloadKind::Parameters,
             parameters,
@@ -92,10 +92,9 @@ impl SingleCall<'_> {
             latency: latency.clone(),
         };
 
-        let received_us = clock::stopwatch_us();
         let batch = Batch {
             sink: Arc::new(sink),
-            received_us,
+            received_us: clock::stopwatch_us(),
             bytes: Bytes::from(bytes),
             calls: vec![call],
             shortage: router.shortage(),

@@ -61,6 +61,7 @@ impl Slots {
 
         let _permit = self.running.acquire().await.map_err(|_| SlotError::Busy)?;
         let done = tokio::task::spawn_blocking(move || {
+            // The work continues if the caller is canceled, so it must still count as queued.
             let _taken = taken;
             work()
         });
@@ -104,12 +105,14 @@ mod tests {
             let wait = wait.clone();
             tasks.push(tokio::spawn(slots.run(move || wait.lock().unwrap().recv().unwrap())));
         }
+
         while slots.taken.load(Ordering::Acquire) < limits::QUERIES_WAITING_MAX {
             tokio::task::yield_now().await;
         }
         let refused = slots.clone().run(|| ()).await.unwrap_err();
         assert_eq!(refused, SlotError::Busy);
-        for _ in tasks.iter() {
+
+        for _ in &tasks {
             release.send(()).unwrap();
         }
         for task in tasks {

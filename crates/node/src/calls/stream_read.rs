@@ -37,11 +37,16 @@ pub fn start(executors: &Executors, range: SliceRange, run_on: RunOn) -> Result<
         return Err(AdmissionError::NoLeader(partition));
     }
 
-    let read = Visit::once(partition, move |it| {
-        let is_readable = it.is_serving() && it.store().catalog().table(stream).is_stream();
-        let end = it.high_watermarks().filter(|_| is_readable).map(|ends| ends.end(stream, partition));
+    let read = Visit::once(partition, move |locked| {
+        let store = locked.store();
+        let slice = match locked.high_watermarks() {
+            Some(ends) if locked.is_serving() && store.catalog().table(stream).is_stream() => {
+                Some(store.stream_slice(stream, from, ends.end(stream, partition), bytes))
+            }
+            _ => None,
+        };
         // The reader may have been canceled.
-        let _ = reply.send(end.map(|end| it.store().stream_slice(stream, from, end, bytes)));
+        let _ = reply.send(slice);
     });
 
     // This reads only committed rows, so it need not wait for queued calls.

@@ -151,11 +151,11 @@ impl<'a> SystemCalls<'a> {
         let collected =
             CollectedReplies { results: empty_results, remaining: self.calls.len(), sender: Some(sender) };
         let sink = Arc::new(ReplyCollector(Mutex::new(collected)));
+
         let received_us = clock::stopwatch_us();
         let before = clock::now();
         let bytes = Bytes::from(self.bytes);
-        let shortage = router.shortage().filter(|_| !self.essential);
-
+        let shortage = if self.essential { None } else { router.shortage() };
         router.submit(Batch { sink, received_us, bytes, calls: self.calls, shortage }, run_on).await?;
         Ok(Pending { results, waited: before.elapsed() })
     }
@@ -203,9 +203,11 @@ pub async fn call_each<C: SystemCall>(
     call: impl Fn(PartitionId) -> C,
 ) -> Result<Vec<Result<C::Answer, CallError>>, CallError> {
     let mut calls = SystemCalls::new(router);
-    let handles: Result<Vec<_>, _> =
-        (0..router.ring().partitions()).map(|id| calls.add(Some(id), &call(id))).collect();
-    let handles = handles?;
+    let mut handles = Vec::new();
+    for id in 0..router.ring().partitions() {
+        handles.push(calls.add(Some(id), &call(id))?);
+    }
+
     let mut results = calls.run().await?;
     Ok(handles.into_iter().map(|handle| results.take(handle)).collect())
 }
@@ -285,6 +287,7 @@ impl ReplySink for ReplyCollector {
         while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {
             let handle = body.get(1..9).expect("server-generated frames are complete");
             let handle = i64::from_be_bytes(handle.try_into().expect("eight bytes"));
+            // A single frame takes over the buffer instead of being copied.
             if after.is_empty() && rest.len() == frames.len() {
                 sole_handle = Some(handle);
             } else {

@@ -46,13 +46,15 @@ impl Admission {
         let address = network_of(address);
         let number = self.arrivals;
         let (evict, evicted) = oneshot::channel();
-        let mut slots = self.slots.lock();
 
+        let mut slots = self.slots.lock();
         slots.entry(address).or_default().insert(number, evict);
         if slots.values().map(BTreeMap::len).sum::<usize>() > limits::PEER_HANDSHAKES_MAX {
             let busiest =
                 slots.values_mut().max_by_key(|held| (held.len(), Reverse(held.keys().next().copied())));
-            busiest.and_then(BTreeMap::pop_first);
+            if let Some(busiest) = busiest {
+                busiest.pop_first();
+            }
         }
 
         Slot { slots: self.slots.clone(), address, number, evicted, handshakes: self.handshakes.clone() }
@@ -104,7 +106,7 @@ mod tests {
         slots.extend((0..count).map(|host| admission.admit([0x2001, 0, 0, 0, 0, 0, 0, host].into())));
 
         let evicted =
-            (0..slots.len()).filter(|&at| slots[at].evicted.try_recv() == Err(TryRecvError::Closed));
+            (0..slots.len()).filter(|&index| slots[index].evicted.try_recv() == Err(TryRecvError::Closed));
         assert_eq!(Vec::from_iter(evicted), [1, 2, 3]);
 
         drop(slots);

@@ -53,7 +53,7 @@ pub struct Cluster {
     data_config: Arc<ReplicatedConfig>,
     pub(super) connector: Connector,
     /// This node's profile.
-    pub own: Profile,
+    pub profile: Profile,
     /// The cluster ID, set once the cluster is initialized.
     pub(super) id: OnceLock<u64>,
     pub(super) start_ms: i64,
@@ -94,7 +94,7 @@ pub enum NoRoute {
 
 impl Cluster {
     pub fn new(
-        mut own: Profile,
+        mut profile: Profile,
         identity: Option<&MemberIdentity>,
         start_ms: i64,
         config: &Config,
@@ -104,28 +104,23 @@ impl Cluster {
     ) -> Result<Cluster> {
         let mut roster = Roster::read(&config.data_dir)?;
         let connector = Connector::new(&config.cluster.tls)?;
-        roster.register_local(&mut own);
-
-        let (id, epoch) =
-            identity.map(|own| (OnceLock::from(own.cluster), OnceLock::from(own.epoch))).unwrap_or_default();
-        let roster = Mutex::new(roster);
-        let (admission, is_drained, is_stopping, superseded_by) = Default::default();
+        roster.register_local(&mut profile);
 
         Ok(Cluster {
-            forwarding: Forwarding::new((config.cluster.listen.ip(), own.peers.port).into()),
+            forwarding: Forwarding::new((config.cluster.listen.ip(), profile.peers.port).into()),
             replication,
             executors,
             data_config,
             connector,
-            own,
-            id,
+            profile,
+            id: identity.map(|identity| OnceLock::from(identity.cluster)).unwrap_or_default(),
             start_ms,
-            roster,
-            admission,
-            is_drained,
-            is_stopping,
-            epoch,
-            superseded_by,
+            roster: Mutex::new(roster),
+            admission: RwLock::default(),
+            is_drained: watch::Sender::default(),
+            is_stopping: watch::Sender::default(),
+            epoch: identity.map(|identity| OnceLock::from(identity.epoch)).unwrap_or_default(),
+            superseded_by: OnceLock::new(),
         })
     }
 
@@ -167,10 +162,10 @@ impl Cluster {
                 Leadership { vacant_since, .. } => vacant_since,
             };
 
+            // Waiting with the guard would hold up the leadership transfer that ends the wait.
             drop(admission);
             let has_leader =
                 self.replication.wait_for(|state| state.is_serving || state.remote_leader.is_some());
-
             timeout_at((vacant_since + LEADER_WAIT_MAX).into(), has_leader)
                 .await
                 .map_err(|_| NoRoute::NoLeader)?;
@@ -180,7 +175,7 @@ impl Cluster {
     /// Confirms that this node is still the leader. Call it before sending a response that did not go through
     /// a transaction.
     pub async fn confirm_leadership(&self) -> Result<(), NoRoute> {
-        self.replication.still_leads().await.then_some(()).ok_or(NoRoute::NoLongerLeader)
+        if self.replication.still_leads().await { Ok(()) } else { Err(NoRoute::NoLongerLeader) }
     }
 
     /// Returns the position of the local replica if this node is a follower and at most `age_max` stale.
@@ -190,9 +185,12 @@ impl Cluster {
         let Staleness { index, age_us } =
             self.replication.read(|state| state.staleness(clock::stopwatch_us()))?;
         let copy = LocalCopy { index, age: Duration::from_micros(age_us) };
-        let is_member = || self.replication.read(Consensus::view).members[0].role.is_member();
-        (copy.age <= age_max && self.replication.leadership().leader_epoch.is_none() && is_member())
-            .then_some(copy)
+        if copy.age > age_max || self.replication.leadership().leader_epoch.is_some() {
+            return None;
+        }
+
+        let is_member = self.replication.read(Consensus::view).members[0].role.is_member();
+        is_member.then_some(copy)
     }
 
     /// Opens a connection for proxying a client to the leader. Returns the leader's ID and the connection, or
@@ -225,6 +223,7 @@ impl Cluster {
         let has_successor = |state: &Leadership| {
             state.leader_epoch.is_some() || state.remote_leader.is_some_and(|other| other != leader)
         };
+
         let requests = async {
             tokio::select! {
                 biased;
@@ -233,7 +232,6 @@ impl Cluster {
                 copied = tokio::io::copy(&mut from_client, &mut to_leader) => copied.map(drop)?,
             }
             to_leader.shutdown().await?;
-
             discard_rest(&mut from_client).await
         };
 
@@ -257,10 +255,11 @@ impl Cluster {
         identity: Option<ClientIdentity>,
         since: Instant,
     ) -> Result<Option<Stream>, NoRoute> {
-        let profile = self.roster.lock().get(leader).cloned();
-        let (profile, &cluster) = profile.zip(self.id.get()).ok_or(NoRoute::NoLeader)?;
+        let profile = self.roster.lock().get(leader).cloned().ok_or(NoRoute::NoLeader)?;
+        let cluster = *self.id.get().ok_or(NoRoute::NoLeader)?;
         let address = &profile.peers;
         let deadline = since + LEADER_WAIT_MAX;
+
         let connect = async {
             let _permit = timeout_at(deadline.into(), self.forwarding.handshakes.acquire()).await?;
             let loopback = (leader == self.own.member).then_some(self.forwarding.loopback);
@@ -396,6 +395,7 @@ impl Cluster {
     async fn quiesce(&self, leader_epoch: LeaderEpoch) {
         self.replication.set_serving(leader_epoch, false);
         let quiesce = async {
+            // Wait for the calls that were routed here before serving stopped.
             drop(self.admission.write().await);
             self.executors.wait_for(Engine::is_settled).await
         };
@@ -497,7 +497,9 @@ impl Cluster {
     /// misconfigured node cannot delete data.
     pub fn retention(&self) -> Retention {
         let mut retention = self.data_config.get().retention.clone();
-        self.roster.lock().all().for_each(|profile| retention.widen(&profile.settings.retention));
+        for profile in self.roster.lock().all() {
+            retention.widen(&profile.settings.retention);
+        }
         retention
     }
 
@@ -518,11 +520,11 @@ impl Cluster {
         let proposal = self.data_config.proposal()?;
         let views = self.replication.read(Consensus::view).members;
         let roster = self.roster.lock();
+
         let voters = || views.iter().filter(|view| view.role.is_voter());
         let alive = || voters().filter(|view| view.is_alive);
         let agrees = |profile: &Profile| profile.config_checksum == self.own.config_checksum;
         let all_agree = alive().all(|view| roster.get(view.member).is_some_and(agrees));
-
         (all_agree && alive().count() > voters().count() / 2).then_some(proposal)
     }
 
@@ -552,10 +554,9 @@ impl Cluster {
     /// Sets the warning for `subject`, or clears it if `text` is `None`. A warning is logged once and shown
     /// by `tollgate cluster status`.
     pub fn warn(&self, subject: &'static str, text: Option<&str>) {
-        if self.replication.change(|consensus| consensus.set_warning(subject, text)) {
-            for text in text {
-                tracing::error!("{text}");
-            }
+        let has_changed = self.replication.change(|consensus| consensus.set_warning(subject, text));
+        if has_changed && let Some(text) = text {
+            tracing::error!("{text}");
         }
     }
 
@@ -586,6 +587,7 @@ impl Cluster {
         let (view, leader_changes) = self
             .replication
             .read(|consensus| (consensus.view(), consensus.leader_changes().cloned().collect()));
+
         let roster = self.roster.lock();
         let node = |view: MemberView| {
             let profile = roster.get(view.member);

@@ -26,7 +26,7 @@ pub fn start(replication: Replication, executors: Executors, interval: Duration)
                 }
                 // Followers and stopped executors ignore this request.
                 Err(RecvTimeoutError::Timeout) => {
-                    _ = executors.visit(partition, |partition| partition.request_digest())
+                    let _ = executors.visit(partition, |partition| partition.request_digest());
                 }
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
@@ -34,5 +34,7 @@ pub fn start(replication: Replication, executors: Executors, interval: Duration)
     })?;
 
     // Drop snapshots while the thread is busy, so a node that is catching up skips old comparisons.
-    Ok(Arc::new(move |view| drop(sender.try_send(view))))
+    Ok(Arc::new(move |view| {
+        let _ = sender.try_send(view);
+    }))
 }

@@ -29,8 +29,11 @@ pub(super) struct Lineage {
 impl Lineage {
     /// Returns the other node's epoch if it supersedes that of this member.
     pub(super) fn superseded_by(&self, other: &Lineage) -> Option<u64> {
-        let own = self.epoch.filter(|_| self.database_ms == other.database_ms)?;
-        other.epoch.filter(|&epoch| epoch > own)
+        if self.database_ms != other.database_ms {
+            return None;
+        }
+        let current = self.epoch?;
+        other.epoch.filter(|&epoch| epoch > current)
     }
 
     /// Fails if this node should have joined `seed`. Applies only to a node that knows no other members.
@@ -79,6 +82,7 @@ impl Cluster {
 
     async fn exit_superseded(self: Arc<Self>, data_dir: PathBuf, epoch: u64) {
         let fenced = spawn_blocking(move || fence(&data_dir, epoch));
+
         // Notify the other members. If they cannot reach the new cluster, they could otherwise form a quorum
         // and keep serving.
         let mut notices = JoinSet::new();
@@ -102,7 +106,11 @@ impl Cluster {
             Some(sender) => Some(&sender.cluster) != self.id.get(),
             None => seed.is_some(),
         };
-        if let Some(seed) = seed.filter(|_| is_separate && self.roster.lock().all().count() == 1) {
+
+        if let Some(seed) = seed
+            && is_separate
+            && self.roster.lock().all().count() == 1
+        {
             guarded("peers", || self.lineage().ensure_may_serve_alone(seed));
         }
 

@@ -75,8 +75,12 @@ pub struct Upstream {
 
 impl Forwarding {
     pub(super) fn new(loopback: SocketAddr) -> Forwarding {
-        let (channels, crash_watch) = Default::default();
-        Forwarding { loopback, handshakes: Semaphore::new(limits::PEER_DIALS_MAX), channels, crash_watch }
+        Forwarding {
+            loopback,
+            handshakes: Semaphore::new(limits::PEER_DIALS_MAX),
+            channels: Mutex::default(),
+            crash_watch: Default::default(),
+        }
     }
 }
 
@@ -99,6 +103,7 @@ impl Cluster {
         let mut last_leader = None;
         loop {
             let leader = self.current_leader().await?;
+            // Each new leader gets the full time to accept the connection.
             if last_leader.replace(leader).is_some_and(|last| last != leader) {
                 since = clock::now();
             }
@@ -120,6 +125,7 @@ impl Cluster {
             Duration::from_millis(self.replication.read(|consensus| consensus.silence_ms(upstream.leader)));
         let since = clock::now();
         let mut barrier = None;
+
         let close_reason = async {
             while !self.is_superseded(upstream) {
                 if barrier.is_some_and(|index| self.replication.receipts().position().index >= index) {
@@ -127,6 +133,7 @@ impl Cluster {
                 }
 
                 let leader = self.current_leader().await.ok()?;
+                // Within the same term, the channel can still commit until the leader fences it.
                 if barrier.is_none() && self.replication.read(Consensus::term) == id.term {
                     let fenced = self.command::<u64>(leader, None, Command::Fence(id.number), clock::now());
                     barrier = fenced.await.ok()?.map(|(_, index)| index);
@@ -158,7 +165,9 @@ impl Cluster {
         since: Instant,
     ) -> Result<Option<Arc<TcpStream>>, NoRoute> {
         let mut watch = self.forwarding.crash_watch.lock().await;
-        watch.take_if(|it| (it.0, it.1) != (leader, term) || crash::has_crashed(&it.2).is_some());
+        watch.take_if(|(member, watched_term, socket)| {
+            *member != leader || *watched_term != term || crash::has_crashed(socket).is_some()
+        });
         if watch.is_none()
             && let Some((stream, true)) = self.command(leader, None, Command::WatchCrash, since).await?
         {
@@ -227,7 +236,7 @@ impl Cluster {
             Command::Fence(number) => {
                 // Queued calls keep their channel alive, so a dropped channel has no queued calls.
                 let channel = self.forwarding.channels.lock().get(&number).and_then(Weak::upgrade);
-                for channel in channel.iter() {
+                if let Some(channel) = channel {
                     channel.close();
                 }
 
@@ -240,7 +249,6 @@ impl Cluster {
                 let socket = stream.socket().as_fd().try_clone_to_owned()?;
                 let _registration = crash::register(socket.as_fd()).ok_or(io::ErrorKind::QuotaExceeded)?;
                 let mut link = Link::new(stream);
-
                 link.send_json(&true).await?;
                 link.into_stream()?.read_u8().await?;
             }
@@ -270,6 +278,8 @@ impl Cluster {
 
     /// Admits a request like [`Route::Here`], if its channel is open. It is never forwarded further.
     pub async fn admit(&self, channel: &Channel) -> Option<RwLockReadGuard<'_, ()>> {
-        Some(self.admission.read().await).filter(|_| self.is_open(channel))
+        // Check under the guard, so that a leadership transfer either waits for the request or rejects it.
+        let admission = self.admission.read().await;
+        self.is_open(channel).then_some(admission)
     }
 }

@@ -40,10 +40,10 @@ pub fn init_cluster(config: &Config) -> Result<()> {
     );
 
     let seeds = query_seeds(config)?;
-    let own = stored_lineage(config)?;
+    let local = stored_lineage(config)?;
     for seed in &seeds.members {
         let name = &seed.profile.name;
-        let Some(own) = &own else {
+        let Some(local) = &local else {
             bail!(
                 "seed {name} already belongs to a cluster; start this node with an empty data directory \
                  to join it"
@@ -51,7 +51,7 @@ pub fn init_cluster(config: &Config) -> Result<()> {
         };
 
         ensure!(
-            seed.is_leaderless && seed.cluster_start_ms == own.database_ms,
+            seed.is_leaderless && seed.cluster_start_ms == local.database_ms,
             "seed {name} already belongs to a cluster, which may still be serving. To join it, start this \
              node with an empty data directory. To replace it with this node's data, stop its nodes first"
         );
@@ -66,13 +66,12 @@ pub fn init_cluster(config: &Config) -> Result<()> {
     }
 
     let mut epoch = 0;
-    if own.is_some() {
+    if local.is_some() {
         let known = seeds
             .lineages
             .iter()
             .filter_map(|seed| seed.epoch)
             .fold(directory::origin(directory)?.1, u64::max);
-
         // Use at least the wall-clock time, so that the new epoch also exceeds earlier epochs that are
         // unknown to the backup and the reachable seeds.
         epoch = known.saturating_add(1).max(clock::wall_us().try_into().unwrap_or(0));
@@ -100,13 +99,13 @@ fn stored_lineage(config: &Config) -> Result<Option<Lineage>> {
 fn check_seeds_if_alone(config: &Config) -> Result<()> {
     if config.cluster.is_enabled()
         && Roster::read(&config.data_dir)?.all().count() <= 1
-        && let Some(own) = stored_lineage(config)?
+        && let Some(local) = stored_lineage(config)?
     {
         for seed in query_seeds(config)?.lineages {
-            if let Some(later) = own.superseded_by(&seed) {
+            if let Some(later) = local.superseded_by(&seed) {
                 return Err(epoch::fence(&config.data_dir, later));
             }
-            own.ensure_may_serve_alone(&seed)?;
+            local.ensure_may_serve_alone(&seed)?;
         }
     }
 
@@ -129,7 +128,6 @@ pub fn wait_for_cluster(
     if directory::awaits_init(config) {
         tracing::warn!("{}", directory::AWAITS_INIT);
     }
-
     while directory::awaits_init(config) {
         if stop.wait_until(clock::now() + POLL_INTERVAL) {
             return Ok(None);
@@ -137,13 +135,15 @@ pub fn wait_for_cluster(
     }
 
     check_seeds_if_alone(config)?;
+
     while config.cluster.is_enabled()
         && !directory::has_served(directory)
         && MemberIdentity::read(directory)?.is_none()
     {
         let SeedResponses { text: responses, members, .. } = query_seeds(config)?;
         let has_several_clusters = members.iter().any(|seed| seed.cluster != members[0].cluster);
-        match members.first().filter(|_| !has_several_clusters) {
+        let seed = if has_several_clusters { None } else { members.first() };
+        match seed {
             Some(seed) if seed.names_in_use.contains(&config.cluster.name) => {
                 name_attempts += 1;
                 ensure!(
@@ -156,7 +156,8 @@ pub fn wait_for_cluster(
                 let matches =
                     |registry| DataSettings::new(config, registry).has_same_schemas(&seed.profile.settings);
                 let index = candidates.iter().position(matches).unwrap_or(0);
-                return join(config, &candidates[index], seed).map(|()| Some(index));
+                join(config, &candidates[index], seed)?;
+                return Ok(Some(index));
             }
             None if last_logged.as_ref() == Some(&responses) => {}
             None => {
@@ -191,6 +192,7 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
     // The member ID is also the Kafka broker ID and the VoltDB host ID, so it must fit in 31 bits.
     let member = FOUNDER + 1 + clock::entropy() % (i32::MAX as u64 - FOUNDER);
     tracing::info!(member, "joining the cluster of {}", seed.profile.name);
+
     if !directory::is_database(&config.data_dir) {
         directory::create(&config.data_dir)?;
     }

@@ -82,6 +82,10 @@ pub(super) struct Connector(Option<Reloadable<(TlsAcceptor, TlsConnector)>>);
 
 impl Connector {
     pub(super) fn new(config: &PeerTlsConfig) -> Result<Connector> {
+        if !config.is_enabled() {
+            return Ok(Connector(None));
+        }
+
         let PeerTlsConfig { certificate, key, ca } = config.clone();
         let files = vec![certificate.clone(), key.clone(), ca.clone()];
         let load = move || {
@@ -90,17 +94,14 @@ impl Connector {
             Ok((server.into(), tls::mutual_client_config(&ca, &certificate, &key)?.into()))
         };
 
-        config
-            .is_enabled()
-            .then(|| Reloadable::new(files, load))
-            .transpose()
-            .map(Connector)
-            .context("[cluster.tls]")
+        Ok(Connector(Some(Reloadable::new(files, load).context("[cluster.tls]")?)))
     }
 
     /// Reloads the certificates if they have changed.
     pub(super) fn reload(&self) {
-        self.0.iter().for_each(Reloadable::reload);
+        if let Some(tls) = &self.0 {
+            tls.reload();
+        }
     }
 
     /// Connects to `host:port`, and returns the other end's greeting.
@@ -193,10 +194,10 @@ impl Link {
     /// Returns the underlying stream for use with another protocol. Fails if the peer has already sent more
     /// data.
     pub(super) fn into_stream(self) -> io::Result<Stream> {
-        self.buffer
-            .is_empty()
-            .then_some(self.stream)
-            .ok_or_else(|| invalid("peer sent data without waiting for the response"))
+        if !self.buffer.is_empty() {
+            return Err(invalid("peer sent data without waiting for the response"));
+        }
+        Ok(self.stream)
     }
 
     async fn greet(mut self, greeting: &Greeting) -> io::Result<(Link, Greeting)> {
@@ -268,11 +269,12 @@ impl Link {
         if length > bytes_max {
             return Err(invalid(NOT_A_PEER));
         }
+        if length > rest.len() {
+            return Ok(None);
+        }
 
-        Ok((length <= rest.len()).then(|| {
-            self.buffer.advance(4);
-            self.buffer.split_to(length).freeze()
-        }))
+        self.buffer.advance(4);
+        Ok(Some(self.buffer.split_to(length).freeze()))
     }
 }
 

@@ -69,7 +69,8 @@ pub(super) async fn open(
 ) -> io::Result<Stream> {
     let address = leader.peers.to_string();
     let mut socket =
-        TcpStream::connect(loopback.map_or_else(|| address.clone(), |own| own.to_string())).await?;
+        TcpStream::connect(loopback.map_or_else(|| address.clone(), |local| local.to_string())).await?;
+
     // A firewall may silently drop an idle connection, which would block the next call for minutes.
     socket2::SockRef::from(&socket).set_tcp_keepalive(&link::KEEPALIVE)?;
     socket.set_nodelay(true)?;

@@ -18,12 +18,14 @@ pub(super) struct Roster(BTreeMap<u64, Profile>);
 impl Roster {
     pub(super) fn read(data_dir: &Path) -> Result<Roster> {
         let path = data_dir.join(FILE);
-        let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(&path)?)?);
-        let known = path.exists().then(read).transpose();
-        let known = known.with_context(|| {
+        if !path.exists() {
+            return Ok(Roster::default());
+        }
+
+        let read = || anyhow::Ok(Roster(serde_json::from_slice(&std::fs::read(&path)?)?));
+        read().with_context(|| {
             format!("cannot read {} (delete it to rebuild it from the seeds)", path.display())
-        })?;
-        Ok(Roster(known.unwrap_or_default()))
+        })
     }
 
     pub(super) fn write(&self, data_dir: &Path) -> Result<()> {
@@ -31,10 +33,10 @@ impl Roster {
     }
 
     /// Adds this node's profile at startup, and fills in the edition and timestamp of its schema files.
-    pub(super) fn register_local(&mut self, own: &mut Profile) {
-        let is_same = |other: &&Profile| other.settings.has_same_schemas(&own.settings);
-        let started_us = own.started_ms.saturating_mul(1000);
-        (own.schemas_edition, own.schemas_given_us) = match self.get(own.member).zip(self.newest()) {
+    pub(super) fn register_local(&mut self, local: &mut Profile) {
+        let is_same = |other: &&Profile| other.settings.has_same_schemas(&local.settings);
+        let started_us = local.started_ms.saturating_mul(1000);
+        let (edition, given_us) = match self.get(local.member).zip(self.newest()) {
             Some((before, _)) if is_same(&before) => (before.schemas_edition, before.schemas_given_us),
             Some((_, newest)) => {
                 // Files are rolled out node by node, so use the timestamp of the first node that had them. Do
@@ -47,7 +49,10 @@ impl Roster {
             }
             None => (0, started_us),
         };
-        self.0.insert(own.member, own.clone());
+
+        local.schemas_edition = edition;
+        local.schemas_given_us = given_us;
+        self.0.insert(local.member, local.clone());
     }
 
     /// Merges the profiles from a greeting. The sender's profile replaces the stored one, while `others` only
@@ -128,6 +133,7 @@ mod tests {
         start(&mut second_roster, 2, 8, 20);
         roster.learn(second_roster.get(2).expect("the node's own profile").clone(), Vec::new());
         assert_eq!(newest_given_ms(&roster), Some(10));
+
         for member in [3, 1] {
             start(&mut roster, member, 8, 30);
             assert_eq!(newest_given_ms(&roster), Some(10));
@@ -139,6 +145,7 @@ mod tests {
         start(&mut roster, 3, 9, 40);
         start(&mut roster, 3, 8, 50);
         assert_eq!(newest_given_ms(&roster), Some(50));
+
         start(&mut without, 3, 9, 40);
         without.forget(3);
         assert_eq!(newest_given_ms(&without), Some(10));

@@ -31,8 +31,9 @@ pub struct SendQueues(pub(super) RwLock<BTreeMap<u64, [Arc<SendQueue>; 2]>>);
 
 impl Network for SendQueues {
     fn queue(&self, member: u64, frame: Frame) {
-        if let Some(queues) = self.0.read().get(&member) {
-            queues[usize::from(frame.is_bulk())].queue(frame);
+        if let Some([urgent, bulk]) = self.0.read().get(&member) {
+            let queue = if frame.is_bulk() { bulk } else { urgent };
+            queue.queue(frame);
         }
     }
 
@@ -94,6 +95,7 @@ impl SendQueue {
         let Some(writer) = guard.as_mut().filter(|writer| writer.bytes.is_empty()) else { return false };
         let outcome = self.poll_write(writer, &mut Context::from_waker(Waker::noop()));
         if let Poll::Ready(Err(_)) = outcome {
+            // `serve` finds the writer gone and ends the connection.
             *guard = None;
         }
 
@@ -103,6 +105,8 @@ impl SendQueue {
     /// Writes queued frames. They are dequeued only under the writer lock, which preserves their order.
     fn poll_write(&self, writer: &mut Writer, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Writer { socket, bytes, written } = writer;
+        debug_assert!(*written <= bytes.len(), "more bytes were written than buffered");
+
         let next_frame = || self.frames.lock().as_mut()?.pop_front();
         loop {
             while bytes.len() < WRITE_BYTES
@@ -209,9 +213,12 @@ mod tests {
                 tokio::task::yield_now().await;
             }
 
-            for (sender, queue) in (0..3).zip(std::iter::repeat(queue)) {
+            for sender in 0..3 {
+                let queue = queue.clone();
                 std::thread::spawn(move || {
-                    (0..FRAMES_PER_THREAD).for_each(|index| send(&queue, frame(sender, index)))
+                    for index in 0..FRAMES_PER_THREAD {
+                        send(&queue, frame(sender, index));
+                    }
                 });
             }
 

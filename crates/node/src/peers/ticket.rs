@@ -78,7 +78,9 @@ impl Ticket {
 
     /// Returns the committed response frame of a request that is a single call.
     pub fn committed_reply(&self) -> Option<&[u8]> {
-        Receipt::read_all(&self.receipts).find(|it| it.step == ONLY_STEP).map(|it| it.reply)
+        Receipt::read_all(&self.receipts)
+            .find(|receipt| receipt.step == ONLY_STEP)
+            .map(|receipt| receipt.reply)
     }
 
     /// Returns the failure to report when no further attempt is made.
@@ -94,8 +96,13 @@ impl Ticket {
     pub fn end_attempt(&mut self, close_reason: Option<CloseReason>) -> Result<(), Failure> {
         let collected = self.subscription.collected();
         self.receipts = collected.encoded;
-        let close_reason = close_reason.filter(|_| !collected.has_gap).ok_or_else(outcome_unknown)?;
+        // After a gap, a missing receipt does not prove that nothing was committed.
+        if collected.has_gap {
+            return Err(outcome_unknown());
+        }
+        let close_reason = close_reason.ok_or_else(outcome_unknown)?;
         let Some(sent) = self.running_since.take() else { return Ok(()) };
+
         let runtime_max = Duration::from_millis(limits::RESUBMITTED_RUNTIME_MAX_MS);
         let cause = match close_reason {
             CloseReason::Crashed => "the leader crashed while processing this request",

@@ -133,6 +133,7 @@ impl Transfers {
         tracing::info!(partition, bytes, from = offset, "fetching a snapshot");
         link.send_json(&offset).await?;
         receive_range(file.clone(), offset..bytes, &mut link).await?;
+
         if let Err(error) = self.receive_data_files(partition, file, &mut link).await {
             // The sender may have rewritten the snapshot with other files since an earlier attempt.
             let disk = self.snapshots.disk.clone();
@@ -157,9 +158,12 @@ impl Transfers {
 
         let tier = &self.snapshots.tier;
         tier.expect_files(partition, &listed);
+
         let mut fetched = 0;
         for &file in &listed {
-            fetched += usize::from(self.receive_data_file(partition, file, link).await?);
+            if self.receive_data_file(partition, file, link).await? {
+                fetched += 1;
+            }
         }
 
         let files = tier.files.clone();
@@ -179,12 +183,12 @@ impl Transfers {
         let verify = || {
             let disk = self.snapshots.disk.clone();
             let path = path.clone();
-
             // An earlier process may have written the file without syncing it.
             spawn_blocking(move || {
                 disk_tier::verify_file(&*disk, &path, file).and_then(|()| disk.open(&path)?.sync())
             })
         };
+
         if verify().await?.is_ok() {
             return Ok(false);
         }
@@ -241,7 +245,6 @@ async fn receive_range(file: Arc<dyn DiskFile>, range: Range<u64>, link: &mut Li
         let file = file.clone();
         let chunk = timeout(RECEIVE_TIMEOUT, link.receive(CHUNK_BYTES as usize)).await??;
         let end = offset + chunk.len() as u64;
-
         // A single large sync at the end would stall WAL writes.
         spawn_blocking(move || file.write_at(offset, &chunk).and_then(|()| file.sync())).await??;
         offset = end;

@@ -111,6 +111,7 @@ impl PeersThread {
         let listener = runtime.block_on(async { socket.listen(listeners::BACKLOG) });
         let listener =
             listener.with_context(|| listeners::address_in_use(config.cluster.listen, "cluster.listen"))?;
+
         let transport = Arc::new(Transport {
             relays,
             backpressure,
@@ -142,7 +143,6 @@ impl PeersThread {
                 let _ = stopped.await;
             });
             runtime.shutdown_background();
-
             Ok(())
         })?;
 
@@ -169,10 +169,9 @@ impl Transport {
             // Skip the ticks missed during a process pause. Otherwise peers would time out before their
             // queued frames are read.
             due = due.max(clock::now() - TICK_LATE_MAX) + TICK * ticks as u32;
-            if timeout_at(due.into(), replication.wait_for(|leadership| leadership.remote_leader != leader))
-                .await
-                .is_ok()
-            {
+            let leader_changed = replication.wait_for(|leadership| leadership.remote_leader != leader);
+            if timeout_at(due.into(), leader_changed).await.is_ok() {
+                // The number of ticks to skip was computed for the previous leader.
                 due = due.min(clock::now() + TICK);
                 sleep_until(due.into()).await;
             }
@@ -206,8 +205,11 @@ impl Transport {
     fn identify_peer(self: &Arc<Self>, greeting: Greeting) -> Option<u64> {
         self.cluster.check_epoch(&greeting, &self.config.data_dir);
         let sender = greeting.sender.filter(|sender| Some(&sender.cluster) == self.cluster.id.get())?;
-        let member =
-            Some(sender.profile.member).filter(|&member| member != self.cluster.own.member && member != 0)?;
+        let member = sender.profile.member;
+        if member == self.cluster.own.member || member == 0 {
+            return None;
+        }
+
         self.cluster.roster.lock().learn(sender.profile, sender.others);
         self.connect_to_roster();
         Some(member)
@@ -218,7 +220,6 @@ impl Transport {
         let address = address.ok_or(ErrorKind::NotFound)?;
         let (link, greeting) =
             self.cluster.connector.connect(&address, &self.cluster.greeting(purpose)).await?;
-
         if self.identify_peer(greeting) != Some(member) {
             return Err(io::Error::new(
                 ErrorKind::ConnectionRefused,
@@ -236,15 +237,21 @@ impl Transport {
         loop {
             let next_attempt = clock::now() + REDIAL_AFTER;
             let dialed = self.dial(member, Purpose::Frames).await;
+            // Only one of the member's two connections logs its reachability.
             let has_changed = is_urgent && was_reachable.replace(dialed.is_ok()) != Some(dialed.is_ok());
+
             match dialed {
                 Ok(link) => {
-                    has_changed.then(|| tracing::info!(node, member, "connected to peer"));
+                    if has_changed {
+                        tracing::info!(node, member, "connected to peer");
+                    }
                     let ended = send_frames(link, &queue).await;
                     tracing::debug!(node, ?ended, "outgoing peer connection closed");
                 }
                 Err(error) => {
-                    has_changed.then(|| tracing::warn!(node, member, %error, "cannot reach peer"));
+                    if has_changed {
+                        tracing::warn!(node, member, %error, "cannot reach peer");
+                    }
                     if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) {
                         self.cluster.replication.change(|consensus| consensus.report_peer_down(member));
                     }
@@ -308,12 +315,12 @@ impl Transport {
                 frames.push(Frame::decode(&next)?);
             }
 
+            // Only log entries wait. Heartbeats and votes arrive on the other connection.
             if frames[0].is_bulk() {
                 self.backpressure.admit_write().await;
-            }
-
-            while frames[0].is_bulk() && self.is_backlog_full() {
-                sleep(Duration::from_millis(1)).await;
+                while self.is_backlog_full() {
+                    sleep(Duration::from_millis(1)).await;
+                }
             }
 
             // A superseded member must not help to commit anything while it notifies the others.
@@ -339,8 +346,9 @@ impl Transport {
 
     async fn fetch(self: Arc<Self>, offer: SnapshotOffer) {
         let outcome = self.fetch_all(offer).await;
-        let outcome = outcome
-            .inspect_err(|error| tracing::warn!("snapshot transfer failed and will be retried: {error:#}"));
+        if let Err(error) = &outcome {
+            tracing::warn!("snapshot transfer failed and will be retried: {error:#}");
+        }
         guarded("peers", || self.cluster.replication.change(|consensus| consensus.fetched(outcome.is_ok())));
     }
 
@@ -351,8 +359,8 @@ impl Transport {
             Some(download) => self.transfers.adopt(download, offer.index).await,
             None => Ok(()),
         };
-        let mut last: Option<Download> = None;
 
+        let mut last: Option<Download> = None;
         for partition in self.transfers.partitions_behind(offer.index).await? {
             let in_use = last.as_ref().map(|last| last.path.clone());
             let receive = async {
@@ -360,7 +368,8 @@ impl Transport {
                 self.transfers.receive(partition, offer, in_use, link).await
             };
             let (adopted, next) = tokio::join!(adopt(last), receive);
-            last = Some(adopted.and(next)?);
+            adopted?;
+            last = Some(next?);
         }
 
         adopt(last).await
@@ -457,7 +466,10 @@ impl Transport {
             directory::refresh_copy_marker(data_dir)?;
         }
 
-        roster.map_or(Ok(()), |roster| roster.write(data_dir))
+        if let Some(roster) = roster {
+            roster.write(data_dir)?;
+        }
+        Ok(())
     }
 
     /// Removes nodes that are neither members nor alive. `absent_passes` counts the consecutive maintenance

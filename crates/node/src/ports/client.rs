@@ -105,6 +105,7 @@ pub async fn read_large_frame(
 ) -> io::Result<BytesMut> {
     let mut frame = BytesMut::with_capacity(length);
     frame.extend_from_slice(start);
+
     let read = async {
         while frame.len() < length {
             // Limit the size of each read, because it blocks the other connections.

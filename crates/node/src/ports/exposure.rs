@@ -121,6 +121,7 @@ mod tests {
         check(&Config::default(), false).unwrap();
         check(&config(&format!("{EXPOSED}{TLS}")), true).unwrap();
         check(&config(&format!("{EXPOSED}[security]\nbehind_tls_proxy = true")), true).unwrap();
+
         for (text, has_users, part) in [
             (EXPOSED, false, "listen.http = \"0.0.0.0:8080\""),
             (&format!("{EXPOSED}{TLS}"), false, "add [[users]]"),

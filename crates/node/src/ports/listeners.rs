@@ -45,21 +45,24 @@ impl Listeners {
         }
 
         let runtime = builder.enable_all().build()?;
-        let (volt, http, kafka, postgres) = {
-            let _context = runtime.enter();
-            let http = bind(listen.http, "listen.http")?;
-            let http = http.listen(BACKLOG).with_context(|| address_in_use(listen.http, "listen.http"))?;
-            (bind(listen.volt, "listen.volt")?, http, bind(listen.kafka, "listen.kafka")?, postgres(listen)?)
-        };
+        let context = runtime.enter();
+        let http = bind(listen.http, "listen.http")?;
+        let http = http.listen(BACKLOG).with_context(|| address_in_use(listen.http, "listen.http"))?;
+        let volt = bind(listen.volt, "listen.volt")?;
+        let kafka = bind(listen.kafka, "listen.kafka")?;
+        let postgres = postgres(listen)?;
+        drop(context);
 
         Ok(Listeners { runtime, volt, http, kafka, postgres })
     }
 
     pub fn addresses(&self) -> Result<Addresses> {
-        let volt = self.volt.local_addr()?;
-        let http = self.http.local_addr()?;
-        let kafka = self.kafka.local_addr()?;
-        Ok(Addresses { volt, http, kafka, postgres: self.postgres.local_addr()? })
+        Ok(Addresses {
+            volt: self.volt.local_addr()?,
+            http: self.http.local_addr()?,
+            kafka: self.kafka.local_addr()?,
+            postgres: self.postgres.local_addr()?,
+        })
     }
 
     /// Runs `work` on the HTTP listener, in a separate thread, until recovery ends.

@@ -65,6 +65,7 @@ impl Ports {
             0 => capacity.div_ceil(2),
             limit => limit,
         };
+
         let slot_limits = SlotLimits {
             capacity,
             per_address,
@@ -88,11 +89,9 @@ impl Ports {
             })
         };
 
-        let volt = port("volt", slot_limits, false);
-        let http = port("http", http_limits, false);
         Ports {
-            volt,
-            http,
+            volt: port("volt", slot_limits, false),
+            http: port("http", http_limits, false),
             kafka: port("kafka", slot_limits, false),
             postgres: port("postgres", slot_limits, true),
             tls,
@@ -179,15 +178,11 @@ impl Port {
         tls: Option<Arc<ServerTls>>,
         on_tls_failure: TlsFailureHook,
     ) -> Port {
-        let reject_permits = Arc::new(Semaphore::new(limits::REJECTING_CONNECTIONS_MAX));
-        let slots = Mutex::new(SlotTable::new(slot_limits));
-        let refused = Default::default();
-
         Port {
             protocol,
-            slots,
-            reject_permits,
-            refused,
+            slots: Mutex::new(SlotTable::new(slot_limits)),
+            reject_permits: Arc::new(Semaphore::new(limits::REJECTING_CONNECTIONS_MAX)),
+            refused: Default::default(),
             accept_error_log: ThrottledLog::default(),
             tls,
             starts_in_plaintext: false,
@@ -229,12 +224,14 @@ impl Port {
         let (sender, mut relayed) = mpsc::channel(1);
         self.relayed.set(sender).expect("a port is served once");
         let balancer = self.balancer.get().expect("the network threads are set");
+
         loop {
             let (socket, peer) = tokio::select! {
                 accepted = self.next_socket(&listener) => accepted,
                 Some((stream, identity, channel, thread)) = relayed.recv() => {
                     if let Some(slot) = self.acquire_slot(identity.address) {
-                        let (address, activity) = (identity.address, slot.activity.clone());
+                        let address = identity.address;
+                        let activity = slot.activity.clone();
                         let client = Client { stream, slot, identity, is_relayed: true, channel };
                         let serve = serve.clone();
                         self.spawn(thread, address, &activity, async move { serve(client).await });
@@ -242,6 +239,7 @@ impl Port {
                     continue;
                 }
             };
+
             let Some(slot) = self.acquire_slot(peer) else {
                 // With TLS, a reject message would need a handshake, which costs as much as accepting the
                 // connection.
@@ -328,6 +326,7 @@ impl Port {
 
     async fn tls_handshake(&self, socket: TcpStream, peer: SocketAddr, no_tls: Bytes) -> io::Result<Stream> {
         let Some(tls) = &self.tls else { return Ok(Stream::Plain(socket)) };
+
         let mut first = [client::HANDSHAKE];
         client::with_handshake_timeout(socket.peek(&mut first)).await?;
 

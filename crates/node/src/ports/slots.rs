@@ -148,11 +148,12 @@ impl SlotTable {
         let limits = self.limits;
         let address = address_of(peer);
         let address_pool = address.map(Pool::Address);
+
         let mut pools: Vec<Pool> = [Some(Pool::Ordinary), address_pool].into_iter().flatten().collect();
         let mut evicted = None;
-
-        if let Some(address_pool) =
-            address_pool.filter(|address_pool| self.pool_size(*address_pool) >= limits.per_address)
+        // An address at its limit can displace only its own connections.
+        if let Some(address_pool) = address_pool
+            && self.pool_size(address_pool) >= limits.per_address
         {
             evicted = Some(self.evict_one(address_pool, limits.idle_us, now_us).ok_or(Reason::Address)?);
         } else if self.pool_size(Pool::Ordinary) >= limits.capacity {
@@ -174,7 +175,6 @@ impl SlotTable {
         let activity = Arc::<Activity>::default();
         let is_reserved = pools == [Pool::Operators];
         let rank = (Stage::Arriving, now_us, id);
-
         for pool in &pools {
             self.pools.entry(*pool).or_default().insert(rank);
         }
@@ -189,7 +189,8 @@ impl SlotTable {
         let occupied = self.occupied.remove(&id)?;
         for pool in &occupied.pools {
             let order = self.pools.get_mut(pool).expect("the slot is in each of its pools");
-            order.remove(&occupied.rank);
+            let was_ranked = order.remove(&occupied.rank);
+            debug_assert!(was_ranked, "a pool has an outdated rank for slot {id}");
             if order.is_empty() {
                 self.pools.remove(pool);
             }
@@ -213,15 +214,17 @@ impl SlotTable {
 
             let occupied = self.occupied.get_mut(&id).expect("every ranked connection holds a slot");
             let (stage, since_us) = occupied.activity.stage(occupied.accepted_us, now_us);
-            if (stage, since_us, id) == rank {
+            let current = (stage, since_us, id);
+            if current == rank {
                 return self.release(id);
             }
 
-            occupied.rank = (stage, since_us, id);
+            // The connection was active after it was ranked, so another one may now be the lowest.
+            occupied.rank = current;
             for pool in &occupied.pools {
                 let order = self.pools.get_mut(pool).expect("the slot is in each of its pools");
                 order.remove(&rank);
-                order.insert((stage, since_us, id));
+                order.insert(current);
             }
         }
     }
@@ -287,10 +290,9 @@ mod tests {
     fn callers_are_evicted_only_after_idle_threshold() {
         let mut fixture = Fixture::new(2, 2);
         let callers = ["10.0.0.1:1", "10.0.0.2:2"].map(|peer| fixture.grant(peer));
-        for caller in callers.iter() {
+        for caller in &callers {
             fixture.call(caller);
         }
-
         assert_eq!(fixture.connect("10.0.0.3:3").0.err(), Some(Reason::Full));
         fixture.now_us += IDLE_US;
         fixture.call(&callers[0]);
@@ -321,13 +323,12 @@ mod tests {
         assert_eq!(fixture.connect("10.0.0.1:5").0.err(), Some(Reason::Address));
 
         fixture.grant("10.0.0.2:6");
-        for peer in ["[2001:db8::1]:7", "[2001:db8::2]:8"].iter() {
-            drop(fixture.grant(peer));
+        for peer in ["[2001:db8::1]:7", "[2001:db8::2]:8"] {
+            fixture.grant(peer);
         }
-
         assert_eq!(fixture.connect("[2001:db8::3]:9").1, Some(7), "a /64 is one address");
-        for peer in ["127.0.0.1:10", "127.0.0.1:11", "127.0.0.1:12"].iter() {
-            drop(fixture.grant(peer));
+        for peer in ["127.0.0.1:10", "127.0.0.1:11", "127.0.0.1:12"] {
+            fixture.grant(peer);
         }
     }
 
@@ -338,10 +339,9 @@ mod tests {
         fixture.call(&caller);
 
         let operators = ["127.0.0.1:2", "[::1]:3"].map(|peer| fixture.grant(peer));
-        for operator in operators.iter() {
+        for operator in &operators {
             fixture.call(operator);
         }
-
         assert!(operators.iter().all(|operator| operator.is_reserved) && !caller.is_reserved);
         assert_eq!(fixture.connect("127.0.0.1:4").1, Some(2), "the operator idle for longest is evicted");
         assert_eq!(fixture.connect("10.0.0.2:5").0.err(), Some(Reason::Full));

@@ -33,6 +33,7 @@ impl CommitBacklog {
 
 impl Drop for EventBatch {
     fn drop(&mut self) {
-        self.backlog.0.fetch_sub(self.bytes, Relaxed);
+        let before = self.backlog.0.fetch_sub(self.bytes, Relaxed);
+        debug_assert!(before >= self.bytes, "the backlog is negative");
     }
 }

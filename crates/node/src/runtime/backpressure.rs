@@ -32,10 +32,14 @@ pub struct Backpressure {
 
 impl Default for Backpressure {
     fn default() -> Backpressure {
-        let (has_woken, snapshot_thread, stalled_us, stalled_until_us) = Default::default();
-        let wake_bytes = u64::MAX.into();
-        let stall_bytes = u64::MAX.into();
-        Backpressure { wake_bytes, stall_bytes, has_woken, snapshot_thread, stalled_us, stalled_until_us }
+        Backpressure {
+            wake_bytes: u64::MAX.into(),
+            stall_bytes: u64::MAX.into(),
+            has_woken: false.into(),
+            snapshot_thread: OnceLock::new(),
+            stalled_us: AtomicU64::new(0),
+            stalled_until_us: AtomicU64::new(0),
+        }
     }
 }
 
@@ -56,7 +60,9 @@ impl Backpressure {
     pub(crate) async fn admit_write(&self) {
         let mut waited = Duration::ZERO;
         while self.is_active() && waited < DELAY_MAX {
-            if let Some(thread) = self.snapshot_thread.get().filter(|_| !self.has_woken.swap(true, Relaxed)) {
+            if let Some(thread) = self.snapshot_thread.get()
+                && !self.has_woken.swap(true, Relaxed)
+            {
                 // This fails only at shutdown.
                 let _ = thread.send(Request::CheckMemory);
             }
@@ -67,6 +73,7 @@ impl Backpressure {
             let from_us = clock::stopwatch_us();
             tokio::time::sleep(POLL_INTERVAL).await;
             let until_us = clock::stopwatch_us();
+            // Count the time in which several writers wait only once.
             let counted_us = self.stalled_until_us.fetch_max(until_us, Relaxed).max(from_us);
             self.stalled_us.fetch_add(until_us.saturating_sub(counted_us), Relaxed);
             waited += Duration::from_micros(until_us - from_us);

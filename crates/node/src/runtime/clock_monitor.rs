@@ -74,10 +74,13 @@ impl ClockMonitor {
             Some(Saved { boot_id, guard }) if boot_id.is_some() && boot_id == process::boot_id() => guard,
             saved => ClockGuard::after_boot(saved.map(|saved| saved.guard), data_us, clock::exact_reading()),
         };
-        let data_dir = data_dir.to_path_buf();
-        let status = Mutex::default();
-        let monitor = ClockMonitor { data_dir, guard: guard.into(), status, saved: guard.into() };
 
+        let monitor = ClockMonitor {
+            data_dir: data_dir.to_path_buf(),
+            guard: guard.into(),
+            status: Mutex::default(),
+            saved: guard.into(),
+        };
         monitor.observe(data_us);
         monitor.save();
         Arc::new(monitor)
@@ -124,14 +127,14 @@ impl ClockMonitor {
         guard.observe(clock::exact_reading());
         clock::set_guard_offset(guard.offset_us);
 
-        let ahead_us = Some(data_us.saturating_sub(guard.observed_us)).filter(|&us| us > AHEAD_MAX_US);
+        let ahead_us = data_us.saturating_sub(guard.observed_us);
         let status = ClockStatus {
             jump_seconds: seconds(guard.jump_us),
-            transactions_ahead_seconds: ahead_us.map_or(0, seconds),
+            transactions_ahead_seconds: if ahead_us > AHEAD_MAX_US { seconds(ahead_us) } else { 0 },
         };
+
         let before = std::mem::replace(&mut *self.status.lock(), status);
         let problem = |status: ClockStatus| (status.jump_seconds, status.transactions_ahead_seconds > 0);
-
         if problem(before) != problem(status) {
             match status.warning() {
                 Some(warning) => tracing::error!("{warning}"),

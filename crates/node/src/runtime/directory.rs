@@ -47,8 +47,12 @@ impl MemberIdentity {
     /// Reads the identity. Returns `None` if the directory is not part of a cluster.
     pub fn read(directory: &Path) -> Result<Option<MemberIdentity>> {
         let path = directory.join(MEMBER_IDENTITY);
-        let read = || anyhow::Ok(toml::from_str(&fs::read_to_string(&path)?)?);
-        path.try_exists()?.then(read).transpose().with_context(|| path.display().to_string())
+        if !path.try_exists()? {
+            return Ok(None);
+        }
+
+        let read = || anyhow::Ok(Some(toml::from_str(&fs::read_to_string(&path)?)?));
+        read().with_context(|| path.display().to_string())
     }
 
     /// Writes the identity, creating the directory if necessary.
@@ -65,6 +69,7 @@ impl MemberIdentity {
         let path = directory.join(MEMBER_IDENTITY);
         write(directory, &temporary, &toml::to_string(self)?)?;
 
+        // Unlike a rename, a hard link fails if the identity already exists.
         let linked = fs::hard_link(&temporary, &path);
         fs::remove_file(&temporary)?;
         linked.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
@@ -150,6 +155,7 @@ fn ensure_not_copy(directory: &Path) -> Result<()> {
         // The OS may report creation times at one startup and not at another.
         io::Result::Ok(recorded == actual || recorded.is_empty() || actual.is_empty())
     };
+
     ensure!(
         !path.exists() || is_original().with_context(|| path.display().to_string())?,
         "{} is a copy of a member's directory and lacks the writes that the member acknowledged later. If \
@@ -181,7 +187,7 @@ pub(crate) fn refresh_copy_marker(directory: &Path) -> Result<()> {
 
 /// Returns the file's creation time as text, or nothing if the file system does not record it.
 fn creation_time(file: &File) -> io::Result<Vec<u8>> {
-    let since_1970 = file.metadata()?.created().ok().and_then(|made| made.duration_since(UNIX_EPOCH).ok());
+    let since_1970 = file.metadata()?.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     Ok(since_1970.map_or_else(Vec::new, |time| format!("{}\n", time.as_nanos()).into_bytes()))
 }
 
@@ -211,8 +217,11 @@ const NEW_TEXT: &str =
 /// Fails if the directory is not empty or cannot be written.
 pub fn create(path: &Path) -> Result<()> {
     ensure!(is_unused(path)?, "{} is not empty; nothing was changed", path.display());
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.with_context(|| format!("cannot create {}", path.display()))?;
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .with_context(|| format!("cannot create {}", path.display()))?;
     write(path, &path.join(NEW), NEW_TEXT).with_context(|| format!("{}", path.display()))
 }
 
@@ -249,7 +258,8 @@ impl DataDirectory {
         let path = self.path.join(TOKEN_KEY_FINGERPRINT);
         let name = || path.display().to_string();
         if !path.try_exists().with_context(name)? {
-            return fingerprint.map_or(Ok(()), |first| write(&self.path, &path, first)).with_context(name);
+            let Some(first) = fingerprint else { return Ok(()) };
+            return write(&self.path, &path, first).with_context(name);
         }
 
         ensure!(
@@ -281,19 +291,23 @@ impl DataDirectory {
             create(&path)?;
             tracing::info!("created a new database in {}", path.display());
         }
+
         // Restrict access to the owner, even if another tool created the directory.
-        let private = fs::set_permissions(&path, fs::Permissions::from_mode(0o700));
-        private.with_context(|| {
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).with_context(|| {
             format!("cannot set the permissions of {}; check that the current user owns it", path.display())
         })?;
+
         let lock = lock(&path)?;
+        // A crash can leave the marker behind after the log was created.
         let is_new = path.join(NEW).exists() && !has_log(&path);
         let member = MemberIdentity::read(&path)?;
         check_member(config, member.as_ref(), is_new)?;
+
         if is_new {
             let joined_start_ms = member.as_ref().and_then(|member| member.cluster_start_ms);
             write_identity(&path, config.partitions, joined_start_ms.unwrap_or(clock::wall_us() / 1000))?;
         }
+
         let Identity { partitions, cluster_start_ms, .. } = read_identity(&path)?;
         ensure!(
             partitions == config.partitions,
@@ -303,6 +317,7 @@ impl DataDirectory {
             path.display(),
             config.partitions
         );
+
         ensure!(
             is_new || has_log(&path),
             "{0} has an identity.toml but no log. If log/ is on a separate disk, mount it. If it is lost, \
@@ -310,6 +325,7 @@ impl DataDirectory {
              was never used, remove {0} and create it again",
             path.display()
         );
+
         Ok(DataDirectory { path, is_new, cluster_start_ms, member, _lock: lock })
     }
 
@@ -383,7 +399,8 @@ pub fn check_toml_version(text: &str) -> Result<(), UnsupportedVersion> {
         version: u32,
     }
 
-    toml::from_str(text).map_or(Ok(()), |file: Versioned| check_version(file.version))
+    let Ok(Versioned { version }) = toml::from_str(text) else { return Ok(()) };
+    check_version(version)
 }
 
 fn read_identity(directory: &Path) -> Result<Identity> {
@@ -455,10 +472,11 @@ pub fn write_new_identity(directory: &Path, partitions: u16) -> Result<()> {
 
 /// Returns whether the WAL has a segment, which is true of every database that has ever been served.
 fn has_log(directory: &Path) -> bool {
-    let names =
-        fs::read_dir(directory.join("log")).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let mut names = names.filter_map(|name| name.into_string().ok());
-    names.any(|name| name.ends_with(".log") && !name.starts_with("spare-"))
+    let Ok(entries) = fs::read_dir(directory.join("log")) else { return false };
+    entries
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .any(|name| name.ends_with(".log") && !name.starts_with("spare-"))
 }
 
 #[cfg(test)]
@@ -517,19 +535,19 @@ mod tests {
     #[test]
     fn unmounted_disk_is_not_treated_as_new_database() {
         let temporary = tempfile::tempdir().expect("a directory");
-        let made = config(temporary.path());
-        let usual = Config { create_data_dir: false, ..made.clone() };
+        let creating = config(temporary.path());
+        let usual = Config { create_data_dir: false, ..creating.clone() };
         assert!(open_error(&usual).contains("there is no database in"), "missing directory");
 
         fs::create_dir(&usual.data_dir).expect("a mount point");
         assert!(open_error(&usual).contains("there is no database in"), "empty directory");
 
-        begin_log(&DataDirectory::open(&made).expect("created"));
+        begin_log(&DataDirectory::open(&creating).expect("created"));
         fs::remove_file(usual.data_dir.join("log/0000000000000001.log")).expect("the segment exists");
-        assert!(open_error(&made).contains("but no log"), "an empty log/ is rejected even with --create");
+        assert!(open_error(&creating).contains("but no log"), "an empty log/ is rejected even with --create");
 
         fs::remove_file(usual.data_dir.join(IDENTITY)).expect("the identity file exists");
-        assert!(open_error(&made).contains("no identity.toml"));
+        assert!(open_error(&creating).contains("no identity.toml"));
     }
 
     #[test]

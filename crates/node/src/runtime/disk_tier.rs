@@ -102,7 +102,8 @@ pub struct DiskTierStats {
 /// Prevents the removal of data files from a snapshot directory until the result is dropped.
 pub fn pin_files(directory: &Path) -> io::Result<File> {
     let lock = File::open(directory)?;
-    lock.lock_shared().map(|()| lock)
+    lock.lock_shared()?;
+    Ok(lock)
 }
 
 /// Returns the tables whose rows move to disk.
@@ -146,9 +147,12 @@ pub(crate) fn check_schema_change(
     for id in 0..executors.partitions() {
         let reply = reply.clone();
         let next = next.clone();
-        executors.visit(id, move |it: &mut Partition| _ = reply.send(it.store().bytes_to_load(&next)))?;
+        executors.visit(id, move |partition| {
+            let _ = reply.send(partition.store().bytes_to_load(&next));
+        })?;
     }
 
+    // The sum ends once every sender is gone.
     drop(reply);
     let bytes: u64 = sizes.iter().sum();
     ensure!(
@@ -168,6 +172,7 @@ impl DiskTier {
         let limit = usage::memory_max(usage::usage(directory), memory_limit_bytes);
         let files = DataFiles::new(Arc::new(RealDisk), directory.into(), clock::entropy());
         let limits = Arc::new(CompactionLimits::default());
+
         let shared = limits.clone();
         let directory = directory.to_owned();
         let check = move || {
@@ -184,9 +189,17 @@ impl DiskTier {
 
     /// Creates a tier that has no trees until snapshots are loaded or rows are flushed.
     pub fn new(files: Arc<DataFiles>, engine: Box<dyn Engine>, memory_limit_bytes: u64) -> DiskTier {
-        let cache = SegmentCache::new(memory_limit_bytes / 8);
-        let (limits, trees, selection, uncollected, incoming) = Default::default();
-        DiskTier { files, cache, memory_limit_bytes, engine, limits, trees, selection, uncollected, incoming }
+        DiskTier {
+            files,
+            cache: SegmentCache::new(memory_limit_bytes / 8),
+            memory_limit_bytes,
+            engine,
+            limits: Arc::default(),
+            trees: Mutex::default(),
+            selection: Mutex::default(),
+            uncollected: Mutex::default(),
+            incoming: Mutex::default(),
+        }
     }
 
     /// Makes flushes move those of `tables` that have at least `bytes_min`, instead of all [`tiered_tables`].
@@ -216,7 +229,10 @@ impl DiskTier {
 
     /// Opens the tree of a snapshot, if it has one.
     pub(super) fn open_tree(&self, head: &SnapshotHeader) -> io::Result<Option<Arc<dyn Tree>>> {
-        (!head.files.is_empty()).then(|| self.engine.open(head.group, &head.files)).transpose()
+        if head.files.is_empty() {
+            return Ok(None);
+        }
+        self.engine.open(head.group, &head.files).map(Some)
     }
 
     /// Replaces the tree that a partition is flushed to.
@@ -240,8 +256,8 @@ impl DiskTier {
         let (mut tables, bytes_min) = selection.unwrap_or_else(|| {
             (tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies()), 0)
         });
-
         tables.retain(|&id| usize::from(id) < catalog.tables.len());
+
         let options = FlushOptions { tables: &tables, bytes_min, cache: &self.cache };
         self.uncollected.lock().insert(partition.into());
         if !rows.needs_flush(options) {
@@ -250,7 +266,10 @@ impl DiskTier {
         }
 
         self.files.disk.create_dir(&self.files.directory)?;
-        let tree = self.tree(partition).map_or_else(|| self.engine.open(partition.into(), &[]), Ok)?;
+        let tree = match self.tree(partition) {
+            Some(tree) => tree,
+            None => self.engine.open(partition.into(), &[])?,
+        };
         self.set_tree(partition, Some(tree.clone()));
         Ok(Some(rows.flush(options, &mut ThrottledWriter { tree: &*tree, throttle })?))
     }
@@ -259,7 +278,9 @@ impl DiskTier {
     /// uncommitted writes.
     pub fn spill(&self, partition: PartitionId, store: &mut Store) -> Result<()> {
         let flush = self.flush(partition, &store.freeze(), &mut |_| self.require_disk_space())?;
-        if let Some((flush, tree)) = flush.zip(self.tree(partition)) {
+        if let Some(flush) = flush
+            && let Some(tree) = self.tree(partition)
+        {
             store.install(flush);
             drop(store.take_replaced());
             while self.compact(&*tree)? {}
@@ -303,7 +324,12 @@ impl DiskTier {
         if partitions.is_empty() {
             return Ok(());
         }
-        self.collect(&partitions).inspect_err(|_| self.uncollected.lock().extend(partitions))
+
+        let outcome = self.collect(&partitions);
+        if outcome.is_err() {
+            self.uncollected.lock().extend(partitions);
+        }
+        outcome
     }
 
     /// Collects the garbage of some partitions, and marks those that need another attempt.
@@ -324,7 +350,11 @@ impl DiskTier {
             let parsed = snapshot::parse_file_name(&name);
             let Some((partition, _)) = parsed.filter(|(id, _)| partitions.contains(id)) else { continue };
             match self.files_of(&name) {
-                Ok(files) => files.iter().for_each(|file| _ = garbage.remove(&(partition, file.id))),
+                Ok(files) => {
+                    for file in files {
+                        garbage.remove(&(partition, file.id));
+                    }
+                }
                 // The snapshot may need any of the files. If it is corrupt, the next one replaces it.
                 Err(_) => garbage.retain(|&(other, _)| other != partition),
             }
@@ -355,7 +385,10 @@ impl DiskTier {
         let names = names.iter().filter(|name| parse_data_file_name(name).is_some());
         let mut paths: BTreeSet<_> = names.map(|name| self.files.directory.join(name)).collect();
         paths.extend(self.engine.working_files());
-        self.trees().values().flat_map(|tree| tree.paths()).for_each(|path| _ = paths.remove(&path));
+
+        for path in self.trees().values().flat_map(|tree| tree.paths()) {
+            paths.remove(&path);
+        }
         Ok(paths)
     }
 

@@ -135,7 +135,7 @@ impl Executors {
         let mut next = self.step(guard, None, takes);
         let mut jobs = 0;
         while let Some(mut lease) = next {
-            guarded("executor", || lease.1.run(clock::wall_us()));
+            guarded("executor", || lease.job.run(clock::wall_us()));
             jobs += 1;
             let takes = if jobs < jobs_max { takes } else { Takes::Nothing };
             next = self.step(self.0.scheduler.lock(), Some(lease), takes);
@@ -176,7 +176,9 @@ impl Executors {
 
             last_tick = clock::now();
             let mut guard = self.0.scheduler.lock();
-            guard.iter_mut().for_each(Scheduler::tick);
+            if let Some(scheduler) = guard.as_mut() {
+                scheduler.tick();
+            }
             self.step(guard, None, Takes::Nothing);
             mailbox.wake(RunOn::Owner);
         }
@@ -212,6 +214,8 @@ pub(super) fn maintain(context: &ExecutorContext, partition: &mut Partition, mea
 pub(super) fn spawn_if_long(context: &Arc<ExecutorContext>, job: Box<Job>) -> Option<Box<Job>> {
     let Some(procedure) = job.long_call().map(|call| call.procedure) else { return Some(job) };
     context.watchdog.watch(job.running());
+
+    // The job goes through a channel, because a failed spawn would drop it along with its partitions.
     let context = context.clone();
     let (sender, receiver) = crossbeam::channel::bounded::<Box<Job>>(1);
     let thread = spawn("long call", move || {
@@ -224,6 +228,7 @@ pub(super) fn spawn_if_long(context: &Arc<ExecutorContext>, job: Box<Job>) -> Op
         context.executors.mailbox().put(Input::LongCallFinished(job), RunOn::Owner);
         Ok(())
     });
+
     if let Err(error) = thread {
         tracing::error!("running a long call inline, which delays other calls: {error:#}");
     }

@@ -58,16 +58,14 @@ pub struct ExecutorStopped;
 impl Executors {
     /// Creates the handle for `count` executors. Requests wait until the executors are started.
     pub fn new(count: usize, partitions: PartitionId) -> Executors {
-        let mailbox = Mailbox::new();
-        let (scheduler, is_tiered, queue_depth, heartbeat) = Default::default();
         Executors(Arc::new(Shared {
-            mailbox,
-            scheduler,
+            mailbox: Mailbox::new(),
+            scheduler: Mutex::default(),
             count,
             partitions,
-            is_tiered,
-            queue_depth,
-            heartbeat,
+            is_tiered: AtomicBool::new(false),
+            queue_depth: AtomicUsize::new(0),
+            heartbeat: AtomicBool::new(false),
         }))
     }
 
@@ -146,7 +144,9 @@ impl Executors {
     pub fn freeze_all(&self, timeout: Duration) -> anyhow::Result<Vec<PositionedSnapshot>> {
         let (sender, views) = crossbeam::channel::unbounded();
         // The receiver may have timed out.
-        let publish = Arc::new(move |view| drop(sender.send(view)));
+        let publish = Arc::new(move |view| {
+            let _ = sender.send(view);
+        });
         let freeze = move |partition: &mut Partition| partition.freeze(Freshness::Latest, publish.clone());
         let visit = Visit::new(PartitionSet::all(self.partitions()), freeze);
         self.put(Input::Visit(visit), RunOn::Owner).context("the executor has stopped")?;
@@ -159,6 +159,7 @@ impl Executors {
         }
 
         frozen.sort_by_key(|view| view.partition);
+        debug_assert!(frozen.iter().map(|view| view.partition).eq(0..self.partitions()), "missing partition");
         Ok(frozen)
     }
 
@@ -180,8 +181,12 @@ impl Executors {
         timeout: Duration,
     ) -> anyhow::Result<PositionedSnapshot> {
         let (sender, view) = crossbeam::channel::bounded(1);
-        let publish = Arc::new(move |frozen| drop(sender.try_send(frozen)));
-        self.visit(partition, move |it| it.freeze(freshness, publish)).context("the executor has stopped")?;
+        let publish = Arc::new(move |frozen| {
+            let _ = sender.try_send(frozen);
+        });
+
+        self.visit(partition, move |locked| locked.freeze(freshness, publish))
+            .context("the executor has stopped")?;
         view.recv_timeout(timeout).with_context(|| format!("partition {partition} did not respond in time"))
     }
 
@@ -212,8 +217,11 @@ impl Executors {
         timeout: Duration,
     ) -> anyhow::Result<Option<HistorySlice>> {
         let (sender, slice) = crossbeam::channel::bounded(1);
-        let publish = Box::new(move |frozen| drop(sender.try_send(frozen)));
-        self.visit(partition, move |it| it.freeze_slice(&cursor, publish))
+        let publish = Box::new(move |frozen| {
+            let _ = sender.try_send(frozen);
+        });
+
+        self.visit(partition, move |locked| locked.freeze_slice(&cursor, publish))
             .context("the executor has stopped")?;
         slice.recv_timeout(timeout).with_context(|| format!("partition {partition} did not respond in time"))
     }
@@ -225,8 +233,10 @@ impl Executors {
         callback: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> Result<T, ExecutorStopped> {
         let (sender, result) = tokio::sync::oneshot::channel();
-        // The caller may have been canceled.
-        self.visit(partition, move |partition| drop(sender.send(callback(partition.store()))))?;
+        self.visit(partition, move |partition| {
+            // The caller may have been canceled.
+            let _ = sender.send(callback(partition.store()));
+        })?;
         result.await.map_err(|_| ExecutorStopped)
     }
 
@@ -237,7 +247,10 @@ impl Executors {
     ) -> Result<(), ExecutorStopped> {
         loop {
             let (sender, result) = tokio::sync::oneshot::channel();
-            self.put(Input::Inspect(Box::new(move |it| _ = sender.send(condition(it)))), RunOn::Owner)?;
+            let inspect = move |engine: &Engine| {
+                let _ = sender.send(condition(engine));
+            };
+            self.put(Input::Inspect(Box::new(inspect)), RunOn::Owner)?;
             if result.await.map_err(|_| ExecutorStopped)? {
                 return Ok(());
             }

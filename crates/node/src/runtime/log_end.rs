@@ -30,10 +30,11 @@ pub async fn keep_current(data_dir: PathBuf, replication: Replication) {
         tokio::time::sleep(RECORD_INTERVAL).await;
         let data_dir = data_dir.clone();
         let index = committed_index(&replication);
-        if index > std::mem::replace(&mut recorded, index) {
+        if index > recorded {
             // A failure only weakens the check, and the log itself reports a failing disk.
-            drop(tokio::task::spawn_blocking(move || record(&data_dir, index)).await);
+            let _ = tokio::task::spawn_blocking(move || record(&data_dir, index)).await;
         }
+        recorded = index;
     }
 }
 
@@ -54,6 +55,7 @@ pub fn check(data_dir: &Path, last_index: u64) -> Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         text => text.with_context(|| path.display().to_string())?,
     };
+
     let recorded = String::from_utf8_lossy(&text).trim().parse().unwrap_or(0);
     ensure!(
         last_index >= recorded,

@@ -34,7 +34,6 @@ pub fn open_log(
                 "discarding corrupt log records that the snapshots cover; no data is lost, but check the disk"
             );
             repair.apply()?;
-
             open()?
         }
         Ok(opened) => opened,
@@ -70,6 +69,7 @@ pub fn plan<'a>(
         }
     }
 
+    // Only the entries that the snapshots of all partitions cover may be discarded.
     let Some(covered) = positions.iter().min_by_key(|meta| meta.index) else { return Ok(None) };
     Ok(Repair::plan(disk, log, database, GROUP, covered)?)
 }

@@ -48,8 +48,8 @@ pub fn run(
             None => recv_without_yield(&requests).map_err(|_| RecvTimeoutError::Disconnected),
             Some(deadline) => requests.recv_deadline(deadline),
         };
-        let mut waiting = Vec::new();
 
+        let mut waiting = Vec::new();
         match first {
             Ok(Request::Append(mut batch)) => {
                 waiting = fill_batch(&mut batch, &requests, commit_delay);
@@ -72,8 +72,12 @@ pub fn run(
             // The requester may no longer be waiting.
             match request {
                 Request::Append(_) => unreachable!("appends are handled above"),
-                Request::Sync(done) => drop(done.send(())),
-                Request::Lend(files) => drop(files.send(writer.pin_files()?)),
+                Request::Sync(done) => {
+                    let _ = done.send(());
+                }
+                Request::Lend(files) => {
+                    let _ = files.send(writer.pin_files()?);
+                }
                 Request::Seal(reply) => {
                     let segment = writer.seal()?;
                     board.log.lock().stats = writer.stats();
@@ -192,6 +196,7 @@ mod tests {
         let thread = std::thread::spawn(move || {
             run(opened.writer, queue, persisted, Arc::default(), Duration::ZERO, Some(hour))
         });
+
         let append = |first_index| {
             let batch = LogBatch {
                 groups: vec![GroupAppend::from_blocks(0, 1, first_index, vec![Bytes::from_static(b"block")])],

@@ -113,7 +113,8 @@ impl Mailbox {
             RunOn::NextTick if !self.is_idle() => {}
             RunOn::NetThread if self.wake_helper() => {}
             RunOn::NextTick | RunOn::NetThread | RunOn::Owner => {
-                if !std::mem::replace(&mut *self.is_signaled.lock(), true) && !self.executors.notify_one() {
+                let was_signaled = std::mem::replace(&mut *self.is_signaled.lock(), true);
+                if !was_signaled && !self.executors.notify_one() {
                     self.reserve.notify_one();
                 }
             }
@@ -121,9 +122,16 @@ impl Mailbox {
     }
 
     fn wake_helper(&self) -> bool {
-        let own = HELPER.with_borrow(Weak::upgrade);
-        let helper = own.or_else(|| self.last_helper.lock().upgrade());
-        helper.inspect(|helper| helper.notify_one()).is_some()
+        let local = HELPER.with_borrow(Weak::upgrade);
+        let Some(helper) = local.or_else(|| self.last_helper.lock().upgrade()) else { return false };
+        helper.notify_one();
+        true
+    }
+
+    fn wake_ticker(&self) {
+        if let Some(ticker) = self.ticker.get() {
+            ticker.unpark();
+        }
     }
 
     /// Registers the calling thread as a helper for as long as the returned signal exists.
@@ -158,7 +166,7 @@ impl Mailbox {
         if self.is_idle() != is_idle {
             self.is_idle.store(is_idle, Ordering::Relaxed);
             self.idle_change.notify_one();
-            self.ticker.get().into_iter().for_each(Thread::unpark);
+            self.wake_ticker();
         }
     }
 
@@ -184,15 +192,18 @@ impl Mailbox {
         drop(self.is_signaled.lock());
         self.executors.notify_all();
         self.reserve.notify_all();
-        self.ticker.get().into_iter().for_each(Thread::unpark);
+        self.wake_ticker();
     }
 
     fn discard_if_closed(&self) -> bool {
         // Either `put` sees the flag, or `close` sees the input.
         fence(Ordering::SeqCst);
-        let is_closed = self.is_closed();
-        while is_closed && self.inputs.pop().is_some() {}
-        is_closed
+        if !self.is_closed() {
+            return false;
+        }
+
+        while self.inputs.pop().is_some() {}
+        true
     }
 }
 
@@ -221,11 +232,11 @@ mod tests {
 
         std::thread::scope(|scope| {
             for number in 0..3 {
-                drop(scope.spawn(move || execute(number > 0)));
+                scope.spawn(move || execute(number > 0));
             }
 
             let produce = |run_on| scope.spawn(move || (0..2000).all(|_| round_trip(run_on)));
-            let results = [RunOn::Owner, RunOn::NetThread].map(produce).map(|it| it.join().unwrap());
+            let results = [RunOn::Owner, RunOn::NetThread].map(produce).map(|thread| thread.join().unwrap());
             mailbox.close();
             assert_eq!(results, [true; 2]);
         });

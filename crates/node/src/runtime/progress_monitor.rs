@@ -22,6 +22,7 @@ impl ProgressMonitor {
         let stop = Arc::new(StopSignal::default());
         let monitor = ProgressMonitor(stop.clone());
         spawn("progress", move || {
+            // An empty task finishes as soon as its thread polls it.
             let mut probes: Vec<_> = network.iter().map(|runtime| runtime.spawn(async {})).collect();
             while !stop.wait_until(clock::now() + Duration::from_millis(PROGRESS_CHECK_MS)) {
                 let mut sources = vec![(Component::Partition, !watchdog.has_canceled_call())];

@@ -42,10 +42,12 @@ impl Receipts {
 
     /// Assigns the next request ID.
     pub fn subscribe(&self) -> Subscription {
-        let state = &mut *self.0.lock();
+        let mut state = self.0.lock();
         state.last_request += 1;
-        state.in_flight.insert(state.last_request, Collected::default());
-        Subscription { receipts: self.clone(), request: state.last_request }
+        let request = state.last_request;
+        let previous = state.in_flight.insert(request, Collected::default());
+        debug_assert!(previous.is_none(), "request ID {request} is in use");
+        Subscription { receipts: self.clone(), request }
     }
 
     /// Returns the position of the last committed entry.
@@ -103,15 +105,15 @@ mod tests {
             encoded
         };
 
-        let own = receipts.subscribe();
-        let encoded = commit(5, own.request);
+        let subscription = receipts.subscribe();
+        let encoded = commit(5, subscription.request);
         commit(6, 99);
-        assert_eq!(own.collected(), Collected { encoded, has_gap: false });
+        assert_eq!(subscription.collected(), Collected { encoded, has_gap: false });
 
         commit(8, 99);
-        assert!(own.collected().has_gap && !receipts.subscribe().collected().has_gap);
+        assert!(subscription.collected().has_gap && !receipts.subscribe().collected().has_gap);
 
-        drop(own);
+        drop(subscription);
         assert!(receipts.0.lock().in_flight.is_empty());
     }
 }

@@ -65,19 +65,18 @@ impl Recovery<'_> {
                 ),
             })?;
             self.replay(&mut partition, log, &blocks, through_index, &mut report)?;
-
             Ok((partition, header.map(|header| header.meta), report))
         };
 
         let work = (0..).zip(blocks_by_partition(log, self.partitions)?);
         let results: Vec<_> = std::thread::scope(|scope| {
             let threads: Vec<_> = work.map(|(id, blocks)| scope.spawn(move || recover(id, blocks))).collect();
-            threads.into_iter().map(|t| t.join().expect("a recovery thread panicked")).collect()
+            threads.into_iter().map(|thread| thread.join().expect("a recovery thread panicked")).collect()
         });
+
         let mut partitions = Vec::new();
         let mut report = ReplayReport::default();
         let mut bases: Vec<Option<SnapshotMeta>> = Vec::new();
-
         for (id, result) in results.into_iter().enumerate() {
             let (partition, base, partition_report) =
                 result.with_context(|| format!("cannot recover partition {id}"))?;
@@ -125,15 +124,16 @@ impl Recovery<'_> {
         }
 
         self.progress.add_total(report.log_bytes);
+
         let position = |index| Position { index, term: log.term_of(index).expect("the log has the entry") };
         let budget = self.snapshots.tier.memory_limit_bytes / 4 / u64::from(self.partitions);
         let mut unchecked_bytes = 0;
         let mut resident_bytes = 0;
-
         for (index, data) in blocks.iter().take_while(|&&(index, _)| index <= through_index) {
             DiskError::catch(|| partition.apply(position(*index), Some(data)))??;
             self.progress.add_applied(data.len() as u64);
             unchecked_bytes += data.len() as u64;
+            // Measuring visits every table, so it is not done for each block.
             if unchecked_bytes > budget / 16 {
                 unchecked_bytes = 0;
                 if table_bytes(partition.store()) > resident_bytes + budget {
@@ -146,6 +146,7 @@ impl Recovery<'_> {
             }
         }
 
+        // The last entries may have no block for this partition.
         if through_index > partition.applied_index() {
             partition.apply(position(through_index), None)?;
         }

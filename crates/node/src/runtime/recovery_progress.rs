@@ -19,9 +19,11 @@ pub struct RecoveryProgress {
 
 impl Default for RecoveryProgress {
     fn default() -> RecoveryProgress {
-        let total_bytes = AtomicU64::new(0);
-        let applied_bytes = AtomicU64::new(0);
-        RecoveryProgress { started: clock::now(), total_bytes, applied_bytes }
+        RecoveryProgress {
+            started: clock::now(),
+            total_bytes: AtomicU64::new(0),
+            applied_bytes: AtomicU64::new(0),
+        }
     }
 }
 
@@ -48,7 +50,6 @@ impl RecoveryProgress {
             tokio::time::sleep(LOG_INTERVAL).await;
             let (applied, total) = self.bytes();
             let percent = (applied * 100).checked_div(total).unwrap_or(0);
-
             tracing::info!(
                 applied_mib = applied >> 20,
                 total_mib = total >> 20,

@@ -168,31 +168,35 @@ impl Replication {
 
         for event in &actions.events {
             match event {
-                LogEvent::ReadIndexConfirmed(number) => _ = self.0.read_index_confirmed.send_replace(*number),
+                LogEvent::ReadIndexConfirmed(number) => {
+                    self.0.read_index_confirmed.send_replace(*number);
+                }
                 LogEvent::Commit(entry) => self.0.receipts.observe(entry),
                 _ => {}
             }
         }
 
-        let wake_on = (!actions.events.is_empty()).then(|| {
+        let mut wake_on = None;
+        if !actions.events.is_empty() {
             let events = self.0.backlog.add(std::mem::take(&mut actions.events));
             executors.mailbox().notifications.push(LogNotification::Log(events));
 
             // A follower's network thread forwards calls, so it must not be delayed by applying a large
             // entry.
-            match consensus.leader_epoch() {
+            wake_on = Some(match consensus.leader_epoch() {
                 Some(_) => RunOn::NetThread,
                 None if self.backlog_bytes() < limits::FOLLOWER_WAKE_BYTES => RunOn::NextTick,
                 None => RunOn::Owner,
-            }
-        });
+            });
+        }
 
         let leader_epoch = consensus.leader_epoch();
-        let other = consensus.leader().filter(|leader| leader != member);
+        let remote_leader = consensus.leader().filter(|leader| leader != member);
         let current = self.leadership();
-        if (current.leader_epoch, current.remote_leader) != (leader_epoch, other) {
+        if current.leader_epoch != leader_epoch || current.remote_leader != remote_leader {
+            // A new leader serves only after `set_serving`.
             self.publish(|current| {
-                *current = Leadership { leader_epoch, remote_leader: other, is_serving: false, ..*current }
+                *current = Leadership { leader_epoch, remote_leader, is_serving: false, ..*current };
             });
         }
 
@@ -231,8 +235,8 @@ impl Replication {
             Some(ReadIndexTicket::Number(ticket)) => ticket,
             other => return other.is_some(),
         };
-        let mut confirmations = self.0.read_index_confirmed.subscribe();
 
+        let mut confirmations = self.0.read_index_confirmed.subscribe();
         tokio::select! {
             biased;
             _ = self.wait_for(|leadership| leadership.leader_epoch != Some(leader_epoch)) => false,
@@ -255,6 +259,7 @@ impl Replication {
                 current.vacant_since = clock::now();
             }
             change(current);
+            debug_assert!(!current.is_serving || current.leader_epoch.is_some(), "a follower is serving");
         });
     }
 }

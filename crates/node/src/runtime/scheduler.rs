@@ -44,7 +44,10 @@ pub(super) enum Takes {
 }
 
 /// A job that a thread has taken, with its index in `Scheduler::running`.
-pub(super) struct Lease(usize, pub Box<Job>);
+pub(super) struct Lease {
+    index: usize,
+    pub job: Box<Job>,
+}
 
 #[derive(Clone, Copy)]
 struct Running {
@@ -116,13 +119,15 @@ impl Scheduler {
         takes: Takes,
     ) -> Result<(Option<Lease>, bool), FatalError> {
         self.handle_notifications(mailbox)?;
-        if let Some(Lease(index, job)) = finished {
+        if let Some(Lease { index, job }) = finished {
+            debug_assert!(self.running[index].is_some(), "the job was not leased");
             self.running[index] = None;
             self.finish(job);
         }
 
+        // Take only the inputs that are already queued, so that producers cannot keep the lock held.
         for _ in 0..mailbox.inputs.len() {
-            for input in mailbox.inputs.pop() {
+            if let Some(input) = mailbox.inputs.pop() {
                 self.handle_input(input);
             }
         }
@@ -135,11 +140,11 @@ impl Scheduler {
         let lease = self.next_job(takes, now_us);
 
         // The thread of a quick job will be back soon, so rounds and waiting calls can be left to it.
-        let is_quick = |it: &&Running| it.is_small && now_us < it.started_us + limits::BATCHING_DELAY_US;
-        let running = self.running.iter().flatten();
-        let quick = running.clone().filter(is_quick).count();
-        let running = running.count();
-        self.flush(quick > 0 || running > 0 && !self.engine.has_open_replies(), now_us);
+        let is_quick = |job: &&Running| job.is_small && now_us < job.started_us + limits::BATCHING_DELAY_US;
+        let quick = self.running.iter().flatten().filter(is_quick).count();
+        let running = self.running.iter().flatten().count();
+        let can_wait = quick > 0 || running > 0 && !self.engine.has_open_replies();
+        self.flush(can_wait, now_us);
 
         let shared = &self.context.executors.0;
         shared.is_tiered.store(self.engine.is_tiered(), Relaxed);
@@ -163,13 +168,15 @@ impl Scheduler {
 
     fn handle_notifications(&mut self, mailbox: &Mailbox) -> Result<(), FatalError> {
         let mut batches = Vec::new();
-        for notification in std::iter::from_fn(|| mailbox.notifications.pop()) {
+        while let Some(notification) = mailbox.notifications.pop() {
             match notification {
                 LogNotification::Log(batch) => {
                     if !matches!(batch.events[..], [LogEvent::ReadIndexConfirmed(_)]) {
                         self.quiet_ticks = 0;
                     }
-                    batch.events.iter().try_for_each(|event| self.engine.accept_event(event))?;
+                    for event in &batch.events {
+                        self.engine.accept_event(event)?;
+                    }
                     batches.push(batch);
                 }
                 LogNotification::Snapshot(partition, state) => {
@@ -183,12 +190,15 @@ impl Scheduler {
         if !lagging.is_empty() {
             let bytes: usize = batches.iter().map(|batch| batch.bytes).sum();
             // Spread the work over several executors only if each has enough to do.
-            let weight = Some(bytes / lagging.len() / BYTES_PER_WEIGHT).filter(|it| *it > QUICK_WEIGHT_MAX);
+            let share = bytes / lagging.len() / BYTES_PER_WEIGHT;
+            let weight = if share > QUICK_WEIGHT_MAX { share } else { 0 };
 
             // The entries count toward the backlog until every partition has applied them.
-            for (id, batches) in lagging.iter().zip(std::iter::repeat(Arc::new(batches))) {
+            let batches = Arc::new(batches);
+            for id in lagging.iter() {
+                let batches = batches.clone();
                 let visit = Visit::once(id, move |_| drop(batches));
-                self.engine.visit(Visit { is_ordered: false, weight: weight.unwrap_or(0), ..visit });
+                self.engine.visit(Visit { is_ordered: false, weight, ..visit });
             }
         }
 
@@ -261,15 +271,18 @@ impl Scheduler {
                 break job;
             }
         };
+
         if job.has_calls() {
             watchdog.wake();
         }
 
         self.weight_since_wakeup += job.weight();
-        self.running.resize(self.running.len().max(index + 1), None);
+        if index == self.running.len() {
+            self.running.push(None);
+        }
         let is_small = job.has_calls() && job.weight() <= QUICK_WEIGHT_MAX;
         self.running[index] = Some(Running { started_us: now_us, is_small });
-        Some(Lease(index, job))
+        Some(Lease { index, job })
     }
 
     /// Cuts the open round, unless the log is busy, or the round is young and `can_wait` for more jobs.
@@ -296,6 +309,7 @@ impl Scheduler {
             0 => running == 0 || waiting > 0,
             _ => (waiting / quick).min(self.weight_since_wakeup) >= limits::EXECUTOR_WAKE_CALLS,
         };
+
         let is_needed = is_worthwhile && self.engine.has_runnable_work();
         if is_needed {
             self.weight_since_wakeup = 0;

@@ -71,7 +71,7 @@ impl SnapshotDirectory {
         let mut below = u64::MAX;
         loop {
             let newest = snapshot::open_latest(&*self.disk, &self.path, u32::from(partition), below)?;
-            for invalid in newest.invalid.iter() {
+            for invalid in &newest.invalid {
                 skip(invalid);
             }
 
@@ -124,6 +124,7 @@ impl SnapshotDirectory {
         let Snapshot { head, sections, path, .. } = snapshot;
         let tree = self.tier.open_tree(head)?;
         let view = tree.as_ref().map(|tree| tree.view()).transpose()?;
+
         let sections = sections.iter().map(|section| (section.kind, section.data.clone()));
         let store = Store::load_tiered(catalog, sections, view.map(|view| (view, self.tier.cache.clone())));
         let store = store.with_context(|| path.display().to_string())?;
@@ -168,7 +169,11 @@ impl SnapshotDirectory {
         created_us: i64,
         pace: &mut WriteThrottle<'_>,
     ) -> Result<Snapshot> {
-        let files = self.tier.tree(view.partition).map_or(Ok(Vec::new()), |tree| tree.checkpoint())?;
+        let files = match self.tier.tree(view.partition) {
+            Some(tree) => tree.checkpoint()?,
+            None => Vec::new(),
+        };
+
         let Position { index, term } = view.position;
         let index = index + u64::from(PlantedBug::SnapshotBeyondRows.is_planted());
         let head = SnapshotHeader {
@@ -278,6 +283,7 @@ impl SnapshotFiles {
             "the received snapshot does not match the offer"
         );
 
+        // Load the file first, so that recovery never finds an unusable snapshot under its final name.
         let (state, tree) = self.directory.load(&snapshot, self.directory.catalog_of(&snapshot)?)?;
         disk.rename(file, &path.join(snapshot::file_name(head.group, head.meta.index)))?;
         disk.sync_dir(path)?;
@@ -304,7 +310,7 @@ impl SnapshotFiles {
     pub fn report(&self, consensus: &mut Consensus) {
         // `None` sorts first, so nothing is reported unless every partition has a snapshot.
         let newest_index = self.retained.iter().map(|(retained, _)| retained.newest_index()).min().flatten();
-        for index in newest_index {
+        if let Some(index) = newest_index {
             consensus.record_snapshots(index, self.cut_index());
         }
     }

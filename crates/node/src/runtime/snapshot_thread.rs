@@ -108,6 +108,7 @@ impl LogGrowth {
 
     /// Records a snapshot that covers the first `appended_bytes`.
     fn mark_snapshot(&mut self, appended_bytes: u64) {
+        debug_assert!(appended_bytes >= self.mark_bytes, "the total of appended bytes decreased");
         *self = LogGrowth { recovered_bytes: 0, mark_bytes: appended_bytes };
     }
 }
@@ -292,6 +293,7 @@ impl Snapshots {
     fn take(&mut self) -> Result<SnapshotReport> {
         self.source.board.snapshots.lock().running = true;
         let started = clock::now();
+        // Read this first: entries that are appended during the snapshot count toward the next one.
         let appended_bytes = self.appended_bytes();
         self.balance_memory();
 
@@ -366,6 +368,7 @@ impl Snapshots {
         self.sync_log()?;
         let members =
             self.source.replication.read(|consensus| consensus.members_at(view.position.index).clone());
+
         let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
         let source = &self.source;
         let is_urgent = self.memory.is_urgent();
@@ -544,6 +547,7 @@ mod tests {
                 .filter(|name| name.starts_with("spare-"));
             names.map(|name| disk.read(&log.join(name)).expect("the file exists").len() >> 10).sum::<usize>()
         });
+
         assert_eq!(filled_kib, [0, 512, 2_560, 4_608, 8_192, 8_192, 16_384]);
         assert!(spare.is_none() && snapshots.source.spares.is_full());
     }

@@ -95,7 +95,11 @@ impl StatusBoard {
     pub(crate) fn watch_calls(&self) -> impl FnMut() -> bool {
         let syncs = || self.log.lock().syncs;
         let mut previous = syncs();
-        move || std::mem::replace(&mut previous, syncs()) != previous
+        move || {
+            let before = previous;
+            previous = syncs();
+            previous != before
+        }
     }
 
     /// Returns a throttle for background work on the calling thread.
@@ -116,8 +120,10 @@ impl StatusBoard {
         entry.last_timestamp_us = entry.last_timestamp_us.max(partition.last_timestamp_us());
         entry.expired.clear();
         entry.expired.extend(partition.expired());
-        if let Some(measured) = measured {
-            (entry.memory, entry.streams) = measured;
+
+        if let Some((memory, streams)) = measured {
+            entry.memory = memory;
+            entry.streams = streams;
         }
     }
 
@@ -146,7 +152,7 @@ impl StatusBoard {
 
     /// Sums a measure over the tables of all partitions.
     pub fn sum_tables(&self, measure: impl Fn(&TableMemory) -> u64) -> u64 {
-        self.partitions.lock().values().flat_map(|it| &it.memory).map(measure).sum()
+        self.partitions.lock().values().flat_map(|metrics| &metrics.memory).map(measure).sum()
     }
 
     /// Returns the memory that rows occupy, without indexes and free slots.

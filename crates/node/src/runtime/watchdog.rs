@@ -123,9 +123,16 @@ impl Watchdog {
         }
 
         drop(current);
-        let limit = limit(config.time_limit_ms);
-        let (watched, stop, has_work, thread) = Default::default();
-        Ok(Watchdog { memory_pool, registry, limit, limits, watched, stop, has_work, thread })
+        Ok(Watchdog {
+            memory_pool,
+            registry,
+            limit: limit(config.time_limit_ms),
+            limits,
+            watched: Mutex::default(),
+            stop: StopSignal::default(),
+            has_work: AtomicBool::new(false),
+            thread: OnceLock::new(),
+        })
     }
 
     fn limit_of(&self, procedure: &Procedure) -> Option<Duration> {
@@ -148,7 +155,9 @@ impl Watchdog {
     pub fn wake(&self) {
         if !self.has_work.load(Ordering::Relaxed) {
             self.has_work.store(true, Ordering::Relaxed);
-            self.thread.get().into_iter().for_each(Thread::unpark);
+            if let Some(thread) = self.thread.get() {
+                thread.unpark();
+            }
         }
     }
 
@@ -187,7 +196,9 @@ impl Watchdog {
         let mut watched = self.watched.lock();
         // Once a long call has finished, the watchdog holds the only reference to its tracker.
         watched.retain(|watched| !watched.running.is_isolated() || Arc::strong_count(&watched.running) > 1);
+
         for Watched { running, seen, .. } in watched.iter_mut() {
+            // Executors read no clock, so a call's time counts from the first check that sees it.
             let call = running.call();
             let Some(found) = seen.as_mut().filter(|seen| Some(seen.call) == call) else {
                 *seen = call.map(|call| ObservedCall { call, since: now, escalation: Escalation::Nothing });
@@ -211,12 +222,12 @@ impl Watchdog {
         let called = &registry.get(call.procedure).procedure;
         let caller = running.caller();
         let procedure = &called.name;
+
         let scope = match call.partition {
             Some(partition) => format!("partition {partition}"),
             None => "all partitions that it uses".to_string(),
         };
         let limit = self.limit_of(called).unwrap_or_default();
-
         match notice(escalation, procedure, &scope, limit) {
             Some(notice) if escalation == Escalation::Warn => tracing::warn!(%caller, "{notice}"),
             Some(notice) => tracing::error!(%caller, "{notice}"),
@@ -239,18 +250,18 @@ impl Watchdog {
     /// Cancels all calls that run on dedicated threads, with `reason` as the error message. Returns whether
     /// there were any.
     pub fn cancel_long_calls(&self, reason: &str) -> bool {
-        let mut any = false;
+        let mut has_calls = false;
         for Watched { running, is_canceled, .. } in
             self.watched.lock().iter_mut().filter(|watched| watched.running.is_isolated())
         {
             if let Some(call) = running.call() {
                 running.cancel(call.number, reason);
                 *is_canceled = true;
-                any = true;
+                has_calls = true;
             }
         }
 
-        any
+        has_calls
     }
 
     /// Returns whether a long call still holds its partitions although it was canceled.
@@ -351,7 +362,6 @@ mod tests {
             (999, Escalation::Preempt),
             (1010, Escalation::ReportStuck),
         ];
-
         for (running, expected) in on_executor {
             assert_eq!(
                 escalation(ms(running), Some(PREEMPT_AFTER), Some(ms(5000))),
@@ -373,7 +383,6 @@ mod tests {
             (5000, Escalation::Abort),
             (6000, Escalation::ReportStuck),
         ];
-
         for (running, expected) in alone {
             assert_eq!(escalation(ms(running), None, Some(ms(5000))), expected, "{running} ms");
         }

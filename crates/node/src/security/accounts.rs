@@ -143,7 +143,7 @@ pub struct Accounts {
 pub(crate) fn check_name(name: &str) -> Result<(), AccountsError> {
     let max = limits::ACCOUNT_NAME_BYTES_MAX;
     // Colons are excluded, because they end the user name in HTTP Basic authentication.
-    let is_plain = name.chars().all(|c| c.is_alphanumeric() || "-_.@+".contains(c));
+    let is_plain = name.chars().all(|character| character.is_alphanumeric() || "-_.@+".contains(character));
     if is_plain && name.len() <= max && name.starts_with(char::is_alphanumeric) {
         return Ok(());
     }
@@ -170,9 +170,10 @@ pub(crate) fn check_password(password: &str) -> Result<(), AccountsError> {
 
 fn check_count(field: &'static str, count: usize) -> Result<(), AccountsError> {
     let max = limits::GRANTS_MAX;
-    (count <= max)
-        .then_some(())
-        .ok_or_else(|| AccountsError::Invalid(field, format!("too many {field}; the maximum is {max}")))
+    if count > max {
+        return Err(AccountsError::Invalid(field, format!("too many {field}; the maximum is {max}")));
+    }
+    Ok(())
 }
 
 impl Accounts {
@@ -297,18 +298,15 @@ impl Accounts {
 
     /// Returns the grants of a role, or `None` if the role does not exist.
     pub fn grants_of(&self, role: &str) -> Option<Vec<Grant>> {
-        match BUILT_IN_ROLES.iter().find(|(name, _)| *name == role) {
-            Some((_, permissions)) => Some(permissions.iter().copied().map(Grant::Permission).collect()),
-            None => self.roles.get(role).cloned().or_else(|| {
-                Some(
-                    self.declared_role(role)?
-                        .permissions
-                        .iter()
-                        .filter_map(|name| name.parse().ok())
-                        .collect(),
-                )
-            }),
+        if let Some((_, permissions)) = BUILT_IN_ROLES.iter().find(|(name, _)| *name == role) {
+            return Some(permissions.iter().copied().map(Grant::Permission).collect());
         }
+        if let Some(grants) = self.roles.get(role) {
+            return Some(grants.clone());
+        }
+
+        let declared = self.declared_role(role)?;
+        Some(declared.permissions.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
     /// Returns the privileges of `identity`, or `None` if it is denied access.
@@ -323,6 +321,7 @@ impl Accounts {
         }
 
         let user = self.users.get(&identity.name);
+        // The user was removed after the login, even if the name has been reused.
         if identity.user_id.is_some() && identity.user_id != user.map(|user| user.id) {
             return None;
         }
@@ -350,7 +349,6 @@ impl Accounts {
             Accounts { users: self.users.clone(), roles: self.roles.clone(), ..Accounts::default() };
         let privileges = |name: &String| managed.privileges_of(&managed.identity(name, None));
         let candidates = self.users.iter().filter(|(_, user)| user.verifier.is_some() || user.is_configured);
-
         candidates
             .filter_map(|(name, _)| privileges(name))
             .any(|privileges| privileges.has(Permission::Admin))
@@ -370,6 +368,7 @@ impl Accounts {
         let conflict = |text: &str| Err(AccountsError::Conflict(text.to_string()));
         let mut next = self.clone();
         next.sessions.retain(|_, session| !session.is_expired(now_us));
+
         match change {
             Change::PutUser { name, verifier, roles, disabled } => {
                 next.put_user(name, verifier.map(|verifier| *verifier), roles, disabled, now_us)?;
@@ -389,12 +388,15 @@ impl Accounts {
             Change::ExtendSession { key, idle_end_us } => {
                 next.sessions.entry(key).and_modify(|session| session.idle_end_us = idle_end_us);
             }
-            Change::EndSession(key) => drop(next.sessions.remove(&key)),
+            Change::EndSession(key) => {
+                next.sessions.remove(&key);
+            }
             Change::AddLoginAddresses(logins) => next.add_login_addresses(logins, now_us),
         }
 
         let count =
             |accounts: &Accounts| accounts.users.len() + accounts.roles.len() + accounts.api_keys.len();
+        // Above the limit, changes that add nothing must remain possible.
         if count(&next) > count(self).max(limits::ACCOUNTS_MAX) {
             conflict(&format!(
                 "the limit of {} users, roles and API keys has been reached; remove unused ones",
@@ -453,6 +455,7 @@ impl Accounts {
             self.stored_user(&name)?.cloned().unwrap_or(User { id: self.version + 1, ..User::default() });
         let roles = self.checked_roles(roles.unwrap_or(user.roles))?;
         let disabled = disabled.unwrap_or(user.disabled);
+
         if verifier.is_some() || disabled {
             self.sessions.retain(|_, session| session.identity.name != name);
         }
@@ -489,7 +492,9 @@ impl Accounts {
         check_name(&name)?;
         // `ALLOW` in DDL is case-insensitive, so role names must differ by more than case.
         let existing = self.role_names().find(|known| known.eq_ignore_ascii_case(&name));
-        if let Some(known) = existing.filter(|_| !self.roles.contains_key(&name)) {
+        if let Some(known) = existing
+            && !self.roles.contains_key(&name)
+        {
             let kind = match self.declared_role(known) {
                 Some(_) => "is declared in the schema",
                 None if self.roles.contains_key(known) => "already exists",
@@ -542,20 +547,24 @@ impl Accounts {
 
     fn revoke_api_key(&mut self, name: &str) -> Result<(), AccountsError> {
         api_key::check_name(name)?;
-        self.api_keys.remove(name).map(drop).ok_or_else(|| {
+        if self.api_keys.remove(name).is_none() {
             let hint = did_you_mean(name, self.api_keys.keys().map(String::as_str));
-            AccountsError::Unknown(format!("unknown API key {name}{hint}"))
-        })
+            return Err(AccountsError::Unknown(format!("unknown API key {name}{hint}")));
+        }
+        Ok(())
     }
 
     fn begin_session(&mut self, key: String, session: Session) {
         let name = &session.identity.name;
         let user_sessions: Vec<_> =
             self.sessions.iter().filter(|(_, other)| other.identity.name == *name).collect();
-        let candidates = match user_sessions.len() >= limits::BROWSER_SESSIONS_PER_USER_MAX {
-            true => user_sessions,
-            false if self.sessions.len() >= limits::BROWSER_SESSIONS_MAX => self.sessions.iter().collect(),
-            false => Vec::new(),
+        // A user at their limit loses one of their own sessions, not another user's.
+        let candidates = if user_sessions.len() >= limits::BROWSER_SESSIONS_PER_USER_MAX {
+            user_sessions
+        } else if self.sessions.len() >= limits::BROWSER_SESSIONS_MAX {
+            self.sessions.iter().collect()
+        } else {
+            Vec::new()
         };
 
         if let Some(oldest) =
@@ -662,6 +671,7 @@ mod tests {
                 .privileges_of(&accounts.identity(name, group_roles))
                 .map(|privileges| privileges.roles().join(" "))
         };
+
         assert_eq!(roles("ann", &["monitor"]), None);
         assert_eq!(roles("bob", &["monitor"]).unwrap(), "auditor monitor");
         assert_eq!(roles("eve", &["monitor"]).unwrap(), "monitor");
@@ -670,12 +680,15 @@ mod tests {
 
     #[test]
     fn sessions_end_on_expiry_password_change_or_limit() {
-        let many = (0..30).map(|n| session(&format!("{n:02}"), "bob", 100 + n));
+        let many = (0..30).map(|number| session(&format!("{number:02}"), "bob", 100 + number));
         let accounts =
             apply_all([user("ann", &["admin"], true), session("a", "ann", 50)].into_iter().chain(many))
                 .unwrap();
         let keys = |accounts: &Accounts| accounts.sessions.keys().cloned().collect::<Vec<_>>();
-        assert_eq!(keys(&accounts), (10..30).map(|n| n.to_string()).chain(["a".into()]).collect::<Vec<_>>());
+        assert_eq!(
+            keys(&accounts),
+            (10..30).map(|key| key.to_string()).chain(["a".into()]).collect::<Vec<_>>()
+        );
         assert_eq!(keys(&accounts.apply(user("bob", &[], true), false, 0).unwrap()), ["a"]);
         assert_eq!(keys(&accounts.apply(user("bob", &[], false), false, 128).unwrap()), ["29"]);
     }
@@ -702,7 +715,8 @@ mod tests {
     proptest! {
         #[test]
         fn changes_round_trip_and_preserve_an_administrator(changes in prop::collection::vec(any_change(), 0..30)) {
-            let (mut accounts, mut rows) = (Accounts::default(), BTreeMap::new());
+            let mut accounts = Accounts::default();
+            let mut rows = BTreeMap::new();
             for (change, now_us) in changes.into_iter().zip(0..) {
                 let Ok(next) = accounts.apply(change, accounts.users.is_empty(), now_us) else { continue };
                 let (put, remove) = next.changes_since(&accounts);

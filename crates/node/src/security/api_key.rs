@@ -47,7 +47,7 @@ pub(super) fn user_name(key: &str) -> Option<String> {
 
 /// Checks that a name can be part of a bearer token (RFC 6750, section 2.1).
 pub(super) fn check_name(name: &str) -> Result<(), AccountsError> {
-    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     if is_plain && name.len() <= NAME_BYTES_MAX && name.starts_with(char::is_alphanumeric) {
         return Ok(());
     }

@@ -83,8 +83,12 @@ pub struct Audit {
 
 impl Audit {
     pub(super) fn new(node: &str) -> Audit {
-        let (backlog, wakeup, written) = Default::default();
-        Audit { node: node.to_string(), backlog, wakeup, written }
+        Audit {
+            node: node.to_string(),
+            backlog: Mutex::default(),
+            wakeup: Notify::new(),
+            written: watch::Sender::new(0),
+        }
     }
 
     pub(super) fn event(
@@ -148,6 +152,7 @@ impl Audit {
     pub(super) async fn write_all(&self, security: &Security, cluster: Option<&Cluster>) {
         loop {
             self.backlog.lock().flush_counts(clock::wall_us(), false);
+            // Events stay queued until they are confirmed, so a failed write loses none.
             let events = self.backlog.lock().oldest(BATCH_EVENTS);
             let count = events.len();
             if count == 0 {
@@ -174,6 +179,7 @@ impl Audit {
 async fn write(security: &Security, cluster: Option<&Cluster>, events: Vec<AuditEvent>) -> Result<()> {
     let Some(cluster) = cluster else { return append(security, events).await };
     let Route::Leader(leader) = cluster.route().await? else { return append(security, events).await };
+
     let stream = cluster.connect(leader, Service::Audit, None, clock::now()).await?;
     let mut link = Link::new(stream.context("the leader is unreachable")?);
     link.send_json(&events).await?;

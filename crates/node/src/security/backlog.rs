@@ -56,6 +56,8 @@ impl Backlog {
         let group = self.hasher.hash_one((kind, &event.user_name));
         let mut key = self.hasher.hash_one((group, &event.origin, &event.subject));
         let distinct = self.distinct.entry(group).or_default();
+
+        // Beyond the limit, the group's new events share one counter.
         if *distinct >= limits::AUDIT_DISTINCT_EVENTS_MAX && !self.duplicates.contains_key(&key) {
             key = group;
         }
@@ -63,6 +65,7 @@ impl Backlog {
             *count += 1;
             return false;
         }
+
         if key == group {
             event.origin.clear();
             event.subject = "too many distinct events to list".to_string();
@@ -72,6 +75,7 @@ impl Backlog {
         *distinct += 1;
         self.duplicates.insert(key, 0);
         self.counted.push_back(Counted { first: event.clone(), group, key });
+        debug_assert_eq!(self.counted.len(), self.duplicates.len(), "each counted event needs a counter");
         self.push(event);
         true
     }
@@ -116,8 +120,13 @@ mod tests {
     use super::*;
 
     fn event(subject: &str, at_us: i64) -> AuditEvent {
-        let [kind, user_name, origin, subject] = ["refusal", "ann", "http ::1", subject].map(String::from);
-        AuditEvent { at_us, kind, user_name, origin, subject }
+        AuditEvent {
+            at_us,
+            kind: "refusal".into(),
+            user_name: "ann".into(),
+            origin: "http ::1".into(),
+            subject: subject.into(),
+        }
     }
 
     fn subjects(backlog: &Backlog) -> Vec<String> {

@@ -80,10 +80,8 @@ impl PendingChange {
     fn record(&self, outcome: &str) -> bool {
         let subjects = self.take_subjects();
         for subject in &subjects {
-            self.caller
-                .security
-                .audit
-                .record(self.caller.event(Kind::Change, format!("{outcome}: {subject}")));
+            let event = self.caller.event(Kind::Change, format!("{outcome}: {subject}"));
+            self.caller.security.audit.record(event);
         }
 
         !subjects.is_empty()
@@ -94,9 +92,12 @@ impl ChangeRecord {
     /// Replaces the change's description with its actual effects, one audit row each. If `effects` returns an
     /// empty list, the original description is kept.
     pub fn describe(&self, effects: impl FnOnce() -> Vec<String>) {
-        if !self.0.caller.security.is_auth_disabled()
-            && let Some(effects) = Some(effects()).filter(|all| !all.is_empty())
-        {
+        if self.0.caller.security.is_auth_disabled() {
+            return;
+        }
+
+        let effects = effects();
+        if !effects.is_empty() {
             *self.0.subjects.lock() = effects;
         }
     }
@@ -194,6 +195,7 @@ impl Caller {
     /// Waits until [`Caller::is_revoked`].
     pub async fn revoked(&self) {
         loop {
+            // Subscribe before the check, so that a change in between is not missed.
             let changed = self.security.changed.notified();
             if self.is_revoked() {
                 return;
@@ -237,9 +239,10 @@ impl Caller {
     /// Records the target tables of a bulk load call in the audit log.
     #[cold]
     pub fn audit_bulk_load(&self, parameters: &[u8]) {
-        let (false, Ok(mut reader)) = (self.security.is_auth_disabled(), ParamReader::new(parameters)) else {
+        if self.security.is_auth_disabled() {
             return;
-        };
+        }
+        let Ok(mut reader) = ParamReader::new(parameters) else { return };
 
         // An optional partition key precedes triples of table name, upsert flag and rows.
         let keys = reader.total() % 3;
@@ -315,7 +318,6 @@ impl Caller {
         let registered = registry.get(id);
         let name = &registered.procedure.name;
         let permission = registered.permission();
-
         if !self.privileges.may_call(catalog, registered) {
             let grant = if name.starts_with('@') { String::new() } else { format!(" or call:{name}") };
             return Err(

@@ -84,16 +84,24 @@ impl LoginAttempts {
         }
 
         let counts = self.by_name.get_mut(name).expect("inserted above");
-        if std::mem::replace(&mut counts.changed_us, changed_us) != changed_us {
+        if counts.changed_us != changed_us {
+            // Any change to the user clears the lockout.
+            counts.changed_us = changed_us;
             counts.unknown_addresses = Count::default();
-            for (_, count) in counts.known_addresses.iter_mut() {
+            for (_, count) in &mut counts.known_addresses {
                 *count = Count::default();
             }
         }
 
-        let known = counts.known_addresses.iter().position(|(known, _)| *known == address);
-        let known = known.or_else(|| is_known_address.then(|| counts.add_known(address)));
-        let count = known.map_or(&mut counts.unknown_addresses, |at| &mut counts.known_addresses[at].1);
+        let mut known = counts.known_addresses.iter().position(|(known, _)| *known == address);
+        if known.is_none() && is_known_address {
+            known = Some(counts.add_known(address));
+        }
+        let count = match known {
+            Some(index) => &mut counts.known_addresses[index].1,
+            None => &mut counts.unknown_addresses,
+        };
+
         let failures = if now_us < count.expires_us { count.failures } else { 0 };
         if failures >= self.failures_max {
             return AttemptOutcome::LockedOut(count.expires_us);

@@ -104,14 +104,12 @@ impl Security {
     fn caller(self: &Arc<Self>, identity: Identity, origin: Origin) -> Option<Caller> {
         let accounts = self.accounts();
         let privileges = Arc::new(accounts.privileges_of(&identity)?);
-        let generation = accounts.generation;
-
         Some(Caller {
             security: self.clone(),
             identity: Some(Arc::new(identity)),
             origin,
             privileges,
-            generation,
+            generation: accounts.generation,
         })
     }
 
@@ -197,8 +195,11 @@ impl Security {
         };
 
         // Do not record an unknown name, which is often a password typed into the wrong field.
-        let (name, reason) = if user.is_some() { (name, reason) } else { ("", "unknown user") };
-        self.reject_login(name, origin, reason);
+        if user.is_some() {
+            self.reject_login(name, origin, reason);
+        } else {
+            self.reject_login("", origin, "unknown user");
+        }
         Err(error)
     }
 
@@ -250,19 +251,21 @@ impl Security {
 
     /// Verifies a password. The slow key derivation is acceptable on the network thread, because correct
     /// passwords are cached and the lockout limits wrong ones.
-    fn accepts(&self, name: &str, verifier: &Verifier, given: &PasswordHash) -> bool {
-        let hash: &[u8] = match given {
+    fn accepts(&self, name: &str, verifier: &Verifier, password: &PasswordHash) -> bool {
+        let hash: &[u8] = match password {
             PasswordHash::Sha1(hash) => hash,
             PasswordHash::Sha256(hash) => hash,
         };
+        // The server key changes with the password, which invalidates the cached digest.
         let digest =
             Hash::Sha256.hmac(self.secret.as_bytes(), &[verifier.scram(Hash::Sha256).server_key(), hash]);
+
         let mut verified = self.verified_passwords.lock();
         if verified.get(name).is_some_and(|known| known.ct_eq(&digest).into()) {
             return true;
         }
 
-        let is_valid = verifier.accepts(given);
+        let is_valid = verifier.accepts(password);
         if is_valid {
             verified.insert(name.to_string(), digest);
         }
@@ -286,6 +289,7 @@ impl Security {
         if !self.config.security.admits_simulators || client.user.as_deref() != Some(SIMULATORS) {
             return None;
         }
+
         let roles = ["application", "analyst"].map(str::to_string).to_vec();
         self.caller(self.accounts().identity(SIMULATORS, Some(roles)), origin)
     }
@@ -317,9 +321,9 @@ impl Security {
         let config = self.data_config.get();
         let roles = groups.filter_map(|group| config.groups.get(group)).flatten();
         let roles: std::collections::BTreeSet<String> = roles.cloned().collect();
+
         let identity = self.accounts().identity(name, Some(roles.into_iter().collect()));
         let reason = "access requires a group in security.groups or an enabled user without a password";
-
         match self.caller(identity, origin) {
             Some(caller) => Ok(self.audit_login(caller, method)),
             None => {
@@ -339,12 +343,12 @@ impl Security {
         let identity = caller.identity.as_deref().expect("the caller is authenticated").clone();
         let config = &self.config.security;
         let now_us = clock::wall_us();
-        let [idle_end_us, end_us] =
-            [config.session_idle_ms, config.session_ms].map(|ms| now_us + i64::from(ms) * 1000);
+        let idle_end_us = now_us + i64::from(config.session_idle_ms) * 1000;
+        let end_us = now_us + i64::from(config.session_ms) * 1000;
+
         let cookie = format!("{now_us}.{}", random_secret());
         let session = Session { identity, address: caller.origin.address, idle_end_us, end_us };
         let change = Change::BeginSession(session_key(&cookie), session);
-
         self.change(change, Some(caller.event(Kind::Login, "browser session started".to_string()))).await?;
         Ok(cookie)
     }
@@ -365,6 +369,7 @@ impl Security {
         let created_us = cookie.split('.').next().and_then(|time| time.parse::<i64>().ok()).unwrap_or(0);
         let deadline_us = clock::wall_us().min(created_us).saturating_add(SESSION_LAG_MAX_US);
 
+        // A session that was just created may not have reached this node yet.
         while !self.accounts().sessions.contains_key(&key) && clock::wall_us() < deadline_us {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -375,7 +380,6 @@ impl Security {
         let session =
             session.ok_or_else(|| self.reject_login("", origin, "the session has ended; log in again"))?;
         let name = session.identity.name.clone();
-
         if config.bind_sessions && session.address != origin.address {
             return Err(self.reject_login(
                 &name,
@@ -388,9 +392,10 @@ impl Security {
         // therefore expire slightly early.
         let idle_us = i64::from(config.session_idle_ms) * 1000;
         if session.idle_end_us - now_us < idle_us - idle_us / 8 && self.replication.leadership().is_serving {
-            let extended =
-                self.change(Change::ExtendSession { key, idle_end_us: now_us + idle_us }, None).await;
-            extended.unwrap_or_else(|error| tracing::debug!(%error, "cannot extend a session"));
+            let extension = Change::ExtendSession { key, idle_end_us: now_us + idle_us };
+            if let Err(error) = self.change(extension, None).await {
+                tracing::debug!(%error, "cannot extend a session");
+            }
         }
 
         self.caller(session.identity, origin)

@@ -198,7 +198,9 @@ impl Security {
         for user in &security.config.users {
             let verifier =
                 security.verifier_in_file(user).with_context(|| format!("users: {:?}", user.name))?;
-            security.file_verifiers.extend(verifier.map(|verifier| (user.name.clone(), verifier)));
+            if let Some(verifier) = verifier {
+                security.file_verifiers.insert(user.name.clone(), verifier);
+            }
         }
 
         Ok(security)
@@ -207,9 +209,10 @@ impl Security {
     fn verifier_in_file(&self, config: &UserConfig) -> Result<Option<Verifier>> {
         accounts::check_name(&config.name)?;
         let password = Password::read(&config.password_file)?.or_else(|| config.password.clone());
-        let password = password.as_ref().map(Password::reveal);
-        password.map(accounts::check_password).transpose()?;
-        Ok(password.map(|password| Verifier::new(password, &self.salt_seed(&config.name))))
+        let Some(password) = password else { return Ok(None) };
+
+        accounts::check_password(password.reveal())?;
+        Ok(Some(Verifier::new(password.reveal(), &self.salt_seed(&config.name))))
     }
 
     /// Applies the replicated configuration found in `entries`, and returns the stored accounts merged with
@@ -217,6 +220,7 @@ impl Security {
     fn read_entries(&self, version: i64, entries: &[AccountEntry]) -> Accounts {
         self.data_config
             .apply(entries.iter().find(|entry| entry.name == CONFIG_ENTRY).map(|entry| &*entry.json));
+
         let user = |(name, user): (&String, &UserRoles)| {
             let verifier = || self.file_verifiers.get(name).unwrap_or_else(|| &*UNKNOWN_PASSWORD).clone();
             let roles = user.roles.clone();
@@ -253,10 +257,10 @@ impl Security {
     pub fn read(&self, store: &Store) {
         let rows = self.read_entries(rows::version(store), &rows::entries(store));
         self.install(rows, store.catalog().roles.clone());
+
         let accounts = self.accounts();
         let named =
             self.config.users.iter().map(|user| &user.roles).chain(self.config.security.groups.values());
-
         for role in named.flatten().filter(|role| accounts.grants_of(role).is_none()) {
             tracing::warn!(
                 "the configuration references unknown role {role}, which grants nothing until you create \
@@ -413,6 +417,7 @@ impl Security {
         let task =
             tokio::task::spawn_blocking(|| (Verifier::for_random_secret(&secret, &clock::secret()), secret));
         let (verifier, secret) = task.await.map_err(|_| CallError::from(AdmissionError::Stopping))?;
+
         let roles = Vec::from_iter(roles);
         let created_by = caller.author(None).unwrap_or_default();
         let expiry = expires_us.map_or("never".to_string(), tollgate_rules::model::iso);
@@ -438,7 +443,10 @@ impl Security {
         let mut events = parts.into_iter().map(|part| caller.event(Kind::Change, part));
         self.change_locked(guard, change, events.next()).await?;
         if events.len() > 0 {
-            events.for_each(|event| self.audit.record(event));
+            // Only the first row of a long subject is part of the transaction.
+            for event in events {
+                self.audit.record(event);
+            }
             self.audit.flush().await;
         }
 
@@ -482,6 +490,7 @@ impl Security {
                 .apply(change.clone(), self.is_auth_disabled(), clock::wall_us())?
                 .changes_since(&before);
             let call = AccountsChange { version: before.version, put, remove, event: event.clone() };
+            // The call changes nothing if the stored accounts have another version.
             if SystemCalls::essential(&self.router).run_with(Some(0), call).await? {
                 self.read_changes().await;
                 return Ok(());

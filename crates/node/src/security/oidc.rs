@@ -157,6 +157,7 @@ impl Provider {
         let id_token = response["id_token"]
             .as_str()
             .ok_or_else(|| refused("the provider rejected the authorization code"))?;
+
         let claims = self.verify(id_token).await?;
         if claims["nonce"] != derived("nonce", secret) {
             return Err(refused("the token belongs to another login"));
@@ -347,8 +348,9 @@ mod tests {
             provider
                 .user_from_claims(&json!({ "email": "a@b", "groups": claim }))
                 .ok()
-                .map(|it| it.groups.len())
+                .map(|user| user.groups.len())
         };
+
         assert_eq!([Json::Null, json!("a"), json!(["a", "b"])].map(count), [0, 1, 2].map(Some));
         assert_eq!([json!(7), json!(["a", 7]), json!({ "a": true })].map(count), [None; 3]);
     }

@@ -21,7 +21,6 @@ pub fn redact(text: String) -> String {
         let is_identifier = (groups().eq([32]) || groups().eq([64]) || groups().eq([8, 4, 4, 4, 12]))
             && word.iter().all(|unit| unit.byte.is_ascii_hexdigit() || unit.byte == b'-')
             && word.iter().any(|unit| unit.byte.is_ascii_alphabetic());
-
         if is_identifier {
             for unit in word.iter_mut() {
                 unit.byte = b'x';
@@ -60,7 +59,7 @@ fn percent_decode(text: &str) -> Vec<Unit> {
             && let Some(Ok(decoded)) = text.get(end..end + 2).map(|hex| u8::from_str_radix(hex, 16))
         {
             byte = decoded;
-            end = end + 2;
+            end += 2;
         }
 
         units.push(Unit { byte, start, end });
@@ -102,9 +101,12 @@ fn definitions(catalog: &Catalog) -> BTreeMap<(String, String), Definition> {
     let define = |(key, text): (String, String)| {
         let (mut kind, name) = key.split_once(' ')?;
         let mut ddl = text.trim_end().trim_end_matches(';').replace('\n', " ");
-        let table_id = tables.get(name).copied().filter(|_| kind == "table");
+        let table_id = if kind == "table" { tables.get(name).copied() } else { None };
         if let Some(table) = table_id.map(|id| catalog.table(id)) {
-            kind = (!table.is_internal()).then(|| table.kind_word())?;
+            if table.is_internal() {
+                return None;
+            }
+            kind = table.kind_word();
         } else if kind == "pack" {
             let pack = catalog.packs.iter().find(|pack| pack.name == name)?;
             ddl = format!("CREATE PACK {name} with SHA-256 {}", tollgate_rules::sha256(pack));
@@ -129,10 +131,15 @@ pub fn catalog_changes(before: &Catalog, after: &Catalog) -> Vec<String> {
                 changes.push(format!("DROP {kind} {name}; {}", new.ddl))
             }
             Some(old) => {
-                if let Some([old, new]) = new.table_id.map(|id| [before.table(id), after.table(id)]) {
-                    let is_public = |name: &str| new.column(name).is_some_and(|at| !new.columns[at].personal);
-                    for column in
-                        old.columns.iter().filter(|column| column.personal && is_public(&column.name))
+                if let Some(id) = new.table_id {
+                    let table = after.table(id);
+                    let is_public =
+                        |name: &str| table.column(name).is_some_and(|index| !table.columns[index].personal);
+                    for column in before
+                        .table(id)
+                        .columns
+                        .iter()
+                        .filter(|column| column.personal && is_public(&column.name))
                     {
                         changes.push(format!(
                             "ALTER {kind} {name} ALTER COLUMN {} SET NOT PERSONAL",

@@ -115,6 +115,7 @@ pub fn verify(token: &str, keys: &KeySet, expected: ExpectedClaims<'_>) -> Resul
     // This fails only if a provider is already installed.
     let _ = RING.install_default();
     let header = jsonwebtoken::decode_header(token)?;
+
     let mut validation = Validation { leeway: LEEWAY_S, validate_nbf: true, ..Validation::new(header.alg) };
     validation.set_required_spec_claims(&["iss", "aud", "exp"]);
     validation.set_issuer(&[expected.issuer]);
@@ -161,17 +162,18 @@ impl JwtVerifier for RingVerifier {
 }
 
 impl Verifier<Vec<u8>> for RingVerifier {
-    fn verify(&self, message: &[u8], given: &Vec<u8>) -> Result<(), SignatureError> {
+    fn verify(&self, message: &[u8], claimed: &Vec<u8>) -> Result<(), SignatureError> {
         let rsa = |parameters| {
             let DecodingKeyKind::RsaModulusExponent { n, e } = self.key.kind() else { return None };
             // Some providers publish integers with a leading zero byte, which ring rejects.
             let [n, e] = [n, e].map(|bytes| &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
-            RsaPublicKeyComponents { n, e }.verify(parameters, message, given).ok()
+            RsaPublicKeyComponents { n, e }.verify(parameters, message, claimed).ok()
         };
 
         let curve = |algorithm: &'static dyn signature::VerificationAlgorithm| {
-            UnparsedPublicKey::new(algorithm, self.key.try_get_as_bytes().ok()?).verify(message, given).ok()
+            UnparsedPublicKey::new(algorithm, self.key.try_get_as_bytes().ok()?).verify(message, claimed).ok()
         };
+
         let verified = match self.algorithm {
             Algorithm::RS256 => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
             Algorithm::RS384 => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
@@ -204,10 +206,10 @@ mod tests {
             "header": { "alg": "EdDSA" },
             "claims": { "iss": "i", "aud": "a", "exp": 1e11 },
         });
-
         parts[part][name] = value;
         let other = json!({ "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode([9; 32]) });
         let keys = json!({ "keys": [null, { "kty": "new" }, { "kid": 7 }, other, parts["key"]] });
+
         let signed =
             ["header", "claims"].map(|part| URL_SAFE_NO_PAD.encode(parts[part].to_string())).join(".");
         let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(pair.sign(signed.as_bytes())));

@@ -41,7 +41,7 @@ impl Hash {
     /// Returns the HMAC of the concatenated `parts`.
     pub(crate) fn hmac(self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
         let mut context = hmac::Context::with_key(&hmac::Key::new(self.algorithms().0, key));
-        for part in parts.iter() {
+        for part in parts {
             context.update(part);
         }
         context.sign().as_ref().to_vec()
@@ -81,8 +81,10 @@ struct KeyPair {
 /// The remaining steps only decide whether a client falls back to the raw password, which is always accepted.
 /// Clients disagree on them: libpq checks the text before normalization, and `stringprep::saslprep` after.
 fn normalize(password: &str) -> String {
-    let spaced = password.chars().map(|c| if tables::non_ascii_space_character(c) { ' ' } else { c });
-    spaced.filter(|&c| !tables::commonly_mapped_to_nothing(c)).nfkc().collect()
+    let spaced = password
+        .chars()
+        .map(|character| if tables::non_ascii_space_character(character) { ' ' } else { character });
+    spaced.filter(|&character| !tables::commonly_mapped_to_nothing(character)).nfkc().collect()
 }
 
 impl ScramKeys {
@@ -128,8 +130,8 @@ impl ScramKeys {
     }
 
     fn matches_password(&self, password: &[u8]) -> bool {
-        let given = ScramKeys::derive(Hash::Sha256, password, &self.salt, self.iterations);
-        given.pairs[0].stored.ct_eq(&self.pairs[0].stored).into()
+        let derived = ScramKeys::derive(Hash::Sha256, password, &self.salt, self.iterations);
+        derived.pairs[0].stored.ct_eq(&self.pairs[0].stored).into()
     }
 }
 
@@ -180,8 +182,8 @@ pub struct Verifier {
 }
 
 impl std::fmt::Debug for Verifier {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Verifier").finish_non_exhaustive()
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Verifier").finish_non_exhaustive()
     }
 }
 
@@ -224,9 +226,9 @@ impl Verifier {
         }
     }
 
-    /// Returns whether `given` is the hash of the password. Takes about a millisecond.
-    pub(crate) fn accepts(&self, given: &PasswordHash) -> bool {
-        match given {
+    /// Returns whether `candidate` is the hash of the password. Takes about a millisecond.
+    pub(crate) fn accepts(&self, candidate: &PasswordHash) -> bool {
+        match candidate {
             PasswordHash::Sha1(hash) => self.volt_sha_1.matches_password(hash),
             PasswordHash::Sha256(hash) => self.volt_sha_256.matches_password(hash),
         }
@@ -245,6 +247,7 @@ mod tests {
             let hash = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
             PasswordHash::Sha1(hash.as_ref().try_into().unwrap())
         };
+
         assert!(verifier.accepts(&PasswordHash::new("pencil")) && verifier.accepts(&old("pencil")));
         assert!(!verifier.accepts(&PasswordHash::new("Pencil")) && !verifier.accepts(&old("")));
         assert!(!text.contains("pencil") && !text.contains(&STANDARD.encode(Hash::Sha256.digest(b"pencil"))));

@@ -44,8 +44,7 @@ pub fn read(directory: &Path) -> Result<PackDef> {
             continue;
         }
 
-        let size = fs::metadata(&path)?.len();
-        bytes += size;
+        bytes += fs::metadata(&path)?.len();
         ensure!(bytes < DDL_BYTES_MAX as u64, "pack {display_path} is larger than {DDL_BYTES_MAX} bytes");
 
         let content = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -100,7 +99,9 @@ pub fn write(directory: &Path, files: PackFiles) -> Result<bool> {
 
     let failed = || format!("cannot write pack {}", directory.display());
     fs::create_dir_all(directory).with_context(failed)?;
-    files.iter().try_for_each(|(name, text)| fs::write(directory.join(name), text)).with_context(failed)?;
+    for (name, text) in files {
+        fs::write(directory.join(name), text).with_context(failed)?;
+    }
     Ok(true)
 }
 
@@ -123,7 +124,7 @@ mod tests {
 
         let pack = read(&directory).unwrap();
         assert_eq!(pack.name, "my_shop");
-        assert_eq!(pack.files, [("a.csv", "a.csv"), ("b.toml", "b.toml")].map(|(a, b)| (a.into(), b.into())));
+        assert_eq!(pack.files, ["a.csv", "b.toml"].map(|name| (name.to_string(), name.to_string())));
     }
 
     #[test]
@@ -139,7 +140,8 @@ mod tests {
         fs::write(directory.join("a.onnx"), [0xFF, 0]).unwrap();
 
         let reference = format!("sha256:{}", model_store::hash(&[0xFF, 0]));
-        let expected = [("a.onnx", &*reference), ("p.toml", policy)].map(|(a, b)| (a.into(), b.into()));
+        let expected =
+            [("a.onnx", &*reference), ("p.toml", policy)].map(|(name, text)| (name.into(), text.into()));
         assert_eq!(read(&directory).unwrap().files, expected);
 
         fs::File::create(directory.join("a.onnx")).unwrap().set_len((64 << 20) + 1).unwrap();

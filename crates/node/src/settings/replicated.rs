@@ -57,8 +57,19 @@ impl ExportContent {
     fn with_destination(self, local: &ExportConfig) -> Option<ExportConfig> {
         let ExportContent { is_lake, streams, tables, mode, format, topic_prefix, topics, tables_every_ms } =
             self;
-        let local = (is_lake == local.is_lake()).then(|| local.clone())?;
-        Some(ExportConfig { streams, tables, mode, format, topic_prefix, topics, tables_every_ms, ..local })
+        if is_lake != local.is_lake() {
+            return None;
+        }
+        Some(ExportConfig {
+            streams,
+            tables,
+            mode,
+            format,
+            topic_prefix,
+            topics,
+            tables_every_ms,
+            ..local.clone()
+        })
     }
 }
 
@@ -76,7 +87,11 @@ impl DataConfig {
             topics: file.kafka.topics.clone(),
             users: file.users.iter().map(user).collect(),
             groups: file.security.groups.clone(),
-            exports: file.export.iter().map(|it| (it.name.clone(), ExportContent::from_config(it))).collect(),
+            exports: file
+                .export
+                .iter()
+                .map(|export| (export.name.clone(), ExportContent::from_config(export)))
+                .collect(),
         }
     }
 
@@ -106,8 +121,11 @@ impl ReplicatedConfig {
 
     /// Applies the value that a [proposal](Self::proposal) has committed to the log.
     pub fn apply(&self, json: Option<&str>) {
-        let in_log = json.filter(|_| self.is_in_cluster).map(serde_json::from_str).transpose();
-        match in_log {
+        if !self.is_in_cluster {
+            return;
+        }
+
+        match json.map(serde_json::from_str).transpose() {
             Ok(in_log) => *self.in_log.write() = in_log.map(Arc::new),
             Err(error) => {
                 tracing::error!("cannot parse the cluster configuration; upgrade this node: {error}")
@@ -142,7 +160,12 @@ impl ReplicatedConfig {
     pub fn exports_without_target(&self) -> Vec<String> {
         let config = self.get();
         let known = self.exports();
-        config.exports.keys().filter(|name| known.iter().all(|it| it.name != **name)).cloned().collect()
+        config
+            .exports
+            .keys()
+            .filter(|name| known.iter().all(|export| export.name != **name))
+            .cloned()
+            .collect()
     }
 }
 
@@ -160,7 +183,7 @@ mod tests {
     fn members_use_log_and_standalone_nodes_use_file() {
         let nodes = [member("four_eyes = true"), member(""), ReplicatedConfig::new(&Config::default())];
         let in_log = nodes[0].proposal();
-        for node in nodes.iter() {
+        for node in &nodes {
             node.apply(in_log.as_deref());
         }
 
@@ -187,7 +210,6 @@ mod tests {
         let [retained] = &older.exports()[..] else {
             panic!("expected exactly one export with a destination")
         };
-
         assert_eq!((&*retained.streams[0], &*retained.brokers), ("B", "near:1"));
         assert_eq!(older.exports_without_target(), ["added"]);
         assert_eq!(older.exported_tables(), ["C", "B", "A", "D"]);

@@ -62,7 +62,11 @@ pub struct Span {
 impl Span {
     /// Adds the members of a `tracestate` header, up to a size limit. The header is ignored without a parent.
     pub fn add_trace_state(&mut self, header: &[u8]) {
-        let (Some(_), Ok(header)) = (self.parent_id, std::str::from_utf8(header)) else { return };
+        if self.parent_id.is_none() {
+            return;
+        }
+
+        let Ok(header) = std::str::from_utf8(header) else { return };
         for member in header.split(',').map(str::trim).filter(|member| !member.is_empty()) {
             if self.trace_state.len() + member.len() >= TRACE_STATE_BYTES_MAX {
                 break;
@@ -88,6 +92,7 @@ mod tests {
             span_id: 0x00f0_67aa_0ba9_02b7,
             is_sampled: true,
         };
+
         assert_eq!(parse(good), Some(parent));
         assert_eq!(parse(&format!("cc{}-more", &good[2..])), Some(parent));
         assert_eq!(parse(&good.replace("-01", "-02")), Some(Parent { is_sampled: false, ..parent }));

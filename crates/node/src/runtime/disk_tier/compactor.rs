@@ -41,6 +41,7 @@ fn run(tier: &DiskTier, requests: &Receiver<Request>) {
     let mut failed: BTreeMap<PartitionId, Instant> = BTreeMap::new();
     let mut purge = None;
     let mut is_busy = false;
+
     loop {
         match requests.recv_timeout(if is_busy { Duration::ZERO } else { CHECK_INTERVAL }) {
             Ok(Request::Purge(reply)) => purge = Some((Vec::from_iter(tier.trees().into_keys()), reply)),
@@ -65,6 +66,7 @@ fn run(tier: &DiskTier, requests: &Receiver<Request>) {
             }
         }
 
+        // Purge one tree per pass, so that the others keep being compacted.
         if let Some((mut partitions, reply)) = purge.take() {
             match purge_next(tier, &mut partitions) {
                 Ok(has_purged) if !partitions.is_empty() => {
@@ -72,7 +74,9 @@ fn run(tier: &DiskTier, requests: &Receiver<Request>) {
                     purge = Some((partitions, reply));
                 }
                 // Sending fails if the scrub has started over.
-                outcome => _ = reply.send(outcome.map(drop)),
+                outcome => {
+                    let _ = reply.send(outcome.map(drop));
+                }
             }
         }
     }

@@ -19,8 +19,11 @@ impl DiskTier {
 
 impl Scratch {
     fn tree(&mut self) -> Result<Arc<dyn Tree>, DiskError> {
-        let tree = self.tree.take().map_or_else(|| self.tier.engine.open(u32::MAX, &[]), Ok);
-        Ok(self.tree.insert(tree.map_err(disk_error)?).clone())
+        if let Some(tree) = &self.tree {
+            return Ok(tree.clone());
+        }
+        let tree = self.tier.engine.open(u32::MAX, &[]).map_err(disk_error)?;
+        Ok(self.tree.insert(tree).clone())
     }
 }
 

@@ -25,8 +25,8 @@ impl Snapshots {
     /// until neither retained snapshot lists them, and an idle node has no other reason to take one.
     pub(super) fn has_space_to_reclaim(&self) -> bool {
         let stats = *self.source.board.disk_tier.lock();
-        let (snapshot_bytes, is_recent) =
-            self.last.map_or((0, false), |(bytes, at)| (bytes, at.elapsed() < RECLAIM_DELAY));
+        let snapshot_bytes = self.last.map_or(0, |(bytes, _)| bytes);
+        let is_recent = self.last.is_some_and(|(_, at)| at.elapsed() < RECLAIM_DELAY);
         let replaced_bytes = self.files.directory.tier.replaced_bytes() - self.replaced_bytes[0];
 
         !is_recent

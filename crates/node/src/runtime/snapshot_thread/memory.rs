@@ -86,10 +86,10 @@ impl Snapshots {
         let tier = self.files.directory.tier.clone();
         let tables = (self.source.tiered_tables)();
         let stats = tier.stats();
+
         let mut wake_bytes = u64::MAX;
         let mut stall_bytes = u64::MAX;
         let mut unflushed_bytes = 0;
-
         self.memory.is_short = false;
         if !tables.is_empty() || stats.files > 0 {
             unflushed_bytes = self.measure_unflushed(&tables);
@@ -131,9 +131,10 @@ impl Snapshots {
                 let reply = reply.clone();
                 let tables = state.tables.clone();
                 let has_unbuilt_indexes = state.has_unbuilt_indexes.clone();
-                let measure = move |it: &mut Partition| {
-                    has_unbuilt_indexes.fetch_or(it.store().has_unbuilt_indexes(), Relaxed);
-                    _ = reply.send((id, it.store().flushable_bytes(&tables)));
+                let measure = move |partition: &mut Partition| {
+                    let store = partition.store();
+                    has_unbuilt_indexes.fetch_or(store.has_unbuilt_indexes(), Relaxed);
+                    let _ = reply.send((id, store.flushable_bytes(&tables)));
                 };
 
                 // This fails only at shutdown.
@@ -144,6 +145,7 @@ impl Snapshots {
             for _ in 0..partitions {
                 match sizes.recv_deadline(deadline) {
                     Ok((id, bytes)) => state.unflushed_bytes[usize::from(id)] = bytes,
+                    // Measure again next time, even if the log has not grown.
                     Err(_) => state.measured_at = [None; 2],
                 }
             }
@@ -160,6 +162,7 @@ impl Snapshots {
         }
 
         self.memory.measured_at = [None; 2];
+        // Use a new flag, because a late measurement from before the flush can still set the old one.
         self.memory.has_unbuilt_indexes = Arc::default();
         self.balance_memory();
 

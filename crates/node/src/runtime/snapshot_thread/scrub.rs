@@ -45,12 +45,12 @@ pub(super) enum Purge {
 
 pub(super) fn read(data_dir: &Path) -> Result<Scrub> {
     let path = data_dir.join(FILE);
-    let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(&path)?)?);
-    let scrub = path.try_exists()?.then(read).transpose();
+    if !path.try_exists()? {
+        return Ok(Scrub::default());
+    }
 
-    Ok(scrub
-        .with_context(|| format!("cannot read {} (it can be deleted)", path.display()))?
-        .unwrap_or_default())
+    let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(&path)?)?);
+    read().with_context(|| format!("cannot read {} (it can be deleted)", path.display()))
 }
 
 impl Snapshots {
@@ -128,6 +128,7 @@ impl Snapshots {
                 self.purge = Some(Purge::Removing { files: tier.obsolete_files()?, last_index });
             }
             Some(Purge::Removing { files, .. }) if files.is_disjoint(&tier.obsolete_files()?) => {
+                // The removed files must not reappear after a crash.
                 tier.files.disk.sync_dir(&tier.files.directory)?;
                 return Ok(true);
             }
@@ -163,6 +164,7 @@ impl Snapshots {
         self.source.replication.send_to_log(log_thread::Request::Seal(reply));
 
         let segment = segment.recv().context("the log thread has stopped")?;
+        // Read the index after sealing, so that it covers every entry in the old segments.
         let (_, last_index) = self.source.replication.read(Consensus::committed_and_last_index);
         Ok(Seal { wanted_index: scrub.wanted_index, segment, last_index })
     }

@@ -67,10 +67,11 @@ impl Snapshots {
 
             let is_due = is_idle || pace.spent < FILL_RATE_FACTOR * (appended_bytes - counted_from);
             let is_due = is_due && !self.source.backpressure.is_active();
-            let Some(unfinished) = spare.take_if(|_| is_due && clock::now() < until) else {
+            if !is_due || clock::now() >= until {
                 return Ok(spare);
-            };
+            }
 
+            let Some(unfinished) = spare else { return Ok(None) };
             spare = unfinished.fill_step()?;
             pace.spend(NewSpare::STEP_BYTES)?;
         }

@@ -45,7 +45,7 @@ enum State {
 }
 
 impl fmt::Debug for Exchange {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = match self.state {
             State::Start { .. } => "start",
             State::Challenged(_) => "challenged",
@@ -53,7 +53,7 @@ impl fmt::Debug for Exchange {
         };
 
         let mechanism = self.mechanism.name();
-        out.debug_struct("Exchange").field("mechanism", &mechanism).field("state", &state).finish()
+        f.debug_struct("Exchange").field("mechanism", &mechanism).field("state", &state).finish()
     }
 }
 

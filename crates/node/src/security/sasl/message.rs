@@ -38,6 +38,7 @@ pub(super) fn client_first<'a>(text: &'a str, named: Option<&str>) -> Result<Cli
 
     let (authzid, bare) = rest.split_once(',').ok_or(SaslError::Missing { field: "authzid" })?;
     let gs2_header = &text[..text.len() - bare.len()];
+
     let mut fields = bare.split(',');
     let first = fields.next().unwrap_or_default();
     if first.starts_with("m=") {
@@ -49,7 +50,6 @@ pub(super) fn client_first<'a>(text: &'a str, named: Option<&str>) -> Result<Cli
         _ => sasl_name(value(Some(first), "n=", "username")?, "username")?,
     };
     let nonce = value(fields.next(), "r=", "nonce")?;
-
     check_nonce(nonce)?;
     fields.try_for_each(check_extension)?;
 

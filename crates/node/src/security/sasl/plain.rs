@@ -10,6 +10,7 @@ pub(super) fn authenticate(users: &impl Users, text: &str) -> Result<String, Sas
     let authzid = fields.next().unwrap_or_default();
     let user = bounded(fields.next(), "authcid", NAME_BYTES_MAX)?;
     let password = bounded(fields.next(), "passwd", PASSWORD_BYTES_MAX)?;
+
     let extra = fields.count();
     if extra > 0 {
         return Err(SaslError::ExtraFields { extra });

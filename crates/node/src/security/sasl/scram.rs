@@ -31,12 +31,12 @@ pub(super) fn challenge(
     let nonce = format!("{}{server_nonce}", first.nonce);
     let salt = STANDARD.encode(&keys.salt);
     let server_first = format!("r={nonce},s={salt},i={}", keys.iterations);
+
     let auth_message = format!("{},{server_first},", first.bare);
     let gs2_header = first.gs2_header.as_bytes().to_vec();
     let client_nonce_bytes = first.nonce.len();
     let challenged =
         Challenged { hash, user: first.user, keys, gs2_header, nonce, client_nonce_bytes, auth_message };
-
     Ok((challenged, server_first.into_bytes()))
 }
 
@@ -63,9 +63,11 @@ pub(super) fn check(
     }
 
     auth_message.push_str(last.without_proof);
+
     // The password may have changed, or the user may have been replaced, since the challenge.
     let is_current = users.scram_keys(hash, &user) == keys;
-    let signature = keys.verify_proof(hash, auth_message.as_bytes(), &last.proof).filter(|_| is_current);
+    let signature = keys.verify_proof(hash, auth_message.as_bytes(), &last.proof);
+    let signature = if is_current { signature } else { None };
     match (users.admits_proof(&user, signature.is_some()), signature) {
         (true, Some(signature)) => Ok((user, format!("v={}", STANDARD.encode(signature)).into_bytes())),
         _ => Err(SaslError::Credentials { user }),

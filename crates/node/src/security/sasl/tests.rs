@@ -61,12 +61,13 @@ impl Client {
             self.hash.salted_password(self.password.as_bytes(), &salt, fields[2][2..].parse().unwrap());
         let without_proof = format!("c={},{nonce}", STANDARD.encode(self.header));
         let auth_message = format!("{},{challenge},{without_proof}", self.bare);
+
         let client_key = self.hash.hmac(&salted, &[b"Client Key"]);
         let signature = self.hash.hmac(&self.hash.digest(&client_key), &[auth_message.as_bytes()]);
-        let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
+        let proof: Vec<u8> = client_key.iter().zip(&signature).map(|(key, mask)| key ^ mask).collect();
+
         let server_key = self.hash.hmac(&salted, &[b"Server Key"]);
         let response = STANDARD.encode(self.hash.hmac(&server_key, &[auth_message.as_bytes()]));
-
         (format!("{without_proof},p={}", STANDARD.encode(proof)), format!("v={response}"))
     }
 }
@@ -88,7 +89,7 @@ fn rfc_7677_example() {
 
 #[test]
 fn scram_accepts_passwords_with_and_without_saslprep() {
-    for (stored, given, is_valid) in [
+    for (stored, typed, is_valid) in [
         ("m²\u{a0}e\u{301}\u{ad}", "m2 é", true),
         ("m²\u{a0}e\u{301}\u{ad}", "m²\u{a0}e\u{301}\u{ad}", true),
         // SASLprep prohibits the emoji, so clients use the raw password.
@@ -100,11 +101,11 @@ fn scram_accepts_passwords_with_and_without_saslprep() {
     ] {
         let users = OneUser::new("ann", stored, SALT);
         for mechanism in SCRAM {
-            let client = Client::new(mechanism, "n,,", "ann", given);
+            let client = Client::new(mechanism, "n,,", "ann", typed);
             let mut exchange = Exchange::new(mechanism, [0; NONCE_BYTES]);
             let (last, response) = client.last(&expect_challenge(exchange.step(&users, &client.first())));
             let done = Step::Done { user: "ann".into(), bytes: response.into_bytes() };
-            assert_eq!(exchange.step(&users, last.as_bytes()) == done, is_valid, "{given}");
+            assert_eq!(exchange.step(&users, last.as_bytes()) == done, is_valid, "{typed}");
         }
     }
 }
@@ -180,16 +181,16 @@ fn truncated_and_changed_messages_do_not_authenticate() {
         let first = client.first();
         let challenge = expect_challenge(start().step(&users, &first));
         let last = client.last(&challenge).0.into_bytes();
-        let mut attempts: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
 
+        let mut attempts: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
         attempts.extend((0..first.len()).map(|length| (first[..length].to_vec(), last.clone())));
         attempts.extend((0..last.len()).map(|length| (first.clone(), last[..length].to_vec())));
         for _ in 0..2000 {
             let mut first = first.clone();
             let mut last = last.clone();
             let changed = if random.random() { &mut first } else { &mut last };
-            let at = random.random_range(0..changed.len());
-            changed[at] ^= random.random_range(1..=255u8);
+            let index = random.random_range(0..changed.len());
+            changed[index] ^= random.random_range(1..=255u8);
             attempts.push((first, last));
         }
 
@@ -240,7 +241,6 @@ fn repeated_client_nonce_of_old_librdkafka_is_accepted() {
             |nonce| format!("x{nonce}"),
             |_| "clientnonce".to_string(),
         ];
-
         for other in others {
             assert_eq!(expect_rejection(finish(other).0), SaslError::Nonce);
         }

@@ -51,6 +51,7 @@ impl Tracer {
         let exporter = Exporter::new(&url, &config.traces, variables)
             .with_context(|| format!("cannot export traces to {url}"))?;
         let progress = exporter.progress.clone();
+
         let queue_size = number(variables, "OTEL_BSP_MAX_QUEUE_SIZE", limits::SPANS_WAITING_MAX);
         let delay_ms = number(variables, "OTEL_BSP_SCHEDULE_DELAY", BATCH_DELAY_MS);
         let batches = BatchConfigBuilder::default()
@@ -58,8 +59,8 @@ impl Tracer {
             .with_max_export_batch_size(number(variables, "OTEL_BSP_MAX_EXPORT_BATCH_SIZE", BATCH_SPANS))
             .with_scheduled_delay(Duration::from_millis(delay_ms as u64));
         let mut processor = BatchSpanProcessor::new(exporter, batches.build());
-
         processor.set_resource(&resource(config, variables));
+
         let sampling = Sampling::new(config.traces.sample, variables);
         tracing::info!("exporting traces to {url} with sampling ratio {}", sampling.ratio);
         Ok(Some(Tracer { sampling, processor, queue_size, progress }))
