@@ -75,6 +75,7 @@ impl Core {
         let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
         let router =
             Arc::new(CallRouter::new(registry, ring, executors.clone(), settings::token_key(&config)?));
+
         let memory_max = usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
         if memory_max > 0 {
             tollgate_storage::set_summary_capacity(memory_max / 8);
@@ -83,6 +84,7 @@ impl Core {
         let memory_pool = MemoryPool::new(memory_max);
         let watchdog =
             Arc::new(Watchdog::new(&config.procedures, router.shared_registry(), memory_pool.clone())?);
+
         let config = Arc::new(config);
         let board = Arc::new(StatusBoard::default());
         let data_config = Arc::new(ReplicatedConfig::new(&config));

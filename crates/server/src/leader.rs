@@ -53,9 +53,10 @@ pub(super) struct LeaderTasks {
 
 /// Validates a follower's schemas and exports at startup, so that errors surface before a failover.
 pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
-    let Some(timestamp_us) = schemas_timestamp_us(core).filter(|_| !store.catalog().tables.is_empty()) else {
+    let Some(timestamp_us) = schemas_timestamp_us(core) else { return Ok(()) };
+    if store.catalog().tables.is_empty() {
         return Ok(());
-    };
+    }
 
     let change = SchemaChange::by_schemas(&core.router.registry(), store, timestamp_us, clock::wall_us());
     let checked = match change.context(INCOMPATIBLE_SCHEMAS)? {
@@ -139,16 +140,16 @@ impl LeaderTasks {
     async fn take_over(&self, leader_epoch: LeaderEpoch) -> Result<()> {
         let core = &self.core;
         self.wait_for_partitions().await?;
+
         let timestamp_us = schemas_timestamp_us(core);
         self.had_older_files.store(timestamp_us.is_none(), Relaxed);
 
         let applied = core.schema_changes.apply_startup_schemas(timestamp_us).await;
-        let applied = applied.map(|before| self.security.record_file_changes(&before));
-        if !self.tolerate(
-            leader_epoch,
-            "the schema was not changed",
-            applied.context(INCOMPATIBLE_SCHEMAS),
-        )? {
+        if let Ok(before) = &applied {
+            self.security.record_file_changes(before);
+        }
+        let outcome = applied.map(drop).context(INCOMPATIBLE_SCHEMAS);
+        if !self.tolerate(leader_epoch, "the schema was not changed", outcome)? {
             let before =
                 core.schema_changes.apply_startup_schemas(None).await.context(INCOMPATIBLE_SCHEMAS)?;
             self.security.record_file_changes(&before);
@@ -166,8 +167,12 @@ impl LeaderTasks {
             self.kafka.open().await,
         )?;
 
-        self.tolerate(leader_epoch, "exports are stopped while this node is the leader", self.start_exports())
-            .map(drop)
+        self.tolerate(
+            leader_epoch,
+            "exports are stopped while this node is the leader",
+            self.start_exports(),
+        )?;
+        Ok(())
     }
 
     /// Waits until all partitions are ready. Cancels long calls from an earlier leader epoch, which would be
@@ -189,12 +194,12 @@ impl LeaderTasks {
     async fn activate_config(&self, leader_epoch: LeaderEpoch) -> Result<()> {
         let Core { data_config, cluster, executors, .. } = &*self.core;
         self.security.refresh().await;
+
         let stored = match cluster.as_ref().and_then(|cluster| cluster.agreed_config()) {
             Some(json) => self.security.store_config(json).await,
             None => Ok(()),
         };
         let is_stored = self.tolerate(leader_epoch, "the configuration was not changed", stored)?;
-
         self.is_config_rejected.store(!is_stored, Relaxed);
         for export in data_config.exports_without_target() {
             tracing::warn!(
@@ -234,8 +239,9 @@ impl LeaderTasks {
         outcome: Result<()>,
     ) -> Result<bool> {
         let still_leads = self.core.replication.read(Consensus::leader_epoch) == Some(leader_epoch);
-        let Some(cluster) = self.core.cluster.as_ref().filter(|_| still_leads) else {
-            return outcome.map(|()| true);
+        let cluster = match &self.core.cluster {
+            Some(cluster) if still_leads => cluster,
+            _ => return outcome.map(|()| true),
         };
 
         let warning = outcome.err().map(|error| format!("{consequence}: {error:#}"));
@@ -259,6 +265,7 @@ impl LeaderTasks {
             let begun = self.begin(last).await;
             last = Some(guarded("net", || begun));
             tracing::info!("this node is now the leader");
+
             self.core.replication.wait_for(|state| !state.is_serving).await;
             tracing::info!("this node is no longer the leader");
             self.kafka.close();
@@ -275,7 +282,7 @@ impl LeaderTasks {
     /// Stops the exports and stores their offsets.
     pub(super) fn stop_exports(&self, deadline: Instant) {
         let exports = self.exports.lock().take();
-        for exports in exports {
+        if let Some(exports) = exports {
             exports.stop(deadline);
         }
     }

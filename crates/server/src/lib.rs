@@ -115,10 +115,9 @@ impl Node {
     /// Fails if the configuration is invalid, a port or the data directory is unavailable, or recovery fails.
     pub fn start(config: Config, registry: Arc<Registry>) -> Result<Node> {
         let started = clock::now();
-        for warning in config.warnings.iter() {
+        for warning in &config.warnings {
             tracing::warn!("{warning}");
         }
-
         for warning in registry.warnings().iter() {
             tracing::warn!("{warning}");
         }
@@ -133,8 +132,8 @@ impl Node {
         if directory.is_new() {
             directory.record_compiled_schemas(&registry)?;
         }
-
         directory.pin_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
+
         // Existing data may contain users, so assume for now that it does. The check is repeated after
         // recovery, when the users are known.
         exposure::check(
@@ -145,11 +144,11 @@ impl Node {
 
         let listeners = Listeners::bind(&config.listen, config.net_core)?;
         let addresses = listeners.addresses()?;
-        let peers = config
-            .cluster
-            .is_enabled()
-            .then(|| listeners::bind(config.cluster.listen, "cluster.listen"))
-            .transpose()?;
+        let peers = if config.cluster.is_enabled() {
+            Some(listeners::bind(config.cluster.listen, "cluster.listen")?)
+        } else {
+            None
+        };
 
         let progress = Arc::new(RecoveryProgress::default());
         let reported_progress = progress.clone();
@@ -162,15 +161,17 @@ impl Node {
 
         let data = recover(&config, &directory, &progress)?;
         prepare_memory(&config);
+
         let (to_net, relays) = mpsc::channel(limits::PEER_HANDSHAKES_MAX);
         let peers = peers.map(|socket| (socket, to_net));
         let (core, services, threads) =
             Threads::start(config, &registry, &directory, data, addresses, peers)?;
+
         let leader_tasks = LeaderTasks::new(core.clone(), &services);
         let exported = Arc::new(ExportedStreams(core.data_config.clone()));
         let observer: Weak<ExportedStreams> = Arc::downgrade(&exported);
-
         core.schema_changes.add_dependent(observer);
+
         let listeners = listeners.recovered();
         if core.cluster.is_none() {
             // The network thread has not started yet, so reads run on the executor threads.
@@ -197,12 +198,14 @@ impl Node {
         logging::flush();
         let net =
             NetworkThreads::start(listeners, core.clone(), services.clone(), leader_tasks.clone(), relays)?;
-        let volt_address = addresses.volt;
-        let http_address = addresses.http;
-        let kafka_address = addresses.kafka;
-        let postgres_address = addresses.postgres;
-        let recovery_ms = started.elapsed().as_millis() as u64;
 
+        let Addresses {
+            volt: volt_address,
+            http: http_address,
+            kafka: kafka_address,
+            postgres: postgres_address,
+        } = addresses;
+        let recovery_ms = started.elapsed().as_millis() as u64;
         core.board.recovery.lock().ms = recovery_ms;
         tracing::info!(%volt_address, %http_address, %kafka_address, %postgres_address, recovery_ms, "serving");
         Ok(Node {
@@ -262,7 +265,7 @@ impl Node {
         // Use a new deadline so that an unresponsive export cannot use up the time for the final sync.
         let deadline = clock::now() + SHUTDOWN_TIMEOUT;
         core.router.stop();
-        for cluster in core.cluster.iter() {
+        if let Some(cluster) = &core.cluster {
             cluster.stop();
         }
 
@@ -273,19 +276,17 @@ impl Node {
             join(thread, deadline);
         }
 
-        threads
-            .backup
-            .into_iter()
-            .for_each(|backup| backup.stop(deadline.min(clock::now() + FINAL_BACKUP_TIMEOUT)));
+        if let Some(backup) = threads.backup {
+            backup.stop(deadline.min(clock::now() + FINAL_BACKUP_TIMEOUT));
+        }
         threads.watchdog.stop(deadline);
-
-        for peers in threads.peers {
+        if let Some(peers) = threads.peers {
             peers.stop(deadline);
         }
 
         core.replication.send_to_log(log_thread::Request::Stop);
         join(threads.log, deadline);
-        for tracer in services.tracer.iter() {
+        if let Some(tracer) = &services.tracer {
             tracer.stop();
         }
 
@@ -321,7 +322,8 @@ async fn drain(cluster: &Cluster, replication: &Replication, ports: &Ports) {
     while cluster.drain().await.is_err() {
         // Retry, because followers can lag briefly under load.
         if cluster.advertised_nodes().len() == 1 || clock::now() >= deadline {
-            return tracing::warn!("the leader is stopping, but no other node could take over");
+            tracing::warn!("the leader is stopping, but no other node could take over");
+            return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -360,14 +362,16 @@ fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgre
     // A standalone node commits its entire log as soon as it becomes leader.
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
     let state = recovery.run(&log, through_index)?;
+
     let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
-    let recent_bytes_max = if config.cluster.is_enabled() { recent_log_bytes } else { 0 };
-    let name = config.cluster.name.clone();
-    let election_timeout_ms = config.cluster.election_timeout_ms;
-    let mut consensus = Consensus::new(
-        MemberConfig { member, name, recent_bytes_max, election_timeout_ms, seed: clock::entropy() },
-        log,
-    )?;
+    let member_config = MemberConfig {
+        member,
+        name: config.cluster.name.clone(),
+        recent_bytes_max: if config.cluster.is_enabled() { recent_log_bytes } else { 0 },
+        election_timeout_ms: config.cluster.election_timeout_ms,
+        seed: clock::entropy(),
+    };
+    let mut consensus = Consensus::new(member_config, log)?;
 
     // Create the log before this member votes or acknowledges entries, so that a lost log can be detected.
     let mut first = Actions::default();
@@ -375,7 +379,8 @@ fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgre
     assert!(first.events.is_empty(), "nothing can commit before the first log write");
 
     let batch = LogBatch { groups: first.appends };
-    writer.append(&batch).and_then(|()| writer.sync())?;
+    writer.append(&batch)?;
+    writer.sync()?;
     directory.mark_log_started()?;
     consensus.persisted(batch.ready_number());
 
@@ -431,6 +436,7 @@ impl Threads {
         let (to_snapshots, snapshot_requests) = unbounded();
         let send_queues = Arc::new(SendQueues::default());
         let (to_fetch, offers) = mpsc::unbounded_channel();
+
         let replication =
             Replication::new(member, consensus, to_log, executors.clone(), send_queues.clone(), to_fetch);
 
@@ -454,18 +460,17 @@ impl Threads {
         let trigger = SnapshotTrigger(to_snapshots.clone());
         let mut core =
             Core::new(config, identity, procedures, executors.clone(), replication.clone(), trigger, clock)?;
+
         let config = core.config.clone();
         let board = core.board.clone();
-
         if let Some((socket, _)) = &peers {
             let profile = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
-            let data_config = core.data_config.clone();
             let cluster = Cluster::new(
                 profile,
                 directory.member.as_ref(),
                 start_ms,
                 &config,
-                data_config,
+                core.data_config.clone(),
                 replication.clone(),
                 executors.clone(),
             )?;
@@ -569,8 +574,11 @@ fn start_executors(
 ) -> Result<Vec<JoinHandle<()>>> {
     let Core { config, executors, replication, router, .. } = core;
     let compare_every = Duration::from_millis(config.cluster.compare_every_ms);
-    let comparer = || digests::start(replication.clone(), executors.clone(), compare_every);
-    let comparer = config.cluster.is_enabled().then(comparer).transpose()?;
+    let comparer = if config.cluster.is_enabled() {
+        Some(digests::start(replication.clone(), executors.clone(), compare_every)?)
+    } else {
+        None
+    };
 
     for partition in &mut partitions {
         partition.digest_publisher.clone_from(&comparer);
@@ -627,11 +635,9 @@ async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_t
         process.sample_growth(&core.router.registry());
         core.clock.check(&core.replication, core.board.last_timestamp_us());
         leader::sync_pause_state(&core);
-
-        for cluster in core.cluster.iter() {
+        if let Some(cluster) = &core.cluster {
             cluster.check_clock_skew();
         }
-
         leader_tasks.apply_file_changes().await;
     }
 }
@@ -651,6 +657,7 @@ fn check_usage(core: &Core, usage: usage::Usage, buffers: &mut usage::WriteBuffe
     let tier = *core.board.disk_tier.lock();
     let reclaimable = (tier.unflushed_bytes + tier.cache_bytes).saturating_sub(limit / 10);
     let excess_max = reclaimable.min(limit / 10).min(usage.fatal_bytes.saturating_sub(limit) / 2);
+
     let reason =
         |limit| usage::write_rejection_reason(usage, limit, limits.disk_free_bytes, before.is_some());
     let rejection = reason(limit + excess_max).and_then(|_| reason(limit));

@@ -61,6 +61,7 @@ impl NetworkThreads {
         let Listeners { runtime: first, volt, http, kafka, postgres } = listeners;
         let ports =
             [listen(&first, volt, "listen.volt")?, http, listen(&first, kafka, "listen.kafka")?, postgres];
+
         let net_core = core.config.net_core;
         let mut runtimes = vec![first.handle().clone()];
         let mut threads = Vec::new();
@@ -68,12 +69,16 @@ impl NetworkThreads {
         // The other threads keep serving until the first one has waited for the in-flight calls.
         let serving = watch::Sender::new(());
         for number in 1..core.config.network_thread_count() {
-            let runtime = Builder::new_current_thread().enable_all().build();
-            let runtime = runtime.context("cannot start a network thread")?;
+            let runtime = Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .context("cannot start a network thread")?;
             let mut serving = serving.subscribe();
             runtimes.push(runtime.handle().clone());
 
-            let work = async move { _ = serving.changed().await };
+            let work = async move {
+                let _ = serving.changed().await;
+            };
             threads.push(start_thread(
                 &format!("net-{number}"),
                 runtime,
@@ -87,11 +92,13 @@ impl NetworkThreads {
         }
 
         services.ports.serve_on(&runtimes);
+
         let runtime = first.handle().clone();
         let balancer = Balancer::new(&runtimes, 0);
         let Core { executors, watchdog, replication, .. } = &*core;
         let monitor =
             ProgressMonitor::start(runtimes, executors.clone(), watchdog.clone(), replication.clone())?;
+
         let (stop, stopped) = oneshot::channel();
         let work = async move {
             let call_sources = spawn_tasks(&core, &services, &leader_tasks, ports, relays, balancer);
@@ -133,7 +140,9 @@ fn start_thread(
     work: impl Future<Output = ()> + Send + 'static,
 ) -> Result<JoinHandle<()>> {
     spawn(name, move || {
-        cpus.into_iter().for_each(threads::pin_to);
+        if let Some(cpus) = cpus {
+            threads::pin_to(cpus);
+        }
         runtime.block_on(work);
         // Close the remaining connections and give blocking tasks a short grace period.
         runtime.shutdown_timeout(Duration::from_millis(200));
@@ -166,16 +175,19 @@ fn spawn_tasks(
     sources.spawn(tollgate_api_http::serve(http, http_context, routes));
     sources.spawn(leader_tasks.kafka.clone().serve(kafka));
     sources.spawn(tollgate_api_postgres::serve(postgres, contexts::postgres(core, services)));
+
     if core.cluster.is_some() {
         tokio::spawn(leader_tasks.clone().follow_leadership());
     }
     if core.config.durability == Durability::Sync {
         tokio::spawn(log_end::keep_current(core.config.data_dir.clone(), core.replication.clone()));
     }
+
     sources.spawn(background::run(services.rules.clone()));
     sources.spawn(services.webhooks.clone().run(core.replication.clone()));
     sources.spawn(tasks::run(tasks::Scheduler::new(core, services)));
     sources.spawn(security::accept_relays(core.clone(), services.clone(), system_state, relays, balancer));
+
     let tls = services.ports.tls.clone();
     tokio::spawn(security::renew_certificates(core.config.clone(), tls, core.cluster.clone()));
     tokio::spawn(services.security.clone().run(core.cluster.clone()));

@@ -55,11 +55,10 @@ pub(super) async fn renew_certificates(
         let tls = tls.clone();
         let cluster = cluster.clone();
         let renew = move || {
-            for tls in tls.iter() {
+            if let Some(tls) = tls {
                 tls.reload();
             }
-
-            for cluster in cluster.iter() {
+            if let Some(cluster) = cluster {
                 cluster.reload_certificates();
             }
         };
@@ -81,7 +80,6 @@ pub(super) async fn accept_relays(
         let core = core.clone();
         let services = services.clone();
         let system_state = system_state.clone();
-
         balancer.assign().spawn(|thread| async move {
             if let Err(error) = accept_relay(&core, &services, &system_state, arrival, thread).await {
                 tracing::debug!("forwarded connection closed: {error:#}");

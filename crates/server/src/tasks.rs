@@ -77,9 +77,9 @@ async fn follow_catalog(scheduler: &Arc<Scheduler>) {
         let next_change = scheduler.schema_changes.next_change();
         let catalog = scheduler.router.registry().catalog().clone();
         let enabled = || catalog.tasks.iter().filter(|task| task.is_enabled);
+
         let ended: Vec<_> =
             running.extract_if(.., |_, (task, _)| !enabled().any(|current| current == task)).collect();
-
         for (name, (task, runner)) in ended {
             runner.abort();
             if !enabled().any(|current| current.name == name && current.schedule == task.schedule) {
@@ -91,16 +91,11 @@ async fn follow_catalog(scheduler: &Arc<Scheduler>) {
 
         while runners.try_join_next().is_some() {}
         for task in enabled() {
-            let start = || {
-                (
-                    task.clone(),
-                    runners.spawn(
-                        Runner { scheduler: scheduler.clone(), task: task.clone(), latency: latency.clone() }
-                            .run(),
-                    ),
-                )
-            };
-            running.entry(task.name.clone()).or_insert_with(start);
+            running.entry(task.name.clone()).or_insert_with(|| {
+                let runner =
+                    Runner { scheduler: scheduler.clone(), task: task.clone(), latency: latency.clone() };
+                (task.clone(), runners.spawn(runner.run()))
+            });
         }
 
         next_change.await;
@@ -150,7 +145,8 @@ impl Runner {
             since_us = with_retries(begin).await.unwrap_or(since_us);
         }
 
-        let mut logged = (String::new(), 0);
+        let mut logged_reason = String::new();
+        let mut logged_us = 0;
         loop {
             let due_us = schedule.due_us(since_us);
             while let Ok(wait_us @ 1..) = u64::try_from(due_us - clock::wall_us()) {
@@ -176,9 +172,10 @@ impl Runner {
                     }
                 }
                 (Err(RunError::Failure(reason) | RunError::NoProcedure(reason)), _) => {
-                    if reason != logged.0 || clock::wall_us() - logged.1 > LOG_EVERY_US {
+                    if reason != logged_reason || clock::wall_us() - logged_us > LOG_EVERY_US {
                         tracing::warn!("task {name} failed: {reason}");
-                        logged = (reason, clock::wall_us());
+                        logged_reason = reason;
+                        logged_us = clock::wall_us();
                     }
                 }
             }
@@ -210,8 +207,8 @@ impl Runner {
             ));
         };
 
-        if let Some(user) =
-            task.user.as_ref().filter(|user| !self.scheduler.security.may_call(user, &registry, id))
+        if let Some(user) = &task.user
+            && !self.scheduler.security.may_call(user, &registry, id)
         {
             return Err(RunError::Failure(format!(
                 "user {user} does not exist or is not allowed to call {}",
@@ -220,9 +217,9 @@ impl Runner {
         }
 
         let partitions = match (task.scope, registry.get(id).procedure.kind) {
-            (TaskScope::Partitions, Kind::Directed) => {
-                (0..self.scheduler.router.ring().partitions()).map(|p| Some(p.into())).collect()
-            }
+            (TaskScope::Partitions, Kind::Directed) => (0..self.scheduler.router.ring().partitions())
+                .map(|partition| Some(partition.into()))
+                .collect(),
             (TaskScope::Partitions, _) => {
                 return Err(RunError::Failure(format!(
                     "RUN ON PARTITIONS requires a DIRECTED procedure, but {} is not DIRECTED",
@@ -231,6 +228,7 @@ impl Runner {
             }
             (TaskScope::Database | TaskScope::Hosts, _) => vec![None],
         };
+
         if registry.get(id).is_audited() {
             self.scheduler.security.audit_task_write(task);
         }
@@ -246,7 +244,9 @@ impl Runner {
     async fn call(&self, due_us: i64, destination: Option<i32>) -> Result<(), CallError> {
         let mut parameters = Vec::new();
         let mut writer = ParamWriter::new(&mut parameters);
-        self.task.parameters.iter().for_each(|value| _ = writer.put_value(value));
+        for value in &self.task.parameters {
+            writer.put_value(value);
+        }
         writer.finish();
 
         let identity = format!("task {} {due_us}", self.task.name);
