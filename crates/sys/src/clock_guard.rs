@@ -58,9 +58,13 @@ pub struct ClockGuard {
 impl ClockGuard {
     /// Creates a guard that accepts the current system time.
     pub fn trusting(now: Reading) -> ClockGuard {
-        let offset_us = now.offset_us();
-        let observed_us = now.system_us;
-        ClockGuard { offset_us, jump_us: 0, observed_us, jumped_at_us: 0, is_lower_bound: false }
+        ClockGuard {
+            offset_us: now.offset_us(),
+            jump_us: 0,
+            observed_us: now.system_us,
+            jumped_at_us: 0,
+            is_lower_bound: false,
+        }
     }
 
     /// Creates the first guard since the machine booted. `data_us` is the time of the latest transaction.
@@ -116,14 +120,14 @@ mod tests {
     #[test]
     fn large_jumps_are_ignored_and_small_ones_accepted_after_delay() {
         for jump in [100 * DAY, -100 * DAY, 3600, 30, -30] {
-            let guard = &mut ClockGuard::trusting(at(0, 0));
-            assert_eq!(observe(guard, at(100, 100 + jump)), (100, jump));
-            assert_eq!(observe(guard, at(110, 110)), (110, 0));
-            assert_eq!(observe(guard, at(200, 200 + jump)), (200, jump));
-            assert_eq!(observe(guard, at(259, 259 + jump)), (259, jump));
+            let mut guard = ClockGuard::trusting(at(0, 0));
+            assert_eq!(observe(&mut guard, at(100, 100 + jump)), (100, jump));
+            assert_eq!(observe(&mut guard, at(110, 110)), (110, 0));
+            assert_eq!(observe(&mut guard, at(200, 200 + jump)), (200, jump));
+            assert_eq!(observe(&mut guard, at(259, 259 + jump)), (259, jump));
 
             let expected = if jump.abs() == 30 { (260 + jump, 0) } else { (260, jump) };
-            assert_eq!(observe(guard, at(260, 260 + jump)), expected);
+            assert_eq!(observe(&mut guard, at(260, 260 + jump)), expected);
         }
     }
 
@@ -133,9 +137,9 @@ mod tests {
         assert_eq!(ClockGuard::after_boot(previous, 0, at(9, 3 * DAY)).jump_us, 0);
 
         for wrong in [100 * DAY, -100 * DAY] {
-            let guard = &mut ClockGuard::after_boot(previous, 0, at(9, wrong));
-            assert_eq!(observe(guard, at(10, wrong + 1)), (1, wrong));
-            assert_eq!(observe(guard, at(11, DAY)), (DAY, 0));
+            let mut guard = ClockGuard::after_boot(previous, 0, at(9, wrong));
+            assert_eq!(observe(&mut guard, at(10, wrong + 1)), (1, wrong));
+            assert_eq!(observe(&mut guard, at(11, DAY)), (DAY, 0));
         }
 
         assert_eq!(ClockGuard::after_boot(None, 0, at(9, 0)).jump_us, 0);
@@ -147,8 +151,8 @@ mod tests {
         let mut previous = ClockGuard::trusting(at(500, 0));
         previous.observe(at(500, DAY));
         for jump in [DAY, 0] {
-            let guard = &mut ClockGuard::after_boot(Some(previous), 0, at(9, 90 + jump));
-            assert_eq!(observe(guard, at(10, 91 + jump)), (91, jump));
+            let mut guard = ClockGuard::after_boot(Some(previous), 0, at(9, 90 + jump));
+            assert_eq!(observe(&mut guard, at(10, 91 + jump)), (91, jump));
         }
     }
 }

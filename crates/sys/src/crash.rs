@@ -61,7 +61,8 @@ pub fn has_crashed(socket: &std::net::TcpStream) -> Option<bool> {
 fn install(signal: c_int) -> libc::sigaction {
     // SAFETY: all zeros is a valid `sigaction`, and the handler has the signature that SA_SIGINFO requires.
     unsafe {
-        let [mut action, mut previous]: [libc::sigaction; 2] = std::mem::zeroed();
+        let mut action: libc::sigaction = std::mem::zeroed();
+        let mut previous: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = handle as *const () as usize;
         action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK | libc::SA_RESETHAND;
         libc::sigaction(signal, &action, &mut previous);

@@ -62,7 +62,9 @@ impl Queue {
         let is_written = output.write_all(&line).is_ok();
         let mut state = self.state.lock();
         state.bytes -= line.len();
-        state.dropped += u64::from(!is_written);
+        if !is_written {
+            state.dropped += 1;
+        }
         self.changed.notify_all();
         is_written && state.lines.is_empty()
     }
@@ -76,6 +78,7 @@ pub fn start() -> io::Result<()> {
 
     std::thread::Builder::new().name("stderr".to_string()).spawn(write_lines)?;
     IS_STARTED.store(true, Ordering::Release);
+
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
         let trace = Backtrace::capture();
@@ -150,7 +153,7 @@ mod tests {
         let queue = Queue::new();
         let mut output = Vec::new();
         let lines = [b'a', b'b', b'c'].map(|byte| vec![byte; LOG_OUTPUT_BYTES_MAX / 2]);
-        for line in lines.iter() {
+        for line in &lines {
             queue.push(line);
         }
         assert_eq!(queue.state.lock().dropped, 1);

@@ -183,9 +183,11 @@ impl Reservation {
 
     /// Sets the reserved size. Shrinking always succeeds. On failure, the reservation is unchanged.
     pub fn try_resize(&mut self, bytes: usize) -> Result<(), OutOfMemory> {
-        self.acquire(bytes).inspect_err(|_| {
+        let outcome = self.acquire(bytes);
+        if outcome.is_err() {
             self.account.rejections.fetch_add(1, Ordering::Relaxed);
-        })
+        }
+        outcome
     }
 
     /// Sets the reserved size, waiting up to [`REQUEST_MEMORY_WAIT_MAX_MS`] for other requests to finish.
@@ -249,6 +251,7 @@ impl Reservation {
             |used: usize| used.checked_add(needed - self.bytes).filter(|&sum| sum <= capacity + reserve);
         let grown = self.account.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow);
         grown.map_err(|_| OutOfMemory::Busy { needed, capacity })?;
+
         self.bytes = needed;
         Ok(())
     }
@@ -310,7 +313,8 @@ mod tests {
     #[test]
     fn unauthenticated_clients_have_a_separate_allowance() {
         let pool = MemoryPool::new(1);
-        let [mut first, mut second] = [(); 2].map(|()| pool.unauthenticated_reservation());
+        let mut first = pool.unauthenticated_reservation();
+        let mut second = pool.unauthenticated_reservation();
         first.try_grow(UNAUTHENTICATED_MEMORY_BYTES).unwrap();
         assert!(second.try_grow(1 << 20).is_err());
         assert!(pool.try_reserve(pool.capacity()).is_ok());

@@ -123,6 +123,7 @@ pub async fn whenever<F: Future>(is_expensive: impl Fn() -> bool, work: F) -> F:
         work.as_mut().poll(context)
     })
     .await;
+
     if is_expensive() {
         // Releases the worker.
         tokio::task::yield_now().await;

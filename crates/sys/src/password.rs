@@ -11,9 +11,11 @@ pub struct Password(String);
 impl Password {
     /// Reads a password file, ignoring trailing line breaks. Returns `None` if the path is empty.
     pub fn read(file: &Path) -> Result<Option<Password>> {
-        let read = || fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
-        let text = (!file.as_os_str().is_empty()).then(read).transpose()?;
-        Ok(text.map(|text| Password(text.trim_end_matches(['\r', '\n']).to_string())))
+        if file.as_os_str().is_empty() {
+            return Ok(None);
+        }
+        let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+        Ok(Some(Password(text.trim_end_matches(['\r', '\n']).to_string())))
     }
 
     pub fn reveal(&self) -> &str {
@@ -22,8 +24,8 @@ impl Password {
 }
 
 impl fmt::Debug for Password {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("\"***\"")
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("\"***\"")
     }
 }
 

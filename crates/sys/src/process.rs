@@ -75,8 +75,8 @@ pub fn machine_bytes() -> u64 {
 /// Returns the lowest memory limit of the process's cgroup and its ancestors.
 pub(crate) fn cgroup_memory_bytes() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let own = std::path::Path::new(groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/"));
-    let files = own.ancestors().map(|group| format!("/sys/fs/cgroup{}/memory.max", group.display()));
+    let leaf = std::path::Path::new(groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/"));
+    let files = leaf.ancestors().map(|group| format!("/sys/fs/cgroup{}/memory.max", group.display()));
     let files = files.chain(["/sys/fs/cgroup/memory/memory.limit_in_bytes".to_string()]);
     files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
 }

@@ -47,10 +47,11 @@ impl StopSignal {
         let stop = Arc::new(StopSignal::default());
         let shared = stop.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-        let (mut interrupt, mut terminate) = {
-            let _guard = runtime.enter();
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
-        };
+        let context = runtime.enter();
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        drop(context);
+
         let watch = move || {
             runtime.block_on(async {
                 for first in [true, false] {
@@ -86,6 +87,7 @@ impl Interrupts {
         let shared = state.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let mut interrupt = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
+
         let watch = move || {
             while runtime.block_on(interrupt.recv()).is_some() {
                 let mut interruption = shared.lock();

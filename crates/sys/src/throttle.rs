@@ -51,6 +51,7 @@ impl Throttle {
         if now - self.resumed_at < WORK_INTERVAL {
             return Duration::ZERO;
         }
+
         if now - self.sample.at >= LOAD_INTERVAL {
             let previous = std::mem::replace(&mut self.sample, LoadSample::take((self.commits)()));
             self.is_busy = self.sample.is_busy_since(&previous, threads::cpu_count());
@@ -101,6 +102,7 @@ mod tests {
             let end = LoadSample { at: start.at + ms(10), commits, other_cpu_time: ms(cpu_ms) };
             end.is_busy_since(&start, cpus)
         };
+
         assert!(is_busy(1, 8, 2) && is_busy(1, 60, 8));
         assert!(!is_busy(1, 7, 2) && !is_busy(1, 40, 8));
         assert!(!is_busy(0, 10, 2), "background tasks do not throttle each other");

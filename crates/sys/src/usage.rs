@@ -44,13 +44,15 @@ pub fn disk_resume_bytes(disk_free_min: u64) -> u64 {
 pub fn usage(data_dir: &Path) -> Usage {
     static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
 
-    let anonymous_bytes = process::memory().anonymous_bytes;
     let machine_bytes = process::machine_bytes();
-    let disk_free_bytes = disk_free_bytes(data_dir);
-    let live_bytes = HEAP.live.load(Relaxed) as u64;
-    let peak_bytes = HEAP.peak.load(Relaxed) as u64;
-    let fatal_bytes = machine_bytes.min(CGROUP_BYTES.unwrap_or(u64::MAX));
-    Usage { anonymous_bytes, machine_bytes, disk_free_bytes, live_bytes, peak_bytes, fatal_bytes }
+    Usage {
+        anonymous_bytes: process::memory().anonymous_bytes,
+        machine_bytes,
+        disk_free_bytes: disk_free_bytes(data_dir),
+        live_bytes: HEAP.live.load(Relaxed) as u64,
+        peak_bytes: HEAP.peak.load(Relaxed) as u64,
+        fatal_bytes: machine_bytes.min(CGROUP_BYTES.unwrap_or(u64::MAX)),
+    }
 }
 
 /// Returns the free space in the file system that contains `path`, or `u64::MAX` if it is unknown.
@@ -115,15 +117,13 @@ pub fn write_rejection_reason(
     is_rejecting: bool,
 ) -> Option<String> {
     let memory_max = self::memory_max(usage, memory_max);
-    let (memory_limit, disk_limit) = if is_rejecting {
-        (memory_max - memory_max / 20, disk_resume_bytes(disk_free_min))
-    } else {
-        (memory_max, disk_free_min)
-    };
+    let memory_limit = if is_rejecting { memory_max - memory_max / 20 } else { memory_max };
     if memory_max > 0 && usage.used_bytes(memory_max) > memory_limit {
         let used = usage.used_bytes(memory_max) >> 20;
         return Some(format!("memory: {used} MiB used, the limit is {} MiB", memory_max >> 20));
     }
+
+    let disk_limit = if is_rejecting { disk_resume_bytes(disk_free_min) } else { disk_free_min };
     if usage.disk_free_bytes < disk_limit {
         let free = usage.disk_free_bytes >> 20;
         return Some(format!("disk: {free} MiB free, the minimum is {} MiB", disk_free_min >> 20));
@@ -146,14 +146,15 @@ mod tests {
             disk_free_bytes: free,
             ..Usage::default()
         };
+
         assert_eq!(write_rejection_reason(usage(7 * GIB, 9 * GIB), 0, GIB, false), None);
         assert!(
             write_rejection_reason(usage(9 * GIB, 9 * GIB), 0, GIB, false)
-                .is_some_and(|r| r.starts_with("memory: 9216 MiB"))
+                .is_some_and(|reason| reason.starts_with("memory: 9216 MiB"))
         );
         assert!(
             write_rejection_reason(usage(GIB, GIB / 2), 0, GIB, false)
-                .is_some_and(|r| r.starts_with("disk: 512 MiB"))
+                .is_some_and(|reason| reason.starts_with("disk: 512 MiB"))
         );
         assert!(write_rejection_reason(usage(2 * GIB, 9 * GIB), GIB, GIB, false).is_some());
     }
@@ -186,6 +187,7 @@ mod tests {
             fatal_bytes: 900,
             ..Usage::default()
         };
+
         assert_eq!(full.used_bytes(100), 104);
         assert_eq!(Usage { live_bytes: 40, ..full }.used_bytes(100), 54);
         assert_eq!(Usage { live_bytes: 40, anonymous_bytes: 45, ..full }.used_bytes(100), 40);

@@ -52,7 +52,10 @@ pub fn service_builder(url: &Url, tls: Option<&ClientConfig>) -> io::Result<Clie
 }
 
 fn builder(url: &Url, tls: Option<&ClientConfig>, peer: Peer) -> io::Result<ClientBuilder> {
-    let tls: ClientConfig = tls.cloned().map_or_else(|| default_tls(url), Ok)?;
+    let tls = match tls {
+        Some(tls) => tls.clone(),
+        None => default_tls(url)?,
+    };
     let builder = ClientBuilder::new()
         .tls_backend_preconfigured(tls)
         .connect_timeout(CONNECT_TIMEOUT)

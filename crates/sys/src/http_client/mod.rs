@@ -117,6 +117,7 @@ impl Client {
         let client = service_builder(&url, self.tls.as_deref());
         let client =
             client.map_err(|error| RequestError(error.to_string()))?.pool_max_idle_per_host(0).build()?;
+
         let target = url.to_reqwest().map_err(|error| RequestError(format!("the URL {error}")))?;
         let verb = method.parse().map_err(|_| RequestError(format!("invalid HTTP method {method:?}")))?;
         let mut request = client.request(verb, target);
@@ -166,11 +167,14 @@ impl PostClient {
 
     /// Sends the request once. The body of the response is discarded.
     pub async fn post(&self, headers: &[(&str, &str)], body: String) -> Result<Response, RequestError> {
-        let request = self.client.post(self.url.clone()).body(body);
-        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        let mut response = request.send().await?;
-        let mut bytes = 0;
+        let mut request = self.client.post(self.url.clone()).body(body);
+        for &(name, value) in headers {
+            request = request.header(name, value);
+        }
 
+        let mut response = request.send().await?;
+
+        let mut bytes = 0;
         while bytes < Self::DRAINED_BYTES_MAX
             && let Ok(Some(chunk)) = response.chunk().await
         {

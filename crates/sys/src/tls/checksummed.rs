@@ -28,8 +28,14 @@ pub struct Checksummed<S> {
 
 impl<S> Checksummed<S> {
     pub fn new(socket: S) -> Self {
-        let (input, output) = Default::default();
-        Self { socket, input, verified_bytes: 0, input_crc: 0, output, output_crc: 0 }
+        Self {
+            socket,
+            input: BytesMut::new(),
+            verified_bytes: 0,
+            input_crc: 0,
+            output: BytesMut::new(),
+            output_crc: 0,
+        }
     }
 
     /// Verifies the next chunk if it is complete. Returns the number of bytes that it still lacks.
@@ -154,7 +160,7 @@ mod tests {
 
     #[tokio::test]
     async fn data_arrives_intact_through_any_socket_buffer() {
-        let sent: Vec<u8> = (0..2 * CHUNK_BYTES_MAX + 5).map(|at| (at % 251) as u8).collect();
+        let sent: Vec<u8> = (0..2 * CHUNK_BYTES_MAX + 5).map(|offset| (offset % 251) as u8).collect();
         for capacity in [7, 5_000, 1 << 20] {
             let (near, far) = duplex(capacity);
             let mut near = Checksummed::new(near);

@@ -21,7 +21,7 @@ use rustls::{
     ClientConfig, ConfigBuilder, RootCertStore, ServerConfig,
     client::WantsClientCert,
     crypto::{CryptoProvider, ring},
-    server::{VerifierBuilderError, WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
     version::{TLS12, TLS13},
 };
 use std::{path::Path, sync::Arc};
@@ -122,5 +122,5 @@ fn verifier(
     let roots = roots(authorities)?;
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let builder = if optional { builder.allow_unauthenticated() } else { builder };
-    builder.build().map_err(|e: VerifierBuilderError| TlsFault::Setup(e.to_string()).in_file(authorities))
+    builder.build().map_err(|error| TlsFault::Setup(error.to_string()).in_file(authorities))
 }

@@ -9,9 +9,12 @@ use x509_parser::{asn1_rs::Tag, parse_x509_certificate};
 pub(super) fn common_name(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(certificate).ok()?;
     let mut names = certificate.subject().iter_common_name();
-    let name = names.next().filter(|_| names.next().is_none())?.attr_value();
-    let utf8 = || String::from_utf8(name.data.to_vec()).ok();
+    let name = names.next()?.attr_value();
+    if names.next().is_some() {
+        return None;
+    }
 
+    let utf8 = || String::from_utf8(name.data.to_vec()).ok();
     match name.tag() {
         Tag::Utf8String => utf8(),
         Tag::PrintableString | Tag::Ia5String | Tag::TeletexString if name.data.is_ascii() => utf8(),
@@ -42,10 +45,10 @@ mod tests {
         let der = certificate.der().to_vec();
         assert_eq!(common_name(&der).as_deref(), Some("gate-7"));
 
-        for at in 0..der.len() {
-            assert_eq!(common_name(&der[..at]), None);
+        for offset in 0..der.len() {
+            assert_eq!(common_name(&der[..offset]), None);
             for byte in [0, 0x7f, 0x80, 0x83, 0xff] {
-                common_name(&[&der[..at], &[byte], &der[at + 1..]].concat());
+                common_name(&[&der[..offset], &[byte], &der[offset + 1..]].concat());
             }
         }
     }

@@ -63,6 +63,7 @@ fn can_connect(
 ) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add(trusted.der().clone()).unwrap();
+
     let versions = if use_tls12 { [&TLS12] } else { [&TLS13] };
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&versions)
@@ -104,12 +105,12 @@ fn can_connect(
 fn handshakes_need_the_right_certificates() {
     let files = files();
     let untrusted = authority();
-    let own = Some(&files.authority);
+    let trusted = Some(&files.authority);
     let other = Some(&untrusted);
     let authorities = files.client_ca.as_path();
 
     for use_tls12 in [false, true] {
-        for (clients, none_works, own_works, other_works) in [
+        for (clients, none_works, trusted_works, other_works) in [
             (ClientCertificates::None, true, true, true),
             (ClientCertificates::Optional { authorities }, true, true, false),
             (ClientCertificates::Required { authorities }, false, true, false),
@@ -121,8 +122,8 @@ fn handshakes_need_the_right_certificates() {
                 "{clients:?}"
             );
             assert_eq!(
-                can_connect(config.clone(), &files.authority, own, use_tls12),
-                own_works,
+                can_connect(config.clone(), &files.authority, trusted, use_tls12),
+                trusted_works,
                 "{clients:?}"
             );
 
@@ -132,7 +133,10 @@ fn handshakes_need_the_right_certificates() {
                 other_works,
                 "{clients:?}"
             );
-            assert!(!can_connect(config, &untrusted, own, use_tls12), "the client trusts another authority");
+            assert!(
+                !can_connect(config, &untrusted, trusted, use_tls12),
+                "the client trusts another authority"
+            );
         }
     }
 }
@@ -147,6 +151,7 @@ fn errors_name_the_file() {
     let certificate = &*files.certificate;
     let key = &*files.key;
     let garbage = &*files.garbage;
+
     assert!(error(garbage, key, none).ends_with("garbage.pem: no CERTIFICATE found (expected PEM)"));
     assert!(error(certificate, garbage, none).contains("garbage.pem: no PRIVATE KEY"));
     assert!(error(certificate, certificate, none).contains("server.pem: no PRIVATE KEY"));
