@@ -92,7 +92,10 @@ impl<'a> Archive<'a> {
             }
         }
 
-        read_failure.map_or(Ok(()), |(_, error)| Err(error))
+        match read_failure {
+            Some((_, error)) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// Loads the named manifests. The error includes the name of the first one that could not be fetched or
@@ -130,9 +133,9 @@ impl<'a> Archive<'a> {
     pub fn reusable_files(&self, progress: &mut dyn Progress) -> Result<ExistingFiles> {
         let newest = self.newest_files();
         progress.begin("checking", newest.iter().map(StoredFile::bytes).sum());
+
         let mut files = BTreeMap::new();
         let mut corrupt = BTreeMap::new();
-
         for file in newest {
             let intact = self.intact_prefix(file, &mut corrupt, progress)?;
             files.insert(file.name.clone(), intact);
@@ -154,8 +157,11 @@ impl<'a> Archive<'a> {
 
             // A corrupt piece must be copied again in full, so a piece left by an interrupted backup must not
             // take its place.
-            let is_next = stored.bytes() == offset && !has_corrupt_piece(stored);
-            let content = if is_next { self.target.get(name)? } else { continue };
+            if stored.bytes() != offset || has_corrupt_piece(stored) {
+                continue;
+            }
+
+            let content = self.target.get(name)?;
             if crc32c::crc32c(&content) == crc && !content.is_empty() {
                 stored.pieces.push(Piece { bytes: content.len() as u64, crc });
                 stored.mark = 0;
@@ -187,18 +193,15 @@ impl<'a> Archive<'a> {
         let mut intact = StoredFile { pieces: Vec::new(), ..file.clone() };
         let mut is_intact = true;
         for (name, piece, content) in Fetch::new(self.target, file.named_pieces()) {
-            let corruption = match verify(self.target, &name, piece, content) {
-                Ok(_) => None,
-                Err(PieceError::Corrupt(corruption)) => Some(corruption),
+            match verify(self.target, &name, piece, content) {
+                Ok(_) if is_intact => intact.pieces.push(piece),
+                Ok(_) => {}
+                Err(PieceError::Corrupt(corruption)) => {
+                    is_intact = false;
+                    corrupt.insert(name, corruption);
+                }
                 Err(unavailable) => return Err(unavailable.into()),
-            };
-
-            is_intact &= corruption.is_none();
-            if is_intact {
-                intact.pieces.push(piece);
             }
-
-            corrupt.extend(corruption.map(|corruption| (name, corruption)));
             progress.add(piece.bytes);
         }
 
@@ -206,21 +209,21 @@ impl<'a> Archive<'a> {
     }
 
     fn fingerprint(&self, file: &StoredFile) -> Result<u32> {
-        let mut read_at = |at: u64, buffer: &mut [u8]| {
+        let mut read_at = |offset: u64, buffer: &mut [u8]| {
             let mut wanted = Vec::new();
             let mut before = 0;
             let mut end = 0;
             for (name, piece) in file.named_pieces() {
-                if end + piece.bytes <= at {
+                if end + piece.bytes <= offset {
                     before += piece.bytes;
-                } else if end < at + buffer.len() as u64 {
+                } else if end < offset + buffer.len() as u64 {
                     wanted.push((name, piece));
                 }
                 end += piece.bytes;
             }
 
             let mut reader = Pieces { fetch: Fetch::new(self.target, wanted), content: Bytes::new() };
-            io::copy(&mut reader.by_ref().take(at - before), &mut io::sink())?;
+            io::copy(&mut reader.by_ref().take(offset - before), &mut io::sink())?;
             reader.read_exact(buffer)
         };
 
@@ -240,7 +243,7 @@ impl<'a> Archive<'a> {
             crc = crc32c::crc32c_append(crc, &content);
         }
 
-        Ok((file.bytes(), crc) == (expected.bytes, expected.crc))
+        Ok(file.bytes() == expected.bytes && crc == expected.crc)
     }
 
     /// Reads a log segment into memory.
@@ -271,7 +274,10 @@ impl<'a> Archive<'a> {
     pub fn add(&mut self, backup: Manifest) -> Result<Option<anyhow::Error>> {
         self.target.put(&backup.name(), backup.render().as_bytes())?;
         self.backups.push(backup);
-        Ok(self.expire().and(self.remove_pieces(|_| true)).err())
+
+        let expired = self.expire();
+        let removed = self.remove_pieces(|_| true);
+        Ok(expired.and(removed).err())
     }
 
     /// Deletes the manifests outside the retention period, which is set by the newest backup.
@@ -279,7 +285,7 @@ impl<'a> Archive<'a> {
         let Some(&Manifest { keep_s, taken_us, .. }) = self.backups.last() else { return Ok(()) };
         let cutoff_us = taken_us.saturating_sub_unsigned(keep_s.saturating_mul(1_000_000));
         let before_cutoff = self.backups.partition_point(|backup| backup.taken_us <= cutoff_us);
-        let older_items = match self.backups.get(before_cutoff) {
+        let expired = match self.backups.get(before_cutoff) {
             _ if keep_s == 0 => self.backups.len() - 1,
             // A continuous backup covers the whole period since the previous manifest.
             Some(next) if next.member.is_some() => before_cutoff,
@@ -288,12 +294,14 @@ impl<'a> Archive<'a> {
         };
 
         // A manifest that cannot be deleted must continue to protect its pieces.
-        let mut deleted = 0;
-        let outcome = self.backups[..older_items]
-            .iter()
-            .try_for_each(|old| self.target.delete(&old.name()).map(|()| deleted += 1));
-        self.backups.drain(..deleted);
-        outcome
+        for index in 0..expired {
+            if let Err(error) = self.target.delete(&self.backups[index].name()) {
+                self.backups.drain(..index);
+                return Err(error);
+            }
+        }
+        self.backups.drain(..expired);
+        Ok(())
     }
 
     /// Deletes the unreferenced pieces of a file whose copy failed verification.
@@ -347,9 +355,11 @@ impl<'a> Archive<'a> {
             None => self.backups.len() - 1,
             Some(until_us) => self.backups.partition_point(|backup| backup.taken_us < until_us),
         };
-        let backup = self.backups.get(index);
-        let latest = || format!("the newest backup ends at {}", super::PointInTime(newest.taken_us));
-        let backup = backup.with_context(latest)?;
+        let backup = self
+            .backups
+            .get(index)
+            .with_context(|| format!("the newest backup ends at {}", super::PointInTime(newest.taken_us)))?;
+
         let mut chosen = RestoreSource {
             backup,
             segments: backup.segments().collect(),
@@ -357,15 +367,17 @@ impl<'a> Archive<'a> {
             data_files: backup.data_files(),
         };
 
-        let Some(before) = index.checked_sub(1).filter(|_| until_us.is_some()) else { return Ok(chosen) };
-        let before = &self.backups[before];
+        if index == 0 || until_us.is_none() {
+            return Ok(chosen);
+        }
+        let before = &self.backups[index - 1];
         if !is_continued(before, backup) {
             return Ok(chosen);
         }
 
         let first = chosen.segments.first().and_then(|file| file.segment());
-        let older_items = before.segments().take_while(|file| file.segment() < first);
-        chosen.segments = older_items.chain(chosen.segments).collect();
+        let older = before.segments().take_while(|file| file.segment() < first);
+        chosen.segments = older.chain(chosen.segments).collect();
 
         let removed = before.snapshots().filter(|old| backup.snapshots().all(|file| file.name != old.name));
         chosen.snapshots.extend(removed);

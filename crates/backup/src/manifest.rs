@@ -80,12 +80,14 @@ impl StoredFile {
 
     /// Returns the piece that starts at `offset`.
     pub fn piece_at(&self, offset: u64) -> Option<Piece> {
-        let mut end = 0;
-        let mut starts_at_offset = |piece: &Piece| {
-            end += piece.bytes;
-            piece.bytes > 0 && end - piece.bytes == offset
-        };
-        self.pieces.iter().copied().find(|piece| starts_at_offset(piece))
+        let mut start = 0;
+        for &piece in &self.pieces {
+            if piece.bytes > 0 && start == offset {
+                return Some(piece);
+            }
+            start += piece.bytes;
+        }
+        None
     }
 
     /// Returns the segment number if this file is a log segment.
@@ -149,7 +151,7 @@ impl Manifest {
     /// Fails if `offer` comes from a different database than this backup.
     pub(crate) fn ensure_same_database(&self, offer: &Offer, target: &dyn Target) -> Result<()> {
         ensure!(
-            (self.partitions, self.cluster_start_ms) == (offer.partitions, offer.cluster_start_ms),
+            self.partitions == offer.partitions && self.cluster_start_ms == offer.cluster_start_ms,
             "{} contains backups of another database; use a different directory or prefix",
             target.describe()
         );
@@ -187,8 +189,8 @@ impl Manifest {
     /// Fails if the file is truncated or corrupt, has an unsupported version, or lists an invalid file.
     pub fn parse(bytes: &[u8]) -> Result<Manifest> {
         let text = std::str::from_utf8(bytes).context("invalid UTF-8")?;
-        let at = text.rfind(FOOTER).context("the checksum is missing; the file is truncated")?;
-        ensure!(text == append_checksum(&text[..at]), "checksum mismatch");
+        let footer = text.rfind(FOOTER).context("the checksum is missing; the file is truncated")?;
+        ensure!(text == append_checksum(&text[..footer]), "checksum mismatch");
         check_toml_version(text)?;
 
         let manifest: Manifest = toml::from_str(text)?;
@@ -243,11 +245,11 @@ pub(crate) mod tests {
     #[test]
     fn bit_flips_and_truncation_are_detected() {
         let text = sample().render().into_bytes();
-        for at in 0..text.len() {
+        for offset in 0..text.len() {
             let mut flipped = text.clone();
-            flipped[at] ^= 1 << (at % 8);
-            assert!(Manifest::parse(&flipped).is_err(), "byte {at}");
-            assert!(Manifest::parse(&text[..at]).is_err(), "{at} bytes");
+            flipped[offset] ^= 1 << (offset % 8);
+            assert!(Manifest::parse(&flipped).is_err(), "byte {offset}");
+            assert!(Manifest::parse(&text[..offset]).is_err(), "{offset} bytes");
         }
     }
 

@@ -150,20 +150,21 @@ mod tests {
 
     #[test]
     fn fingerprint_covers_both_ends() {
-        let file: Vec<u8> = (0..10_000u32).map(|n| (n % 251) as u8).collect();
+        let file: Vec<u8> = (0..10_000u32).map(|offset| (offset % 251) as u8).collect();
         let fingerprint_of = |file: &[u8]| {
-            let mut read_at = |at: u64, buffer: &mut [u8]| {
-                buffer.copy_from_slice(&file[at as usize..at as usize + buffer.len()]);
+            let mut read_at = |offset: u64, buffer: &mut [u8]| {
+                buffer.copy_from_slice(&file[offset as usize..offset as usize + buffer.len()]);
                 Ok(())
             };
             fingerprint(file.len() as u64, &mut read_at).unwrap()
         };
 
-        let changed = |at: usize| {
+        let changed = |offset: usize| {
             let mut other = file.clone();
-            other[at] ^= 1;
+            other[offset] ^= 1;
             fingerprint_of(&other)
         };
+
         assert!(changed(0) != fingerprint_of(&file) && changed(9_999) != fingerprint_of(&file));
         assert_ne!(fingerprint_of(&file[..9_000]), fingerprint_of(&file));
         assert_eq!(fingerprint_of(&[]), fingerprint_of(&[]));

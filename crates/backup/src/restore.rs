@@ -152,7 +152,8 @@ impl<'a> Restorable<'a> {
 
         self.write_log(&data_dir.join("log"), progress)?;
         let backup = self.source.backup;
-        create(&data_dir.join(RESTORED)).and_then(|_| File::open(data_dir)?.sync_all())?;
+        create(&data_dir.join(RESTORED))?;
+        File::open(data_dir)?.sync_all()?;
 
         // Write the identity file last, so that a server cannot start on a partial restore.
         let path = data_dir.join("identity.toml");
@@ -173,7 +174,6 @@ impl<'a> Restorable<'a> {
             .zip(&self.plan.bases)
             .filter_map(|(group, base)| Some(snapshot::file_name(group, base.snapshot.as_ref()?.index)));
         let mut used: BTreeSet<String> = used.collect();
-
         for (group, base) in (0..).zip(&self.plan.bases) {
             used.extend(base.data_files.iter().map(|file| data_file_name(group, file.id)));
         }
@@ -189,10 +189,10 @@ impl<'a> Restorable<'a> {
     fn write_log(&self, directory: &Path, progress: &mut dyn Progress) -> Result<()> {
         let mut writer = offline::create_log(directory)?;
         writer.append(&LogBatch { groups: vec![self.plan.start_record().clone()] })?;
+
         let mut log = CopiedLog::default();
         let mut outcome = Ok(());
         let mut reached = 0;
-
         for file in &self.source.segments {
             let mut visit = |sequence, parts: Vec<GroupAppend>| {
                 reached = sequence;
@@ -231,18 +231,20 @@ fn plan(
 ) -> Result<(Result<Plan, TimelineError>, Vec<String>)> {
     let files = source.segments.iter().chain(&source.snapshots).chain(source.data_files.values());
     progress.begin("checking", files.map(|file| file.bytes()).sum());
+
     let mut snapshots = Vec::new();
     let mut corrupt = Vec::new();
     let mut unavailable = None;
     let mut verified = BTreeSet::new();
-
     for file in &source.snapshots {
         match check_snapshot(archive, source, file, &mut verified, progress) {
             Ok(Ok(head)) => snapshots.push(head),
             Ok(Err(reason)) => corrupt.push(format!("{} is corrupt: {reason}", file.name)),
             Err(error) => {
                 corrupt.push(error.to_string());
-                unavailable = unavailable.or((error.kind() != io::ErrorKind::InvalidData).then_some(error));
+                if unavailable.is_none() && error.kind() != io::ErrorKind::InvalidData {
+                    unavailable = Some(error);
+                }
             }
         }
         progress.add(file.bytes());
@@ -350,9 +352,9 @@ fn explain(
             }
         };
 
-        let range =
-            |earliest_us| format!("from {} to {}", PointInTime(earliest_us), PointInTime(last.taken_us));
-        ranges.extend(earliest_us.map(range));
+        if let Some(earliest_us) = earliest_us {
+            ranges.push(format!("from {} to {}", PointInTime(earliest_us), PointInTime(last.taken_us)));
+        }
     }
 
     anyhow::anyhow!("no backup covers the requested time; available ranges: {}", ranges.join(", and "))

@@ -77,9 +77,10 @@ pub fn run(
     let offer = read_frame(&mut *response, OFFER_BYTES_MAX)
         .context("no backup was created; run the command again")?;
     let offer: Offer = serde_json::from_slice(&offer).context("cannot parse the node's response")?;
-    let newest = archive.backups().last();
 
+    let newest = archive.backups().last();
     validate_offer(&offer, newest, target)?;
+
     let keep_s = keep_s.or(newest.map(|newest| newest.keep_s)).unwrap_or(0);
     let mut backup = Manifest::new(&offer, keep_s);
 
@@ -105,8 +106,8 @@ pub fn run(
         })?);
     }
 
-    let end = read_frame(copy.response, 0);
-    end.context("the node's response is incomplete; run the command again to resume")?;
+    read_frame(copy.response, 0)
+        .context("the node's response is incomplete; run the command again to resume")?;
     verify(&archive, &backup, &offer, progress)?;
 
     let taken_us = backup.taken_us;
@@ -123,12 +124,14 @@ fn describe_repairs(archive: &Archive<'_>, corrupt: &BTreeMap<String, String>) -
     let new: BTreeSet<String> =
         archive.newest_files().iter().flat_map(StoredFile::named_pieces).map(|(name, _)| name).collect();
     let listed = archive.referenced_pieces();
-    let outcome = |name: &String| match () {
-        () if new.contains(name) => "it was copied again from the node",
-        () if listed.contains(name) => {
+    let outcome = |name: &String| {
+        if new.contains(name) {
+            "it was copied again from the node"
+        } else if listed.contains(name) {
             "the node no longer has it, so points in time before this backup may not be restorable"
+        } else {
+            "it is no longer needed"
         }
-        () => "it is no longer needed",
     };
 
     corrupt.iter().map(|(name, corruption)| format!("{corruption}; {}", outcome(name))).collect()
@@ -151,7 +154,10 @@ fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target)
         );
     }
 
-    newest.map_or(Ok(()), |newest| newest.ensure_same_database(offer, target))
+    if let Some(newest) = newest {
+        newest.ensure_same_database(offer, target)?;
+    }
+    Ok(())
 }
 
 /// The state for copying files sequentially to the target.
@@ -239,11 +245,11 @@ fn verify(
     };
 
     progress.begin("checking", backup.files.iter().filter(is_new).map(StoredFile::bytes).sum());
+
     let mut log = CopiedLog::default();
     let data_files = backup.data_files();
     let mut expected = BTreeMap::new();
     let has_new_data = data_files.values().any(is_new);
-
     for file in backup.segments().chain(backup.snapshots()).chain(data_files.values().copied()) {
         let is_snapshot = snapshot::parse_file_name(&file.name).is_some();
         // The snapshots have the checksums of the data files.
@@ -259,13 +265,13 @@ fn verify(
             },
             None if is_snapshot => snapshot::check(&mut archive.read(file)).map(|checked| {
                 let head = checked.map_err(|error| error.to_string())?;
-                expected.extend(head.files.iter().map(|it| (data_file_name(head.group, it.id), *it)));
+                expected.extend(head.files.iter().map(|data| (data_file_name(head.group, data.id), *data)));
                 Ok(())
             }),
             None => expected
                 .get(&file.name)
                 .map_or(Ok(false), |expected| archive.check_data_file(file, expected))
-                .map(|is_valid| is_valid.then_some(()).ok_or_else(|| "checksum mismatch".to_string())),
+                .map(|is_valid| if is_valid { Ok(()) } else { Err("checksum mismatch".to_string()) }),
         };
 
         if let Err(reason) = outcome.with_context(|| format!("cannot read back {}", file.name))? {
@@ -277,7 +283,9 @@ fn verify(
             );
         }
 
-        progress.add(if is_new(&file) { file.bytes() } else { 0 });
+        if is_new(&file) {
+            progress.add(file.bytes());
+        }
     }
 
     if let Some(name) = expected.keys().find(|name| !data_files.contains_key(name.as_str())) {

@@ -156,7 +156,9 @@ impl Source {
             }
         }
 
-        self.pin.take_if(|_| missing <= OPEN_DATA_FILES_MAX);
+        if missing <= OPEN_DATA_FILES_MAX {
+            self.pin = None;
+        }
         Ok(())
     }
 
@@ -245,7 +247,7 @@ fn offer(
     bytes: u64,
     existing: &ExistingFiles<'_>,
 ) -> Result<OfferedFile> {
-    let mark = |bytes| protocol::fingerprint(bytes, &mut |at, buffer| file.read_at(at, buffer));
+    let mark = |bytes| protocol::fingerprint(bytes, &mut |offset, buffer| file.read_at(offset, buffer));
     let mut from = 0;
     if let Some(existing) = existing.get(name.as_str()).filter(|existing| existing.bytes <= bytes)
         && mark(existing.bytes)? == existing.mark

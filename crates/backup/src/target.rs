@@ -89,6 +89,7 @@ impl Directory {
         let shown = path.display();
         ensure_not_nested(path)?;
         make_directory(path)?;
+
         for entry in fs::read_dir(path).with_context(|| format!("{shown}"))? {
             let name = entry.with_context(|| format!("{shown}"))?.file_name();
             let is_expected = SUBDIRECTORIES
@@ -115,14 +116,17 @@ impl Directory {
             }
             Err(error) => return Err(error).with_context(|| format!("cannot lock {shown}")),
         };
-        SUBDIRECTORIES.iter().try_for_each(|subdirectory| make_directory(&path.join(subdirectory)))?;
+
+        for subdirectory in SUBDIRECTORIES {
+            make_directory(&path.join(subdirectory))?;
+        }
         Ok(Directory { path: path.to_path_buf(), _lock: Some(lock) })
     }
 
     fn write(&self, name: &str, content: &[u8]) -> std::io::Result<()> {
         let unfinished = self.path.join(UNFINISHED);
-        let mut options = OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+        let mut file =
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
         file.write_all(content)?;
         file.sync_all()?;
 
@@ -176,8 +180,11 @@ fn real_path(path: &Path) -> std::io::Result<PathBuf> {
 
 /// Creates a directory and its missing parents, accessible only to the owner.
 pub(crate) fn make_directory(path: &Path) -> Result<()> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    created.with_context(|| format!("cannot create directory {}", path.display()))
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .with_context(|| format!("cannot create directory {}", path.display()))
 }
 
 impl Target for Directory {
@@ -242,6 +249,7 @@ mod tests {
         let directory = Directory::open_for_write(&path).unwrap();
         let error = Directory::open_for_write(&path).err().unwrap().to_string();
         assert!(error.contains("wait for it"), "{error}");
+
         directory.put("pieces/a", b"first").unwrap();
         directory.put("pieces/b", b"").unwrap();
         assert_eq!(directory.get("pieces/a").unwrap(), "first");
@@ -249,11 +257,13 @@ mod tests {
             directory.list("pieces").unwrap(),
             [("pieces/a".to_string(), 5), ("pieces/b".to_string(), 0)]
         );
+
         let mode = |path: PathBuf| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(
             (mode(path.clone()), mode(path.join("pieces")), mode(path.join("pieces/a"))),
             (0o700, 0o700, 0o600)
         );
+
         directory.delete("pieces/a").unwrap();
         assert!(directory.get("pieces/a").unwrap_err().to_string().contains("pieces/a"));
         drop(directory);
@@ -261,6 +271,7 @@ mod tests {
 
         let error = ensure_not_nested(&path.join("pieces/x")).unwrap_err().to_string();
         assert!(error.contains("is inside the backup directory"), "{error}");
+
         let link = temporary.path().join("link");
         std::os::unix::fs::symlink(&path, &link).unwrap();
         assert!(ensure_not_nested(&link.join("x/y")).is_err(), "symbolic links must be resolved");
@@ -270,6 +281,7 @@ mod tests {
         fs::write(path.join("identity.toml"), "").unwrap();
         let error = Directory::open_for_write(&path).err().unwrap().to_string();
         assert!(error.contains("identity.toml"), "{error}");
+
         let error = Directory::open_for_write(&path.join("copies")).err().unwrap().to_string();
         assert!(error.contains("is inside the data directory") && !path.join("copies").exists(), "{error}");
         assert!(Directory::open_for_read(temporary.path()).is_err(), "there are no backups");

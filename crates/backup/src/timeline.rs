@@ -155,10 +155,13 @@ impl Timeline {
                     self.failure.get_or_insert(failure);
                 }
 
-                match self.seen_us > Some(self.until_us) {
-                    _ if self.ended => {}
-                    true => self.end_index = self.end_index.min(index),
-                    false => self.last_change_us = self.seen_us,
+                if self.ended {
+                    continue;
+                }
+                if self.seen_us > Some(self.until_us) {
+                    self.end_index = self.end_index.min(index);
+                } else {
+                    self.last_change_us = self.seen_us;
                 }
             }
         }
@@ -188,7 +191,7 @@ impl Timeline {
             }
 
             for timeline in &mut self.partitions {
-                timeline.part(part, last_index, self.seen_us);
+                timeline.add_part(part, last_index, self.seen_us);
             }
         }
     }
@@ -232,8 +235,7 @@ impl Timeline {
             return Err(TimelineError::TooEarly { earliest_us });
         }
 
-        let until_us = self.until_us;
-        let bases: Vec<_> = self.partitions.iter().map(|timeline| timeline.base(until_us)).collect();
+        let bases: Vec<_> = self.partitions.iter().map(|timeline| timeline.base(self.until_us)).collect();
         let newest = |(timeline, base): (&PartitionTimeline, &Base)| {
             let index = base.snapshot.as_ref()?.index;
             timeline.snapshots.iter().find(|header| header.meta.index == index).map(|header| header.state_us)
@@ -254,7 +256,7 @@ impl Timeline {
 }
 
 impl PartitionTimeline {
-    fn part(&mut self, part: &GroupAppend, last_wanted: Option<u64>, seen_us: Option<i64>) {
+    fn add_part(&mut self, part: &GroupAppend, last_wanted: Option<u64>, seen_us: Option<i64>) {
         if let Some(start) = part.start() {
             self.origin.get_or_insert_with(|| start.clone());
             self.start_index = self.start_index.max(start.index);
@@ -274,7 +276,10 @@ impl PartitionTimeline {
             self.last_index = last.min(last_wanted);
         }
 
-        let Some(oldest) = self.oldest().filter(|_| self.from_us.is_none()) else { return };
+        if self.from_us.is_some() {
+            return;
+        }
+        let Some(oldest) = self.oldest() else { return };
         if oldest.meta.index < first {
             self.from_us = Some(oldest.state_us);
         } else if oldest.meta.index <= last {
@@ -304,6 +309,7 @@ impl PartitionTimeline {
             self.last_index = self.start_index;
             self.from_us = self.oldest().map(|oldest| oldest.state_us);
         }
+
         if self.has_complete_log() { Some(created_us) } else { self.from_us }
     }
 
@@ -317,6 +323,7 @@ impl PartitionTimeline {
         let header = self.snapshots.iter().rev().find(usable);
         let snapshot = header.map(|header| header.meta.clone());
         let data_files = header.map(|header| header.files.clone()).unwrap_or_default();
+
         let (index, term) = match (&snapshot, &self.origin) {
             (Some(meta), _) => (meta.index, meta.term),
             (None, Some(origin)) => (origin.index, origin.term),

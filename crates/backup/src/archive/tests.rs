@@ -175,8 +175,8 @@ fn intact_pieces_of_interrupted_backup_are_reused() {
     archive.read(&reusable[0]).read_to_string(&mut text).unwrap();
     assert_eq!(text, "half of it");
 
-    let expected = protocol::fingerprint(10, &mut |at, buffer| {
-        buffer.copy_from_slice(&b"half of it"[at as usize..][..buffer.len()]);
+    let expected = protocol::fingerprint(10, &mut |offset, buffer| {
+        buffer.copy_from_slice(&b"half of it"[offset as usize..][..buffer.len()]);
         Ok(())
     });
     assert_eq!(reusable[0].mark, expected.unwrap());

@@ -100,6 +100,7 @@ impl<'a> Copier<'a> {
 
         // Timestamps must increase even if the clock has gone backward.
         backup.taken_us = offer.taken_us.max(self.newest_us + 1);
+
         if self.last.is_none() && self.copied.is_empty() {
             self.present = self.target.list("pieces")?.into_iter().collect();
         }
@@ -112,8 +113,9 @@ impl<'a> Copier<'a> {
         let is_deleted = |file: &&StoredFile| !offered.contains_key(file.name.as_str());
         let deleted: Vec<StoredFile> =
             self.last.iter().flat_map(|last| &last.files).filter(is_deleted).cloned().collect();
+
         let replaces = !is_caught_up || deleted.is_empty();
-        if let Some(last) = self.last.as_ref().filter(|_| !replaces) {
+        if !replaces && let Some(last) = &self.last {
             self.pinned = last.files.iter().map(|file| (file.name.clone(), file.pieces.len())).collect();
         }
 
@@ -125,13 +127,16 @@ impl<'a> Copier<'a> {
 
         let complete = offer.files.iter().filter(|offered| self.is_copied(&offered.file));
         backup.files = complete.map(|offered| self.copied[&offered.file.name].clone()).collect();
-        backup.files.extend(deleted.into_iter().filter(|_| !is_caught_up));
+        if !is_caught_up {
+            backup.files.extend(deleted);
+        }
         backup.files.sort_by_key(|file| (file.segment().is_none(), file.name.clone()));
         if !on_progress(0) {
             return Ok(None);
         }
 
-        self.commit_manifest(backup, replaces).map(|taken_us| Some(Outcome { taken_us, is_caught_up }))
+        let taken_us = self.commit_manifest(backup, replaces)?;
+        Ok(Some(Outcome { taken_us, is_caught_up }))
     }
 
     fn commit_manifest(&mut self, backup: Manifest, replaces: bool) -> Result<i64> {
@@ -139,7 +144,10 @@ impl<'a> Copier<'a> {
         self.newest_us = backup.taken_us;
         self.target.put(&backup.name(), backup.render().as_bytes())?;
         self.present.clear();
-        if let Some(before) = self.last.replace(backup).filter(|_| replaces)
+
+        let previous = self.last.replace(backup);
+        if replaces
+            && let Some(before) = previous
             && let Err(error) = self.target.delete(&before.name())
         {
             tracing::debug!("cannot delete a superseded backup; it remains until it expires: {error:#}");
@@ -171,7 +179,10 @@ impl<'a> Copier<'a> {
             let content = read(files, file, offset, piece.bytes).ok()?;
             (crc32c::crc32c(&content) == crc).then_some(content)
         };
-        find().map_or(Ok(false), |content| self.target.put(name, &content).map(|()| true))
+        let Some(content) = find() else { return Ok(false) };
+
+        self.target.put(name, &content)?;
+        Ok(true)
     }
 
     fn is_copied(&self, file: &FileState) -> bool {
@@ -217,11 +228,14 @@ impl<'a> Copier<'a> {
             for put in in_parallel(self.target, &offsets, |&offset| self.put(files, file, offset)) {
                 let (piece, is_new) = put?;
                 stored.pieces.push(piece);
-                written += if is_new { piece.bytes } else { 0 };
+                if is_new {
+                    written += piece.bytes;
+                }
             }
 
-            stored.mark =
-                protocol::fingerprint(stored.bytes(), &mut |at, buffer| files.read_at(name, at, buffer))?;
+            stored.mark = protocol::fingerprint(stored.bytes(), &mut |offset, buffer| {
+                files.read_at(name, offset, buffer)
+            })?;
             self.copied.insert(name.clone(), stored);
             if !on_progress(written) {
                 return Ok(self.is_copied(file));

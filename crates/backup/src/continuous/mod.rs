@@ -136,6 +136,7 @@ fn ensure_sole_writer(
 ) -> Result<()> {
     let Some(newest) = archive.backups().last() else { return Ok(()) };
     newest.ensure_same_database(offer, archive.target)?;
+
     let is_local =
         |name: &str| offer.files.iter().any(|offered| offered.file.name == name && offered.from > 0);
     let is_own =
@@ -158,13 +159,10 @@ impl Worker {
     fn run(&mut self) {
         let mut failures = 0;
         loop {
-            let outcome = self
-                .parts
-                .replication
-                .leadership()
-                .leader_epoch
-                .map_or(Ok(()), |leader_epoch| self.run_as_leader(leader_epoch));
-
+            let outcome = match self.parts.replication.leadership().leader_epoch {
+                Some(leader_epoch) => self.run_as_leader(leader_epoch),
+                None => Ok(()),
+            };
             failures = if outcome.is_ok() { 0 } else { WAIT_INTERVALS_MAX.min(failures + 1) };
             let pause = LEADERSHIP_POLL_INTERVAL.max(self.parts.config.backup.interval() * failures);
             if let Err(error) = outcome {
@@ -182,13 +180,15 @@ impl Worker {
         let board = self.parts.board.clone();
         let replication = self.parts.replication.clone();
         {
-            let status = &mut *board.backup.lock();
+            let mut status = board.backup.lock();
             status.last_success_us = 0;
             status.pruning_error = None;
         }
+
         let target = target::open_for_write(&self.location, &config.backup.s3, Retries::Background(None))?;
         let archive = Archive::open(&*target)?;
         let mut copier = Copier::new(&archive, replication.member(), config.backup.keep_ms.div_ceil(1000));
+
         // In a cluster, leader election ensures a single writer. A standalone node may be a restored copy of
         // a node that is still running.
         let takeover_delay = if config.cluster.is_enabled() {
@@ -211,8 +211,9 @@ impl Worker {
             let status = &board.backup;
             let ended = &ended;
             let pruner = std::thread::Builder::new().name("backup-pruner".to_string());
-
             pruner.spawn_scoped(scope, move || prune(archive, config, status, pruning, ended, &is_leader))?;
+
+            // Dropping the sender at the end of this closure stops the pruner.
             let _end = end;
             let mut is_last = false;
             while self.parts.is_leader(leader_epoch) {
@@ -250,8 +251,9 @@ impl Worker {
             self.parts.is_leader(leader_epoch)
         };
         let Some(outcome) = copier.back_up(&source, &mut on_progress)? else { return Ok(()) };
+
         {
-            let status = &mut *status.lock();
+            let mut status = status.lock();
             if status.last_success_us == 0 || status.error.is_some() {
                 tracing::info!("backing up to {}", target.describe());
             }
@@ -273,12 +275,14 @@ impl Worker {
             };
             tracing::warn!("{name} in {} was missing; {resolution}", target.describe());
         }
+
         let is_running = || wait(&self.stopped, clock::now());
         if is_running() {
             copier.copy_snapshots(&source, &mut |bytes| {
                 on_progress(bytes) && clock::now() < next && is_running()
             })?;
         }
+
         self.warned_at = None;
         Ok(())
     }
@@ -289,7 +293,7 @@ impl Worker {
             self.warned_at = Some(clock::now());
         }
 
-        let status = &mut *self.parts.board.backup.lock();
+        let mut status = self.parts.board.backup.lock();
         status.failures += 1;
         status.error = Some(format!("{error:#}"));
     }

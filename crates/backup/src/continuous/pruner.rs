@@ -34,8 +34,8 @@ impl<'a> Pruner<'a> {
         let unreferenced =
             present.keys().filter(|name| !referenced.contains(*name) && parse_piece_name(name).is_some());
         let since = |name: &String| (name.clone(), self.unreferenced.get(name).copied().unwrap_or(now_us));
-
         self.unreferenced = unreferenced.map(since).collect();
+
         let needed = self.archive.newest_files().iter().flat_map(|file| file.named_pieces());
         Ok(needed
             .filter(|(name, piece)| present.get(name) != Some(&piece.bytes))
@@ -64,6 +64,7 @@ impl<'a> Pruner<'a> {
         let is_due = |since_us: i64| since_us.saturating_add(self.grace_us) < caught_up_us;
         let due = self.unreferenced.iter().filter(|(_, since_us)| is_due(**since_us));
         let deleted = self.archive.delete_pieces(due.take_while(|_| should_continue()).map(|(name, _)| name));
-        deleted.and(if should_continue() { self.archive.expire() } else { Ok(()) })
+        let expired = if should_continue() { self.archive.expire() } else { Ok(()) };
+        deleted.and(expired)
     }
 }

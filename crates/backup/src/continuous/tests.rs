@@ -71,11 +71,13 @@ impl Node {
         let existing = copier.request().files;
         for (name, content) in &self.files {
             let mark = |bytes| {
-                protocol::fingerprint(bytes, &mut |at, buffer| view.read_at(name, at, buffer)).unwrap()
+                protocol::fingerprint(bytes, &mut |offset, buffer| view.read_at(name, offset, buffer))
+                    .unwrap()
             };
             let bytes = content.len() as u64;
-            let same =
-                existing.iter().find(|h| h.name == *name && h.bytes <= bytes && h.mark == mark(h.bytes));
+            let same = existing
+                .iter()
+                .find(|file| file.name == *name && file.bytes <= bytes && file.mark == mark(file.bytes));
             let from = same.map_or(0, |existing| existing.bytes);
             let mark = mark(bytes);
             view.1.files.push(OfferedFile { file: FileState { name: name.clone(), bytes, mark }, from });
@@ -218,14 +220,14 @@ fn old_snapshot_is_used_until_new_one_is_copied() {
     let store = Store::default();
     let mut node = Node::default();
     let mut copier = copier(&store, 1, 3600);
-    for name in [segment(1), segment(2), snapshot(1)].iter() {
-        node.append(name, 10);
+    for name in [segment(1), segment(2), snapshot(1)] {
+        node.append(&name, 10);
     }
 
     node.back_up(&mut copier).unwrap();
     node.files.retain(|name, _| *name == segment(2));
-    for name in [segment(2), snapshot(2)].iter() {
-        node.append(name, 10);
+    for name in [segment(2), snapshot(2)] {
+        node.append(&name, 10);
     }
 
     assert!(!node.back_up(&mut copier).unwrap().is_caught_up);
@@ -278,10 +280,10 @@ fn other_database_is_rejected_and_restored_copy_waits() {
     let archive = Archive::open(&store).unwrap();
     let copier = copier(&store, 1, 0);
     let check_writer = |offer: &Offer| ensure_sole_writer(&archive, offer, 1, Some(Duration::from_secs(30)));
-    let own = node.view(&copier).1;
-    check_writer(&own).unwrap();
+    let original = node.view(&copier).1;
+    check_writer(&original).unwrap();
 
-    let error = check_writer(&Offer { cluster_start_ms: 2, ..own }).unwrap_err().to_string();
+    let error = check_writer(&Offer { cluster_start_ms: 2, ..original }).unwrap_err().to_string();
     assert!(error.contains("backups of another database"), "{error}");
 
     let error = check_writer(&copy.view(&copier).1).unwrap_err().to_string();
@@ -369,6 +371,7 @@ fn corrupt_data_file_is_reported_instead_of_uploaded() {
     let name = tollgate_disk::data_file_name(0, 1);
     node.append(&segment(1), 10);
     node.back_up(&mut copier).unwrap();
+
     node.checksums.insert(name.clone(), crc32c::crc32c(b"good"));
     node.files.insert(name.clone(), b"gold".to_vec());
     assert!(node.copy_snapshots(&mut copier).unwrap_err().to_string().contains("is corrupt"));

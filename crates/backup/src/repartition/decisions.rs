@@ -34,6 +34,7 @@ impl Mover<'_> {
         let homes = Homes::new(self.sources[0]);
         let mut dropped = BTreeSet::new();
         let count = self.targets.len();
+
         self.each_row(DECISIONS, |mover, table, source, row| {
             let home = mover.home_of_decision(&homes, source, row)?;
             let unknown =
@@ -63,13 +64,16 @@ impl Mover<'_> {
                 key::push_text(Some(&id), &mut encoded);
 
                 let decision = mover.sources[source].reader(decisions).get(&encoded);
-                let Some(decision) = decision.filter(|_| !dropped.contains(&(source, id))) else {
-                    let is_counted = *name != "TOLLGATE_CASE_REVIEWS";
-                    mover.warn(
-                        "labels, reviews and timers dropped because their decision is gone",
-                        is_counted.into(),
-                    );
-                    return Ok(());
+                let decision = match decision {
+                    Some(decision) if !dropped.contains(&(source, id)) => decision,
+                    _ => {
+                        let is_counted = *name != "TOLLGATE_CASE_REVIEWS";
+                        mover.warn(
+                            "labels, reviews and timers dropped because their decision is gone",
+                            is_counted.into(),
+                        );
+                        return Ok(());
+                    }
                 };
 
                 let home = mover.home_of_decision(&homes, source, decision.row())?;
@@ -84,15 +88,19 @@ impl Mover<'_> {
     /// Moves each case with its comments to the partition of its reviews, which rebuilds the counts.
     fn cases(&mut self, homes: &Homes, dropped: &BTreeSet<(usize, DecisionId)>) -> Result<()> {
         let tables = SystemTables::new(self.catalog);
-        let [decisions, comments] =
-            [TollgateDecisions::ID, TollgateComments::ID].map(|id| tables.table_id(id));
+        let decisions = tables.table_id(TollgateDecisions::ID);
+        let comments = tables.table_id(TollgateComments::ID);
+
         self.each_row("TOLLGATE_CASES", |mover, _, source, row| {
             let mut case = Case::from(row);
             let store = mover.sources[source];
             let decision = |id| store.reader(decisions).get(&IndexKey::of(id).into_bytes());
-            case.members.retain(|it| !dropped.contains(&(source, it.id)) && decision(it.id).is_some());
+            case.members
+                .retain(|member| !dropped.contains(&(source, member.id)) && decision(member.id).is_some());
 
-            let Some(first) = case.members.first().and_then(|it| decision(it.id)) else { return Ok(()) };
+            let Some(first) = case.members.first().and_then(|member| decision(member.id)) else {
+                return Ok(());
+            };
             let target =
                 mover.home_of_decision(homes, source, first.row())?.unwrap_or(source % mover.targets.len());
             case.save(&tables, &mut tables.tx(&mut mover.targets[target], clock::wall_us()))?;
@@ -100,8 +108,10 @@ impl Mover<'_> {
 
             let subject = IndexKey::of(case.subject()).into_bytes();
             let thread = Bound::Included(&*subject);
-            let mut rows = store.reader(comments).index_range(0, thread, thread, Direction::Forward);
-            rows.try_for_each(|row| mover.insert(target, comments, row.row()))
+            for row in store.reader(comments).index_range(0, thread, thread, Direction::Forward) {
+                mover.insert(target, comments, row.row())?;
+            }
+            Ok(())
         })?;
 
         self.each_row("TOLLGATE_COMMENTS", |mover, table, _, row| {

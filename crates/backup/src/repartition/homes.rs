@@ -32,15 +32,16 @@ impl Homes {
     pub(super) fn new(first: &Store) -> Homes {
         let mut homes = Homes::default();
         let catalog = first.catalog();
-        for pack in catalog.packs.iter() {
+        for pack in &catalog.packs {
             homes.add(first, catalog, pack);
         }
 
         for row in catalog.find("TOLLGATE_RULESETS").into_iter().flat_map(|table| first.scan(table)) {
             let ruleset = TollgateRulesetsRef::from(row.row());
             let Ok(earlier) = ddl::parse(ruleset.ddl()) else { continue };
-            let packs = earlier.packs.iter().filter(|pack| pack.name == ruleset.pack());
-            packs.for_each(|pack| homes.add(first, &earlier, pack));
+            for pack in earlier.packs.iter().filter(|pack| pack.name == ruleset.pack()) {
+                homes.add(first, &earlier, pack);
+            }
         }
 
         homes
@@ -66,8 +67,8 @@ impl Homes {
     pub(super) fn keys_of_decision(&self, header: &DecisionHeader<'_>) -> impl Iterator<Item = Value> {
         let versions = self.events.get(&*header.pack).and_then(|pack| pack.get(&*header.policy));
         let versions = versions.into_iter().flatten();
-        let own = versions.clone().filter(|(ruleset, _)| *ruleset == header.ruleset);
-        own.chain(versions).filter_map(|(_, event)| header.value_at(event, event.home).ok())
+        let exact = versions.clone().filter(|(ruleset, _)| *ruleset == header.ruleset);
+        exact.chain(versions).filter_map(|(_, event)| header.value_at(event, event.home).ok())
     }
 
     /// Returns the candidates for the key of a ledger entry.

@@ -73,11 +73,11 @@ impl Repartition {
 
         let spill = |partition, store: &mut Store| directory.tier.spill(partition, store);
         let (stores, warnings) = DiskError::catch(|| self.redistribute(&sources, &spill, progress))??;
+
         let timestamp_us = old.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
         let index = FOUNDING_INDEX + 1;
         let term = 1;
         let members = Membership::from_voters(&[FOUNDER]);
-
         for (partition, store) in (0..).zip(stores) {
             let position = Position { index, term };
             let view = PositionedSnapshot { partition, position, timestamp_us, rows: store.freeze() };
@@ -88,7 +88,9 @@ impl Repartition {
         let start = LogStart { reset: true, index, term, members };
         log.append(&LogBatch { groups: vec![GroupAppend::reset(GROUP, start)] })?;
         log.sync()?;
-        ["log", "snapshots"].iter().try_for_each(|name| offline::restrict_to_owner(&data_dir.join(name)))?;
+
+        offline::restrict_to_owner(&data_dir.join("log"))?;
+        offline::restrict_to_owner(&data_dir.join("snapshots"))?;
         Ok(warnings)
     }
 
@@ -115,7 +117,9 @@ impl Repartition {
             warnings: BTreeMap::new(),
         };
 
-        tables().filter(|(id, _)| rows(*id) > 0).try_for_each(|(id, table)| mover.table(id, table))?;
+        for (id, table) in tables().filter(|(id, _)| rows(*id) > 0) {
+            mover.table(id, table)?;
+        }
         mover.decisions(self.drops_duplicate_ids)?;
         mover.totals()?;
         mover.streams()?;
@@ -251,8 +255,7 @@ impl Mover<'_> {
             .sources
             .iter()
             .zip(&heirs)
-            .flat_map(|(it, heirs)| it.scan(table).map(move |row| (row, heirs)));
-
+            .flat_map(|(store, heirs)| store.scan(table).map(move |row| (row, heirs)));
         let mut rows = Vec::from_iter(rows);
         let mut bytes = 0;
         rows.sort_by_key(|(row, _)| Reverse(TollgateSessionsRef::from(row.row()).at()));
@@ -316,7 +319,7 @@ impl Mover<'_> {
         store.release_to(store.mark());
         self.buffered[target] += store.take_effects().len();
         if self.buffered.iter().sum::<usize>() > BUFFER_BYTES {
-            let largest = (0..self.targets.len()).max_by_key(|at| self.buffered[*at]).unwrap_or(target);
+            let largest = (0..self.targets.len()).max_by_key(|index| self.buffered[*index]).unwrap_or(target);
             (self.spill)(largest as u16, &mut self.targets[largest])?;
             self.buffered[largest] = 0;
         }

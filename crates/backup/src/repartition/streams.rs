@@ -52,7 +52,9 @@ impl Mover<'_> {
                 TableKind::Stream { .. } => {
                     let mut readers = readers.remove(&id).unwrap_or_default();
                     self.stream(id, &mut readers)?;
-                    readers.iter().try_for_each(|(reader, it)| self.store_positions(id, reader, it))?;
+                    for (reader, positions) in &readers {
+                        self.store_positions(id, reader, positions)?;
+                    }
                 }
                 TableKind::View(view) if catalog.table(view.source).is_stream() => {
                     for (source, store) in self.sources.iter().enumerate() {
@@ -81,12 +83,17 @@ impl Mover<'_> {
         };
 
         self.each_row(EXPORTS, |mover, table, source, row| {
-            let it = TollgateExportsRef::from(row);
-            match (it.name().split_once('/'), stream_named(it.stream())) {
+            let export = TollgateExportsRef::from(row);
+            match (export.name().split_once('/'), stream_named(export.stream())) {
                 (Some((_, "picture")), _) => mover.insert(0, table, row)?,
-                (None, Some(id)) => {
-                    add(id, Reader::Export(it.name().into()), table, source, it.next_offset(), it.at())
-                }
+                (None, Some(id)) => add(
+                    id,
+                    Reader::Export(export.name().into()),
+                    table,
+                    source,
+                    export.next_offset(),
+                    export.at(),
+                ),
                 // The rows of a claimed file are not exported yet, and a dropped stream has no rows.
                 _ => {}
             }
@@ -96,17 +103,17 @@ impl Mover<'_> {
 
         let stored_topics = self.stored_topics();
         self.each_row(OFFSETS, |mover, table, _, row| {
-            let it = TollgateOffsetsRef::from(row);
-            let declared = catalog.topics.iter().find(|topic| topic.name == it.topic());
+            let offset = TollgateOffsetsRef::from(row);
+            let declared = catalog.topics.iter().find(|topic| topic.name == offset.topic());
             let stream = match declared.map(|topic| &topic.source) {
                 Some(TopicSource::Stream(name)) => stream_named(name),
                 Some(_) => None,
-                None => stream_named(it.topic()).filter(|id| catalog.table(*id).is_notification_stream()),
+                None => stream_named(offset.topic()).filter(|id| catalog.table(*id).is_notification_stream()),
             };
 
             if let Some(stream) = stream {
-                let reader = Reader::Group { group: it.group_id().into(), topic: it.topic().into() };
-                add(stream, reader, table, it.part() as usize, it.next_offset(), it.at());
+                let reader = Reader::Group { group: offset.group_id().into(), topic: offset.topic().into() };
+                add(stream, reader, table, offset.part() as usize, offset.next_offset(), offset.at());
                 return Ok(());
             }
 
@@ -123,7 +130,7 @@ impl Mover<'_> {
             // The audit log is in partition 0, and its hash chain includes the offsets.
             self.targets[0].reset_stream(id, sources[0].stream_bounds(id).0);
         } else if let Some(end @ 1..) = sources.iter().map(|store| store.stream_bounds(id).1).max() {
-            for store in self.targets.iter_mut() {
+            for store in &mut self.targets {
                 store.reset_stream(id, end + 1);
             }
         }
@@ -137,7 +144,10 @@ impl Mover<'_> {
         while let Some(Reverse((_, source))) = next.pop()
             && let Some((old_offset, at_us, row)) = rows[source].next()
         {
-            next.extend(rows[source].peek().map(|(_, at_us, _)| Reverse((*at_us, source))));
+            if let Some((_, next_us, _)) = rows[source].peek() {
+                next.push(Reverse((*next_us, source)));
+            }
+
             let target = target_of(self.ring, table, source, row);
             let offset = self.targets[target].load_stream_row(id, row, at_us);
             let offset = offset.map_err(|error| anyhow!(error.message(self.catalog)))?;
@@ -171,7 +181,6 @@ impl Mover<'_> {
                     let epoch = Value::Integer(-1);
                     let values =
                         [group.as_str().into(), topic.as_str().into(), part, offset, epoch, "".into(), at];
-
                     self.upsert(
                         self.ring.partition_of_bytes(group.as_bytes()).into(),
                         positions.table,

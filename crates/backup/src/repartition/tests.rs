@@ -133,7 +133,7 @@ fn duplicate_ids_are_dropped_only_on_request() {
 
 #[test]
 fn every_system_table_has_a_placement() {
-    for table in builtin::catalog().tables.iter().filter(|it| !decisions::TABLES.contains(&&*it.name)) {
+    for table in builtin::catalog().tables.iter().filter(|def| !decisions::TABLES.contains(&&*def.name)) {
         let mut stores = empty("");
         let value = |column: &tollgate_schema::catalog::ColumnDef| match column.column_type.fixed_width() {
             Some(_) => Value::BigInt(0),
@@ -180,16 +180,18 @@ fn readers_resume_at_their_first_unread_row() {
     let topic = Value::from(&*catalog.topics[0].name);
     for (part, store) in (0..).zip(&mut stores) {
         store.trim_stream(stream, 3);
-        let [part, offset, end] = [part, 10 * part, store.stream_bounds(stream).1 as i64].map(Value::BigInt);
+        let offset = Value::BigInt(10 * part);
+        let end = Value::BigInt(store.stream_bounds(stream).1 as i64);
         insert(store, "TOLLGATE_EXPORTS", &["behind".into(), "S".into(), offset, at.clone()], 0);
-        let row = ["g".into(), topic.clone(), part, end, Value::Integer(0), "".into(), at.clone()];
+        let row =
+            ["g".into(), topic.clone(), Value::BigInt(part), end, Value::Integer(0), "".into(), at.clone()];
         insert(store, "TOLLGATE_OFFSETS", &row, 0);
     }
 
     let unread = |stores: &[Store]| {
         let position = |store| exports::position(store, "behind", "S").unwrap();
         BTreeSet::from_iter(
-            stores.iter().flat_map(|it| it.stream_read(stream, position(it), 200)).map(|row| row.1),
+            stores.iter().flat_map(|store| store.stream_read(stream, position(store), 200)).map(|row| row.1),
         )
     };
 
@@ -230,7 +232,7 @@ fn removed_topic_partitions_are_appended() {
     let numbers = |table| {
         rows(&moved[1], table)
             .iter()
-            .map(|row| [1, 2, 3].map(|at| row[at].as_integer().unwrap()))
+            .map(|row| [1, 2, 3].map(|column| row[column].as_integer().unwrap()))
             .collect::<Vec<_>>()
     };
     assert_eq!(numbers("TOLLGATE_LOGS"), [[1, 12, 20]]);

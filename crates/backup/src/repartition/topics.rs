@@ -82,7 +82,8 @@ impl Mover<'_> {
         let topics = self.stored_topics();
         let count = self.targets.len() as i32;
         let mut old = BTreeMap::new();
-        let topics = BTreeMap::from_iter(topics.iter().map(|(name, it)| (it.number, (name, it.is_resized))));
+        let topics =
+            BTreeMap::from_iter(topics.iter().map(|(name, topic)| (topic.number, (name, topic.is_resized))));
 
         self.each_row(LOGS, |_, _, _, row| {
             let log = TollgateLogsRef::from(row);
@@ -108,8 +109,8 @@ impl Mover<'_> {
                 Some((name, true)) if part >= count => {
                     let [_, end, total] = logs.entry((topic, part % count)).or_default();
                     shifts.insert((topic, part), *end - start);
-                    *end = *end + next - start;
-                    *total = *total + bytes;
+                    *end += next - start;
+                    *total += bytes;
                     self.warn(&format!("records of topic {name} that consumers will see as new"), records);
                     continue;
                 }

@@ -98,7 +98,8 @@ impl History {
     /// restored.
     fn expected(&self, from: usize, until_us: i64) -> (usize, Vec<Option<u64>>) {
         let later = |record: &Vec<Change>| record.iter().any(|change| change.2 > until_us);
-        let end = self.records[from..].iter().position(later).map_or(self.records.len(), |at| from + at);
+        let end =
+            self.records[from..].iter().position(later).map_or(self.records.len(), |offset| from + offset);
         let base = |group| {
             let available = index_before(from)..=index_before(end.max(from));
             let usable =
@@ -169,15 +170,16 @@ fn catch_up_record_is_split_at_the_target_time() {
         [GroupAppend::reset(GROUP, initial), rounds(1, 1, &[10, 20, 30]), rounds(2, 2, &[40, 50, 60])];
     let spans = |until_us| {
         let mut timeline = Timeline::new(1, Vec::new(), 0, Some(until_us));
-        (1..)
-            .zip(&records)
-            .for_each(|(sequence, part)| timeline.record(sequence, std::slice::from_ref(part)));
+        for (sequence, part) in (1..).zip(&records) {
+            timeline.record(sequence, std::slice::from_ref(part));
+        }
 
         let plan = timeline.finish().unwrap();
         let restored = plan.entries(&records[..plan.last_sequence as usize]);
         let spans = restored.iter().filter_map(GroupAppend::span);
         Vec::from_iter(spans.map(|(first, last)| (first - FOUNDING_INDEX, last - FOUNDING_INDEX)))
     };
+
     assert_eq!(spans(35), [(1, 1)]);
     assert_eq!(spans(55), [(1, 3), (2, 3)]);
     assert_eq!(spans(99), [(1, 3), (2, 4)]);

@@ -135,7 +135,6 @@ impl Chain<'_> {
         }
 
         ensure!(!is_configured, "s3.credentials_file has no credentials in profile [{selected}]");
-
         let exists = selected == "default" || !self.profiles.read(selected)?.is_empty();
         ensure!(exists, "AWS_PROFILE is {selected:?}, but there is no such profile");
 
@@ -147,7 +146,10 @@ impl Chain<'_> {
             );
         }
 
-        self.container()?.map_or_else(|| self.instance(), Ok)
+        match self.container()? {
+            Some(provider) => Ok(provider),
+            None => self.instance(),
+        }
     }
 
     fn required(&self, variable: &str) -> Result<&str> {
@@ -158,9 +160,12 @@ impl Chain<'_> {
 
     /// Returns the library's provider for the given settings.
     fn built_in(&self, settings: &[(Key, Option<&str>)]) -> Result<AwsCredentialProvider> {
-        let settings = settings.iter().filter_map(|&(key, value)| Some((key, value?)));
-        let builder =
-            settings.fold(self.base.clone(), |builder, (key, value)| builder.with_config(key, value));
+        let mut builder = self.base.clone();
+        for &(key, value) in settings {
+            if let Some(value) = value {
+                builder = builder.with_config(key, value);
+            }
+        }
         Ok(builder.build().map_err(Failure::from)?.credentials().clone())
     }
 
@@ -232,7 +237,9 @@ impl Chain<'_> {
         let has_keys = get("aws_access_key_id").or(get("aws_secret_access_key")).is_some();
 
         // The keys of a source profile take precedence over its role, so a profile can be its own source.
-        let provider = if let Some(role) = get("role_arn").filter(|_| depth == 0 || !has_keys) {
+        let provider = if let Some(role) = get("role_arn")
+            && (depth == 0 || !has_keys)
+        {
             match get("web_identity_token_file") {
                 Some(file) => self.web_identity(file, role, get("role_session_name"))?,
                 None => self.assume_role(name, &profile, depth)?,
@@ -263,10 +270,10 @@ impl Chain<'_> {
             (None, Some("Ec2InstanceMetadata")) => Some(self.instance()?),
             _ => None,
         };
-
         let signer = signer.with_context(|| {
             format!("AWS profile [{name}] has a role_arn, but no usable source_profile or credential_source")
         })?;
+
         let fields = [
             ("Action", Some("AssumeRole")),
             ("Version", Some("2011-06-15")),

@@ -37,10 +37,11 @@ impl Failure {
             headers.get(header).and_then(|value| value.to_str().ok()).or_else(|| xml_field(&body, element))
         };
         let is_word = |text: &&str| {
-            text.len() <= 64 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+            text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         };
         let code = field("x-ms-error-code", "Code").or(oauth["error"].as_str());
         let code = code.filter(is_word).unwrap_or("(no error code)");
+
         let mut failure =
             Failure { message: format!("HTTP {status} {code}"), status, code: code.to_string() };
         let remedy = match (code, field("x-amz-bucket-region", "Region").filter(is_word)) {

@@ -93,13 +93,15 @@ impl CloudBucket {
         let key = self.key(directory)?;
         let prefix = format!("{key}/");
         let depth = key.parts().count();
+
         let mut found = Vec::new();
         let mut token = None;
-
         for _ in 0..PAGES_MAX {
-            let delimiter = Some("/".into());
-            let page_token = token.clone();
-            let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
+            let options = PaginatedListOptions {
+                delimiter: Some("/".into()),
+                page_token: token.clone(),
+                ..Default::default()
+            };
             let page = self.run(self.store.list_paginated(Some(&prefix), options))?;
 
             // This skips the placeholder object that web consoles create for the directory itself.

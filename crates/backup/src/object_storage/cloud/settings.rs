@@ -96,14 +96,18 @@ pub(super) fn s3(
     // An unreadable file is reported later, if it is needed for credentials.
     let profile = profiles.read(&profiles.selected).unwrap_or_default();
     let setting = |configured: &str, variables: &[&str], profile_key: &str| {
-        let value = Some(configured).filter(|value| !value.is_empty());
-        let value = value.or_else(|| variables.iter().find_map(|name| environment.get(name)));
+        if !configured.is_empty() {
+            return Some(configured.to_string());
+        }
+        let value = variables.iter().find_map(|name| environment.get(name));
         value.map(str::to_string).or_else(|| profile.get(profile_key).cloned())
     };
+
     let region = setting(&config.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
     let region = region.as_deref().unwrap_or("us-east-1");
     let is_name = region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     ensure!(is_name, "invalid region {region:?}: expected a name such as eu-central-1");
+
     // The library does not know the domain of the China regions.
     let is_china = region.starts_with("cn-");
     let regional = |service: &str| {
@@ -117,6 +121,7 @@ pub(super) fn s3(
     let url = url.or_else(|| is_china.then(|| regional("s3")));
     let sts = setting("", &["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "endpoint_url");
     let sts = sts.unwrap_or_else(|| regional("sts"));
+
     let ca = setting(&config.ca.to_string_lossy(), &["AWS_CA_BUNDLE"], "ca_bundle");
     let tls = ca.map(|file| tls::client_config(Path::new(&file))).transpose()?;
     let connector = Connector { tls, no_credentials: NO_AWS_CREDENTIALS };
@@ -128,6 +133,7 @@ pub(super) fn s3(
     let chain =
         Chain { environment, profiles: &profiles, base: &base, connector: &connector, region, sts: &sts };
     let credentials = chain.resolve()?;
+
     // AWS's wildcard certificate does not match bucket names with dots. Not every store has bulk deletion.
     let mut builder = base
         .with_virtual_hosted_style_request(url.is_none() && !bucket.contains('.'))
@@ -136,6 +142,7 @@ pub(super) fn s3(
     if !checksums.is_some_and(|when| when.eq_ignore_ascii_case("when_required")) {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
+
     // The library would ignore a key that comes without an encryption type.
     if let Some(key) = environment.get("AWS_SSE_KMS_KEY_ID") {
         builder = builder.with_sse_kms_encryption(key);
@@ -146,6 +153,7 @@ pub(super) fn s3(
     if !config.kms_key_id.is_empty() {
         builder = builder.with_sse_kms_encryption(&config.kms_key_id);
     }
+
     if let Some(url) = url {
         builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint(&url)?);
     }

@@ -34,6 +34,7 @@ impl Stub {
         let stub =
             Stub { url: format!("http://{}", listener.local_addr().unwrap()), requests: Arc::default() };
         let requests = stub.requests.clone();
+
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let mut stream = BufReader::new(stream.unwrap());

@@ -171,6 +171,7 @@ impl Transport {
 
         // A gateway may respond with an error in place of an absent metadata service.
         self.has_responded.fetch_or(!self.is_metadata || head.status.is_success(), Relaxed);
+
         let download = async {
             let mut chunks = body.bytes_stream();
             let mut body = Vec::new();

@@ -23,8 +23,15 @@ pub(super) struct Upload<'a> {
 
 impl<'a> Upload<'a> {
     pub(super) fn new(bucket: &'a CloudBucket, directory: &str, name: &str) -> Result<Upload<'a>> {
-        let (directory, name) = (directory.to_string(), format!("{directory}/{name}"));
-        Ok(Upload { bucket, directory, key: bucket.key(&name)?, name, buffer: Vec::new(), parts: None })
+        let name = format!("{directory}/{name}");
+        Ok(Upload {
+            bucket,
+            directory: directory.to_string(),
+            key: bucket.key(&name)?,
+            name,
+            buffer: Vec::new(),
+            parts: None,
+        })
     }
 
     fn send_part(&mut self) -> Result<(), Failure> {
