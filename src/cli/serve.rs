@@ -56,7 +56,7 @@ impl Serve {
     pub(super) fn run(self, program: Program) -> Result<ExitCode> {
         let config = self.config();
         let format = config.as_ref().ok().map(|config| config.log_format).or(self.log_format);
-        start_logging("info", format.unwrap_or_else(|| LogFormat::of_invalid_config(self.file())))?;
+        start_logging("info", format.unwrap_or_else(|| LogFormat::for_invalid_config(self.file())))?;
         let mut config = config?;
 
         // A misspelled variable can be the reason that the node never finds its cluster, so warn first.

@@ -63,7 +63,7 @@ async fn transfer(
 ) -> ReportResult {
     let cluster = cluster(&context)?;
     let target = named_member(&cluster, selector)?;
-    if target != Some(cluster.own.member) {
+    if target != Some(cluster.profile.member) {
         // Spawn a task so that the transfer continues if the client disconnects.
         tokio::spawn(async move { cluster.hand_over(target).await })
             .await

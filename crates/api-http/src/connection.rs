@@ -101,7 +101,7 @@ fn reject_message(status: &str, code: &str, message: &str) -> Bytes {
 async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
     let Client { stream, slot, identity, is_relayed, channel } = client;
     let slot = Arc::new(slot);
-    let disconnect = Disconnect::of(&stream);
+    let disconnect = Disconnect::new(&stream);
     let guarded = GuardedStream::new(stream, slot.clone(), service.memory_pool.clone());
 
     let service = &*service;

@@ -70,10 +70,10 @@ type PendingResponse = (Disposition, Option<Admission>);
 pub(crate) async fn run(client: Client, broker: Arc<KafkaBroker>) -> io::Result<()> {
     let Client { stream, slot, identity, .. } = client;
     let local = stream.socket().local_addr()?;
-    let disconnect = Disconnect::of(&stream);
+    let disconnect = Disconnect::new(&stream);
     let (mut read, write) = stream.into_split();
 
-    let advertised = broker.context.cluster.as_ref().map(|cluster| &cluster.own.kafka_advertised);
+    let advertised = broker.context.cluster.as_ref().map(|cluster| &cluster.profile.kafka_advertised);
     let advertised = advertised.map(|advertised| (&*advertised.host, advertised.port));
     let address = match advertised.or(broker.context.config.kafka.advertised_parts()) {
         Some((host, port)) => Address { host: host.to_string(), port },

@@ -45,7 +45,7 @@ impl Link {
     }
 
     pub(crate) fn disconnect(&self) -> Disconnect {
-        Disconnect::of(self.stream.get_ref())
+        Disconnect::new(self.stream.get_ref())
     }
 
     /// Returns whether a complete message has already been received.

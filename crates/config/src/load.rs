@@ -72,7 +72,7 @@ pub enum LogFormat {
 
 impl LogFormat {
     /// Returns the format in which to report that [`Config::load`] failed, ignoring all other settings.
-    pub fn of_invalid_config(file: Option<&Path>) -> LogFormat {
+    pub fn for_invalid_config(file: Option<&Path>) -> LogFormat {
         let in_file = || -> Option<LogFormat> {
             let text = fs::read_to_string(file?).ok()?;
             let (root, _errors) = DeTable::parse_recoverable(&text);

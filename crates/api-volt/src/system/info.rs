@@ -87,7 +87,7 @@ fn this_node(state: &SystemState, local: SocketAddr) -> NodeInfo {
         admin_port: local.port(),
         http_port: context.identity.addresses.http.port(),
         kafka_port: context.identity.addresses.kafka.port(),
-        internal_port: context.cluster.as_ref().map_or(0, |cluster| cluster.own.peers.port),
+        internal_port: context.cluster.as_ref().map_or(0, |cluster| cluster.profile.peers.port),
         version: env!("CARGO_PKG_VERSION").to_string(),
         build: NodeIdentity::BUILD.to_string(),
         start_ms: context.identity.started_ms,

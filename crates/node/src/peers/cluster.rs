@@ -131,7 +131,7 @@ impl Cluster {
             cluster,
             epoch: self.epoch.get().copied().unwrap_or(0),
             cluster_start_ms: self.start_ms,
-            profile: self.own.clone(),
+            profile: self.profile.clone(),
             is_leaderless: members.iter().all(|(view, _)| view.role != Role::Leader),
             names_in_use: members
                 .iter()
@@ -262,7 +262,7 @@ impl Cluster {
 
         let connect = async {
             let _permit = timeout_at(deadline.into(), self.forwarding.handshakes.acquire()).await?;
-            let loopback = (leader == self.own.member).then_some(self.forwarding.loopback);
+            let loopback = (leader == self.profile.member).then_some(self.forwarding.loopback);
             timeout_at(
                 deadline.into(),
                 relay::open(&self.connector, cluster, &profile, loopback, service, identity),
@@ -341,7 +341,7 @@ impl Cluster {
     pub async fn wait_until_replaced(&self, leader: u64) {
         self.replication
             .wait_for(|state| {
-                state.remote_leader.or(state.leader_epoch.map(|_| self.own.member)) != Some(leader)
+                state.remote_leader.or(state.leader_epoch.map(|_| self.profile.member)) != Some(leader)
             })
             .await;
     }
@@ -387,7 +387,7 @@ impl Cluster {
         self.quiesce(leader_epoch).await;
         self.replication.change(|consensus| {
             if consensus.leader_epoch() == Some(leader_epoch) {
-                consensus.hand_over(self.own.member);
+                consensus.hand_over(self.profile.member);
             }
         });
     }
@@ -410,7 +410,7 @@ impl Cluster {
     ///
     /// Fails without draining if this node is the leader and has no successor.
     pub async fn drain(&self) -> Result<(), MembershipError> {
-        if self.replication.read(Consensus::leader) == Some(self.own.member) {
+        if self.replication.read(Consensus::leader) == Some(self.profile.member) {
             // A newly elected leader must finish taking over before it can transfer leadership.
             drop(self.route().await);
         }
@@ -481,7 +481,7 @@ impl Cluster {
     /// Returns this node first, followed by all members and joining nodes whose profile is known.
     pub fn members(&self) -> Vec<(MemberView, Profile)> {
         let views = self.replication.read(Consensus::view).members.into_iter();
-        let views = views.filter(|view| view.role != Role::Outsider || view.member == self.own.member);
+        let views = views.filter(|view| view.role != Role::Outsider || view.member == self.profile.member);
         let roster = self.roster.lock();
         views.filter_map(|view| roster.get(view.member).cloned().map(|profile| (view, profile))).collect()
     }
@@ -489,7 +489,7 @@ impl Cluster {
     /// Returns the nodes to advertise to clients: this node and all live voters.
     pub fn advertised_nodes(&self) -> Vec<Profile> {
         let is_offered =
-            |view: &MemberView| view.member == self.own.member || view.is_alive && view.role.is_voter();
+            |view: &MemberView| view.member == self.profile.member || view.is_alive && view.role.is_voter();
         self.members().into_iter().filter(|(view, _)| is_offered(view)).map(|(_, profile)| profile).collect()
     }
 
@@ -508,9 +508,9 @@ impl Cluster {
     /// must not revert.
     pub fn schemas_given_us(&self) -> Option<i64> {
         let roster = self.roster.lock();
-        let newest = roster.newest().unwrap_or(&self.own);
+        let newest = roster.newest().unwrap_or(&self.profile);
         let given_us = roster.given_us(newest);
-        newest.settings.has_same_schemas(&self.own.settings).then_some(given_us)
+        newest.settings.has_same_schemas(&self.profile.settings).then_some(given_us)
     }
 
     /// Returns this node's data configuration if it should replace the replicated configuration. That is the
@@ -523,7 +523,7 @@ impl Cluster {
 
         let voters = || views.iter().filter(|view| view.role.is_voter());
         let alive = || voters().filter(|view| view.is_alive);
-        let agrees = |profile: &Profile| profile.config_checksum == self.own.config_checksum;
+        let agrees = |profile: &Profile| profile.config_checksum == self.profile.config_checksum;
         let all_agree = alive().all(|view| roster.get(view.member).is_some_and(agrees));
         (all_agree && alive().count() > voters().count() / 2).then_some(proposal)
     }
@@ -548,7 +548,7 @@ impl Cluster {
     /// Describes the rolling upgrade in progress, if any member supports only an older cluster version than
     /// this node.
     pub fn unfinished_upgrade(&self) -> Option<String> {
-        self.report().upgrade_blocker(self.own.cluster_version)
+        self.report().upgrade_blocker(self.profile.cluster_version)
     }
 
     /// Sets the warning for `subject`, or clears it if `text` is `None`. A warning is logged once and shown
@@ -596,7 +596,7 @@ impl Cluster {
                 cluster_version: profile.map_or(0, |profile| profile.cluster_version),
                 http: profile.map(|profile| profile.http.to_string()).unwrap_or_default(),
                 differs_in: profile
-                    .map(|other| other.settings.differences(&self.own.settings))
+                    .map(|other| other.settings.differences(&self.profile.settings))
                     .unwrap_or_default(),
                 view,
             }

@@ -67,7 +67,7 @@ pub(super) fn fence(data_dir: &Path, epoch: u64) -> anyhow::Error {
 impl Cluster {
     pub(super) fn lineage(&self) -> Lineage {
         let epoch = self.superseded_by.get().or(self.epoch.get()).copied();
-        Lineage { name: self.own.name.clone(), database_ms: self.start_ms, epoch }
+        Lineage { name: self.profile.name.clone(), database_ms: self.start_ms, epoch }
     }
 
     /// Rejects all further calls and shuts the node down if the greeting reveals a later epoch.
@@ -101,7 +101,7 @@ impl Cluster {
 
     /// Exits if this node should have joined the seed. Returns whether the seed has separate data.
     pub(super) fn check_seed(&self, greeting: &Greeting) -> bool {
-        let seed = greeting.lineage.as_ref().filter(|seed| seed.name != self.own.name);
+        let seed = greeting.lineage.as_ref().filter(|seed| seed.name != self.profile.name);
         let is_separate = match &greeting.sender {
             Some(sender) => Some(&sender.cluster) != self.id.get(),
             None => seed.is_some(),

@@ -153,7 +153,7 @@ impl Cluster {
 
     async fn current_leader(&self) -> Result<u64, NoRoute> {
         Ok(match self.route().await? {
-            Route::Here(_) => self.own.member,
+            Route::Here(_) => self.profile.member,
             Route::Leader(leader) => leader,
         })
     }

@@ -283,7 +283,7 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    /// Returns the error for a peer that sends a greeting of version `protocol` on the link that `open` creates.
+    /// Returns the error for a peer that sends a greeting of version `protocol` on the link from `open`.
     async fn rejection(open: fn(TcpStream) -> Link, protocol: u32) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut peer = open(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());

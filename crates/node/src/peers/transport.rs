@@ -187,7 +187,7 @@ impl Transport {
     /// Connects to every node in the roster that has no connection yet.
     fn connect_to_roster(self: &Arc<Self>) {
         let roster = self.cluster.roster.lock().clone();
-        for profile in roster.all().filter(|profile| profile.member != self.cluster.own.member) {
+        for profile in roster.all().filter(|profile| profile.member != self.cluster.profile.member) {
             self.cluster.replication.change(|consensus| consensus.add_peer(profile.member, &profile.name));
             self.senders.lock().entry(profile.member).or_insert_with(|| {
                 let send_queues: [Arc<SendQueue>; 2] = Default::default();
@@ -206,7 +206,7 @@ impl Transport {
         self.cluster.check_epoch(&greeting, &self.config.data_dir);
         let sender = greeting.sender.filter(|sender| Some(&sender.cluster) == self.cluster.id.get())?;
         let member = sender.profile.member;
-        if member == self.cluster.own.member || member == 0 {
+        if member == self.cluster.profile.member || member == 0 {
             return None;
         }
 

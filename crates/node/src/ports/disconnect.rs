@@ -17,7 +17,7 @@ const PEER_CLOSED: libc::c_short = libc::POLLHUP;
 pub struct Disconnect(RawFd);
 
 impl Disconnect {
-    pub fn of(stream: &Stream) -> Disconnect {
+    pub fn new(stream: &Stream) -> Disconnect {
         Disconnect(stream.socket().as_raw_fd())
     }
 

@@ -30,7 +30,7 @@ impl Failure {
     }
 
     /// Describes an error response, with a remedy if one is known.
-    pub(super) fn of_response(status: u16, headers: &HeaderMap, body: &[u8]) -> Failure {
+    pub(super) fn from_response(status: u16, headers: &HeaderMap, body: &[u8]) -> Failure {
         let body = String::from_utf8_lossy(&body[..body.len().min(16 << 10)]);
         let oauth: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
         let field = |header: &str, element: &str| {

@@ -47,7 +47,7 @@ struct CloudBucket {
 }
 
 pub(super) fn open(location: &BucketLocation, s3: &S3Config, retries: Retries) -> Result<Box<dyn Bucket>> {
-    Ok(Box::new(CloudBucket::new(location, s3, retries, &Environment::of_process())?))
+    Ok(Box::new(CloudBucket::new(location, s3, retries, &Environment::from_process())?))
 }
 
 impl CloudBucket {

@@ -29,7 +29,7 @@ const NO_AZURE_CREDENTIALS: &str = "no credentials found; set AZURE_STORAGE_ACCO
 pub(super) struct Environment(pub BTreeMap<String, String>);
 
 impl Environment {
-    pub(super) fn of_process() -> Environment {
+    pub(super) fn from_process() -> Environment {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_str()?.trim().to_string())));
         Environment(variables.filter(|(_, value)| !value.is_empty()).collect())

@@ -188,7 +188,7 @@ impl Transport {
 
         let body = within(DOWNLOAD_TIMEOUT, download).await??;
         if !head.status.is_success() {
-            return Err(match Failure::of_response(head.status.as_u16(), &head.headers, &body) {
+            return Err(match Failure::from_response(head.status.as_u16(), &head.headers, &body) {
                 failure if failure.is_transient() => AttemptError::Transient(failure),
                 failure => AttemptError::Permanent(failure),
             });
