@@ -176,6 +176,7 @@ impl<'a> AggregateState<'a> {
     /// the result.
     pub(crate) fn add(&mut self, row: RowRef<'a>) -> bool {
         budget::charge(self.row_cost);
+
         let time_us = self.aggregate.time_of(row);
         if time_us > self.range.until_us {
             return true;
@@ -282,7 +283,7 @@ impl<'a> AggregateState<'a> {
                 element.is_none_or(|element| self.sum.add(&element) || self.record_failure(NoValue::Overflow))
             }
             Reducer::Deviation | Reducer::Percentile(_) => {
-                for element in element.iter() {
+                if let Some(element) = &element {
                     self.sample.add(element);
                 }
                 true
@@ -321,8 +322,8 @@ impl<'a> AggregateState<'a> {
             {
                 moments.result(reducer, kind, self.count)
             }
-            (end @ (Reducer::Sum | Reducer::Average), _) => {
-                self.sum.result(kind, end == Reducer::Average, self.count)
+            (reducer @ (Reducer::Sum | Reducer::Average), _) => {
+                self.sum.result(kind, reducer == Reducer::Average, self.count)
             }
             (Reducer::Deviation, _) => self.sample.deviation(kind),
             (Reducer::Percentile(rank), _) => self.sample.percentile(kind, rank),
@@ -395,9 +396,9 @@ impl Sum {
             _ => 0,
         };
 
-        let sum = self.exact.checked_add(number);
-        self.exact = sum.unwrap_or(self.exact);
-        sum.is_some()
+        let Some(sum) = self.exact.checked_add(number) else { return false };
+        self.exact = sum;
+        true
     }
 
     /// Returns the sum, or `None` if it overflows `kind`.

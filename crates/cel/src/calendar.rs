@@ -53,10 +53,13 @@ impl Zone {
     pub fn find(name: &str) -> Option<Zone> {
         if let Some(offset) = name.strip_prefix(['+', '-']) {
             let (hours, minutes) = offset.split_once(':')?;
-            let [hours, minutes] = [hours, minutes].map(|digits| digits.parse::<u8>().ok().map(i32::from));
-            let seconds = (hours? * 60 + minutes?) * if name.starts_with('-') { -60 } else { 60 };
+            let hours = i32::from(hours.parse::<u8>().ok()?);
+            let minutes = i32::from(minutes.parse::<u8>().ok()?);
+            let sign = if name.starts_with('-') { -1 } else { 1 };
+            let seconds = sign * (hours * 60 + minutes) * 60;
             return jiff::tz::Offset::from_seconds(seconds).ok().map(|offset| Zone(TimeZone::fixed(offset)));
         }
+
         TimeZoneDatabase::bundled().get(name).ok().map(Zone)
     }
 
@@ -80,8 +83,10 @@ impl Zone {
             let full_hour_us = at_us.saturating_sub(local_us.saturating_sub(start_us));
             // After a 30-minute DST shift, the hour starts at the transition instead of at minute 0.
             let was_changed = self.offset_us(full_hour_us) != self.offset_us(at_us);
-            let change_us = was_changed.then(|| self.last_transition_us(at_us)).flatten();
-            return change_us.map_or(full_hour_us, |change_us| change_us.max(full_hour_us));
+            if was_changed && let Some(change_us) = self.last_transition_us(at_us) {
+                return change_us.max(full_hour_us);
+            }
+            return full_hour_us;
         }
 
         // The offset may have changed since the start of the unit, and a transition may skip midnight.

@@ -46,6 +46,7 @@ pub(crate) fn cases(code: &Code, condition: NodeId, is_negated: bool) -> Option<
         Node::And(left, right) | Node::Or(left, right) => {
             let left = cases(code, *left, is_negated)?;
             let right = cases(code, *right, is_negated)?;
+
             if matches!(code.node(condition), Node::Or(..)) != is_negated {
                 let either = [left, right].concat();
                 return (either.len() <= CASES_MAX).then_some(either);

@@ -331,7 +331,11 @@ impl Code {
             | Node::Column { .. }
             | Node::Balance { .. }
             | Node::Known(_) => {}
-            Node::EntityColumn { default, .. } => default.iter().copied().for_each(visit),
+            Node::EntityColumn { default, .. } => {
+                if let Some(default) = default {
+                    visit(*default);
+                }
+            }
             Node::Listed { value: operand, .. }
             | Node::Not(operand)
             | Node::Given(operand)
@@ -342,14 +346,25 @@ impl Code {
             | Node::Or(left, right)
             | Node::Compare(_, left, right)
             | Node::CompareIntegers(_, left, right)
-            | Node::Arithmetic(_, left, right) => [*left, *right].into_iter().for_each(visit),
+            | Node::Arithmetic(_, left, right) => {
+                visit(*left);
+                visit(*right);
+            }
             Node::Conditional(condition, if_true, if_false) => {
-                [*condition, *if_true, *if_false].into_iter().for_each(visit)
+                visit(*condition);
+                visit(*if_true);
+                visit(*if_false);
             }
             Node::Score(model) => {
-                self.models[*model as usize].inputs.iter().for_each(|input| visit(input.node))
+                for input in &self.models[*model as usize].inputs {
+                    visit(input.node);
+                }
             }
-            Node::Call(_, arguments) => arguments.iter().copied().for_each(visit),
+            Node::Call(_, arguments) => {
+                for argument in arguments {
+                    visit(*argument);
+                }
+            }
             Node::Aggregate(aggregate) => self.aggregates[*aggregate as usize].visit_parts(visit),
         }
     }
@@ -365,7 +380,9 @@ impl Aggregate {
     /// arithmetic, whose rounding a sliding window could not reproduce.
     pub(crate) fn is_rounded(&self, code: &Code) -> bool {
         let is_rounded = match self.reducer {
-            Reducer::Sum | Reducer::Average => self.element.is_some_and(|it| code.kind(it) == Kind::Float),
+            Reducer::Sum | Reducer::Average => {
+                self.element.is_some_and(|element| code.kind(element) == Kind::Float)
+            }
             reducer => reducer == Reducer::Deviation,
         };
         is_rounded && self.steps.iter().all(|step| matches!(step, Step::Filter(_)))
@@ -387,7 +404,9 @@ impl Aggregate {
                 visit(*condition);
             }
         }
-        self.element.iter().copied().for_each(visit);
+        if let Some(element) = self.element {
+            visit(element);
+        }
     }
 }
 
@@ -432,6 +451,7 @@ impl CodeBuilder {
             info.depth = info.depth.max(part.depth + 1);
             info.weight = info.weight.saturating_add(part.weight);
         });
+
         info.levels = match self.code.node(id) {
             Node::Column { level, .. } => level + 1,
             Node::Aggregate(aggregate) => self.levels_of(&self.code.aggregates[*aggregate as usize]),

@@ -124,7 +124,8 @@ impl<'r, 'a> PrefixSums<'r, 'a> {
     ) {
         let mask = self.passed & window;
         if let Computation::Size = computation {
-            return *output = Observed::Integer(i64::from(mask.count_ones()));
+            *output = Observed::Integer(i64::from(mask.count_ones()));
+            return;
         }
 
         let sum = computation.summand().and_then(|offset| self.sum(offset, computation, mask));
@@ -145,10 +146,13 @@ impl<'r, 'a> PrefixSums<'r, 'a> {
         if self.summand.replace(offset) != Some(offset) {
             self.fill_prefix_sums(offset, *computation);
         }
+        if self.overflows {
+            return None;
+        }
 
         let end = (u64::BITS - mask.leading_zeros()) as usize;
         let start = end.min(mask.trailing_zeros() as usize);
-        self.totals[end].checked_sub(self.totals[start]).filter(|_| !self.overflows)
+        self.totals[end].checked_sub(self.totals[start])
     }
 
     /// Computes the prefix sums, with a specialized loop for each common column width.
@@ -171,8 +175,8 @@ impl<'r, 'a> PrefixSums<'r, 'a> {
                 total.overflowing_add(std::hint::select_unpredictable(passed & 1 == 1, number(row), 0));
             *slot = sum;
             total = sum;
-            passed = passed >> 1;
-            overflows = overflows | overflow;
+            passed >>= 1;
+            overflows |= overflow;
         }
 
         self.overflows = overflows;
@@ -250,7 +254,9 @@ fn element_of<'a>(scope: &Scope<'a>, row: RowRef<'a>, element: NodeId) -> Observ
 /// Calls `visit` for each row in `mask`, newest first.
 #[inline]
 fn visit_rows(rows: &[RowRef<'_>], mask: u64, mut visit: impl FnMut(&RowRef<'_>)) {
-    set_bits(mask).for_each(|index| visit(&rows[index]));
+    for index in set_bits(mask) {
+        visit(&rows[index]);
+    }
 }
 
 fn sum_integers(rows: &[RowRef<'_>], mask: u64, offset: usize, width: usize) -> i128 {
@@ -277,7 +283,10 @@ fn sum_short_integers<const WIDTH: usize>(rows: &[RowRef<'_>], mask: u64, offset
 /// later additions.
 #[inline]
 fn add_decimals(sum: i128, more: i128) -> i128 {
-    sum.checked_add(more).filter(|_| sum.max(more) != i128::MAX).unwrap_or(i128::MAX)
+    if sum.max(more) == i128::MAX {
+        return i128::MAX;
+    }
+    sum.checked_add(more).unwrap_or(i128::MAX)
 }
 
 fn sum_decimals(rows: &[RowRef<'_>], mask: u64, offset: usize) -> i128 {

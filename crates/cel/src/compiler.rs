@@ -46,7 +46,10 @@ impl Compiler<'_> {
     pub fn define(&mut self, name: &str, text: &str) -> Result<(), ExpressionError> {
         self.checker.begin(text);
         let defined = parser::parse(text).and_then(|syntax| self.checker.define(name, &syntax));
-        defined.inspect_err(|_| self.checker.failed_names.push(name.to_owned()))
+        if defined.is_err() {
+            self.mark_invalid(name);
+        }
+        defined
     }
 
     /// Compiles an input of the `expected` type for [`Compiler::define_model`].
@@ -128,6 +131,7 @@ impl Compiler<'_> {
     pub fn template(&mut self, text: &str) -> Result<ExpressionId, ExpressionError> {
         let pieces = parser::parse_template(text)?;
         self.checker.begin(text);
+
         let mut checked = Template::default();
         for piece in pieces {
             match piece {

@@ -94,7 +94,8 @@ impl<'a> Scope<'a> {
         left: NodeId,
         right: NodeId,
     ) -> Outcome<(T, T)> {
-        Ok((value(self, left).map_err(|no_value| self.merge_no_value(no_value, right))?, value(self, right)?))
+        let left = value(self, left).map_err(|no_value| self.merge_no_value(no_value, right))?;
+        Ok((left, value(self, right)?))
     }
 
     /// Combines the left operand's failure with that of the right operand, `other`. If both a row value and
@@ -110,14 +111,14 @@ impl<'a> Scope<'a> {
     /// for nested calls.
     #[cold]
     fn strongest_no_value(&self, id: NodeId) -> NoValue {
-        let of_parts = |parts: &[NodeId]| {
+        let strongest = |parts: &[NodeId]| {
             parts.iter().map(|part| self.strongest_no_value(*part)).fold(NoValue::Row, NoValue::max)
         };
         match self.code.node(id) {
             Node::Resource(_) => NoValue::Row,
             _ if self.code.info(id).levels == 0 => self.merge_no_value(NoValue::Row, id),
-            Node::Call(_, arguments) => of_parts(arguments),
-            Node::Arithmetic(_, left, right) => of_parts(&[*left, *right]),
+            Node::Call(_, arguments) => strongest(arguments),
+            Node::Arithmetic(_, left, right) => strongest(&[*left, *right]),
             Node::Converted(operand) | Node::Negative(operand) => self.strongest_no_value(*operand),
             _ => NoValue::Row,
         }
@@ -206,12 +207,12 @@ impl<'a> Scope<'a> {
     fn compare(&self, operator: Operator, left: NodeId, right: NodeId) -> Outcome<bool> {
         let ordering = match (self.code.kind(left), self.code.kind(right)) {
             (Kind::Decimal, Kind::Decimal) => {
-                self.operands(Scope::decimal, left, right).map(|(a, b)| a.cmp(&b))
+                self.operands(Scope::decimal, left, right).map(|(left, right)| left.cmp(&right))
             }
             (Kind::Text | Kind::Binary, _) => {
-                self.operands(Scope::bytes, left, right).map(|(a, b)| a.cmp(&b))
+                self.operands(Scope::bytes, left, right).map(|(left, right)| left.cmp(&right))
             }
-            _ => self.operands(Scope::scalar, left, right).map(|(a, b)| a.compare(&b)),
+            _ => self.operands(Scope::scalar, left, right).map(|(left, right)| left.compare(&right)),
         };
 
         Ok(operator.holds(ordering?))
@@ -260,7 +261,6 @@ impl<'a> Scope<'a> {
                     Operator::Divide => left.checked_div(right),
                     _ => left.checked_rem(right),
                 };
-
                 result.ok_or_else(|| self.arithmetic_failure(id, *operator, right == 0))
             }
             Node::Negative(operand) => self.integer(*operand)?.checked_neg().ok_or(NoValue::Overflow),
@@ -295,7 +295,6 @@ impl<'a> Scope<'a> {
                     Operator::Divide => left.checked_div(right),
                     _ => left.0.checked_rem(right.0).map(Decimal),
                 };
-
                 result.ok_or_else(|| self.arithmetic_failure(id, *operator, right.0 == 0))
             }
             Node::Negative(operand) => self.decimal(*operand).map(|number| -number),

@@ -25,9 +25,9 @@ impl Formula {
         let id = compiler.value(text)?;
         let program = compiler.finish();
         let code = program.code();
+
         let mut variables = Vec::new();
         let mut reads_clock = false;
-
         for node in code.ids() {
             match code.node(node) {
                 Node::Variable(index) => variables.push(usize::from(*index)),

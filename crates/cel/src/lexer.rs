@@ -29,9 +29,9 @@ pub(crate) struct Lexer<'t> {
 }
 
 impl<'t> Lexer<'t> {
-    /// Creates a lexer that starts at byte offset `at`, which must be a character boundary.
-    pub(crate) fn new(text: &'t str, at: usize) -> Lexer<'t> {
-        Lexer { text, next: at }
+    /// Creates a lexer that starts at the byte `offset`, which must be a character boundary.
+    pub(crate) fn new(text: &'t str, offset: usize) -> Lexer<'t> {
+        Lexer { text, next: offset }
     }
 
     fn rest(&self) -> &'t [u8] {
@@ -97,11 +97,11 @@ impl<'t> Lexer<'t> {
     fn number(&mut self) -> Result<Token<'t>, ExpressionError> {
         let start = self.next;
         let error = |message: String| Err(ExpressionError::new(start, message));
+
         if let [b'0', b'x' | b'X', ..] = self.rest() {
             self.next += 2;
             self.take_while(|byte| byte.is_ascii_hexdigit());
             let digits = &self.text[start + 2..self.next];
-
             return match u64::from_str_radix(digits, 16) {
                 Ok(number) => self.reject_suffix(start, Token::Integer(number)),
                 Err(_) => error(format!("invalid hexadecimal number 0x{digits}: expected 1 to 16 digits")),
@@ -205,15 +205,12 @@ impl<'t> Lexer<'t> {
         let Some(letter) = self.rest().get(1) else { return error("string has no closing quote") };
         self.next += 2;
 
+        if let Some(byte) = escaped_byte(*letter) {
+            bytes.push(byte);
+            return Ok(());
+        }
+
         let (digits, radix) = match letter {
-            b'a' => return self.escaped(7, bytes),
-            b'b' => return self.escaped(8, bytes),
-            b'f' => return self.escaped(12, bytes),
-            b'n' => return self.escaped(b'\n', bytes),
-            b'r' => return self.escaped(b'\r', bytes),
-            b't' => return self.escaped(b'\t', bytes),
-            b'v' => return self.escaped(11, bytes),
-            b'\\' | b'\'' | b'"' | b'`' | b'?' => return self.escaped(*letter, bytes),
             b'x' | b'X' => (2, 16),
             b'u' if !binary => (4, 16),
             b'U' if !binary => (8, 16),
@@ -229,7 +226,8 @@ impl<'t> Lexer<'t> {
         };
 
         let end = self.next + digits;
-        let number = self.text.get(self.next..end).filter(|text| text.bytes().all(|b| b.is_ascii_hexdigit()));
+        let number =
+            self.text.get(self.next..end).filter(|text| text.bytes().all(|byte| byte.is_ascii_hexdigit()));
         let Some(number) = number.and_then(|text| u32::from_str_radix(text, radix).ok()) else {
             return error(&format!("escape sequence requires {digits} digits"));
         };
@@ -244,11 +242,21 @@ impl<'t> Lexer<'t> {
         bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         Ok(())
     }
+}
 
-    fn escaped(&mut self, byte: u8, bytes: &mut Vec<u8>) -> Result<(), ExpressionError> {
-        bytes.push(byte);
-        Ok(())
-    }
+/// Returns the byte that a single-letter escape sequence stands for.
+fn escaped_byte(letter: u8) -> Option<u8> {
+    Some(match letter {
+        b'a' => 7,
+        b'b' => 8,
+        b'f' => 12,
+        b'n' => b'\n',
+        b'r' => b'\r',
+        b't' => b'\t',
+        b'v' => 11,
+        b'\\' | b'\'' | b'"' | b'`' | b'?' => letter,
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
@@ -293,9 +301,9 @@ mod tests {
 
     #[test]
     fn errors_include_offset_and_hint() {
-        let check = |text: &str, at: usize, part: &str| {
+        let check = |text: &str, offset: usize, part: &str| {
             let error = read(text).expect_err(text);
-            assert_eq!(error.at, at, "{text}: {error}");
+            assert_eq!(error.at, offset, "{text}: {error}");
             assert!(error.message.contains(part), "{text}: {error}");
         };
 

@@ -37,6 +37,7 @@ impl LookupTable {
                 let line = text[..csv_file::row_start(text, record.position())].lines().count() + 1;
                 format!("line {line}: key {:?} {problem}", &record[0])
             };
+
             let key = match (key_kind, record[0].parse::<i64>()) {
                 (Kind::Text, _) => record[0].to_owned(),
                 (_, Ok(number)) => number.to_string(),

@@ -19,6 +19,7 @@ impl Network {
         let address: IpAddr = address.parse().ok()?;
         let bits_max = if address.is_ipv4() { 32 } else { 128 };
         let bits = bits.unwrap_or(bits_max);
+
         let network = match address.to_canonical() {
             mapped if mapped != address && bits >= 96 => Network { address: mapped, bits: bits - 96 },
             _ => Network { address, bits },
@@ -30,11 +31,11 @@ impl Network {
     pub(crate) fn contains(&self, address: IpAddr) -> bool {
         // IPv4-mapped IPv6 addresses are compared as IPv4.
         match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                (own.to_bits() ^ other.to_bits()).checked_shr(32 - self.bits).unwrap_or(0) == 0
+            (IpAddr::V4(prefix), IpAddr::V4(other)) => {
+                (prefix.to_bits() ^ other.to_bits()).checked_shr(32 - self.bits).unwrap_or(0) == 0
             }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                (own.to_bits() ^ other.to_bits()).checked_shr(128 - self.bits).unwrap_or(0) == 0
+            (IpAddr::V6(prefix), IpAddr::V6(other)) => {
+                (prefix.to_bits() ^ other.to_bits()).checked_shr(128 - self.bits).unwrap_or(0) == 0
             }
             _ => false,
         }

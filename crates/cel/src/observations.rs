@@ -79,8 +79,10 @@ impl Observations {
             values.push(read(code.kind(*node), &mut bytes).ok_or(error)?);
         }
 
-        let is_consumed = bytes.is_empty();
-        is_consumed.then_some(Observations { values }).ok_or(ObservationsError { query: queries, queries })
+        if !bytes.is_empty() {
+            return Err(ObservationsError { query: queries, queries });
+        }
+        Ok(Observations { values })
     }
 }
 
@@ -89,7 +91,8 @@ impl Observations {
 fn write_integer(number: i64, bytes: &mut Vec<u8>) {
     let mut rest = (number << 1 ^ number >> 63) as u64;
     if rest < 0x80 {
-        return bytes.extend_from_slice(&[PRESENT, rest as u8]);
+        bytes.extend_from_slice(&[PRESENT, rest as u8]);
+        return;
     }
 
     if rest < 1 << 28 {
@@ -99,7 +102,8 @@ fn write_integer(number: i64, bytes: &mut Vec<u8>) {
         let end = bytes.len() + 1 + length;
         let digits = digits | 0x80_80_80 >> (32 - 8 * length);
         bytes.extend_from_slice(&(digits << 8 | u64::from(PRESENT)).to_le_bytes());
-        return bytes.truncate(end);
+        bytes.truncate(end);
+        return;
     }
 
     bytes.push(PRESENT);
@@ -189,8 +193,8 @@ mod tests {
             let bits = 65 - (number ^ number >> 63).leading_zeros() as usize;
             assert_eq!((&bytes[..2], bytes.len()), (&[9, PRESENT][..], 2 + bits.div_ceil(7)), "{number}");
 
-            let rest = &mut &bytes[2..];
-            assert_eq!((read_integer(rest), rest.len()), (Some(number), 0));
+            let mut rest = &bytes[2..];
+            assert_eq!((read_integer(&mut rest), rest.len()), (Some(number), 0));
         }
     }
 }

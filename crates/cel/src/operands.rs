@@ -71,9 +71,8 @@ impl Program {
                     matches!(aggregate.reducer, Reducer::Sum | Reducer::Average | Reducer::Deviation)
                 })
                 .and_then(|aggregate| aggregate.element);
-
-            pending
-                .push((aggregate, parts.into_iter().filter(is_product).chain(summand).collect::<Vec<_>>()));
+            let roots: Vec<_> = parts.into_iter().filter(is_product).chain(summand).collect();
+            pending.push((aggregate, roots));
         }
 
         let mut amounts = FxHashSet::default();
@@ -99,8 +98,11 @@ impl Program {
     pub fn unsupported_parts(&self) -> Vec<(String, String)> {
         let code = self.code();
         let advice = "values cannot be mapped after distinct(); map them first, as in .map(…).distinct()";
-        let mut found: Vec<_> =
-            code.maps_after_distinct.iter().map(|at| (self.source_text(*at), advice.into())).collect();
+        let mut found: Vec<_> = code
+            .maps_after_distinct
+            .iter()
+            .map(|origin| (self.source_text(*origin), advice.into()))
+            .collect();
 
         // A `[let]` reference can nest scans more deeply than the checker sees. Operands precede their parent
         // nodes, so one pass computes all depths.
@@ -196,7 +198,8 @@ impl Program {
                     continue;
                 }
 
-                let operands = arguments.iter().filter_map(|it| Operand::of(code.node(*it), aggregate));
+                let operands =
+                    arguments.iter().filter_map(|argument| Operand::of(code.node(*argument), aggregate));
                 found.extend(operands.map(|operand| (operand, self.source_text(code.info(id).origin))));
             }
         }
@@ -251,9 +254,12 @@ fn constant_equality(code: &Code, id: NodeId) -> Option<(NodeId, &Node)> {
         return None;
     };
 
-    let is_equality = matches!(operator, Operator::Equal | Operator::NotEqual);
+    if !matches!(operator, Operator::Equal | Operator::NotEqual) {
+        return None;
+    }
+
     let mut sides = [(*left, *right), (*right, *left)].into_iter();
-    let (other, constant) = sides.find(|(_, constant)| is_equality && code.constant(*constant).is_some())?;
+    let (other, constant) = sides.find(|(_, constant)| code.constant(*constant).is_some())?;
     Some((other, code.node(constant)))
 }
 
@@ -290,8 +296,11 @@ fn no_value_reason(code: &Code, id: NodeId) -> Option<String> {
 
     let mut is_constant = matches!(node, Node::Arithmetic(..) | Node::Negative(_) | Node::Call(..));
     code.visit_parts(id, |part| is_constant &= code.constant(part).is_some());
-    let no_value = is_constant.then(|| Scope::new(code, &[], 0, &[], &NoInputs).scalar(id).err())??;
+    if !is_constant {
+        return None;
+    }
 
+    let no_value = Scope::new(code, &[], 0, &[], &NoInputs).scalar(id).err()?;
     Some(match (node, no_value) {
         (_, NoValue::Overflow) => "numeric overflow".to_string(),
         (Node::Call(Function::DurationOfText, text), _) => {
@@ -318,7 +327,11 @@ fn push_magnitudes(code: &Code, id: NodeId, pending: &mut Vec<NodeId>) {
         | Node::Converted(_)
         | Node::Conditional(..)
         | Node::Call(..) => {
-            code.visit_parts(id, |part| pending.extend(code.kind(part).is_number().then_some(part)));
+            code.visit_parts(id, |part| {
+                if code.kind(part).is_number() {
+                    pending.push(part);
+                }
+            });
         }
         _ => {}
     }

@@ -41,12 +41,12 @@ pub(crate) fn parse(text: &str) -> Result<Syntax<'_>, ExpressionError> {
 /// Parses a string with expressions in braces. `{{` and `}}` are literal braces.
 pub(crate) fn parse_template(text: &str) -> Result<Vec<Piece<'_>>, ExpressionError> {
     check_length(text)?;
+
     let mut pieces = Vec::new();
     let mut plain = String::new();
     let mut rest = text;
-
     while let Some(offset) = rest.find(['{', '}']) {
-        let at = text.len() - rest.len() + offset;
+        let start = text.len() - rest.len() + offset;
         plain.push_str(&rest[..offset]);
         let brace = &rest[offset..offset + 1];
         if rest[offset + 1..].starts_with(brace) {
@@ -56,14 +56,14 @@ pub(crate) fn parse_template(text: &str) -> Result<Vec<Piece<'_>>, ExpressionErr
         }
 
         if brace == "}" {
-            return Err(ExpressionError::new(at, "unmatched closing brace; use }} for a literal brace"));
+            return Err(ExpressionError::new(start, "unmatched closing brace; use }} for a literal brace"));
         }
         if !plain.is_empty() {
             pieces.push(Piece::Text(std::mem::take(&mut plain)));
         }
 
-        let end = end_of_braces(text, at)?;
-        let mut parser = Parser::new(&text[..end], at + 1)?;
+        let end = end_of_braces(text, start)?;
+        let mut parser = Parser::new(&text[..end], start + 1)?;
         pieces.push(Piece::Expression(parser.expression()?));
         if parser.token != Token::End {
             return Err(parser.unexpected("a closing brace"));
@@ -88,13 +88,13 @@ fn check_length(text: &str) -> Result<(), ExpressionError> {
     Err(ExpressionError::new(0, message))
 }
 
-/// Returns the offset of the brace that closes the one at `at`, skipping string literals.
-fn end_of_braces(text: &str, at: usize) -> Result<usize, ExpressionError> {
-    let mut rest = at + 1;
+/// Returns the offset of the brace that closes the one at `opening`, skipping string literals.
+fn end_of_braces(text: &str, opening: usize) -> Result<usize, ExpressionError> {
+    let mut rest = opening + 1;
     loop {
         let Some(offset) = text[rest..].find(['}', '"', '\'']) else {
             let message = "unclosed brace; use {{ for a literal brace";
-            return Err(ExpressionError::new(at, message));
+            return Err(ExpressionError::new(opening, message));
         };
 
         if text.as_bytes()[rest + offset] == b'}' {
@@ -109,8 +109,8 @@ fn end_of_braces(text: &str, at: usize) -> Result<usize, ExpressionError> {
 }
 
 impl<'t> Parser<'t> {
-    fn new(text: &'t str, at: usize) -> Result<Parser<'t>, ExpressionError> {
-        let mut tokens = Lexer::new(text, at);
+    fn new(text: &'t str, offset: usize) -> Result<Parser<'t>, ExpressionError> {
+        let mut tokens = Lexer::new(text, offset);
         let (token, span) = tokens.read()?;
         Ok(Parser { tokens, token, span, depth: 0, end: span.start })
     }
@@ -304,7 +304,7 @@ impl<'t> Parser<'t> {
 
     /// Parses a parenthesized argument list, if one follows.
     fn arguments(&mut self) -> Result<Option<Vec<Syntax<'t>>>, ExpressionError> {
-        if !self.take("(")? { Ok(None) } else { self.list(")").map(Some) }
+        if self.take("(")? { self.list(")").map(Some) } else { Ok(None) }
     }
 
     fn list(&mut self, closing: &str) -> Result<Vec<Syntax<'t>>, ExpressionError> {

@@ -52,19 +52,23 @@ impl Step {
             .partition(|(_, index)| signatures.of_aggregate(&code.aggregates[*index]).is_some());
         let totals = WindowTotals::new(code, &additive);
         let others = HotQueries::new(code, &others);
-        let shared = totals.as_ref().and(others.as_ref()).and_then(|_| HistoryScan::new(code, &queries));
+        let has_both_kinds = totals.is_some() && others.is_some();
+        let shared = if has_both_kinds { HistoryScan::new(code, &queries) } else { None };
         Step { first, count, totals, others, shared, dependencies: pairs }
     }
 
     #[inline]
     fn observe<'a>(&'a self, scope: &Scope<'a>, inputs: &'a impl RuleInputs, results: &mut [Observed]) {
-        if let (Some(scan), Some(totals), Some(others)) = (&self.shared, &self.totals, &self.others)
+        if let Some(scan) = &self.shared
+            && let Some(totals) = &self.totals
+            && let Some(others) = &self.others
             && let timeline = scan.timeline(inputs)
             && !totals.is_cached(timeline)
             && let Some(rows_max) = others.shared_rows_max(timeline)
             && let Some(rows) = scan.observe(scope, inputs, rows_max, self.first, results)
         {
-            return totals.build_if_long(timeline, scope, rows);
+            totals.build_if_long(timeline, scope, rows);
+            return;
         }
 
         if let Some(totals) = &self.totals {
@@ -88,13 +92,12 @@ impl Plan {
 
         let code = Arc::new(code);
         let mut first = 0;
-        let steps = groups.iter().map(|group| {
-            let step = Step::new(&code, first, group.len());
+        let mut steps = Vec::with_capacity(groups.len());
+        for group in &groups {
+            steps.push(Step::new(&code, first, group.len()));
             first += group.len();
-            step
-        });
+        }
 
-        let steps = steps.collect();
         (code, Plan { steps })
     }
 
@@ -142,7 +145,7 @@ fn groups(code: &Code) -> Vec<Vec<usize>> {
 
         let group = groups
             .iter_mut()
-            .find(|(other, source, _)| history.is_some() && (*other, *source) == (level, history));
+            .find(|(other, source, _)| history.is_some() && *other == level && *source == history);
         match group {
             Some((_, _, queries)) => queries.push(query),
             None => groups.push((level, history, vec![query])),

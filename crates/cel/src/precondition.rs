@@ -38,14 +38,15 @@ impl Precondition {
                 let Aggregate { entity, history, time_offset, .. } = *aggregate;
                 let time_offset = time_offset as usize;
                 let after_us = Vec::new();
-                let all = found.get_or_insert(Precondition { entity, history, time_offset, range, after_us });
-                if (all.entity, all.history) != (entity, history) {
+                let merged =
+                    found.get_or_insert(Precondition { entity, history, time_offset, range, after_us });
+                if merged.entity != entity || merged.history != history {
                     return None;
                 }
 
-                all.range = all.range.widened(range);
-                all.after_us.resize(all.after_us.len().max(rows), None);
-                let after_us = all.after_us[rows - 1].get_or_insert(range.after_us);
+                merged.range = merged.range.widened(range);
+                merged.after_us.resize(merged.after_us.len().max(rows), None);
+                let after_us = merged.after_us[rows - 1].get_or_insert(range.after_us);
                 *after_us = range.after_us.min(*after_us);
             }
         }

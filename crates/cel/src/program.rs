@@ -145,9 +145,9 @@ impl Program {
         let index = Index::new(&code, &conditions);
         let precondition = Precondition::new(&code, conditions.iter().map(|(_, node)| *node));
         let mut program = Program { code, texts, expressions, plan, index, precondition, base_cost: 0 };
+
         let roots = (0..program.expressions.len() as u32).flat_map(|id| program.roots(ExpressionId(id)));
         let nodes = roots.chain(program.code.queries.iter().copied());
-
         program.base_cost = nodes.map(|node| program.code.weight(node)).sum();
         program
     }
@@ -260,16 +260,17 @@ impl Program {
         at_us: i64,
         observations: &Observations,
     ) -> Result<Value, Missing> {
-        let Expression::Value(node) = self.expression(id) else { panic!("{id:?} is not a value expression") };
-        if let (Node::Observed(query), Kind::Integer) = (self.code.node(*node), self.code.kind(*node))
+        let node = self.value_node(id);
+        if let Node::Observed(query) = self.code.node(node)
+            && self.code.kind(node) == Kind::Integer
             && let Some(Observed::Integer(number)) = observations.values.get(usize::from(*query))
         {
             return Ok(Value::BigInt(*number));
         }
 
         let scope = self.scope(event, at_us, observations);
-        budget::charge(self.code.weight(*node));
-        scope.scalar(*node).map(Scalar::into_value).map_err(|_| self.missing(&scope, *node))
+        budget::charge(self.code.weight(node));
+        scope.scalar(node).map(Scalar::into_value).map_err(|_| self.missing(&scope, node))
     }
 
     /// Renders a template. A missing value is shown as `?`.
@@ -319,16 +320,17 @@ impl Program {
                 }
 
                 budget::charge(self.code.weight(node));
-                let outcome = match self.code.kind(node) {
-                    Kind::Integer => scope.integer(node).map(|number| {
-                        shown.clear();
-                        shown.push_str(itoa::Buffer::new().format(number));
-                        shown_node = Some(node);
-                        out.push_str(&shown);
-                    }),
-                    _ => scope.scalar(node).map(|value| value.append_to(out)),
-                };
-                if outcome.is_err() {
+                if self.code.kind(node) != Kind::Integer {
+                    match scope.scalar(node) {
+                        Ok(value) => value.append_to(out),
+                        Err(_) => out.push_str(UNKNOWN),
+                    }
+                } else if let Ok(number) = scope.integer(node) {
+                    shown.clear();
+                    shown.push_str(itoa::Buffer::new().format(number));
+                    shown_node = Some(node);
+                    out.push_str(&shown);
+                } else {
                     out.push_str(UNKNOWN);
                 }
             }
@@ -369,12 +371,11 @@ impl Program {
         let scope = self.scope(event, at_us, observations);
         let explained = parts.iter().map(|part| {
             let mut inputs = Vec::new();
-            for piece in part
-                .inputs
-                .iter()
-                .map(|piece| (self.source_text(piece.origin), display_value(&scope, piece.node)))
-            {
-                inputs.extend(Some(piece).filter(|piece| !inputs.contains(piece)));
+            for input in &part.inputs {
+                let shown = (self.source_text(input.origin), display_value(&scope, input.node));
+                if !inputs.contains(&shown) {
+                    inputs.push(shown);
+                }
             }
 
             Part { text: self.source_text(part.origin), holds: self.truth(&scope, part.node), inputs }

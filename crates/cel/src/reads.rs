@@ -82,13 +82,15 @@ impl Program {
                     let aggregate = &code.aggregates[*index as usize];
                     let entity = usize::from(aggregate.entity);
                     let history = usize::from(aggregate.history);
+
                     if signatures.of_aggregate(aggregate).is_some() {
                         reads.push(Read::Totals { entity, history, reach_us: reach_us(aggregate) });
                         return;
                     }
                     if code.info(node).levels == 0 && is_summarized(code, aggregate, &mut signatures) {
                         reads.push(Read::Summary { entity, history, reach_us: reach_us(aggregate) });
-                        return code.visit_parts(node, |part| pending.push(part));
+                        code.visit_parts(node, |part| pending.push(part));
+                        return;
                     }
 
                     reads.push(Read::History {
@@ -109,9 +111,9 @@ impl Program {
 
             code.visit_parts(node, |part| pending.push(part));
         });
+
         reads.sort_unstable();
         reads.dedup();
-
         reads
     }
 
@@ -133,9 +135,9 @@ impl Program {
             Node::Or(left, right) => [left, right].map(|side| self.sufficient_lists_of(side)).concat(),
             // `given(field)` holds for every listed value.
             Node::And(left, right) => match (code.node(left), code.node(right), left, right) {
-                (Node::Given(given), _, _, test) | (_, Node::Given(given), test, _) => {
+                (Node::Given(operand), _, _, test) | (_, Node::Given(operand), test, _) => {
                     let lists = self.sufficient_lists_of(test).into_iter();
-                    lists.filter(|(_, listed)| field(*given) == Some(*listed)).collect()
+                    lists.filter(|(_, listed)| field(*operand) == Some(*listed)).collect()
                 }
                 _ => Vec::new(),
             },
@@ -169,13 +171,11 @@ impl Program {
     pub fn row_columns(&self, entity: usize, table: &TableDef) -> Vec<usize> {
         let code = self.code();
         let is_read = |column: &usize| {
-            let wanted = (
-                entity,
-                ColumnLocation::new(table.layout.slots[*column], table.columns[*column].column_type),
-            );
-
+            let wanted = ColumnLocation::new(table.layout.slots[*column], table.columns[*column].column_type);
             code.queries.iter().any(|query| match code.node(*query) {
-                Node::EntityColumn { entity, location, .. } => (usize::from(*entity), *location) == wanted,
+                Node::EntityColumn { entity: owner, location, .. } => {
+                    usize::from(*owner) == entity && *location == wanted
+                }
                 _ => false,
             })
         };
@@ -188,13 +188,20 @@ impl Program {
         self.reads().any(|read| read == (entity, Some(history)))
     }
 
+    /// Returns the aggregates over one history of an entity.
+    fn aggregates_over(&self, (entity, history): (usize, usize)) -> impl Iterator<Item = &Aggregate> {
+        self.code().aggregates.iter().filter(move |aggregate| {
+            usize::from(aggregate.entity) == entity && usize::from(aggregate.history) == history
+        })
+    }
+
     /// Returns whether any expression may read a column of a history. `source` holds the indexes of the
     /// entity and its history, whose table is `table`.
     pub fn reads_column(&self, source: (usize, usize), table: &TableDef, column: usize) -> bool {
         let code = self.code();
         let mut roots = Vec::new();
         let wanted = ColumnLocation::new(table.layout.slots[column], table.columns[column].column_type);
-        for aggregate in code.aggregates.iter().filter(|it| (it.entity.into(), it.history.into()) == source) {
+        for aggregate in self.aggregates_over(source) {
             aggregate.visit_row_parts(|part| roots.push(part));
         }
 
@@ -210,24 +217,27 @@ impl Program {
         use Reducer::{Average, Deviation, Exists, Greatest, Least, Percentile, Size, Sum};
 
         let code = self.code();
-        let mut all = HistoryUse { reach_us: Some(0), depends_on_order: false };
-        for aggregate in code.aggregates.iter().filter(|it| (it.entity.into(), it.history.into()) == source) {
-            all.reach_us = all.reach_us.zip(reach_us(aggregate)).map(|(one, other)| one.max(other));
-            all.depends_on_order |= aggregate.steps.iter().any(|step| matches!(step, Step::Recent(_)));
-            all.depends_on_order |= match aggregate.reducer {
+        let mut usage = HistoryUse { reach_us: Some(0), depends_on_order: false };
+        for aggregate in self.aggregates_over(source) {
+            usage.reach_us =
+                usage.reach_us.zip(reach_us(aggregate)).map(|(longest, other)| longest.max(other));
+            usage.depends_on_order |= aggregate.steps.iter().any(|step| matches!(step, Step::Recent(_)));
+            usage.depends_on_order |= match aggregate.reducer {
                 Size | Exists | Least | Greatest | Deviation | Percentile(_) => false,
-                Sum | Average => aggregate.element.is_some_and(|it| code.kind(it) == Kind::Float),
+                Sum | Average => aggregate.element.is_some_and(|element| code.kind(element) == Kind::Float),
                 _ => true,
             };
         }
 
-        all
+        usage
     }
 
     /// Returns whether any expression reads a list, a ledger or an entity's row.
     pub fn reads_state(&self) -> bool {
         let mut nodes = self.code().ids().map(|id| self.code().node(id));
-        nodes.any(|it| matches!(it, Node::Listed { .. } | Node::Balance { .. } | Node::EntityColumn { .. }))
+        nodes.any(|node| {
+            matches!(node, Node::Listed { .. } | Node::Balance { .. } | Node::EntityColumn { .. })
+        })
     }
 
     /// Returns the query windows that have a bounded lookback.
@@ -248,9 +258,10 @@ impl Program {
     /// Returns the entity and history of each read. The history is `None` for a row or ledger lookup.
     fn reads(&self) -> impl Iterator<Item = (usize, Option<usize>)> {
         let code = self.code();
-        let histories = code.aggregates.iter();
-        let histories =
-            histories.map(|aggregate| (usize::from(aggregate.entity), Some(usize::from(aggregate.history))));
+        let histories = code
+            .aggregates
+            .iter()
+            .map(|aggregate| (usize::from(aggregate.entity), Some(usize::from(aggregate.history))));
         let mut pending: Vec<NodeId> = code.queries.clone();
         let mut rows = Vec::new();
 

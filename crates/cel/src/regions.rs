@@ -79,7 +79,7 @@ impl Regions<'_> {
     /// Panics if an ID is not a condition.
     pub fn new<'a>(program: &'a Program, conditions: &[ExpressionId]) -> Regions<'a> {
         let mut first: FxHashMap<Vec<Region>, usize> = FxHashMap::default();
-        let mut all = Vec::with_capacity(conditions.len());
+        let mut analyzed = Vec::with_capacity(conditions.len());
         let mut lower_bounds: FxHashMap<_, Vec<_>> = FxHashMap::default();
         for (index, id) in conditions.iter().enumerate() {
             let node = program.condition(*id);
@@ -108,10 +108,10 @@ impl Regions<'_> {
                 first.insert(regions.clone(), index);
             }
 
-            all.push(Condition { regions, contradiction, duplicate_of: known });
+            analyzed.push(Condition { regions, contradiction, duplicate_of: known });
         }
 
-        Regions { program, conditions: all, lower_bounds }
+        Regions { program, conditions: analyzed, lower_bounds }
     }
 
     /// Returns the reason a condition is never true, or `None` if it may be satisfiable.
@@ -143,8 +143,8 @@ impl Regions<'_> {
     /// boundary match no condition. The search is bounded, so the result may be incomplete.
     pub fn gaps(&self) -> Vec<Gap> {
         let regions = self.conditions.iter().enumerate();
-        let regions =
-            regions.flat_map(|(index, condition)| condition.regions.iter().map(move |r| (index, r)));
+        let regions = regions
+            .flat_map(|(index, condition)| condition.regions.iter().map(move |region| (index, region)));
         let ends = regions.flat_map(|(index, region)| {
             region.values.iter().filter_map(move |(value, allowed)| {
                 // Skip single values, which are usually codes or IDs and not thresholds.
@@ -193,9 +193,9 @@ impl Regions<'_> {
             .keys()
             .filter(|(node, key)| *node == value && *key > begin)
             .map(|(_, key)| *key);
-
         let end = known.min().unwrap_or(i128::MAX);
         beyond.values.insert(value, Allowed::Numbers(vec![(begin, end)]));
+
         let mut pieces = vec![beyond];
         for other in self.conditions.iter().flat_map(|condition| &condition.regions) {
             pieces = pieces.iter().flat_map(|piece| piece.subtract(other)).collect();
@@ -254,14 +254,14 @@ impl Region {
 
     fn is_within(&self, other: &Region) -> bool {
         let is_implied = |(value, allowed): (&NodeId, &Allowed)| {
-            self.values.get(value).is_some_and(|own| own.intersect(&allowed.complement()).is_empty())
+            self.values.get(value).is_some_and(|current| current.intersect(&allowed.complement()).is_empty())
         };
         other.values.iter().all(is_implied) && other.others.is_subset(&self.others)
     }
 
     /// Returns whether the regions overlap.
     fn overlaps(&self, other: &Region) -> bool {
-        let fits = |(value, allowed)| self.values.get(value).is_none_or(|own| own.overlaps(allowed));
+        let fits = |(value, allowed)| self.values.get(value).is_none_or(|current| current.overlaps(allowed));
         other.values.iter().all(fits)
             && other.others.iter().all(|(node, is_negated)| !self.others.contains(&(*node, !is_negated)))
     }
@@ -387,9 +387,8 @@ impl Allowed {
     fn example(&self, kind: Kind) -> Option<String> {
         let (begin, end) = match self {
             Allowed::Numbers(ranges) => *ranges.first()?,
-            Allowed::Texts { listed, are_excluded } => {
-                return listed.first().filter(|_| !are_excluded).map(|text| format!("{text:?}"));
-            }
+            Allowed::Texts { are_excluded: true, .. } => return None,
+            Allowed::Texts { listed, .. } => return listed.first().map(|text| format!("{text:?}")),
         };
 
         let key = match (begin, end) {

@@ -62,8 +62,8 @@ impl Sample {
             Kind::Integer => Some(number / DECIMAL_ONE),
             _ => fixed_point(&Scalar::Decimal(Decimal(number))),
         });
-        let mut moments = Moments::default();
 
+        let mut moments = Moments::default();
         for number in exact.chain(self.floats.iter().map(|number| fixed_point(&Scalar::Float(*number)))) {
             moments.add(number?, 1);
         }
@@ -126,6 +126,6 @@ fn neighbors<T: Copy>(
     let index = position / u128::from(RANK_MAX);
     let part = position % u128::from(RANK_MAX);
     let (_, low, above) = values.select_nth_unstable_by(index as usize, order);
-    let high = above.iter().copied().min_by(order).filter(|_| part > 0);
+    let high = if part > 0 { above.iter().copied().min_by(order) } else { None };
     Ok((*low, high.unwrap_or(*low), part))
 }

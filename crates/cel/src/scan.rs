@@ -76,7 +76,7 @@ impl HistoryScan {
             reads_strings: false,
         };
 
-        for &(query, index) in queries.iter() {
+        for &(query, index) in queries {
             scan.add(code, query, index);
         }
 
@@ -145,6 +145,7 @@ impl HistoryScan {
         let mut ranges = Ranges::new(self, scope);
         let mut selected = WindowMasks::new(self.windows.len());
         let mut row_aggregates = Vec::new();
+
         for (query, aggregate) in &self.row_aggregates {
             let Ok(state) = AggregateState::new(&scope.code.aggregates[*aggregate], scope) else {
                 results[query - first] = Observed::Missing;
@@ -172,6 +173,7 @@ impl HistoryScan {
             is_too_long = needs_more && earlier_rows + ROWS_MAX > rows_max;
             needs_more && !is_too_long
         };
+
         self.gather(inputs, ranges.all, &mut rows, &mut flush);
         if is_too_long {
             return None;
@@ -198,12 +200,15 @@ impl HistoryScan {
                 }
             }
         }
+
         for (query, state, _) in row_aggregates {
             results[query - first] = state.finish().into();
         }
+
         for group in self.groups.iter().filter(|group| group.depends_on_event) {
             group.fall_back_to_rows(scope, first, results);
         }
+
         if ranges.has_missing_start {
             for output in self.groups.iter().flat_map(|group| &group.outputs) {
                 if ranges.range(output.window) == EMPTY_RANGE {
@@ -211,6 +216,7 @@ impl HistoryScan {
                 }
             }
         }
+
         Some(earlier_rows + rows.rows.len())
     }
 
@@ -452,13 +458,18 @@ pub(crate) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Fil
         Step::Recent(_) | Step::Session(_) => None,
     });
     let mut filters = filters.collect::<Option<Vec<Filter>>>()?;
+
     let column = match aggregate.element {
         None => None,
         Some(element) => Some(Filter::column(code, element)?),
     };
+
     let selects_row = matches!(aggregate.reducer, Reducer::OfNewestRow | Reducer::OfOldestRow);
     let may_be_missing = aggregate.element.is_some_and(|element| code.may_be_missing(element));
-    if let (Some((location, kind)), true) = (column, may_be_missing && !selects_row) {
+    if let Some((location, kind)) = column
+        && may_be_missing
+        && !selects_row
+    {
         filters.push(Filter::Present(location, kind));
     }
 

@@ -55,7 +55,9 @@ impl<'a> LimitedScan<'a> {
     /// Adds the next older row, and returns whether to continue.
     pub(crate) fn add(&mut self, row: RowRef<'a>) -> bool {
         let time_us = self.aggregate.time_of(row);
-        if time_us <= self.state.range().after_us || self.settled_us.is_some_and(|it| time_us < it) {
+        if time_us <= self.state.range().after_us
+            || self.settled_us.is_some_and(|settled_us| time_us < settled_us)
+        {
             return false;
         }
 

@@ -40,8 +40,10 @@ impl ModelCall {
 
     /// Returns the contributions of the inputs, provided that they reproduce the stored score.
     fn contributions(&self, scope: &Scope<'_>, stored: NodeId) -> Option<Contributions> {
-        let is_reproduced = self.score(scope)? == scope.scalar(stored).ok()?;
-        is_reproduced.then(|| self.scorer.contributions(&Vec::from_iter(self.encode(scope))))?
+        if self.score(scope)? != scope.scalar(stored).ok()? {
+            return None;
+        }
+        self.scorer.contributions(&Vec::from_iter(self.encode(scope)))
     }
 }
 

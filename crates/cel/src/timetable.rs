@@ -151,7 +151,8 @@ impl Timetable {
 
     /// Returns the shortest travel time in microseconds, or `None` if there is no route.
     pub(crate) fn shortest_us(&self, Station(from): Station, Station(to): Station) -> Option<i64> {
-        Some(self.times[from].get_or_init(|| self.search(from))[to]).filter(|time_us| *time_us != UNREACHABLE)
+        let times_us = self.times[from].get_or_init(|| self.search(from));
+        (times_us[to] != UNREACHABLE).then_some(times_us[to])
     }
 
     /// Computes the shortest times from one station with Dijkstra's algorithm.
@@ -194,7 +195,7 @@ mod tests {
         const COUNT: usize = 9;
 
         for seed in 0..200 {
-            let random = &mut StdRng::seed_from_u64(seed);
+            let mut random = StdRng::seed_from_u64(seed);
             let mut text = "from,to,time\n".to_string();
             let mut edges = [[None; COUNT]; COUNT];
             for _ in 0..random.random_range(1..20) {
@@ -206,7 +207,9 @@ mod tests {
 
             let pairs = || (0..COUNT).flat_map(|from| (0..COUNT).map(move |to| (from, to)));
             let mut best = edges;
-            pairs().for_each(|(from, to)| best[from][to] = edges[from][to].or(edges[to][from]));
+            for (from, to) in pairs() {
+                best[from][to] = edges[from][to].or(edges[to][from]);
+            }
             for (station, times) in best.iter_mut().enumerate() {
                 times[station] = times.iter().flatten().next().map(|_| 0);
             }

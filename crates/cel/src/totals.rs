@@ -158,9 +158,12 @@ impl WindowTotals {
         first: usize,
         results: &mut [Observed],
     ) -> bool {
-        timeline.filter(|_| self.is_cached(timeline)).is_some_and(|timeline| {
-            self.compute(&timeline.totals(&self.measure, &self.edges_us(scope)), first, results)
-        })
+        match timeline {
+            Some(timeline) if timeline.has_totals(&self.measure) => {
+                self.compute(&timeline.totals(&self.measure, &self.edges_us(scope)), first, results)
+            }
+            _ => false,
+        }
     }
 
     /// Builds the entity's totals if a scan of `rows` rows justifies it.

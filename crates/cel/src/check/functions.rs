@@ -141,15 +141,15 @@ impl Checker<'_> {
         let mut nodes = Vec::with_capacity(arguments.len());
         for (position, argument) in arguments.iter().enumerate() {
             let is_text = matches!(argument.kind, SyntaxKind::Text(_));
-            nodes.push(match first.filter(|_| position == 0) {
-                Some(node) => Some(node),
-                None if is_resource(position) && is_text => None,
-                None => Some(self.scalar(argument)?),
+            nodes.push(match first {
+                Some(node) if position == 0 => Some(node),
+                _ if is_resource(position) && is_text => None,
+                _ => Some(self.scalar(argument)?),
             });
         }
 
-        let kinds = nodes.iter().map(|node| node.map(|node| self.builder.code.kind(node)));
-        let kinds: Vec<Option<Kind>> = kinds.collect();
+        let kinds: Vec<Option<Kind>> =
+            nodes.iter().map(|node| node.map(|node| self.builder.code.kind(node))).collect();
         let Some(signature) = overloads().find(|signature| accepts(signature, &kinds)) else {
             return Err(self.argument_error(function, &nodes, span));
         };
@@ -215,17 +215,18 @@ impl Checker<'_> {
         nodes: &[Option<NodeId>],
         span: Span,
     ) -> super::ExpressionError {
-        let given = nodes.iter().flatten().map(|node| self.builder.code.kind(*node).description());
-        let given: Vec<&str> = given.collect();
-        let given = if given.is_empty() { "no arguments".to_owned() } else { given.join(", ") };
+        let kinds: Vec<&str> =
+            nodes.iter().flatten().map(|node| self.builder.code.kind(*node).description()).collect();
+        let actual = if kinds.is_empty() { "no arguments".to_owned() } else { kinds.join(", ") };
+
         let name = function.text;
         let overloads = SIGNATURES.iter().filter(|signature| signature.name == name);
         let mut examples: Vec<&str> = overloads.map(|signature| signature.example).collect();
-
         examples.dedup();
+
         self.error(
             span,
-            format!("invalid arguments for {name}: got {given}; usage: {}", examples.join(" or ")),
+            format!("invalid arguments for {name}: got {actual}; usage: {}", examples.join(" or ")),
         )
     }
 
@@ -246,7 +247,9 @@ impl Checker<'_> {
 
         let mut bytes = *smallest;
         let mut pattern = build(smallest);
-        while let (Err(regex::Error::CompiledTooBig(_)), Some(larger)) = (&pattern, sizes.next()) {
+        while let Err(regex::Error::CompiledTooBig(_)) = &pattern
+            && let Some(larger) = sizes.next()
+        {
             bytes = *larger;
             pattern = build(larger);
         }
@@ -281,8 +284,9 @@ impl Checker<'_> {
     }
 
     fn timetable(&mut self, argument: &Syntax<'_>) -> Checked<NodeId> {
-        let (SyntaxKind::Text(name), span) = (&argument.kind, argument.span) else {
-            return Err(self.error(argument.span, "timetable file name must be a string literal"));
+        let span = argument.span;
+        let SyntaxKind::Text(name) = &argument.kind else {
+            return Err(self.error(span, "timetable file name must be a string literal"));
         };
 
         if let Some(known) = self.timetables.get(name) {
@@ -414,9 +418,9 @@ fn math_names<'a>() -> impl Iterator<Item = &'a str> {
     MATH_FUNCTIONS.iter().map(|(name, _)| *name).chain(declared)
 }
 
-fn accepts(signature: &Signature, given: &[Option<Kind>]) -> bool {
-    signature.parameters.len() == given.len()
-        && signature.parameters.iter().zip(given).all(|(parameter, kind)| match (parameter, kind) {
+fn accepts(signature: &Signature, kinds: &[Option<Kind>]) -> bool {
+    signature.parameters.len() == kinds.len()
+        && signature.parameters.iter().zip(kinds).all(|(parameter, kind)| match (parameter, kind) {
             (Parameter::Value(wanted), Some(kind)) => wanted == kind,
             (Parameter::Number, Some(kind)) => kind.is_number(),
             (Parameter::Any, Some(_)) => true,

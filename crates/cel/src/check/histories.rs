@@ -104,7 +104,7 @@ impl Checker<'_> {
             "recent" => {
                 let count = match arguments {
                     [Syntax { kind: SyntaxKind::Integer(count), .. }] => {
-                        u32::try_from(*count).ok().filter(|n| *n > 0)
+                        u32::try_from(*count).ok().filter(|count| *count > 0)
                     }
                     _ => None,
                 };
@@ -118,9 +118,9 @@ impl Checker<'_> {
             }
             "map" => rows.element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?),
             "distinct" => {
-                let ([], Some(_)) = (arguments, rows.element) else {
+                if !arguments.is_empty() || rows.element.is_none() {
                     return Err(self.usage_error(function, "map(e, e.merchant_id).distinct()"));
-                };
+                }
                 rows.is_distinct = true;
             }
             _ => {
@@ -267,7 +267,9 @@ impl Checker<'_> {
         rows.element = Some(element);
         let reducer = if is_newest { Reducer::OfNewestRow } else { Reducer::OfOldestRow };
         let kind = self.builder.code.kind(element);
-        self.aggregate(rows, reducer, kind, span).inspect(|node| self.record(span, *node))
+        let node = self.aggregate(rows, reducer, kind, span)?;
+        self.record(span, node);
+        Ok(node)
     }
 
     fn aggregate(&mut self, rows: Rows, reducer: Reducer, kind: Kind, span: Span) -> Checked<NodeId> {
@@ -277,6 +279,7 @@ impl Checker<'_> {
             Some(Slot::Fixed { offset }) => *offset,
             _ => return Err(self.error(span, format!("{} has no time column", history.name))),
         };
+
         let aggregate = Aggregate {
             entity: rows.entity as u16,
             history: rows.history as u16,
@@ -340,7 +343,7 @@ impl Checker<'_> {
     }
 
     fn duration_argument(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<i64> {
-        let (micros, at) = match arguments {
+        let (micros, span) = match arguments {
             [Syntax { kind: SyntaxKind::Text(text), span, .. }] => (
                 duration::parse_signed_us(text).map_err(|error| self.error(*span, error.to_string()))?,
                 *span,
@@ -354,17 +357,17 @@ impl Checker<'_> {
             }
             _ => return Err(self.usage_error(function, &format!("{}(\"1h\")", function.text))),
         };
+
         if micros <= 0 {
-            return Err(self.error(at, "duration must be positive"));
+            return Err(self.error(span, "duration must be positive"));
         }
 
         Ok(micros)
     }
 
     fn calendar_unit(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<Window> {
-        let (Some(Syntax { kind: SyntaxKind::Text(text), span, .. }), 1..=2) =
-            (arguments.first(), arguments.len())
-        else {
+        let first = if arguments.len() <= 2 { arguments.first() } else { None };
+        let Some(Syntax { kind: SyntaxKind::Text(text), span, .. }) = first else {
             return Err(self.usage_error(function, "this(\"day\"), or .this(\"day\", \"Europe/Berlin\")"));
         };
 

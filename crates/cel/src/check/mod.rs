@@ -140,6 +140,7 @@ impl<'a> Checker<'a> {
         if let Some(other) = self.name_conflict(name) {
             return Err(ExpressionError::new(0, format!("`{name}` is already {other}; choose another name")));
         }
+
         Ok(())
     }
 
@@ -302,6 +303,7 @@ impl<'a> Checker<'a> {
             Kind::Text => format!("; compare it, as in {text} == \"x\", or use given({text})"),
             _ => String::new(),
         };
+
         Err(self.error(syntax.span, format!("`{text}` is {}, not a boolean{hint}", kind.description())))
     }
 
@@ -372,5 +374,6 @@ fn fold_constant(code: &Code, id: NodeId) -> Option<Scalar<'static>> {
         Scalar::Binary(bytes) => bytes.len() <= CONSTANT_BYTES_MAX,
         _ => true,
     };
+
     is_short.then(|| value.into_owned())
 }

@@ -37,7 +37,11 @@ impl Checker<'_> {
         let node = Node::Score(self.builder.code.models.len() as u32);
         self.builder.code.models.push(call);
         let score = self.query_node(node, Kind::Decimal, Span { start: 0, end: name.len() as u32 });
-        let score = score.inspect_err(|_| drop(self.builder.code.models.pop()))?;
+        if score.is_err() {
+            self.builder.code.models.pop();
+        }
+        let score = score?;
+
         self.builder.code.scores.push(score);
         self.definitions.push(Definition { name, resolved: Resolved::Scalar(score), recorded: Vec::new() });
         Ok(())

@@ -39,7 +39,11 @@ impl Checker<'_> {
                 Resolved::Scalar(node) if self.builder.code.kind(node) != Kind::Bool => {
                     self.record(span, node)
                 }
-                _ => definition.recorded.clone().into_iter().for_each(|seen| self.push_recorded(seen)),
+                _ => {
+                    for subexpression in definition.recorded.clone() {
+                        self.push_recorded(subexpression);
+                    }
+                }
             }
             return Ok(resolved);
         }
@@ -84,7 +88,7 @@ impl Checker<'_> {
 
     /// Returns the error for a name whose definition was rejected.
     pub(super) fn invalid_name_error(&self, name: &str, span: Span) -> Option<super::ExpressionError> {
-        let is_invalid = self.failed_names.iter().any(|faulty| faulty == name);
+        let is_invalid = self.failed_names.iter().any(|failed| failed == name);
         is_invalid.then(|| {
             self.error(span, format!("the definition of `{name}` has an error"))
                 .with_kind(ExpressionErrorKind::InvalidDefinition)
@@ -104,6 +108,7 @@ impl Checker<'_> {
             let parts = reachable(roots, |node, pending| code.visit_parts(node, |part| pending.push(part)));
             parts.contains(&variable)
         };
+
         let message = if !code.kind(node).is_number() {
             format!("`{}` is {}, not a number", self.text(syntax.span), code.kind(node).description())
         } else if is_used_by(code.queries.clone()) {
@@ -236,7 +241,8 @@ impl Checker<'_> {
         let column = table.and_then(|table| Some((table, table.column(name.text)?)));
         let Some((table, column)) = column else {
             let histories = definition.histories.iter().map(|history| history.name.as_str());
-            let columns = table.iter().flat_map(|table| table.columns.iter().map(|c| c.name.as_str()));
+            let columns =
+                table.iter().flat_map(|table| table.columns.iter().map(|column| column.name.as_str()));
             let ledgers = definition.ledgers.iter().map(|ledger| ledger.name.as_str());
             let hint = lowercase_hint(&did_you_mean(name.text, histories.chain(columns).chain(ledgers)));
             let missing = if table.is_some() { "history or column" } else { "history" };
@@ -248,12 +254,16 @@ impl Checker<'_> {
         let column_type = definition.column_type;
         let default_now = definition.default_now;
         let location = ColumnLocation::new(table.layout.slots[column], column_type);
-        let value = definition.default.clone();
+
+        let default_value = definition.default.clone();
         let default = if default_now {
             Some(self.node(Node::Now, Kind::Time, span)?)
         } else {
-            let scalar = value.as_boolean(column_type).map(Scalar::Bool).or_else(|| Scalar::of(&value));
-            scalar.map(|value| self.constant(&value, span)).transpose()?
+            let scalar = default_value
+                .as_boolean(column_type)
+                .map(Scalar::Bool)
+                .or_else(|| Scalar::of(&default_value));
+            scalar.map(|default_value| self.constant(&default_value, span)).transpose()?
         };
 
         let node = Node::EntityColumn { entity: entity as u16, location, default };

@@ -72,6 +72,7 @@ impl Checker<'_> {
         let condition = self.boolean(&parts[0])?;
         let if_true = self.scalar(&parts[1])?;
         let if_false = self.scalar(&parts[2])?;
+
         let (if_true, if_false, kind) = match (self.kind(if_true), self.kind(if_false)) {
             (left, right) if left == right => (if_true, if_false, left),
             (left, right) if left.is_number() && right.is_number() => {
@@ -247,9 +248,12 @@ impl Checker<'_> {
             }
             (kind, _, other) => {
                 let scales = matches!(operator, Operator::Multiply | Operator::Divide);
-                let hint = match [(kind, left.1), (other, right.1)].iter().find(|it| it.0 == Kind::Duration) {
-                    Some((_, at)) if scales => {
-                        format!("; convert the duration with ({}).getSeconds()", self.text(*at))
+                let hint = match [(kind, left.1), (other, right.1)]
+                    .iter()
+                    .find(|operand| operand.0 == Kind::Duration)
+                {
+                    Some((_, duration)) if scales => {
+                        format!("; convert the duration with ({}).getSeconds()", self.text(*duration))
                     }
                     _ => String::new(),
                 };
@@ -302,7 +306,10 @@ impl Checker<'_> {
             Some(Scalar::Decimal(number)) => number.to_string().parse().ok(),
             _ => None,
         };
-        float.map_or(Ok(node), |float| self.constant(&Scalar::Float(float), span))
+        match float {
+            Some(float) => self.constant(&Scalar::Float(float), span),
+            None => Ok(node),
+        }
     }
 
     pub(super) fn converted(&mut self, node: NodeId, kind: Kind, span: Span) -> Checked<NodeId> {

@@ -23,6 +23,7 @@ impl Checker<'_> {
         let nodes = self.variadic_arguments(arguments, "coalesce(device_id, ip)", span)?;
         let last = nodes.len() - 1;
         let mut result = nodes[last];
+
         for (node, argument) in nodes[..last].iter().zip(arguments).rev() {
             let code = &self.builder.code;
             let (value, fallback, kind) = match (code.kind(*node), code.kind(result)) {

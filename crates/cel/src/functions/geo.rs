@@ -21,9 +21,11 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
     }
 
     if function == Function::Distance {
-        let [from, to] = [[0, 1], [2, 3]].map(|point| point.map(|position| arguments.float(position)));
-        let distance = distance_km([from[0]?, from[1]?], [to[0]?, to[1]?]);
-        return Ok(distance.and_then(Scalar::float));
+        // Evaluate all four coordinates before reporting a missing one.
+        let coordinates = [0, 1, 2, 3].map(|position| arguments.float(position));
+        let from = [coordinates[0]?, coordinates[1]?];
+        let to = [coordinates[2]?, coordinates[3]?];
+        return Ok(distance_km(from, to).and_then(Scalar::float));
     }
 
     let from = [arguments.float(0)?, arguments.float(1)?];
@@ -39,9 +41,11 @@ fn distance_km(from: [f64; 2], to: [f64; 2]) -> Option<f64> {
         return None;
     }
 
-    let [from_latitude, to_latitude] = [from[0], to[0]].map(f64::to_radians);
-    let half = |degrees: f64| (degrees.to_radians() / 2.0).sin().powi(2);
-    let chord = half(to[0] - from[0]) + from_latitude.cos() * to_latitude.cos() * half(to[1] - from[1]);
+    let from_latitude = from[0].to_radians();
+    let to_latitude = to[0].to_radians();
+    let haversine = |degrees: f64| (degrees.to_radians() / 2.0).sin().powi(2);
+    let chord =
+        haversine(to[0] - from[0]) + from_latitude.cos() * to_latitude.cos() * haversine(to[1] - from[1]);
     Some(2.0 * EARTH_KM * chord.sqrt().min(1.0).asin())
 }
 

@@ -22,8 +22,9 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
     Ok(match function {
         Function::Hash => Some(Scalar::Integer(hash(&key(0)?))),
         Function::Bucket => {
-            let (key, salt) = (key(0)?, key(1)?);
-            Some(Scalar::Integer(hash(&format!("{salt}:{key}")) % 100))
+            let value = key(0)?;
+            let salt = key(1)?;
+            Some(Scalar::Integer(hash(&format!("{salt}:{value}")) % 100))
         }
         Function::Lookup => match arguments.resource(0) {
             Some(Resource::Lookup(table)) => table.get(&key(1)?),
@@ -32,9 +33,13 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         _ => {
             let mut joined = String::new();
             for position in 0..arguments.nodes.len() {
-                joined.extend((position > 0).then_some('|'));
+                if position > 0 {
+                    joined.push('|');
+                }
                 for character in key(position)?.chars() {
-                    joined.extend(matches!(character, '|' | '\\').then_some('\\'));
+                    if matches!(character, '|' | '\\') {
+                        joined.push('\\');
+                    }
                     joined.push(character);
                 }
 

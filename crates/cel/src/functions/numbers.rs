@@ -33,7 +33,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             _ => None,
         },
         Function::Floor | Function::Ceiling | Function::Round | Function::Truncate => round(function, first),
-        Function::FloatOfNumber => arguments.float(0).map(|number| Some(Scalar::Float(number)))?,
+        Function::FloatOfNumber => Some(Scalar::Float(arguments.float(0)?)),
         _ => match first {
             Scalar::Text(text) => return parse_number(function, text.trim()),
             Scalar::Bool(boolean) => Some(Scalar::Integer(i64::from(boolean))),
@@ -88,7 +88,6 @@ fn round(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
                 Function::Round => rest * 2 >= DECIMAL_ONE,
                 _ => unscaled < 0 && rest > 0,
             };
-
             Decimal::from_unscaled((below + i128::from(rounds_up)) * DECIMAL_ONE).map(Scalar::Decimal)
         }
         _ => None,

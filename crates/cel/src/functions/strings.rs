@@ -54,9 +54,10 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Function::Reverse => Some(text.chars().rev().collect::<String>().into()),
         Function::Replace => {
             let part = arguments.text(1)?;
-            let with = arguments.text(2)?;
-            let max_len = text.matches(&*part).count().saturating_mul(with.len()).saturating_add(text.len());
-            (max_len <= VALUE_BYTES_MAX as usize).then(|| text.replace(&*part, &with).into())
+            let replacement = arguments.text(2)?;
+            let max_len =
+                text.matches(&*part).count().saturating_mul(replacement.len()).saturating_add(text.len());
+            (max_len <= VALUE_BYTES_MAX as usize).then(|| text.replace(&*part, &replacement).into())
         }
         Function::CharacterAt => {
             let index = arguments.integer(1)?;

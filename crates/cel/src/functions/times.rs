@@ -26,6 +26,7 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         Scalar::Time(micros) => micros,
         _ => return Ok(None),
     };
+
     if function == Function::TimeOfTime {
         return Ok(Some(Scalar::Time(micros)));
     }

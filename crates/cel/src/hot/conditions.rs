@@ -81,8 +81,14 @@ impl Conditions {
                     pending.extend([right, left]);
                 } else {
                     conjuncts.push(match Comparison::new(code, node) {
-                        Some(it) if may_narrow && let Some(time) = it.as_time(code, aggregate) => time,
-                        Some(it) if signatures.of_node(it.value).is_some() => Conjunct::Comparison(it),
+                        Some(comparison)
+                            if may_narrow && let Some(time) = comparison.as_time(code, aggregate) =>
+                        {
+                            time
+                        }
+                        Some(comparison) if signatures.of_node(comparison.value).is_some() => {
+                            Conjunct::Comparison(comparison)
+                        }
                         _ => Conjunct::Other,
                     });
                 }
@@ -146,7 +152,9 @@ impl Comparison {
     fn new(code: &Code, node: NodeId) -> Option<Comparison> {
         let is_event = |node: NodeId| code.info(node).levels == 0;
         let plain = |node| Comparison::new(code, node).filter(Comparison::is_plain);
-        let negated = |node| plain(node).map(|it| Comparison { operator: it.operator.negated(), ..it });
+        let negated =
+            |node| plain(node).map(|inner| Comparison { operator: inner.operator.negated(), ..inner });
+
         match *code.node(node) {
             Node::Not(inner) => negated(inner),
             Node::Fails(inner) => Some(Comparison { accepts_null: true, ..negated(inner)? }),

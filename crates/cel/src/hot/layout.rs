@@ -72,16 +72,17 @@ fn reorder_float(bits: i64) -> i64 {
 
 /// Appends a prefix-free encoding that orders values of one type as [`Scalar::compare`] does.
 fn push_ordered(value: &Scalar<'_>, key: &mut Vec<u8>) {
-    let number = match value {
-        Scalar::Text(text) => return push_text(Some(text.as_bytes()), key),
-        Scalar::Binary(bytes) => return push_text(Some(bytes), key),
-        Scalar::Bool(boolean) => i128::from(*boolean),
-        Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => i128::from(*number),
-        Scalar::Decimal(number) => number.0,
+    match value {
+        Scalar::Text(text) => push_text(Some(text.as_bytes()), key),
+        Scalar::Binary(bytes) => push_text(Some(bytes), key),
+        Scalar::Bool(boolean) => push_number(i128::from(*boolean), key),
+        Scalar::Integer(number) | Scalar::Time(number) | Scalar::Duration(number) => {
+            push_number(i128::from(*number), key)
+        }
+        Scalar::Decimal(number) => push_number(number.0, key),
         // Adding zero turns -0 into 0.
-        Scalar::Float(number) => reorder_float((number + 0.0).to_bits() as i64).into(),
-    };
-    push_number(number, key);
+        Scalar::Float(number) => push_number(reorder_float((number + 0.0).to_bits() as i64).into(), key),
+    }
 }
 
 /// Returns the value of type `kind` that a [`Payload::Ordered`] number represents.
@@ -125,14 +126,17 @@ impl Layout {
 
         if conditions.filters.len() < aggregate.steps.len()
             || element.is_some_and(|element| signatures.of_node(element).is_none())
-            || pivots.len() > 1 && !pivots.iter().all(|it| it.is_plain() && it.value == pivots[0].value)
+            || pivots.len() > 1
+                && !pivots.iter().all(|pivot| pivot.is_plain() && pivot.value == pivots[0].value)
         {
             return None;
         }
 
-        let is_string = element.is_some_and(|it| matches!(code.kind(it), Kind::Text | Kind::Binary));
+        let is_string =
+            element.is_some_and(|element| matches!(code.kind(element), Kind::Text | Kind::Binary));
         let is_sorted = pivots.iter().all(|pivot| Some(pivot.value) == element);
         let is_distinct = aggregate.is_distinct && !matches!(reducer, Exists | Least | Greatest | Newest);
+
         let (payload, tracked) = match reducer {
             Size if is_distinct && (pivots.is_empty() || !is_sorted) => (Payload::Ordered, Tracked::Nothing),
             Size | Exists => (Payload::Empty, Tracked::Nothing),
@@ -165,8 +169,11 @@ impl Layout {
         scope: &Scope<'_>,
         key: &mut Key,
     ) -> Outcome<bool> {
-        key.iter_mut().for_each(Vec::clear);
+        for part in key.iter_mut() {
+            part.clear();
+        }
         let [group, pivot, payload] = key;
+
         for filter in &conditions.filters {
             let mut is_known = true;
             for conjunct in filter {
@@ -195,7 +202,10 @@ impl Layout {
             }
         }
 
-        pivot.extend(pivot.is_empty().then_some(ALWAYS));
+        if pivot.is_empty() {
+            pivot.push(ALWAYS);
+        }
+
         let Some(element) = aggregate.element else { return Ok(true) };
         match (self.payload, optional(scope, element)?) {
             (Payload::Time { requires_element }, value) if value.is_some() || !requires_element => {
@@ -232,7 +242,9 @@ fn pivot_ranges(operator: Operator, operand: &Scalar<'_>) -> Ranges {
 }
 
 fn intersection(left: &Ranges, right: &Ranges) -> Ranges {
-    let pairs = left.iter().flat_map(|(a, b)| right.iter().map(move |(c, d)| (a.max(c), b.min(d))));
+    let pairs = left.iter().flat_map(|(from, to)| {
+        right.iter().map(move |(other_from, other_to)| (from.max(other_from), to.min(other_to)))
+    });
     pairs.filter(|(from, to)| from < to).map(|(from, to)| (from.clone(), to.clone())).collect()
 }
 
@@ -242,25 +254,29 @@ impl Selection {
         let mut group = Vec::new();
         let mut ranges = vec![(vec![NULL], vec![ALWAYS + 1])];
         let mut failure = None;
+
         for conjunct in conditions.conjuncts() {
-            let outcome = match conjunct {
-                Conjunct::Event(node) => scope.boolean(node).map(|holds| ranges.retain(|_| holds)),
+            match conjunct {
+                Conjunct::Event(node) => match scope.boolean(node) {
+                    Ok(true) => {}
+                    Ok(false) => ranges.clear(),
+                    Err(reason) => failure = failure.max(Some(reason)),
+                },
                 Conjunct::Comparison(comparison @ Comparison { operator, operand, bypass, .. }) => {
-                    match bypass.map_or(Ok(false), |bypass| scope.boolean(bypass)) {
-                        Ok(true) => continue,
-                        Ok(false) => scope.scalar(operand).map(|operand| {
-                            if comparison.is_equality() {
-                                push_ordered(&operand, &mut group)
-                            } else {
-                                ranges = intersection(&ranges, &pivot_ranges(operator, &operand))
-                            }
-                        }),
-                        Err(_) => return Selection::Unknown,
+                    match bypass.map(|bypass| scope.boolean(bypass)) {
+                        Some(Ok(true)) => continue,
+                        Some(Err(_)) => return Selection::Unknown,
+                        Some(Ok(false)) | None => {}
+                    }
+
+                    match scope.scalar(operand) {
+                        Ok(operand) if comparison.is_equality() => push_ordered(&operand, &mut group),
+                        Ok(operand) => ranges = intersection(&ranges, &pivot_ranges(operator, &operand)),
+                        Err(reason) => failure = failure.max(Some(reason)),
                     }
                 }
-                _ => continue,
-            };
-            failure = failure.max(outcome.err());
+                _ => {}
+            }
         }
 
         for bound in ranges.iter_mut().flat_map(|(from, to)| [from, to]) {

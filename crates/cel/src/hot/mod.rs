@@ -60,10 +60,13 @@ impl HotQueries {
     /// Builds the plan from pairs of query ID and index into `Code::aggregates`, unless there are none.
     pub(crate) fn new(code: &Arc<Code>, queries: &[(usize, usize)]) -> Option<HotQueries> {
         let scan = HistoryScan::new(code, queries)?;
-        let signatures = &mut Signatures::new(code);
-        let query = |&(id, index): &(usize, usize)| (id, Arc::new(Query::new(code, index, signatures)));
-        let queries: Vec<_> = queries.iter().map(query).collect();
-        let signatures = queries.iter().flat_map(|(_, it)| [it.values_id, it.candidates_id]).collect();
+        let mut signatures = Signatures::new(code);
+        let queries: Vec<_> = queries
+            .iter()
+            .map(|&(id, index)| (id, Arc::new(Query::new(code, index, &mut signatures))))
+            .collect();
+        let signatures =
+            queries.iter().flat_map(|(_, query)| [query.values_id, query.candidates_id]).collect();
         Some(HotQueries { scan, queries, signatures, scan_limit: code.scan_limit() })
     }
 
@@ -113,19 +116,25 @@ impl Query {
         let aggregate = &code.aggregates[index];
         let conditions = Conditions::new(code, aggregate, signatures);
         let layout = Layout::new(code, aggregate, &conditions, signatures);
-        let mut of_conjunct = |conjunct: &Conjunct| match *conjunct {
+
+        let mut conjunct_id = |conjunct: &Conjunct| match *conjunct {
             Conjunct::Row(node) => signature(signatures.of_node(node)),
-            Conjunct::Comparison(it) => {
-                signature((signatures.of_node(it.value), it.is_equality(), it.is_plain(), it.accepts_null))
-            }
+            Conjunct::Comparison(comparison) => signature((
+                signatures.of_node(comparison.value),
+                comparison.is_equality(),
+                comparison.is_plain(),
+                comparison.accepts_null,
+            )),
             Conjunct::Time(operator, bound) => signature((operator, signatures.of_node(bound).ok_or(bound))),
             Conjunct::Event(_) | Conjunct::Other => 0,
         };
 
-        let filters = conditions.filters.iter().map(|it| it.iter().map(&mut of_conjunct).collect::<Vec<_>>());
+        let filters =
+            conditions.filters.iter().map(|filter| filter.iter().map(&mut conjunct_id).collect::<Vec<_>>());
         let candidates_id = signature((&aggregate.windows, Vec::from_iter(filters)));
         let values_id =
-            signature((candidates_id, &layout, aggregate.element.map(|it| signatures.of_node(it))));
+            signature((candidates_id, &layout, aggregate.element.map(|element| signatures.of_node(element))));
+
         let prefilter = conditions.prefilter();
         Query { code: code.clone(), index, conditions, layout, prefilter, values_id, candidates_id }
     }
@@ -153,8 +162,13 @@ impl Query {
 
     fn visit<'a>(&self, scope: &Scope<'a>, range: Range, mut visit: impl FnMut(RowRef<'a>) -> bool) {
         let aggregate = self.aggregate();
-        let visit = &mut |row| aggregate.time_of(row) > range.after_us && visit(row);
-        scope.source.visit_history(aggregate.entity.into(), aggregate.history.into(), range.until_us, visit);
+        let mut visit_in_range = |row| aggregate.time_of(row) > range.after_us && visit(row);
+        scope.source.visit_history(
+            aggregate.entity.into(),
+            aggregate.history.into(),
+            range.until_us,
+            &mut visit_in_range,
+        );
     }
 
     /// Returns whether `range` has more than `rows` rows.
@@ -169,13 +183,15 @@ impl Query {
 
     /// Returns the part of `window` that the conditions on time select, unless one of them can fail.
     fn narrow(&self, scope: &Scope<'_>, window: Range) -> Option<Range> {
-        let is_age = |it| matches!(it, Conjunct::Time(_, bound) if self.code.kind(bound) == Kind::Duration);
+        let is_age = |conjunct| matches!(conjunct, Conjunct::Time(_, bound) if self.code.kind(bound) == Kind::Duration);
         // `now - p.at` overflows for the rows in this range.
         let ancient = Range { until_us: scope.at_us.saturating_add(i64::MIN), ..window };
         let overflows = ancient.after_us < ancient.until_us
             && self.conditions.conjuncts().any(is_age)
             && self.has_more_than(scope, ancient, 0);
-        self.conditions.narrow(window, scope).ok().filter(|_| !overflows)
+
+        let narrowed = self.conditions.narrow(window, scope).ok()?;
+        if overflows { None } else { Some(narrowed) }
     }
 
     fn evaluate<'a>(
@@ -190,7 +206,10 @@ impl Query {
         let is_rounded = aggregate.is_rounded(scope.code);
         let mut is_unsatisfiable = false;
 
-        if let (Some(layout), Some(timeline), Some(_)) = (&self.layout, timeline, narrowed) {
+        if let Some(layout) = &self.layout
+            && let Some(timeline) = timeline
+            && narrowed.is_some()
+        {
             if !timeline.has_summary(&[self.values_id]) {
                 let mut probe = AggregateState::new(aggregate, scope)?;
                 let mut rows = 0;
@@ -247,6 +266,7 @@ impl Query {
         let is_cached = timeline.is_some_and(|timeline| timeline.has_summary(&[self.candidates_id]));
         let gap_max = if is_cached { GAP_ROWS } else { SHORT_ROWS };
         let mut resume_us = Some(range.until_us);
+
         while let Some(until_us) = resume_us.take() {
             let mut gap = 0;
             let mut candidate_us = until_us;
@@ -260,13 +280,16 @@ impl Query {
 
                 gap += 1;
                 // Resuming at the timestamp of a visited candidate would visit it again.
-                resume_us = timeline.filter(|_| gap > gap_max && time_us < candidate_us).map(|_| time_us);
-                resume_us.is_none()
+                let should_seek = timeline.is_some() && gap > gap_max && time_us < candidate_us;
+                resume_us = should_seek.then_some(time_us);
+                !should_seek
             });
 
             if let Some((rows, until_us)) = timeline.zip(resume_us) {
                 let create = || Candidates::new(self.clone());
-                match summarize(rows, self.candidates_id, range, create, |it, _| it.latest(until_us)) {
+                match summarize(rows, self.candidates_id, range, create, |candidates, _| {
+                    candidates.latest(until_us)
+                }) {
                     Some(latest_us) => resume_us = latest_us,
                     None => timeline = None,
                 }

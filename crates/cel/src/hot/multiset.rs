@@ -99,7 +99,11 @@ fn insert<T>(entries: &mut Entries<T>, index: usize, entry: (Box<[u8]>, T)) -> O
     }
 
     entries.insert(index, entry);
-    let upper = (entries.len() > FANOUT).then(|| entries.split_off(FANOUT / 2))?;
+    if entries.len() <= FANOUT {
+        return None;
+    }
+
+    let upper = entries.split_off(FANOUT / 2);
     entries.shrink_to_fit();
     Some(upper)
 }
@@ -177,7 +181,9 @@ impl Node {
     fn select(&mut self, mut rank: i64, mode: Mode) -> Option<&[u8]> {
         let mut contains_rank = |count: i64| {
             let is_found = rank < count;
-            rank -= if is_found { 0 } else { count };
+            if !is_found {
+                rank -= count;
+            }
             is_found
         };
 
@@ -186,7 +192,8 @@ impl Node {
                 entries.iter().find(|(_, copies)| contains_rank(mode.weight(*copies))).map(|entry| &*entry.0)
             }
             Children::Branch(children) => {
-                let index = children.iter_mut().position(|it| contains_rank(it.1.statistics(mode).count))?;
+                let index =
+                    children.iter_mut().position(|(_, child)| contains_rank(child.statistics(mode).count))?;
                 children[index].1.select(rank, mode)
             }
         }
@@ -202,7 +209,10 @@ impl Children {
                     total.count += mode.weight(*copies);
                     match mode.tracked {
                         Tracked::Nothing => {}
-                        Tracked::Extremes => total.include([last_number(key); 2].into()),
+                        Tracked::Extremes => {
+                            let number = last_number(key);
+                            total.include((number, number));
+                        }
                         Tracked::Moments => total.moments.add(last_number(key), mode.weight(*copies)),
                     }
                 }
@@ -211,8 +221,8 @@ impl Children {
                 let first = from.map_or(0, |from| child_index(children, from));
                 let last = to.map_or(children.len() - 1, |to| child_index(children, to));
                 for (index, (_, child)) in (first..).zip(&mut children[first..=last]) {
-                    let from = from.filter(|_| index == first);
-                    let to = to.filter(|_| index == last);
+                    let from = if index == first { from } else { None };
+                    let to = if index == last { to } else { None };
                     if from.is_some() || to.is_some() {
                         child.children.add_range(from, to, mode, total);
                         continue;
@@ -245,7 +255,7 @@ impl Multiset {
         let empty = Node::new(Children::Leaf(Vec::new()));
         if let Some(sibling) = self.root.change(key, sign, &mut self.bytes) {
             let halves = [std::mem::replace(&mut self.root, empty), sibling];
-            self.root.children = Children::Branch(halves.map(|it| it.into_child(&mut self.bytes)).into());
+            self.root.children = Children::Branch(halves.map(|half| half.into_child(&mut self.bytes)).into());
         } else if self.root.first_key().is_none() {
             self.root = empty;
         }
@@ -267,7 +277,10 @@ impl Multiset {
 
     /// Returns the key at a zero-based position in ascending order.
     pub(super) fn select(&mut self, rank: i64) -> Option<&[u8]> {
-        self.root.select(rank, self.mode).filter(|_| rank >= 0)
+        if rank < 0 {
+            return None;
+        }
+        self.root.select(rank, self.mode)
     }
 }
 

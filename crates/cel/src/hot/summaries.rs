@@ -55,8 +55,9 @@ impl Summary for Values {
         let key = &mut self.scratch;
         let layout = layout_of(query);
         let aggregate = query.aggregate();
-        let is_selectable =
-            with_row(&query.code, aggregate, row, |it| layout.encode(aggregate, &query.conditions, it, key));
+        let is_selectable = with_row(&query.code, aggregate, row, |scope| {
+            layout.encode(aggregate, &query.conditions, scope, key)
+        });
 
         match (is_selectable, layout.deduplication) {
             (Err(_), _) => self.irregular_rows += sign,
@@ -69,8 +70,11 @@ impl Summary for Values {
                 self.duplicates.change(&[&prefix, pivot].concat(), sign);
 
                 let after = representative(&mut self.duplicates, &prefix, operator);
-                for (pivot, sign) in after.zip(Some(1)).into_iter().chain(before.zip(Some(-1))) {
-                    self.keys.change(&[group, &pivot, payload].concat(), sign);
+                if let Some(pivot) = after {
+                    self.keys.change(&[group, &pivot, payload].concat(), 1);
+                }
+                if let Some(pivot) = before {
+                    self.keys.change(&[group, &pivot, payload].concat(), -1);
                 }
             }
         }
@@ -94,9 +98,9 @@ impl Values {
         let aggregate = query.aggregate();
         let payload = layout_of(query).payload;
         let kind = aggregate.element.map_or(Kind::Integer, |element| query.code.kind(element));
-        let mut total = Statistics::default();
 
-        for (from, to) in ranges.iter() {
+        let mut total = Statistics::default();
+        for (from, to) in ranges {
             self.keys.add_range(from, to, &mut total);
         }
 

@@ -34,15 +34,18 @@ impl Index {
                 }
             }
         }
+
         if parts.iter().map(|(_, case)| case.len()).sum::<usize>() <= UNINDEXED_COMPARISONS_MAX {
             let unindexed = conditions.to_vec();
             return Index { unindexed, ..Index::default() };
         }
+
         let words = words_for(parts.len());
         let mut counts: FxHashMap<NodeId, usize> = FxHashMap::default();
         for constant in parts.iter().flat_map(|(_, case)| case).filter_map(|part| part.constant.as_ref()) {
             *counts.entry(constant.value).or_default() += 1;
         }
+
         // Each indexed value costs one pass over the whole case bitset per event, so values that appear in
         // few comparisons are evaluated directly.
         let should_index = |constant: &Constant| {
@@ -71,13 +74,16 @@ impl Index {
 
             cases.push(Case { condition, residuals: (first, residuals.len() as u32) });
         }
+
         let features = by_value.into_iter().map(|(value, constants)| feature(code, value, constants, words));
         let mut features: Vec<_> = features.collect();
         features.sort_by_key(|feature| !feature.is_direct());
+
         let mut all_cases = vec![0; words];
         for case in 0..cases.len() {
             all_cases[case / 64] |= 1 << (case % 64);
         }
+
         Index { unindexed: Vec::new(), cases, all_cases, residuals, features }
     }
 }

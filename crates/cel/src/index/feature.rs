@@ -133,12 +133,12 @@ impl Feature {
         };
         let has_all_sets = count * cases.len() <= SET_WORDS_MAX;
         let changes_max = CHANGES_MAX.min(cases.len() / 2);
+
         let mut allowed: Vec<u64> = cases.iter().map(|cases| !cases).collect();
         let mut sets = Vec::new();
         let mut segments = Vec::new();
         let mut saved = 0;
         let mut next = 0;
-
         for segment in 0..count as u32 {
             while let Some(change) = changes.get(next).filter(|change| change.segment <= segment) {
                 let word = change.case as usize / 64;
@@ -220,7 +220,8 @@ impl Feature {
     #[inline(always)]
     pub(super) fn restrict(&self, segment: usize, cases: &mut [u64]) {
         if !self.segments.is_empty() {
-            return self.restrict_by_changes(segment, cases);
+            self.restrict_by_changes(segment, cases);
+            return;
         }
 
         let set = &self.sets.starting_at(segment * cases.len())[..cases.len()];

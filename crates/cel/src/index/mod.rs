@@ -99,7 +99,10 @@ impl IndexResults {
     /// Converts an outcome to an `Option`, recording any overflow.
     #[inline(always)]
     fn note_overflow<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
-        outcome.inspect_err(|no_value| self.has_overflow |= no_value.is_overflow()).ok()
+        if let Err(no_value) = &outcome {
+            self.has_overflow |= no_value.is_overflow();
+        }
+        outcome.ok()
     }
 
     /// Sorts and deduplicates `unknown`, and removes the conditions that another case made true.
@@ -174,7 +177,7 @@ impl Index {
             self.evaluate_candidates(scope, possible, true, results);
         } else {
             let mut certain = possible.to_vec();
-            for feature in missing.iter() {
+            for feature in &missing {
                 feature.exclude(&mut certain);
             }
 
@@ -235,9 +238,14 @@ impl Index {
             return false;
         }
 
-        let holds = self.evaluate_residuals(scope, case, results).filter(|holds| is_certain || !holds);
-        results.unknown.extend(holds.is_none().then_some(case.condition));
-        holds == Some(true)
+        match self.evaluate_residuals(scope, case, results) {
+            Some(false) => false,
+            Some(true) if is_certain => true,
+            _ => {
+                results.unknown.push(case.condition);
+                false
+            }
+        }
     }
 
     /// Returns whether all residuals of `case` are true, or `None` if the result is unknown.
@@ -266,7 +274,7 @@ mod tests {
             words in prop::collection::vec(prop_oneof![0..8_u64, any::<u64>(), Just(u64::MAX)], 0..20),
         ) {
             let mut indexes = Vec::new();
-            visit_set_bits(&words, |some| indexes.extend_from_slice(some));
+            visit_set_bits(&words, |batch| indexes.extend_from_slice(batch));
             let is_set = |index: &u32| words[*index as usize / 64] >> (index % 64) & 1 == 1;
             prop_assert_eq!(indexes, Vec::from_iter((0..64 * words.len() as u32).filter(is_set)));
         }

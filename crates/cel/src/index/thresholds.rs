@@ -35,10 +35,14 @@ impl Thresholds {
         let highest = sorted[sorted.len() - 1];
         let span = highest.abs_diff(lowest);
         let shift = u64::BITS - (span / (BUCKETS_PER_THRESHOLD * sorted.len() as u64)).leading_zeros();
+
         let mut end = 0;
         let bucket = |number: u64| {
             let below = end;
-            end += sorted[below..].iter().take_while(|it| it.abs_diff(lowest) >> shift == number).count();
+            end += sorted[below..]
+                .iter()
+                .take_while(|threshold| threshold.abs_diff(lowest) >> shift == number)
+                .count();
             Bucket { below: below as u32, within: (end - below) as u32, next: sorted[below] }
         };
 
@@ -76,7 +80,7 @@ mod tests {
         #[test]
         fn rank_matches_naive_count(all in prop::collection::btree_set(number(), 1..8), any in number()) {
             let thresholds = Thresholds::new(all.iter().copied().collect());
-            let near = all.iter().flat_map(|one| [one.saturating_sub(1), *one, one.saturating_add(1)]);
+            let near = all.iter().flat_map(|key| [key.saturating_sub(1), *key, key.saturating_add(1)]);
             for value in near.chain([any]) {
                 prop_assert_eq!(thresholds.rank(value), all.range(..=value).count());
             }

@@ -47,6 +47,7 @@ impl Case {
         let event = policy.event(&[]);
         let world = policy.world();
         let value = program.value(id, &event, NOW, &program.observe(&event, NOW, &world));
+
         let typed = || self.typed_result.as_ref()?.get("result");
         let expected = self.value.as_ref().or_else(typed);
         let is_same = match (&value, &self.eval_error) {
@@ -67,12 +68,12 @@ fn error_category(error: &str) -> String {
     let error = error.replace("```", "`…`");
     let mut parts = error.split('`').enumerate();
     let first = parts.next().map_or("", |(_, part)| part).to_owned();
-    parts.fold(first, |text, (at, part)| text + if at % 2 == 1 { "…" } else { part })
+    parts.fold(first, |text, (index, part)| text + if index % 2 == 1 { "…" } else { part })
 }
 
 /// Compares a result with the expected value. A CEL double may correspond to a DECIMAL or a FLOAT.
 fn is_same(value: &Value, expected: Option<&Json>) -> bool {
-    let (kind, expected) = match expected.and_then(Json::as_object).and_then(|one| one.iter().next()) {
+    let (kind, expected) = match expected.and_then(Json::as_object).and_then(|object| object.iter().next()) {
         Some((kind, expected)) => (kind.as_str(), expected),
         // The expected value defaults to true.
         None => ("boolValue", &Json::Bool(true)),
@@ -119,6 +120,7 @@ fn cel_conformance_suite() {
     let file = file().expect("the CEL conformance suite is not installed; run `cargo xtask tools`");
     let cases = std::fs::read(file).expect("the file is readable");
     let cases: Vec<Case> = serde_json::from_slice(&cases).expect("the suite is valid JSON");
+
     let mut same = 0;
     let mut different = String::new();
     let mut unsupported: BTreeMap<String, usize> = BTreeMap::new();

@@ -15,10 +15,10 @@ fn policy() -> Policy {
 /// Asserts that compilation fails at the `^` in `marked` with a message that contains `part`.
 fn check(marked: &str, part: &str) {
     let policy = policy();
-    let at = marked.find('^').expect("the input contains ^");
+    let offset = marked.find('^').expect("the input contains ^");
     let text = marked.replacen('^', "", 1);
     let error = policy.compiler().condition(&text).expect_err(&text);
-    assert_eq!(error.at, at, "{text}: {error}");
+    assert_eq!(error.at, offset, "{text}: {error}");
     assert!(error.message.contains(part), "{text}: {error}");
 }
 
@@ -105,9 +105,9 @@ fn exponential_definitions_are_rejected() {
     let mut compiler = policy.compiler();
     compiler.define("a0", "amount + 1").unwrap();
 
-    let error = (1..100).find_map(|n| {
-        let text = format!("a{0} * a{0}", n - 1);
-        compiler.define(&format!("a{n}"), &text).err()
+    let error = (1..100).find_map(|level| {
+        let text = format!("a{0} * a{0}", level - 1);
+        compiler.define(&format!("a{level}"), &text).err()
     });
     assert!(error.expect("doubling must eventually exceed the limit").message.contains("too large"));
 }

@@ -161,7 +161,8 @@ impl Fixture {
         let at_us = NOW + second * SECOND;
         let observe =
             |inputs: &Inputs<'_>| (program.observe(event, at_us, inputs).values, inputs.visited.get());
-        let [(found, visited), (uncached, _)] = [true, false].map(|cache| self.with_inputs(cache, observe));
+        let (found, visited) = self.with_inputs(true, observe);
+        let (uncached, _) = self.with_inputs(false, observe);
 
         for (query, node) in code.queries.iter().enumerate() {
             let Node::Aggregate(index) = *code.node(*node) else { unreachable!() };
@@ -253,19 +254,21 @@ const REDUCERS: &[&str] = &[
 fn hot_keys_match_a_plain_scan_under_random_changes() {
     for seed in 0..4 {
         let mut fixture = Fixture::new(1 + seed as usize % 3, seed);
-        let random = &mut SmallRng::seed_from_u64(seed);
+        let mut random = SmallRng::seed_from_u64(seed);
         let chains: Vec<_> = REDUCERS
             .iter()
             .chain(REDUCERS)
             .map(|reducer| {
-                let count = *[0, 1, 1, 1, 2].choose(random).unwrap();
-                let filters: String =
-                    FILTERS.choose_multiple(random, count).map(|it| format!(".filter(p, {it})")).collect();
-                format!("{}{filters}{reducer}", WINDOWS.choose(random).unwrap())
+                let count = *[0, 1, 1, 1, 2].choose(&mut random).unwrap();
+                let filters: String = FILTERS
+                    .choose_multiple(&mut random, count)
+                    .map(|filter| format!(".filter(p, {filter})"))
+                    .collect();
+                format!("{}{filters}{reducer}", WINDOWS.choose(&mut random).unwrap())
             })
             .collect();
 
-        let program = fixture.program(&chains, [10_000, 150][seed as usize % 2]);
+        let program = fixture.program(&chains, if seed % 2 == 0 { 10_000 } else { 150 });
         for row in -270..0 {
             fixture.insert_random(row / 2);
         }
@@ -281,7 +284,7 @@ fn hot_keys_match_a_plain_scan_under_random_changes() {
             }
 
             let sale = fixture.random_sale();
-            fixture.observe(&program, now - [0, 0, 0, 1, 5, -3, 60].choose(random).unwrap(), &sale);
+            fixture.observe(&program, now - [0, 0, 0, 1, 5, -3, 60].choose(&mut random).unwrap(), &sale);
             if random.random_ratio(1, 4) {
                 for (store, mark) in fixture.stores.iter_mut().zip(marks) {
                     store.rollback_to(mark);
@@ -359,7 +362,7 @@ fn statistics_of_long_windows_are_accurate() {
     ] {
         let (found, _) = fixture.observe(&fixture.program(&[chain], 100), 1000, &Sale::new());
         assert!(
-            matches!(found[0], Observed::Float(it) if (it / expected - 1.0).abs() < 1e-13),
+            matches!(found[0], Observed::Float(value) if (value / expected - 1.0).abs() < 1e-13),
             "{chain}: {found:?}"
         );
     }
@@ -430,7 +433,8 @@ fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
     let slide = |fixture: &Fixture, second: i64| {
         let span = (NOW + (second - 50) * SECOND, NOW + second * SECOND);
         let create = || Probe(changes.clone(), BYTES as usize);
-        let rows = fixture.with_inputs(true, |it| it.timeline.summarize(1, span, create, |_, rows| rows))?;
+        let rows =
+            fixture.with_inputs(true, |inputs| inputs.timeline.summarize(1, span, create, |_, rows| rows))?;
         assert_eq!(rows, 50);
         Some(changes.swap(0, Relaxed))
     };
@@ -438,7 +442,9 @@ fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
     let work = [900, 901, 901, 898, 100, 899, 100, 100, 100, 100].map(|second| slide(&fixture, second));
     assert_eq!(work, [Some(50), Some(2), Some(0), Some(6), None, Some(2), None, None, None, Some(50)]);
 
-    let bytes = |it: &Fixture| it.stores[0].memory()[usize::from(it.policy.table("sales"))].index_bytes;
+    let bytes = |fixture: &Fixture| {
+        fixture.stores[0].memory()[usize::from(fixture.policy.table("sales"))].index_bytes
+    };
     assert!(bytes(&fixture) > BYTES);
 
     for second in 1000..30_000 {

@@ -228,18 +228,12 @@ impl Event {
     /// Builds a `cel` context with the event's fields as variables and `earlier` as `user.events`.
     fn context(&self, env: &Arc<Env>, earlier: &[Event]) -> Context<'static, 'static> {
         let mut context = Context::with_env(env.clone());
-        for (name, number) in [("i", self.i), ("j", self.j)] {
-            context.add_variable(name, number).unwrap();
-        }
-
-        for (name, number) in [("x", self.x), ("y", self.y)] {
-            context.add_variable(name, number).unwrap();
-        }
-
-        for (name, text) in [("s", self.s), ("t", self.t)] {
-            context.add_variable(name, text).unwrap();
-        }
-
+        context.add_variable("i", self.i).unwrap();
+        context.add_variable("j", self.j).unwrap();
+        context.add_variable("x", self.x).unwrap();
+        context.add_variable("y", self.y).unwrap();
+        context.add_variable("s", self.s).unwrap();
+        context.add_variable("t", self.t).unwrap();
         context.add_variable("user", BTreeMap::from([("events", earlier)])).unwrap();
         context
     }

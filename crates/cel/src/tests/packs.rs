@@ -59,6 +59,7 @@ fn transit_rules_match_reference_model() {
             let mut distinct = hour.clone();
             distinct.sort_unstable();
             distinct.dedup();
+
             let expected = [
                 ("double_tap", entries.clone().any(|(time, ..)| (time - at).abs() < SECOND)),
                 ("many_stations", distinct.len() >= 5),
@@ -183,6 +184,7 @@ fn payment_rules_match_counter_model() {
         ];
         let expected: Vec<&str> =
             ASSESS.iter().zip(expected).filter(|(_, hits)| *hits).map(|((name, _), _)| *name).collect();
+
         let decimal = Value::Decimal(Decimal::from_integer(amount));
         let event = policy.event(&[
             ("user_id", Value::from(format!("u{user}"))),
@@ -201,6 +203,7 @@ fn payment_rules_match_counter_model() {
             let counter = counters.entry((user, unit, at.div_euclid(unit))).or_default();
             *counter = (counter.0 + 1, counter.1 + amount);
         }
+
         let row =
             policy.row("risk_assessments", &[("created_at", Value::Timestamp(at)), ("amount", decimal)]);
         worlds[user].add(0, 0, at, row);
@@ -227,6 +230,14 @@ const CARDS: &str = "CREATE TABLE payments (
       cents INTEGER NOT NULL, label VARCHAR(16 BYTES));
     PARTITION TABLE payments ON COLUMN customer_id;";
 
+struct Payment {
+    at: i64,
+    customer: i32,
+    terminal: i32,
+    cents: i32,
+    is_fraud: bool,
+}
+
 #[test]
 fn card_rules_match_reference_model() {
     let histories = [("payments", "payments", "at")];
@@ -243,7 +254,7 @@ fn card_rules_match_reference_model() {
     let rules = Rules::new(&policy, &lets, &rules);
 
     let mut random = SmallRng::seed_from_u64(3);
-    let mut payments: Vec<(i64, i32, i32, i32, bool)> = Vec::new();
+    let mut payments: Vec<Payment> = Vec::new();
     let mut at = NOW;
     let mut seen = [0; 3];
     for _ in 0..1500 {
@@ -252,36 +263,42 @@ fn card_rules_match_reference_model() {
         let customer = random.random_range(0..6);
         let terminal = random.random_range(0..6);
         let cents = *[100, 900, 1000, 4000, 22_000, 22_001].choose(&mut random).unwrap();
-        let label = |payment: &(i64, i32, i32, i32, bool)| {
+        let label = |payment: &Payment| {
             // Labels arrive one week after the payment.
-            (payment.0 <= at - 7 * DAY).then_some(if payment.4 { "fraud" } else { "genuine" })
+            (payment.at <= at - 7 * DAY).then_some(if payment.is_fraud { "fraud" } else { "genuine" })
         };
-        let mut world = policy.world();
 
+        let mut world = policy.world();
         for payment in payments.iter().rev().take(400).rev() {
             let row = || {
                 policy.row(
                     "payments",
                     &[
-                        ("at", Value::Timestamp(payment.0)),
-                        ("cents", Value::Integer(payment.3)),
+                        ("at", Value::Timestamp(payment.at)),
+                        ("cents", Value::Integer(payment.cents)),
                         ("label", Value::from(label(payment))),
                     ],
                 )
             };
 
-            for entity in [(0, payment.1 == customer), (1, payment.2 == terminal)] {
-                if entity.1 {
-                    world.add(entity.0, 0, payment.0, row());
-                }
+            if payment.customer == customer {
+                world.add(0, 0, payment.at, row());
+            }
+            if payment.terminal == terminal {
+                world.add(1, 0, payment.at, row());
             }
         }
 
-        let own = payments.iter().filter(|p| p.1 == customer && at - 30 * DAY < p.0);
-        let (count, sum) = own.fold((0, 0), |(count, sum), p| (count + 1, sum + p.3));
-        let labels = payments.iter().filter(|p| p.2 == terminal && at - 14 * DAY < p.0).filter_map(label);
+        let past =
+            payments.iter().filter(|payment| payment.customer == customer && at - 30 * DAY < payment.at);
+        let (count, sum) = past.fold((0, 0), |(count, sum), payment| (count + 1, sum + payment.cents));
+        let labels = payments
+            .iter()
+            .filter(|payment| payment.terminal == terminal && at - 14 * DAY < payment.at)
+            .filter_map(label);
         let (known, frauds) =
             labels.fold((0, 0), |(known, frauds), label| (known + 1, frauds + i32::from(label == "fraud")));
+
         let expected =
             [cents > 22_000, count >= 5 && cents * count > 3 * sum, known >= 2 && 2 * frauds >= known];
         let names = ["large", "unlike_before", "bad_terminal"];
@@ -294,8 +311,9 @@ fn card_rules_match_reference_model() {
             *seen += i32::from(hits.contains(name));
         }
 
-        payments.push((at, customer, terminal, cents, random.random_ratio(2, 5)));
+        payments.push(Payment { at, customer, terminal, cents, is_fraud: random.random_ratio(2, 5) });
     }
+
     assert!(seen.iter().all(|count| *count > 50), "{seen:?}");
 }
 
@@ -316,6 +334,7 @@ fn bonuses_are_granted_once() {
          \"GRANT\")";
     let card = "given(card_token) && card.claims.within(\"30d\").map(c, c.player_id).distinct().size() >= 3";
     let rules = Rules::new(&policy, &[], &[("had_it", had), ("same_device", device), ("card_of_many", card)]);
+
     let granted = |world: &mut World, entity: usize, player: i64, age: i64, bonus: &str| {
         let row = policy.row(
             "claims",

@@ -114,51 +114,53 @@ type Model<T> = (&'static str, fn(Vec<Payment>, i64) -> T);
 
 const WINDOWS: [Model<Vec<Payment>>; 12] = [
     (".within(\"1h\").older_than(\"1s\")", |list, now| {
-        filtered(list, |p| (SECOND..HOUR).contains(&(now - p.at)))
+        filtered(list, |row| (SECOND..HOUR).contains(&(now - row.at)))
     }),
     (".older_than(\"1m\").recent(3)", |list, now| {
-        filtered(list, |p| p.at <= now - 60 * SECOND).into_iter().take(3).collect()
+        filtered(list, |row| row.at <= now - 60 * SECOND).into_iter().take(3).collect()
     }),
     (".older_than(\"12m\").this(\"hour\")", |list, now| {
-        filtered(list, |p| now.div_euclid(HOUR) * HOUR <= p.at && p.at <= now - 720 * SECOND)
+        filtered(list, |row| now.div_euclid(HOUR) * HOUR <= row.at && row.at <= now - 720 * SECOND)
     }),
-    ("", |list, now| filtered(list, |p| p.at <= now)),
-    (".within(\"1h\")", |list, now| filtered(list, |p| now - HOUR < p.at && p.at <= now)),
-    (".within(\"1s\")", |list, now| filtered(list, |p| now - SECOND < p.at && p.at <= now)),
-    (".around(\"1s\")", |list, now| filtered(list, |p| (now - p.at).abs() < SECOND)),
-    (".around(\"1h\")", |list, now| filtered(list, |p| (now - p.at).abs() < HOUR)),
-    (".this(\"hour\")", |list, now| filtered(list, |p| now.div_euclid(HOUR) * HOUR <= p.at && p.at <= now)),
-    (".recent(3)", |list, now| filtered(list, |p| p.at <= now).into_iter().take(3).collect()),
+    ("", |list, now| filtered(list, |row| row.at <= now)),
+    (".within(\"1h\")", |list, now| filtered(list, |row| now - HOUR < row.at && row.at <= now)),
+    (".within(\"1s\")", |list, now| filtered(list, |row| now - SECOND < row.at && row.at <= now)),
+    (".around(\"1s\")", |list, now| filtered(list, |row| (now - row.at).abs() < SECOND)),
+    (".around(\"1h\")", |list, now| filtered(list, |row| (now - row.at).abs() < HOUR)),
+    (".this(\"hour\")", |list, now| {
+        filtered(list, |row| now.div_euclid(HOUR) * HOUR <= row.at && row.at <= now)
+    }),
+    (".recent(3)", |list, now| filtered(list, |row| row.at <= now).into_iter().take(3).collect()),
     (".session(\"10s\")", |list, now| {
         let mut last = now;
-        let follows = |p: &Payment| {
-            let is_near = last - p.at < 10 * SECOND;
-            last = p.at;
+        let follows = |row: &Payment| {
+            let is_near = last - row.at < 10 * SECOND;
+            last = row.at;
             is_near
         };
-        filtered(list, |p| p.at <= now).into_iter().take_while(follows).collect()
+        filtered(list, |row| row.at <= now).into_iter().take_while(follows).collect()
     }),
     (".since(now - duration(\"1m\"))", |list, now| {
-        filtered(list, |p| now - 60 * SECOND < p.at && p.at <= now)
+        filtered(list, |row| now - 60 * SECOND < row.at && row.at <= now)
     }),
 ];
 
 const FILTERS: [Model<Vec<Payment>>; 8] = [
     ("", |list, _| list),
-    (".filter(p, p.cents > 2)", |list, _| filtered(list, |p| p.cents > Some(2))),
-    (".filter(p, !(p.cents > 2))", |list, _| filtered(list, |p| p.cents.is_some_and(|cents| cents <= 2))),
+    (".filter(p, p.cents > 2)", |list, _| filtered(list, |row| row.cents > Some(2))),
+    (".filter(p, !(p.cents > 2))", |list, _| filtered(list, |row| row.cents.is_some_and(|cents| cents <= 2))),
     (".filter(p, p.country == \"AT\" || p.cents != 1)", |list, _| {
-        filtered(list, |p| p.country == Some("AT") || p.cents.is_some_and(|cents| cents != 1))
+        filtered(list, |row| row.country == Some("AT") || row.cents.is_some_and(|cents| cents != 1))
     }),
     (".filter(p, !given(p.country)).filter(p, given(p.cents))", |list, _| {
-        filtered(list, |p| p.country.is_none_or(str::is_empty) && p.cents.is_some())
+        filtered(list, |row| row.country.is_none_or(str::is_empty) && row.cents.is_some())
     }),
     (".filter(p, p.cents % 2 == 1)", |list, _| {
-        filtered(list, |p| p.cents.is_some_and(|cents| cents % 2 == 1))
+        filtered(list, |row| row.cents.is_some_and(|cents| cents % 2 == 1))
     }),
-    (".filter(p, p.cents >= cents)", |list, _| filtered(list, |p| p.cents >= Some(3))),
+    (".filter(p, p.cents >= cents)", |list, _| filtered(list, |row| row.cents >= Some(3))),
     (".filter(p, p.country.startsWith(\"A\"))", |list, _| {
-        filtered(list, |p| p.country.is_some_and(|country| country.starts_with('A')))
+        filtered(list, |row| row.country.is_some_and(|country| country.starts_with('A')))
     }),
 ];
 
@@ -177,14 +179,14 @@ const REDUCERS: [Model<Option<i64>>; 16] = [
     (".map(p, p.cents).distinct().size()", |list, _| Some(distinct(cents(&list)).len() as i64)),
     (".map(p, p.cents).distinct().sum()", |list, _| Some(distinct(cents(&list)).iter().sum())),
     (".map(p, p.country).distinct().size()", |list, _| {
-        Some(distinct(list.iter().filter_map(|p| p.country).collect()).len() as i64)
+        Some(distinct(list.iter().filter_map(|row| row.country).collect()).len() as i64)
     }),
-    (".exists(p, p.cents == 5) ? 1 : 0", |list, _| Some(list.iter().any(|p| p.cents == Some(5)).into())),
+    (".exists(p, p.cents == 5) ? 1 : 0", |list, _| Some(list.iter().any(|row| row.cents == Some(5)).into())),
     (".all(p, p.cents < 5) ? 1 : 0", |list, _| {
-        Some(list.iter().all(|p| p.cents.is_some_and(|cents| cents < 5)).into())
+        Some(list.iter().all(|row| row.cents.is_some_and(|cents| cents < 5)).into())
     }),
     (".exists_one(p, p.cents == 5) ? 1 : 0", |list, _| {
-        Some((list.iter().filter(|p| p.cents == Some(5)).count() == 1).into())
+        Some((list.iter().filter(|row| row.cents == Some(5)).count() == 1).into())
     }),
 ];
 
@@ -306,7 +308,9 @@ fn precondition_has_no_false_negatives() {
 
         let texts = [count(), format!("{} && ({} || !({}))", count(), count(), count())];
         let mut compiler = policy.compiler();
-        texts.iter().for_each(|text| _ = compiler.condition(text).unwrap());
+        for text in &texts {
+            compiler.condition(text).unwrap();
+        }
 
         let program = compiler.finish();
         let mut world = policy.world();
@@ -314,9 +318,9 @@ fn precondition_has_no_false_negatives() {
             let hits = program.evaluate(&event, NOW, &program.observe(&event, NOW, &world)).hits().count();
             let may_match = program.may_match(NOW, &world);
             assert!(may_match || hits == 0, "{texts:?} of {world:?}");
+            skipped += usize::from(!may_match);
+            hit += hits;
 
-            skipped = skipped + usize::from(!may_match);
-            hit = hit + hits;
             let edge = [-HOUR, -SECOND, 0, SECOND, HOUR].choose(&mut random).unwrap();
             let at = NOW + edge + random.random_range(-1..=1);
             let cents = random.random_range(0..6);

@@ -168,9 +168,9 @@ fn windows() {
         let mut compiler = policy.compiler();
         let id = compiler.value(&format!("account.payments{window}.size()")).unwrap();
         let program = compiler.finish();
+
         let mut world = world(&policy, &payments);
         let opened = [("opened_at", Value::Timestamp(NOW - 1800 * SECOND))];
-
         world.entities[0].row = Some(policy.row("accounts", &opened));
         let seen = program.observe(&policy.event(&[]), NOW, &world);
         assert_eq!(program.value(id, &[], NOW, &seen), Ok(Value::BigInt(expected)), "{window}");
@@ -251,9 +251,11 @@ fn explanation_lists_parts_and_inputs() {
         compiler.template("{{{past.size()}}} payments, {country}, {past.map(p, p.country == '}').size()}");
     let reason = reason.unwrap();
     let program = compiler.finish();
+
     let event = policy.event(&[("cents", Value::Integer(100))]);
     let world = world(&policy, &[(1, Some(10), None), (2, Some(20), None)]);
     let seen = program.observe(&event, NOW, &world);
+
     let parts = program.explain(id, &event, NOW, &seen);
     let parts: Vec<String> = parts
         .into_iter()

@@ -36,7 +36,7 @@ fn statistics_match_pandas_for_every_numeric_type() {
 
 #[test]
 fn statistics_handle_small_windows_and_extreme_values() {
-    [
+    let conditions = [
         "!given(H.recent(1).stddev(p, p.cents)) && H.recent(1).percentile(p, p.cents, 95) == 17",
         "!given(H.older_than('1h').median(p, p.cents))",
         "H.stddev(p, p.cents + 9000000000000000000) == H.stddev(p, p.cents)",
@@ -45,7 +45,10 @@ fn statistics_handle_small_windows_and_extreme_values() {
         "H.median(p, now - p.at) == duration('5.5s') && H.recent(3).stddev(p, now - p.at) == duration('1s')",
         "H.older_than('5s').session('2s').size() == 6",
         "H.min(p, coalesce(p.cents, cents, -7)) == -7 && coalesce(H.older_than('1h').avg(p, p.cents), 3) == 3",
-    ].into_iter().for_each(assert_true);
+    ];
+    for condition in conditions {
+        assert_true(condition);
+    }
 }
 
 #[test]

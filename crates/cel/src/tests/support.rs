@@ -49,7 +49,11 @@ impl RuleInputs for World {
     ) {
         let rows = &self.entities[entity].histories[history];
         let end = rows.partition_point(|(time, _)| *time <= until_us);
-        rows[..end].iter().rev().map(|(_, row)| row.as_ref()).take_while(|row| visit(*row)).for_each(drop);
+        for (_, row) in rows[..end].iter().rev() {
+            if !visit(row.as_ref()) {
+                break;
+            }
+        }
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {
@@ -91,7 +95,7 @@ impl Policy {
             catalog,
             variables,
             entities: Vec::new(),
-            lists: lists.iter().map(|l| l.to_string()).collect(),
+            lists: lists.iter().map(|list| list.to_string()).collect(),
             files: vec![
                 ("hops.csv".to_string(), "from,to,time\n1,2,90s\n3,2,1m\nAT,DE,1h".to_string()),
                 (
@@ -154,12 +158,12 @@ impl Policy {
     pub(super) fn row(&self, table: &str, columns: &[(&str, Value)]) -> RowBuf {
         let table = self.catalog.table(self.table(table));
         let values = table.columns.iter().map(|column| {
-            let given = columns.iter().find(|(name, _)| column.name.eq_ignore_ascii_case(name));
+            let supplied = columns.iter().find(|(name, _)| column.name.eq_ignore_ascii_case(name));
             let default_or_zero = || match &column.default {
                 Value::Null if !column.nullable => zero_value(column.column_type),
                 default => default.clone(),
             };
-            given.map_or_else(default_or_zero, |(_, value)| value.clone())
+            supplied.map_or_else(default_or_zero, |(_, value)| value.clone())
         });
 
         let mut row = RowBuf::default();
@@ -171,7 +175,7 @@ impl Policy {
     pub(super) fn event(&self, values: &[(&str, Value)]) -> Vec<Value> {
         let mut event = vec![Value::Null; self.variables.len()];
         for (name, value) in values {
-            event[self.variables.iter().position(|v| v.name == *name).unwrap()] = value.clone();
+            event[self.variables.iter().position(|variable| variable.name == *name).unwrap()] = value.clone();
         }
         event
     }
