@@ -57,15 +57,15 @@ pub fn retired_stub(procedure: &Procedure) -> Procedure {
         Code::Single(_) => Code::Single(Box::new(move |_, _, _| reject())),
         Code::Multi(_) => Code::Multi(Box::new(move |_, _, _| reject())),
     };
-    let stub = Procedure::new(&procedure.name, procedure.parameters.clone(), procedure.kind, code);
 
+    let stub = Procedure::new(&procedure.name, procedure.parameters.clone(), procedure.kind, code);
     Procedure { prepared_parameters: procedure.prepared_parameters.clone(), ..stub }.bounded()
 }
 
 fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedure {
     let def = catalog.table(table);
     let columns: Vec<usize> = (0..def.visible().len()).collect();
-    let key = def.primary_key.as_ref().map(|k| k.columns.clone()).unwrap_or_default();
+    let key = def.primary_key.as_ref().map(|key| key.columns.clone()).unwrap_or_default();
     let (suffix, parameters) = match action {
         Action::Insert => ("insert", columns),
         Action::Upsert => ("upsert", columns),
@@ -77,9 +77,10 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
     // An update is routed by the key at the end of its parameters, not by the new values.
     let key_start = if action == Action::Update { parameters.len() - key.len() } else { 0 };
     let partition = def.partition_column.map(|column| {
-        let from_key = parameters[key_start..].iter().position(|&c| c == column);
+        let from_key = parameters[key_start..].iter().position(|&candidate| candidate == column);
         key_start + from_key.expect("a primary key contains the partitioning column")
     });
+
     let task = DefaultProcedure { catalog: catalog.clone(), table, action };
     let replicated_write = partition.is_none() && !def.is_stream() && action != Action::Select;
     let code = if replicated_write {
@@ -95,8 +96,11 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
         None => Kind::Anywhere,
     };
 
-    let parameters = parameters.iter().enumerate();
-    let parameters = parameters.map(|(position, &column)| parameter(def, column, position, action)).collect();
+    let parameters = parameters
+        .iter()
+        .enumerate()
+        .map(|(position, &column)| parameter(def, column, position, action))
+        .collect();
     let procedure = Procedure::new(&format!("{}.{suffix}", def.name), parameters, kind, code);
     if action != Action::Select {
         return procedure.returning([("modified_tuples", tollgate_schema::types::Type::BigInt)]);
@@ -176,7 +180,7 @@ impl DefaultProcedure {
     /// Returns the column index of each parameter.
     fn parameter_columns(&self) -> Vec<usize> {
         let def = self.catalog.table(self.table);
-        let key = || def.primary_key.as_ref().map(|k| k.columns.clone()).unwrap_or_default();
+        let key = || def.primary_key.as_ref().map(|key| key.columns.clone()).unwrap_or_default();
         match self.action {
             Action::Insert | Action::Upsert => (0..def.visible().len()).collect(),
             Action::Update => (0..def.visible().len()).chain(key()).collect(),
@@ -246,7 +250,8 @@ impl DefaultProcedure {
 
     fn select(&self, store: &Store, key: &[Value], results: &mut Results<'_>) -> Result<(), Abort> {
         let def = self.catalog.table(self.table);
-        let header = TableHeader::new(def.visible().iter().map(|c| (c.name.as_str(), c.column_type)));
+        let header =
+            TableHeader::new(def.visible().iter().map(|column| (column.name.as_str(), column.column_type)));
         let found = dynamic::find(store, self.table, key)?;
         results.table(&header, |table| {
             if let Some(values) = found {
@@ -299,14 +304,13 @@ mod tests {
                     None => writer.put_omitted(),
                 };
             }
-
             writer.finish();
+
             let procedure = self
                 .procedures
                 .iter()
-                .find(|it| it.name == format!("VISIT.{action}"))
+                .find(|procedure| procedure.name == format!("VISIT.{action}"))
                 .expect("the procedure exists");
-
             let Code::Single(code) = &procedure.code else { panic!("expected a single-partition procedure") };
             let mut tx = Tx::new(&mut self.store, &[], now_us, 0);
             code(&mut tx, &bytes, &mut Results::new(&mut Vec::new())).map_err(|abort| abort.to_string())
@@ -318,8 +322,8 @@ mod tests {
         }
     }
 
-    fn number(n: i32) -> Option<Value> {
-        Some(Value::Integer(n))
+    fn number(value: i32) -> Option<Value> {
+        Some(Value::Integer(value))
     }
 
     fn text(text: &str) -> Option<Value> {

@@ -19,30 +19,33 @@ type MemorySource = Box<dyn Fn() -> MemoryReservation + Send + Sync>;
 
 /// The number of the transaction to cancel, and the source of working memory.
 #[derive(Default)]
-pub struct Interrupt(AtomicU64, OnceLock<MemorySource>);
+pub struct Interrupt {
+    canceled: AtomicU64,
+    memory: OnceLock<MemorySource>,
+}
 
 /// The unwind payload of a canceled transaction. It bypasses the panic hook, because cancellation is not a
 /// bug.
 pub struct Interrupted;
 
 /// An interrupt that never fires, for transactions without a watchdog.
-pub static NEVER: Interrupt = Interrupt(AtomicU64::new(0), OnceLock::new());
+pub static NEVER: Interrupt = Interrupt { canceled: AtomicU64::new(0), memory: OnceLock::new() };
 
 impl Interrupt {
     /// Makes transactions reserve their working memory from `source`. Only the first call has an effect.
     pub fn limit_memory(&self, source: impl Fn() -> MemoryReservation + Send + Sync + 'static) {
-        self.1.get_or_init(|| Box::new(source));
+        self.memory.get_or_init(|| Box::new(source));
     }
 
     /// Cancels transaction `number` at its next check. Other transactions are unaffected.
     pub fn cancel(&self, number: u64) {
-        self.0.store(number, Ordering::Relaxed);
+        self.canceled.store(number, Ordering::Relaxed);
     }
 
     /// Unwinds with [`Interrupted`] if transaction `number` was canceled.
     #[inline]
     pub fn check(&self, number: u64) {
-        if self.0.load(Ordering::Relaxed) == number {
+        if self.canceled.load(Ordering::Relaxed) == number {
             interrupt();
         }
     }
@@ -64,7 +67,7 @@ impl Checkpoint<'_> {
 
     /// Returns an empty reservation, or `None` if memory is not limited.
     pub fn memory(self) -> Option<MemoryReservation> {
-        self.0.1.get().map(|source| source())
+        self.0.memory.get().map(|source| source())
     }
 }
 

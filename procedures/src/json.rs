@@ -74,7 +74,7 @@ pub fn plain_text(text: &str, declared: Type) -> Option<&str> {
 /// Fails if the value has an incompatible type, is out of range or is too long.
 pub fn value_of(text: &str, declared: Type) -> Result<Value, ValueError> {
     // VoltDB has no boolean type and uses TINYINT instead.
-    if let (Type::Boolean | Type::TinyInt, "true" | "false") = (declared, text) {
+    if matches!(declared, Type::Boolean | Type::TinyInt) && matches!(text, "true" | "false") {
         return Ok(Value::from(text == "true"));
     }
     if let Some(number) = exact_number(text, declared) {
@@ -90,15 +90,20 @@ pub fn value_of(text: &str, declared: Type) -> Result<Value, ValueError> {
         }
         (_, value) => value,
     };
+
     // String parameters of compiled procedures have no declared length, so only the global limit applies.
     let target = match declared {
         VARCHAR_DEFAULT => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
         declared => declared,
     };
-    if let (Value::Varchar(text), Type::Varchar { max, in_bytes }) = (&value, target) {
+    if let Value::Varchar(text) = &value
+        && let Type::Varchar { max, in_bytes } = target
+    {
         // Avoid `convert`, which would copy the string again.
-        return check_text_length(text, max, in_bytes).map(|()| value).map_err(ValueError::from);
+        check_text_length(text, max, in_bytes)?;
+        return Ok(value);
     }
+
     convert(&value, target).map_err(ValueError::from)
 }
 

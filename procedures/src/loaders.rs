@@ -68,8 +68,8 @@ impl<'a> Load<'a> {
         skip: usize,
     ) -> Result<Vec<Load<'a>>, Abort> {
         let mut reader = ParamReader::new(bytes).map_err(ParameterError::from)?;
-        let given = reader.total().saturating_sub(skip);
-        if given == 0 || !given.is_multiple_of(3) {
+        let count = reader.total().saturating_sub(skip);
+        if count == 0 || !count.is_multiple_of(3) {
             return Err(ParameterError::count(procedure, skip + 3, reader.total()).into());
         }
 
@@ -77,7 +77,7 @@ impl<'a> Load<'a> {
             reader.next_param().map_err(ParameterError::from)?;
         }
 
-        let loads = (0..given / 3).map(|_| Load::read(catalog, &mut reader)).collect::<Result<_, _>>()?;
+        let loads = (0..count / 3).map(|_| Load::read(catalog, &mut reader)).collect::<Result<_, _>>()?;
         reader.finish().map_err(ParameterError::from)?;
         Ok(loads)
     }
@@ -102,6 +102,7 @@ impl<'a> Load<'a> {
         let RawParam::Table(body) = rows else { return Err(type_error("rows", 2, &rows, "a table")) };
         let rows_error = |reason: String| Abort::from(ParameterError::value("rows", skip + 2, reason));
         let rows = TableReader::new(body).map_err(|error| rows_error(error.to_string()))?;
+
         let table = catalog.find(name).filter(|&table| !catalog.table(table).is_internal());
         let table = table.ok_or_else(|| Abort::Row(format!("unknown table {name}")))?;
         let def = catalog.table(table);
@@ -137,8 +138,9 @@ impl<'a> Load<'a> {
         };
 
         for row in self.rows.rows() {
-            let malformed = |e: &dyn std::fmt::Display| Abort::Row(format!("row {}: {e}", count + 1));
-            let values = row.and_then(|row| row.to_values()).map_err(|error| malformed(&error))?;
+            let values = row
+                .and_then(|row| row.to_values())
+                .map_err(|error| Abort::Row(format!("row {}: {error}", count + 1)))?;
             visit(values).map_err(|abort| Abort::Row(format!("row {}: {}", count + 1, text(abort))))?;
             count += 1;
         }
@@ -150,12 +152,9 @@ impl<'a> Load<'a> {
 fn put(store: &mut Store, table: TableId, upsert: bool, values: &[Value], now_us: i64) -> Result<(), Abort> {
     if upsert {
         let columns = store.catalog().table(table).visible();
-        let given = values.len();
-        let rest = columns[given..].iter().map(|column| default_value(column, now_us));
-        let values = values.iter().cloned().chain(rest);
-        let omitted = given..columns.len();
-        let values: Vec<Value> = values.collect();
-        let omitted: Vec<usize> = omitted.collect();
+        let omitted: Vec<usize> = (values.len()..columns.len()).collect();
+        let defaults = columns[values.len()..].iter().map(|column| default_value(column, now_us));
+        let values: Vec<Value> = values.iter().cloned().chain(defaults).collect();
         dynamic::upsert(store, table, &values, &omitted, now_us)?;
     } else {
         dynamic::insert(store, table, values, now_us)?;

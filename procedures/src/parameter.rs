@@ -153,7 +153,9 @@ fn convert_parameter(raw: &RawParam<'_>, to: Type) -> Result<Value, ValueError> 
         return Ok(Value::Null);
     }
 
-    if let (RawParam::Varchar(text), Type::Varchar { max, in_bytes }) = (raw, to) {
+    if let RawParam::Varchar(text) = raw
+        && let Type::Varchar { max, in_bytes } = to
+    {
         // Avoid `convert`, which would copy the string again.
         check_text_length(text, max, in_bytes)?;
         return Ok(Value::from(*text));
@@ -198,24 +200,24 @@ fn non_null_value(raw: &RawParam<'_>, to: Type) -> Result<Value, ValueError> {
 }
 
 macro_rules! integer_parameter {
-    ($rust:ty, $type:expr, $variant:ident, $null:expr) => {
+    ($rust:ty, $type:expr, $null:expr) => {
         impl FromParameter for $rust {
             const TYPE: Type = $type;
             #[inline]
             fn from_integer(number: i64) -> Option<Self> {
-                <$rust>::try_from(number).ok().filter(|v| *v != $null)
+                <$rust>::try_from(number).ok().filter(|number| *number != $null)
             }
             #[inline]
             fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
                 let wide = match *raw {
-                    RawParam::TinyInt(v) => i64::from(v),
-                    RawParam::SmallInt(v) => i64::from(v),
-                    RawParam::Integer(v) => i64::from(v),
-                    RawParam::BigInt(v) => v,
-                    _ => return convert_integer(raw, $type).and_then(|v| narrow::<$rust>(v, $type)),
+                    RawParam::TinyInt(number) => i64::from(number),
+                    RawParam::SmallInt(number) => i64::from(number),
+                    RawParam::Integer(number) => i64::from(number),
+                    RawParam::BigInt(number) => number,
+                    _ => return narrow::<$rust>(convert_integer(raw, $type)?, $type),
                 };
                 match <$rust>::try_from(wide) {
-                    Ok(v) if v != $null => Ok(v),
+                    Ok(number) if number != $null => Ok(number),
                     _ => narrow::<$rust>(wide, $type),
                 }
             }
@@ -225,10 +227,10 @@ macro_rules! integer_parameter {
 
 fn convert_integer(raw: &RawParam<'_>, to: Type) -> Result<i64, ValueError> {
     match non_null_value(raw, to)? {
-        Value::TinyInt(v) => Ok(i64::from(v)),
-        Value::SmallInt(v) => Ok(i64::from(v)),
-        Value::Integer(v) => Ok(i64::from(v)),
-        Value::BigInt(v) | Value::Timestamp(v) => Ok(v),
+        Value::TinyInt(number) => Ok(i64::from(number)),
+        Value::SmallInt(number) => Ok(i64::from(number)),
+        Value::Integer(number) => Ok(i64::from(number)),
+        Value::BigInt(number) | Value::Timestamp(number) => Ok(number),
         other => Err(ValueError::Invalid(format!("{other:?} is not {to}"))),
     }
 }
@@ -244,15 +246,15 @@ fn narrow<T: TryFrom<i64>>(wide: i64, to: Type) -> Result<T, ValueError> {
     };
 
     match T::try_from(wide) {
-        Ok(v) if wide != smallest => Ok(v),
+        Ok(number) if wide != smallest => Ok(number),
         _ => Err(ValueError::Invalid(format!("{wide} is out of range for {to}"))),
     }
 }
 
-integer_parameter!(i8, Type::TinyInt, TinyInt, i8::MIN);
-integer_parameter!(i16, Type::SmallInt, SmallInt, i16::MIN);
-integer_parameter!(i32, Type::Integer, Integer, i32::MIN);
-integer_parameter!(i64, Type::BigInt, BigInt, i64::MIN);
+integer_parameter!(i8, Type::TinyInt, i8::MIN);
+integer_parameter!(i16, Type::SmallInt, i16::MIN);
+integer_parameter!(i32, Type::Integer, i32::MIN);
+integer_parameter!(i64, Type::BigInt, i64::MIN);
 
 /// Accepts the TINYINT values 1 and 0 or the strings `true` and `false`, since VoltDB has no boolean type.
 impl FromParameter for bool {
@@ -283,7 +285,7 @@ impl FromParameter for f64 {
     const TYPE: Type = Type::Float;
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         match non_null_value(raw, Type::Float)? {
-            Value::Float(v) => Ok(v),
+            Value::Float(number) => Ok(number),
             other => Err(ValueError::Invalid(format!("{other:?} is not FLOAT"))),
         }
     }
@@ -293,7 +295,7 @@ impl FromParameter for Decimal {
     const TYPE: Type = Type::Decimal;
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         match non_null_value(raw, Type::Decimal)? {
-            Value::Decimal(v) => Ok(v),
+            Value::Decimal(number) => Ok(number),
             other => Err(ValueError::Invalid(format!("{other:?} is not DECIMAL"))),
         }
     }
@@ -304,7 +306,7 @@ impl FromParameter for String {
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         // The parameter has no declared length, so only the global limit applies.
         match non_null_value(raw, Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true })? {
-            Value::Varchar(v) => Ok(v),
+            Value::Varchar(text) => Ok(text),
             other => Err(ValueError::Invalid(format!("{other:?} is not VARCHAR"))),
         }
     }
@@ -314,7 +316,7 @@ impl FromParameter for Vec<u8> {
     const TYPE: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
     fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         match non_null_value(raw, Self::TYPE)? {
-            Value::Varbinary(v) => Ok(v),
+            Value::Varbinary(bytes) => Ok(bytes),
             other => Err(ValueError::Invalid(format!("{other:?} is not VARBINARY"))),
         }
     }
@@ -335,7 +337,9 @@ impl<T: FromParameter> FromParameter for Option<T> {
 /// Fails if the key is NULL or cannot be converted.
 #[inline]
 pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u16, ValueError> {
-    if let Some(key) = raw.as_integer().filter(|_| key_type.is_integer()) {
+    if key_type.is_integer()
+        && let Some(key) = raw.as_integer()
+    {
         return Ok(ring.partition_of_int(key));
     }
 
@@ -344,15 +348,15 @@ pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u
             Err(ValueError::Invalid("must not be NULL because it is the partitioning key".to_string()))
         }
         // Clients may send an integer key as eight little-endian bytes.
-        (t, RawParam::Varbinary(bytes)) if t.is_integer() => match <[u8; 8]>::try_from(*bytes) {
+        (_, RawParam::Varbinary(bytes)) if key_type.is_integer() => match <[u8; 8]>::try_from(*bytes) {
             Ok(bytes) => Ok(ring.partition_of_int(i64::from_le_bytes(bytes))),
             Err(_) => Err(ValueError::Invalid(format!(
                 "a binary integer key must be 8 bytes long, got {}",
                 bytes.len()
             ))),
         },
-        (Type::Timestamp, _) => Timestamp::from_parameter(raw).map(|t| ring.partition_of_int(t.0)),
-        (t, _) if t.is_integer() => i64::from_parameter(raw).map(|key| ring.partition_of_int(key)),
+        (Type::Timestamp, _) => Timestamp::from_parameter(raw).map(|time| ring.partition_of_int(time.0)),
+        _ if key_type.is_integer() => i64::from_parameter(raw).map(|key| ring.partition_of_int(key)),
         (Type::Varchar { .. }, _) => {
             String::from_parameter(raw).map(|key| ring.partition_of_bytes(key.as_bytes()))
         }

@@ -140,7 +140,8 @@ impl Procedure {
 
     /// Declares [`Procedure::result_columns`], for a procedure whose return type does not determine them.
     pub fn returning<'n>(mut self, columns: impl IntoIterator<Item = (&'n str, Type)>) -> Procedure {
-        self.result_columns = columns.into_iter().map(|(name, it)| (name.to_string(), it)).collect();
+        self.result_columns =
+            columns.into_iter().map(|(name, column_type)| (name.to_string(), column_type)).collect();
         self
     }
 

@@ -122,12 +122,12 @@ impl<R: ToRow> ToResults for Option<R> {
 
     fn to_results(self, results: &mut Results<'_>) {
         if self.is_some() || !R::NULL_WHEN_MISSING {
-            return results.rows(self);
+            results.rows(self);
+        } else {
+            results.one_row(&TableHeader::new(R::COLUMNS.iter().copied()), |row| {
+                row.put_null();
+            });
         }
-
-        results.one_row(&TableHeader::new(R::COLUMNS.iter().copied()), |row| {
-            row.put_null();
-        });
     }
 }
 

@@ -74,11 +74,12 @@ pub fn broken_by_change(
     // A node plans all procedures and views when it loads the catalog, so they share one planning budget.
     let budget = &PlanBudget::default();
     let earlier = &PlanBudget::default();
+
     let procedure = after.procedures.iter().find_map(|declaration| {
         let mut same = before
             .procedures
             .iter()
-            .filter(|it| (&it.sql, &it.plpgsql) == (&declaration.sql, &declaration.plpgsql));
+            .filter(|existing| existing.sql == declaration.sql && existing.plpgsql == declaration.plpgsql);
         let error = compile(declaration, same.clone().next().is_none(), (after, new), budget)?.err()?;
         if same.any(|existing| matches!(compile(existing, false, (before, old), earlier), Some(Err(_)))) {
             return None;
@@ -89,15 +90,16 @@ pub fn broken_by_change(
             ..error
         })
     });
+
     let mut error = procedure.or_else(|| {
         let plan_error =
             |view, catalog, budget| describe_view(view, &PlanContext::new(catalog), budget).err();
         let was_valid =
             |view| !before.query_views.contains(view) || plan_error(view, before, earlier).is_none();
-        let error = after
-            .query_views
-            .iter()
-            .find_map(|view| plan_error(view, after, budget).filter(|_| was_valid(view)))?;
+        let error = after.query_views.iter().find_map(|view| {
+            let error = plan_error(view, after, budget)?;
+            was_valid(view).then_some(error)
+        })?;
 
         Some(error.within("a view would be invalid"))
     })?;
@@ -126,8 +128,8 @@ fn compile_sql(
     let invalid = |message: String| SqlError::new(ErrorKind::Syntax, message);
     let script = Script::parse(text, budget)?
         .ok_or_else(|| invalid("a procedure cannot change the schema".to_string()))?;
-    let mut types = vec![SqlType::Unknown; script.parameters()];
 
+    let mut types = vec![SqlType::Unknown; script.parameters()];
     if let Some(clause) = &declaration.partition {
         let count = types.len();
         let key = types.get_mut(clause.parameter).ok_or_else(|| {
@@ -170,7 +172,9 @@ fn compile_sql(
 
     let parameters = declare_parameters(&plans.parameters);
     let mut tables: Vec<_> = plans.statements.iter().map(result_columns).collect();
-    let headers = tables.iter().map(|table| TableHeader::new(table.iter().map(|it| (it.0.as_str(), it.1))));
+    let headers = tables
+        .iter()
+        .map(|table| TableHeader::new(table.iter().map(|(name, column_type)| (name.as_str(), *column_type))));
     let body = Body {
         name: declaration.name.clone(),
         parameters: parameters
@@ -182,7 +186,8 @@ fn compile_sql(
     };
 
     let mut procedure = Procedure::new(&declaration.name, parameters, kind, body.into_code(kind));
-    procedure.result_types = tables.iter().map(|table| table.iter().map(|it| it.1).collect()).collect();
+    procedure.result_types =
+        tables.iter().map(|table| table.iter().map(|(_, column_type)| *column_type).collect()).collect();
     procedure.result_columns = tables.pop().unwrap_or_default();
     procedure.read_only = !writes;
     Ok(procedure)
@@ -207,7 +212,7 @@ fn declare_parameters(planned: &[tollgate_sql::Parameter]) -> Vec<Parameter> {
 /// Returns the columns of a statement's result table.
 fn result_columns(statement: &Statement) -> Vec<(String, Type)> {
     match statement.columns() {
-        Some(columns) => columns.iter().map(|it| (it.name.clone(), it.column_type())).collect(),
+        Some(columns) => columns.iter().map(|column| (column.name.clone(), column.column_type())).collect(),
         None => vec![("modified_tuples".to_string(), Type::BigInt)],
     }
 }
@@ -289,11 +294,11 @@ impl Body {
         bytes: &[u8],
         results: &mut Results<'_>,
     ) -> Result<(), Abort> {
-        let parameters = &mut SmallVec::new();
-        let watch = &mut call.watch();
-        self.read(bytes, parameters)?;
+        let mut parameters = SmallVec::new();
+        let mut watch = call.watch();
+        self.read(bytes, &mut parameters)?;
 
-        let environment = &mut call.environment(parameters, watch);
+        let mut environment = call.environment(&parameters, &mut watch);
         let mut size = ChangeSize::default();
         let mut bytes_left = RESULT_BYTES_MAX;
         for (header, statement) in &self.statements {
@@ -303,19 +308,23 @@ impl Body {
             let count = match statement {
                 Statement::Query(_) => 0,
                 Statement::Write(write) => {
-                    write.run_returning(stores, environment, &mut size, &mut returned)?
+                    write.run_returning(stores, &mut environment, &mut size, &mut returned)?
                 }
             };
             let Some(columns) = statement.columns() else {
-                results.one_row(header, |row| _ = row.put_i64(count as i64));
+                results.one_row(header, |row| {
+                    row.put_i64(count as i64);
+                });
                 continue;
             };
 
             results.table(header, |table| {
                 outcome = match statement {
-                    Statement::Query(query) => query.visit(Partitions::Stores(stores), environment, |row| {
-                        write_row(table, columns, || row.data(), bytes_left)
-                    }),
+                    Statement::Query(query) => {
+                        query.visit(Partitions::Stores(stores), &mut environment, |row| {
+                            write_row(table, columns, || row.data(), bytes_left)
+                        })
+                    }
                     Statement::Write(_) => returned
                         .iter()
                         .try_for_each(|row| write_row(table, columns, || row.iter(), bytes_left)),
@@ -359,12 +368,19 @@ fn write_row<'d, I: Iterator<Item = &'d Datum>>(
     bytes_max: usize,
 ) -> Result<(), SqlError> {
     // Columns may share one large value, so a single row can be far larger than the limit.
-    let fits = row().map(Datum::bytes).sum::<usize>() <= RESULT_BYTES_MAX;
-    if fits {
-        columns.iter().zip(row()).try_for_each(|(column, datum)| column.check(datum))?;
-        table.row(|cells| columns.iter().zip(row()).for_each(|(column, datum)| column.put(datum, cells)));
+    if row().map(Datum::bytes).sum::<usize>() > RESULT_BYTES_MAX {
+        return Err(result_too_large());
     }
-    if !fits || table.len() > bytes_max {
+    for (column, datum) in columns.iter().zip(row()) {
+        column.check(datum)?;
+    }
+
+    table.row(|cells| {
+        for (column, datum) in columns.iter().zip(row()) {
+            column.put(datum, cells);
+        }
+    });
+    if table.len() > bytes_max {
         return Err(result_too_large());
     }
 
@@ -386,7 +402,9 @@ pub(crate) fn take_integer(reader: &mut ParamReader<'_>, to: SqlType) -> Option<
         other => other == SqlType::BigInt,
     };
     let mut ahead = *reader;
-    ahead.take_integer().filter(fits).inspect(|_| *reader = ahead)
+    let number = ahead.take_integer().filter(fits)?;
+    *reader = ahead;
+    Some(number)
 }
 
 /// Converts a parameter to type `to`, or returns the reason why it is invalid. `Unknown` keeps the

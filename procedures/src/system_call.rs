@@ -133,10 +133,15 @@ impl Procedure {
     }
 }
 
+/// Decodes a message that fills all of `from`.
+fn read_whole<M: Message>(mut from: BytesMut) -> Option<M> {
+    let message = M::read(&mut from)?;
+    from.is_empty().then_some(message)
+}
+
 fn read_call<C: SystemCall>(parameters: &[u8]) -> Result<C, Abort> {
-    let mut from = BytesMut::from(parameters);
-    let call = C::read(&mut from).filter(|_| from.is_empty());
-    call.ok_or_else(|| Abort::Internal(format!("cannot decode the parameters of {}", C::NAME)))
+    read_whole(BytesMut::from(parameters))
+        .ok_or_else(|| Abort::Internal(format!("cannot decode the parameters of {}", C::NAME)))
 }
 
 /// The status text of a response that has no result.
@@ -162,7 +167,7 @@ pub fn decode_response<A: Message>(frame: Vec<u8>) -> Result<A, FailedResponse> 
     let start = response.tables.bytes.as_ptr() as usize - frame.as_ptr() as usize + length;
     let mut from = BytesMut::from(Bytes::from(frame));
     from.advance(start);
-    Ok(A::read(&mut from).filter(|_| from.is_empty()).expect(WELL_FORMED))
+    Ok(read_whole(from).expect(WELL_FORMED))
 }
 
 /// Consumes the first `N` bytes, or returns `None` if there are fewer.
@@ -280,7 +285,7 @@ impl Message for serde_json::Value {
 impl<M: Message> Message for Option<M> {
     fn write(&self, out: &mut Vec<u8>) {
         self.is_some().write(out);
-        for message in self.iter() {
+        if let Some(message) = self {
             message.write(out);
         }
     }
@@ -293,7 +298,7 @@ impl<M: Message> Message for Option<M> {
 impl<M: Message> Message for Vec<M> {
     fn write(&self, out: &mut Vec<u8>) {
         write_length(self.len(), out);
-        for message in self.iter() {
+        for message in self {
             message.write(out);
         }
     }
@@ -368,10 +373,13 @@ mod tests {
             let call = Echo { name: "n".to_string(), whole };
             let mut set = Vec::new();
             call.write(&mut set);
+
             let read = Echo::read(&mut BytesMut::from(&set[..]));
             prop_assert_eq!(read.as_ref(), Some(&call));
             prop_assert_eq!(call.key(), Some("n"));
-            let (mut tables, mut frame) = (Vec::new(), Vec::new());
+
+            let mut tables = Vec::new();
+            let mut frame = Vec::new();
             let mut results = Results::new(&mut tables);
             results.message(&call.whole);
             let count = results.tables();

@@ -24,18 +24,21 @@ pub(crate) fn process_exit(
         .filter(|&id| tx.stations().get(id).is_some())
         .ok_or_else(|| tap::unknown_station(station_id))?;
     let exit_us = tap::event_time_us(date_time_ms)?;
+
     let entry = tx
         .card_events()
         .history(card_id)
-        .find(|e| e.date_time() <= exit_us && e.activity_code() == ENTRY && e.accept() == ACCEPTED)
-        .map(|e| CardEvents {
+        .find(|event| {
+            event.date_time() <= exit_us && event.activity_code() == ENTRY && event.accept() == ACCEPTED
+        })
+        .map(|event| CardEvents {
             card_id,
-            date_time: e.date_time(),
-            station_id: e.station_id(),
+            date_time: event.date_time(),
+            station_id: event.station_id(),
             activity_code: ENTRY,
-            amount: e.amount(),
+            amount: event.amount(),
             accept: ACCEPTED,
-            ride: e.ride(),
+            ride: event.ride(),
         });
 
     tx.card_events().insert(CardEvents {

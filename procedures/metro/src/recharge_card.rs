@@ -15,8 +15,9 @@ pub(crate) fn recharge_card(
     station_id: i32,
 ) -> Result<i64, Abort> {
     let station = i16::try_from(station_id).ok().and_then(|id| tx.stations().get(id));
-    let station_name = station.map(|s| s.name().unwrap_or_default().to_string());
+    let station_name = station.map(|station| station.name().unwrap_or_default().to_string());
     let card = tx.cards().get(card_id).map(|card| (card.card_type(), card.balance()));
+
     let message = match (card, &station_name) {
         (None, _) => "Card not recharged: unknown card".to_string(),
         (_, None) => format!("Card not recharged: unknown station {station_id}"),

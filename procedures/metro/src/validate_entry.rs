@@ -61,6 +61,7 @@ pub(crate) fn validate_entry(
     let balance = card.balance();
     let expires_us = card.expires();
     let rides = card.accepted_entries();
+
     if card.enabled() == 0 {
         return reject(tx, &tap, Check::Enabled, TapResponse::CardDisabled);
     }
@@ -72,6 +73,7 @@ pub(crate) fn validate_entry(
     } else if expires_us.is_none_or(|expires_us| expires_us <= tap.at_us) {
         return reject(tx, &tap, Check::Validity, TapResponse::CardExpired);
     }
+
     if let Some(rule) = matching_fraud_rule(tx, &tap, amount)? {
         return report_fraud(tx, &tap, rule, amount);
     }
@@ -81,11 +83,13 @@ pub(crate) fn validate_entry(
     } else {
         (0, TapResponse::CardExpires(expires_us.expect("checked above")))
     };
+
     let ride = rides.checked_add(1).ok_or_else(|| Abort::user("too many rides"))?;
     tx.cards().update_at(row, |card| {
         card.set_balance(balance - charged);
         card.set_accepted_entries(ride);
     })?;
+
     record(tx, &tap, charged, ACCEPTED, ride)?;
     tx.decided(Outcome::Accept);
     Ok(response)
@@ -137,6 +141,7 @@ fn report_fraud(tx: &mut Tx<'_>, tap: &Entry, rule: usize, amount: i32) -> Resul
         activity_type: ENTRY,
         amt: amount,
     })?;
+
     tx.decided(Decision {
         outcome: Outcome::Block,
         score: SCORE_MAX,

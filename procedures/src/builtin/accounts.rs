@@ -51,7 +51,9 @@ fn change(tx: &mut Tx<'_>, call: AccountsChange) -> Result<bool, Abort> {
         tx.tollgate_accounts().delete(name)?;
     }
 
-    call.event.into_iter().try_for_each(|event| audit::append(tx, event))?;
+    if let Some(event) = call.event {
+        audit::append(tx, event)?;
+    }
     Ok(true)
 }
 

@@ -179,8 +179,13 @@ mod tests {
 
     #[test]
     fn tampered_row_is_detected_even_if_rehashed() {
-        let [kind, user_name, origin, subject] = ["login", "ann", "http ::1", "password"].map(String::from);
-        let event = AuditEvent { at_us: 1, kind, user_name, origin, subject };
+        let event = AuditEvent {
+            at_us: 1,
+            kind: "login".into(),
+            user_name: "ann".into(),
+            origin: "http ::1".into(),
+            subject: "password".into(),
+        };
         let first = AuditRow::after(None, event.clone());
         let second = AuditRow::after(Some(first.clone()), event);
         assert_eq!(second.verify(Some(&first)), Ok(()));
@@ -192,7 +197,10 @@ mod tests {
             |row| row.event.origin.clear(),
             |row| row.event.subject.clear(),
             |row| row.previous.push('0'),
-            |row| (row.event.kind, row.event.user_name) = ("logina".into(), "nn".into()),
+            |row| {
+                row.event.kind = "logina".into();
+                row.event.user_name = "nn".into();
+            },
         ];
 
         for change in changes {

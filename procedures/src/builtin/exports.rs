@@ -95,8 +95,8 @@ fn claim(tx: &mut Tx<'_>, call: ExportClaim) -> Result<FileClaim, Abort> {
         Some((to, time_us)) if to > from => FileClaim { from, to, time_us },
         _ => FileClaim::at(from),
     };
-    let after = before.clone().after(requested);
 
+    let after = before.clone().after(requested);
     if after != before {
         commit_position(tx, &export, &stream, after.from)?;
         let row = TollgateExports { name: &name, stream: &stream, next_offset: after.to, at: after.time_us };

@@ -169,7 +169,6 @@ fn commit(tx: &mut Tx<'_>, GroupCommit { group, committed }: GroupCommit) -> Res
         metadata: &committed.metadata,
         at: tx.now_us(),
     };
-
     tx.tollgate_offsets().upsert(row)?;
     Ok(())
 }
@@ -234,8 +233,8 @@ fn groups_after(tx: &Tx<'_>, after: &str) -> Vec<ScannedGroup> {
     key::push_text(Some(after.as_bytes()), &mut from);
     let from = Bound::Excluded(from.as_slice());
     let rows = tx.store().index_range(TollgateOffsets::ID, GROUP_INDEX, from, Bound::Unbounded);
-    let mut groups: Vec<ScannedGroup> = Vec::new();
 
+    let mut groups: Vec<ScannedGroup> = Vec::new();
     for (count, row) in rows.map(TollgateOffsetsRef::from).enumerate() {
         if groups.last().is_none_or(|known| known.group != row.group_id()) {
             if count >= OFFSETS_PER_SCAN {
@@ -349,28 +348,33 @@ fn list(tx: &mut Tx<'_>, _: GroupList) -> Result<Vec<StoredGroup>, Abort> {
         groups.entry(row.group_id().to_string()).or_default().0 = Some(Bytes::copy_from_slice(row.state()));
     }
 
-    let groups = groups.into_iter();
-    Ok(groups.map(|(group, (state, empty_since_us))| StoredGroup { group, state, empty_since_us }).collect())
+    Ok(groups
+        .into_iter()
+        .map(|(group, (state, empty_since_us))| StoredGroup { group, state, empty_since_us })
+        .collect())
 }
 
 fn all_offsets(tx: &mut Tx<'_>, GroupsOffsets { limit }: GroupsOffsets) -> Result<OffsetsPage, Abort> {
     let mut count = tx.store().count(TollgateOffsets::ID);
     let read = tx.read();
-    let is_offset = |row: &TollgateOffsetsRef<'_>| {
-        let is_offset = row.topic() != NO_TOPIC;
-        count -= u64::from(!is_offset);
-        is_offset
-    };
+    let mut offsets = Vec::new();
+    for row in read.tollgate_offsets().scan() {
+        if offsets.len() as u64 == limit {
+            break;
+        }
+        if row.topic() == NO_TOPIC {
+            count -= 1;
+            continue;
+        }
 
-    let rows = read.tollgate_offsets().scan().filter(is_offset).take(limit as usize);
-    let rows = rows.map(|row| GroupOffset {
-        group: row.group_id().to_string(),
-        topic: row.topic().to_string(),
-        part: row.part(),
-        offset: row.next_offset(),
-    });
+        offsets.push(GroupOffset {
+            group: row.group_id().to_string(),
+            topic: row.topic().to_string(),
+            part: row.part(),
+            offset: row.next_offset(),
+        });
+    }
 
-    let offsets = rows.collect();
     Ok(OffsetsPage { count, offsets })
 }
 
@@ -466,7 +470,7 @@ mod tests {
     #[test]
     fn topic_offsets_are_deleted_in_batches() {
         let mut partition = Partition::new();
-        let groups: Vec<String> = (0..OFFSETS_PER_SCAN).map(|n| format!("g{n}")).collect();
+        let groups: Vec<String> = (0..OFFSETS_PER_SCAN).map(|number| format!("g{number}")).collect();
         for group in &groups {
             partition.commit(0, group, "a");
             partition.commit(0, group, "b");

@@ -254,10 +254,11 @@ pub fn discard_topic_records(store: &mut Store, topic: i64, now_us: i64) -> Resu
     let mut rows = Vec::new();
     for row in store.scan(TollgateLogs::ID) {
         let log = TollgateLogsRef::from(stored(row));
-        let end = Value::BigInt(log.next_offset());
-        let bytes = Value::BigInt(log.bytes());
-        let row = [Value::BigInt(topic), Value::Integer(log.part()), end.clone(), end, bytes];
-        rows.extend((log.topic() == topic).then_some(row));
+        if log.topic() == topic {
+            let end = Value::BigInt(log.next_offset());
+            let bytes = Value::BigInt(log.bytes());
+            rows.push([Value::BigInt(topic), Value::Integer(log.part()), end.clone(), end, bytes]);
+        }
     }
 
     for row in rows {
@@ -351,10 +352,9 @@ fn trim(tx: &mut Tx<'_>, call: LogTrim) -> Result<LogBounds, Abort> {
         return Ok(LogBounds { first_offset: 0, next_offset: 0 });
     };
 
-    let mut first = log.first_offset();
     let next = log.next_offset();
+    let mut first = log.first_offset().max(before_offset.min(next));
     let mut bytes = log.bytes();
-    first = first.max(before_offset.min(next));
 
     let mut expired = Vec::new();
     for row in batches_from(tx, topic, part, i64::MIN).take(BATCHES_PER_CALL_MAX) {
@@ -480,18 +480,18 @@ mod tests {
         let mut rng = SmallRng::seed_from_u64(5);
         let mut store = Store::new(Arc::new(builtin::catalog()));
         let mut models: [Model; 4] = Default::default();
-        for n in 0..20_000_i64 {
+        for step in 0..20_000_i64 {
             let index = rng.random_range(0..4);
             let topic = index as i64 / 2;
             let part = index as i32 % 2;
             let model = &mut models[index];
-            let mut tx = Tx::new(&mut store, &FIRST_TABLES, n, 0);
+            let mut tx = Tx::new(&mut store, &FIRST_TABLES, step, 0);
 
             match rng.random_range(0..10) {
                 0..5 => {
                     let count = rng.random_range(1..9);
-                    let time_us = n * 1000 - rng.random_range(0..5000);
-                    let batch = vec![n as u8; rng.random_range(1..50)];
+                    let time_us = step * 1000 - rng.random_range(0..5000);
+                    let batch = vec![step as u8; rng.random_range(1..50)];
                     let mark = tx.store().mark();
                     let base = append(&mut tx, (topic, part), count, time_us, &batch).unwrap();
                     assert_eq!(base, model.next);
@@ -511,8 +511,8 @@ mod tests {
                     let from = model.batches.iter().filter(|batch| batch.1 > offset);
                     let wanted: Vec<_> = from
                         .enumerate()
-                        .take_while(|(at, batch)| {
-                            let fits = *at == 0 || batch.3.len() <= left;
+                        .take_while(|(index, batch)| {
+                            let fits = *index == 0 || batch.3.len() <= left;
                             left = left.saturating_sub(batch.3.len());
                             fits
                         })
@@ -523,7 +523,7 @@ mod tests {
                     assert_eq!(read, expected(model, &wanted), "{offset} {bytes}");
                 }
                 8 => {
-                    let time_us = n * 1000 - rng.random_range(0..50_000);
+                    let time_us = step * 1000 - rng.random_range(0..50_000);
                     let found: Vec<_> = model.batches.iter().filter(|batch| batch.2 >= time_us).collect();
                     let found: Vec<_> = found.into_iter().take(1).cloned().collect();
                     let read = find(&mut tx, LogFind { topic, part, time_us }).unwrap();
@@ -532,7 +532,7 @@ mod tests {
                 _ => {
                     let offset = rng.random_range(model.first - 5..=model.next + 5);
                     let offset = if rng.random() { offset } else { 0 };
-                    let time_us = if rng.random() { (n - 2000) * 1000 } else { 0 };
+                    let time_us = if rng.random() { (step - 2000) * 1000 } else { 0 };
                     let max_bytes = if rng.random() { rng.random_range(1000..4000) } else { i64::MAX };
                     model.trim(offset, time_us, max_bytes);
 

@@ -80,7 +80,7 @@ pub fn admit(tx: &Tx<'_>, incoming: &ProducerBatch) -> (Admission, i64) {
     }
 
     let batches: Vec<AcceptedBatch> = decode_batches(stored.batches()).collect();
-    let same = batches.iter().find(|batch| (batch.first, batch.last) == (incoming.sequence, incoming.last()));
+    let same = batches.iter().find(|batch| batch.first == incoming.sequence && batch.last == incoming.last());
     if let Some(batch) = same {
         return (Admission::Repeated, batch.base_offset);
     }
@@ -118,8 +118,8 @@ pub fn record(tx: &mut Tx<'_>, incoming: &ProducerBatch, base_offset: i64) -> Re
         at: tx.now_us(),
         batches: &bytes,
     };
-
-    tx.tollgate_producers().upsert(row).map(|_| ())
+    tx.tollgate_producers().upsert(row)?;
+    Ok(())
 }
 
 fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
@@ -127,9 +127,10 @@ fn decode_batches(bytes: &[u8]) -> impl Iterator<Item = AcceptedBatch> {
     assert!(rest.is_empty(), "truncated producer state");
 
     batches.iter().map(|batch| {
-        let at = |from: usize| i32::from_le_bytes(batch[from..from + 4].try_into().expect("four bytes"));
+        let sequence_at =
+            |from: usize| i32::from_le_bytes(batch[from..from + 4].try_into().expect("four bytes"));
         let base_offset = i64::from_le_bytes(batch[8..].try_into().expect("eight bytes"));
-        AcceptedBatch { first: at(0), last: at(4), base_offset }
+        AcceptedBatch { first: sequence_at(0), last: sequence_at(4), base_offset }
     })
 }
 
@@ -159,7 +160,9 @@ mod tests {
 
             let retained = &self.sent[self.sent.len().saturating_sub(5)..];
             let last = (incoming.sequence as u32 + incoming.count as u32 - 1) & i32::MAX as u32;
-            if let Some(batch) = retained.iter().find(|b| (b.0, b.1) == (incoming.sequence, last as i32)) {
+            if let Some(batch) =
+                retained.iter().find(|batch| (batch.0, batch.1) == (incoming.sequence, last as i32))
+            {
                 return (Admission::Repeated, batch.2);
             }
 
@@ -177,7 +180,7 @@ mod tests {
         let mut store = Store::new(Arc::new(builtin::catalog()));
         let mut models: BTreeMap<(i64, i32, i64), Model> = BTreeMap::new();
 
-        for n in 0..20_000 {
+        for step in 0..20_000 {
             let key = (rng.random_range(0..2), rng.random_range(0..2), rng.random_range(0..3));
             let model = models.entry(key).or_default();
             let next = model.sent.last().map_or(i32::MAX - 50, |batch| batch.1.wrapping_add(1) & i32::MAX);
@@ -203,17 +206,17 @@ mod tests {
 
             let (topic, part, producer) = key;
             let incoming = ProducerBatch { topic, part, producer, epoch, sequence, count };
-            let mut tx = Tx::new(&mut store, &FIRST_TABLES, n, 0);
+            let mut tx = Tx::new(&mut store, &FIRST_TABLES, step, 0);
             let found = admit(&tx, &incoming);
             assert_eq!(found, model.expect(&incoming), "{incoming:?} after {:?}", model.sent.last());
 
             counts[found.0 as usize] += 1;
             if found.0 == Admission::New {
-                record(&mut tx, &incoming, n).unwrap();
+                record(&mut tx, &incoming, step).unwrap();
                 if epoch > model.epoch {
                     *model = Model { epoch, sent: Vec::new() };
                 }
-                model.sent.push((sequence, incoming.last(), n));
+                model.sent.push((sequence, incoming.last(), step));
             }
         }
 

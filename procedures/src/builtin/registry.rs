@@ -55,16 +55,17 @@ fn list(tx: &mut Tx<'_>, SchemaChanges { from }: SchemaChanges) -> Result<Vec<St
 
     let first = Bound::Included(first.as_slice());
     let rows = store.index_range(TollgateSchemas::ID, NUMBER_INDEX, first, Bound::Unbounded);
-    let mut bytes = 0;
-    let page = rows.map(TollgateSchemasRef::from).take_while(|row| {
-        let fits = bytes < PAGE_BYTES;
-        bytes += row.change().len();
-        fits
-    });
 
-    let changes = page.map(|row| StoredChange {
-        number: row.change_number(),
-        change: Bytes::copy_from_slice(row.change()),
-    });
-    Ok(changes.collect())
+    let mut changes = Vec::new();
+    let mut bytes = 0;
+    for row in rows.map(TollgateSchemasRef::from) {
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+        bytes += row.change().len();
+        changes
+            .push(StoredChange { number: row.change_number(), change: Bytes::copy_from_slice(row.change()) });
+    }
+
+    Ok(changes)
 }

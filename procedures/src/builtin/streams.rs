@@ -174,11 +174,13 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     let name: String = take(&mut reader, "stream", 0)?;
     let offset: i64 = take(&mut reader, "offset", 1)?;
     let limit: i32 = take(&mut reader, "limit", 2)?;
-    let invalid = |name, at, reason: &str| Abort::from(ParameterError::value(name, at, reason));
+
+    let invalid = |name, position, reason: &str| Abort::from(ParameterError::value(name, position, reason));
     let store = tx.store();
     let catalog = store.catalog();
     let stream = catalog.find(&name).filter(|&id| catalog.table(id).is_readable_stream());
     let stream = stream.ok_or_else(|| invalid("stream", 0, &format!("unknown stream {name}")))?;
+
     let offset = u64::try_from(offset).map_err(|_| invalid("offset", 1, "must not be negative"))?;
     let limit = usize::try_from(limit).map_err(|_| invalid("limit", 2, "must not be negative"))?;
 
@@ -280,8 +282,8 @@ mod tests {
     fn store(rows: i32) -> Store {
         let mut store = Store::new(Arc::new(ddl::parse(STREAMS).unwrap()));
         let stream = store.catalog().find("S").unwrap();
-        for n in 0..rows {
-            dynamic::insert(&mut store, stream, &[Value::Integer(n), Value::Null], i64::from(n) * 10)
+        for id in 0..rows {
+            dynamic::insert(&mut store, stream, &[Value::Integer(id), Value::Null], i64::from(id) * 10)
                 .unwrap();
         }
 
@@ -292,14 +294,14 @@ mod tests {
     fn call(store: &mut Store, name: &str, parameters: &[Value]) -> Result<Vec<Vec<Vec<Value>>>, Abort> {
         let procedure = procedures().into_iter().find(|procedure| procedure.name == name).unwrap();
         let Code::Single(code) = &procedure.code else { panic!("expected a single-partition procedure") };
+
         let mut bytes = Vec::new();
         let mut writer = ParamWriter::new(&mut bytes);
-
-        for value in parameters.iter() {
+        for value in parameters {
             writer.put_value(value);
         }
-
         writer.finish();
+
         let mut out = Vec::new();
         code(&mut Tx::new(store, &[], 1, 1), &bytes, &mut Results::new(&mut out))?;
 
@@ -327,8 +329,13 @@ mod tests {
         let tables = call(&mut store, "@StreamRead", &read(0, 2)).unwrap();
         assert_eq!(tables[0], [[Value::BigInt(1), Value::BigInt(5)]]);
 
-        let row = |n: i32| {
-            vec![Value::BigInt(n.into()), Value::Timestamp(i64::from(n) * 10), Value::Integer(n), Value::Null]
+        let row = |id: i32| {
+            vec![
+                Value::BigInt(id.into()),
+                Value::Timestamp(i64::from(id) * 10),
+                Value::Integer(id),
+                Value::Null,
+            ]
         };
         assert_eq!(tables[1], [row(1), row(2)]);
         assert_eq!(call(&mut store, "@StreamRead", &read(4, 9)).unwrap()[1], [row(4)]);

@@ -43,9 +43,10 @@ fn begin(tx: &mut Tx<'_>, call: TaskTimeBegin) -> Result<i64, Abort> {
 
 fn set(tx: &mut Tx<'_>, call: TaskTimeSet) -> Result<(), Abort> {
     let key = key_of(&call.task);
-    match call.since_us {
-        Some(period_start) => _ = tx.tollgate_runs().upsert(TollgateRuns { policy: &key, period_start })?,
-        None => _ = tx.tollgate_runs().delete(&key)?,
+    if let Some(period_start) = call.since_us {
+        tx.tollgate_runs().upsert(TollgateRuns { policy: &key, period_start })?;
+    } else {
+        tx.tollgate_runs().delete(&key)?;
     }
     Ok(())
 }

@@ -127,15 +127,17 @@ fn list(tx: &mut Tx<'_>, _: TopicList) -> Result<Vec<StoredTopic>, Abort> {
     });
 
     let mut topics: Vec<_> = topics.collect();
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(topics)
 }
 
 fn allocate_ids(tx: &mut Tx<'_>, IdsAllocate { name, count }: IdsAllocate) -> Result<i64, Abort> {
     let first = tx.read().tollgate_counters().get(&name).map_or(0, |counter| counter.next_number());
-    let next_number = first.checked_add(count).filter(|_| count >= 0);
-    let next_number =
-        next_number.ok_or_else(|| Abort::user(format!("cannot allocate {count} IDs from counter {name}")))?;
+    let next_number = match first.checked_add(count) {
+        Some(next_number) if count >= 0 => next_number,
+        _ => return Err(Abort::user(format!("cannot allocate {count} IDs from counter {name}"))),
+    };
+
     tx.tollgate_counters().upsert(TollgateCounters { name: &name, next_number })?;
     Ok(first)
 }

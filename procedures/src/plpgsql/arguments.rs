@@ -70,7 +70,7 @@ pub fn json_argument(text: &str, to: SqlType) -> Result<Value, ValueError> {
             let items: Vec<&RawValue> = serde_json::from_str(text)?;
             let items = items
                 .iter()
-                .map(|it| convert(&RawParam::from(&json_argument(it.get(), *element)?), *element));
+                .map(|item| convert(&RawParam::from(&json_argument(item.get(), *element)?), *element));
             let array = collect_array(items)?;
             super::reply::text(&array, to).map(|text| Value::from(&*text)).map_err(ValueError::from)
         }
@@ -89,9 +89,11 @@ pub fn check_string(text: &str, to: SqlType) -> Result<(), ValueError> {
 }
 
 /// Builds an array within the size limit. An element such as `1e999` is far larger than its text.
-fn collect_array(mut elements: impl Iterator<Item = Result<Datum, ValueError>>) -> Result<Datum, ValueError> {
+fn collect_array(elements: impl Iterator<Item = Result<Datum, ValueError>>) -> Result<Datum, ValueError> {
     let mut array = postgres::array::Builder::default();
-    elements.try_for_each(|element| array.push(element?).map_err(ValueError::from))?;
+    for element in elements {
+        array.push(element?)?;
+    }
     Ok(array.finish())
 }
 
@@ -123,12 +125,13 @@ impl Body {
         let signature = &self.program.signature;
         let is_text = is_text_call(bytes);
         let mut reader = ParamReader::new(bytes).map_err(ParameterError::from)?;
+
         let mut omitted = 0;
-        let given = reader.total().saturating_sub(is_text.into());
-        let wrong_count = || ParameterError::count(&self.name, signature.inputs().count(), given).into();
+        let count = reader.total().saturating_sub(is_text.into());
+        let wrong_count = || ParameterError::count(&self.name, signature.inputs().count(), count).into();
 
         for (parameter, slot) in
-            signature.parameters.iter().zip(0..).filter(|(it, _)| it.mode != ParameterMode::Out)
+            signature.parameters.iter().zip(0..).filter(|(parameter, _)| parameter.mode != ParameterMode::Out)
         {
             let position = reader.position();
             let to = parameter.sql_type;
@@ -138,7 +141,7 @@ impl Body {
             }
 
             let raw =
-                if position < given { reader.next_param().map_err(ParameterError::from)? } else { None };
+                if position < count { reader.next_param().map_err(ParameterError::from)? } else { None };
             let datum = match raw {
                 None | Some(RawParam::Omitted) if parameter.has_default => {
                     omitted |= 1 << slot;
@@ -149,17 +152,16 @@ impl Body {
                 Some(raw) => convert(&raw, to),
             };
 
-            variables.set(
-                slot,
-                datum.map_err(|reason| ParameterError::value(&parameter.name, position, reason))?,
-            )?;
+            let datum = datum.map_err(|reason| ParameterError::value(&parameter.name, position, reason))?;
+            variables.set(slot, datum)?;
         }
 
-        if reader.position() != given || is_text && reader.take_bytes() != Some(TEXT_CALL) {
+        if reader.position() != count || is_text && reader.take_bytes() != Some(TEXT_CALL) {
             return Err(wrong_count());
         }
 
-        Ok(reader.finish().map(|()| omitted).map_err(ParameterError::from)?)
+        reader.finish().map_err(ParameterError::from)?;
+        Ok(omitted)
     }
 }
 

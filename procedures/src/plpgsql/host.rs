@@ -26,7 +26,11 @@ impl Transaction<'_, '_> {
     fn for_each_store(&mut self, mut visit: impl FnMut(&mut Store)) {
         match self {
             Transaction::Single(tx) => visit(tx.store_mut()),
-            Transaction::Multi(tx) => tx.held_stores().iter_mut().for_each(|store| visit(store)),
+            Transaction::Multi(tx) => {
+                for store in tx.held_stores() {
+                    visit(store);
+                }
+            }
         }
     }
 }
@@ -54,14 +58,16 @@ impl Body {
             Transaction::Single(tx) => sql::CallContext::single(tx),
             Transaction::Multi(tx) => sql::CallContext::multi(tx),
         };
-        let watch = &mut context.watch();
-        let environment = &mut context.environment(&[], watch);
-        let variables = &mut Variables::new(self.program.slots, environment);
-        let omitted = self.bind(arguments, variables)?;
+
+        let mut watch = context.watch();
+        let mut environment = context.environment(&[], &mut watch);
+        let mut variables = Variables::new(self.program.slots, &mut environment);
+        let omitted = self.bind(arguments, &mut variables)?;
+
         let reply = Reply::new(is_text_call(arguments));
         let mut call =
             Call { body: self, tx, results, reply, policy_calls: 0, on_success: Vec::new(), abort: None };
-        if let Err(mut exception) = self.program.run(variables, omitted, &mut call) {
+        if let Err(mut exception) = self.program.run(&mut variables, omitted, &mut call) {
             exception.notices = call.reply.notices;
             return Err(call.abort.unwrap_or(Abort::Exception(exception)));
         }
@@ -94,10 +100,10 @@ impl Host for Call<'_, '_, '_> {
         let count = match &mut self.tx {
             Transaction::Single(tx) => {
                 if self.body.kind == Kind::Directed
-                    && let Some((ring, own)) = tx.store().placement()
+                    && let Some((ring, local)) = tx.store().placement()
                     && variables
                         .key_scopes(prepared, ring)
-                        .any(|it| matches!(it, PartitionScope::One(id) if id != own))
+                        .any(|scope| matches!(scope, PartitionScope::One(id) if id != local))
                 {
                     let message = "the key belongs to another partition; remove DIRECTED to access it";
                     return Err(Exception::new(Cause::Fatal, "0A000", message));
@@ -145,7 +151,6 @@ impl Host for Call<'_, '_, '_> {
                 &argument.to_value(),
                 tollgate_sql::SqlType::from(parameter.column_type).column_type(),
             );
-
             values.push(value.map_err(|error| {
                 Exception::new(Cause::Statement, "22003", format!("{}: {error}", parameter.name))
             })?);
@@ -164,7 +169,7 @@ impl Host for Call<'_, '_, '_> {
             .row
             .iter()
             .zip(callee.columns())
-            .map(|(value, it)| Datum::from_column(value, it.1))
+            .map(|(value, (_, column_type))| Datum::from_column(value, *column_type))
             .collect())
     }
 
@@ -180,7 +185,9 @@ impl Host for Call<'_, '_, '_> {
     fn savepoint(&mut self) -> Result<Self::Savepoint> {
         let mut marks = SmallVec::new();
         let mut decision = Decision::default();
-        if let (Transaction::Multi(tx), false) = (&mut self.tx, self.body.callees.is_empty()) {
+        if let Transaction::Multi(tx) = &mut self.tx
+            && !self.body.callees.is_empty()
+        {
             // A policy call delivers the pending changes to entity copies. Those of earlier writes would be
             // lost if that delivery were rolled back.
             deliver_copies(tx.held_stores()).map_err(|error| match error {

@@ -50,14 +50,14 @@ pub(crate) fn compile(
 ) -> Result<Procedure, SqlError> {
     let name = &declaration.name;
     let mut callees = Vec::new();
-    let resolver = &mut |name: &str| {
+    let mut resolve = |name: &str| {
         let callee = resolver(name)?;
         let routine = routine(callees.len(), &*callee);
         callees.push(callee);
         Ok(routine)
     };
 
-    let program = tollgate_plpgsql::compile(name, source, catalog, resolver, budget)?;
+    let program = tollgate_plpgsql::compile(name, source, catalog, &mut resolve, budget)?;
     let kind = kind(declaration, &program, !callees.is_empty(), catalog)?;
     let signature = program.signature.clone();
     let read_only = program.written_tables.is_empty() && callees.is_empty();
@@ -68,8 +68,12 @@ pub(crate) fn compile(
         omittable: input.has_default,
     });
 
-    let shapes =
-        signature.result_sets.iter().chain([&signature.output]).map(|it| reply::Shape::new(it)).collect();
+    let shapes = signature
+        .result_sets
+        .iter()
+        .chain([&signature.output])
+        .map(|columns| reply::Shape::new(columns))
+        .collect();
     let body = Body { name: name.clone(), program, kind, callees, shapes };
     let code = match kind {
         Kind::Multi => {
@@ -82,8 +86,9 @@ pub(crate) fn compile(
     procedure.signature = Some(Arc::new(signature));
     procedure.read_only = read_only;
 
-    let Some(clause) = declaration.partition.as_ref().filter(|_| kind == Kind::Multi) else {
-        return Ok(procedure);
+    let clause = match &declaration.partition {
+        Some(clause) if kind == Kind::Multi => clause,
+        _ => return Ok(procedure),
     };
 
     let position = clause.parameter;
@@ -125,7 +130,7 @@ fn kind(
         return Ok(Kind::Directed);
     }
 
-    let keys = program.key_parameters.as_ref().filter(|_| !has_callees);
+    let keys = if has_callees { None } else { program.key_parameters.as_ref() };
     let Some(clause) = &declaration.partition else {
         return Ok(if keys.is_some_and(|keys| keys.is_empty()) { Kind::Anywhere } else { Kind::Multi });
     };
@@ -135,13 +140,17 @@ fn kind(
         !key.has_default
             && match column.column_type {
                 Type::Varchar { .. } => matches!(key.sql_type, SqlType::Text | SqlType::Varchar),
-                own if own.is_integer() => key.sql_type.is_integer(),
-                own => key.sql_type == SqlType::from(own),
+                other if other.is_integer() => key.sql_type.is_integer(),
+                other => key.sql_type == SqlType::from(other),
             }
     };
 
-    let mut inputs =
-        program.signature.parameters.iter().zip(0..).filter(|(it, _)| it.mode != ParameterMode::Out);
+    let mut inputs = program
+        .signature
+        .parameters
+        .iter()
+        .zip(0..)
+        .filter(|(parameter, _)| parameter.mode != ParameterMode::Out);
     let Some((_, slot)) = inputs.nth(clause.parameter).filter(is_key) else {
         return Err(SqlError::syntax(format!(
             "the partitioning parameter must have the type of {} ({}) and no default; choose it with \
@@ -157,16 +166,18 @@ fn kind(
 /// Expresses the position of a compilation error in terms of the text that the user has. That is only the
 /// body, unless the procedure `is_new` or comes from a file.
 pub(crate) fn locate(error: SqlError, source: &Plpgsql, is_new: bool) -> SqlError {
-    let (Some(at), body) = (error.position, source.body.at) else { return error };
+    let Some(position) = error.position else { return error };
+    let body = source.body.at;
     let location = match &source.origin {
         Origin::Request if is_new => return error,
         Origin::File { name, lines_before } => {
-            format!("{name}, {}", Position { line: at.line - lines_before, ..at })
+            format!("{name}, {}", Position { line: position.line - lines_before, ..position })
         }
-        _ if at < body => "parameter list".to_string(),
+        _ if position < body => "parameter list".to_string(),
         _ => {
-            let column = if at.line == body.line { at.column - body.column + 1 } else { at.column };
-            format!("{} of the body", Position { line: at.line - body.line + 1, column })
+            let column =
+                if position.line == body.line { position.column - body.column + 1 } else { position.column };
+            format!("{} of the body", Position { line: position.line - body.line + 1, column })
         }
     };
 

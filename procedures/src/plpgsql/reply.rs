@@ -36,8 +36,10 @@ pub(super) struct Shape {
 
 impl Shape {
     pub(super) fn new(columns: &[Column]) -> Shape {
-        let header = TableHeader::new(columns.iter().map(|it| (it.name.as_str(), it.column_type())));
-        let text_header = TableHeader::new(columns.iter().map(|it| (it.name.as_str(), VARCHAR_DEFAULT)));
+        let header =
+            TableHeader::new(columns.iter().map(|column| (column.name.as_str(), column.column_type())));
+        let text_header =
+            TableHeader::new(columns.iter().map(|column| (column.name.as_str(), VARCHAR_DEFAULT)));
         Shape { columns: columns.to_vec(), header, text_header }
     }
 }
@@ -55,7 +57,8 @@ pub(super) fn text(datum: &Datum, sql_type: SqlType) -> Result<Cow<'_, str>, Sql
         _ => postgres::output(datum, sql_type, zone),
     };
 
-    check_length(text.len()).map(|_| text)
+    check_length(text.len())?;
+    Ok(text)
 }
 
 /// The state of a response under construction.
@@ -100,13 +103,17 @@ impl Reply {
         }
 
         // The front end decodes a text reply, so count the values that it will hold.
-        self.table_bytes += if self.is_text { size_of_val(cells) } else { 0 };
+        if self.is_text {
+            self.table_bytes += size_of_val(cells);
+        }
+
         let mut outcome = Ok(());
         let used = self.table_bytes + self.status_text.len();
         let fits = |bytes| if used + bytes <= RESULT_BYTES_MAX { Ok(()) } else { Err(result_too_large()) };
+
         results.table(if self.is_text { &shape.text_header } else { &shape.header }, |table| {
-            outcome = cells.chunks(shape.columns.len()).try_for_each(|row| {
-                let mut outcome = fits(table.len() + row.iter().map(Datum::bytes).sum::<usize>());
+            for row in cells.chunks(shape.columns.len()) {
+                outcome = fits(table.len() + row.iter().map(Datum::bytes).sum::<usize>());
                 table.row(|out| {
                     for (column, datum) in shape.columns.iter().zip(row) {
                         if outcome.is_ok() {
@@ -117,21 +124,26 @@ impl Reply {
                         }
                     }
                 });
-
-                outcome
-            });
+                if outcome.is_err() {
+                    break;
+                }
+            }
             self.table_bytes += table.len();
         });
 
-        outcome.and_then(|()| fits(0))
+        outcome?;
+        fits(0)
     }
 
     #[inline]
     fn put(&self, column: &Column, datum: &Datum, out: &mut RowWriter<'_>) -> Result<(), SqlError> {
         if !datum.is_null() && (self.is_text || matches!(column.column_type(), Type::Varchar { .. })) {
-            return text(datum, column.sql_type).map(|text| _ = out.put_str(&text));
+            out.put_str(&text(datum, column.sql_type)?);
+        } else {
+            column.check(datum)?;
+            column.put(datum, out);
         }
-        column.check(datum).map(|()| column.put(datum, out))
+        Ok(())
     }
 
     pub(super) fn add_notice(&mut self, notice: Diagnostic) {
@@ -173,6 +185,7 @@ pub fn decode_reply(response: &Response<'_>) -> Result<(Vec<ResultSet>, Vec<Diag
     let status_text = response.app_status_text.unwrap_or_default();
     let mut types = response::typed_columns(status_text);
     let mut sets = Vec::new();
+
     for table in response.tables.iter() {
         let table = table.map_err(malformed)?;
         let mut set = ResultSet::default();
