@@ -183,9 +183,9 @@ impl CheckDef {
     pub fn columns(&self, table: &TableDef) -> Vec<usize> {
         let tokens = Vec::from_iter(Lexer::new(&self.sql));
         let mut columns = Vec::new();
-        for (at, token) in tokens.iter().enumerate() {
+        for (index, token) in tokens.iter().enumerate() {
             let follows = |distance: usize, words: &[&str]| {
-                at.checked_sub(distance).is_some_and(|before| tokens[before].is_any(words))
+                index.checked_sub(distance).is_some_and(|before| tokens[before].is_any(words))
             };
             let is_prefix = |next: &crate::lexer::Token<'_>| {
                 next.kind == Kind::String || next.is_any(&["(", ".", "TIME", "ZONE"])
@@ -194,11 +194,15 @@ impl CheckDef {
             // Functions, types and date parts can have the same names as columns.
             let is_date_part = follows(1, &["("]) && follows(2, &["EXTRACT"]);
             let is_column = matches!(token.kind, Kind::Word | Kind::QuotedName)
-                && !tokens.get(at + 1).is_some_and(is_prefix)
+                && !tokens.get(index + 1).is_some_and(is_prefix)
                 && !follows(1, &["::", "AS"])
                 && !is_date_part;
-            let column = is_column.then(|| table.column(&token.value())).flatten();
-            columns.extend(column.filter(|column| !columns.contains(column)));
+            if is_column
+                && let Some(column) = table.column(&token.value())
+                && !columns.contains(&column)
+            {
+                columns.push(column);
+            }
         }
 
         columns
@@ -395,7 +399,11 @@ pub struct ProcedureDecl {
 impl ProcedureDecl {
     /// Returns the SQL body without any enclosing `BEGIN` and `END`, or `None` for another language.
     pub fn statements(&self) -> Option<&str> {
-        let text = self.sql.as_deref().filter(|_| self.plpgsql.is_none())?;
+        if self.plpgsql.is_some() {
+            return None;
+        }
+
+        let text = self.sql.as_deref()?;
         let (first, rest) = text.split_at_checked("BEGIN".len()).unwrap_or_default();
         let inner = rest.len().checked_sub("END".len()).and_then(|end| rest.split_at_checked(end));
         let is_block = |(_, last): &(&str, &str)| {
@@ -458,7 +466,10 @@ impl ViewDef {
 impl Catalog {
     /// Looks up a table, stream or materialized view by name, ignoring case.
     pub fn find(&self, name: &str) -> Option<TableId> {
-        self.tables.iter().position(|t| t.name.eq_ignore_ascii_case(name)).map(|i| i as TableId)
+        self.tables
+            .iter()
+            .position(|table| table.name.eq_ignore_ascii_case(name))
+            .map(|index| index as TableId)
     }
 
     /// Looks up a topic by name, ignoring case.
@@ -520,11 +531,17 @@ impl TableDef {
             added: 0,
         };
 
+        let kind = TableKind::Table(TableOrganization::Heap);
+        TableDef::new(format!("{DROPPED_PREFIX}{id}"), kind, Layout::new([column.column_type]), vec![column])
+    }
+
+    /// Creates an unpartitioned relation without constraints, indexes or a TTL.
+    pub(crate) fn new(name: String, kind: TableKind, layout: Layout, columns: Vec<ColumnDef>) -> TableDef {
         TableDef {
-            name: format!("{DROPPED_PREFIX}{id}"),
-            layout: Layout::new([column.column_type]),
-            columns: vec![column],
-            kind: TableKind::Table(TableOrganization::Heap),
+            name,
+            layout,
+            columns,
+            kind,
             partition_column: None,
             primary_key: None,
             uniques: Vec::new(),
@@ -568,7 +585,7 @@ impl TableDef {
 
     /// Returns the index of the named column, ignoring case.
     pub fn column(&self, name: &str) -> Option<usize> {
-        self.columns.iter().position(|c| c.name.eq_ignore_ascii_case(name))
+        self.columns.iter().position(|column| column.name.eq_ignore_ascii_case(name))
     }
 
     /// Returns whether this is a system table, which clients cannot list or modify.

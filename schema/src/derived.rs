@@ -58,12 +58,18 @@ impl TableDef {
 impl Catalog {
     /// Returns the entity copies of a table.
     pub fn copies_of(&self, source: TableId) -> impl Iterator<Item = TableId> {
-        (0..).zip(&self.tables).filter(move |(_, it)| it.copy_source() == Some(source)).map(|(id, _)| id)
+        (0..)
+            .zip(&self.tables)
+            .filter(move |(_, table)| table.copy_source() == Some(source))
+            .map(|(id, _)| id)
     }
 
     /// Returns the decision ID table of an event table, if it has one.
     pub fn decision_ids_of(&self, source: TableId) -> Option<TableId> {
-        (0..).zip(&self.tables).find(|(_, it)| it.decision_ids_source() == Some(source)).map(|(id, _)| id)
+        (0..)
+            .zip(&self.tables)
+            .find(|(_, table)| table.decision_ids_source() == Some(source))
+            .map(|(id, _)| id)
     }
 }
 

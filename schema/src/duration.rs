@@ -81,12 +81,14 @@ pub fn parse_signed_us(text: &str) -> Result<i64, DurationError> {
     let mut total = 0_i64;
 
     loop {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
+        let digits = rest
+            .find(|character: char| !character.is_ascii_digit() && character != '.')
+            .unwrap_or(rest.len());
         let (number, after) = rest.split_at(digits);
-        let unit_end = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
+        let unit_end = after.find(|character: char| character.is_ascii_digit()).unwrap_or(after.len());
         let (unit, after) = after.split_at(unit_end);
         let known = UNITS.iter().find(|(name, _)| *name == unit);
-        let (Some((_, unit_us)), false) = (known, number.is_empty()) else {
+        let Some((_, unit_us)) = known else {
             return Err(syntax_error(text, number, unit));
         };
 

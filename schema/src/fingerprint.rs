@@ -14,7 +14,9 @@ use std::fmt::Write as _;
 /// topics and procedures.
 pub fn fingerprint(catalog: &Catalog) -> u32 {
     let mut stripped = Catalog { tables: catalog.tables.clone(), ..Catalog::default() };
-    stripped.tables.iter_mut().for_each(strip);
+    for table in &mut stripped.tables {
+        strip(table);
+    }
     let mut text = ddl::render(&stripped);
     for table in &catalog.tables {
         // The organization can depend on an index, and the rendered DDL omits indexes.

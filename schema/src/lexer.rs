@@ -198,9 +198,9 @@ fn scan(text: &str) -> Option<(Option<Kind>, usize)> {
     let first = text.chars().next()?;
     let bytes = text.as_bytes();
     let run = |from: usize, is_part: fn(char) -> bool| {
-        text[from..].find(|letter| !is_part(letter)).map_or(text.len(), |at| from + at)
+        text[from..].find(|letter| !is_part(letter)).map_or(text.len(), |length| from + length)
     };
-    let delimited = |tag: usize| text[tag..].find(&text[..tag]).map(|at| at + 2 * tag);
+    let delimited = |tag: usize| text[tag..].find(&text[..tag]).map(|length| length + 2 * tag);
     let (kind, length) = match bytes {
         _ if first.is_whitespace() || first == '\u{feff}' => (None, Some(first.len_utf8())),
         [b'-', b'-', ..] => (None, Some(run(2, |letter| !matches!(letter, '\n' | '\r')))),
@@ -240,30 +240,36 @@ fn scan(text: &str) -> Option<(Option<Kind>, usize)> {
 /// Returns the length of a token whose opening quote is at `open`. A doubled quote does not close it.
 fn quoted_length(bytes: &[u8], open: usize, has_escapes: bool) -> Option<usize> {
     let quote = bytes[open];
-    let mut at = open + 1;
+    let mut offset = open + 1;
     loop {
-        match *bytes.get(at)? {
-            b'\\' if has_escapes => at += 2,
-            byte if byte != quote => at += 1,
-            _ if bytes.get(at + 1) == Some(&quote) => at += 2,
-            _ => return Some(at + 1),
+        match *bytes.get(offset)? {
+            b'\\' if has_escapes => offset += 2,
+            byte if byte != quote => offset += 1,
+            _ if bytes.get(offset + 1) == Some(&quote) => offset += 2,
+            _ => return Some(offset + 1),
         }
     }
 }
 
 fn comment_length(bytes: &[u8]) -> Option<usize> {
-    let mut at = 2;
+    let mut offset = 2;
     let mut depth = 1_usize;
     while depth > 0 {
-        (at, depth) = match bytes[at..] {
+        match bytes[offset..] {
             [] => return None,
-            [b'/', b'*', ..] => (at + 2, depth + 1),
-            [b'*', b'/', ..] => (at + 2, depth - 1),
-            _ => (at + 1, depth),
-        };
+            [b'/', b'*', ..] => {
+                offset += 2;
+                depth += 1;
+            }
+            [b'*', b'/', ..] => {
+                offset += 2;
+                depth -= 1;
+            }
+            _ => offset += 1,
+        }
     }
 
-    Some(at)
+    Some(offset)
 }
 
 fn number_length(bytes: &[u8]) -> usize {
@@ -367,7 +373,7 @@ mod tests {
             &["begin", "create table t (begin int)", "select 'never closed;"],
         ] {
             let text = format!("/* /* */ delete from t; */ ;{}", expected.join(" ;; "));
-            assert_eq!(statements(&text).map(|at| &text[at]).collect::<Vec<_>>(), expected);
+            assert_eq!(statements(&text).map(|range| &text[range]).collect::<Vec<_>>(), expected);
             assert_eq!(ddl::pieces(&text).iter().map(|piece| piece.text).collect::<Vec<_>>(), expected);
         }
     }

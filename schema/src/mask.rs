@@ -34,16 +34,23 @@ impl Mask {
     pub fn of(catalog: &Catalog, table: TableId) -> Option<Mask> {
         let table = catalog.table(table);
         let has_copies = table.is_notification_stream() && catalog.tables.iter().any(TableDef::has_personal);
-        let mut table = (table.has_personal() || table.is_view() || has_copies).then(|| table.clone())?;
-        for column in table.columns.iter_mut().filter(|_| has_copies) {
-            column.personal = NOTIFICATION_COLUMNS.contains(&column.name.as_str());
+        if !table.has_personal() && !table.is_view() && !has_copies {
+            return None;
+        }
+
+        let mut table = table.clone();
+        if has_copies {
+            for column in &mut table.columns {
+                column.personal = NOTIFICATION_COLUMNS.contains(&column.name.as_str());
+            }
         }
 
         if let TableKind::View(view) = &table.kind {
             let source = catalog.table(view.source);
             // A computed value may depend on any source column.
-            let is_personal =
-                |at: usize| source.columns.get(at).map_or(source.has_personal(), |column| column.personal);
+            let is_personal = |index: usize| {
+                source.columns.get(index).map_or(source.has_personal(), |column| column.personal)
+            };
             let groups = view.groups.iter().map(|group| match *group {
                 GroupExpr::Column(column)
                 | GroupExpr::Truncate { column, .. }
@@ -86,6 +93,7 @@ impl Mask {
     pub fn row(&self, row: RowRef<'_>) -> RowBuf {
         let values = decode_row(&self.table, row).into_iter().enumerate();
         let values: Vec<Value> = values.map(|(column, value)| self.value(column, value)).collect();
+
         let mut fixed = Vec::new();
         let mut tail = Vec::new();
         encode_row(&self.table, &values, 0, &mut fixed, &mut tail).expect("a substitute fits its column");
@@ -143,9 +151,9 @@ mod tests {
             let table = catalog.table(0);
             let mut fixed = Vec::new();
             let mut tail = Vec::new();
-            let given = if name.starts_with("VAR") { Value::Varchar("42".into()) } else { Value::BigInt(42) };
+            let value = if name.starts_with("VAR") { Value::Varchar("42".into()) } else { Value::BigInt(42) };
 
-            encode_row(table, &[given, Value::Integer(7)], 0, &mut fixed, &mut tail).unwrap();
+            encode_row(table, &[value, Value::Integer(7)], 0, &mut fixed, &mut tail).unwrap();
             let row = RowRef { fixed: &fixed, tail: &tail };
             let shown = decode_row(table, Mask::of(&catalog, 0).unwrap().row(row).as_ref());
             assert!(shown[0] != decode_row(table, row)[0] && shown[1] == Value::Integer(7), "{shown:?}");
@@ -162,7 +170,7 @@ mod tests {
             let catalog = ddl::parse(&ddl::render(&ddl::parse(&text).unwrap())).unwrap();
 
             Mask::of(&catalog, 1)
-                .map(|mask| mask.table.columns.iter().map(|c| c.personal).collect::<Vec<_>>())
+                .map(|mask| mask.table.columns.iter().map(|column| column.personal).collect::<Vec<_>>())
         };
         assert_eq!(
             personal("ALTER TABLE t ALTER COLUMN b VARCHAR(20);"),

@@ -82,7 +82,9 @@ impl ParameterDecl {
         let text = &self.type_name.text;
         let words = crate::lexer::Lexer::new(text).filter(|token| token.kind == crate::lexer::Kind::Word);
         let name = Vec::from_iter(words.map(|word| word.value())).join(" ");
+
         let known = ALIASES.iter().find(|(_, aliases)| aliases.contains(&name.as_str()));
-        known.map_or(name, |(name, _)| name.to_string()) + if text.ends_with(']') { "[]" } else { "" }
+        let canonical = known.map_or(name, |(name, _)| name.to_string());
+        if text.ends_with(']') { canonical + "[]" } else { canonical }
     }
 }

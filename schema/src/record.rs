@@ -73,18 +73,18 @@ pub fn encode_columns(
     tail: &mut Vec<u8>,
     mut fill: impl FnMut(usize, ColumnWriter<'_>) -> Result<(), RowError>,
 ) -> Result<(), RowError> {
-    let before = (fixed.len(), tail.len());
+    let fixed_start = fixed.len();
+    let tail_start = tail.len();
     for position in table.layout.order.iter().map(|position| usize::from(*position)) {
-        if let Err(error) =
-            fill(position, ColumnWriter { table, column: &table.columns[position], fixed, tail })
-        {
-            fixed.truncate(before.0);
-            tail.truncate(before.1);
+        let writer = ColumnWriter { table, column: &table.columns[position], fixed, tail };
+        if let Err(error) = fill(position, writer) {
+            fixed.truncate(fixed_start);
+            tail.truncate(tail_start);
             return Err(error);
         }
     }
 
-    debug_assert_eq!(fixed.len(), before.0 + table.layout.fixed_width);
+    debug_assert_eq!(fixed.len(), fixed_start + table.layout.fixed_width);
     Ok(())
 }
 
@@ -324,16 +324,10 @@ mod tests {
     #[test]
     fn defaults() {
         let nulls = || std::iter::repeat_n(Value::Null, 6);
-        let mut expected = vec![Value::Integer(1).into_tiny(), Value::SmallInt(7)];
+        let mut expected = vec![Value::TinyInt(1), Value::SmallInt(7)];
         expected.extend(nulls());
         expected.extend([Value::Timestamp(1_000), Value::Varchar("é".to_owned())]);
         assert_eq!(encoded(&[Value::Integer(1)]), Ok(expected));
-    }
-
-    impl Value {
-        fn into_tiny(self) -> Value {
-            crate::value::convert(&self, Type::TinyInt).unwrap()
-        }
     }
 
     #[test]

@@ -138,7 +138,10 @@ impl Refinement {
                 let dropped = DECIMAL_SCALE.saturating_sub(scale.into());
                 let rounded = round_digits(*unscaled, dropped);
                 let limit = 10_u128.saturating_pow(u32::from(precision) + dropped);
-                Decimal::from_unscaled(rounded).filter(|_| rounded.unsigned_abs() < limit).map(Value::Decimal)
+                if rounded.unsigned_abs() >= limit {
+                    return None;
+                }
+                Decimal::from_unscaled(rounded).map(Value::Decimal)
             }
             (Refinement::Real, Value::Float(number)) => {
                 let real = f64::from(*number as f32);
@@ -149,7 +152,11 @@ impl Refinement {
                 micros.checked_sub(micros.rem_euclid(MICROS_PER_DAY)).map(Value::Timestamp)
             }
             (Refinement::Time(_), Value::Timestamp(micros)) => {
-                round_time(*micros, 0).filter(|_| (0..=MICROS_PER_DAY).contains(micros))
+                if (0..=MICROS_PER_DAY).contains(micros) {
+                    round_time(*micros, 0)
+                } else {
+                    None
+                }
             }
             (_, Value::Timestamp(micros)) => round_time(*micros, EPOCH_US),
             _ => Some(value.clone()),
@@ -177,7 +184,10 @@ impl fmt::Display for Refinement {
             Refinement::Jsonb => "JSONB",
         })?;
 
-        self.time_precision().map_or(Ok(()), |digits| write!(f, "({digits})"))
+        if let Some(digits) = self.time_precision() {
+            write!(f, "({digits})")?;
+        }
+        Ok(())
     }
 }
 

@@ -50,14 +50,15 @@ impl Ring {
             loop {
                 // To match VoltDB, break ties by taking from the highest-numbered partition and giving to the
                 // lowest-numbered one.
-                let from = (0..owned.len()).max_by_key(|p| owned[*p].len()).expect("there are partitions");
-                let to = (0..owned.len()).min_by_key(|p| owned[*p].len()).expect("there are partitions");
+                let load = |partition: &usize| owned[*partition].len();
+                let from = (0..owned.len()).max_by_key(load).expect("there are partitions");
+                let to = (0..owned.len()).min_by_key(load).expect("there are partitions");
                 if owned[from].len() - owned[to].len() <= 1 {
                     break;
                 }
 
                 let token = owned[from].pop().expect("the most loaded partition has tokens");
-                let index = owned[to].partition_point(|t| *t > token);
+                let index = owned[to].partition_point(|other| *other > token);
                 owned[to].insert(index, token);
                 slots[token] = to as u16;
             }
@@ -65,7 +66,8 @@ impl Ring {
 
         let runs = std::array::from_fn(|run| {
             let run = &slots[run * RUN..][..RUN];
-            u8::try_from(run[0]).ok().filter(|_| run.iter().all(|partition| *partition == run[0]))
+            let has_one_owner = run.iter().all(|partition| *partition == run[0]);
+            if has_one_owner { u8::try_from(run[0]).ok() } else { None }
         });
         Ring { partitions, slots, runs }
     }
@@ -89,13 +91,10 @@ impl Ring {
     /// Returns the partition of a key, or `None` for NULL, FLOAT and DECIMAL.
     pub fn partition_of_value(&self, key: &Value) -> Option<u16> {
         match key {
-            Value::TinyInt(v) => Some(self.partition_of_int(i64::from(*v))),
-            Value::SmallInt(v) => Some(self.partition_of_int(i64::from(*v))),
-            Value::Integer(v) => Some(self.partition_of_int(i64::from(*v))),
-            Value::BigInt(v) | Value::Timestamp(v) => Some(self.partition_of_int(*v)),
-            Value::Varchar(v) => Some(self.partition_of_bytes(v.as_bytes())),
-            Value::Varbinary(v) => Some(self.partition_of_bytes(v)),
-            Value::Null | Value::Float(_) | Value::Decimal(_) => None,
+            Value::Timestamp(micros) => Some(self.partition_of_int(*micros)),
+            Value::Varchar(text) => Some(self.partition_of_bytes(text.as_bytes())),
+            Value::Varbinary(bytes) => Some(self.partition_of_bytes(bytes)),
+            other => other.as_integer().map(|number| self.partition_of_int(number)),
         }
     }
 
@@ -108,7 +107,7 @@ impl Ring {
 
     /// Returns `(token, partition)` pairs in ascending token order.
     pub fn tokens(&self) -> impl ExactSizeIterator<Item = (i32, u16)> + '_ {
-        self.slots.iter().enumerate().map(|(i, p)| (token_at(i), *p))
+        self.slots.iter().enumerate().map(|(slot, partition)| (token_at(slot), *partition))
     }
 
     /// Encodes the ring for clients: the token count followed by `(token, partition)` pairs, all as
@@ -291,12 +290,12 @@ mod tests {
         for partitions in [1, 2, 3, 8, 13] {
             let ring = Ring::new(partitions);
             let tokens: Vec<_> = ring.tokens().collect();
-            let edges = tokens.iter().flat_map(|(t, _)| [t.saturating_sub(1), *t, t + 1]);
+            let edges = tokens.iter().flat_map(|(token, _)| [token.saturating_sub(1), *token, token + 1]);
             let random = (0..5_000).map(|_| rng.random());
 
             for hash in edges.chain(random).chain([i32::MIN, i32::MAX]) {
-                let at = tokens.partition_point(|(token, _)| *token <= hash) - 1;
-                assert_eq!(ring.partition_of_token(hash), tokens[at].1, "hash {hash}");
+                let slot = tokens.partition_point(|(token, _)| *token <= hash) - 1;
+                assert_eq!(ring.partition_of_token(hash), tokens[slot].1, "hash {hash}");
             }
         }
     }
@@ -306,7 +305,9 @@ mod tests {
         for partitions in [1, 2, 3, 8, 13] {
             let ring = Ring::new(partitions);
             let mut loads = vec![0; usize::from(partitions)];
-            ring.tokens().for_each(|(_, p)| loads[usize::from(p)] += 1);
+            for (_, partition) in ring.tokens() {
+                loads[usize::from(partition)] += 1;
+            }
 
             let min = loads.iter().min().unwrap();
             let max = loads.iter().max().unwrap();
@@ -332,7 +333,7 @@ mod tests {
         let ring = Ring::new(8);
         for (partition, key) in ring.keys(KeyKind::Integer).into_iter().enumerate() {
             assert_eq!(usize::from(ring.partition_of_int(i64::from(key))), partition);
-            assert!((0..key).all(|k| usize::from(ring.partition_of_int(i64::from(k))) != partition));
+            assert!((0..key).all(|lower| usize::from(ring.partition_of_int(i64::from(lower))) != partition));
         }
 
         for (partition, key) in ring.keys(KeyKind::Varchar).into_iter().enumerate() {

@@ -59,8 +59,8 @@ impl Layout {
         let mut order: Vec<u16> = (0..columns.len() as u16).collect();
         order.sort_by_key(|&column| columns[usize::from(column)].added);
         let physical = Layout::new(order.iter().map(|&column| columns[usize::from(column)].column_type));
-        let mut slots = physical.slots.clone();
 
+        let mut slots = physical.slots.clone();
         for (&column, slot) in order.iter().zip(&physical.slots) {
             slots[usize::from(column)] = *slot;
         }
@@ -152,24 +152,24 @@ impl Layout {
     /// Validates the tail at the start of `bytes` and returns its length.
     #[inline]
     pub fn tail_length(&self, bytes: &[u8]) -> Result<usize, ImageError> {
-        let mut at = 0;
+        let mut offset = 0;
         for ordinal in 0..self.tail_columns {
-            let length = bytes.get(at..at + 4).ok_or(ImageError::TailLength { ordinal })?;
+            let length = bytes.get(offset..offset + 4).ok_or(ImageError::TailLength { ordinal })?;
             let length = u32::from_le_bytes(length.try_into().expect("four bytes"));
-            at += 4;
+            offset += 4;
             if length == TAIL_NULL {
                 continue;
             }
 
-            let left = bytes.len() - at;
+            let left = bytes.len() - offset;
             if length > VALUE_BYTES_MAX || length as usize > left {
                 return Err(ImageError::TailValue { ordinal, length, left });
             }
 
-            at += length as usize;
+            offset += length as usize;
         }
 
-        Ok(at)
+        Ok(offset)
     }
 }
 

@@ -187,7 +187,7 @@ impl Cron {
 fn normalize(item: &str, max: u32) -> String {
     // Drops plus signs and leading zeros. All steps beyond the range of a field are equivalent.
     let number =
-        |text: &str| text.parse::<u64>().map_or_else(|_| text.to_string(), |n| n.min(99).to_string());
+        |text: &str| text.parse::<u64>().map_or_else(|_| text.to_string(), |value| value.min(99).to_string());
     let (range, step) = match item.split_once('/') {
         Some((range, step)) => (range, format!("/{}", number(step))),
         None => (item, String::new()),

@@ -84,7 +84,7 @@ impl Value {
     /// Returns the truth value if `column_type` is BOOLEAN and the value is not NULL.
     #[inline]
     pub fn as_boolean(&self, column_type: Type) -> Option<bool> {
-        self.as_integer().filter(|_| column_type == Type::Boolean).map(|number| number != 0)
+        if column_type == Type::Boolean { self.as_integer().map(|number| number != 0) } else { None }
     }
 
     /// Formats a value of `column_type`. Unlike `to_string`, it writes a BOOLEAN as `true` or `false`.

@@ -15,6 +15,7 @@ pub(crate) fn error(source: &Source, ddl: &str, cause: &DdlError) -> syn::Error 
         Source::File(file) => (file.value(), location),
         Source::Text(literal) => location_in_file(literal, location),
     };
+
     let text = ddl.lines().nth(location.0 - 1).unwrap_or_default();
     let caret = " ".repeat(location.1 - 1);
     let margin = " ".repeat(line.to_string().len());
@@ -42,11 +43,10 @@ fn location_in_file(literal: &LitStr, location: Location) -> (String, Location) 
 /// Maps a location in a literal's value to a location in its source text, which includes quotes and escapes.
 fn location_in_literal(token: &str, location: Location) -> Location {
     let decoded_chars = decoded_chars(token);
-    let starts =
-        std::iter::once(0).chain(decoded_chars.iter().zip(1..).filter(|(l, _)| l.0 == '\n').map(|(_, n)| n));
-    let start = starts.take(location.0).last().unwrap_or_default();
+    let line_starts = decoded_chars.iter().zip(1..).filter(|((ch, _), _)| *ch == '\n').map(|(_, next)| next);
+    let start = std::iter::once(0).chain(line_starts).take(location.0).last().unwrap_or_default();
     let ch = decoded_chars.get(start + location.1 - 1).or(decoded_chars.last());
-    let before = &token[..ch.map_or(0, |(_, at)| *at)];
+    let before = &token[..ch.map_or(0, |(_, offset)| *offset)];
     let line = before.rsplit('\n').next().unwrap_or_default();
 
     (before.matches('\n').count() + 1, line.chars().count() + 1)
@@ -58,20 +58,22 @@ fn decoded_chars(token: &str) -> Vec<(char, usize)> {
     let is_raw = token.starts_with('r');
     let mut decoded_chars = Vec::new();
     let mut rest = token.char_indices().skip_while(|(_, ch)| *ch != '"').skip(1).peekable();
-    while let Some((at, ch)) = rest.next() {
+    while let Some((offset, ch)) = rest.next() {
         if ch != '\\' || is_raw {
-            decoded_chars.push((ch, at));
+            decoded_chars.push((ch, offset));
             continue;
         }
 
         match rest.next() {
             // A line continuation also skips the indentation of the next line.
             Some((_, '\n')) => while rest.next_if(|(_, ch)| ch.is_whitespace()).is_some() {},
-            Some((_, 'n')) => decoded_chars.push(('\n', at)),
+            Some((_, 'n')) => decoded_chars.push(('\n', offset)),
             Some((_, escape)) => {
-                decoded_chars.push(('?', at));
+                decoded_chars.push(('?', offset));
                 match escape {
-                    'x' => drop(rest.nth(1)),
+                    'x' => {
+                        rest.nth(1);
+                    }
                     'u' => while rest.next().is_some_and(|(_, ch)| ch != '}') {},
                     _ => {}
                 }

@@ -288,8 +288,8 @@ impl Table<'_> {
         let parameters = parameters(&key);
         let arguments: Vec<_> = key.iter().map(|column| &column.name).collect();
         let find = quote!(#rows { store: self.store, id: self.id }.find(#(#arguments),*));
-        let (lifetime, lifetime_arg) =
-            if self.has_strings() { (quote!(<'s>), quote!(<'s>)) } else { Default::default() };
+
+        let lifetime = self.strings_lifetime(&quote!('s));
         let put = if self.has_strings() {
             quote! {
                 if changed.changes.iter().any(|change| *change != __schema::typed::Change::Keep) {
@@ -310,7 +310,7 @@ impl Table<'_> {
             pub fn update #lifetime (
                 self,
                 #parameters
-                __change: impl ::core::ops::FnOnce(&mut #row_mut #lifetime_arg),
+                __change: impl ::core::ops::FnOnce(&mut #row_mut #lifetime),
             ) -> ::core::result::Result<bool, __schema::store::WriteError> {
                 let ::core::option::Option::Some(row) = #find else {
                     return ::core::result::Result::Ok(false);
@@ -324,10 +324,10 @@ impl Table<'_> {
             pub fn update_at #lifetime (
                 self,
                 row: __schema::store::RowId,
-                __change: impl ::core::ops::FnOnce(&mut #row_mut #lifetime_arg),
+                __change: impl ::core::ops::FnOnce(&mut #row_mut #lifetime),
             ) -> ::core::result::Result<(), __schema::store::WriteError> {
                 let fixed = *__schema::typed::fixed_part(self.store.fixed_of(self.id, row));
-                let mut changed = #row_mut::__of(fixed);
+                let mut changed = #row_mut::__new(fixed);
                 __change(&mut changed);
                 changed.__check(self.id)?;
                 #put

@@ -91,7 +91,8 @@ fn tables_trait(tables: &[Table<'_>]) -> TokenStream {
             #[doc = #doc]
             #[inline]
             fn #method(&mut self) -> #handle<'_> {
-                let (id, now_us) = (__Access::tables(self)[#id as usize], __Access::now_us(self));
+                let id = __Access::tables(self)[#id as usize];
+                let now_us = __Access::now_us(self);
                 #handle { store: __Access::store_mut(self), id, now_us }
             }
         }
@@ -210,7 +211,6 @@ mod tests {
             1 | CREATE TABLE tables (a INTEGER)
               |              ^"#]],
         );
-
         check(
             quote!(mod m { "CREATE TABLE read (a INTEGER)" }),
             expect![[r#"

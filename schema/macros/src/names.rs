@@ -46,12 +46,15 @@ pub(crate) fn check(tables: &[Table<'_>], ddl: &str) -> Result<(), DdlError> {
     let reserved = ["Tables", "ReadTables"];
     let mut taken: BTreeMap<String, &str> =
         reserved.into_iter().map(|name| (name.to_owned(), "the schema! macro")).collect();
+
     for table in tables {
-        let this = &table.def.name;
-        let reject = |message: String| Err(error_at_declaration(ddl, &[this], message));
+        let table_name = &table.def.name;
+        let reject = |message: String| Err(error_at_declaration(ddl, &[table_name], message));
         for name in [&table.row, &table.row_ref, &table.row_mut, &table.rows, &table.table] {
-            if let Some(other) = taken.insert(name.to_string(), this) {
-                return reject(format!("{this} and {other} both generate the type `{name}`; rename {this}"));
+            if let Some(other) = taken.insert(name.to_string(), table_name) {
+                return reject(format!(
+                    "{table_name} and {other} both generate the type `{name}`; rename {table_name}"
+                ));
             }
         }
 
@@ -88,11 +91,15 @@ fn check_columns(table: &Table<'_>, ddl: &str) -> Result<(), DdlError> {
         }
     }
 
+    if !table.is_keyed() {
+        return Ok(());
+    }
+
     // The `Mut` row type has both setters and getters for fixed-width columns, so their names can collide.
     let key = table.key();
     let has_setter =
         |column: &&Column<'_>| !key.iter().any(|key_column| key_column.position == column.position);
-    for other in table.columns.iter().filter(has_setter).filter(|_| table.is_keyed()) {
+    for other in table.columns.iter().filter(has_setter) {
         let same = methods.get(&setter(&other.def.name).to_string()).filter(|column| !column.is_in_tail());
         if let Some(column) = same {
             return clash(column, other);
@@ -105,7 +112,7 @@ fn check_columns(table: &Table<'_>, ddl: &str) -> Result<(), DdlError> {
 /// Creates an error that points to a declaration. `names` is a table name, optionally followed by a column.
 fn error_at_declaration(ddl: &str, names: &[&String], message: String) -> DdlError {
     let is_name = |ch: char| ch.is_alphanumeric() || ch == '_';
-    let mut at = 0;
+    let mut offset = 0;
     let mut rest = names.iter();
     let mut wanted = rest.next();
     let mut before = "";
@@ -114,18 +121,18 @@ fn error_at_declaration(ddl: &str, names: &[&String], message: String) -> DdlErr
         let Some(name) = wanted else { break };
         // A comment may name a table before it is declared.
         let declares = ["TABLE", "STREAM", "VIEW"].iter().any(|kind| before.eq_ignore_ascii_case(kind));
-        if word.eq_ignore_ascii_case(name) && (declares || at > 0) {
-            at = word.as_ptr() as usize - ddl.as_ptr() as usize;
+        if word.eq_ignore_ascii_case(name) && (declares || offset > 0) {
+            offset = word.as_ptr() as usize - ddl.as_ptr() as usize;
             wanted = rest.next();
         }
 
         before = word;
     }
 
-    let line = ddl[..at].rsplit('\n').next().unwrap_or_default();
+    let line = ddl[..offset].rsplit('\n').next().unwrap_or_default();
     DdlError {
         kind: DdlErrorKind::InvalidDefinition,
-        line: ddl[..at].matches('\n').count() as u32 + 1,
+        line: ddl[..offset].matches('\n').count() as u32 + 1,
         column: line.chars().count() as u32 + 1,
         message,
     }

@@ -68,7 +68,7 @@ impl<'a> Table<'a> {
     }
 
     /// Generates `<lifetime>` if the table has variable-length columns to borrow, and nothing otherwise.
-    fn strings_lifetime(&self, lifetime: &TokenStream) -> TokenStream {
+    pub(crate) fn strings_lifetime(&self, lifetime: &TokenStream) -> TokenStream {
         if self.has_strings() { quote!(<#lifetime>) } else { TokenStream::new() }
     }
 
@@ -99,6 +99,7 @@ impl<'a> Table<'a> {
         let lifetime = quote!('a);
         let fixed = quote!(self.fixed);
         let row = quote!(__schema::row::RowRef { fixed: &[], tail: self.tail });
+
         let getters = self.columns.iter().map(|column| {
             let name = &column.name;
             let doc = column.doc();
@@ -198,6 +199,7 @@ impl<'a> Table<'a> {
         let named = self.strings_lifetime(&quote!('a));
         let unnamed = self.strings_lifetime(&quote!('_));
         let lifetime = quote!('a);
+
         let fields = self.columns.iter().map(|column| {
             let name = &column.name;
             let doc = column.doc();
@@ -279,6 +281,7 @@ impl<'a> Table<'a> {
         let unnamed = self.strings_lifetime(&quote!('_));
         let fixed = quote!(&mut fixed);
         let table = quote!(table);
+
         let fixed_columns = self.columns.iter().filter(|column| !column.is_in_tail());
         let writes = fixed_columns.map(|column| {
             let name = &column.name;
@@ -350,6 +353,7 @@ impl<'a> Table<'a> {
         let changes = self.has_strings().then(|| quote!(changes: [__schema::typed::Change<'s>; #strings],));
         let no_changes =
             self.has_strings().then(|| quote!(changes: [__schema::typed::Change::Keep; #strings],));
+
         let fixed_columns = self.columns.iter().filter(|column| !column.is_in_tail());
         let getters = fixed_columns.map(|column| {
             let name = &column.name;
@@ -391,7 +395,7 @@ impl<'a> Table<'a> {
                 #(#getters)*
 
                 #[inline(always)]
-                fn __of(fixed: [u8; #width]) -> Self {
+                fn __new(fixed: [u8; #width]) -> Self {
                     Self { fixed, #no_changes }
                 }
 

@@ -121,7 +121,7 @@ fn inserts_row_of_defaults() {
     assert_eq!((row.text_2(), row.binary_2(), row.float_3()), (Some("é\"\\"), Some(&[10][..]), 1e99));
     assert_eq!((row.moment_1(), row.now_0(), row.now_1()), (0, Some(NOW_US), NOW_US));
     assert_eq!(
-        tx.read().sums().get(0, None, 0, None, None, Decimal::ZERO, "", None, None, |g| g.s5()),
+        tx.read().sums().get(0, None, 0, None, None, Decimal::ZERO, "", None, None, |group| group.s5()),
         Some(None)
     );
 }

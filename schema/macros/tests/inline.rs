@@ -128,6 +128,7 @@ fn rows_read_as_values() {
         made: 7,
     };
     tx.every().insert(row).unwrap();
+
     let table = tx.0.catalog().table(Every::ID);
     let found = tx.read().every().get("é", Decimal(5), &[6]).unwrap();
     let values = vec![

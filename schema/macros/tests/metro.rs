@@ -46,9 +46,8 @@ fn transaction() -> Transaction {
 /// Processes a tap as a procedure would, borrowing rows from two tables at once.
 fn tap(tx: &mut Transaction, card_id: i32, station_id: i16, at_us: i64) -> Result<Option<i32>, WriteError> {
     let tables = tx.read();
-    let (Some(station), Some(card)) = (tables.stations().get(station_id), tables.cards().get(card_id)) else {
-        return Ok(None);
-    };
+    let Some(station) = tables.stations().get(station_id) else { return Ok(None) };
+    let Some(card) = tables.cards().get(card_id) else { return Ok(None) };
 
     let taps =
         tables.card_events().history(card_id).take_while(|tap| tap.date_time() > at_us - 1_000).count();
@@ -96,9 +95,11 @@ fn procedure_reads_and_writes_multiple_tables() {
 
     let times: Vec<i64> = tx.card_events().history(7).map(|tap| tap.date_time()).collect();
     assert_eq!(times, [2_000_000, 1_000_000]);
+
     let card = tx.cards().get(7).unwrap();
     assert_eq!((card.enabled(), card.card_type(), card.balance(), card.expires()), (1, 0, 100, None));
     assert_eq!((card.name(), card.phone()), (Some("Ann"), None));
+
     let stream = tx.tables[usize::from(CardAlertExport::ID)];
     let alerts: Vec<_> = tx.store.stream_read(stream, 0, 10).collect();
     assert_eq!(alerts.len(), 2);

@@ -67,7 +67,7 @@ impl<'a> Cursor<'a> {
 
     #[inline]
     pub fn u8(&mut self, field: &'static str) -> Result<u8, CodecError> {
-        self.chunk::<1>(field).map(|[b]| b)
+        self.chunk::<1>(field).map(|[byte]| byte)
     }
 
     #[inline]

@@ -149,7 +149,9 @@ impl<'a> ParamReader<'a> {
     /// Consumes the next parameter and returns `true` if it is an untyped NULL.
     #[inline(always)]
     pub fn take_null(&mut self) -> bool {
-        self.peek_value(code::NULL).map(|rest| self.advance_to(rest)).is_some()
+        let Some(rest) = self.peek_value(code::NULL) else { return false };
+        self.advance_to(rest);
+        true
     }
 
     /// Returns a cursor at the next parameter's value if its type code is `wanted`.
@@ -162,7 +164,7 @@ impl<'a> ParamReader<'a> {
     #[inline(always)]
     fn advance_to(&mut self, rest: Cursor<'a>) {
         self.cursor = rest;
-        self.position = self.position + 1;
+        self.position += 1;
     }
 
     #[inline(always)]
@@ -302,31 +304,31 @@ impl<'a> ParamWriter<'a> {
     }
 
     #[inline]
-    pub fn put_i8(&mut self, v: i8) -> &mut Self {
-        self.put(code::TINYINT, v.to_be_bytes())
+    pub fn put_i8(&mut self, number: i8) -> &mut Self {
+        self.put(code::TINYINT, number.to_be_bytes())
     }
 
     #[inline]
-    pub fn put_i16(&mut self, v: i16) -> &mut Self {
-        self.put(code::SMALLINT, v.to_be_bytes())
+    pub fn put_i16(&mut self, number: i16) -> &mut Self {
+        self.put(code::SMALLINT, number.to_be_bytes())
     }
 
     #[inline]
-    pub fn put_i32(&mut self, v: i32) -> &mut Self {
-        self.put(code::INTEGER, v.to_be_bytes())
+    pub fn put_i32(&mut self, number: i32) -> &mut Self {
+        self.put(code::INTEGER, number.to_be_bytes())
     }
 
     #[inline]
-    pub fn put_i64(&mut self, v: i64) -> &mut Self {
-        self.put(code::BIGINT, v.to_be_bytes())
+    pub fn put_i64(&mut self, number: i64) -> &mut Self {
+        self.put(code::BIGINT, number.to_be_bytes())
     }
 
-    pub fn put_f64(&mut self, v: f64) -> &mut Self {
-        self.put(code::FLOAT, v.to_be_bytes())
+    pub fn put_f64(&mut self, number: f64) -> &mut Self {
+        self.put(code::FLOAT, number.to_be_bytes())
     }
 
-    pub fn put_decimal(&mut self, v: Decimal) -> &mut Self {
-        self.put(code::DECIMAL, v.0.to_be_bytes())
+    pub fn put_decimal(&mut self, number: Decimal) -> &mut Self {
+        self.put(code::DECIMAL, number.0.to_be_bytes())
     }
 
     /// Appends a timestamp in microseconds since the Unix epoch.
@@ -336,19 +338,19 @@ impl<'a> ParamWriter<'a> {
     }
 
     #[inline]
-    pub fn put_str(&mut self, v: &str) -> &mut Self {
-        self.put_string(code::STRING, v.as_bytes())
+    pub fn put_str(&mut self, text: &str) -> &mut Self {
+        self.put_string(code::STRING, text.as_bytes())
     }
 
     #[inline]
-    pub fn put_bytes(&mut self, v: &[u8]) -> &mut Self {
-        self.put_string(code::VARBINARY, v)
+    pub fn put_bytes(&mut self, bytes: &[u8]) -> &mut Self {
+        self.put_string(code::VARBINARY, bytes)
     }
 
     #[inline(always)]
     fn put_string(&mut self, code: i8, bytes: &[u8]) -> &mut Self {
-        let [a, b, c, d] = i32::try_from(bytes.len()).expect("value length fits in an int32").to_be_bytes();
-        self.out.extend_from_slice(&[code as u8, a, b, c, d]);
+        let length = i32::try_from(bytes.len()).expect("value length fits in an int32").to_be_bytes();
+        self.out.extend_from_slice(&[code as u8, length[0], length[1], length[2], length[3]]);
         self.out.extend_from_slice(bytes);
         self.count += 1;
         self
@@ -369,8 +371,8 @@ impl<'a> ParamWriter<'a> {
     pub fn put_i64_array(&mut self, values: &[i64]) -> &mut Self {
         self.put(code::ARRAY, [code::BIGINT as u8]);
         self.out.extend_from_slice(&count16(values.len()));
-        for v in values.iter() {
-            self.out.extend_from_slice(&v.to_be_bytes());
+        for number in values {
+            self.out.extend_from_slice(&number.to_be_bytes());
         }
 
         self
@@ -384,8 +386,8 @@ impl<'a> ParamWriter<'a> {
     pub fn put_str_array(&mut self, values: &[Option<&str>]) -> &mut Self {
         self.put(code::ARRAY, [code::STRING as u8]);
         self.out.extend_from_slice(&count16(values.len()));
-        for v in values.iter() {
-            value::put_str(self.out, *v);
+        for text in values {
+            value::put_str(self.out, *text);
         }
 
         self
@@ -395,15 +397,15 @@ impl<'a> ParamWriter<'a> {
     pub fn put_value(&mut self, value: &Value) -> &mut Self {
         match value {
             Value::Null => self.put_null(),
-            Value::TinyInt(v) => self.put_i8(*v),
-            Value::SmallInt(v) => self.put_i16(*v),
-            Value::Integer(v) => self.put_i32(*v),
-            Value::BigInt(v) => self.put_i64(*v),
-            Value::Float(v) => self.put_f64(*v),
-            Value::Decimal(v) => self.put_decimal(*v),
-            Value::Varchar(v) => self.put_str(v),
-            Value::Varbinary(v) => self.put_bytes(v),
-            Value::Timestamp(v) => self.put_timestamp(*v),
+            Value::TinyInt(number) => self.put_i8(*number),
+            Value::SmallInt(number) => self.put_i16(*number),
+            Value::Integer(number) => self.put_i32(*number),
+            Value::BigInt(number) => self.put_i64(*number),
+            Value::Float(number) => self.put_f64(*number),
+            Value::Decimal(number) => self.put_decimal(*number),
+            Value::Varchar(text) => self.put_str(text),
+            Value::Varbinary(bytes) => self.put_bytes(bytes),
+            Value::Timestamp(micros) => self.put_timestamp(*micros),
         }
     }
 
@@ -573,7 +575,8 @@ mod tests {
                 let mut fast = reader;
                 let taken = fast.take_integer();
                 let next = reader.next_param();
-                let expected = next.as_ref().ok().and_then(|p| p.as_ref()).and_then(RawParam::as_integer);
+                let expected =
+                    next.as_ref().ok().and_then(|param| param.as_ref()).and_then(RawParam::as_integer);
                 assert_eq!(taken, expected);
 
                 if taken.is_some() {
@@ -597,17 +600,19 @@ mod tests {
         for _ in 0..20_000 {
             let mut bytes = sample.clone();
             for _ in 0..rng.random_range(1..4) {
-                let at = rng.random_range(0..bytes.len());
-                bytes[at] = rng.random();
+                let index = rng.random_range(0..bytes.len());
+                bytes[index] = rng.random();
             }
 
             bytes.truncate(rng.random_range(0..=bytes.len()));
             match read_all(&bytes) {
-                Ok(params) => params.into_iter().for_each(|p| {
-                    if let RawParam::Array(array) = p {
-                        assert_eq!(array.len(), array.count());
+                Ok(params) => {
+                    for param in params {
+                        if let RawParam::Array(array) = param {
+                            assert_eq!(array.len(), array.count());
+                        }
                     }
-                }),
+                }
                 Err(error) => {
                     failures += 1;
                     assert!(!error.to_string().is_empty());

@@ -95,13 +95,14 @@ impl<'a> Response<'a> {
     /// Appends the response as a frame. An oversized response is replaced by `OperationalFailure`, which
     /// indicates that the transaction committed but its result could not be returned.
     pub fn write(&self, out: &mut Vec<u8>) {
-        let text_bytes = |text: Option<&str>| text.map_or(0, |t| 4 + t.len());
+        let text_bytes = |text: Option<&str>| text.map_or(0, |text| 4 + text.len());
         let length = HEAD_BYTES
             + text_bytes(self.status_text)
             + text_bytes(self.app_status_text)
             + self.tables.bytes.len();
         if length > FRAME_BYTES_MAX - TEXT_SLACK_BYTES {
-            return Response::failure(self.handle, Status::OperationalFailure, TOO_LONG).write(out);
+            write_failure(out, self.handle, Status::OperationalFailure, TOO_LONG);
+            return;
         }
 
         let start = frame::begin(out);
@@ -152,9 +153,9 @@ impl<'a> Response<'a> {
         let app_status = cursor.i8("application status")?;
         let app_status_text = text(present::APP_STATUS_TEXT, &mut cursor, "application status text")?;
         let round_trip_ms = cursor.i32("round trip")?;
+
         let count = cursor.count16("number of tables")? as u16;
         let bytes = cursor.rest();
-
         for _ in 0..count {
             let length = cursor.count32("table length")?;
             cursor.take(length, "table")?;
@@ -203,7 +204,8 @@ pub fn end_success(out: &mut Vec<u8>, start: usize, handle: i64, tables: u16) {
     if length > FRAME_BYTES_MAX - TEXT_SLACK_BYTES {
         out.truncate(start);
         out.shrink_to_fit();
-        return write_failure(out, handle, Status::OperationalFailure, TOO_LONG);
+        write_failure(out, handle, Status::OperationalFailure, TOO_LONG);
+        return;
     }
 
     let head = &mut out[start..][..SUCCESS_HEAD.len()];
@@ -265,13 +267,14 @@ mod tests {
         let header = TableHeader::new([("ID", Type::BigInt), ("NAME", crate::types::VARCHAR_DEFAULT)]);
         let mut bytes = Vec::new();
         let mut table = TableWriter::new(&mut bytes, &header);
-        table.row(|r| {
-            r.put_i64(1).put_str("abc");
+        table.row(|row| {
+            row.put_i64(1).put_str("abc");
         });
-        table.row(|r| {
-            r.put_null().put_null();
+        table.row(|row| {
+            row.put_null().put_null();
         });
         table.finish();
+
         let tables = Tables { count: 1, bytes: &bytes };
         let response = Response { round_trip_ms: 2, ..Response::success(7, tables) };
         assert_eq!(encode_body(&response), hex(ONE_TABLE));
@@ -341,7 +344,6 @@ mod tests {
             "00 0000000000000007 00 01 80 00000000 0001 0000003e",
             "malformed response: table: expected 62 bytes, found 0",
         );
-
         check(
             "00 0000000000000007 00 01 80 00000000 0000 00",
             "malformed response: response: 1 trailing bytes",
@@ -356,13 +358,15 @@ mod tests {
             end in any::<sample::Index>(),
         ) {
             let mut bytes = hex(example);
-            for (at, byte) in changes {
-                *at.get_mut(&mut bytes) = byte;
+            for (index, byte) in changes {
+                *index.get_mut(&mut bytes) = byte;
             }
             let truncated = &bytes[..end.index(bytes.len() + 1)];
             for bytes in [&bytes, truncated] {
                 if let Ok(response) = Response::read(bytes) {
-                    response.tables.iter().for_each(|table| drop(table.map(|table| table.to_values())));
+                    for table in response.tables.iter().flatten() {
+                        let _ = table.to_values();
+                    }
                 }
             }
         }

@@ -57,7 +57,7 @@ impl Status {
     }
 
     pub fn from_code(code: i8) -> Option<Status> {
-        Status::ALL.into_iter().find(|s| s.code() == code)
+        Status::ALL.into_iter().find(|status| status.code() == code)
     }
 
     /// Returns VoltDB's name for the status.
@@ -90,7 +90,7 @@ mod tests {
     fn codes_round_trip() {
         for code in i8::MIN..=i8::MAX {
             let known = Status::from_code(code);
-            assert!(known.is_none_or(|s| s.code() == code && !s.name().is_empty()));
+            assert!(known.is_none_or(|status| status.code() == code && !status.name().is_empty()));
         }
 
         assert_eq!(Status::from_code(1), Some(Status::Success));

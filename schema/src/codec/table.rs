@@ -43,9 +43,9 @@ impl TableHeader {
         let mut bytes = vec![0; 4];
         bytes.push(STATUS_NOT_SET as u8);
         bytes.extend_from_slice(&count.to_be_bytes());
-        bytes.extend(columns.iter().map(|(_, t)| code::of(*t) as u8));
+        bytes.extend(columns.iter().map(|(_, column_type)| code::of(*column_type) as u8));
 
-        for (name, _) in columns.iter() {
+        for (name, _) in &columns {
             value::put_bytes(&mut bytes, name.as_bytes());
         }
 
@@ -102,7 +102,6 @@ impl<'a> TableWriter<'a> {
         self.out.extend_from_slice(&[0; 4]);
         let mut row = RowWriter { out: self.out, types: self.header.types(), cells: 0 };
         fill(&mut row);
-
         let cells = row.cells;
         assert_eq!(cells, self.header.columns, "a row must have one cell for each column");
 
@@ -153,7 +152,7 @@ impl RowWriter<'_> {
     #[inline]
     fn put<const N: usize>(&mut self, code: i8, bytes: [u8; N]) -> &mut Self {
         debug_assert_eq!(
-            self.types.get(self.cells).map(|c| code::name(*c as i8)),
+            self.types.get(self.cells).map(|expected| code::name(*expected as i8)),
             Some(code::name(code)),
             "type of column {}",
             self.cells
@@ -178,33 +177,33 @@ impl RowWriter<'_> {
     }
 
     #[inline]
-    pub fn put_i8(&mut self, v: i8) -> &mut Self {
-        self.put(code::TINYINT, v.to_be_bytes())
+    pub fn put_i8(&mut self, number: i8) -> &mut Self {
+        self.put(code::TINYINT, number.to_be_bytes())
     }
 
     #[inline]
-    pub fn put_i16(&mut self, v: i16) -> &mut Self {
-        self.put(code::SMALLINT, v.to_be_bytes())
+    pub fn put_i16(&mut self, number: i16) -> &mut Self {
+        self.put(code::SMALLINT, number.to_be_bytes())
     }
 
     #[inline]
-    pub fn put_i32(&mut self, v: i32) -> &mut Self {
-        self.put(code::INTEGER, v.to_be_bytes())
+    pub fn put_i32(&mut self, number: i32) -> &mut Self {
+        self.put(code::INTEGER, number.to_be_bytes())
     }
 
     #[inline]
-    pub fn put_i64(&mut self, v: i64) -> &mut Self {
-        self.put(code::BIGINT, v.to_be_bytes())
+    pub fn put_i64(&mut self, number: i64) -> &mut Self {
+        self.put(code::BIGINT, number.to_be_bytes())
     }
 
     #[inline]
-    pub fn put_f64(&mut self, v: f64) -> &mut Self {
-        self.put(code::FLOAT, v.to_be_bytes())
+    pub fn put_f64(&mut self, number: f64) -> &mut Self {
+        self.put(code::FLOAT, number.to_be_bytes())
     }
 
     #[inline]
-    pub fn put_decimal(&mut self, v: Decimal) -> &mut Self {
-        self.put(code::DECIMAL, v.0.to_be_bytes())
+    pub fn put_decimal(&mut self, number: Decimal) -> &mut Self {
+        self.put(code::DECIMAL, number.0.to_be_bytes())
     }
 
     /// Appends a timestamp in microseconds since the Unix epoch.
@@ -214,9 +213,9 @@ impl RowWriter<'_> {
     }
 
     #[inline]
-    pub fn put_str(&mut self, v: &str) -> &mut Self {
+    pub fn put_str(&mut self, text: &str) -> &mut Self {
         self.put(code::STRING, []);
-        value::put_bytes(self.out, v.as_bytes());
+        value::put_bytes(self.out, text.as_bytes());
         self
     }
 
@@ -238,15 +237,15 @@ impl RowWriter<'_> {
     }
 
     #[inline]
-    pub fn put_bytes(&mut self, v: &[u8]) -> &mut Self {
+    pub fn put_bytes(&mut self, bytes: &[u8]) -> &mut Self {
         self.put(code::VARBINARY, []);
-        value::put_bytes(self.out, v);
+        value::put_bytes(self.out, bytes);
         self
     }
 
-    pub fn put_opt_str(&mut self, v: Option<&str>) -> &mut Self {
-        match v {
-            Some(v) => self.put_str(v),
+    pub fn put_opt_str(&mut self, text: Option<&str>) -> &mut Self {
+        match text {
+            Some(text) => self.put_str(text),
             None => self.put_null(),
         }
     }
@@ -261,15 +260,15 @@ impl RowWriter<'_> {
         let integer = RawParam::from(value).as_integer();
         match (code, value, integer) {
             (_, Value::Null, _) => self.put_null(),
-            (code::TINYINT, _, Some(v)) => self.put_i8(i8::try_from(v).expect("fits TINYINT")),
-            (code::SMALLINT, _, Some(v)) => self.put_i16(i16::try_from(v).expect("fits SMALLINT")),
-            (code::INTEGER, _, Some(v)) => self.put_i32(i32::try_from(v).expect("fits INTEGER")),
-            (code::BIGINT, _, Some(v)) => self.put_i64(v),
-            (code::FLOAT, Value::Float(v), _) => self.put_f64(*v),
-            (code::DECIMAL, Value::Decimal(v), _) => self.put_decimal(*v),
-            (code::STRING, Value::Varchar(v), _) => self.put_str(v),
-            (code::VARBINARY, Value::Varbinary(v), _) => self.put_bytes(v),
-            (code::TIMESTAMP, Value::Timestamp(v), _) => self.put_timestamp(*v),
+            (code::TINYINT, _, Some(number)) => self.put_i8(i8::try_from(number).expect("fits TINYINT")),
+            (code::SMALLINT, _, Some(number)) => self.put_i16(i16::try_from(number).expect("fits SMALLINT")),
+            (code::INTEGER, _, Some(number)) => self.put_i32(i32::try_from(number).expect("fits INTEGER")),
+            (code::BIGINT, _, Some(number)) => self.put_i64(number),
+            (code::FLOAT, Value::Float(number), _) => self.put_f64(*number),
+            (code::DECIMAL, Value::Decimal(number), _) => self.put_decimal(*number),
+            (code::STRING, Value::Varchar(text), _) => self.put_str(text),
+            (code::VARBINARY, Value::Varbinary(bytes), _) => self.put_bytes(bytes),
+            (code::TIMESTAMP, Value::Timestamp(micros), _) => self.put_timestamp(*micros),
             _ => panic!("cannot write {value:?} to a column of type {}", code::name(code)),
         }
     }
@@ -310,7 +309,7 @@ impl<'a> TableReader<'a> {
 
         let columns = header.count16("number of columns")?;
         let types = header.take(columns, "column types")?;
-        if let Some(&code) = types.iter().find(|c| code::to_type(**c as i8).is_none()) {
+        if let Some(&code) = types.iter().find(|byte| code::to_type(**byte as i8).is_none()) {
             return Err(match code::name(code as i8) {
                 "unknown" => CodecError::UnknownType { field: "column type", code: code as i8 },
                 name => CodecError::Unsupported { field: "column type", name },
@@ -356,14 +355,12 @@ impl<'a> TableReader<'a> {
                 return None;
             }
 
-            let row = match left {
-                0 => {
-                    ended = true;
-                    return cursor.finish("table").err().map(Err);
-                }
-                _ => cursor.count32("row length").and_then(|length| cursor.take(length, "row")),
-            };
+            if left == 0 {
+                ended = true;
+                return cursor.finish("table").err().map(Err);
+            }
 
+            let row = cursor.count32("row length").and_then(|length| cursor.take(length, "row"));
             left -= 1;
             ended = row.is_err();
             Some(row.map(|bytes| RowReader { types, cursor: Cursor::new(bytes) }))
@@ -410,8 +407,10 @@ impl<'a> Iterator for RowReader<'a> {
         };
 
         let cell = value::read(*code as i8, &mut self.cursor, "cell");
-        self.types = if cell.is_ok() { types } else { &[] };
-        if cell.is_err() {
+        if cell.is_ok() {
+            self.types = types;
+        } else {
+            self.types = &[];
             self.cursor = Cursor::new(&[]);
         }
 
@@ -426,7 +425,7 @@ pub(crate) mod tests {
 
     /// Decodes hex digits, ignoring whitespace.
     pub(crate) fn hex(text: &str) -> Vec<u8> {
-        let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
+        let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
         digits
             .chunks(2)
             .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap())
@@ -442,11 +441,11 @@ pub(crate) mod tests {
         let header = TableHeader::new([("ID", Type::BigInt), ("NAME", TEXT)]);
         let mut out = vec![9];
         let mut table = TableWriter::new(&mut out, &header);
-        table.row(|r| {
-            r.put_i64(1).put_str("abc");
+        table.row(|row| {
+            row.put_i64(1).put_str("abc");
         });
-        table.row(|r| {
-            r.put_null().put_null();
+        table.row(|row| {
+            row.put_null().put_null();
         });
         table.finish();
         assert_eq!(out[1..], hex(PUBLISHED));
@@ -473,7 +472,7 @@ pub(crate) mod tests {
             Type::Timestamp,
         ];
 
-        let header = TableHeader::new(columns.map(|t| ("C", t)));
+        let header = TableHeader::new(columns.map(|column_type| ("C", column_type)));
         let values = vec![
             Value::TinyInt(1),
             Value::SmallInt(-2),
@@ -490,9 +489,9 @@ pub(crate) mod tests {
         let mut out = Vec::new();
         let mut table = TableWriter::new(&mut out, &header);
         for row in [&values, &nulls] {
-            table.row(|r| {
-                for v in row.iter() {
-                    r.put_value(v);
+            table.row(|cells| {
+                for value in row {
+                    cells.put_value(value);
                 }
             });
         }
@@ -505,8 +504,8 @@ pub(crate) mod tests {
     fn integers_convert_to_column_width() {
         let header = TableHeader::new([("A", Type::BigInt), ("B", Type::TinyInt), ("C", Type::Integer)]);
         let mut out = Vec::new();
-        header.one_row(&mut out, |r| {
-            r.put_value(&Value::TinyInt(-1)).put_value(&Value::BigInt(7)).put_fixed(&5i32.to_le_bytes());
+        header.one_row(&mut out, |row| {
+            row.put_value(&Value::TinyInt(-1)).put_value(&Value::BigInt(7)).put_fixed(&5i32.to_le_bytes());
         });
         assert_eq!(
             TableReader::new(&out[4..]).unwrap().to_values().unwrap(),
@@ -524,7 +523,7 @@ pub(crate) mod tests {
     fn decode_errors_name_the_field() {
         let check = |bytes: &str, message: &str| {
             let bytes = hex(bytes);
-            let error = TableReader::new(&bytes).and_then(|t| t.to_values()).unwrap_err();
+            let error = TableReader::new(&bytes).and_then(|table| table.to_values()).unwrap_err();
             assert_eq!(error.to_string(), message);
         };
 
@@ -539,7 +538,6 @@ pub(crate) mod tests {
             "00000009 80 0001 06 00000001 78 00000001 00000009 000000000000000500",
             "row: 1 trailing bytes",
         );
-
         check(
             "00000009 80 0001 06 00000001 78 00000001 00000007 00000000000000",
             "cell: expected 8 bytes, found 7",
@@ -554,12 +552,12 @@ pub(crate) mod tests {
         for _ in 0..20_000 {
             let mut bytes = sample[4..].to_vec();
             for _ in 0..rng.random_range(1..4) {
-                let at = rng.random_range(0..bytes.len());
-                bytes[at] = rng.random();
+                let index = rng.random_range(0..bytes.len());
+                bytes[index] = rng.random();
             }
 
             bytes.truncate(rng.random_range(0..=bytes.len()));
-            failures += TableReader::new(&bytes).and_then(|t| t.to_values()).is_err() as u32;
+            failures += TableReader::new(&bytes).and_then(|table| table.to_values()).is_err() as u32;
         }
 
         assert!(failures > 10_000, "most mutations break the table");

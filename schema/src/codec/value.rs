@@ -38,17 +38,17 @@ impl<'a> RawParam<'a> {
     #[inline]
     pub fn as_integer(&self) -> Option<i64> {
         match *self {
-            RawParam::TinyInt(v) => Some(i64::from(v)),
-            RawParam::SmallInt(v) => Some(i64::from(v)),
-            RawParam::Integer(v) => Some(i64::from(v)),
-            RawParam::BigInt(v) => Some(v),
+            RawParam::TinyInt(number) => Some(i64::from(number)),
+            RawParam::SmallInt(number) => Some(i64::from(number)),
+            RawParam::Integer(number) => Some(i64::from(number)),
+            RawParam::BigInt(number) => Some(number),
             _ => None,
         }
     }
 
     pub fn as_str(&self) -> Option<&'a str> {
         match *self {
-            RawParam::Varchar(v) => Some(v),
+            RawParam::Varchar(text) => Some(text),
             _ => None,
         }
     }
@@ -57,15 +57,15 @@ impl<'a> RawParam<'a> {
     pub fn to_value(&self) -> Option<Value> {
         Some(match *self {
             RawParam::Null | RawParam::Omitted => Value::Null,
-            RawParam::TinyInt(v) => Value::TinyInt(v),
-            RawParam::SmallInt(v) => Value::SmallInt(v),
-            RawParam::Integer(v) => Value::Integer(v),
-            RawParam::BigInt(v) => Value::BigInt(v),
-            RawParam::Float(v) => Value::Float(v),
-            RawParam::Decimal(v) => Value::Decimal(v),
-            RawParam::Varchar(v) => Value::Varchar(v.to_owned()),
-            RawParam::Varbinary(v) => Value::Varbinary(v.to_owned()),
-            RawParam::Timestamp(v) => Value::Timestamp(v),
+            RawParam::TinyInt(number) => Value::TinyInt(number),
+            RawParam::SmallInt(number) => Value::SmallInt(number),
+            RawParam::Integer(number) => Value::Integer(number),
+            RawParam::BigInt(number) => Value::BigInt(number),
+            RawParam::Float(number) => Value::Float(number),
+            RawParam::Decimal(number) => Value::Decimal(number),
+            RawParam::Varchar(text) => Value::Varchar(text.to_owned()),
+            RawParam::Varbinary(bytes) => Value::Varbinary(bytes.to_owned()),
+            RawParam::Timestamp(micros) => Value::Timestamp(micros),
             RawParam::Table(_) | RawParam::Array(_) => return None,
         })
     }
@@ -94,15 +94,15 @@ impl<'a> From<&'a Value> for RawParam<'a> {
     fn from(value: &'a Value) -> RawParam<'a> {
         match value {
             Value::Null => RawParam::Null,
-            Value::TinyInt(v) => RawParam::TinyInt(*v),
-            Value::SmallInt(v) => RawParam::SmallInt(*v),
-            Value::Integer(v) => RawParam::Integer(*v),
-            Value::BigInt(v) => RawParam::BigInt(*v),
-            Value::Float(v) => RawParam::Float(*v),
-            Value::Decimal(v) => RawParam::Decimal(*v),
-            Value::Varchar(v) => RawParam::Varchar(v),
-            Value::Varbinary(v) => RawParam::Varbinary(v),
-            Value::Timestamp(v) => RawParam::Timestamp(*v),
+            Value::TinyInt(number) => RawParam::TinyInt(*number),
+            Value::SmallInt(number) => RawParam::SmallInt(*number),
+            Value::Integer(number) => RawParam::Integer(*number),
+            Value::BigInt(number) => RawParam::BigInt(*number),
+            Value::Float(number) => RawParam::Float(*number),
+            Value::Decimal(number) => RawParam::Decimal(*number),
+            Value::Varchar(text) => RawParam::Varchar(text),
+            Value::Varbinary(bytes) => RawParam::Varbinary(bytes),
+            Value::Timestamp(micros) => RawParam::Timestamp(*micros),
         }
     }
 }
@@ -113,23 +113,23 @@ pub fn read<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Resul
     Ok(match code {
         code::INTEGER => match cursor.i32(field)? {
             NULL_INTEGER => RawParam::Null,
-            v => RawParam::Integer(v),
+            number => RawParam::Integer(number),
         },
         code::BIGINT => match cursor.i64(field)? {
             NULL_BIGINT => RawParam::Null,
-            v => RawParam::BigInt(v),
+            number => RawParam::BigInt(number),
         },
         code::TINYINT => match cursor.i8(field)? {
             NULL_TINYINT => RawParam::Null,
-            v => RawParam::TinyInt(v),
+            number => RawParam::TinyInt(number),
         },
         code::SMALLINT => match cursor.i16(field)? {
             NULL_SMALLINT => RawParam::Null,
-            v => RawParam::SmallInt(v),
+            number => RawParam::SmallInt(number),
         },
         code::TIMESTAMP => match cursor.i64(field)? {
             NULL_BIGINT => RawParam::Null,
-            v => RawParam::Timestamp(v),
+            micros => RawParam::Timestamp(micros),
         },
         code::STRING => cursor.nullable_str(field)?.map_or(RawParam::Null, RawParam::Varchar),
         code::VARBINARY => cursor.nullable_bytes(field)?.map_or(RawParam::Null, RawParam::Varbinary),
@@ -144,17 +144,17 @@ fn read_rare<'a>(code: i8, cursor: &mut Cursor<'a>, field: &'static str) -> Resu
     Ok(match code {
         code::FLOAT => match cursor.f64(field)? {
             // Only the exact sentinel is NULL. Smaller values are rejected later, during conversion.
-            v if v == NULL_FLOAT => RawParam::Null,
-            v => RawParam::Float(v),
+            number if number == NULL_FLOAT => RawParam::Null,
+            number => RawParam::Float(number),
         },
         code::DECIMAL => match cursor.i128(field)? {
             NULL_DECIMAL => RawParam::Null,
-            v => RawParam::Decimal(Decimal(v)),
+            number => RawParam::Decimal(Decimal(number)),
         },
         // The Python client writes 127 for a boolean that is NULL.
         code::BOOLEAN => match cursor.i8(field)? {
             NULL_TINYINT | i8::MAX => RawParam::Null,
-            v => RawParam::TinyInt(v),
+            number => RawParam::TinyInt(number),
         },
         code::TABLE => match cursor.nullable_bytes(field)? {
             None => RawParam::Null,
@@ -208,10 +208,7 @@ pub fn put_str(out: &mut Vec<u8>, text: Option<&str>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn hex(text: &str) -> Vec<u8> {
-        crate::codec::table::tests::hex(text)
-    }
+    use crate::codec::table::tests::hex;
 
     fn check(code: i8, bytes: &str, expected: RawParam<'_>) {
         let bytes = hex(bytes);

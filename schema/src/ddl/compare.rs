@@ -29,7 +29,9 @@ pub fn difference<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Result<O
             CreateView(_) | CreateQueryView(_) => Some("to change an existing view, add OR REPLACE"),
             _ => None,
         };
-        if let Some(remedy) = remedy.filter(|_| text.dialect == Dialect::PostgreSql) {
+        if text.dialect == Dialect::PostgreSql
+            && let Some(remedy) = remedy
+        {
             return Ok(Some(remedy.to_owned()));
         }
 
@@ -94,8 +96,11 @@ fn diff_statement(
         Statement::CreateTopic(create) => diff_topic(catalog, &builder.topic(create)?),
         Statement::CreateProcedure(create) => {
             let declared = builder.procedure(create)?;
-            let mut procedures = catalog.procedures.iter();
-            match procedures.find(|existing| existing.name.eq_ignore_ascii_case(&declared.name)) {
+            match catalog
+                .procedures
+                .iter()
+                .find(|existing| existing.name.eq_ignore_ascii_case(&declared.name))
+            {
                 Some(existing) if *existing == declared => None,
                 Some(existing) => {
                     let existing = procedure_text(catalog, existing);
@@ -223,10 +228,12 @@ fn diff_topic(catalog: &Catalog, declared: &TopicDef) -> Option<String> {
 
 fn diff_drop(catalog: &Catalog, drop: &Drop) -> Result<Option<String>, DdlError> {
     let object = format!("{} {}", drop.kind.word(), drop.name.text);
-    match check::exists(catalog, drop)? {
-        true => Ok(Some(format!("{object} exists in the schema"))),
-        false if drop.if_exists => Ok(None),
-        false => Err(drop.kind.unknown().at(drop.name.at, format!("{object} does not exist"))),
+    if check::exists(catalog, drop)? {
+        Ok(Some(format!("{object} exists in the schema")))
+    } else if drop.if_exists {
+        Ok(None)
+    } else {
+        Err(drop.kind.unknown().at(drop.name.at, format!("{object} does not exist")))
     }
 }
 
@@ -245,8 +252,9 @@ fn partitioning(table: &TableDef) -> String {
 fn first_difference(object: &str, existing: &str, declared: &str) -> String {
     let existing = parts(existing);
     let declared = parts(declared);
-    let at = existing.iter().zip(&declared).take_while(|(existing, declared)| existing == declared).count();
-    match (existing.get(at), declared.get(at)) {
+    let index =
+        existing.iter().zip(&declared).take_while(|(existing, declared)| existing == declared).count();
+    match (existing.get(index), declared.get(index)) {
         (Some(existing), Some(declared)) => {
             format!(
                 "existing {object} has `{}`, but the statement has `{}`",
@@ -266,10 +274,10 @@ fn parts(statement: &str) -> Vec<&str> {
     let mut depth = 0;
     let mut in_list = false;
     let mut before = ' ';
-    let parts = statement.split(|c: char| {
+    let parts = statement.split(|character: char| {
         let begins_list = !in_list && depth == 0 && before == ' ';
-        before = c;
-        match c {
+        before = character;
+        match character {
             '(' if begins_list => in_list = true,
             ')' if depth == 0 => in_list = false,
             ',' if depth == 0 => {}

@@ -67,8 +67,8 @@ pub fn declare_except(
         new.get(key).is_some_and(|text| known.get(key) != Some(text) && present.get(key) != Some(text))
             && (!superseded.contains(key) || is_table(key))
     };
-    let mut slots: Vec<Vec<Statement>> = Vec::new();
 
+    let mut slots: Vec<Vec<Statement>> = Vec::new();
     for table in &catalog.tables {
         let is_replaced = table.is_view() && is_new(&format!("view {}", table.name));
         slots.push(if is_replaced { Vec::new() } else { read::statements(&present[&table_key(table)])? });
@@ -115,7 +115,9 @@ pub fn declare_except(
         if statements.is_empty() {
             builder.add_placeholder();
         }
-        statements.iter().try_for_each(|statement| builder.apply(statement))?;
+        for statement in statements {
+            builder.apply(statement)?;
+        }
     }
 
     // A view may have changed from virtual to materialized, or the reverse.
@@ -126,7 +128,9 @@ pub fn declare_except(
     {
         let retained = stored_objects.iter().filter(|(key, _)| !is_new(key) && !is_now_materialized(key));
         for (_, text) in retained.chain(declared_objects.iter().filter(|(key, _)| is_new(key))) {
-            read::statements(text)?.iter().try_for_each(|statement| builder.apply(statement))?;
+            for statement in read::statements(text)? {
+                builder.apply(&statement)?;
+            }
         }
     }
 
@@ -205,7 +209,7 @@ fn keep_alterations(
     // Keep only the CHECK constraints that were added at run time. The declaration supplies the others.
     present
         .checks
-        .retain(|check| !earlier.checks.iter().any(|it| check.is_named(&it.name) && check.sql == it.sql));
+        .retain(|check| !earlier.checks.iter().any(|old| check.is_named(&old.name) && check.sql == old.sql));
 
     let ttl = |table: &TableDef| {
         table.ttl.clone().map(|ttl| (table.columns[ttl.column].name.clone(), Ttl { column: 0, ..ttl }))
@@ -219,9 +223,12 @@ fn keep_alterations(
 
     for column in &mut new.columns {
         let name = &column.name.text;
-        let [earlier, now] = [earlier, now].map(|table| table.column(name).map(|at| &table.columns[at]));
+        let [earlier, now] =
+            [earlier, now].map(|table| table.column(name).map(|index| &table.columns[index]));
         let altered = present.columns.iter().find(|present| present.name.text == *name);
-        if let Some(altered) = altered.filter(|_| earlier == now) {
+        if earlier == now
+            && let Some(altered) = altered
+        {
             *column = Column { added: column.added, ..altered.clone() };
         }
     }

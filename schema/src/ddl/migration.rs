@@ -24,7 +24,6 @@ pub fn migration(present: &Catalog, wanted: &Catalog, may_drop: bool) -> Migrati
     let before = non_table_objects(present).concat();
     let after = non_table_objects(wanted).concat();
     let is_same_ddl = |left: &str, right: &str| left.split_whitespace().eq(right.split_whitespace());
-    let mut to_create = Vec::new();
 
     for (key, text) in before.iter().rev().filter(|(key, _)| !key.starts_with("pack ")) {
         match after.iter().find(|(existing, _)| existing.eq_ignore_ascii_case(key)) {
@@ -52,9 +51,9 @@ pub fn migration(present: &Catalog, wanted: &Catalog, may_drop: bool) -> Migrati
         all.iter().any(|(existing, _)| existing.eq_ignore_ascii_case(key))
     };
 
-    to_create.extend(after.iter().filter(|(key, _)| !has(&left, key)));
-    to_create
-        .extend(before.iter().filter(|(key, _)| plan.migration.retained.contains(key) && !has(&left, key)));
+    let missing = after.iter().filter(|(key, _)| !has(&left, key));
+    let lost = before.iter().filter(|(key, _)| plan.migration.retained.contains(key) && !has(&left, key));
+    let to_create: Vec<_> = missing.chain(lost).collect();
     for (_, text) in to_create.into_iter().filter(|(_, text)| !text.is_empty()) {
         plan.push(text.clone());
     }
@@ -175,7 +174,7 @@ impl Plan<'_> {
     fn alter_columns(&mut self, alter: &str, old: &TableDef, new: &TableDef) {
         let text = |column: &ColumnDef| column_text(&ColumnDef { added: 0, ..column.clone() });
         for (position, column) in new.columns.iter().enumerate() {
-            let Some(existing) = old.column(&column.name).map(|at| &old.columns[at]) else {
+            let Some(existing) = old.column(&column.name).map(|index| &old.columns[index]) else {
                 let next = new.visible().iter().skip(position).find(|next| old.column(&next.name).is_some());
                 let before_clause = next.map_or(String::new(), |next| format!(" BEFORE {}", next.name));
                 self.push(format!("{alter} ADD COLUMN {}{before_clause}", text(column)));

@@ -73,8 +73,10 @@ fn check_alter_count<'a>(
     text: &str,
     statements: impl IntoIterator<Item = &'a Statement>,
 ) -> Result<(), DdlError> {
-    let count =
-        statements.into_iter().filter(|it| matches!(it.unconditional(), Statement::AlterTable(_))).count();
+    let count = statements
+        .into_iter()
+        .filter(|statement| matches!(statement.unconditional(), Statement::AlterTable(_)))
+        .count();
     if count == 0 {
         return Ok(());
     }
@@ -124,10 +126,10 @@ pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
         Ok(attempts) => attempts,
         Err(error) => return vec![error],
     };
+
     let mut builder = check::Builder::new(catalog.clone());
     let mut errors = Vec::new();
     let mut invalid = std::collections::BTreeSet::new();
-
     for read::recovery::Attempt { words, result } in attempts {
         match result {
             Err(syntax_errors) => errors.extend(syntax_errors),
@@ -150,8 +152,8 @@ pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
             && verb != "PARTITION"
             && ["TABLE", "STREAM", "VIEW"].contains(&kind.as_str())
         {
-            invalid
-                .extend(rest.iter().find(|word| !["IF", "NOT", "EXISTS"].contains(&word.as_str())).cloned());
+            let name = rest.iter().find(|word| !["IF", "NOT", "EXISTS"].contains(&word.as_str()));
+            invalid.extend(name.cloned());
         }
     }
 

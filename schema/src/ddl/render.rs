@@ -63,12 +63,10 @@ fn write_catalog(out: &mut String, catalog: &Catalog) -> fmt::Result {
         write_indexes(out, table)?;
     }
 
-    catalog.query_views.iter().try_for_each(|view| out.write_str(&query_view_text(view)))?;
-    catalog.topics.iter().try_for_each(|topic| write_topic(out, topic, catalog))?;
-    catalog.procedures.iter().try_for_each(|procedure| write_procedure(out, catalog, procedure))?;
-    catalog.packs.iter().try_for_each(|pack| write_pack(out, pack))?;
-    catalog.roles.iter().try_for_each(|role| out.write_str(&role_text(role)))?;
-    catalog.tasks.iter().try_for_each(|task| out.write_str(&task_text(task)))
+    for (_, text) in non_table_objects(catalog).iter().flatten() {
+        out.write_str(text)?;
+    }
+    Ok(())
 }
 
 /// Renders a virtual view. The VIRTUAL keyword prevents a future version from materializing the view, which
@@ -92,8 +90,10 @@ pub(super) fn task_text(task: &TaskDef) -> String {
             out.write_str(if position == 0 { " WITH (" } else { ", " })?;
             write_literal(out, value)?;
         }
+        if !task.parameters.is_empty() {
+            out.write_char(')')?;
+        }
 
-        out.write_str(if task.parameters.is_empty() { "" } else { ")" })?;
         write!(out, " ON ERROR {} RUN ON {}", task.on_error.word(), task.scope.word())?;
         write_optional(out, " AS USER ", task.user.as_deref())?;
         out.write_str(if task.is_enabled { " ENABLE;\n" } else { " DISABLE;\n" })
@@ -104,7 +104,8 @@ fn write_any_table(out: &mut String, catalog: &Catalog, table: &TableDef) -> fmt
     match &table.kind {
         TableKind::Table(_) => write_table(out, table),
         TableKind::Stream { key, topic } => {
-            let topic = topic.as_ref().and_then(|name| catalog.topics.iter().find(|t| t.name == *name));
+            let topic =
+                topic.as_ref().and_then(|name| catalog.topics.iter().find(|topic| topic.name == *name));
             write_stream(out, table, key, topic)
         }
         TableKind::View(view) => write_view(out, table, view, catalog.table(view.source)),
@@ -190,8 +191,10 @@ pub(super) fn constraint_texts(table: &TableDef) -> Vec<(String, String)> {
         )
     };
 
-    let checks = table.checks.iter();
-    let checks = checks.map(|it| (it.name.clone(), format!("CONSTRAINT {} CHECK ({})", it.name, it.sql)));
+    let checks = table
+        .checks
+        .iter()
+        .map(|check| (check.name.clone(), format!("CONSTRAINT {} CHECK ({})", check.name, check.sql)));
     keys.chain(uniques).map(|(kind, key)| (key.name.clone(), text(kind, key))).chain(checks).collect()
 }
 
@@ -225,11 +228,15 @@ pub(super) fn column_text(column: &ColumnDef) -> String {
 fn write_table(out: &mut String, table: &TableDef) -> fmt::Result {
     write!(out, "CREATE TABLE {} (", spelled(&table.name, table.spelling.as_deref()))?;
     write_columns(out, &table.columns)?;
-    constraint_texts(table).iter().try_for_each(|(_, key)| write!(out, ", {key}"))?;
+    for (_, constraint) in constraint_texts(table) {
+        write!(out, ", {constraint}")?;
+    }
     out.write_char(')')?;
+
     write_optional(out, " ", table.tiered.then_some("TIERED"))?;
     write_optional(out, " ", ttl_text(table).as_deref())?;
     out.write_str(";\n")?;
+
     if let Some(column) = table.partition_column {
         writeln!(out, "PARTITION TABLE {} ON COLUMN {};", table.name, table.columns[column].name)?;
     }
@@ -305,7 +312,9 @@ fn write_stream(out: &mut String, stream: &TableDef, key: &[usize], topic: Optio
 
     out.write_str(" (")?;
     write_columns(out, &stream.columns)?;
-    constraint_texts(stream).iter().try_for_each(|(_, check)| write!(out, ", {check}"))?;
+    for (_, check) in constraint_texts(stream) {
+        write!(out, ", {check}")?;
+    }
     out.write_str(");\n")
 }
 
@@ -405,6 +414,7 @@ pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
     let expression_index_text = |index: &ExpressionIndex| {
         statement(&index.name, index.unique.as_ref().map(|_| index.unique_columns()).as_deref(), &index.text)
     };
+
     let plain = table.indexes.iter().map(|index| {
         match table.expression_indexes.iter().find(|known| known.name == index.name) {
             Some(index) => expression_index_text(index),

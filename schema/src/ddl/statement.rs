@@ -94,7 +94,7 @@ pub(super) struct Check {
 
 impl Check {
     pub(super) fn is_named(&self, name: &str) -> bool {
-        self.name.as_ref().is_some_and(|own| own.text == name)
+        self.name.as_ref().is_some_and(|declared| declared.text == name)
     }
 }
 

@@ -173,7 +173,7 @@ impl<'a> Tokens<'a> {
     pub(super) fn spelled_name(&mut self, description: &str) -> Result<(Name, Option<String>), DdlError> {
         let name = self.name(description)?;
         if !self.accept("SPELLED") {
-            let spelling = mixed_case(&self.all[self.mark() - 1]).filter(|_| self.is_postgresql());
+            let spelling = if self.is_postgresql() { mixed_case(&self.all[self.mark() - 1]) } else { None };
             return Ok((name, spelling));
         }
 
@@ -278,8 +278,9 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, DdlError> {
 
 /// Checks that a name is safe to render as DDL without quotes. The error describes the naming rule.
 pub(super) fn check_name(text: &str) -> Result<(), String> {
-    let plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    let has_valid_start = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    let plain = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    let has_valid_start =
+        text.starts_with(|character: char| character.is_ascii_alphabetic() || character == '_');
     if has_valid_start && text.chars().all(plain) && text.len() <= NAME_BYTES_MAX {
         Ok(())
     } else {

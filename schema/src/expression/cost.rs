@@ -57,8 +57,10 @@ fn row_costs(catalog: &Catalog, is_widest: bool) -> Vec<u64> {
         }
 
         for index in table.expression_indexes.iter().filter_map(|index| index.unique.as_ref()) {
-            index.parts.iter().for_each(|part| _ = costs[id].add(part));
-            for filter in index.filter.iter() {
+            for part in &index.parts {
+                costs[id].add(part);
+            }
+            if let Some(filter) = &index.filter {
                 costs[id].add_condition(filter);
             }
         }
@@ -93,7 +95,7 @@ impl Cost<'_> {
                 if *function == Function::Concat { lengths.sum() } else { lengths.max().unwrap_or(0) }
             }
             Expression::Case { branches, otherwise } => {
-                for (condition, _) in branches.iter() {
+                for (condition, _) in branches {
                     self.add_condition(condition);
                 }
                 let values = branches.iter().map(|(_, value)| value).chain(otherwise.as_deref());
@@ -107,10 +109,19 @@ impl Cost<'_> {
 
     fn add_condition(&mut self, condition: &Condition) {
         match condition {
-            Condition::Compare { left, right, .. } => _ = (self.add(left), self.add(right)),
-            Condition::IsNull(of) => _ = self.add(of),
-            Condition::Not(of) => self.add_condition(of),
-            Condition::And(all) | Condition::Or(all) => all.iter().for_each(|one| self.add_condition(one)),
+            Condition::Compare { left, right, .. } => {
+                self.add(left);
+                self.add(right);
+            }
+            Condition::IsNull(operand) => {
+                self.add(operand);
+            }
+            Condition::Not(operand) => self.add_condition(operand),
+            Condition::And(operands) | Condition::Or(operands) => {
+                for operand in operands {
+                    self.add_condition(operand);
+                }
+            }
         }
     }
 }

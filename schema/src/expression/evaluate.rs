@@ -138,13 +138,11 @@ impl Function {
             }
         }
     }
-}
 
-impl Function {
     /// Evaluates a string function. Returns `None` if any argument is NULL.
     fn text(self, values: &[Value]) -> Option<String> {
         let text =
-            |at: usize| if let Value::Varchar(text) = &values[at] { Some(text.as_str()) } else { None };
+            |index: usize| if let Value::Varchar(text) = &values[index] { Some(text.as_str()) } else { None };
         match self {
             Function::Upper => text(0).map(scalar::uppercase),
             Function::Lower => text(0).map(scalar::lowercase),

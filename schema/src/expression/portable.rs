@@ -13,8 +13,10 @@ impl Expression {
     /// Returns the expression's type in PostgreSQL, or `None` if its value there could differ.
     pub(crate) fn portable_type(&self, table: &TableDef) -> Option<Type> {
         let widest = |operands: Vec<&Expression>| {
-            let operands = operands.into_iter().filter(|it| **it != Expression::Literal(Value::Null));
-            let types = operands.map(|it| it.portable_type(table).filter(|found| found.is_integer()));
+            let operands =
+                operands.into_iter().filter(|operand| **operand != Expression::Literal(Value::Null));
+            let types =
+                operands.map(|operand| operand.portable_type(table).filter(|found| found.is_integer()));
             types.collect::<Option<Vec<Type>>>()?.into_iter().max_by_key(|found| found.fixed_width())
         };
 
@@ -44,7 +46,9 @@ impl Expression {
             Expression::Call { function: Function::Lower | Function::Upper, arguments } => {
                 arguments[0].portable_type(table).map(|_| TEXT)
             }
-            Expression::Case { branches, otherwise } if branches.iter().all(|it| it.0.is_portable(table)) => {
+            Expression::Case { branches, otherwise }
+                if branches.iter().all(|branch| branch.0.is_portable(table)) =>
+            {
                 widest(branches.iter().map(|(_, value)| value).chain(otherwise.as_deref()).collect())
             }
             _ => None,
@@ -68,7 +72,9 @@ impl Condition {
             }
             Condition::IsNull(of) => of.is_portable(table),
             Condition::Not(of) => of.is_portable(table),
-            Condition::And(all) | Condition::Or(all) => all.iter().all(|it| it.is_portable(table)),
+            Condition::And(all) | Condition::Or(all) => {
+                all.iter().all(|condition| condition.is_portable(table))
+            }
         }
     }
 }
@@ -116,7 +122,8 @@ impl ViewDef {
 
     /// Returns whether the groups and aggregates have the same values and types as in PostgreSQL.
     pub(crate) fn has_portable_columns(&self, source: &TableDef) -> bool {
-        let mut inputs = (0..self.groups.len() + self.aggregates.len()).filter_map(|at| self.input(at));
+        let mut inputs =
+            (0..self.groups.len() + self.aggregates.len()).filter_map(|position| self.input(position));
         inputs.all(|(input, aggregate)| {
             let Some(declared) = self.input_type(source, input) else { return false };
             let is_computed = input >= source.columns.len();

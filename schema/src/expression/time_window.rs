@@ -119,24 +119,24 @@ mod tests {
         let mut day = 1;
 
         // 1600-01-01 is 135140 days before the epoch.
-        for n in -135_140..150_000i64 {
+        for epoch_day in -135_140..150_000i64 {
             let months = (year - 1970) * 12 + month - 1;
-            for time in [n * DAY, n * DAY + DAY - 1] {
+            for time in [epoch_day * DAY, epoch_day * DAY + DAY - 1] {
                 assert_eq!(month_of(time), i128::from(months), "{year}-{month}-{day}");
             }
 
-            let first = (n - day + 1) * DAY;
-            assert_eq!(truncate(TimeUnit::Month, n * DAY + 5), first);
+            let first = (epoch_day - day + 1) * DAY;
+            assert_eq!(truncate(TimeUnit::Month, epoch_day * DAY + 5), first);
 
             let leap = year % 4 == 0 && year % 100 != 0 || year % 400 == 0;
             let days = [31, 28 + i64::from(leap), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
             day += 1;
             if day > days[month as usize - 1] {
-                month = month + 1;
+                month += 1;
                 day = 1;
             }
             if month > 12 {
-                year = year + 1;
+                year += 1;
                 month = 1;
             }
         }

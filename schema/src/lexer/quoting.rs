@@ -80,5 +80,5 @@ fn take_number(rest: &mut &str, radix: u32, digits_min: usize, digits_max: usize
     let count = rest.chars().take(digits_max).take_while(|digit| digit.is_digit(radix)).count();
     let (digits, after) = rest.split_at(count);
     *rest = after;
-    u32::from_str_radix(digits, radix).ok().filter(|_| count >= digits_min)
+    if count < digits_min { None } else { u32::from_str_radix(digits, radix).ok() }
 }

@@ -1,6 +1,6 @@
 //! Implicit conversions to column and parameter types, following VoltDB's rules.
 
-use super::{Decimal, NULL_FLOAT, Value, timestamp};
+use super::{Decimal, NULL_FLOAT, Value, decimal::DecimalError, timestamp};
 use crate::types::{Type, VALUE_BYTES_MAX};
 
 /// An error in converting a value. `value` is the input as text, truncated if it is long.
@@ -67,10 +67,15 @@ fn boolean(value: &Value) -> Result<Value, ConvertError> {
 
 /// Parses PostgreSQL's spellings of a boolean, ignoring case and surrounding whitespace.
 pub fn parse_boolean(text: &str) -> Option<bool> {
-    const SPELLINGS: [[&str; 2]; 6] =
-        [["false", "true"], ["0", "1"], ["f", "t"], ["no", "yes"], ["n", "y"], ["off", "on"]];
     let text = text.trim();
-    SPELLINGS.as_flattened().iter().position(|word| word.eq_ignore_ascii_case(text)).map(|at| at % 2 == 1)
+    let is_any = |words: [&str; 6]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+    if is_any(["true", "1", "t", "yes", "y", "on"]) {
+        Some(true)
+    } else if is_any(["false", "0", "f", "no", "n", "off"]) {
+        Some(false)
+    } else {
+        None
+    }
 }
 
 fn uuid(value: &Value) -> Result<Value, ConvertError> {
@@ -90,14 +95,19 @@ pub fn parse_uuid(text: &str) -> Option<String> {
     let mut rest = text.strip_prefix('{').and_then(|inner| inner.strip_suffix('}')).unwrap_or(text);
     let mut canonical = String::with_capacity(36);
     for group in 0..8 {
-        let digits;
-        (digits, rest) = rest.strip_prefix('-').filter(|_| group > 0).unwrap_or(rest).split_at_checked(4)?;
+        if group > 0 {
+            rest = rest.strip_prefix('-').unwrap_or(rest);
+        }
+        let (digits, after) = rest.split_at_checked(4)?;
         if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
             return None;
         }
 
-        canonical.extend((2..6).contains(&group).then_some('-'));
+        if (2..6).contains(&group) {
+            canonical.push('-');
+        }
         canonical.push_str(digits);
+        rest = after;
     }
 
     canonical.make_ascii_lowercase();
@@ -119,10 +129,12 @@ fn integer(value: &Value, wanted: Type) -> Result<Value, ConvertError> {
 
     // The minimum value of each integer type is reserved for NULL.
     let converted = match wanted {
-        Type::TinyInt => i8::try_from(number).ok().filter(|n| *n != i8::MIN).map(Value::TinyInt),
-        Type::SmallInt => i16::try_from(number).ok().filter(|n| *n != i16::MIN).map(Value::SmallInt),
-        Type::Integer => i32::try_from(number).ok().filter(|n| *n != i32::MIN).map(Value::Integer),
-        _ => i64::try_from(number).ok().filter(|n| *n != i64::MIN).map(Value::BigInt),
+        Type::TinyInt => i8::try_from(number).ok().filter(|number| *number != i8::MIN).map(Value::TinyInt),
+        Type::SmallInt => {
+            i16::try_from(number).ok().filter(|number| *number != i16::MIN).map(Value::SmallInt)
+        }
+        Type::Integer => i32::try_from(number).ok().filter(|number| *number != i32::MIN).map(Value::Integer),
+        _ => i64::try_from(number).ok().filter(|number| *number != i64::MIN).map(Value::BigInt),
     };
     converted.ok_or_else(|| out_of_range(value, wanted))
 }
@@ -156,8 +168,6 @@ fn decimal(value: &Value) -> Result<Value, ConvertError> {
             Ok(Decimal::from_integer(number))
         }
     };
-
-    use super::decimal::DecimalError;
 
     parsed.map(Value::Decimal).map_err(|error| match error {
         DecimalError::Malformed => malformed(value, Type::Decimal),
@@ -231,7 +241,7 @@ fn varbinary(value: &Value, max: u32) -> Result<Value, ConvertError> {
 
 /// Decodes uppercase or lowercase hexadecimal digits. Returns `None` if the input is malformed.
 pub fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    let nibble = |b: u8| char::from(b).to_digit(16).map(|digit| digit as u8);
+    let nibble = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     if !rest.is_empty() {
         return None;

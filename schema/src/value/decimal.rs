@@ -87,6 +87,7 @@ impl fmt::Display for Decimal {
             let places = f.precision().map_or(DECIMAL_SCALE, |places| DECIMAL_SCALE.min(places as u32));
             let unit = 10_u128.pow(DECIMAL_SCALE - places);
             let rounded = magnitude / unit + u128::from(magnitude % unit * 2 >= unit);
+
             let one = 10_u128.pow(places);
             let places = places as usize;
             let whole = rounded / one;
@@ -113,7 +114,7 @@ impl FromStr for Decimal {
         };
 
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-        let all_digits = |s: &str| s.bytes().all(|b| b.is_ascii_digit());
+        let all_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
         if (whole.is_empty() && fraction.is_empty()) || !all_digits(whole) || !all_digits(fraction) {
             return Err(DecimalError::Malformed);
         }
@@ -123,14 +124,14 @@ impl FromStr for Decimal {
             return Err(DecimalError::OutOfRange);
         }
 
-        let digit = |b: u8| i128::from(b - b'0');
-        let mut unscaled = whole.bytes().fold(0, |sum, b| sum * 10 + digit(b));
+        let digit = |byte: u8| i128::from(byte - b'0');
+        let mut unscaled = whole.bytes().fold(0, |sum, byte| sum * 10 + digit(byte));
         let mut places = fraction.bytes();
         for _ in 0..DECIMAL_SCALE {
             unscaled = unscaled * 10 + places.next().map_or(0, digit);
         }
 
-        if places.next().is_some_and(|b| b >= b'5') {
+        if places.next().is_some_and(|byte| byte >= b'5') {
             unscaled += 1;
         }
 
@@ -171,7 +172,7 @@ mod tests {
         }
 
         assert_eq!(Decimal(-1_500_000_000_000).to_string(), "-1.500000000000");
-        assert_eq!(Decimal::from_f64(0.1).map(|d| d.0), Ok(100_000_000_000));
+        assert_eq!(Decimal::from_f64(0.1).map(|decimal| decimal.0), Ok(100_000_000_000));
     }
 
     #[test]

@@ -67,6 +67,7 @@ pub fn expand_exponent(text: &str) -> Option<String> {
     let all = [&padding, whole, fraction, &padding].concat();
     let point = usize::try_from(exponent.abs() + exponent).ok()? + whole.len();
     let (whole, fraction) = all.split_at_checked(point)?;
+
     let whole = whole.trim_start_matches('0');
     let whole = if whole.is_empty() { "0" } else { whole };
     let fraction = fraction.trim_end_matches('0');

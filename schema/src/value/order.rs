@@ -2,21 +2,19 @@
 
 use std::cmp::Ordering;
 
-use super::{Decimal, Value};
+use super::{Decimal, Value, decimal::DECIMAL_ONE};
 
 /// Compares two values. NULL sorts first, followed by numbers, strings and binary values.
 ///
 /// Numbers of different types compare numerically, and a TIMESTAMP compares as microseconds. Strings compare
 /// bytewise.
 pub fn compare(left: &Value, right: &Value) -> Ordering {
-    use Value::{Decimal as D, Float as F};
-
     match (left, right) {
-        (F(left), F(right)) => compare_floats(*left, *right),
-        (F(left), right) if is_number(right) => compare_float(*left, right),
-        (left, F(right)) if is_number(left) => compare_float(*right, left).reverse(),
-        (D(_), right) if is_number(right) => compare_unscaled(left, right),
-        (left, D(_)) if is_number(left) => compare_unscaled(left, right),
+        (Value::Float(left), Value::Float(right)) => compare_floats(*left, *right),
+        (Value::Float(left), right) if is_number(right) => compare_float(*left, right),
+        (left, Value::Float(right)) if is_number(left) => compare_float(*right, left).reverse(),
+        (Value::Decimal(_), right) if is_number(right) => compare_unscaled(left, right),
+        (left, Value::Decimal(_)) if is_number(left) => compare_unscaled(left, right),
         (Value::Varchar(left), Value::Varchar(right)) => left.cmp(right),
         (Value::Varbinary(left), Value::Varbinary(right)) => left.cmp(right),
         (left, right) => match (exact(left), exact(right)) {
@@ -75,11 +73,10 @@ fn compare_float(left: f64, right: &Value) -> Ordering {
         return Ordering::Less;
     }
 
-    const ONE: i128 = super::decimal::DECIMAL_ONE;
-
     let whole = left.floor();
-    let by_whole = (whole as i128).cmp(&right.div_euclid(ONE));
-    by_whole.then_with(|| compare_floats((left - whole) * ONE as f64, right.rem_euclid(ONE) as f64))
+    let fraction = (left - whole) * DECIMAL_ONE as f64;
+    let by_whole = (whole as i128).cmp(&right.div_euclid(DECIMAL_ONE));
+    by_whole.then_with(|| compare_floats(fraction, right.rem_euclid(DECIMAL_ONE) as f64))
 }
 
 #[cfg(test)]
@@ -93,9 +90,9 @@ mod tests {
             (-3_i8..4).prop_map(Value::TinyInt),
             any::<i64>().prop_map(Value::BigInt),
             (-3_i64..4).prop_map(Value::Timestamp),
-            (-3_i32..4).prop_map(|n| Value::Float(f64::from(n) / 2.0)),
+            (-3_i32..4).prop_map(|halves| Value::Float(f64::from(halves) / 2.0)),
             any::<f64>().prop_map(Value::Float),
-            (-3_i128..4).prop_map(|n| Value::Decimal(Decimal(n * 500_000_000_000))),
+            (-3_i128..4).prop_map(|halves| Value::Decimal(Decimal(halves * 500_000_000_000))),
             ".{0,2}".prop_map(Value::Varchar),
             proptest::collection::vec(any::<u8>(), 0..2).prop_map(Value::Varbinary),
         ]

@@ -34,6 +34,7 @@ impl Date {
         let year_of_era =
             (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
         let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+
         let shifted_month = (5 * day_of_year + 2) / 153;
         let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
         let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
@@ -140,11 +141,14 @@ pub fn parse_timestamp(text: &str) -> Option<i64> {
         _ => byte == limit,
     });
 
-    parse_iso8601(text).filter(|_| fits && matches!(local.len(), 10 | 19..))
+    if fits && matches!(local.len(), 10 | 19..) { parse_iso8601(text) } else { None }
 }
 
 /// Parses like [`parse_iso8601`], but also accepts the negative and long years that [`Display`] prints.
 pub fn parse_any_year(text: &str) -> Option<i64> {
+    const YEAR_DIGITS_MAX: usize = 6;
+    const YEARS_PER_ERA: i64 = 400;
+
     if let Some(micros) = parse_iso8601(text) {
         return Some(micros);
     }
@@ -153,8 +157,6 @@ pub fn parse_any_year(text: &str) -> Option<i64> {
         Some(digits) => (true, digits),
         None => (false, text),
     };
-    const YEAR_DIGITS_MAX: usize = 6;
-
     let year_digits = digits.bytes().take_while(u8::is_ascii_digit).count();
     if !(1..=YEAR_DIGITS_MAX).contains(&year_digits) || (!negative && year_digits <= 4) {
         return None;
@@ -164,10 +166,9 @@ pub fn parse_any_year(text: &str) -> Option<i64> {
     // then shift the result by whole 400-year eras.
     let year: i64 = digits[..year_digits].parse().ok()?;
     let year = if negative { -year } else { year };
-    const YEARS_PER_ERA: i64 = 400;
-
     let equivalent = 2000 + year.rem_euclid(YEARS_PER_ERA);
     let eras = (year - equivalent) / YEARS_PER_ERA;
+
     let within = parse_timestamp(&format!("{equivalent:04}{}", &digits[year_digits..]))?;
     let micros = i128::from(within) + i128::from(eras) * i128::from(DAYS_PER_ERA * MICROS_PER_DAY);
     i64::try_from(micros).ok()

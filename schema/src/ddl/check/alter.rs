@@ -28,7 +28,8 @@ impl Builder {
         }
 
         if let TableChange::SetNullable { column, nullable: true } = &alter.change
-            && let (Dialect::PostgreSql, Some(key)) = (self.dialect, &table.primary_key)
+            && self.dialect == Dialect::PostgreSql
+            && let Some(key) = &table.primary_key
             && key.columns.contains(&find_column(table, column)?)
         {
             return Err(DdlError::at(column.at, format!("column {} is in the primary key", column.text)));
@@ -40,8 +41,8 @@ impl Builder {
             _ => None,
         });
         let create = create.expect("the rendered catalog contains the table");
-        let ttl_before = create.ttl.as_ref().map(|ttl| ttl.column.text.clone());
 
+        let ttl_before = create.ttl.as_ref().map(|ttl| ttl.column.text.clone());
         apply(create, table, alter, self.stable_ids)?;
         if let Some(column) = create.ttl.as_ref().map(|ttl| &ttl.column.text)
             && ttl_before.as_ref() == Some(column)
@@ -115,7 +116,6 @@ fn apply(
             };
             let last = table.columns.iter().map(|column| column.added).max().unwrap_or(0);
             let added = if has_rows { last.saturating_add(1) } else { last };
-
             if has_rows && !column.nullable && column.default.is_none() {
                 let message = format!(
                     "cannot add NOT NULL column {} without a DEFAULT: existing rows would have no value",
@@ -155,7 +155,9 @@ fn apply(
             column_mut(create, table, column)?.nullable = *nullable;
         }
         TableChange::AddConstraints(constraints) => add_constraints(create, table, constraints)?,
-        TableChange::DropConstraint(Some(name)) if table.checks.iter().any(|it| it.name == name.text) => {
+        TableChange::DropConstraint(Some(name))
+            if table.checks.iter().any(|check| check.name == name.text) =>
+        {
             create.checks.retain(|check| !check.is_named(&name.text));
         }
         TableChange::DropConstraint(name) => {
@@ -189,7 +191,7 @@ fn add_constraints(create: &mut CreateTable, table: &TableDef, added: &Constrain
 /// Changes a column's type within its family, where stored values convert as they do in PostgreSQL.
 fn set_type(column: &mut Column, name: &Name, to: DeclaredType) -> Result<(), DdlError> {
     let from = DeclaredType { storage: column.column_type, refinement: column.refinement };
-    let float_to_decimal = (from.storage, to.storage) == (Type::Float, Type::Decimal);
+    let float_to_decimal = from.storage == Type::Float && to.storage == Type::Decimal;
     if !from.is_same_family(to) || float_to_decimal {
         let message =
             format!("changing {from} to {to} is not supported; add a column and fill it with UPDATE");

@@ -86,7 +86,6 @@ pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, Ddl
                 _ => literal_value(literal)?,
             };
             let value = declared.assign(&value).map_err(|error| DdlError::conversion(literal.at, &error))?;
-
             if value == Value::Null && !column.nullable {
                 return Err(DdlError::at(
                     literal.at,
@@ -129,19 +128,24 @@ fn postgres_literal(
                 if matches!(wanted.refinement, Some(Refinement::Time(_))) { "1970-01-01 " } else { "" };
             let has_zone = matches!(wanted.refinement, None | Some(Refinement::Timestamp(_)));
             let parsed = ParsedTimestamp::parse(&format!("{date}{text}"));
-            parsed.filter(|it| has_zone || !it.has_zone()).map(|it| Value::Timestamp(it.utc_us()))
+            parsed.filter(|time| has_zone || !time.has_zone()).map(|time| Value::Timestamp(time.utc_us()))
         }
         (LiteralKind::Number(digits), Type::Float) => Some(Value::Varchar(digits.clone())),
         (LiteralKind::Number(_), _) if !wanted.is_same_family(Type::Decimal.into()) => None,
         (LiteralKind::Boolean(_), storage) if storage != Type::Boolean => None,
         _ => Some(literal_value(literal)?),
     };
-    let Some(value) = value.filter(|_| wanted.is_same_family(column)) else {
-        let message = format!("invalid DEFAULT for type {column}; write a constant in its standard format");
-        return Err(DdlError::at(literal.at, message));
-    };
 
-    wanted.assign(&value).map_err(|error| DdlError::conversion(literal.at, &error))
+    match value {
+        Some(value) if wanted.is_same_family(column) => {
+            wanted.assign(&value).map_err(|error| DdlError::conversion(literal.at, &error))
+        }
+        _ => {
+            let message =
+                format!("invalid DEFAULT for type {column}; write a constant in its standard format");
+            Err(DdlError::at(literal.at, message))
+        }
+    }
 }
 
 /// Converts a literal to a value of type `wanted`.

@@ -27,7 +27,10 @@ pub(super) fn generated_name(table: &TableDef, columns: &[usize], suffix: &str) 
 
     while has_constraint(table, &name) {
         // Skip ahead after a few attempts, so that naming many constraints does not take quadratic time.
-        number = if number < 16 { number } else { number.max(table.checks.len()) } + 1;
+        if number >= 16 {
+            number = table.checks.len().max(number);
+        }
+        number += 1;
         name = format!("{prefix:.100}_{suffix}{number}");
     }
 
@@ -63,11 +66,11 @@ pub(super) fn duplicate(table: &TableDef, name: &str, at: Position) -> DdlError 
 
 /// Rejects JSON columns in a key or an index, because equal values can have different text.
 pub(super) fn check_key_types(table: &TableDef, columns: &[usize], at: Position) -> Result<(), DdlError> {
-    let json = columns.iter().map(|column| &table.columns[*column]).find(|it| it.declared_type().is_json());
-    json.map_or(Ok(()), |column| {
-        let problem = format!("a key or index on the JSON column {} is not supported", column.name);
-        Err(DdlErrorKind::Unsupported.at(at, problem + "; store the field in a column of its own"))
-    })
+    let mut definitions = columns.iter().map(|column| &table.columns[*column]);
+    let Some(column) = definitions.find(|column| column.declared_type().is_json()) else { return Ok(()) };
+
+    let problem = format!("a key or index on the JSON column {} is not supported", column.name);
+    Err(DdlErrorKind::Unsupported.at(at, problem + "; store the field in a column of its own"))
 }
 
 impl Precondition {

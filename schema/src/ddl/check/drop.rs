@@ -34,8 +34,8 @@ impl Builder {
                 self.reject_if_in_base(position < self.base.procedures, drop)?;
 
                 let calls_procedure = |task: &TaskDef| is_name(&task.procedure);
-                if let Some(task) =
-                    self.catalog.tasks.iter().find(|task| calls_procedure(task) && !drop.cascade)
+                if !drop.cascade
+                    && let Some(task) = self.catalog.tasks.iter().find(|task| calls_procedure(task))
                 {
                     return Err(dependency_error(&format!("task {}", task.name), drop));
                 }
@@ -73,9 +73,8 @@ impl Builder {
                 Ok(())
             }
             DropKind::Index => {
-                let tables = &mut self.catalog.tables;
                 let has_index = |table: &TableDef| index_names(table).any(|name| is_name(name));
-                let table = tables.iter().position(has_index).expect("checked above");
+                let table = self.catalog.tables.iter().position(has_index).expect("checked above");
                 self.reject_if_in_base(table < self.base.tables, drop)?;
                 self.catalog.tables[table].indexes.retain(|index| !is_name(&index.name));
                 self.catalog.tables[table].expression_indexes.retain(|index| !is_name(&index.name));
@@ -120,12 +119,15 @@ impl Builder {
     fn drop_table(&mut self, id: TableId, drop: &Drop) -> Result<(), DdlError> {
         self.reject_if_in_base(usize::from(id) < self.base.tables, drop)?;
         let dependents = self.dependents(id);
-        if let (Some(dependent), false) = (dependents.first(), drop.cascade) {
+        if !drop.cascade
+            && let Some(dependent) = dependents.first()
+        {
             return Err(dependency_error(dependent, drop));
         }
 
         let name = self.catalog.table(id).name.clone();
         self.drop_dependent_query_views(&name, drop)?;
+
         let is_dependent_view = |kind: &TableKind| matches!(kind, TableKind::View(view) if view.source == id);
         while let Some(view) = self.catalog.tables.iter().position(|table| is_dependent_view(&table.kind)) {
             self.drop_dependent_query_views(&self.catalog.tables[view].name.clone(), drop)?;
@@ -135,7 +137,7 @@ impl Builder {
         self.catalog.topics.retain(|topic| topic.source != TopicSource::Stream(name.clone()));
         self.catalog
             .procedures
-            .retain(|procedure| procedure.partition.as_ref().is_none_or(|p| p.table != id));
+            .retain(|procedure| procedure.partition.as_ref().is_none_or(|clause| clause.table != id));
 
         // A view has a higher ID than its source, so removing the views did not change `id`.
         self.remove(id);
@@ -144,8 +146,10 @@ impl Builder {
 
     /// Drops the virtual views that depend on `name`. Without CASCADE, fails if there are any.
     fn drop_dependent_query_views(&mut self, name: &str, drop: &Drop) -> Result<(), DdlError> {
-        let readers = self.view_readers().of(name);
-        if let Some(reader) = readers.first().filter(|_| !drop.cascade) {
+        let readers = self.view_readers().dependents(name);
+        if !drop.cascade
+            && let Some(reader) = readers.first()
+        {
             return Err(dependency_error(&format!("view {reader}"), drop));
         }
 
@@ -161,12 +165,17 @@ impl Builder {
             .filter(|table| matches!(&table.kind, TableKind::View(view) if view.source == id));
         let name = &catalog.table(id).name;
         let topics = catalog.topics.iter().filter(|topic| topic.source == TopicSource::Stream(name.clone()));
-        let procedures =
-            catalog.procedures.iter().filter(|p| p.partition.as_ref().is_some_and(|p| p.table == id));
+        let procedures = catalog
+            .procedures
+            .iter()
+            .filter(|procedure| procedure.partition.as_ref().is_some_and(|clause| clause.table == id));
+
         let views = views.map(|view| format!("view {}", view.name));
         let topics = topics.map(|topic| format!("topic {}", topic.name));
-
-        views.chain(topics).chain(procedures.map(|p| format!("procedure {}", p.name))).collect()
+        views
+            .chain(topics)
+            .chain(procedures.map(|procedure| format!("procedure {}", procedure.name)))
+            .collect()
     }
 
     /// Removes a table and renumbers the later ones. If stored data depends on the IDs, replaces the table
@@ -178,18 +187,22 @@ impl Builder {
         }
 
         self.catalog.tables.remove(usize::from(id));
-        let renumber = |table: &mut TableId| *table -= TableId::from(*table > id);
+        let renumber = |table: &mut TableId| {
+            if *table > id {
+                *table -= 1;
+            }
+        };
         for table in &mut self.catalog.tables {
             if let TableKind::View(view) = &mut table.kind {
                 renumber(&mut view.source);
             }
         }
 
-        self.catalog
-            .procedures
-            .iter_mut()
-            .filter_map(|p| p.partition.as_mut())
-            .for_each(|p| renumber(&mut p.table));
+        for procedure in &mut self.catalog.procedures {
+            if let Some(clause) = &mut procedure.partition {
+                renumber(&mut clause.table);
+            }
+        }
     }
 }
 
@@ -205,7 +218,9 @@ pub(in super::super) fn exists(catalog: &Catalog, drop: &Drop) -> Result<bool, D
     let is_name = |name: &str| name.eq_ignore_ascii_case(&drop.name.text);
     Ok(match drop.kind {
         DropKind::Topic => catalog.topic(&drop.name.text).is_some(),
-        DropKind::Procedure => catalog.procedures.iter().any(|it| super::procedure::is_dropped(it, drop)),
+        DropKind::Procedure => {
+            catalog.procedures.iter().any(|procedure| super::procedure::is_dropped(procedure, drop))
+        }
         DropKind::Pack => catalog.packs.iter().any(|pack| is_name(&pack.name)),
         DropKind::Task => catalog.tasks.iter().any(|task| is_name(&task.name)),
         DropKind::Role => catalog.roles.iter().any(|role| is_name(&role.name)),

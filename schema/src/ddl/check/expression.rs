@@ -71,27 +71,28 @@ impl Source<'_> {
                 let nullable = value == Value::Null;
                 typed(Expression::Literal(value), value_type, nullable)
             }
-            ExprKind::Negate(of) => {
-                let of = self.number(of)?;
+            ExprKind::Negate(operand) => {
+                let operand = self.number(operand)?;
                 typed(
-                    Expression::Negate(Box::new(of.expression)),
-                    computed_type(&[of.value_type]),
-                    of.nullable,
+                    Expression::Negate(Box::new(operand.expression)),
+                    computed_type(&[operand.value_type]),
+                    operand.nullable,
                 )
             }
             ExprKind::Arithmetic { op, operands } => {
                 let left = self.number(&operands[0])?;
                 let right = self.number(&operands[1])?;
                 let value_type = computed_type(&[left.value_type, right.value_type]);
-                let (left, right, nullable) =
-                    (Box::new(left.expression), Box::new(right.expression), left.nullable || right.nullable);
+                let nullable = left.nullable || right.nullable;
+                let left = Box::new(left.expression);
+                let right = Box::new(right.expression);
                 typed(Expression::Arithmetic { op: *op, left, right }, value_type, nullable)
             }
             ExprKind::Call { function, arguments } => self.call(*function, arguments, expr.at),
             ExprKind::Case { branches, otherwise } => self.case(branches, otherwise.as_deref(), expr.at),
             ExprKind::Cast { of, to } => {
                 let mut of = self.value(of)?;
-                if let (Some(Type::Boolean), Type::Varchar { .. }) = (of.value_type, to) {
+                if of.value_type == Some(Type::Boolean) && matches!(to, Type::Varchar { .. }) {
                     let arguments =
                         vec![of.expression, literal(true), literal("true"), literal(false), literal("false")];
                     of.expression = Expression::Call { function: Function::Decode, arguments };
@@ -121,8 +122,8 @@ impl Source<'_> {
                 let [left, right] = sides.map(|side| side.expression);
                 Condition::Compare { op: *op, left, right }
             }
-            ExprKind::IsNull(of) => Condition::IsNull(self.value(of)?.expression),
-            ExprKind::Not(of) => Condition::Not(Box::new(self.condition(of)?)),
+            ExprKind::IsNull(operand) => Condition::IsNull(self.value(operand)?.expression),
+            ExprKind::Not(operand) => Condition::Not(Box::new(self.condition(operand)?)),
             ExprKind::And(list) => Condition::And(all(list)?),
             ExprKind::Or(list) => Condition::Or(all(list)?),
             _ => match self.value(expr)? {
@@ -148,7 +149,7 @@ impl Source<'_> {
     }
 
     fn call(&self, function: Function, arguments: &[Expr], at: Position) -> Result<Typed, DdlError> {
-        let one = |wanted| self.operand(&arguments[0], wanted);
+        let first = |wanted| self.operand(&arguments[0], wanted);
         let (argument, value_type) = match function {
             Function::Coalesce => {
                 let values = arguments.iter().map(|argument| self.value(argument));
@@ -166,15 +167,15 @@ impl Source<'_> {
             }
             Function::Substring => return self.strict_call(function, arguments, [TEXT, INTEGER], at),
             Function::Abs => {
-                let argument = one(NUMBER)?;
+                let argument = first(NUMBER)?;
                 let value_type = computed_type(&[argument.value_type]);
                 (argument, value_type)
             }
-            Function::Truncate(_) | Function::TimeWindow { .. } => (one(TIME)?, Some(Type::Timestamp)),
-            Function::Extract(DatePart::Second) => (one(TIME)?, Some(Type::Decimal)),
-            Function::Extract(_) => (one(TIME)?, Some(Type::Integer)),
-            Function::SinceEpoch(_) => (one(TIME)?, Some(Type::BigInt)),
-            Function::ToTimestamp(_) => (one(INTEGER)?, Some(Type::Timestamp)),
+            Function::Truncate(_) | Function::TimeWindow { .. } => (first(TIME)?, Some(Type::Timestamp)),
+            Function::Extract(DatePart::Second) => (first(TIME)?, Some(Type::Decimal)),
+            Function::Extract(_) => (first(TIME)?, Some(Type::Integer)),
+            Function::SinceEpoch(_) => (first(TIME)?, Some(Type::BigInt)),
+            Function::ToTimestamp(_) => (first(INTEGER)?, Some(Type::Timestamp)),
         };
 
         let nullable = argument.nullable;
@@ -191,8 +192,10 @@ impl Source<'_> {
         wanted: [ExpectedType; 2],
         at: Position,
     ) -> Result<Typed, DdlError> {
-        let values =
-            arguments.iter().enumerate().map(|(n, argument)| self.operand(argument, wanted[n.min(1)]));
+        let values = arguments
+            .iter()
+            .enumerate()
+            .map(|(index, argument)| self.operand(argument, wanted[index.min(1)]));
         let values = values.collect::<Result<Vec<_>, _>>()?;
         let value_type = match function {
             Function::DateAdd(_) => Some(Type::Timestamp),
@@ -213,9 +216,9 @@ impl Source<'_> {
         let has_default = values.len().is_multiple_of(2);
         let (value, rest) = values.split_first_mut().expect("the parser requires three arguments");
         let (pairs, default) = rest.as_chunks_mut::<2>();
+
         let mut searches = Vec::new();
         let mut results = Vec::new();
-
         for [search, result] in pairs {
             searches.push(search);
             results.push(result);
@@ -246,9 +249,11 @@ impl Source<'_> {
         let conditions = conditions.collect::<Result<Vec<_>, _>>()?;
         let values = branches.iter().map(|[_, value]| value).chain(otherwise).map(|value| self.value(value));
         let mut values = values.collect::<Result<Vec<_>, _>>()?;
+
         let value_type = unify_types(&mut values.iter_mut().collect::<Vec<_>>())?;
         let nullable = otherwise.is_none() || values.iter().any(|value| value.nullable);
-        let otherwise = otherwise.and_then(|_| values.pop()).map(|value| Box::new(value.expression));
+        let otherwise = if otherwise.is_some() { values.pop() } else { None };
+        let otherwise = otherwise.map(|value| Box::new(value.expression));
         let branches = conditions.into_iter().zip(values.into_iter().map(|value| value.expression)).collect();
 
         Ok(Typed { expression: Expression::Case { branches, otherwise }, value_type, nullable, at })
@@ -302,11 +307,13 @@ fn type_of(value: &Value) -> Option<Type> {
 /// Returns the result type of arithmetic on `operands`. It is BIGINT if they are all untyped NULLs.
 fn computed_type(operands: &[Option<Type>]) -> Option<Type> {
     let has = |wanted| operands.contains(&Some(wanted));
-    Some(match () {
-        () if has(Type::Float) => Type::Float,
-        () if has(Type::Decimal) => Type::Decimal,
-        () => Type::BigInt,
-    })
+    if has(Type::Float) {
+        Some(Type::Float)
+    } else if has(Type::Decimal) {
+        Some(Type::Decimal)
+    } else {
+        Some(Type::BigInt)
+    }
 }
 
 /// Converts string literals to TIMESTAMP, BOOLEAN or UUID if any of the values has that type.
@@ -332,7 +339,9 @@ fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
 fn check_comparable(sides: &mut [Typed; 2]) -> Result<(), DdlError> {
     let [left, right] = sides;
     coerce_string_literals(&mut [&mut *left, &mut *right])?;
-    let (Some(left_type), Some(right_type)) = (left.value_type, right.value_type) else { return Ok(()) };
+    let Some(left_type) = left.value_type else { return Ok(()) };
+    let Some(right_type) = right.value_type else { return Ok(()) };
+
     let is_comparable = is_number(left_type) && is_number(right_type)
         || TypeName(left_type).to_string() == TypeName(right_type).to_string();
     if is_comparable {
@@ -360,7 +369,7 @@ fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
             let needs_cast = value.value_type.is_some_and(|found| found.is_integer())
                 && wanted != Some(Type::BigInt)
                 || value.value_type == Some(Type::Decimal) && wanted == Some(Type::Float);
-            if let (true, Some(to)) = (needs_cast, wanted) {
+            if needs_cast && let Some(to) = wanted {
                 let of = std::mem::replace(&mut value.expression, Expression::Literal(Value::Null));
                 value.expression = Expression::Cast { of: Box::new(of), to };
             }
@@ -372,13 +381,15 @@ fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
     let mut longest = first;
     for (found, value) in types.iter().zip(values.iter().filter(|value| value.value_type.is_some())) {
         longest = match (longest, *found) {
-            (Type::Varchar { max: a, in_bytes: false }, Type::Varchar { max: b, in_bytes: false }) => {
-                Type::Varchar { max: a.max(b), in_bytes: false }
+            (Type::Varchar { max: left, in_bytes: false }, Type::Varchar { max: right, in_bytes: false }) => {
+                Type::Varchar { max: left.max(right), in_bytes: false }
             }
             (Type::Varchar { .. }, Type::Varchar { .. }) => {
                 Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true }
             }
-            (Type::Varbinary { max: a }, Type::Varbinary { max: b }) => Type::Varbinary { max: a.max(b) },
+            (Type::Varbinary { max: left }, Type::Varbinary { max: right }) => {
+                Type::Varbinary { max: left.max(right) }
+            }
             _ => {
                 let message =
                     format!("result types {} and {} are incompatible", TypeName(longest), TypeName(*found));

@@ -79,7 +79,9 @@ impl Builder {
         let index =
             (!columns.is_empty()).then(|| IndexDef { name: name.clone(), columns, unique, nulls_distinct });
         let Some(expressions) = &create.expressions else { return Ok((index, None)) };
-        expressions.mentioned.iter().try_for_each(|column| find_column(table, column).map(drop))?;
+        for column in &expressions.mentioned {
+            find_column(table, column)?;
+        }
 
         let unique = create
             .unique

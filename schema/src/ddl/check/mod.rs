@@ -91,7 +91,7 @@ impl Builder {
             Statement::CreateTable(create) => {
                 let (table, assumed_unique) = self.table(create)?;
                 self.assumed_unique.extend(assumed_unique);
-                for column in create.columns.iter() {
+                for column in &create.columns {
                     self.warn_about_numeric(column);
                 }
 

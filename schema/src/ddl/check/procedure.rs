@@ -16,9 +16,9 @@ use crate::{
 pub(super) fn is_dropped(procedure: &ProcedureDecl, drop: &Drop) -> bool {
     let identity = ParameterDecl::type_identity;
     procedure.name.eq_ignore_ascii_case(&drop.name.text)
-        && drop.signature.as_ref().zip(procedure.plpgsql.as_ref()).is_none_or(|(given, own)| {
-            given.inputs().map(identity).eq(own.inputs().map(identity))
-                || given.parameters.iter().map(identity).eq(own.parameters.iter().map(identity))
+        && drop.signature.as_ref().zip(procedure.plpgsql.as_ref()).is_none_or(|(requested, declared)| {
+            requested.inputs().map(identity).eq(declared.inputs().map(identity))
+                || requested.parameters.iter().map(identity).eq(declared.parameters.iter().map(identity))
         })
 }
 

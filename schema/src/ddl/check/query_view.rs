@@ -60,7 +60,9 @@ impl Builder {
         let sources = sources_of(&create.sql);
         let is_stream =
             |name: &String| self.catalog.find(name).is_some_and(|id| self.catalog.table(id).is_stream());
-        if let Some(reason) = create.reason.as_ref().filter(|_| sources.iter().any(is_stream)) {
+        if let Some(reason) = &create.reason
+            && sources.iter().any(is_stream)
+        {
             // Streams discard old rows, so only a materialized view can aggregate all of them.
             return Err(reason.clone());
         }
@@ -89,7 +91,7 @@ impl Builder {
     pub(super) fn create_query_view(&mut self, create: &CreateQueryView) -> Result<(), DdlError> {
         let view = self.query_view(create)?;
         self.check_new_table(&create.name)?;
-        let readers = self.view_readers().of(&view.name);
+        let readers = self.view_readers().dependents(&view.name);
         let sources = sources_of(&view.sql);
         if readers.iter().chain([&view.name]).any(|name| sources.binary_search(name).is_ok()) {
             return Err(DdlError::at(create.name.at, format!("view {} would depend on itself", view.name)));
@@ -121,7 +123,7 @@ impl Builder {
     pub(super) fn view_readers(&mut self) -> &mut Readers {
         self.view_readers.get_or_insert_with(|| {
             let mut readers = Readers::default();
-            for view in self.catalog.query_views.iter() {
+            for view in &self.catalog.query_views {
                 readers.add(view);
             }
             readers
@@ -130,7 +132,7 @@ impl Builder {
 
     pub(super) fn remove_query_views(&mut self, is_removed: impl Fn(&str) -> bool) {
         for view in self.catalog.query_views.extract_if(.., |view| is_removed(&view.name)) {
-            for readers in self.view_readers.iter_mut() {
+            if let Some(readers) = &mut self.view_readers {
                 readers.remove(&view);
             }
         }
@@ -155,7 +157,7 @@ impl Readers {
     }
 
     /// Returns the virtual views that read a table or view, directly or indirectly.
-    pub(super) fn of(&self, name: &str) -> Vec<String> {
+    pub(super) fn dependents(&self, name: &str) -> Vec<String> {
         let name = name.to_ascii_uppercase();
         let mut readers = Vec::new();
         let mut seen = FxHashSet::default();
@@ -207,7 +209,8 @@ fn sources_of(sql: &str) -> Vec<String> {
             }
             _ if token.is_any(&ENDS) => clause = Clause::Select,
             "." if sources.last().is_some_and(|schema| schema == "PUBLIC") => {
-                is_source = sources.pop().is_some();
+                sources.pop();
+                is_source = true;
             }
             "," => is_source = clause == Clause::From,
             _ if was_source => sources.extend(upper_name(&token)),

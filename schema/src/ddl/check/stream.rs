@@ -16,7 +16,9 @@ impl Builder {
     pub(super) fn create_stream(&mut self, create: &CreateStream) -> Result<(), DdlError> {
         let (stream, topic) = self.stream(create)?;
         self.add_table(&create.name, stream)?;
-        if let (Some(topic), Some(clause)) = (topic, &create.topic) {
+        if let Some(topic) = topic
+            && let Some(clause) = &create.topic
+        {
             self.add_topic(topic, clause.name.at)?;
         }
 
@@ -29,21 +31,9 @@ impl Builder {
         create: &CreateStream,
     ) -> Result<(TableDef, Option<TopicDef>), DdlError> {
         let columns = columns::columns(&create.name, &create.columns)?;
-        let mut stream = TableDef {
-            name: create.name.text.clone(),
-            layout: Layout::new(columns.iter().map(|column| column.column_type)),
-            columns,
-            kind: TableKind::Stream { key: Vec::new(), topic: None },
-            partition_column: None,
-            primary_key: None,
-            uniques: Vec::new(),
-            indexes: Vec::new(),
-            expression_indexes: Vec::new(),
-            ttl: None,
-            tiered: false,
-            checks: Vec::new(),
-            spelling: None,
-        };
+        let layout = Layout::new(columns.iter().map(|column| column.column_type));
+        let kind = TableKind::Stream { key: Vec::new(), topic: None };
+        let mut stream = TableDef::new(create.name.text.clone(), kind, layout, columns);
 
         super::constraints::add_checks(&mut stream, &create.checks)?;
         if let Some(column) = &create.partition_column {

@@ -18,21 +18,11 @@ impl Builder {
     /// Builds an unpartitioned table definition. Also returns the names of its ASSUMEUNIQUE keys.
     pub(in super::super) fn table(&self, create: &CreateTable) -> Result<(TableDef, Vec<String>), DdlError> {
         let columns = columns::columns(&create.name, &create.columns)?;
-        let mut table = TableDef {
-            name: create.name.text.clone(),
-            layout: Layout::from_columns(&columns),
-            columns,
-            kind: TableKind::Table(TableOrganization::Heap),
-            partition_column: None,
-            primary_key: None,
-            uniques: Vec::new(),
-            indexes: Vec::new(),
-            expression_indexes: Vec::new(),
-            ttl: None,
-            tiered: create.tiered,
-            checks: Vec::new(),
-            spelling: create.spelling.clone(),
-        };
+        let kind = TableKind::Table(TableOrganization::Heap);
+        let mut table =
+            TableDef::new(create.name.text.clone(), kind, Layout::from_columns(&columns), columns);
+        table.tiered = create.tiered;
+        table.spelling = create.spelling.clone();
 
         let mut assumed_unique = Vec::new();
         for key in &create.keys {
@@ -50,7 +40,8 @@ impl Builder {
     /// Tells PostgreSQL clients that a plain NUMERIC column does not keep every value as given.
     pub(super) fn warn_about_numeric(&mut self, column: &Column) {
         if self.dialect == Dialect::PostgreSql
-            && (column.column_type, column.refinement) == (Type::Decimal, None)
+            && column.column_type == Type::Decimal
+            && column.refinement.is_none()
         {
             let message = format!(
                 "NUMERIC column {} rounds to 12 decimal places and drops trailing zeros; declare \
@@ -64,6 +55,7 @@ impl Builder {
     fn add_key(&self, table: &mut TableDef, key: &Key) -> Result<String, DdlError> {
         let columns = find_columns(table, &key.columns)?;
         constraints::check_key_types(table, &columns, key.at)?;
+
         let is_primary = key.kind == KeyKind::Primary;
         let nulls_distinct = key.nulls_distinct;
         let name = match &key.name {
@@ -190,7 +182,6 @@ fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
     let declared = table.columns[column].declared_type();
     let column_type = declared.storage;
     let is_time = matches!(declared.refinement, Some(Refinement::Time(_)));
-
     if is_time || column_type != Type::Timestamp && !column_type.is_integer() {
         let message = format!(
             "the TTL column {} is {declared}; expected TIMESTAMP or an integer type",
@@ -204,10 +195,8 @@ fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
         .filter(|period_us| *period_us > 0)
         .ok_or_else(|| DdlError::at(clause.at, "TTL must be between 1 second and 292,000 years"))?;
     let unit_us = if column_type == Type::Timestamp { 1 } else { clause.unit_us };
-    let batch_size = clause.batch_size;
-    let max_frequency = clause.max_frequency;
 
-    Ok(Ttl { period_us, column, unit_us, batch_size, max_frequency })
+    Ok(Ttl { period_us, column, unit_us, batch_size: clause.batch_size, max_frequency: clause.max_frequency })
 }
 
 /// Chooses a table's storage organization based on its keys and indexes.
@@ -216,10 +205,10 @@ pub(super) fn organization(table: &TableDef) -> TableOrganization {
         return TableOrganization::Keyed;
     }
 
-    let Some(key) = table.partition_column.filter(|_| table.layout.stored_width() <= HISTORY_ROW_BYTES_MAX)
-    else {
+    let Some(key) = table.partition_column else { return TableOrganization::Heap };
+    if table.layout.stored_width() > HISTORY_ROW_BYTES_MAX {
         return TableOrganization::Heap;
-    };
+    }
 
     let mut times = table.indexes.iter().filter_map(|index| match index.columns[..] {
         [first, second, ..] if first == key && table.columns[second].column_type == Type::Timestamp => {

@@ -51,6 +51,7 @@ impl Builder {
             (None, false, false) => return error("expected USING STREAM, EXECUTE PROCEDURE or OPAQUE"),
             _ => return error("USING STREAM, EXECUTE PROCEDURE and OPAQUE are mutually exclusive"),
         };
+
         if create.opaque && !create.properties.is_empty() {
             return error("an OPAQUE topic cannot have PROPERTIES");
         }
@@ -63,7 +64,11 @@ impl Builder {
             source,
             profile: create.profile.clone(),
             allow: create.allow.clone(),
-            properties: create.properties.iter().map(|p| (p.name.clone(), p.value.clone())).collect(),
+            properties: create
+                .properties
+                .iter()
+                .map(|property| (property.name.clone(), property.value.clone()))
+                .collect(),
         })
     }
 
@@ -78,7 +83,9 @@ impl Builder {
                 format!("expected {table}.insert, upsert, update or delete, found `{}`", procedure.text);
             return Err(DdlErrorKind::Syntax.at(procedure.at, message));
         }
-        self.find(&Name { text: table.to_ascii_uppercase(), at: procedure.at }, "table").map(drop)
+
+        self.find(&Name { text: table.to_ascii_uppercase(), at: procedure.at }, "table")?;
+        Ok(())
     }
 
     /// Records the topic name and message key in the stream's definition.

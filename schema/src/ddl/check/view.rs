@@ -82,20 +82,10 @@ impl Builder {
         let columns = scope.columns()?;
         let view = scope.view;
         let computes = !view.computed.is_empty();
+        let layout = Layout::new(columns.iter().map(|column| column.column_type));
         let table = TableDef {
-            name: create.name.text.clone(),
-            layout: Layout::new(columns.iter().map(|column| column.column_type)),
-            columns,
             partition_column: partition_column(&view, source),
-            kind: TableKind::View(view),
-            primary_key: None,
-            uniques: Vec::new(),
-            indexes: Vec::new(),
-            expression_indexes: Vec::new(),
-            ttl: None,
-            tiered: false,
-            checks: Vec::new(),
-            spelling: None,
+            ..TableDef::new(create.name.text.clone(), TableKind::View(view), layout, columns)
         };
 
         // The canonical DDL may add casts and parentheses, and must still fit within the parser's limits.
@@ -236,9 +226,9 @@ impl<'a> Scope<'a> {
                     Some(value) => Comparison { column: self.column_of(&operands[0], None)?, op: *op, value },
                     None => self.any_condition(condition)?,
                 },
-                ExprKind::IsNull(of) => self.null(of, CompareOp::IsNull)?,
-                ExprKind::Not(of) => match &of.kind {
-                    ExprKind::IsNull(of) => self.null(of, CompareOp::IsNotNull)?,
+                ExprKind::IsNull(operand) => self.null(operand, CompareOp::IsNull)?,
+                ExprKind::Not(negated) => match &negated.kind {
+                    ExprKind::IsNull(operand) => self.null(operand, CompareOp::IsNotNull)?,
                     _ => self.any_condition(condition)?,
                 },
                 _ => self.any_condition(condition)?,
@@ -249,8 +239,8 @@ impl<'a> Scope<'a> {
         Ok(())
     }
 
-    fn null(&mut self, of: &Expr, op: CompareOp) -> Result<Comparison, DdlError> {
-        Ok(Comparison { column: self.column_of(of, None)?, op, value: Value::Null })
+    fn null(&mut self, operand: &Expr, op: CompareOp) -> Result<Comparison, DdlError> {
+        Ok(Comparison { column: self.column_of(operand, None)?, op, value: Value::Null })
     }
 
     /// Returns the right operand if it is a literal that converts to the left operand's type.
@@ -291,7 +281,8 @@ impl<'a> Scope<'a> {
     fn check_portable(&self) -> Result<(), DdlError> {
         let create = self.create;
         let table = self.source.table;
-        let is_portable = |filter: &Expr| self.source.condition(filter).is_ok_and(|it| it.is_portable(table));
+        let is_portable =
+            |filter: &Expr| self.source.condition(filter).is_ok_and(|condition| condition.is_portable(table));
 
         // A number in GROUP BY is a position in PostgreSQL.
         let has_position = create.groups.iter().any(|group| matches!(group.kind, ExprKind::Literal(_)));
@@ -323,6 +314,7 @@ impl<'a> Scope<'a> {
         let types = self.view.groups.iter().map(|group| self.group_type(group));
         let types = types.chain(self.view.aggregates.iter().map(|aggregate| self.aggregate_type(aggregate)));
         let mut columns: Vec<ColumnDef> = Vec::new();
+
         for (position, (column_type, nullable)) in types.enumerate() {
             let item = &self.create.items[position];
             let name = match (names.get(position), &item.alias, &item.expr.kind) {

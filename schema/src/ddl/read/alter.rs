@@ -47,6 +47,7 @@ fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
         table::constraint(tokens, &mut constraints)?;
         return Ok(TableChange::AddConstraints(constraints));
     }
+
     add_column(tokens)
 }
 

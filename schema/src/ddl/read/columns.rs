@@ -72,7 +72,7 @@ const AFTER_CHECK: [&str; 6] = ["NULL", "CHECK", "CONSTRAINT", "REFERENCES", "BE
 
 /// Parses an optional `CONSTRAINT name`.
 pub(super) fn constraint_name(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
-    tokens.accept("CONSTRAINT").then(|| tokens.name("a constraint name")).transpose()
+    if tokens.accept("CONSTRAINT") { tokens.name("a constraint name").map(Some) } else { Ok(None) }
 }
 
 /// Parses an optional `NULLS [NOT] DISTINCT`. The default depends on the dialect.
@@ -101,7 +101,11 @@ pub(super) fn check(
     let mark = tokens.mark();
     let mut depth = 1_usize;
     let length = tokens.statement().skip(2).position(|token| {
-        depth = depth + usize::from(token.is("(")) - usize::from(token.is(")"));
+        if token.is("(") {
+            depth += 1;
+        } else if token.is(")") {
+            depth -= 1;
+        }
         depth == 0
     });
     let length = length
@@ -112,6 +116,7 @@ pub(super) fn check(
     tokens.rewind(mark + 2 + length);
     let sql = tokens.text_from(start).to_owned();
     tokens.take();
+
     if tokens.peek().is_name() && !tokens.peek().is_any(followers) {
         return Err(unsupported());
     }
@@ -139,16 +144,15 @@ pub(super) fn skip_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
 /// Parses a geography type. Points and polygons are stored as VARCHAR in their text form.
 fn geography(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     let message = format!("{} is stored as VARCHAR: geospatial functions are not supported", tokens.found());
-    let max = if tokens.is_next("GEOGRAPHY") { 32_768 } else { 128 };
+    let mut max = if tokens.is_next("GEOGRAPHY") { 32_768 } else { 128 };
     tokens.warn(tokens.at(), message);
     tokens.take();
 
-    let declared =
-        (tokens.is_next("(")).then(|| tokens.parenthesized_list(|tokens| length(tokens, VALUE_BYTES_MAX)));
-    Ok(Type::Varchar {
-        max: declared.transpose()?.map_or(max, |lengths| lengths[0].max(max)),
-        in_bytes: true,
-    })
+    if tokens.is_next("(") {
+        let lengths = tokens.parenthesized_list(|tokens| length(tokens, VALUE_BYTES_MAX))?;
+        max = lengths[0].max(max);
+    }
+    Ok(Type::Varchar { max, in_bytes: true })
 }
 
 /// Parses an optional `PRIMARY KEY`, `UNIQUE` or `ASSUMEUNIQUE`.
@@ -204,7 +208,8 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     if plain == Type::Timestamp {
         skip_precision(tokens)?;
         if tokens.accept("WITH") || tokens.accept("WITHOUT") {
-            ["TIME", "ZONE"].iter().try_for_each(|word| tokens.expect(word))?;
+            tokens.expect("TIME")?;
+            tokens.expect("ZONE")?;
         }
     } else if plain == Type::Float {
         tokens.accept("PRECISION");
@@ -281,7 +286,7 @@ fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     let scale = if tokens.accept(",") { tokens.number("12")? } else { 0 };
     tokens.expect(")")?;
 
-    if (precision, scale) != (38, 12) {
+    if precision != 38 || scale != 12 {
         let message = format!(
             "DECIMAL({precision}, {scale}) is treated as DECIMAL(38, 12): precision and scale are fixed"
         );

@@ -35,18 +35,24 @@ pub(super) fn expression(tokens: &mut Tokens<'_>) -> Result<Expr, DdlError> {
     subexpression(tokens, 0, 0)
 }
 
+fn check_size(size: usize, position: Position) -> Result<(), DdlError> {
+    if size > SIZE_MAX {
+        return Err(DdlError::at(position, format!("expression is too complex: more than {SIZE_MAX} nodes")));
+    }
+    Ok(())
+}
+
 impl Expr {
     fn new(kind: ExprKind, at: Position) -> Result<Expr, DdlError> {
         let size = 1 + kind.parts().iter().map(|part| part.size).sum::<usize>();
-        if size > SIZE_MAX {
-            return Err(DdlError::at(at, format!("expression is too complex: more than {SIZE_MAX} nodes")));
-        }
+        check_size(size, at)?;
         Ok(Expr { kind, at, size })
     }
 
     /// Clones the expression, charging the copy to the script's memory limit.
     fn copy(&self, tokens: &mut Tokens<'_>) -> Result<Expr, DdlError> {
-        tokens.count_copy(self.bytes()).map(|()| self.clone())
+        tokens.count_copy(self.bytes())?;
+        Ok(self.clone())
     }
 
     fn bytes(&self) -> usize {
@@ -67,8 +73,8 @@ fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Exp
 
     let at = tokens.at();
     let mut left = if above <= NOT && tokens.accept("NOT") {
-        let of = subexpression(tokens, NOT, depth + 1)?;
-        Expr::new(ExprKind::Not(Box::new(of)), at)?
+        let operand = subexpression(tokens, NOT, depth + 1)?;
+        Expr::new(ExprKind::Not(Box::new(operand)), at)?
     } else {
         signed(tokens, depth)?
     };
@@ -174,13 +180,7 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
             let item = subexpression(tokens, COMPARISON, depth + 1)?;
             // The left operand is copied for each item.
             size += left.size;
-            if size > SIZE_MAX {
-                return Err(DdlError::at(
-                    at,
-                    format!("expression is too complex: more than {SIZE_MAX} nodes"),
-                ));
-            }
-
+            check_size(size, at)?;
             compare(CompareOp::Equal, left.copy(tokens)?, item, at)
         })?;
 
@@ -209,8 +209,8 @@ fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
         return primary(tokens, depth + 1);
     }
 
-    let of = subexpression(tokens, SIGN, depth + 1)?;
-    match of.kind {
+    let operand = subexpression(tokens, SIGN, depth + 1)?;
+    match operand.kind {
         ExprKind::Literal(LiteralKind::Number(digits)) if !digits.starts_with('-') => {
             if digits.parse::<u64>() == Ok(i64::MIN.unsigned_abs()) {
                 let message =
@@ -219,7 +219,7 @@ fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
             }
             Expr::new(ExprKind::Literal(LiteralKind::Number(format!("-{digits}"))), at)
         }
-        _ => Expr::new(ExprKind::Negate(Box::new(of)), at),
+        _ => Expr::new(ExprKind::Negate(Box::new(operand)), at),
     }
 }
 
@@ -280,12 +280,7 @@ fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
         let mut when = subexpression(tokens, 0, depth + 1)?;
         if let Some(value) = &value {
             size += value.size;
-            if size > SIZE_MAX {
-                return Err(DdlError::at(
-                    at,
-                    format!("expression is too complex: more than {SIZE_MAX} nodes"),
-                ));
-            }
+            check_size(size, at)?;
             when = compare(CompareOp::Equal, value.copy(tokens)?, when, at)?;
         }
 
@@ -491,10 +486,10 @@ fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
 fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let unit = time_unit(tokens)?;
     tokens.expect(",")?;
+
     let error = tokens.expected("a positive integer");
     let count =
         u32::try_from(tokens.number("a positive integer")?).ok().filter(|count| *count > 0).ok_or(error)?;
-
     tokens.expect(",")?;
     let arguments = vec![subexpression(tokens, 0, depth + 1)?];
     let mut end = false;

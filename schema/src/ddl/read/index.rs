@@ -20,7 +20,7 @@ const KEYWORDS: &str = "AND OR NOT NULL IS IN BETWEEN LIKE STARTS WITH ESCAPE CA
 /// Parses the rest of a `CREATE [UNIQUE | ASSUMEUNIQUE] INDEX` statement.
 pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> Result<Statement, DdlError> {
     let is_unnamed = tokens.is_postgresql() && tokens.is_next("ON");
-    let name = (!is_unnamed).then(|| tokens.name("an index name")).transpose()?;
+    let name = if is_unnamed { None } else { Some(tokens.name("an index name")?) };
     tokens.expect("ON")?;
 
     let table = tokens.name("a table or view name")?;
@@ -63,19 +63,27 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
     let text = (text + &tokens.stored_text_from(filter_start)?).trim_end().to_owned();
     let name = name.unwrap_or_else(|| {
         let parts: Vec<_> =
-            [&table].into_iter().chain(&columns).chain(&mentioned).map(|it| &*it.text).collect();
+            [&table].into_iter().chain(&columns).chain(&mentioned).map(|part| &*part.text).collect();
         Name { text: format!("{:.59}_IDX", parts.join("_")), at: table.at }
     });
 
     let mut expressions =
         (!is_plain).then(|| IndexExpressions { text, mentioned, parts: Vec::new(), filter: None });
-    if let Some(expressions) = expressions.as_mut().filter(|_| unique.is_some()) {
+    if unique.is_some()
+        && let Some(expressions) = &mut expressions
+    {
         // Expressions are evaluated only for unique indexes, so only those need to be fully parsed.
         tokens.rewind(start);
-        expressions.parts =
-            tokens.parenthesized_list(|tokens| expression(tokens).inspect(|_| skip_direction(tokens)))?;
+        expressions.parts = tokens.parenthesized_list(|tokens| {
+            let part = expression(tokens)?;
+            skip_direction(tokens);
+            Ok(part)
+        })?;
+
         tokens.rewind(filter_start);
-        expressions.filter = tokens.accept("WHERE").then(|| expression(tokens)).transpose()?;
+        if tokens.accept("WHERE") {
+            expressions.filter = Some(expression(tokens)?);
+        }
     }
 
     Ok(Statement::CreateIndex(CreateIndex { name, table, columns, expressions, unique, nulls_distinct }))
@@ -83,7 +91,7 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
 
 /// Skips ASC or DESC. Every index can be scanned in both directions.
 fn skip_direction(tokens: &mut Tokens<'_>) {
-    let _ = tokens.accept("ASC") || tokens.accept("DESC");
+    tokens.accept_any(&["ASC", "DESC"]);
 }
 
 /// Skips an expression without validating its functions, and collects the columns it refers to.

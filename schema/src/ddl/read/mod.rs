@@ -46,6 +46,7 @@ pub(super) fn script<'a>(
     let text = unsupported_objects.skipped.extract_ddl(text, is_script);
     let all = tokenize(&text)?;
     let mut tokens = Tokens::new(&text, &all);
+
     tokens.is_live = !is_script;
     tokens.dialect = dialect;
 
@@ -53,7 +54,9 @@ pub(super) fn script<'a>(
     let mut warnings = tokens.into_warnings();
     warnings.extend(unsupported_objects.skipped.into_warnings());
     warnings.sort_by_key(|warning| warning.at);
-    if let Some(DdlWarning { at, message }) = warnings.first().filter(|_| dialect == Dialect::PostgreSql) {
+    if dialect == Dialect::PostgreSql
+        && let Some(DdlWarning { at, message }) = warnings.first()
+    {
         let message = format!("this clause is not supported; remove it (with VoltDB conventions, {message})");
         return Err(DdlErrorKind::Unsupported.at(*at, message));
     }
@@ -100,7 +103,8 @@ fn next_statement(
         None => Some(statement(tokens)?),
     };
 
-    end_statement(tokens).map(|()| statement)
+    end_statement(tokens)?;
+    Ok(statement)
 }
 
 fn end_statement(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {

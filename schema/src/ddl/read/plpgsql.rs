@@ -58,9 +58,10 @@ fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, Dd
         second.is_name() && !second.is_any(&["PRECISION", "VARYING", "WITH", "WITHOUT", "DEFAULT"]);
     let name = if is_named { parameter_name(tokens)? } else { format!("${number}") };
     let mode = leading_mode.or_else(|| mode(tokens)).unwrap_or(ParameterMode::In);
+
     let type_name = fragment(tokens, "a type", &["=", "DEFAULT"])?;
     let has_default = tokens.accept("DEFAULT") || tokens.accept("=");
-    let default = has_default.then(|| fragment(tokens, "a default value", &[])).transpose()?;
+    let default = if has_default { Some(fragment(tokens, "a default value", &[])?) } else { None };
 
     Ok(ParameterDecl { name, mode, type_name, default })
 }

@@ -62,7 +62,9 @@ pub(super) fn statements(tokens: &mut Tokens<'_>) -> Result<Option<Vec<Statement
 
 fn peek_name(tokens: &mut Tokens<'_>) -> Result<Name, DdlError> {
     let start = tokens.mark();
-    tokens.name("a name").inspect(|_| tokens.rewind(start))
+    let name = tokens.name("a name")?;
+    tokens.rewind(start);
+    Ok(name)
 }
 
 /// Parses an optional `IF EXISTS` or `IF NOT EXISTS` before a name.

@@ -97,8 +97,10 @@ fn precision(tokens: &mut Tokens<'_>, min: u8, max: u8) -> Result<Option<u8>, Dd
     if !tokens.accept("(") {
         return Ok(None);
     }
+
     let precision = bounded(tokens, "precision", min.into(), max.into())?;
-    tokens.expect(")").map(|()| Some(precision as u8))
+    tokens.expect(")")?;
+    Ok(Some(precision as u8))
 }
 
 fn numeric(tokens: &mut Tokens<'_>) -> Result<Refinement, DdlError> {
@@ -106,17 +108,19 @@ fn numeric(tokens: &mut Tokens<'_>) -> Result<Refinement, DdlError> {
     let precision = bounded(tokens, "precision", 1, 1000)? as u16;
     let has_scale = tokens.accept(",");
     let scale = if has_scale { bounded(tokens, "scale", 0, DECIMAL_SCALE.into())? as u8 } else { 0 };
-    tokens.expect(")").map(|()| Refinement::Numeric { precision, scale })
+    tokens.expect(")")?;
+    Ok(Refinement::Numeric { precision, scale })
 }
 
 /// Parses the current time or a constant, which may be parenthesized and have one cast.
 pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     let at = tokens.at();
     let is_end = |token: Token<'_>| token.is_name() || matches!(token.text, "," | ")" | ";" | "");
-    default_term(tokens).ok().filter(|_| is_end(tokens.peek())).ok_or_else(|| {
-        DdlErrorKind::Unsupported
-            .at(at, "this DEFAULT is not supported; use a constant, now() or CURRENT_DATE")
-    })
+    match default_term(tokens) {
+        Ok(default) if is_end(tokens.peek()) => Ok(default),
+        _ => Err(DdlErrorKind::Unsupported
+            .at(at, "this DEFAULT is not supported; use a constant, now() or CURRENT_DATE")),
+    }
 }
 
 fn default_term(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
@@ -129,15 +133,17 @@ fn default_term(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     }
 
     let mut default = if NOW.iter().any(|word| tokens.accept(word)) {
-        depth += usize::from(tokens.accept("("));
+        if tokens.accept("(") {
+            depth += 1;
+        }
         Default::Now(at)
     } else if tokens.accept("CURRENT_DATE") {
         Default::Today(at)
-    } else if let Some(truth) = ["FALSE", "TRUE"].iter().position(|word| tokens.accept(word)) {
-        Default::PostgreSql(Literal { kind: LiteralKind::Boolean(truth == 1), at }, None)
+    } else if let Some(word) = ["FALSE", "TRUE"].into_iter().find(|word| tokens.accept(word)) {
+        Default::PostgreSql(Literal { kind: LiteralKind::Boolean(word == "TRUE"), at }, None)
     } else {
         let is_typed = tokens.peek().is_name() && !tokens.is_next("NULL");
-        let cast = is_typed.then(|| declared_type(tokens)).transpose()?;
+        let cast = if is_typed { Some(declared_type(tokens)?) } else { None };
         Default::PostgreSql(columns::literal(tokens)?, cast)
     };
 

@@ -21,10 +21,10 @@ pub(super) fn is_replacement(tokens: &Tokens<'_>) -> bool {
 pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let replaces = tokens.accept("OR") && tokens.accept("REPLACE");
     let mut directed = tokens.accept("DIRECTED");
-
     // Compound procedures are treated like any other class-based procedure.
     tokens.accept("COMPOUND");
     tokens.expect("PROCEDURE")?;
+
     let start = tokens.at();
     let unnamed = tokens.is_next("PARTITION ON")
         || tokens.is_next("FROM CLASS")
@@ -81,7 +81,9 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
     }
 
     let is_quoted = tokens.is_live && sql.as_ref().is_some_and(|sql| sql.starts_with('$'));
-    if plpgsql.as_ref().map_or(has_language || is_quoted, |_| !has_language || sql.is_none()) {
+    let is_malformed =
+        if plpgsql.is_some() { !has_language || sql.is_none() } else { has_language || is_quoted };
+    if is_malformed {
         return Err(DdlError::at(start, "expected name(parameters) LANGUAGE plpgsql AS $$ … $$"));
     }
     if directed && partition.is_some() {
@@ -120,8 +122,8 @@ pub(super) fn partition_on(
     tokens.expect("TABLE")?;
     let table = tokens.name("a table name")?;
     tokens.expect("COLUMN")?;
-
     let column = tokens.name("a column name")?;
+
     let mut parameter = 0;
     let has_parameter = tokens.accept("PARAMETER");
     if let Some(signature) = signature

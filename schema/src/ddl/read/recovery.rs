@@ -21,7 +21,7 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
     let mut unsupported = UnsupportedObjects::default();
     let text = unsupported.skipped.extract_ddl(text, true);
     let all = tokenize(&text)?;
-    let tokens = &mut Tokens::new(&text, &all);
+    let mut tokens = Tokens::new(&text, &all);
     let mut attempts = Vec::new();
     let mut failures = 0;
 
@@ -31,21 +31,24 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
             return Ok(attempts);
         }
 
-        let words = tokens.statement().filter_map(upper_name);
-        let words = Vec::from_iter(words);
+        let words = Vec::from_iter(tokens.statement().filter_map(upper_name));
         let start = tokens.mark();
-        let result = next_statement(tokens, Some(&mut unsupported)).map_err(|first| {
-            tokens.rewind(start);
-            failures += 1;
-            let mut errors = vec![first];
-            if tokens.is_next("CREATE TABLE") || tokens.is_next("CREATE STREAM") {
-                column_errors(tokens, &mut errors, errors_max);
-            }
+        let result = match next_statement(&mut tokens, Some(&mut unsupported)) {
+            Ok(None) => continue,
+            Ok(Some(statement)) => Ok(statement),
+            Err(first) => {
+                tokens.rewind(start);
+                failures += 1;
+                let mut errors = vec![first];
+                if tokens.is_next("CREATE TABLE") || tokens.is_next("CREATE STREAM") {
+                    column_errors(&mut tokens, &mut errors, errors_max);
+                }
 
-            skip_to_next_statement(tokens);
-            errors
-        });
-        attempts.extend(result.transpose().map(|result| Attempt { words, result }));
+                skip_to_next_statement(&mut tokens);
+                Err(errors)
+            }
+        };
+        attempts.push(Attempt { words, result });
     }
 }
 
@@ -61,7 +64,7 @@ fn column_errors(tokens: &mut Tokens<'_>, errors: &mut Vec<DdlError>, errors_max
         match tokens.take().text {
             "(" => depth += 1,
             ")" => {
-                depth = depth - 1;
+                depth -= 1;
                 is_column_list = true;
             }
             "," if depth == 1 && is_past_first && is_column_list && !tokens.is_next(")") => {

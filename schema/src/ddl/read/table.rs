@@ -125,10 +125,11 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints)
 
 /// Parses `TTL n [unit] ON COLUMN c [BATCH_SIZE n] [MAX_FREQUENCY n]` after `USING`.
 pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
+    const UNITS: [(&str, i64); 4] = [("SECOND", 1), ("MINUTE", 60), ("HOUR", 3600), ("DAY", 86_400)];
+
     tokens.expect("TTL")?;
     let at = tokens.at();
     let period = tokens.number("a number")?;
-    const UNITS: [(&str, i64); 4] = [("SECOND", 1), ("MINUTE", 60), ("HOUR", 3600), ("DAY", 86_400)];
 
     let unit = UNITS.into_iter().find(|(unit, _)| tokens.accept(unit) || tokens.accept(&format!("{unit}S")));
     let unit_us = unit.map_or(1, |(_, seconds)| seconds) * 1_000_000;

@@ -65,8 +65,13 @@ pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError>
 }
 
 fn enable_or_disable(tokens: &mut Tokens<'_>) -> Option<bool> {
-    let found = [("ENABLE", true), ("DISABLE", false)].into_iter().find(|(word, _)| tokens.accept(word));
-    found.map(|(_, is_enabled)| is_enabled)
+    if tokens.accept("ENABLE") {
+        Some(true)
+    } else if tokens.accept("DISABLE") {
+        Some(false)
+    } else {
+        None
+    }
 }
 
 fn on_error(tokens: &mut Tokens<'_>) -> Result<Option<ErrorAction>, DdlError> {

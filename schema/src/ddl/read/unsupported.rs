@@ -46,9 +46,10 @@ impl UnsupportedObjects {
         let at = tokens.at();
         let start = tokens.mark();
         let has = |first: &str, second: &str| {
-            let pairs = tokens.statement().zip(tokens.statement().skip(1));
-            pairs.into_iter().any(|(left, right)| left.is(first) && right.is(second))
+            let mut pairs = tokens.statement().zip(tokens.statement().skip(1));
+            pairs.any(|(left, right)| left.is(first) && right.is(second))
         };
+
         let (words, effect) = if tokens.is_next("CREATE FUNCTION") {
             if tokens.is_live && !has("FROM", "METHOD") {
                 return Ok(false);
@@ -142,12 +143,13 @@ impl UnsupportedObjects {
         let need = Lexer::new(sql).zip(Lexer::new(sql).skip(1)).find_map(|pair| match pair {
             (left, right) if right.is("(") => {
                 let called = upper_name(&left)?;
-                let effect = match () {
-                    () if self.functions.contains(&called) => "Java functions are not supported",
-                    () if GEOGRAPHY.contains(&called.as_str()) => "geospatial functions are not supported",
-                    () => return None,
-                };
-                Some((called, effect))
+                if self.functions.contains(&called) {
+                    Some((called, "Java functions are not supported"))
+                } else if GEOGRAPHY.contains(&called.as_str()) {
+                    Some((called, "geospatial functions are not supported"))
+                } else {
+                    None
+                }
             }
             (left, right) => (left.is("MIGRATE") && right.is("FROM"))
                 .then(|| ("MIGRATE".to_string(), "row migration is not supported")),

@@ -27,10 +27,13 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
 
     let mark = tokens.mark();
     let start = tokens.start_byte();
-    let reason = match (!is_virtual).then(|| materialized_view(tokens, name.clone(), column_names.clone())) {
-        Some(Ok(view)) => return Ok(Statement::CreateView(view)),
-        Some(Err(reason)) => Some(reason),
-        None => None,
+    let reason = if is_virtual {
+        None
+    } else {
+        match materialized_view(tokens, name.clone(), column_names.clone()) {
+            Ok(view) => return Ok(Statement::CreateView(view)),
+            Err(reason) => Some(reason),
+        }
     };
 
     tokens.rewind(mark);
@@ -47,7 +50,9 @@ fn materialized_view(
 ) -> Result<CreateView, DdlError> {
     let start = tokens.start_byte();
     tokens.query_mismatch = None;
-    if tokens.is_postgresql() && tokens.statement().any(|it| it.is("CAST") || mixed_case(it).is_some()) {
+    if tokens.is_postgresql()
+        && tokens.statement().any(|token| token.is("CAST") || mixed_case(token).is_some())
+    {
         return Err(tokens.unsupported("a cast or a mixed-case name in a materialized view"));
     }
 
@@ -60,10 +65,15 @@ fn materialized_view(
     tokens.expect("FROM")?;
     let source = tokens.name("a table or stream name")?;
     let source_alias = source_alias(tokens)?;
-    let filter = match tokens.accept("WHERE").then(|| expression(tokens)).transpose()? {
-        Some(Expr { kind: ExprKind::And(conditions), .. }) => conditions,
-        condition => condition.into_iter().collect(),
-    };
+
+    let mut filter = Vec::new();
+    if tokens.accept("WHERE") {
+        filter = match expression(tokens)? {
+            Expr { kind: ExprKind::And(conditions), .. } => conditions,
+            condition => vec![condition],
+        };
+    }
+
     let mut groups = Vec::new();
     if tokens.accept("GROUP") {
         tokens.expect("BY")?;
@@ -118,7 +128,7 @@ fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
 
     let has_alias = tokens.accept("AS")
         || tokens.peek().is_name() && !JOINS.iter().chain(&CLAUSES).any(|word| tokens.is_next(word));
-    let alias = has_alias.then(|| tokens.name("an alias")).transpose()?;
+    let alias = if has_alias { Some(tokens.name("an alias")?) } else { None };
     if tokens.is_next(",") || tokens.peek().is_any(&JOINS) {
         return Err(tokens.unsupported("a materialized view over more than one table"));
     }

@@ -16,10 +16,10 @@ pub(super) fn write_expression(out: &mut String, expression: &Expression, source
         // Integer literals are BIGINT, so a TINYINT is a boolean.
         Expression::Literal(value @ Value::TinyInt(_)) => write_typed_literal(out, value, Type::Boolean),
         Expression::Literal(value) => write_literal(out, value),
-        Expression::Negate(of) => {
+        Expression::Negate(operand) => {
             // Without the space, a negative operand would produce `--` and start a comment.
             out.write_str("(- ")?;
-            write_operand(out, of, 3, source)?;
+            write_operand(out, operand, 3, source)?;
             out.write_char(')')
         }
         Expression::Arithmetic { op, left, right } => {
@@ -122,25 +122,27 @@ fn write_call(
 }
 
 fn write_condition(out: &mut String, condition: &Condition, source: &TableDef) -> fmt::Result {
-    let mut all = |conditions: &[Condition], word: &str| {
+    let mut write_joined = |conditions: &[Condition], word: &str| {
         out.write_char('(')?;
         for (position, condition) in conditions.iter().enumerate() {
-            out.write_str(if position == 0 { "" } else { word })?;
+            if position > 0 {
+                out.write_str(word)?;
+            }
             write_condition(out, condition, source)?;
         }
         out.write_char(')')
     };
 
     match condition {
-        Condition::And(conditions) => all(conditions, " AND "),
-        Condition::Or(conditions) => all(conditions, " OR "),
-        Condition::Not(of) => {
+        Condition::And(conditions) => write_joined(conditions, " AND "),
+        Condition::Or(conditions) => write_joined(conditions, " OR "),
+        Condition::Not(operand) => {
             out.write_str("(NOT ")?;
-            write_condition(out, of, source)?;
+            write_condition(out, operand, source)?;
             out.write_char(')')
         }
-        Condition::IsNull(of) => {
-            write_expression(out, of, source)?;
+        Condition::IsNull(operand) => {
+            write_expression(out, operand, source)?;
             out.write_str(" IS NULL")
         }
         Condition::Compare { op, left, right } => {

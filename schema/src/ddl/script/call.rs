@@ -39,10 +39,10 @@ pub fn parse_call(text: &str) -> Result<(&str, Vec<Value>), CallSyntaxError> {
     let (_, name) = arguments.next().ok_or(CallSyntaxError::MissingName)?;
     let values = arguments.map(|(first, word)| match word.parse::<i64>() {
         // Keep a value such as `007` as a string, because the leading zeros may matter.
-        Ok(number) if number.to_string() == word => i32::try_from(number)
-            .ok()
-            .filter(|n| *n != i32::MIN)
-            .map_or(Value::BigInt(number), Value::Integer),
+        Ok(number) if number.to_string() == word => match i32::try_from(number) {
+            Ok(small) if small != i32::MIN => Value::Integer(small),
+            _ => Value::BigInt(number),
+        },
         _ if word.eq_ignore_ascii_case("NULL") => Value::Null,
         _ if first.kind == Kind::String && first.text == word => Value::Varchar(first.value()),
         _ => Value::from(word),

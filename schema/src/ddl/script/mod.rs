@@ -60,10 +60,10 @@ fn is_groovy(piece: &Piece<'_>) -> bool {
 
 impl SkippedStatements {
     pub(super) fn add(&mut self, subject: &str, effect: &'static str, at: Position) {
-        match self.0.last_mut().filter(|kind| kind.subject == subject && kind.effect == effect) {
-            Some(kind) => {
-                kind.last = at;
-                kind.count = kind.count + 1;
+        match self.0.last_mut().filter(|group| group.subject == subject && group.effect == effect) {
+            Some(group) => {
+                group.last = at;
+                group.count += 1;
             }
             None => self.0.push(SkippedGroup {
                 subject: subject.to_string(),
@@ -96,8 +96,12 @@ impl SkippedStatements {
                 return false;
             }
 
-            let Some(effect) = skip_reason(piece).filter(|_| is_script) else { return true };
-            for effect in effect {
+            if !is_script {
+                return true;
+            }
+
+            let Some(effect) = skip_reason(piece) else { return true };
+            if let Some(effect) = effect {
                 self.add(&piece.word(), effect, piece.at);
             }
 
@@ -112,21 +116,23 @@ impl SkippedStatements {
 /// in the result therefore match the source file.
 pub fn join_preserving_positions(statements: &[Piece<'_>]) -> String {
     let mut text = String::new();
-    let mut at = Position { line: 1, column: 1 };
+    let mut position = Position { line: 1, column: 1 };
     for piece in statements {
-        if piece.at.line > at.line {
-            text.extend((at.line..piece.at.line).map(|_| '\n'));
-            at.column = 1;
+        if piece.at.line > position.line {
+            text.extend((position.line..piece.at.line).map(|_| '\n'));
+            position.column = 1;
         }
 
-        text.extend((at.column..piece.at.column).map(|_| ' '));
+        text.extend((position.column..piece.at.column).map(|_| ' '));
         text.push_str(piece.text);
-        text.push_str(if piece.is_complete { ";" } else { "" });
+        if piece.is_complete {
+            text.push(';');
+        }
 
         let lines = piece.text.matches('\n').count() as u32;
         let last = piece.text.rsplit_once('\n');
         let (column, last) = last.map_or((piece.at.column, piece.text), |(_, last)| (1, last));
-        at = Position { line: piece.at.line + lines, column: column + last.chars().count() as u32 + 1 };
+        position = Position { line: piece.at.line + lines, column: column + last.chars().count() as u32 + 1 };
     }
 
     text

@@ -72,7 +72,7 @@ impl<'a> Piece<'a> {
         let mut words = self.text.split_whitespace();
         let is_batch =
             words.next()?.eq_ignore_ascii_case("FILE") && words.next()?.eq_ignore_ascii_case("-INLINEBATCH");
-        words.next().filter(|_| is_batch)
+        if is_batch { words.next() } else { None }
     }
 }
 
@@ -89,13 +89,16 @@ pub fn pieces(text: &str) -> Vec<Piece<'_>> {
     let mut pieces = Vec::new();
     let mut locator = Locator::new(text);
     while let Some(first) = splitter.first_token() {
-        let (kind, (end, is_complete)) = if first.is("\\") || first.is_any(&COMMANDS) {
-            (PieceKind::Command, (splitter.command(first), true))
+        let kind = if first.is("\\") || first.is_any(&COMMANDS) {
+            PieceKind::Command
+        } else if first.starts_ddl() {
+            PieceKind::Ddl
         } else {
-            (
-                if first.starts_ddl() { PieceKind::Ddl } else { PieceKind::Statement },
-                splitter.statement(first),
-            )
+            PieceKind::Statement
+        };
+        let (end, is_complete) = match kind {
+            PieceKind::Command => (splitter.command(first), true),
+            _ => splitter.statement(first),
         };
 
         let start = first.start;
@@ -118,7 +121,7 @@ impl<'a> Splitter<'a> {
     fn skip_line(&mut self) -> usize {
         let text = self.lexer.text();
         let offset = self.lexer.offset();
-        self.lexer.seek(text[offset..].find('\n').map_or(text.len(), |at| offset + at));
+        self.lexer.seek(text[offset..].find('\n').map_or(text.len(), |length| offset + length));
         self.lexer.offset()
     }
 
@@ -126,14 +129,16 @@ impl<'a> Splitter<'a> {
     fn skip_batch_end(&mut self, token: Token<'_>) -> bool {
         let text = self.lexer.text();
         let blank = [' ', '\t', '\r'];
-        let after = self
-            .batch_end
-            .filter(|_| text[..token.start].trim_end_matches(blank).ends_with('\n'))
-            .and_then(|word| text[token.start..].strip_prefix(word))
-            .map(|after| after.trim_start_matches(blank))
-            .filter(|after| after.is_empty() || after.starts_with(['\n', ';']));
+        let Some(word) = self.batch_end else { return false };
+        let Some(after) = text[token.start..].strip_prefix(word) else { return false };
 
-        let Some(after) = after else { return false };
+        let after = after.trim_start_matches(blank);
+        let starts_line = text[..token.start].trim_end_matches(blank).ends_with('\n');
+        let ends_line = after.is_empty() || after.starts_with(['\n', ';']);
+        if !starts_line || !ends_line {
+            return false;
+        }
+
         self.lexer.seek(text.len() - after.len());
         self.batch_end = None;
         true
@@ -218,7 +223,9 @@ mod tests {
 CREATE PROCEDURE p AS BEGIN SELECT CASE WHEN 1 = 1 THEN TIME_WINDOW(DAY, 1, t, END) END FROM e; SELECT ';'; END;
 DROP TABLE t\n E \n// it's a comment\necho it's; all\nFILE -batch 'a b.sql' c.sql; exec P 1\n 2;;\\timing\nSELECT 'open;";
         let pieces = pieces(text);
-        let line = |p: &Piece<'_>| format!("{} {:?} {} {}\n", p.at, p.kind, p.is_complete, p.text);
+        let line = |piece: &Piece<'_>| {
+            format!("{} {:?} {} {}\n", piece.at, piece.kind, piece.is_complete, piece.text)
+        };
 
         expect![[r#"
             line 1, column 1 Command true load classes a.jar

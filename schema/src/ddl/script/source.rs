@@ -49,7 +49,8 @@ impl Source {
     /// Returns the file name and an error if the includes exceed the depth or size limit.
     pub fn with_files(name: &str, text: &str, find: FindFile<'_>) -> Result<Source, (String, DdlError)> {
         let mut source = Source::default();
-        source.add(name, text, find, 0).map(|()| source)
+        source.add(name, text, find, 0)?;
+        Ok(source)
     }
 
     fn add(
@@ -60,7 +61,7 @@ impl Source {
         depth: usize,
     ) -> Result<(), (String, DdlError)> {
         let mut start = 0;
-        let mut at = Position { line: 1, column: 1 };
+        let mut position = Position { line: 1, column: 1 };
         for piece in pieces(text) {
             let found: Option<Vec<_>> = piece.files().into_iter().map(|file| find(name, file)).collect();
             let Some(found) = found.filter(|found| !found.is_empty()) else { continue };
@@ -72,7 +73,7 @@ impl Source {
                 return Err((name.to_string(), DdlError::at(piece.at, message)));
             }
 
-            self.push(name, at, &text[start..piece.start]);
+            self.push(name, position, &text[start..piece.start]);
             for (name, text) in found {
                 self.add(&name, &text, find, depth + 1)?;
                 // The included file may not end with a semicolon.
@@ -80,10 +81,10 @@ impl Source {
             }
 
             start = piece.start + piece.text.len();
-            at = Position { column: piece.at.column + piece.text.chars().count() as u32, ..piece.at };
+            position = Position { column: piece.at.column + piece.text.chars().count() as u32, ..piece.at };
         }
 
-        self.push(name, at, &text[start..]);
+        self.push(name, position, &text[start..]);
         Ok(())
     }
 
@@ -106,7 +107,12 @@ impl Source {
             (file, error.kind.at(at, error.message))
         })?;
 
-        for procedure in catalog.procedures.iter_mut().skip(existing).filter_map(|it| it.plpgsql.as_mut()) {
+        for procedure in catalog
+            .procedures
+            .iter_mut()
+            .skip(existing)
+            .filter_map(|declaration| declaration.plpgsql.as_mut())
+        {
             let (file, at) = self.locate(procedure.body.at);
             let lines_before = procedure.body.at.line.saturating_sub(at.line);
             procedure.origin = Origin::File { name: file.to_string(), lines_before };

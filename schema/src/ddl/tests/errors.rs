@@ -121,7 +121,6 @@ fn table_errors() {
             "line 1, column 133: the TTL column A is VARCHAR(2048); expected TIMESTAMP or an integer type"
         ],
     );
-
     check(
         "CREATE TABLE u (a BIGINT) USING TTL 9223372036854775807 DAYS ON COLUMN a",
         expect!["line 1, column 120: TTL must be between 1 second and 292,000 years"],
@@ -241,7 +240,9 @@ fn expression_errors() {
         expect!["line 2, column 45: a subquery in a materialized view or unique index is not supported"],
     );
 
-    let many = |count: usize, of: &str| format!("a, SUM({}) FROM s GROUP BY a", vec!["a"; count].join(of));
+    let many = |count: usize, operator: &str| {
+        format!("a, SUM({}) FROM s GROUP BY a", vec!["a"; count].join(operator))
+    };
     check(&many(200, " + "), expect!["line 2, column 630: expression is too complex: more than 300 nodes"]);
     let deep = format!("a, SUM({}a{}) FROM s GROUP BY a", "(".repeat(100), ")".repeat(100));
     check(&deep, expect!["line 2, column 52: the expression is nested too deeply"]);
@@ -288,7 +289,6 @@ fn stream_topic_and_procedure_errors() {
         "CREATE PROCEDURE p AS BEGIN SELECT 1;",
         expect!["line 2, column 38: expected END, found end of input"],
     );
-
     check(
         "CREATE PROCEDURE ALLOW admin",
         expect!["line 2, column 18: expected a procedure name; it can be omitted only with FROM CLASS"],
@@ -309,7 +309,7 @@ fn rejects_excessively_expensive_ddl() {
     assert!(error(&"ALTER TABLE t ALTER COLUMN s SET NULL;".repeat(20_000)).contains("20000 ALTER"));
 
     let chain: String = (0..1_000)
-        .map(|n| format!("CREATE VIRTUAL VIEW v{n} AS SELECT * FROM v{};", (n + 1) % 1_000))
+        .map(|number| format!("CREATE VIRTUAL VIEW v{number} AS SELECT * FROM v{};", (number + 1) % 1_000))
         .collect();
     assert_eq!(error(&chain), "view V999 would depend on itself");
 }

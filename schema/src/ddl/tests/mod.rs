@@ -181,7 +181,6 @@ fn views_with_expressions() {
             CREATE VIEW V (C1, C2, C3, C4, C5, C6, C7) AS SELECT TRUNCATE(HOUR, TO_TIMESTAMP(SECOND, K)), EXTRACT(HOUR FROM AT), SUM(CAST(NAME AS BIGINT) / SINCE_EPOCH(MILLISECOND, AT)), MAX(CAST(K AS VARCHAR(1048576 BYTES))), MAX(K % 7), MIN(TRUNCATE(DAY, AT)), MIN(TIME_WINDOW(HOUR, 2, AT, END)) FROM T WHERE K > 1 AND CASE WHEN K + CENTS > 2.500000000000 THEN 1 ELSE 0 END = 1 AND CASE WHEN (KIND = 1 OR KIND = 2 OR (CENTS >= 3 AND CENTS <= K)) THEN 1 ELSE 0 END = 1 AND NAME IS NOT NULL GROUP BY TRUNCATE(HOUR, TO_TIMESTAMP(SECOND, K)), EXTRACT(HOUR FROM AT);
         "#]],
     );
-
     check(
         "COUNT(*), SUM(k), MIN(k) FROM t WHERE k <> cents",
         expect![[r#"
@@ -256,7 +255,9 @@ fn difference_describes_first_mismatch() {
 
     let same = |text: &str| assert_eq!(difference(&catalog, text), Ok(None), "{text}");
     same(&render(&catalog));
-    METRO.split(';').filter(|statement| !statement.contains("DROP")).for_each(same);
+    for statement in METRO.split(';').filter(|statement| !statement.contains("DROP")) {
+        same(statement);
+    }
     same("create table TRAINS (train_id smallint not null primary key, name varchar(25) default null)");
     same("DROP TABLE unknown IF EXISTS");
 

@@ -42,6 +42,7 @@ CREATE VIRTUAL VIEW years AS SELECT EXTRACT(YEAR FROM since) FROM (SELECT since 
         CREATE VIRTUAL VIEW YEARS AS SELECT EXTRACT(YEAR FROM since) FROM (SELECT since FROM cities, shops) x;
     "#]],
     );
+
     let mut catalog = parse(&format!("{SHOPS}{views}")).unwrap();
     let mut error_of = |text: &str| change(&mut catalog, text).unwrap_err().message;
     assert_eq!(
@@ -57,6 +58,7 @@ CREATE VIRTUAL VIEW years AS SELECT EXTRACT(YEAR FROM since) FROM (SELECT since 
         error_of("CREATE VIEW a AS SELECT 1 FROM shops, tollgate_runs"),
         "cannot create a view on a system table"
     );
+
     change(&mut catalog, "DROP TABLE cities CASCADE").unwrap();
     assert_eq!(catalog.query_views.iter().map(|view| &view.name[..]).collect::<Vec<_>>(), ["HALVES"]);
 
@@ -120,7 +122,6 @@ DROP INDEX w",
         &format!("{SHOPS}CREATE INDEX i ON shops (LOWER(city)); ALTER TABLE shops DROP city"),
         expect!["line 3, column 52: the change would invalidate index I: SHOPS has no column CITY"],
     );
-
     check_error(
         "CREATE TABLE t (a INTEGER, at TIMESTAMP NOT NULL) USING TTL 1 DAYS ON COLUMN at;\nALTER TABLE t DROP at",
         expect!["line 2, column 13: cannot drop TTL column AT; run ALTER TABLE T DROP TTL first"],
@@ -273,7 +274,7 @@ fn migrates_between_all_schema_pairs() {
     let schemas = schemas.map(|text| parse(&text).unwrap_or_else(|error| panic!("{error}: {text}")));
     let canonical_ddl = |catalog: &Catalog| {
         let mut all = public_statements(catalog);
-        for text in all.iter_mut() {
+        for text in &mut all {
             *text = text.replace(" ADDED 1", "").replace(" ADDED 2", "");
         }
 

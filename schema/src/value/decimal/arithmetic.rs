@@ -87,12 +87,14 @@ pub(in crate::value) fn ratio(left: u128, right: u128, divisor: u128) -> Option<
 
     for digit in (0..u128::BITS - right.leading_zeros()).rev() {
         let is_set = right >> digit & 1 == 1;
-        for (quotient_step, remainder_step) in
-            [(quotient, remainder), if is_set { (whole, part) } else { (0, 0) }]
-        {
+        let doubling = (quotient, remainder);
+        let addend = if is_set { (whole, part) } else { (0, 0) };
+        for (quotient_step, remainder_step) in [doubling, addend] {
             remainder += remainder_step;
             let carried = remainder >= divisor;
-            remainder -= if carried { divisor } else { 0 };
+            if carried {
+                remainder -= divisor;
+            }
             quotient = quotient.checked_add(quotient_step)?.checked_add(u128::from(carried))?;
         }
     }
@@ -288,10 +290,12 @@ mod tests {
     fn reference_sum(left: Decimal, right: Decimal) -> Option<Decimal> {
         let a = magnitude(left);
         let b = magnitude(right);
-        match (left.0 < 0) == (right.0 < 0) {
-            true => a.plus(&b).to_decimal(left.0 < 0),
-            false if a.compare(&b).is_ge() => a.minus(&b).to_decimal(left.0 < 0),
-            false => b.minus(&a).to_decimal(right.0 < 0),
+        if (left.0 < 0) == (right.0 < 0) {
+            a.plus(&b).to_decimal(left.0 < 0)
+        } else if a.compare(&b).is_ge() {
+            a.minus(&b).to_decimal(left.0 < 0)
+        } else {
+            b.minus(&a).to_decimal(right.0 < 0)
         }
     }
 
@@ -312,8 +316,11 @@ mod tests {
     proptest! {
         #[test]
         fn matches_reference_arithmetic(left in any_decimal(), right in any_decimal(), places in 0..14_u32) {
-            let (a, b, one) = (magnitude(left), magnitude(right), magnitude(Decimal::ONE));
+                        let a = magnitude(left);
+                        let b = magnitude(right);
+                        let one = magnitude(Decimal::ONE);
             let negative = (left.0 < 0) != (right.0 < 0);
+
             prop_assert_eq!(left.checked_add(right), reference_sum(left, right));
             prop_assert_eq!(left.checked_sub(right), reference_sum(left, Decimal(-right.0)));
             prop_assert_eq!(left.checked_mul(right), a.times(&b).divided_half_up(&one).to_decimal(negative));
@@ -321,6 +328,7 @@ mod tests {
                 let quotient = a.times(&one).divided_half_up(&b);
                 prop_assert_eq!(left.checked_div(right), quotient.to_decimal(negative));
             }
+
             let unit = Natural::of(10_u128.pow(12_u32.saturating_sub(places)));
             let rounded = a.divided_half_up(&unit).times(&unit).to_decimal(left.0 < 0);
             if let Some(rounded) = rounded {
