@@ -31,7 +31,7 @@ pub struct Mask {
 impl Mask {
     /// Returns the mask for a table, or `None` if it has no personal columns. A view inherits personal
     /// columns from its source.
-    pub fn of(catalog: &Catalog, table: TableId) -> Option<Mask> {
+    pub fn for_table(catalog: &Catalog, table: TableId) -> Option<Mask> {
         let table = catalog.table(table);
         let has_copies = table.is_notification_stream() && catalog.tables.iter().any(TableDef::has_personal);
         if !table.has_personal() && !table.is_view() && !has_copies {
@@ -107,7 +107,9 @@ pub fn has_personal_order(catalog: &Catalog, id: TableId) -> bool {
     let table = catalog.table(id);
     let is_personal = |column: &usize| table.columns[*column].personal;
     match &table.kind {
-        TableKind::View(view) => Mask::of(catalog, id).is_some() || has_personal_order(catalog, view.source),
+        TableKind::View(view) => {
+            Mask::for_table(catalog, id).is_some() || has_personal_order(catalog, view.source)
+        }
         TableKind::Table(TableOrganization::History { key, time }) => is_personal(key) || is_personal(time),
         _ => table
             .primary_key
@@ -155,7 +157,7 @@ mod tests {
 
             encode_row(table, &[value, Value::Integer(7)], 0, &mut fixed, &mut tail).unwrap();
             let row = RowRef { fixed: &fixed, tail: &tail };
-            let shown = decode_row(table, Mask::of(&catalog, 0).unwrap().row(row).as_ref());
+            let shown = decode_row(table, Mask::for_table(&catalog, 0).unwrap().row(row).as_ref());
             assert!(shown[0] != decode_row(table, row)[0] && shown[1] == Value::Integer(7), "{shown:?}");
         }
     }
@@ -169,7 +171,7 @@ mod tests {
             );
             let catalog = ddl::parse(&ddl::render(&ddl::parse(&text).unwrap())).unwrap();
 
-            Mask::of(&catalog, 1)
+            Mask::for_table(&catalog, 1)
                 .map(|mask| mask.table.columns.iter().map(|column| column.personal).collect::<Vec<_>>())
         };
         assert_eq!(

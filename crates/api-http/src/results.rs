@@ -108,7 +108,7 @@ struct ResultColumn<'a> {
 impl<'a> ResultTable<'a> {
     fn new(table: TableReader<'a>, types: &'a [Type]) -> ResultTable<'a> {
         // A replayed reply can predate a schema change.
-        let is_current = table.columns().map(|(_, code)| code).eq(types.iter().copied().map(code::of));
+        let is_current = table.columns().map(|(_, code)| code).eq(types.iter().copied().map(code::from_type));
         let types = if is_current { types } else { &[] };
         let columns = table.columns().enumerate().map(|(position, (name, code))| {
             let type_name = match types.get(position) {

@@ -28,7 +28,7 @@ pub(crate) struct Range {
 
 impl Range {
     /// Returns the intersection of `windows` for the event in `scope`.
-    pub(crate) fn of(windows: &[Window], scope: &Scope<'_>) -> Outcome<Range> {
+    pub(crate) fn for_event(windows: &[Window], scope: &Scope<'_>) -> Outcome<Range> {
         let at_us = scope.at_us;
         let mut range = Range::fixed_offsets(windows).at(at_us);
         for window in windows {
@@ -122,7 +122,7 @@ impl<'a> AggregateState<'a> {
         }
 
         // Treat an overflow as a missing value, for consistency with `HistoryScan`.
-        let range = Range::of(&aggregate.windows, scope)
+        let range = Range::for_event(&aggregate.windows, scope)
             .map_err(|reason| if reason == NoValue::Overflow { NoValue::Event } else { reason })?;
         let steps = aggregate.steps.iter().map(|step| match step {
             Step::Recent(rows) => i64::from(*rows),

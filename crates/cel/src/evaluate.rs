@@ -455,7 +455,7 @@ impl<'a> Scope<'a> {
     /// Evaluates the nodes that have no type-specific fast path.
     fn evaluate_generic(&self, id: NodeId) -> Outcome<Scalar<'a>> {
         match self.code.node(id) {
-            Node::Variable(position) => Scalar::of(self.variable(*position)).ok_or(NoValue::Event),
+            Node::Variable(position) => Scalar::from_value(self.variable(*position)).ok_or(NoValue::Event),
             Node::Observed(query) => {
                 let observed = self.observed(*query);
                 observed.scalar(self.code.kind(id)).ok_or(observed.no_value())

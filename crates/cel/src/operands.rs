@@ -79,7 +79,7 @@ impl Program {
         let mut followed = FxHashSet::default();
         while let Some((aggregate, roots)) = pending.pop() {
             for id in reachable(roots, |id, pending| push_magnitudes(code, id, pending)) {
-                amounts.extend(Operand::of(code.node(id), aggregate));
+                amounts.extend(Operand::from_node(code.node(id), aggregate));
                 // Reducers such as `last` and `max` return an element, so follow the element expression too.
                 if let Node::Aggregate(index) = *resolve_query(code, id)
                     && let inner = &code.aggregates[index as usize]
@@ -172,7 +172,7 @@ impl Program {
         for (scope, (aggregate, parts)) in parts_by_aggregate(code).enumerate() {
             for id in parts {
                 if let Some((other, Node::Text(text))) = constant_equality(code, id)
-                    && let Some(operand) = Operand::of(code.node(other), aggregate)
+                    && let Some(operand) = Operand::from_node(code.node(other), aggregate)
                 {
                     found.push(TextComparison {
                         operand,
@@ -198,8 +198,9 @@ impl Program {
                     continue;
                 }
 
-                let operands =
-                    arguments.iter().filter_map(|argument| Operand::of(code.node(*argument), aggregate));
+                let operands = arguments
+                    .iter()
+                    .filter_map(|argument| Operand::from_node(code.node(*argument), aggregate));
                 found.extend(operands.map(|operand| (operand, self.source_text(code.info(id).origin))));
             }
         }
@@ -210,7 +211,7 @@ impl Program {
 
 impl Operand {
     /// Converts a node to an operand. `aggregate` is the innermost enclosing aggregate.
-    fn of(node: &Node, aggregate: Option<&Aggregate>) -> Option<Operand> {
+    fn from_node(node: &Node, aggregate: Option<&Aggregate>) -> Option<Operand> {
         match node {
             Node::Variable(position) => Some(Operand::Variable(usize::from(*position))),
             Node::Column { level: 0, location, .. } => {

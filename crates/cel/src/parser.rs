@@ -145,7 +145,7 @@ impl<'t> Parser<'t> {
 
         let message = match self.token {
             Token::End => format!("unexpected end of input: expected {expected}"),
-            _ => format!("expected {expected}, found `{}`{hint}", self.span.of(self.tokens.text)),
+            _ => format!("expected {expected}, found `{}`{hint}", self.span.slice(self.tokens.text)),
         };
         ExpressionError::new(self.span.start as usize, message)
     }

@@ -434,7 +434,7 @@ impl Program {
 
     /// Returns the source text at `origin`.
     pub fn source_text(&self, origin: Origin) -> String {
-        origin.span.of(&self.texts[origin.text as usize]).to_owned()
+        origin.span.slice(&self.texts[origin.text as usize]).to_owned()
     }
 
     /// Finds the innermost subexpression of `node` that has no value.

@@ -28,7 +28,7 @@ pub enum Kind {
 
 impl Kind {
     /// Returns the expression type for a column type.
-    pub fn of(column_type: Type) -> Kind {
+    pub fn from_type(column_type: Type) -> Kind {
         match column_type {
             Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt => Kind::Integer,
             Type::Float => Kind::Float,
@@ -78,7 +78,7 @@ pub fn format_duration(micros: i64) -> String {
 
 impl<'a> Scalar<'a> {
     /// Converts a stored value. Returns `None` for NULL, NaN and infinity.
-    pub fn of(value: &'a Value) -> Option<Scalar<'a>> {
+    pub fn from_value(value: &'a Value) -> Option<Scalar<'a>> {
         Some(match value {
             Value::Null => return None,
             Value::Float(number) => return Scalar::float(*number),

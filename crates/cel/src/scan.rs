@@ -378,7 +378,7 @@ impl<'w> Ranges<'w> {
 
     fn compute(&mut self, scope: &Scope<'_>) {
         for windows in &self.scan.windows {
-            let range = Range::of(windows, scope);
+            let range = Range::for_event(windows, scope);
             self.has_missing_start |= range.is_err();
             let range = range.unwrap_or(EMPTY_RANGE);
             self.all = self.all.widened(range);

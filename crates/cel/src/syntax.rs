@@ -20,7 +20,7 @@ impl Span {
     }
 
     /// Returns the part of `text` that the span covers.
-    pub fn of(self, text: &str) -> &str {
+    pub fn slice(self, text: &str) -> &str {
         &text[self.start as usize..self.end as usize]
     }
 }

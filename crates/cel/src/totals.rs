@@ -197,7 +197,7 @@ impl WindowTotals {
         let at_us = scope.at_us;
         let ranges = self.windows.iter().zip(&self.spans).map(|(windows, span)| match span {
             Some(span) => Ok(span.at(at_us)),
-            None => Range::of(windows, scope),
+            None => Range::for_event(windows, scope),
         });
         let starts_us = ranges.map(|range| range.map_or(at_us, |range| range.after_us.min(range.until_us)));
         starts_us.chain(self.ends_us.iter().map(|end_us| at_us.saturating_add(*end_us))).collect()

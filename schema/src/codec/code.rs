@@ -26,7 +26,7 @@ pub const ARRAY: i8 = -99;
 pub const OMITTED: i8 = 100;
 
 /// Returns the code for a column type.
-pub const fn of(column_type: Type) -> i8 {
+pub const fn from_type(column_type: Type) -> i8 {
     match column_type {
         Type::TinyInt | Type::Boolean => TINYINT,
         Type::SmallInt => SMALLINT,

@@ -43,7 +43,7 @@ impl TableHeader {
         let mut bytes = vec![0; 4];
         bytes.push(STATUS_NOT_SET as u8);
         bytes.extend_from_slice(&count.to_be_bytes());
-        bytes.extend(columns.iter().map(|(_, column_type)| code::of(*column_type) as u8));
+        bytes.extend(columns.iter().map(|(_, column_type)| code::from_type(*column_type) as u8));
 
         for (name, _) in &columns {
             value::put_bytes(&mut bytes, name.as_bytes());

@@ -110,7 +110,9 @@ impl ResultTables {
 
         let type_of = |code| {
             let mut types = [TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, STRING, BINARY].into_iter();
-            types.find(|known| code::of(*known) == code).expect("unsupported column type in a system table")
+            types
+                .find(|known| code::from_type(*known) == code)
+                .expect("unsupported column type in a system table")
         };
 
         self.tables().iter().zip(other.tables().iter()).fold(ResultTables::new(), |all, (first, second)| {

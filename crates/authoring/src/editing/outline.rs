@@ -267,7 +267,9 @@ fn typed(name: String, kind: Kind) -> TypedName {
 
 fn columns(catalog: &Catalog, table: TableId) -> Vec<TypedName> {
     let columns = catalog.table(table).columns.iter();
-    columns.map(|column| typed(column.name.to_ascii_lowercase(), Kind::of(column.column_type))).collect()
+    columns
+        .map(|column| typed(column.name.to_ascii_lowercase(), Kind::from_type(column.column_type)))
+        .collect()
 }
 
 fn scope(source: &PolicyFile<'_>, policy: &Policy, catalog: &Catalog) -> PolicyScope {
@@ -275,7 +277,7 @@ fn scope(source: &PolicyFile<'_>, policy: &Policy, catalog: &Catalog) -> PolicyS
     let field = |index: usize| event.names.get(index).cloned();
     let table = catalog.table(event.table);
     let kind_of = |name: &str| {
-        table.column(name).map_or(Kind::Time, |index| Kind::of(table.columns[index].column_type))
+        table.column(name).map_or(Kind::Time, |index| Kind::from_type(table.columns[index].column_type))
     };
     let entity = |entity: &EntityPath| {
         let ledgers = entity.ledgers.iter().map(|ledger| {

@@ -187,7 +187,7 @@ impl<'a> Checker<'a> {
     }
 
     fn text(&self, span: Span) -> &str {
-        self.texts.last().map_or("", |text| span.of(text))
+        self.texts.last().map_or("", |text| span.slice(text))
     }
 
     fn error(&self, span: Span, message: impl Into<String>) -> ExpressionError {

@@ -83,7 +83,7 @@ impl Checker<'_> {
         let mut variables = self.names.variables.iter().enumerate();
         let (position, variable) =
             variables.find(|(_, variable)| variable.name.eq_ignore_ascii_case(name))?;
-        Some((position as u16, Kind::of(variable.column_type)))
+        Some((position as u16, Kind::from_type(variable.column_type)))
     }
 
     /// Returns the error for a name whose definition was rejected.
@@ -221,7 +221,7 @@ impl Checker<'_> {
         let location = ColumnLocation::new(table.layout.slots[column], column_type);
         let column =
             Node::Column { level: level as u8, location, is_nullable: table.columns[column].nullable };
-        self.stored_value(column, Kind::of(column_type), span)
+        self.stored_value(column, Kind::from_type(column_type), span)
     }
 
     fn entity_member(&mut self, entity: usize, name: Name<'_>, span: Span) -> Checked<Resolved> {
@@ -262,12 +262,12 @@ impl Checker<'_> {
             let scalar = default_value
                 .as_boolean(column_type)
                 .map(Scalar::Bool)
-                .or_else(|| Scalar::of(&default_value));
+                .or_else(|| Scalar::from_value(&default_value));
             scalar.map(|default_value| self.constant(&default_value, span)).transpose()?
         };
 
         let node = Node::EntityColumn { entity: entity as u16, location, default };
-        self.query_node(node, Kind::of(column_type), span).map(Resolved::Scalar)
+        self.query_node(node, Kind::from_type(column_type), span).map(Resolved::Scalar)
     }
 }
 

@@ -393,7 +393,7 @@ impl Caller {
     /// Returns the mask to apply when reading `table`. Returns `None` if the table has no personal columns,
     /// or if the caller may see them, in which case the read is audited.
     pub fn mask(&self, catalog: &Catalog, table: TableId) -> Option<Mask> {
-        let mask = Mask::of(catalog, table)?;
+        let mask = Mask::for_table(catalog, table)?;
         if !self.privileges.has(Permission::Personal) {
             return Some(mask);
         }

@@ -198,7 +198,7 @@ fn check_result(formula: &Formula, Parameter { name, column_type, .. }: &Paramet
         return Err(format!("{name} cannot use `now`, because a retry would compute a different value"));
     }
 
-    let conversion = match (formula.kind, Kind::of(*column_type)) {
+    let conversion = match (formula.kind, Kind::from_type(*column_type)) {
         (actual, wanted) if actual == wanted => return Ok(()),
         (Kind::Integer | Kind::Decimal | Kind::Float, Kind::Decimal | Kind::Float)
         | (Kind::Bool, Kind::Integer) => return Ok(()),

@@ -234,7 +234,7 @@ impl PolicyCompiler<'_> {
 
 /// Returns whether a column can hold values of this kind, ignoring its range and length.
 fn can_store(column_type: Type, kind: Kind) -> bool {
-    match (Kind::of(column_type), kind) {
+    match (Kind::from_type(column_type), kind) {
         (Kind::Integer, Kind::Bool | Kind::Duration) => true,
         (Kind::Decimal | Kind::Float, Kind::Integer | Kind::Decimal | Kind::Float) => true,
         (column, value) => column == value,

@@ -68,7 +68,7 @@ fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), 
 
     // Writes that involve personal columns require PERSONAL. If they ran on masked data instead, they would
     // store masked values, and their conditions would match unexpected rows.
-    let Some(table) = tables.into_iter().find(|table| Mask::of(catalog, *table).is_some()) else {
+    let Some(table) = tables.into_iter().find(|table| Mask::for_table(catalog, *table).is_some()) else {
         return Ok(());
     };
 

@@ -269,7 +269,7 @@ fn decode_tables(procedure: &Procedure, response: &Response<'_>) -> Result<Vec<R
         let mut types = Vec::new();
 
         for (position, (name, physical)) in table.columns().enumerate() {
-            let declared = declared.get(position).copied().filter(|it| code::of(*it) == physical);
+            let declared = declared.get(position).copied().filter(|it| code::from_type(*it) == physical);
             types.push(declared.or(code::to_type(physical)).expect("procedures return column types"));
             columns.push(column(procedure, name, types[position]));
         }

@@ -484,7 +484,7 @@ impl<'a> Planner<'a> {
             _ => Placement::All,
         };
 
-        let mask = self.context.masks_personal.then(|| Mask::of(catalog, id)).flatten().map(Arc::new);
+        let mask = self.context.masks_personal.then(|| Mask::for_table(catalog, id)).flatten().map(Arc::new);
         let (ranges, conditions, early, late) = Default::default();
         (
             Scan {

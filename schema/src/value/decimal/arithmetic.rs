@@ -202,7 +202,7 @@ mod tests {
             Natural(digits)
         }
 
-        fn of(number: u128) -> Natural {
+        fn from_integer(number: u128) -> Natural {
             Natural::new(number.to_string().bytes().rev().map(|digit| digit - b'0').collect())
         }
 
@@ -267,7 +267,7 @@ mod tests {
         fn divided_half_up(&self, divisor: &Natural) -> Natural {
             let (quotient, remainder) = self.divided_by(divisor);
             if remainder.plus(&remainder).compare(divisor).is_ge() {
-                quotient.plus(&Natural::of(1))
+                quotient.plus(&Natural::from_integer(1))
             } else {
                 quotient
             }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     fn magnitude(number: Decimal) -> Natural {
-        Natural::of(number.0.unsigned_abs())
+        Natural::from_integer(number.0.unsigned_abs())
     }
 
     fn reference_sum(left: Decimal, right: Decimal) -> Option<Decimal> {
@@ -329,7 +329,7 @@ mod tests {
                 prop_assert_eq!(left.checked_div(right), quotient.to_decimal(negative));
             }
 
-            let unit = Natural::of(10_u128.pow(12_u32.saturating_sub(places)));
+            let unit = Natural::from_integer(10_u128.pow(12_u32.saturating_sub(places)));
             let rounded = a.divided_half_up(&unit).times(&unit).to_decimal(left.0 < 0);
             if let Some(rounded) = rounded {
                 prop_assert_eq!(left.round(places), rounded);

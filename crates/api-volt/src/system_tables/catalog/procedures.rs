@@ -34,8 +34,10 @@ fn remarks(procedure: &ProcedureInfo) -> String {
         Routing::Everywhere => None,
         Routing::Directed => Some((-1, -1)),
         Routing::Partitioned { parameter } => {
-            let code =
-                procedure.params.get(parameter).map_or(-1, |param| i32::from(code::of(param.param_type)));
+            let code = procedure
+                .params
+                .get(parameter)
+                .map_or(-1, |param| i32::from(code::from_type(param.param_type)));
             Some((parameter as i64, code))
         }
     };
