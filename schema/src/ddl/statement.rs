@@ -272,8 +272,6 @@ pub(super) struct CreateView {
     pub(super) filter: Vec<Expr>,
     pub(super) groups: Vec<Expr>,
     pub(super) dialect: Dialect,
-    /// Whether the statement was sent to a running server instead of read from a schema file.
-    pub(super) is_live: bool,
     /// The original text of the SELECT statement.
     pub(super) sql: String,
 }

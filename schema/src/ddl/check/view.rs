@@ -66,9 +66,7 @@ impl Builder {
         scope.filter()?;
         scope.groups()?;
 
-        if create.is_live
-            && let Some(condition) = create.filter.iter().find(|expr| scope.loses_precision(expr))
-        {
+        if let Some(condition) = create.filter.iter().find(|expr| scope.loses_precision(expr)) {
             let message = "a materialized view rounds this FLOAT literal: write CAST(literal AS FLOAT)";
             return Ok(Err(DdlError::at(condition.at, message)));
         }

@@ -80,7 +80,7 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
         }
     }
 
-    let is_quoted = tokens.is_live && sql.as_ref().is_some_and(|sql| sql.starts_with('$'));
+    let is_quoted = sql.as_ref().is_some_and(|sql| sql.starts_with('$'));
     let is_malformed =
         if plpgsql.is_some() { !has_language || sql.is_none() } else { has_language || is_quoted };
     if is_malformed {

@@ -50,10 +50,7 @@ impl UnsupportedObjects {
             pairs.any(|(left, right)| left.is(first) && right.is(second))
         };
 
-        let (words, effect) = if tokens.is_next("CREATE FUNCTION") {
-            if tokens.is_live && !has("FROM", "METHOD") {
-                return Ok(false);
-            }
+        let (words, effect) = if tokens.is_next("CREATE FUNCTION") && has("FROM", "METHOD") {
             (2, "the function cannot be called from SQL")
         } else if tokens.is_next("CREATE AGGREGATE") {
             (3, "the function cannot be called from SQL")

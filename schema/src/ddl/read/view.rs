@@ -89,12 +89,8 @@ fn materialized_view(
         return Err(tokens.unsupported(&format!("{} in a materialized view", tokens.found())));
     }
 
-    match tokens.query_mismatch.take() {
-        Some(mismatch) if tokens.is_live => return Err(mismatch),
-        // For a schema file, only warn. The file is read again at every start, and an error here would turn
-        // an existing materialized view into a virtual view.
-        Some(mismatch) => tokens.warn(name.at, mismatch.message),
-        None => {}
+    if let Some(mismatch) = tokens.query_mismatch.take() {
+        return Err(mismatch);
     }
 
     Ok(CreateView {
@@ -107,7 +103,6 @@ fn materialized_view(
         groups,
         sql,
         dialect: tokens.dialect,
-        is_live: tokens.is_live,
     })
 }
 

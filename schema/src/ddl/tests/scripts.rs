@@ -300,7 +300,7 @@ fn migrates_between_all_schema_pairs() {
 }
 
 #[test]
-fn live_ddl_does_not_materialize_inexact_expressions() {
+fn inexact_expressions_are_not_materialized() {
     for expression in [
         "CAST(id / 3.0 AS DECIMAL(9, 2))",
         "id * 0.1234567890123",
@@ -314,12 +314,16 @@ fn live_ddl_does_not_materialize_inexact_expressions() {
         }
 
         assert!(live.find("V").is_none() && live.query_view("V").is_some());
-        assert!(file.find("V").is_some());
+        assert!(file.find("V").is_none() && file.query_view("V").is_some());
+
+        let over_stream = format!("CREATE STREAM shops (id INTEGER, city VARCHAR(9)); {view}");
+        let error = parse(&over_stream).unwrap_err().to_string();
+        assert!(error.contains("a materialized view"), "{error}");
     }
 }
 
 #[test]
-fn live_ddl_does_not_materialize_inexact_float_filters() {
+fn inexact_float_filters_are_not_materialized() {
     for (filter, is_exact) in [
         ("b = 9007199254740992e0", false),
         ("d >= 1e-13", false),
@@ -331,6 +335,21 @@ fn live_ddl_does_not_materialize_inexact_float_filters() {
             [(); 2].map(|()| parse("CREATE TABLE t (b BIGINT, d DECIMAL, f FLOAT)").unwrap());
         change(&mut live, &view).unwrap();
         extend(&mut file, &view).unwrap();
-        assert_eq!((live.find("V").is_some(), file.find("V").is_some()), (is_exact, true), "{filter}");
+        let stored = parse(&render(&live)).unwrap();
+
+        for catalog in [live, file, stored] {
+            assert_eq!(catalog.find("V").is_some(), is_exact, "{filter}");
+        }
+    }
+}
+
+#[test]
+fn schema_files_reject_unsupported_routines() {
+    for (ddl, expected) in [
+        ("CREATE PROCEDURE p AS $$ SELECT 1 $$", "LANGUAGE plpgsql"),
+        ("CREATE FUNCTION f() RETURNS integer AS $$ SELECT 1 $$", "CREATE FUNCTION is not supported"),
+    ] {
+        let error = parse(ddl).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
     }
 }
