@@ -120,7 +120,9 @@ impl ModelFile {
             return known;
         }
 
+        // Forget the files that are no longer in use.
         interned.retain(|_, file| file.strong_count() > 0);
+
         let (hash, extension) = key.clone();
         let new = Arc::new(ModelFile { hash, extension, parsed: OnceLock::new() });
         interned.insert(key, Arc::downgrade(&new));
@@ -193,7 +195,9 @@ impl ModelSet {
 
     /// Loads the files that are not in memory. `read` returns the stored bytes for a hash.
     pub fn load(self, read: impl Fn(&str) -> Vec<u8>) -> ModelSet {
-        self.unloaded().for_each(|file| file.load(&read(&file.hash)));
+        for file in self.unloaded() {
+            file.load(&read(&file.hash));
+        }
         self
     }
 }

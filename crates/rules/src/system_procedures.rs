@@ -31,13 +31,19 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
     vec![
         with_policies(policies, backfill::step).bounded(),
         with_footprint(policies, labels::label, labels::footprint),
-        with_footprint(policies, ledgers::statement, |all, ring, call| call.holding.footprint(all, ring))
-            .read_only(),
+        with_footprint(policies, ledgers::statement, |policies, ring, call| {
+            call.holding.footprint(policies, ring)
+        })
+        .read_only(),
         with_policies(policies, ledgers::appeals).read_only(),
-        with_footprint(policies, ledgers::give, |all, ring, call| call.holding.footprint(all, ring)),
-        with_footprint(policies, ledgers::dispute, |all, ring, call| call.holding.footprint(all, ring)),
-        with_footprint(policies, suppression::suppress, |all, ring, call| {
-            key_footprint(all.find(&call.policy).ok()?.sources.entities.first()?, ring, &call.holder)
+        with_footprint(policies, ledgers::give, |policies, ring, call| {
+            call.holding.footprint(policies, ring)
+        }),
+        with_footprint(policies, ledgers::dispute, |policies, ring, call| {
+            call.holding.footprint(policies, ring)
+        }),
+        with_footprint(policies, suppression::suppress, |policies, ring, call| {
+            key_footprint(policies.find(&call.policy).ok()?.sources.entities.first()?, ring, &call.holder)
         }),
         with_policies(policies, suppression::list).read_only(),
         with_policies(policies, timers::fire),
@@ -66,7 +72,11 @@ pub fn with_footprint<C: SystemCall>(
 ) -> Procedure {
     let routed = policies.clone();
     with_policies(policies, code).with_footprint(move |ring, parameters| {
-        let call = (parameters.len() <= FOOTPRINT_BYTES_MAX).then(|| C::read(&mut parameters.into()))??;
+        if parameters.len() > FOOTPRINT_BYTES_MAX {
+            return None;
+        }
+
+        let call = C::read(&mut parameters.into())?;
         footprint(&routed, ring, call).filter(|footprint| !footprint.partitions.is_empty())
     })
 }

@@ -41,6 +41,7 @@ impl PolicyCompiler<'_> {
         for (action, meaning) in &self.definition.actions.0 {
             let outcome = OUTCOMES.into_iter().find(|(name, _)| name == meaning.get_ref());
             let known = actions.iter_mut().find(|(known, _)| known == action);
+            // A declaration may name the action of a disabled rule, which is not in `actions`.
             let mut declared = self.definition.rules.iter().filter(|rule| rule.after.is_none());
             let is_disabled = known.is_none() && declared.any(|rule| rule.action.as_ref() == Some(action));
 
@@ -71,13 +72,14 @@ impl PolicyCompiler<'_> {
         let declines = |(action, outcome): &(String, Outcome)| {
             action == otherwise && matches!(outcome, Outcome::Reject | Outcome::Block)
         };
-        if let Some(procedure) = self.definition.asked_by.as_ref().filter(|_| actions.iter().any(declines)) {
-            let at = procedure.span().start;
+        if let Some(procedure) = &self.definition.asked_by
+            && actions.iter().any(declines)
+        {
+            let offset = procedure.span().start;
             let procedure = procedure.get_ref();
             let advice = "add a last rule with when = 'true'";
-
             self.diagnostics.mistake(
-                at,
+                offset,
                 format!("{procedure} ignores [otherwise] and accepts events that match no rule; {advice}"),
             );
         }
@@ -85,17 +87,17 @@ impl PolicyCompiler<'_> {
 
     /// Reports an empty or misleading action name. `outcome` is the inferred outcome.
     fn check_action_name(&mut self, action: &str, outcome: Outcome) {
-        let policy_at = self.definition.policy.span().start;
+        let policy_offset = self.definition.policy.span().start;
         let is_declared = self.definition.actions.0.iter().any(|(known, _)| known == action);
-        if let Some(word) = misleading_keyword(action).filter(|_| !is_declared) {
+        if !is_declared && let Some(word) = misleading_keyword(action) {
             let message = format!(
                 "action {action} would be treated as \"{}\" because it contains {word}; map it to accept, \
                  review, reject or block in [actions]",
                 outcome_name(outcome)
             );
-            self.diagnostics.mistake(self.diagnostics.offset_of(action).unwrap_or(policy_at), message);
+            self.diagnostics.mistake(self.diagnostics.offset_of(action).unwrap_or(policy_offset), message);
         } else if action.trim().is_empty() {
-            self.diagnostics.mistake(policy_at, "action name must not be empty");
+            self.diagnostics.mistake(policy_offset, "action name must not be empty");
         }
     }
 }
@@ -136,8 +138,10 @@ fn misleading_keyword(action: &str) -> Option<&'static str> {
 
 /// Returns the keyword that an action appears to misspell, if it contains no keyword.
 pub(crate) fn misspelled_keyword(action: &str) -> Option<&'static str> {
-    let words = KEYWORDS.iter().flat_map(|(_, words)| words.iter().copied());
-    nearest(action, words).filter(|_| find_keyword(action).is_none())
+    if find_keyword(action).is_some() {
+        return None;
+    }
+    nearest(action, KEYWORDS.iter().flat_map(|(_, words)| words.iter().copied()))
 }
 
 /// Returns the policy's spelling and the outcome of an action from a file of past events. The outcome is
@@ -148,8 +152,10 @@ pub fn past_action<'a>(logic: &'a RuleLogic, action: &'a str) -> (&'a str, Outco
         return (known, *outcome);
     }
 
-    let keyword = find_keyword(action).filter(|_| misleading_keyword(action).is_none());
-    (action, keyword.map_or(Outcome::None, |(outcome, _)| outcome))
+    match find_keyword(action) {
+        Some((outcome, _)) if misleading_keyword(action).is_none() => (action, outcome),
+        _ => (action, Outcome::None),
+    }
 }
 
 fn inferred_outcome(action: &str, is_otherwise: bool) -> Outcome {

@@ -32,6 +32,7 @@ impl CompiledCatalog {
 
     /// Returns each pack with its compilation result.
     pub fn packs(&self) -> impl Iterator<Item = (&PackDef, &Result<PackProcedures, Vec<Diagnostic>>)> {
+        debug_assert_eq!(self.catalog.packs.len(), self.packs.len(), "each pack has one result");
         self.catalog.packs.iter().zip(&self.packs[..])
     }
 }

@@ -36,33 +36,44 @@ impl PolicyCompiler<'_> {
         event: &mut EventTable,
     ) -> Option<()> {
         let starts = definition.inputs.0.iter().map(|(_, input)| input.span().start);
-        let Some(at) = starts.chain(definition.fields.0.iter().map(|(_, it)| it.span().start)).next() else {
+        let Some(offset) =
+            starts.chain(definition.fields.0.iter().map(|(_, field)| field.span().start)).next()
+        else {
             return Some(());
         };
 
         if self.definition.asked_by.is_some() {
             let message = "with asked_by, the calling procedure supplies the event; compute the value there";
-            self.diagnostics.error(at, message);
+            self.diagnostics.error(offset, message);
         }
 
         let sources = self.source_fields(definition, table)?;
         let slots = slots(table, event, &sources);
         let mut assignments = self.assignments(definition, &slots)?;
+
+        // A source field that feeds a tokenized column is as secret as that column's plaintext.
         let source_slots = event.parameters.len()..event.parameters.len() + sources.len();
-        let tokenized = assignments.iter().filter(|it| event.tokens.contains(&it.slot));
-        let secrets = tokenized.flat_map(|it| &it.formula.variables).filter(|it| source_slots.contains(*it));
+        let tokenized = assignments.iter().filter(|assignment| event.tokens.contains(&assignment.slot));
+        let secrets = tokenized
+            .flat_map(|assignment| &assignment.formula.variables)
+            .filter(|slot| source_slots.contains(*slot));
         let secrets: BTreeSet<usize> = secrets.chain(&event.tokens).copied().collect();
 
         for (index, (_, input)) in definition.inputs.0.iter().enumerate() {
-            let at = input.span().start;
+            let offset = input.span().start;
             let pending = &assignments[index..];
             let checked =
                 check_order(pending, &slots).and(check_secrets(&pending[0], &slots, event, &secrets));
-            checked.unwrap_or_else(|message| self.diagnostics.error(at, message));
-            check_personal(&pending[0], &slots, event).unwrap_or_else(|it| self.diagnostics.mistake(at, it));
+            if let Err(message) = checked {
+                self.diagnostics.error(offset, message);
+            }
+            if let Err(message) = check_personal(&pending[0], &slots, event) {
+                self.diagnostics.mistake(offset, message);
+            }
 
-            let is_stored =
-                |read: &usize| !source_slots.contains(read) && pending.iter().all(|it| it.slot != *read);
+            let is_stored = |read: &usize| {
+                !source_slots.contains(read) && pending.iter().all(|later| later.slot != *read)
+            };
             assignments[index].is_redundant = pending[0].formula.variables.iter().all(is_stored);
         }
 
@@ -84,9 +95,13 @@ impl PolicyCompiler<'_> {
         let mut sources: Vec<ColumnDef> = Vec::new();
         for (name, text) in &definition.fields.0 {
             let is_taken =
-                table.visible().iter().chain(&sources).any(|it| it.name.eq_ignore_ascii_case(name));
+                table.visible().iter().chain(&sources).any(|column| column.name.eq_ignore_ascii_case(name));
+            // A field's type has the syntax of a column definition, so the DDL parser reads it.
             let parsed = ddl::parse(&format!("CREATE TABLE t (c {});", text.get_ref())).ok();
-            let message = match parsed.as_ref().and_then(|it| Some(it.table(it.find("T")?).visible())) {
+            let message = match parsed
+                .as_ref()
+                .and_then(|catalog| Some(catalog.table(catalog.find("T")?).visible()))
+            {
                 _ if !super::is_name(name) => format!("invalid field name '{name}': {}", super::NAME_RULE),
                 _ if is_taken => format!("{name} is already a column or field; choose another name"),
                 Some([column]) if !column.default_now => {
@@ -99,6 +114,7 @@ impl PolicyCompiler<'_> {
                     text.get_ref()
                 ),
             };
+
             self.diagnostics.error(text.span().start, message);
         }
 
@@ -123,8 +139,10 @@ impl PolicyCompiler<'_> {
             let text = &input.get_ref().0.from;
             match Formula::new(names.clone(), text) {
                 Ok(formula) => {
-                    let checked = check_result(&formula, &slots[slot].field);
-                    checked.unwrap_or_else(|message| self.diagnostics.error(input.span().start, message));
+                    if let Err(message) = check_result(&formula, &slots[slot].field) {
+                        self.diagnostics.error(input.span().start, message);
+                    }
+
                     let named: Vec<_> =
                         files.iter().filter(|(file, _)| text.contains(file.as_str())).collect();
                     let fingerprint = FxBuildHasher.hash_one((text, named));
@@ -142,8 +160,12 @@ impl PolicyCompiler<'_> {
         let definition = self.definition;
         let mut sent = Vec::new();
         for (slot, Slot { field: Parameter { name, .. }, .. }) in slots.iter().enumerate() {
-            let mapping = definition.mappings().enumerate().find(|(_, it)| it.0.eq_ignore_ascii_case(name));
-            if assignments.iter().all(|it| it.slot != slot || it.formula.variables.contains(&slot)) {
+            let mapping =
+                definition.mappings().enumerate().find(|(_, (mapped, _))| mapped.eq_ignore_ascii_case(name));
+            if assignments
+                .iter()
+                .all(|assignment| assignment.slot != slot || assignment.formula.variables.contains(&slot))
+            {
                 sent.push((mapping.map_or(usize::MAX, |(order, _)| order), slot));
             } else if let Some((_, (_, input))) = mapping {
                 let message = format!(
@@ -181,7 +203,7 @@ fn slots(table: &TableDef, event: &EventTable, sources: &[ColumnDef]) -> Vec<Slo
 /// Returns the declaration of a field. The constraints of a computed column apply to the result instead.
 fn field(slots: &[Slot], slot: usize, assignments: &[Assignment]) -> Parameter {
     let mut field = slots[slot].field.clone();
-    if let Some(Assignment { formula, .. }) = assignments.iter().find(|it| it.slot == slot) {
+    if let Some(Assignment { formula, .. }) = assignments.iter().find(|assignment| assignment.slot == slot) {
         field.nullable |= formula.variables != [slot]
             || formula.evaluate(&vec![Value::Null; slots.len()]) != Some(Value::Null);
         field.omittable = field.nullable;
@@ -225,8 +247,9 @@ fn check_order(pending: &[Assignment], slots: &[Slot]) -> Result<(), String> {
 
     for &read in &pending[0].formula.variables {
         let Slot { field, origin, .. } = &slots[read];
-        let is_sent = |it: &Assignment| *origin == read && it.formula.variables.contains(&read);
-        if pending.iter().any(|it| it.slot == *origin && !is_sent(it)) {
+        let is_sent =
+            |assignment: &Assignment| *origin == read && assignment.formula.variables.contains(&read);
+        if pending.iter().any(|assignment| assignment.slot == *origin && !is_sent(assignment)) {
             return Err(format!("{name} reads {} before it is computed; move {name} down", field.name));
         }
     }
@@ -246,7 +269,11 @@ fn check_secrets(
         || formula.kind == Kind::Bool
         || matches!(column_type, Type::TinyInt | Type::SmallInt)
         || matches!(column_type, Type::Varchar { max, .. } if *max <= EXCERPT_CHARACTERS_MAX);
-    let Some(read) = formula.variables.iter().find(|read| !is_safe && secrets.contains(*read)) else {
+    if is_safe {
+        return Ok(());
+    }
+
+    let Some(read) = formula.variables.iter().find(|read| secrets.contains(*read)) else {
         return Ok(());
     };
 

@@ -50,13 +50,15 @@ impl<'a> CompileContext<'a> {
         let system_tables = SystemTables::new(catalog);
         let ledgers = definitions.clone().flat_map(|policy| ledgers_of(policy, pack, &system_tables));
         let ledgers: Vec<Ledger> = ledgers.filter_map(|(_, ledger)| ledger.ok()).collect();
+
         let declared =
             definitions.clone().flat_map(|policy| [&policy.penalties, &policy.rewards, &policy.tags]);
         let declared =
-            declared.flat_map(|all| &all.0).map(|(name, _)| name).take(recovery::INVALID_NAMES_MAX);
-
+            declared.flat_map(|section| &section.0).map(|(name, _)| name).take(recovery::INVALID_NAMES_MAX);
         invalid_names
             .extend(declared.filter(|name| ledgers.iter().all(|valid| valid.name != **name)).cloned());
+
+        // The first history with a name wins, so the pack's own come before those of other tables.
         let mut histories: Vec<EventHistory> = Vec::new();
         let add = |histories: &mut Vec<EventHistory>, name: String, table: TableId, time: usize| {
             if histories.iter().all(|known| known.name != name) {
@@ -70,8 +72,8 @@ impl<'a> CompileContext<'a> {
                 None => invalid_names.push(event.history_name()),
             }
         }
-
         invalid_names.truncate(recovery::INVALID_NAMES_MAX);
+
         let own_histories = histories.len();
         for (id, table) in catalog.tables.iter().enumerate().filter(|(_, table)| !table.is_internal()) {
             if let TableKind::Table(TableOrganization::History { time, .. }) = table.kind {
@@ -110,13 +112,13 @@ impl<'a> PolicyCompiler<'a> {
         let mut entities = Vec::new();
         let catalog = self.context.catalog;
         for (name, definition) in &self.definition.entities.0 {
-            let at = definition.span().start;
+            let offset = definition.span().start;
             let definition = &definition.get_ref().0;
             let column = definition.column.to_ascii_uppercase();
             if event.value(&column).is_none() {
                 let hint = did_you_mean(&definition.column, event.table.names.iter().map(String::as_str));
-                self.diagnostics
-                    .error(at, format!("{} is not a column of the event{hint}", definition.column));
+                let message = format!("{} is not a column of the event{hint}", definition.column);
+                self.diagnostics.error(offset, message);
                 self.invalid_names.push(name.clone());
                 continue;
             }
@@ -125,7 +127,7 @@ impl<'a> PolicyCompiler<'a> {
                 definition.read.as_deref().filter(|read| *read != "strict" && duration::parse(read).is_err())
             {
                 self.diagnostics.error(
-                    at,
+                    offset,
                     format!(
                         "invalid read value \"{read}\"; expected \"strict\" or a duration such as \"1s\""
                     ),
@@ -137,7 +139,7 @@ impl<'a> PolicyCompiler<'a> {
                 Some(table) => match self.row_table(table, &column) {
                     Ok(table) => Some(table),
                     Err(message) => {
-                        self.diagnostics.error(at, message);
+                        self.diagnostics.error(offset, message);
                         self.invalid_names.push(name.clone());
                         continue;
                     }
@@ -163,7 +165,7 @@ impl<'a> PolicyCompiler<'a> {
                     || entity.histories.iter().any(|history| history.name.eq_ignore_ascii_case(ledger))
                 {
                     self.diagnostics.error(
-                        at,
+                        offset,
                         format!("{name}.{ledger} is already a column or history; rename the ledger"),
                     );
                 }
@@ -183,7 +185,7 @@ impl<'a> PolicyCompiler<'a> {
             let names = catalog.tables.iter().filter(|table| !table.is_internal());
             return Err(format!(
                 "unknown table {name}{}",
-                did_you_mean(name, names.map(|t| t.name.as_str()))
+                did_you_mean(name, names.map(|table| table.name.as_str()))
             ));
         };
 
@@ -236,12 +238,12 @@ impl<'a> PolicyCompiler<'a> {
         for (position, EntityColumns { entity, column }) in entities.into_iter().enumerate() {
             let is_name = |name: &String| name.eq_ignore_ascii_case(&column);
             let value = event.table.names.iter().position(is_name)?;
-            let at = self.definition.entities.0[position].1.span().start;
+            let offset = self.definition.entities.0[position].1.span().start;
             let key_type = events.columns[events.column(&column)?].column_type;
 
             if !key_type.is_integer() && !matches!(key_type, Type::Varchar { .. } | Type::Uuid) {
                 self.diagnostics.error(
-                    at,
+                    offset,
                     format!(
                         "entity key {column} has type {key_type}; expected an integer type, UUID or VARCHAR"
                     ),
@@ -256,13 +258,12 @@ impl<'a> PolicyCompiler<'a> {
                     .and_then(|key| HistoryPath::with_copy(catalog, history.table, key, history.time));
 
                 if path.is_none() && program.reads_history(position, number) {
-                    let lower = str::to_ascii_lowercase;
-                    let name = lower(&table.name);
-                    let column = lower(&column);
-                    let time = lower(&table.columns[history.time].name);
+                    let name = table.name.to_ascii_lowercase();
+                    let column = column.to_ascii_lowercase();
+                    let time = table.columns[history.time].name.to_ascii_lowercase();
 
                     self.diagnostics.missing_index(
-                        at,
+                        offset,
                         &format!("{}.{} would require a full scan of {name}", entity.name, history.name),
                         format!("CREATE INDEX {name}_of_{} ON {name} ({column}, {time})", entity.name),
                     );
@@ -281,7 +282,7 @@ impl<'a> PolicyCompiler<'a> {
                      {column}",
                     events.name
                 );
-                self.diagnostics.error(at, message);
+                self.diagnostics.error(offset, message);
             }
 
             let row_columns = entity.row.map_or_else(Vec::new, |row| {

@@ -17,7 +17,9 @@ impl PolicyCompiler<'_> {
         let Some(money) = event.table.money else {
             let keys = currency.iter().chain(currency_column).map(Spanned::span);
             let first = keys.chain(minor_units.iter().map(Spanned::span)).next();
-            if let Some(span) = first.filter(|_| definition.money.is_none()) {
+            if let Some(span) = first
+                && definition.money.is_none()
+            {
                 self.diagnostics
                     .error(span.start, "the event has no amount; set `money` to a numeric column");
             }
@@ -59,11 +61,11 @@ impl PolicyCompiler<'_> {
         table: &TableDef,
         event: &EventColumns,
     ) -> Option<Currency> {
-        let at = name.span().start;
+        let offset = name.span().start;
         let name = name.get_ref();
         let Some(value) = event.value(name) else {
             let hint = did_you_mean(name, event.table.names.iter().map(String::as_str));
-            self.diagnostics.error(at, format!("{name} is not a column of the event{hint}"));
+            self.diagnostics.error(offset, format!("{name} is not a column of the event{hint}"));
             return None;
         };
 
@@ -77,7 +79,7 @@ impl PolicyCompiler<'_> {
             return Some(Currency::Column(value));
         };
 
-        self.diagnostics.error(at, format!("currency column {name} {problem}"));
+        self.diagnostics.error(offset, format!("currency column {name} {problem}"));
         None
     }
 }

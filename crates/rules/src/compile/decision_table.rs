@@ -10,7 +10,7 @@ use tollgate_cel::csv_file;
 #[derive(Debug, PartialEq)]
 pub(crate) struct TableRule {
     /// The byte offset of the row in the file.
-    pub(crate) at: usize,
+    pub(crate) offset: usize,
     /// The one-based row number.
     pub(crate) number: usize,
     /// The condition, such as `amount > 50000 && country == "DE"`.
@@ -48,9 +48,9 @@ pub(crate) fn rules(
             continue;
         }
 
-        let at = start(record.position());
+        let offset = start(record.position());
         let mut rule = TableRule {
-            at,
+            offset,
             number,
             when: String::new(),
             points: 0,
@@ -62,17 +62,19 @@ pub(crate) fn rules(
         };
 
         for (header, cell) in headers.iter().zip(&record) {
-            let text = || Some(cell.to_string()).filter(|text| !text.is_empty());
+            let text = || (!cell.is_empty()).then(|| cell.to_string());
             match header {
                 "points" if cell.is_empty() => {}
                 "points" => {
                     rule.points =
-                        cell.parse().map_err(|_| (at, format!("points: '{cell}' is not an integer")))?;
+                        cell.parse().map_err(|_| (offset, format!("points: '{cell}' is not an integer")))?;
                 }
                 "action" => {
-                    let quoted =
-                        || format!("the quotes in {cell} would become part of the action; remove them");
-                    rule.lint = rule.lint.or(cell.starts_with(['"', '\'']).then(quoted));
+                    if rule.lint.is_none() && cell.starts_with(['"', '\'']) {
+                        rule.lint = Some(format!(
+                            "the quotes in {cell} would become part of the action; remove them"
+                        ));
+                    }
                     rule.action = text();
                 }
                 "reason" => rule.reason = text(),
@@ -81,7 +83,7 @@ pub(crate) fn rules(
                 _ if cell.is_empty() => {}
                 subject if has_semicolons && !is_text(subject) && may_group_thousands(cell) => {
                     return Err((
-                        at,
+                        offset,
                         format!(
                             "the period in '{cell}' would be read as a decimal point; remove thousands \
                              separators"
@@ -89,12 +91,17 @@ pub(crate) fn rules(
                     ));
                 }
                 subject => {
-                    let number_lint = || lint_number_cell(cell, has_semicolons).filter(|_| !is_text(subject));
-                    rule.lint = rule.lint.or_else(|| lint_string_cell(subject, cell)).or_else(number_lint);
+                    rule.lint = rule.lint.or_else(|| lint_string_cell(subject, cell));
+                    if rule.lint.is_none()
+                        && let Some(lint) = lint_number_cell(cell, has_semicolons)
+                        && !is_text(subject)
+                    {
+                        rule.lint = Some(lint);
+                    }
+
                     if !rule.when.is_empty() {
                         rule.when.push_str(" && ");
                     }
-
                     rule.when.push_str(&parenthesize(condition(
                         &operand(subject, cell),
                         cell,
@@ -183,8 +190,9 @@ fn lint_number_cell(cell: &str, has_semicolons: bool) -> Option<String> {
     }
 
     let is_number = |text: &str| text.trim().parse::<f64>().is_ok();
-    let words =
-        |inner: &'static [char]| cell.split(move |it: char| !it.is_alphanumeric() && !inner.contains(&it));
+    let words = |inner: &'static [char]| {
+        cell.split(move |character: char| !character.is_alphanumeric() && !inner.contains(&character))
+    };
     if let Some(number) = words(&['.']).find(|word| has_semicolons && may_group_thousands(word)) {
         return Some(format!(
             "the period in {number} would be read as a decimal point; remove thousands separators"
@@ -192,8 +200,10 @@ fn lint_number_cell(cell: &str, has_semicolons: bool) -> Option<String> {
     }
 
     let groups_thousands =
-        |word: &&str| word.split(',').skip(1).any(|it| it.len() == 3 && it.starts_with("00"));
-    if let Some(numbers) = words(&['.', ',']).find(groups_thousands).filter(|_| cell.starts_with("in ")) {
+        |word: &&str| word.split(',').skip(1).any(|group| group.len() == 3 && group.starts_with("00"));
+    if let Some(numbers) = words(&['.', ',']).find(groups_thousands)
+        && cell.starts_with("in ")
+    {
         return Some(format!("{numbers} would be read as several numbers; remove thousands separators"));
     }
 
@@ -279,7 +289,7 @@ mod tests {
         let text = "km;zip;action\r\n> 100 || km < 5;01067;REFUSE\r\n;;\r\n7;;PASS\r\n";
         let rules = read(text).expect("a table");
         let rules: Vec<_> =
-            rules.iter().map(|rule| (rule.number, &text[rule.at..][..1], &*rule.when)).collect();
+            rules.iter().map(|rule| (rule.number, &text[rule.offset..][..1], &*rule.when)).collect();
         assert_eq!(rules, [(1, ">", "(km > 100 || km < 5) && zip == \"01067\""), (3, "7", "km == 7")]);
     }
 
@@ -326,7 +336,7 @@ mod tests {
         );
         assert!(read("km;points\n> 0.125;1\n> 10.5;1").is_ok());
         assert_eq!(read("amount,points\n1,many"), Err((14, "points: 'many' is not an integer".to_string())));
-        assert!(read("amount,points\n1,2,3").is_err_and(|(at, _)| at == 14));
+        assert!(read("amount,points\n1,2,3").is_err_and(|(offset, _)| offset == 14));
         assert!(read("amount").is_err_and(|(_, why)| why.contains("has no rows")));
     }
 }

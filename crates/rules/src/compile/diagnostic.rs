@@ -37,12 +37,10 @@ pub struct Diagnostic {
 impl Diagnostic {
     /// Creates an error at a one-based line and column.
     pub fn error_at(file: &str, line: u32, column: u32, message: String) -> Diagnostic {
-        let line = line as usize;
-        let column = column as usize;
         Diagnostic {
             file: file.to_string(),
-            line,
-            column,
+            line: line as usize,
+            column: column as usize,
             is_error: true,
             is_mistake: false,
             message,
@@ -65,6 +63,13 @@ impl fmt::Display for Diagnostic {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Severity {
+    Error,
+    Mistake,
+    Warning,
+}
+
 /// A collector for the diagnostics of one file.
 pub(crate) struct Diagnostics<'a> {
     file: &'a str,
@@ -82,18 +87,18 @@ impl<'a> Diagnostics<'a> {
         self.found
     }
 
-    /// Reports an error at byte offset `at`.
-    pub(crate) fn error(&mut self, at: usize, message: impl Into<String>) {
-        self.report(at, (true, false), message.into());
+    /// Reports an error at a byte offset.
+    pub(crate) fn error(&mut self, offset: usize, message: impl Into<String>) {
+        self.report(offset, Severity::Error, message.into());
     }
 
-    pub(crate) fn warning(&mut self, at: usize, message: impl Into<String>) {
-        self.report(at, (false, false), message.into());
+    pub(crate) fn warning(&mut self, offset: usize, message: impl Into<String>) {
+        self.report(offset, Severity::Warning, message.into());
     }
 
     /// Reports a mistake. See [`Diagnostic::is_mistake`].
-    pub(crate) fn mistake(&mut self, at: usize, message: impl Into<String>) {
-        self.report(at, (false, true), message.into());
+    pub(crate) fn mistake(&mut self, offset: usize, message: impl Into<String>) {
+        self.report(offset, Severity::Mistake, message.into());
     }
 
     /// Returns the byte offset of the first occurrence of `needle` in the file.
@@ -101,16 +106,17 @@ impl<'a> Diagnostics<'a> {
         self.text.find(needle)
     }
 
-    /// Reports an error at byte offset `at` that the `CREATE INDEX` `statement` resolves.
-    pub(crate) fn missing_index(&mut self, at: usize, problem: &str, statement: String) {
-        if let Some(diagnostic) = self.report(at, (true, false), format!("{problem}; add {statement}")) {
+    /// Reports an error that the `CREATE INDEX` `statement` resolves.
+    pub(crate) fn missing_index(&mut self, offset: usize, problem: &str, statement: String) {
+        if let Some(diagnostic) = self.report(offset, Severity::Error, format!("{problem}; add {statement}"))
+        {
             diagnostic.missing_index = Some(statement);
         }
     }
 
-    /// Reports an error in an expression at byte offset `at`.
-    pub(crate) fn expression_error(&mut self, at: usize, kind: ExpressionErrorKind, message: String) {
-        if let Some(diagnostic) = self.report(at, (true, false), message) {
+    /// Reports an error in an expression at a byte offset.
+    pub(crate) fn expression_error(&mut self, offset: usize, kind: ExpressionErrorKind, message: String) {
+        if let Some(diagnostic) = self.report(offset, Severity::Error, message) {
             diagnostic.is_consequence = kind == ExpressionErrorKind::InvalidDefinition;
         }
     }
@@ -119,31 +125,26 @@ impl<'a> Diagnostics<'a> {
     pub(crate) fn error_in_text(&mut self, text: Range<usize>, error: ExpressionError) {
         let quoted = self.text.get(text.clone()).unwrap_or_default();
         let is_multiline = quoted.starts_with("'''") || quoted.starts_with("\"\"\"");
-        let quotes = match (is_multiline, quoted.starts_with(['\'', '"'])) {
-            (true, _) => 3,
-            (false, true) => 1,
-            (false, false) => 0,
-        };
+        let quotes = if is_multiline { 3 } else { usize::from(quoted.starts_with(['\'', '"'])) };
         self.expression_error((text.start + quotes + error.at).min(text.end), error.kind, error.message);
     }
 
-    /// Records a diagnostic at byte offset `at`, unless it is a duplicate or is suppressed.
-    fn report(
-        &mut self,
-        at: usize,
-        (is_error, is_mistake): (bool, bool),
-        mut message: String,
-    ) -> Option<&mut Diagnostic> {
-        if at >= PLACEHOLDER.start {
+    /// Records a diagnostic at a byte offset, unless it is a duplicate or is suppressed.
+    fn report(&mut self, offset: usize, severity: Severity, mut message: String) -> Option<&mut Diagnostic> {
+        if offset >= PLACEHOLDER.start {
             return None;
         }
+
+        let is_error = severity == Severity::Error;
+        let is_mistake = severity == Severity::Mistake;
         if let Some(excess) = self.found.get(DIAGNOSTICS_MAX..) {
-            if excess.iter().any(|found| (found.is_error, found.is_mistake) == (is_error, is_mistake)) {
+            if excess.iter().any(|found| found.is_error == is_error && found.is_mistake == is_mistake) {
                 return None;
             }
             message.push_str(" (further diagnostics are not shown)");
         }
-        let before = &self.text.as_bytes()[..at.min(self.text.len())];
+
+        let before = &self.text.as_bytes()[..offset.min(self.text.len())];
         let line_start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
         let diagnostic = Diagnostic {
             file: self.file.to_string(),
@@ -162,6 +163,7 @@ impl<'a> Diagnostics<'a> {
         {
             return None;
         }
+
         self.found.push(diagnostic);
         self.found.last_mut()
     }
@@ -211,7 +213,6 @@ mod tests {
         let [warning, mistake, error] = &found[DIAGNOSTICS_MAX..] else {
             panic!("{} diagnostics", found.len())
         };
-
         assert!(warning.message.contains("not shown") && mistake.is_mistake && error.is_error);
     }
 }

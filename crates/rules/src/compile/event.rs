@@ -54,11 +54,11 @@ impl PolicyCompiler<'_> {
     pub(super) fn event(&mut self, definition: &EventDefinition) -> Option<EventColumns> {
         let catalog = self.context.catalog;
         let name = definition.table.get_ref();
-        let at = definition.table.span().start;
+        let offset = definition.table.span().start;
         let Some(id) = catalog.find(name).filter(|id| !catalog.table(*id).is_internal()) else {
             let tables = catalog.tables.iter().filter(|table| !table.is_internal());
             let hint = did_you_mean(name, tables.map(|table| table.name.as_str()));
-            self.diagnostics.error(at, format!("unknown table {name}{hint}"));
+            self.diagnostics.error(offset, format!("unknown table {name}{hint}"));
             return None;
         };
 
@@ -66,7 +66,7 @@ impl PolicyCompiler<'_> {
         if !matches!(table.kind, TableKind::Table(_)) || table.partition_column.is_none() {
             let message =
                 format!("{name} is not a partitioned table; add PARTITION TABLE {name} ON COLUMN …");
-            self.diagnostics.error(at, message);
+            self.diagnostics.error(offset, message);
             return None;
         }
 
@@ -80,14 +80,16 @@ impl PolicyCompiler<'_> {
         }
 
         let label_columns = definition.label.iter().chain(&definition.later);
-        label_columns.clone().for_each(|label| self.check_label(definition, label));
+        for label in label_columns.clone() {
+            self.check_label(definition, label);
+        }
         let label_columns: Vec<usize> =
             label_columns.map(|name| self.column(table, name)).collect::<Option<_>>()?;
-        let output = self.decision_columns(table, &definition.columns)?;
-        let given = self.given_columns(table, &label_columns, &output)?;
-        let mut event = values(table, id, &given, time);
 
-        self.check_inputs(table, &given);
+        let output = self.decision_columns(table, &definition.columns)?;
+        let supplied = self.supplied_columns(table, &label_columns, &output)?;
+        let mut event = values(table, id, &supplied, time);
+        self.check_inputs(table, &supplied);
         event.table.time_bounds = self.time_bounds(definition, table, time);
         event.table.label = definition.label.as_ref().map(|_| label_columns[0]);
 
@@ -99,7 +101,7 @@ impl PolicyCompiler<'_> {
         if let Some(identity) = &definition.id {
             event.table.has_global_ids = definition.global_ids;
             let column = self.column(table, identity)?;
-            event.table.id = given.iter().position(|known| *known == column);
+            event.table.id = supplied.iter().position(|known| *known == column);
             if event.table.id.is_none() {
                 let message = format!("ID column {} must be supplied by the caller", identity.get_ref());
                 self.diagnostics.error(identity.span().start, message);
@@ -107,10 +109,12 @@ impl PolicyCompiler<'_> {
         }
 
         event.table.unknown_fields = definition.unknown_fields;
+        // The checks of the currency and of the computed inputs need to know the tokenized columns.
         self.tokens(&mut event.table);
         self.currency(definition, table, &mut event);
         self.computed_inputs(definition, table, &mut event.table)?;
-        event.table.column_sources = self.column_sources(table, &event, &output, at, |column| {
+
+        event.table.column_sources = self.column_sources(table, &event, &output, offset, |column| {
             column == time || event.table.label == Some(column)
         });
 
@@ -144,30 +148,33 @@ impl PolicyCompiler<'_> {
             policy.lets.0.iter().chain(&policy.features.0).filter(|(name, text)| name != text.get_ref());
         let defined = defined.map(|(name, _)| name).chain(policy.models.0.iter().map(|(name, _)| name));
         let hidden: Vec<_> = defined.filter_map(|name| table.column(name)).collect();
-        let given: Vec<_> = (0..table.visible().len()).filter(|column| !hidden.contains(column)).collect();
-        Some(values(table, id, &given, time))
+        let supplied: Vec<_> = (0..table.visible().len()).filter(|column| !hidden.contains(column)).collect();
+        Some(values(table, id, &supplied, time))
     }
 
     /// Compiles `time_mode`, `max_age` and `max_ahead`. `time` is the index of the event's time column.
     fn time_bounds(&mut self, definition: &EventDefinition, table: &TableDef, time: usize) -> TimeBounds {
         let EventDefinition { time_mode, max_age, max_ahead, .. } = definition;
         let mode = time_mode.as_ref().map(|mode| *mode.get_ref()).unwrap_or_default();
+
         let mut spans =
             time_mode.iter().map(Spanned::span).chain(max_age.iter().chain(max_ahead).map(Spanned::span));
-        if let Some(span) = spans.next().filter(|_| self.definition.asked_by.is_some()) {
+        if let Some(span) = spans.next()
+            && self.definition.asked_by.is_some()
+        {
             let message = "with asked_by, the calling procedure determines the event time; remove this key";
             self.diagnostics.error(span.start, message);
         }
-        if let Some(max_age) = max_age.as_ref().filter(|_| mode == TimeMode::Replay) {
+        if let Some(max_age) = max_age
+            && mode == TimeMode::Replay
+        {
             let message = "time_mode = \"replay\" accepts events of any age; remove it or max_age";
             self.diagnostics.error(max_age.span().start, message);
         }
 
         let mut duration = |text: &Option<Spanned<String>>| {
             let text = text.as_ref()?;
-            duration::parse_us(text.get_ref())
-                .map_err(|error| self.diagnostics.error(text.span().start, error.to_string()))
-                .ok()
+            self.report_at(text.span().start, duration::parse_us(text.get_ref()))
         };
 
         let default = TimeBounds::default();
@@ -185,7 +192,8 @@ impl PolicyCompiler<'_> {
     /// Sets the labels that count as fraud. For a BOOLEAN label column, the default is `true`.
     fn fraud_labels(&mut self, definition: &EventDefinition, table: &TableDef, event: &mut EventTable) {
         let is_boolean = event.label.is_some_and(|column| table.columns[column].column_type == Type::Boolean);
-        let Some(label) = definition.label.as_ref().filter(|_| is_boolean) else {
+        let boolean_label = if is_boolean { definition.label.as_ref() } else { None };
+        let Some(label) = boolean_label else {
             event.fraud =
                 definition.fraud.clone().unwrap_or_else(|| DEFAULT_FRAUD_LABELS.map(str::to_string).to_vec());
             return;
@@ -194,9 +202,8 @@ impl PolicyCompiler<'_> {
         let mut truths =
             definition.fraud.iter().flatten().map(|text| tollgate_schema::value::parse_boolean(text));
         let first = truths.next().unwrap_or(Some(true));
-        event.boolean_fraud = first.filter(|_| truths.all(|truth| truth == first));
+        event.boolean_fraud = if truths.all(|truth| truth == first) { first } else { None };
         event.fraud = event.boolean_fraud.iter().map(bool::to_string).collect();
-
         if event.fraud.is_empty() {
             let message =
                 format!("{} is a BOOLEAN; set `fraud` to [\"true\"] or [\"false\"]", label.get_ref());
@@ -206,9 +213,10 @@ impl PolicyCompiler<'_> {
 
     /// Checks that a label column is not the event's timestamp, its ID or an entity key.
     fn check_label(&mut self, definition: &EventDefinition, label: &Spanned<String>) {
-        let own = [(&definition.time, "time")].into_iter().chain(definition.id.iter().map(|id| (id, "id")));
+        let reserved =
+            [(&definition.time, "time")].into_iter().chain(definition.id.iter().map(|id| (id, "id")));
         let entities = self.definition.entities.0.iter();
-        let mut columns = (own.map(|(column, field)| (column.get_ref(), field)))
+        let mut columns = (reserved.map(|(column, field)| (column.get_ref(), field)))
             .chain(entities.map(|(name, entity)| (&entity.get_ref().0.column, name.as_str())));
 
         if let Some((column, field)) =
@@ -228,6 +236,7 @@ impl PolicyCompiler<'_> {
             column_type.is_integer() || matches!(column_type, Type::Decimal | Type::Float)
         };
         let number = |name: &str| event.value(name).filter(is_number);
+
         let Some(name) = named else { return DEFAULT_AMOUNT_COLUMNS.into_iter().find_map(number) };
         let money = number(name.get_ref());
         if money.is_none() {
@@ -260,13 +269,14 @@ impl PolicyCompiler<'_> {
             let column = self.column(table, &Spanned::new(text.span(), name.clone()))?;
             Some((column, self.column_field(table, column, text)))
         };
+        // Resolve every column before failing, so that all unknown ones are reported.
         columns.0.iter().map(resolve).collect::<Vec<_>>().into_iter().collect()
     }
 
     /// Returns the columns that callers supply, in parameter order. They come from `[http.body]` or else from
     /// `record` in `[kafka]`. The default is all columns except decision fields and labels. The columns of
     /// `[event.inputs]` are always included.
-    fn given_columns(
+    fn supplied_columns(
         &mut self,
         table: &TableDef,
         label_columns: &[usize],
@@ -274,13 +284,13 @@ impl PolicyCompiler<'_> {
     ) -> Option<Vec<usize>> {
         let body = self.definition.http.as_ref().and_then(|http| http.body.as_ref());
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
-        let mut given = Vec::new();
+        let mut supplied = Vec::new();
         if let Some(inputs) = body.or(record) {
             for (name, input) in &inputs.0 {
                 if table.column(name).is_none() && self.definition.is_source_field(name) {
                     continue;
                 }
-                given.push(self.column(table, &Spanned::new(input.span(), name.clone()))?);
+                supplied.push(self.column(table, &Spanned::new(input.span(), name.clone()))?);
             }
         } else {
             let is_output = |column: usize| {
@@ -289,7 +299,7 @@ impl PolicyCompiler<'_> {
                     || IMPLICIT_OUTPUTS.iter().any(|(known, _)| known == name)
             };
 
-            given.extend(
+            supplied.extend(
                 (0..table.visible().len())
                     .filter(|column| !is_output(*column) && !label_columns.contains(column)),
             );
@@ -301,27 +311,29 @@ impl PolicyCompiler<'_> {
                 let message = format!("{name} is set by a label or by [event.columns]; use another column");
                 self.diagnostics.error(input.span().start, message);
             }
-            given.extend((!given.contains(&column)).then_some(column));
+            if !supplied.contains(&column) {
+                supplied.push(column);
+            }
         }
 
         let home = table.partition_column.expect("the table is partitioned");
-        if !given.contains(&home) {
-            let at = self.definition.policy.span().start;
+        if !supplied.contains(&home) {
+            let offset = self.definition.policy.span().start;
             let name = &table.name;
             let column = &table.columns[home].name;
-            self.diagnostics
-                .error(at, format!("{name} is partitioned by {column}, so callers must supply that column"));
+            let message = format!("{name} is partitioned by {column}, so callers must supply that column");
+            self.diagnostics.error(offset, message);
             return None;
         }
 
-        Some(given)
+        Some(supplied)
     }
 
     /// Checks that every column of the Kafka record is also in the HTTP body.
-    fn check_inputs(&mut self, table: &TableDef, given: &[usize]) {
+    fn check_inputs(&mut self, table: &TableDef, supplied: &[usize]) {
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
         for (name, input) in record.iter().flat_map(|record| &record.0) {
-            if !table.column(name).is_some_and(|column| given.contains(&column))
+            if !table.column(name).is_some_and(|column| supplied.contains(&column))
                 && !self.definition.is_source_field(name)
             {
                 let message = format!("column {name} is not listed in [http.body]");
@@ -336,7 +348,7 @@ impl PolicyCompiler<'_> {
         table: &TableDef,
         event: &EventColumns,
         output: &[(usize, OutputField)],
-        at: usize,
+        offset: usize,
         is_optional: impl Fn(usize) -> bool,
     ) -> Vec<ColumnSource> {
         let mut column_sources = Vec::new();
@@ -360,7 +372,7 @@ impl PolicyCompiler<'_> {
                      supply it, or map it to a decision field, for example {}",
                     example_mapping(&column.to_ascii_lowercase())
                 );
-                self.report_absence(at, message);
+                self.report_absence(offset, message);
             }
 
             column_sources.push(source.unwrap_or(ColumnSource::Default));
@@ -378,10 +390,10 @@ impl PolicyCompiler<'_> {
         let PublishDefinition { stream, columns } = definition?;
         let catalog = self.context.catalog;
         let name = stream.get_ref();
-        let at = stream.span().start;
+        let offset = stream.span().start;
         let Some(id) = catalog.find(name).filter(|id| catalog.table(*id).is_user_stream()) else {
             let hint = did_you_mean(name, catalog.streams().map(|stream| stream.name.as_str()));
-            self.diagnostics.error(at, format!("unknown stream {name}{hint}"));
+            self.diagnostics.error(offset, format!("unknown stream {name}{hint}"));
             return None;
         };
 
@@ -399,7 +411,7 @@ impl PolicyCompiler<'_> {
             }
         }
 
-        Some((id, self.column_sources(table, event, &output, at, |_| false)))
+        Some((id, self.column_sources(table, event, &output, offset, |_| false)))
     }
 
     /// Returns the location of each parameter in a message.
@@ -439,19 +451,20 @@ impl PolicyCompiler<'_> {
     pub(super) fn apply_bounds(&mut self, event: &mut EventColumns) {
         let definition = self.definition;
         let EventTable { parameters, bounds, inputs, .. } = &mut event.table;
-        let mut all: Vec<_> = parameters.iter().zip(bounds).collect();
+        let mut fields: Vec<_> = parameters.iter().zip(bounds).collect();
         if let Some(inputs) = inputs {
             for (slot, source) in (parameters.len()..).zip(&mut inputs.sources) {
-                let field = inputs.slots.iter().position(|it| *it == slot).expect("callers send all sources");
-                all.push((&inputs.fields[field], &mut source.bounds));
+                let field =
+                    inputs.slots.iter().position(|sent| *sent == slot).expect("callers send all sources");
+                fields.push((&inputs.fields[field], &mut source.bounds));
             }
         }
 
-        for (parameter, bounds) in all {
+        for (parameter, bounds) in fields {
             let inputs =
                 definition.event.iter().flat_map(|event| &event.inputs.0).chain(definition.mappings());
             for (_, input) in inputs.filter(|(name, _)| name.eq_ignore_ascii_case(&parameter.name)) {
-                let at = input.span().start;
+                let offset = input.span().start;
                 let InputDefinition { above, at_least, below, .. } = &input.get_ref().0;
                 if above.or(*at_least).or(*below).is_none() {
                     continue;
@@ -467,14 +480,14 @@ impl PolicyCompiler<'_> {
                     parameter.column_type,
                     Type::Varchar { .. } | Type::Varbinary { .. } | Type::Boolean | Type::Uuid
                 ) {
-                    self.diagnostics
-                        .error(at, format!("{} is not numeric and cannot have bounds", parameter.name));
+                    let message = format!("{} is not numeric and cannot have bounds", parameter.name);
+                    self.diagnostics.error(offset, message);
                     break;
                 } else if bounds.below.is_some() && bounds.above.max(bounds.at_least) >= bounds.below {
                     let key = if bounds.above >= bounds.below { "above" } else { "at_least" };
                     let message =
                         format!("invalid bounds for {}: `{key}` must be less than `below`", parameter.name);
-                    self.diagnostics.error(at, message);
+                    self.diagnostics.error(offset, message);
                 }
             }
         }
@@ -482,10 +495,10 @@ impl PolicyCompiler<'_> {
 }
 
 /// Builds the event's values: the caller's columns, followed by the timestamp if it is not one of them.
-fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventColumns {
-    let columns = || given.iter().map(|column| &table.columns[*column]);
+fn values(table: &TableDef, id: TableId, supplied: &[usize], time: usize) -> EventColumns {
+    let columns = || supplied.iter().map(|column| &table.columns[*column]);
     let name = |column: &ColumnDef| column.name.to_ascii_lowercase();
-    let parameters = given.iter().map(|&position| {
+    let parameters = supplied.iter().map(|&position| {
         let column = &table.columns[position];
         let nullable = column.nullable || column.has_default() || position == time;
         Parameter {
@@ -498,12 +511,12 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
     });
 
     let default = |column: &ColumnDef| if column.default_now { Value::Null } else { column.default.clone() };
-    let is_now = |value: &usize| given[*value] == time || table.columns[given[*value]].default_now;
+    let is_now = |value: &usize| supplied[*value] == time || table.columns[supplied[*value]].default_now;
     let mut names: Vec<String> = columns().map(name).collect();
     let mut types: Vec<(Type, bool)> =
         columns().map(|column| (column.column_type, column.nullable)).collect();
-    let given_time = given.iter().position(|column| *column == time);
-    if given_time.is_none() {
+    let supplied_time = supplied.iter().position(|column| *column == time);
+    if supplied_time.is_none() {
         names.push(name(&table.columns[time]));
         types.push((Type::Timestamp, false));
     }
@@ -514,15 +527,15 @@ fn values(table: &TableDef, id: TableId, given: &[usize], time: usize) -> EventC
             table_name: table.name.clone(),
             column_names: table.visible().iter().map(name).collect(),
             parameters: parameters.collect(),
-            bounds: vec![InputBounds::default(); given.len()],
+            bounds: vec![InputBounds::default(); supplied.len()],
             tokens: Vec::new(),
             defaults: columns().map(default).collect(),
-            time: given_time.unwrap_or(given.len()),
-            home: given.iter().position(|column| Some(*column) == table.partition_column).unwrap_or(0),
-            is_time_given: given_time.is_some(),
+            time: supplied_time.unwrap_or(supplied.len()),
+            home: supplied.iter().position(|column| Some(*column) == table.partition_column).unwrap_or(0),
+            is_time_given: supplied_time.is_some(),
             columns: stored_decision::column_hashes(&names),
             names,
-            now_values: (0..given.len()).filter(is_now).collect(),
+            now_values: (0..supplied.len()).filter(is_now).collect(),
             ttl: table.ttl.clone(),
             is_ttl_from_now: table.ttl.as_ref().is_some_and(|ttl| table.columns[ttl.column].default_now),
             ..EventTable::default()

@@ -27,11 +27,9 @@ pub(super) struct PendingOutput {
 impl PolicyCompiler<'_> {
     /// Compiles `[let]`, `[features]` and `[models]`, in that order.
     pub(super) fn named_expressions(&mut self, compiler: &mut Compiler<'_>) -> Vec<Feature> {
-        self.context
-            .invalid_names
-            .iter()
-            .chain(&self.invalid_names)
-            .for_each(|name| compiler.mark_invalid(name));
+        for name in self.context.invalid_names.iter().chain(&self.invalid_names) {
+            compiler.mark_invalid(name);
+        }
 
         for (name, text) in self.used_definitions(&self.definition.lets) {
             self.report(text, compiler.define(name, text.get_ref()));
@@ -40,12 +38,9 @@ impl PolicyCompiler<'_> {
         let mut features = Vec::new();
         let definitions = self.used_definitions(&self.definition.features);
         for (name, text) in definitions.iter().take(VALUES_MAX) {
-            let compiled = self.report(text, compiler.feature(name, text.get_ref()));
-            features.extend(compiled.map(|(expression, kind)| Feature {
-                name: name.clone(),
-                kind,
-                expression,
-            }));
+            if let Some((expression, kind)) = self.report(text, compiler.feature(name, text.get_ref())) {
+                features.push(Feature { name: name.clone(), kind, expression });
+            }
         }
 
         if let Some((_, text)) = definitions.get(VALUES_MAX) {
@@ -72,6 +67,17 @@ impl PolicyCompiler<'_> {
         result.map_err(|error| self.diagnostics.error_in_text(text.span(), error)).ok()
     }
 
+    /// Reports the error of `result`, if it has one, at a byte offset.
+    pub(super) fn report_at<T>(&mut self, offset: usize, result: Result<T, impl ToString>) -> Option<T> {
+        match result {
+            Ok(value) => Some(value),
+            Err(error) => {
+                self.diagnostics.error(offset, error.to_string());
+                None
+            }
+        }
+    }
+
     /// Resolves the response and the streams, and keeps the pending outputs that the current rules write.
     pub(super) fn outputs(&mut self, event: &EventColumns) -> Outputs {
         let response = self.response(event, self.definition.score.is_some() && self.is_synchronous());
@@ -80,6 +86,7 @@ impl PolicyCompiler<'_> {
         let alerts = self.alerts(event);
         let alerts_if_late = self.alerts_if_late(event);
 
+        // Asynchronous rules write only alerts. Synchronous rules write them only for late events.
         if !self.is_synchronous() {
             self.pending.drain(..first_of_alerts);
         } else if !alerts_if_late {
@@ -204,7 +211,7 @@ impl PolicyCompiler<'_> {
 
             let key = output_key(&destination);
             let column_type = column_type.unwrap_or(kind.column_type());
-            let at = text.span().start;
+            let offset = text.span().start;
             let text = text.into_inner();
 
             if !can_store(column_type, kind) {
@@ -213,10 +220,10 @@ impl PolicyCompiler<'_> {
                      the column",
                     kind.column_type()
                 );
-                self.diagnostics.error(at, message);
+                self.diagnostics.error(offset, message);
             } else if computed.iter().any(|other| other.key == key && other.text != text) {
-                self.diagnostics
-                    .error(at, format!("{destination} has two different expressions; use the same one"));
+                let message = format!("{destination} has two different expressions; use the same one");
+                self.diagnostics.error(offset, message);
             }
 
             for (_, field) in &mut outputs.response {

@@ -19,8 +19,9 @@ pub(crate) struct ImportDefinition {
 
 impl PolicyCompiler<'_> {
     pub(super) fn import_defaults(&mut self, event: &EventTable) -> ImportDefaults {
-        let Some(import) = self.definition.import.as_ref().filter(|_| self.delay_us.is_none()) else {
-            return ImportDefaults::default();
+        let import = match &self.definition.import {
+            Some(import) if self.delay_us.is_none() => import,
+            _ => return ImportDefaults::default(),
         };
 
         let known = event.file_columns();
@@ -31,10 +32,10 @@ impl PolicyCompiler<'_> {
             }
         }
 
-        let label_delay_us = import.label_delay.as_ref().and_then(|delay| {
-            let parsed = duration::parse_us(delay.get_ref());
-            parsed.map_err(|error| self.diagnostics.error(delay.span().start, error.to_string())).ok()
-        });
+        let label_delay_us = import
+            .label_delay
+            .as_ref()
+            .and_then(|delay| self.report_at(delay.span().start, duration::parse_us(delay.get_ref())));
         let columns = import.columns.0.iter().map(|(name, header)| (name.clone(), header.get_ref().clone()));
 
         ImportDefaults {

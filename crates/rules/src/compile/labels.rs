@@ -24,6 +24,7 @@ impl PolicyCompiler<'_> {
             let packs = catalog.packs.iter().filter(|other| other.name != pack.name).chain([pack]);
             packs.flat_map(definitions_of).filter_map(|(_, _, policy)| policy.event).collect::<Vec<_>>()
         });
+
         let sources = entities.iter().enumerate().flat_map(|(entity, path)| {
             path.histories.iter().enumerate().map(move |(history, path)| ((entity, history), *path))
         });
@@ -33,7 +34,7 @@ impl PolicyCompiler<'_> {
             let table = catalog.table(path.table);
             let writes = |event: &&EventDefinition| catalog.find(event.table.get_ref()) == Some(path.table);
             let writers = match self.definition.event.as_ref().filter(writes) {
-                Some(own) if own.label.is_some() => vec![own],
+                Some(event) if event.label.is_some() => vec![event],
                 _ => events.iter().filter(writes).collect(),
             };
             let labels = writers.iter().flat_map(|event| event.label.iter().chain(&event.later));

@@ -30,8 +30,8 @@ impl PolicyCompiler<'_> {
         let misread = misread.map(|(part, reason)| (part, format!("cannot be evaluated: {reason}")));
 
         for (part, description) in valueless.chain(misread).take(REPORTED_PARTS_MAX) {
-            let at = self.diagnostics.offset_of(&part).unwrap_or(policy.policy.span().start);
-            self.diagnostics.mistake(at, format!("`{part}` {description}"));
+            let offset = self.diagnostics.offset_of(&part).unwrap_or(policy.policy.span().start);
+            self.diagnostics.mistake(offset, format!("`{part}` {description}"));
         }
 
         if program.base_cost() > BASE_COST_MAX {
@@ -52,10 +52,11 @@ impl PolicyCompiler<'_> {
         }
 
         if let (None, Some(level)) = (&policy.score, policy.levels.first()) {
-            return self.diagnostics.mistake(
+            self.diagnostics.mistake(
                 level.from.span().start,
                 "levels have no effect without a score; add a [score] section",
             );
+            return;
         }
 
         for rule in self.current_rules() {
@@ -71,9 +72,9 @@ impl PolicyCompiler<'_> {
 
         for (group, cap) in policy.score.iter().flat_map(|score| &score.groups.0).filter(|(_, cap)| *cap < 0)
         {
-            let at = self.diagnostics.offset_of(group).unwrap_or(policy.policy.span().start);
-            self.diagnostics
-                .mistake(at, format!("group {group} has a negative limit of {cap} points; use 0 or more"));
+            let offset = self.diagnostics.offset_of(group).unwrap_or(policy.policy.span().start);
+            let message = format!("group {group} has a negative limit of {cap} points; use 0 or more");
+            self.diagnostics.mistake(offset, message);
         }
 
         self.check_initial_entries(event);
@@ -84,7 +85,8 @@ impl PolicyCompiler<'_> {
     /// Reports zero durations, whose entries would expire before any rule could see them.
     fn check_durations(&mut self) {
         let policy = self.definition;
-        let ledgers = [&policy.penalties, &policy.rewards, &policy.tags].into_iter().flat_map(|all| &all.0);
+        let ledgers =
+            [&policy.penalties, &policy.rewards, &policy.tags].into_iter().flat_map(|section| &section.0);
         let ledger_durations = ledgers.map(|(name, ledger)| (name, ledger.span(), &ledger.get_ref().lasts));
         let list_durations = self.current_rules().flat_map(|rule| &rule.list.0);
         let list_durations = list_durations.map(|(name, lasts)| (name, lasts.span(), lasts.get_ref()));
@@ -106,11 +108,11 @@ impl PolicyCompiler<'_> {
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
         for inputs in body.into_iter().chain(record) {
             let mut columns = BTreeSet::new();
-            for (name, input) in
-                inputs.0.iter().filter(|(name, _)| !columns.insert(name.to_ascii_lowercase()))
-            {
-                let message = format!("duplicate column {name}; only the first mapping would be used");
-                self.diagnostics.mistake(input.span().start, message);
+            for (name, input) in &inputs.0 {
+                if !columns.insert(name.to_ascii_lowercase()) {
+                    let message = format!("duplicate column {name}; only the first mapping would be used");
+                    self.diagnostics.mistake(input.span().start, message);
+                }
             }
         }
     }
@@ -132,17 +134,17 @@ impl PolicyCompiler<'_> {
 
     pub(super) fn find_table_mistakes(&mut self, table: &TableDefinition, rows: &[TableRule]) {
         let description = format!("table {}", table.name.get_ref());
-        let at = table.name.span().start;
+        let offset = table.name.span().start;
         let has_actions = rows.iter().any(|row| row.action.is_some());
-        self.check_effect(&description, at, rows.iter().any(|row| row.points != 0), has_actions);
+        self.check_effect(&description, offset, rows.iter().any(|row| row.points != 0), has_actions);
         if let Some((row, lint)) = rows.iter().find_map(|row| Some((row.number, row.lint.as_ref()?))) {
-            self.diagnostics.mistake(at, format!("row {row} of {description}: {lint}"));
+            self.diagnostics.mistake(offset, format!("row {row} of {description}: {lint}"));
         }
 
-        let mut earlier = self.definition.tables.iter().filter(|other| other.name.span().start < at);
+        let mut earlier = self.definition.tables.iter().filter(|other| other.name.span().start < offset);
         if earlier.any(|other| other.name.get_ref() == table.name.get_ref()) {
             self.diagnostics.mistake(
-                at,
+                offset,
                 format!("{description} is declared more than once, so its rows have duplicate names"),
             );
         }
@@ -151,34 +153,34 @@ impl PolicyCompiler<'_> {
             |row: &&TableRule| row.action.is_none() && has_actions && self.definition.score.is_none();
         if let Some(row) = rows.iter().find(lacks_action) {
             self.diagnostics.warning(
-                at,
+                offset,
                 format!("row {} of {description} has no action, so it never declines an event", row.number),
             );
         }
 
-        let is_above = |rule: &&RuleDefinition| has_plain_action(rule) && rule.name.span().start < at;
-        if let Some(rule) = self.current_rules().find(is_above).filter(|_| has_actions) {
+        let is_above = |rule: &&RuleDefinition| has_plain_action(rule) && rule.name.span().start < offset;
+        if has_actions && let Some(rule) = self.current_rules().find(is_above) {
             let message = format!(
                 "{description} would be evaluated before rule {} because tables always come first; move the \
                  table up, or set `precedence` on the rule",
                 rule.name.get_ref()
             );
-            self.diagnostics.mistake(at, message);
+            self.diagnostics.mistake(offset, message);
         }
     }
 
     /// Checks that a rule uses points in a scored policy, and actions in an unscored one.
-    fn check_effect(&mut self, description: &str, at: usize, has_points: bool, has_plain_action: bool) {
+    fn check_effect(&mut self, description: &str, offset: usize, has_points: bool, has_plain_action: bool) {
         let policy = self.definition;
         if policy.score.is_some() && has_plain_action {
             let message = format!(
                 "the action of {description} is ignored because [score] levels determine the action; use \
                  points, or a rule with precedence = \"final\" or \"allow\""
             );
-            self.diagnostics.mistake(at, message);
+            self.diagnostics.mistake(offset, message);
         } else if policy.score.is_none() && policy.levels.is_empty() && has_points {
             self.diagnostics.mistake(
-                at,
+                offset,
                 format!("the points of {description} have no effect without [score] and levels"),
             );
         }
@@ -186,23 +188,27 @@ impl PolicyCompiler<'_> {
 
     fn check_tokenized_lists(&mut self, event: &EventColumns) {
         for (name, list) in &self.definition.lists.0 {
-            let at = list.span().start;
+            let offset = list.span().start;
             let ListDefinition { of, first, matching } = &list.get_ref().0;
+            if !event.table.is_token(of) {
+                continue;
+            }
+
             let advice = match matching {
-                _ if !event.table.is_token(of) => continue,
                 Matching::Exact if first.iter().all(|entry| is_token(entry)) => continue,
                 Matching::Exact => {
                     "plaintext `first` entries never match; add them with `tollgate rules edit-list`"
                 }
                 _ => "prefixes and networks never match; store part of the number in a separate column",
             };
-            self.diagnostics.mistake(at, format!("list {name} holds the tokenized column {of}, so {advice}"));
+            self.diagnostics
+                .mistake(offset, format!("list {name} holds the tokenized column {of}, so {advice}"));
         }
     }
 
     fn check_initial_entries(&mut self, event: &EventColumns) {
         for (_, list) in &self.definition.lists.0 {
-            let at = list.span().start;
+            let offset = list.span().start;
             let list = &list.get_ref().0;
             let number_type = event.table.number_type(&list.of);
             let normalizer = event.table.normalizer(&list.of);
@@ -217,8 +223,8 @@ impl PolicyCompiler<'_> {
                     Ok(canonical) if list.matching.entry(entry).as_ref() == Ok(&canonical) => {}
                     Ok(canonical) => self
                         .diagnostics
-                        .mistake(at, format!("entry '{entry}' would never match; write '{canonical}'")),
-                    Err(error) => self.diagnostics.mistake(at, error.to_string()),
+                        .mistake(offset, format!("entry '{entry}' would never match; write '{canonical}'")),
+                    Err(error) => self.diagnostics.mistake(offset, error.to_string()),
                 }
             }
         }

@@ -74,14 +74,14 @@ impl PolicyCompiler<'_> {
             }
 
             // ISO field names never equal column names, so default to the HTTP mapping.
-            match http.filter(|_| declared.record.is_none()) {
-                Some(http) if !matches!(endpoint.format, Format::Json) => {
-                    endpoint.inputs.clone_from(&http.inputs)
+            if let Some(http) = http
+                && declared.record.is_none()
+            {
+                if !matches!(endpoint.format, Format::Json) {
+                    endpoint.inputs.clone_from(&http.inputs);
+                } else if matches!(http.format, Format::Json) {
+                    self.check_default_record(&http.inputs, &endpoint.inputs, declared.topic.span().start);
                 }
-                Some(http) if matches!(http.format, Format::Json) => {
-                    self.check_default_record(&http.inputs, &endpoint.inputs, declared.topic.span().start)
-                }
-                _ => {}
             }
 
             self.check_endpoint(event, &endpoint.format, &endpoint.inputs, declared.topic.span().start);
@@ -90,17 +90,21 @@ impl PolicyCompiler<'_> {
 
     /// Checks that the default Kafka mapping equals `[http.body]`. Otherwise, a record in the HTTP layout
     /// would be evaluated with missing values.
-    fn check_default_record(&mut self, body_inputs: &[Input], record_inputs: &[Input], at: usize) {
-        let pairs =
-            || body_inputs.iter().zip(record_inputs).filter(|_| body_inputs.len() == record_inputs.len());
-        if let Some((body, record)) = pairs().find(|(body, record)| body != record) {
+    fn check_default_record(&mut self, body_inputs: &[Input], record_inputs: &[Input], offset: usize) {
+        if body_inputs.len() != record_inputs.len() {
+            return;
+        }
+
+        if let Some((body, record)) =
+            body_inputs.iter().zip(record_inputs).find(|(body, record)| body != record)
+        {
             let body = body.member();
             let record = record.member();
             let message = format!(
                 "Kafka field {record} would be read differently from {body} in [http.body]; map the \
                  fields in `record`, or set `record = {{}}` if they all have their column names"
             );
-            self.diagnostics.mistake(at, message);
+            self.diagnostics.mistake(offset, message);
         }
     }
 
@@ -132,7 +136,7 @@ impl PolicyCompiler<'_> {
         Format::Iso8583(dialect)
     }
 
-    fn check_endpoint(&mut self, event: &EventTable, format: &Format, inputs: &[Input], at: usize) {
+    fn check_endpoint(&mut self, event: &EventTable, format: &Format, inputs: &[Input], offset: usize) {
         // An invalid input was already reported, and the remaining ones no longer line up with the
         // parameters.
         if inputs.len() != event.fields().len() {
@@ -140,18 +144,20 @@ impl PolicyCompiler<'_> {
         }
         if !matches!(format, Format::Json) && event.id.is_none_or(|id| event.parameters[id].nullable) {
             let message = "ISO messages can be retransmitted; set id in [event] to a NOT NULL column";
-            self.diagnostics.error(at, message);
+            self.diagnostics.error(offset, message);
         }
 
         for (position, name) in event.fields().iter().map(|field| &field.name).enumerate() {
             if let Err(message) = check_input(event, format, inputs, position) {
-                self.diagnostics.error(at, format!("{name}: {message}"));
+                self.diagnostics.error(offset, format!("{name}: {message}"));
             }
         }
     }
 }
 
 fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: usize) -> Result<(), String> {
+    debug_assert_eq!(inputs.len(), event.fields().len(), "each field has one input");
+
     let input = &inputs[position];
     let is_whole = !matches!(input.conversion, Conversion::Given | Conversion::Bin);
     let is_tokenized_field =

@@ -71,6 +71,7 @@ fn hash(pack: &PackDef) -> [u8; 32] {
     for (name, text) in
         pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX) && !is_attachment(name))
     {
+        // The length prefixes keep different sets of files from producing the same bytes.
         for part in [name, text] {
             hash.update(&(part.len() as u64).to_le_bytes());
             hash.update(part.as_ref());
@@ -114,9 +115,12 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
     let mut found = Vec::new();
     let mut definitions = Vec::new();
     let mut invalid_names = Vec::new();
+
     for (file, text) in pack.files.iter().filter(|(name, _)| is_policy(name)) {
         let parsed = recovery::parse::<PolicyDefinition>(file, text, &mut found);
-        definitions.extend(parsed.value.map(|policy| (file, text, policy, !parsed.discarded.is_empty())));
+        if let Some(policy) = parsed.value {
+            definitions.push((file, text, policy, !parsed.discarded.is_empty()));
+        }
         invalid_names.extend(parsed.discarded);
     }
 
@@ -164,6 +168,8 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
 
     amounts::apply_default_bounds(catalog, &mut policies);
     crate::formats::tokens::mark_scheduled_tokens(&mut policies);
+
+    // Guards come before shadows, which copy the demotions of the active rules.
     guards::attach(pack, &mut policies);
     found.extend(shadow::attach(catalog, pack, &mut policies));
     if found.iter().any(|diagnostic| diagnostic.is_error) {
@@ -197,8 +203,10 @@ fn check_names(definition: &PolicyDefinition, diagnostics: &mut Diagnostics<'_>)
 
 /// Returns whether `name` is valid for a pack, procedure or topic.
 pub fn is_name(name: &str) -> bool {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    name.len() <= 128 && name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(is_plain)
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || character == '_';
+    name.len() <= 128
+        && name.starts_with(|first: char| first.is_ascii_alphabetic())
+        && name.chars().all(is_plain)
 }
 
 /// The requirements of [`is_name`], for error messages.
@@ -279,14 +287,18 @@ impl PolicyCompiler<'_> {
 
         self.check_ledgers();
         self.check_lists();
+
         let entities = self.entities(&event);
         let mut outputs = self.outputs(&event);
+
         let mut compiler = Compiler::new(self.names(&event, &entities));
         let features = self.named_expressions(&mut compiler);
         let groups = self.groups();
         let mut rules = self.rules(&mut compiler, &groups);
         let scoring = self.scoring(&mut compiler, &rules, &groups);
         let computed = self.computed_outputs(&mut compiler, &mut outputs);
+
+        // All expressions have been checked. The remaining steps need a complete definition.
         if self.is_incomplete {
             return None;
         }
@@ -301,12 +313,13 @@ impl PolicyCompiler<'_> {
         let is_local = effects.all(|effect| effect.is_local(&entities))
             && !reads_other_partitions(&entities, &program)
             && !event.table.has_global_ids;
+
         let mut http = self.http(&event);
         let mut kafka = self.kafka(&event);
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
-
         self.messages(&event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program);
+
         let policy = Policy {
             id: self.id(ruleset),
             trigger: Trigger {
@@ -403,9 +416,9 @@ impl PolicyCompiler<'_> {
 
         let action = self.definition.otherwise.as_ref().and_then(|otherwise| otherwise.action.clone());
         if action.is_none() && !has_score {
-            let at = self.definition.policy.span().start;
-            self.diagnostics
-                .error(at, "missing action for events that match no rule; add [otherwise] with an action");
+            let offset = self.definition.policy.span().start;
+            let message = "missing action for events that match no rule; add [otherwise] with an action";
+            self.diagnostics.error(offset, message);
         }
 
         action.unwrap_or_else(|| FALLBACK_ACTION.to_string())
@@ -422,26 +435,25 @@ impl PolicyCompiler<'_> {
     fn response(&mut self, event: &EventColumns, has_score: bool) -> Vec<(String, OutputField)> {
         let declared = self.definition.http.as_ref().and_then(|http| http.answer.as_ref());
         let Some(declared) = declared else {
-            let names = ["id", "action", "score", "level", "severity", "reasons", "customer"];
-            let output_field = [
-                OutputField::Id,
-                OutputField::Action,
-                OutputField::Score,
-                OutputField::Level,
-                OutputField::Severity,
-                OutputField::Reasons,
-                OutputField::Customer,
+            let defaults = [
+                ("id", OutputField::Id),
+                ("action", OutputField::Action),
+                ("score", OutputField::Score),
+                ("level", OutputField::Level),
+                ("severity", OutputField::Severity),
+                ("reasons", OutputField::Reasons),
+                ("customer", OutputField::Customer),
             ];
 
-            let is_included = |output_field: &OutputField| match output_field {
+            let is_included = |field: &OutputField| match field {
                 OutputField::Score | OutputField::Level => has_score,
                 OutputField::Severity => self.definition.rules.iter().any(|rule| rule.severity.is_some()),
                 OutputField::Customer => self.definition.rules.iter().any(|rule| rule.customer.is_some()),
                 _ => true,
             };
 
-            let members = names.map(str::to_string).into_iter().zip(output_field);
-            return members.filter(|(_, output_field)| is_included(output_field)).collect();
+            let included = defaults.into_iter().filter(|(_, field)| is_included(field));
+            return included.map(|(name, field)| (name.to_string(), field)).collect();
         };
 
         declared.0.iter().map(|(name, text)| (name.clone(), self.response_field(event, name, text))).collect()
@@ -468,12 +480,10 @@ impl PolicyCompiler<'_> {
     fn kafka(&mut self, event: &EventColumns) -> Option<KafkaEndpoint> {
         let kafka = self.definition.kafka.as_ref()?;
         let topic = kafka.topic.get_ref().clone();
-        let on_error = kafka.on_error.as_ref().and_then(|word| {
-            word.get_ref()
-                .parse::<crate::OnError>()
-                .map_err(|error| self.diagnostics.error(word.span().start, error.to_string()))
-                .ok()
-        });
+        let on_error = kafka
+            .on_error
+            .as_ref()
+            .and_then(|word| self.report_at(word.span().start, word.get_ref().parse::<crate::OnError>()));
 
         Some(KafkaEndpoint {
             topic,

@@ -88,14 +88,13 @@ impl PolicyCompiler<'_> {
     ) -> Result<(), String> {
         let LoadedModel { scorer, names, has_samples } = self.loaded_model(definition)?;
         let file = definition.file.get_ref();
-        let at = definition.file.span().start;
+        let offset = definition.file.span().start;
         let kinds = &scorer.model().inputs;
         let texts = self.model_inputs(definition);
-
         if texts.len() != kinds.len() {
             let expected = kinds.len();
-            let given = texts.len();
-            return Err(format!("{file} was trained with {expected} inputs, but `inputs` has {given}"));
+            let actual = texts.len();
+            return Err(format!("{file} was trained with {expected} inputs, but `inputs` has {actual}"));
         }
 
         let mut inputs = Vec::new();
@@ -106,7 +105,7 @@ impl PolicyCompiler<'_> {
                 Err(error) if definition.inputs.is_none() => {
                     let message =
                         format!("{file} needs a feature `{text}`, or a list of `inputs`: {}", error.message);
-                    self.diagnostics.expression_error(at, error.kind, message);
+                    self.diagnostics.expression_error(offset, error.kind, message);
                 }
                 Err(error) => self.diagnostics.error_in_text(input.span(), error),
             }
@@ -130,7 +129,7 @@ impl PolicyCompiler<'_> {
                  index=False)",
                 default_samples(file)
             );
-            self.diagnostics.warning(at, message);
+            self.diagnostics.warning(offset, message);
         }
 
         Ok(())
@@ -150,11 +149,12 @@ impl PolicyCompiler<'_> {
         let pack = self.context.pack;
         let cache = &self.context.models;
         let file = definition.file.get_ref();
+
         let model = cache.get(pack, file)?;
         let scorer = Scorer::new(model.clone(), definition.class, definition.missing);
         let mut scorer = scorer.map_err(|error| format!("{file}: {error}"))?;
-
         cache.charge(model.input_names.iter().map(String::len).sum(), 0)?;
+
         let mut names = model.input_names.clone();
         let samples_file = match &definition.samples {
             Some(name) => Some(find_file(&pack.files, name.get_ref()).map_err(|error| error.to_string())?),
@@ -203,7 +203,7 @@ fn default_samples(file: &str) -> String {
 fn are_identifiers(names: &[String]) -> bool {
     let is_identifier = |name: &String| {
         name.starts_with(|first: char| !first.is_ascii_digit())
-            && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+            && name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_')
     };
     !names.is_empty() && names.iter().all(is_identifier)
 }

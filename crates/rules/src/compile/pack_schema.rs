@@ -54,8 +54,10 @@ pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> 
         return Err(PackError::ReservedTable { pack: pack.name.clone(), table: table.name.clone() });
     }
 
-    let first_row = ddl::Source::new(SCHEMA_FILE, schema_of(pack)).row_statements().first().map(|row| row.at);
-    warnings.extend(first_row.map(|at| DdlWarning { at, message: NO_ROWS.to_string() }));
+    if let Some(row) = ddl::Source::new(SCHEMA_FILE, schema_of(pack)).row_statements().first() {
+        warnings.push(DdlWarning { at: row.at, message: NO_ROWS.to_string() });
+    }
+
     Ok((declared, warnings))
 }
 
@@ -90,19 +92,20 @@ pub fn has_same_schema(pack: &PackDef, active: &PackDef) -> bool {
 pub fn applied_declarations(data: &Catalog, active: &PackDef, next: &PackDef) -> Declarations {
     // If `next` changes only rules, deploying it must not alter tables, even after a rollback. The user may
     // lack permission to alter them.
-    let Some(rolled_back) = active.text(TABLES_FILE).filter(|_| !has_same_schema(next, active)) else {
-        return declarations(data, Declarations::new(), Some(active));
+    let rolled_back = match active.text(TABLES_FILE) {
+        Some(schema) if !has_same_schema(next, active) => ddl::parse(schema).unwrap_or_default(),
+        _ => return declarations(data, Declarations::new(), Some(active)),
     };
+    let current = ddl::parse(schema_of(active)).unwrap_or_default();
+    let wanted = ddl::parse(schema_of(next)).unwrap_or_default();
 
-    let [rolled_back, own, wanted] =
-        [rolled_back, schema_of(active), schema_of(next)].map(|it| ddl::parse(it).unwrap_or_default());
     let mut applied = ddl::declarations(&rolled_back);
     for table in &rolled_back.tables {
         let ttl_in =
             |catalog: &Catalog| Some(catalog.table(catalog.find(&table.name)?).ttl.as_ref()?.period_us);
 
         // The TTL was changed manually, and the next version declares the same TTL as the active one.
-        if ttl_in(data) != ttl_in(&rolled_back) && ttl_in(&wanted) == ttl_in(&own) {
+        if ttl_in(data) != ttl_in(&rolled_back) && ttl_in(&wanted) == ttl_in(&current) {
             applied.remove(&format!("table {}", table.name));
         }
     }
@@ -146,9 +149,11 @@ pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
 
     let rolled_back = declarations_of(rolled_back);
     let present = ddl::declarations(data);
-    let is_changed = |(key, own): &(String, String)| {
+    let is_changed = |(key, declared): &(String, String)| {
         key.starts_with("table ")
-            && [&rolled_back, &present].iter().all(|it| it.get(key).is_some_and(|text| text != own))
+            && [&rolled_back, &present]
+                .iter()
+                .all(|other| other.get(key).is_some_and(|text| text != declared))
     };
     let changed = declarations_of(schema_of(pack)).into_iter().filter(is_changed);
     let warning = |(key, _)| {
@@ -205,10 +210,10 @@ impl PackTopics {
     }
 
     /// Records the owned topics in `pack`, which must be the pack that `self` was created from.
-    pub fn record(&self, pack: &mut PackDef, own: BTreeSet<String>) {
+    pub fn record(&self, pack: &mut PackDef, owned: BTreeSet<String>) {
         pack.files.retain(|(name, _)| name != TOPICS_FILE);
-        if own != self.implicit {
-            pack.files.push((TOPICS_FILE.to_string(), serde_json::Value::from_iter(own).to_string()));
+        if owned != self.implicit {
+            pack.files.push((TOPICS_FILE.to_string(), serde_json::Value::from_iter(owned).to_string()));
             pack.files.sort_unstable();
         }
     }
@@ -260,8 +265,9 @@ pub fn ddl_of_rules(pack: &PackDef) -> String {
 /// Drops the policy topics that packs no longer use, because nothing would process their records.
 pub fn drop_unused_topics(before: &Catalog, after: &mut Catalog) {
     let replaced = before.packs.iter().filter(|pack| !has_pack(after, pack));
-    let now = LazyCell::new(|| after.packs.iter().flat_map(compile::topics_of).collect::<Vec<_>>());
-    let former: Vec<_> = replaced.flat_map(compile::topics_of).filter(|topic| !now.contains(topic)).collect();
+    let in_use = LazyCell::new(|| after.packs.iter().flat_map(compile::topics_of).collect::<Vec<_>>());
+    let former: Vec<_> =
+        replaced.flat_map(compile::topics_of).filter(|topic| !in_use.contains(topic)).collect();
     for (name, procedure) in former {
         let is_match = |topic: &TopicDef| {
             topic.name == name && topic.source == TopicSource::Procedure(procedure.clone())

@@ -133,7 +133,9 @@ impl Document<'_> {
             let value = table.remove(&key)?;
 
             match intended.filter(|name| table.keys().all(|key| key.get_ref() != name)) {
-                Some(name) => drop(table.insert(Spanned::new(key.span(), name.to_string().into()), value)),
+                Some(name) => {
+                    table.insert(Spanned::new(key.span(), name.to_string().into()), value);
+                }
                 None => {
                     self.changed.push(table_span);
                     collect_names("", &value, &mut self.discarded);
@@ -145,9 +147,14 @@ impl Document<'_> {
     }
 
     fn insert_placeholder(&mut self, span: &Range<usize>, key: &str) -> Option<()> {
+        // An empty name marks the document as incomplete without hiding errors about any real name.
         self.discarded.push(String::new());
         edit(&mut self.root, &mut |node| {
-            let (true, DeValue::Table(table)) = (node.span() == *span, node.get_mut()) else { return None };
+            if node.span() != *span {
+                return None;
+            }
+
+            let DeValue::Table(table) = node.get_mut() else { return None };
             let value = Spanned::new(PLACEHOLDER, DeValue::String("".into()));
             table.insert(Spanned::new(PLACEHOLDER, key.to_string().into()), value);
             Some(())
@@ -192,11 +199,17 @@ fn edit<'a>(node: &mut Node<'a>, change: &mut dyn FnMut(&mut Node<'a>) -> Option
 /// Collects the names that the value of `key` could define for expressions.
 fn collect_names(key: &str, node: &Node<'_>, names: &mut Vec<String>) {
     match node.get_ref() {
-        DeValue::Table(table) => table.iter().for_each(|(key, value)| {
-            names.push(key.get_ref().to_string());
-            collect_names(key.get_ref(), value, names);
-        }),
-        DeValue::Array(array) => array.iter().for_each(|item| collect_names(key, item, names)),
+        DeValue::Table(table) => {
+            for (key, value) in table.iter() {
+                names.push(key.get_ref().to_string());
+                collect_names(key.get_ref(), value, names);
+            }
+        }
+        DeValue::Array(array) => {
+            for item in array.iter() {
+                collect_names(key, item, names);
+            }
+        }
         DeValue::String(name) if ["table", "history"].contains(&key) => names.push(name.to_lowercase()),
         _ => {}
     }
@@ -241,9 +254,9 @@ pub(super) fn remove_consequences(found: &mut Vec<Diagnostic>) {
 
 impl PolicyCompiler<'_> {
     /// Reports that a required section or key is absent, unless it may have been discarded.
-    pub(super) fn report_absence(&mut self, at: usize, message: impl Into<String>) {
+    pub(super) fn report_absence(&mut self, offset: usize, message: impl Into<String>) {
         if !self.is_incomplete {
-            self.diagnostics.error(at, message);
+            self.diagnostics.error(offset, message);
         }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
     let sources =
         wanted.iter().map(|(Derived::Copy { source, .. } | Derived::DecisionIds { source })| *source);
     let sources =
-        BTreeSet::from_iter(sources.chain(catalog.tables.iter().filter_map(|it| it.derived_from())));
+        BTreeSet::from_iter(sources.chain(catalog.tables.iter().filter_map(|table| table.derived_from())));
 
     for policy in policies.iter_mut().filter(|policy| policy.stores_decisions()) {
         let decision_ids = policy.event.id.and(catalog.decision_ids_of(policy.event.table));
@@ -79,8 +79,9 @@ fn add_reads(catalog: &Catalog, rules: &Policy, routing: &mut Routing) {
 
             routing.needs_all |= path.is_scattered && path.copy.is_none();
             let reach_us = program.history_use((number, history)).reach_us;
-            let table = path.copy.or(path.index.is_none().then_some(path.table));
-            routing.histories.extend(table.map(|table| HistoryRead { table, key: entity.value, reach_us }));
+            if let Some(table) = path.copy.or(path.index.is_none().then_some(path.table)) {
+                routing.histories.insert(HistoryRead { table, key: entity.value, reach_us });
+            }
         }
     }
 }

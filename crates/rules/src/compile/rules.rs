@@ -25,9 +25,9 @@ impl PolicyCompiler<'_> {
     pub(super) fn groups(&mut self) -> Vec<(String, i64)> {
         let groups = self.definition.score.as_ref().map_or(&[][..], |score| &score.groups.0);
         if groups.len() > GROUPS_MAX {
-            let at = self.definition.policy.span().start;
-            self.diagnostics
-                .error(at, format!("too many groups: {} (the limit is {GROUPS_MAX})", groups.len()));
+            let offset = self.definition.policy.span().start;
+            let message = format!("too many groups: {} (the limit is {GROUPS_MAX})", groups.len());
+            self.diagnostics.error(offset, message);
         }
         groups.iter().take(GROUPS_MAX).cloned().collect()
     }
@@ -43,16 +43,17 @@ impl PolicyCompiler<'_> {
         for definition in self.current_rules() {
             if let Some(rule) = self.rule(compiler, groups, definition) {
                 if !names.insert(rule.name.clone()) {
-                    let at = definition.name.span().start;
-                    self.diagnostics.error(at, format!("duplicate rule name {}", rule.name));
+                    let offset = definition.name.span().start;
+                    self.diagnostics.error(offset, format!("duplicate rule name {}", rule.name));
                 }
                 rules.push(rule);
             }
         }
 
         if rules.len() > RULES_MAX {
-            let at = self.definition.policy.span().start;
-            self.diagnostics.error(at, format!("too many rules: {} (the limit is {RULES_MAX})", rules.len()));
+            let offset = self.definition.policy.span().start;
+            self.diagnostics
+                .error(offset, format!("too many rules: {} (the limit is {RULES_MAX})", rules.len()));
             rules.truncate(RULES_MAX);
         }
 
@@ -65,6 +66,7 @@ impl PolicyCompiler<'_> {
         groups: &[(String, i64)],
         definition: &RuleDefinition,
     ) -> Option<Rule> {
+        // Compile every part before giving up on an invalid condition, so that all errors are reported.
         let when = &definition.when;
         let condition = self.report(when, compiler.condition(when.get_ref()));
         let group =
@@ -94,16 +96,16 @@ impl PolicyCompiler<'_> {
     }
 
     /// Returns the index of a capped group. Other group names are allowed and serve only as documentation.
-    fn group(&mut self, groups: &[(String, i64)], name: &str, at: usize) -> Option<usize> {
+    fn group(&mut self, groups: &[(String, i64)], name: &str, offset: usize) -> Option<usize> {
         let position = groups.iter().position(|(known, _)| known == name);
         if self.definition.score.is_none() && !self.is_incomplete {
-            self.diagnostics
-                .warning(at, format!("group {name} has no effect because the policy has no [score]"));
+            let message = format!("group {name} has no effect because the policy has no [score]");
+            self.diagnostics.warning(offset, message);
         } else if let (None, Some(suggestion)) =
             (position, nearest(name, groups.iter().map(|(known, _)| &**known)))
         {
-            self.diagnostics
-                .warning(at, format!("group {name} has no limit in [score]; did you mean {suggestion}?"));
+            let message = format!("group {name} has no limit in [score]; did you mean {suggestion}?");
+            self.diagnostics.warning(offset, message);
         }
 
         position
@@ -129,6 +131,7 @@ impl PolicyCompiler<'_> {
         } else {
             return;
         };
+
         self.report_absence(rule.name.span().start, format!("rule {} {problem}", rule.name.get_ref()));
     }
 
@@ -152,18 +155,26 @@ impl PolicyCompiler<'_> {
     ) {
         let (file, text) = match find_file(&self.context.pack.files, table.file.get_ref()) {
             Ok(found) => found,
-            Err(error) => return self.diagnostics.error(table.file.span().start, error.to_string()),
+            Err(error) => {
+                self.diagnostics.error(table.file.span().start, error.to_string());
+                return;
+            }
         };
+
         let is_first = match table.hits.as_ref().map(|hits| (hits.get_ref().as_str(), hits.span().start)) {
             None | Some(("first", _)) => true,
             Some(("all", _)) => false,
-            Some((_, at)) => return self.diagnostics.error(at, "hits must be \"first\" or \"all\""),
+            Some((_, offset)) => {
+                self.diagnostics.error(offset, "hits must be \"first\" or \"all\"");
+                return;
+            }
         };
 
         let rows = match decision_table::rules(table, text, |name| compiler.is_text(name)) {
             Ok(rows) => rows,
-            Err((at, message)) => {
-                return Diagnostics::new(file, text, self.diagnostics.all()).error(at, message);
+            Err((offset, message)) => {
+                Diagnostics::new(file, text, self.diagnostics.all()).error(offset, message);
+                return;
             }
         };
 
@@ -183,7 +194,7 @@ impl PolicyCompiler<'_> {
                 Err(error) => {
                     let hint = if error.kind == ExpressionErrorKind::UnknownName { CELL_HINT } else { "" };
                     let message = format!("{}: {}{hint}", row.when, error.message);
-                    diagnostics.expression_error(row.at, error.kind, message);
+                    diagnostics.expression_error(row.offset, error.kind, message);
                     continue;
                 }
             };

@@ -21,7 +21,10 @@ impl<'a> PolicyCompiler<'a> {
     }
 
     pub(super) fn declared_scan_limit_action(&self) -> Option<&'a str> {
-        self.definition.otherwise.as_ref()?.past_scan_limit.as_deref().filter(|_| self.is_synchronous())
+        if !self.is_synchronous() {
+            return None;
+        }
+        self.definition.otherwise.as_ref()?.past_scan_limit.as_deref()
     }
 
     /// Returns the declared action, or else the mildest of `actions` that does not accept. Callers and
@@ -33,8 +36,9 @@ impl<'a> PolicyCompiler<'a> {
             self.diagnostics.error(procedure.span().start, message);
         }
 
-        let eligible =
-            actions.iter().filter(|it| declared.map_or(it.1 != Outcome::Accept, |name| it.0 == name));
+        let eligible = actions
+            .iter()
+            .filter(|(action, outcome)| declared.map_or(*outcome != Outcome::Accept, |name| action == name));
         let mildest = eligible.min_by_key(|(_, outcome)| *outcome as u8).cloned();
         let (action, outcome) = mildest.unwrap_or_else(|| (FALLBACK_ACTION.to_owned(), Outcome::Review));
         self.is_synchronous().then_some(ScanLimitAction { action, outcome, is_declared: declared.is_some() })

@@ -2,7 +2,7 @@
 //! every possible total, so an invalid formula is detected at compile time.
 
 use super::PolicyCompiler;
-use crate::model::{Level, Rule, SCORE_MAX, ScoreFormula, Scoring};
+use crate::model::{GROUPS_MAX, Level, Rule, SCORE_MAX, ScoreFormula, Scoring};
 use tollgate_cel::{Compiler, ExpressionId, Names, Observations, Program, Variable};
 use tollgate_schema::{types::Type, value::Value};
 use toml::Spanned;
@@ -38,11 +38,11 @@ impl<'a> PolicyCompiler<'a> {
     fn formula(&mut self, compiler: &mut Compiler<'_>, rules: &[Rule]) -> Option<ScoreFormula> {
         let source = self.formula_text()?;
         let (expression, uses_points) = self.report(source, compiler.formula(source.get_ref(), "points"))?;
-        let at = source.span().start;
+        let offset = source.span().start;
         let text = source.get_ref().trim();
         if !uses_points && rules.iter().any(|rule| rule.points != 0) {
-            self.diagnostics
-                .warning(at, "the score ignores the points of the rules; add `points` to this expression");
+            let message = "the score ignores the points of the rules; add `points` to this expression";
+            self.diagnostics.warning(offset, message);
         }
 
         if self.definition.models.0.iter().any(|(name, _)| name == text) {
@@ -50,7 +50,7 @@ impl<'a> PolicyCompiler<'a> {
                 "the score is an integer from 0 to 100; write `{text} * 100` if the model returns a \
                  probability, or `int({text})` if it does not"
             );
-            self.diagnostics.mistake(at, message);
+            self.diagnostics.mistake(offset, message);
         }
 
         Some(ScoreFormula { text: text.to_string(), expression, uses_points })
@@ -62,10 +62,16 @@ impl<'a> PolicyCompiler<'a> {
         rules: &[Rule],
         groups: &[(String, i64)],
     ) -> Option<Scoring> {
-        let score = self.definition.score.as_ref().filter(|_| self.is_synchronous())?;
-        let at = self.definition.policy.span().start;
+        debug_assert!(groups.len() <= GROUPS_MAX, "scoring sums the groups in a fixed array");
+        if !self.is_synchronous() {
+            return None;
+        }
+
+        let score = self.definition.score.as_ref()?;
+        let offset = self.definition.policy.span().start;
         let formula = self.formula(compiler, rules);
-        let levels = self.levels(at);
+        let levels = self.levels(offset);
+
         let sum = |sign: i64| {
             let points = rules.iter().map(|rule| rule.points).filter(|points| points.signum() == sign);
             points.fold(0i64, i64::saturating_add)
@@ -73,18 +79,20 @@ impl<'a> PolicyCompiler<'a> {
         let points_min = sum(-1);
         let points_max = sum(1);
         if points_min < -POINTS_MAX || points_max > POINTS_MAX {
-            self.diagnostics.error(at, format!("the points of all rules add up to more than {POINTS_MAX}"));
+            self.diagnostics
+                .error(offset, format!("the points of all rules add up to more than {POINTS_MAX}"));
             return None;
         }
 
-        let (text, span) = match score.value.as_ref().filter(|_| self.formula_text().is_none()) {
-            Some(value) => (value.get_ref().as_str(), value.span()),
-            None => (DEFAULT_FORMULA, 0..0),
+        // If the formula needs the event, the table holds the default scores as its fallback.
+        let (text, span) = match &score.value {
+            Some(value) if self.formula_text().is_none() => (value.get_ref().as_str(), value.span()),
+            _ => (DEFAULT_FORMULA, 0..0),
         };
         let (program, value) = self.points_program(text)?;
+
         let no_observations = Observations::default();
         let mut scores = Vec::with_capacity((points_max - points_min + 1) as usize);
-
         for points in points_min..=points_max {
             let score = program.value(value, &[Value::BigInt(points)], 0, &no_observations).ok();
             let score = score
@@ -107,7 +115,7 @@ impl<'a> PolicyCompiler<'a> {
         Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels: levels?, formula })
     }
 
-    fn levels(&mut self, at: usize) -> Option<Vec<Level>> {
+    fn levels(&mut self, offset: usize) -> Option<Vec<Level>> {
         let mut levels: Vec<Level> = Vec::new();
         for definition in &self.definition.levels {
             let from = *definition.from.get_ref();
@@ -117,13 +125,13 @@ impl<'a> PolicyCompiler<'a> {
             }
 
             let level = &definition.level;
-            let at = definition.from.span().start;
+            let offset = definition.from.span().start;
             if from > SCORE_MAX {
                 let message = format!(
                     "level {level} is unreachable because the maximum score is {SCORE_MAX}; scale the \
                      points, for example with `value = \"points / 2\"` in [score]"
                 );
-                self.diagnostics.mistake(at, message);
+                self.diagnostics.mistake(offset, message);
             }
 
             levels.push(Level { from, level: definition.level.clone(), action: definition.action.clone() });
@@ -131,7 +139,7 @@ impl<'a> PolicyCompiler<'a> {
 
         levels.sort_by_key(|level| std::cmp::Reverse(level.from));
         if levels.last().is_none_or(|lowest| lowest.from > 0) {
-            self.report_absence(at, "no [[level]] starts at 0, so the lowest scores have no action");
+            self.report_absence(offset, "no [[level]] starts at 0, so the lowest scores have no action");
             return None;
         }
 

@@ -30,7 +30,6 @@ pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
         .map(|(name, text)| (format!("{PREFIX}{name}{SUFFIX}"), text.clone()))
         .chain(active_files)
         .collect();
-
     files.sort_unstable();
     PackDef { name: pack.name.clone(), files }
 }
@@ -38,11 +37,10 @@ pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
 /// Compiles the pack's shadow and attaches it to the policies. Returns the shadow's errors and mistakes.
 pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy]) -> Vec<Diagnostic> {
     let add_prefix = |found: Diagnostic| Diagnostic { file: format!("{PREFIX}{}", found.file), ..found };
-    let CompiledPack { policies: shadows, warnings, .. } = match pack_of(pack).map(|it| compile(catalog, &it))
-    {
-        None => return Vec::new(),
-        Some(Ok(compiled)) => compiled,
-        Some(Err(found)) => return found.into_iter().map(add_prefix).collect(),
+    let Some(shadow_pack) = pack_of(pack) else { return Vec::new() };
+    let CompiledPack { policies: shadows, warnings, .. } = match compile(catalog, &shadow_pack) {
+        Ok(compiled) => compiled,
+        Err(found) => return found.into_iter().map(add_prefix).collect(),
     };
 
     let error = |message| vec![Diagnostic::error_at(PREFIX, 1, 1, message)];
@@ -53,7 +51,7 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
             continue;
         };
 
-        if (policy.event.table, &policy.event.names) != (shadow.event.table, &shadow.event.names) {
+        if policy.event.table != shadow.event.table || policy.event.names != shadow.event.names {
             return error(format!(
                 "shadow policy {} has different event columns than the active policy; deploy that change \
                  first",
@@ -69,6 +67,7 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
             ));
         }
 
+        // The shadow runs in the transaction of the active policy, which must therefore cover its reads.
         policy.trigger.is_local &= !reads_other_partitions(&shadow.sources.entities, &shadow.logic.program);
         for list in shadow.sources.lists.iter_mut() {
             list.is_provisional = true;

@@ -58,23 +58,24 @@ pub(super) fn ledgers_of(
         (LedgerKind::Tag, &policy.tags),
     ];
 
-    let all =
+    let declared =
         kinds.into_iter().flat_map(|(kind, ledgers)| ledgers.0.iter().map(move |ledger| (kind, ledger)));
-    all.map(|(kind, (name, definition))| (definition.span().start, ledger(kind, name, definition.get_ref())))
+    declared
+        .map(|(kind, (name, definition))| (definition.span().start, ledger(kind, name, definition.get_ref())))
         .collect()
 }
 
 impl PolicyCompiler<'_> {
     pub(super) fn check_ledgers(&mut self) {
         let context = self.context;
-        for (at, ledger) in ledgers_of(self.definition, context.pack, &context.system_tables) {
+        for (offset, ledger) in ledgers_of(self.definition, context.pack, &context.system_tables) {
             let count =
                 |name| context.ledgers.iter().filter(|known| known.name.eq_ignore_ascii_case(name)).count();
             match &ledger {
-                Err(message) => self.diagnostics.error(at, message),
+                Err(message) => self.diagnostics.error(offset, message),
                 Ok(Ledger { name, .. }) if count(name) > 1 => {
                     self.diagnostics.error(
-                        at,
+                        offset,
                         format!(
                             "ledger {name} is declared more than once; one declaration applies to all \
                              policies in the pack"
@@ -88,10 +89,10 @@ impl PolicyCompiler<'_> {
 
     pub(super) fn check_lists(&mut self) {
         for (_, list) in &self.definition.lists.0 {
-            let at = list.span().start;
+            let offset = list.span().start;
             let list = &list.get_ref().0;
             for error in list.first.iter().filter_map(|entry| list.matching.entry(entry).err()) {
-                self.diagnostics.error(at, error.to_string());
+                self.diagnostics.error(offset, error.to_string());
             }
         }
     }
@@ -107,33 +108,33 @@ impl PolicyCompiler<'_> {
             self.current_rules().map(|rule| (rule.name.get_ref(), rule)).collect();
         for rule in rules {
             let Some(definition) = definitions.get(&rule.name) else { continue };
-            let mut all = self.sets(event, entities, &definition.set);
+            let mut effects = self.sets(event, entities, &definition.set);
+
             let is_valid = |name: &String| !self.context.invalid_names.contains(name);
             for (name, points) in definition.give.0.iter().filter(|(name, _)| is_valid(name)) {
-                all.push((points.span().start, self.give(event, entities, name, Some(*points.get_ref()))));
+                effects
+                    .push((points.span().start, self.give(event, entities, name, Some(*points.get_ref()))));
             }
-
             for name in definition.tag.iter().filter(|name| is_valid(name.get_ref())) {
-                all.push((name.span().start, self.give(event, entities, name.get_ref(), None)));
+                effects.push((name.span().start, self.give(event, entities, name.get_ref(), None)));
             }
-
             for (name, lasts) in &definition.list.0 {
-                all.push((lasts.span().start, self.list(event, name, lasts.get_ref())));
+                effects.push((lasts.span().start, self.list(event, name, lasts.get_ref())));
             }
 
-            rule.side_effects = self.report_errors(all);
+            rule.side_effects = self.report_errors(effects);
         }
 
-        let otherwise = self.definition.otherwise.as_ref().filter(|_| self.delay_us.is_none());
-        let sets = otherwise.map_or_else(Vec::new, |otherwise| self.sets(event, entities, &otherwise.set));
+        let sets = match &self.definition.otherwise {
+            Some(otherwise) if self.delay_us.is_none() => self.sets(event, entities, &otherwise.set),
+            _ => Vec::new(),
+        };
         self.report_errors(sets)
     }
 
     /// Reports the errors and returns the successful values.
-    fn report_errors<T>(&mut self, all: Vec<Located<T>>) -> Vec<T> {
-        all.into_iter()
-            .filter_map(|(at, one)| one.map_err(|message| self.diagnostics.error(at, message)).ok())
-            .collect()
+    fn report_errors<T>(&mut self, results: Vec<Located<T>>) -> Vec<T> {
+        results.into_iter().filter_map(|(offset, result)| self.report_at(offset, result)).collect()
     }
 
     /// Compiles a `give` or `tag` side effect. `points` is `None` for a tag.
@@ -195,10 +196,10 @@ impl PolicyCompiler<'_> {
             )
         })?;
 
-        let of = &lists[list].1.get_ref().0.of;
+        let column = &lists[list].1.get_ref().0.of;
         let value = event
-            .value(of)
-            .ok_or(format!("list {name} holds values of {of}, which is not a column of the event"))?;
+            .value(column)
+            .ok_or(format!("list {name} holds values of {column}, which is not a column of the event"))?;
 
         Ok(SideEffect::List {
             list,
@@ -242,7 +243,6 @@ impl PolicyCompiler<'_> {
         let is_unique = !table.uniques.is_empty()
             || table.has_unique_expressions()
             || table.indexes.iter().any(|index| index.unique);
-
         if column == key || table.partition_column != Some(key) || is_unique {
             return Err(format!(
                 "cannot set {name}: it must be a non-key column, and {} must be partitioned by its \

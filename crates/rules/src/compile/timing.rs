@@ -53,6 +53,7 @@ impl<'a> PolicyCompiler<'a> {
                 }
                 Ok(_) => continue,
             };
+
             self.diagnostics.error(after.span().start, problem);
         }
 
@@ -79,17 +80,13 @@ impl<'a> PolicyCompiler<'a> {
 
     /// Returns the `[let]` definitions or models to compile. Each one is evaluated for every event, so in a
     /// policy with delays, each group of rules gets only those that it references.
-    pub(super) fn used_definitions<T>(&self, all: &'a Members<T>) -> Vec<&'a (String, T)> {
-        let referenced_names =
-            self.definition.rules.iter().any(|rule| rule.after.is_some()).then(|| self.referenced_names());
-        all.0
-            .iter()
-            .filter(|(name, _)| {
-                referenced_names
-                    .as_ref()
-                    .is_none_or(|referenced_names| referenced_names.contains(name.as_str()))
-            })
-            .collect()
+    pub(super) fn used_definitions<T>(&self, definitions: &'a Members<T>) -> Vec<&'a (String, T)> {
+        if self.definition.rules.iter().all(|rule| rule.after.is_none()) {
+            return definitions.0.iter().collect();
+        }
+
+        let referenced_names = self.referenced_names();
+        definitions.0.iter().filter(|(name, _)| referenced_names.contains(name.as_str())).collect()
     }
 
     fn referenced_names(&self) -> BTreeSet<&str> {
@@ -100,22 +97,28 @@ impl<'a> PolicyCompiler<'a> {
             |file: &String| self.definition.tables.iter().any(|table| table.file.get_ref() == file);
         let tables =
             self.context.pack.files.iter().filter(|(file, _)| self.is_synchronous() && is_table(file));
+
         let outputs = self.pending.iter().map(|output| &output.text).chain(self.formula_text());
-        let features = self.definition.features.0.iter().filter(|_| self.is_synchronous());
         let texts = outputs.chain(texts.flatten()).map(Spanned::get_ref);
-        let texts = texts.chain(tables.map(|(_, text)| text)).chain(features.map(|(name, _)| name));
+        let texts = texts.chain(tables.map(|(_, text)| text));
         let mut referenced_names: BTreeSet<&str> = texts.flat_map(|text| words(text)).collect();
+        if self.is_synchronous() {
+            referenced_names.extend(self.definition.features.0.iter().flat_map(|(name, _)| words(name)));
+        }
 
         // A policy without features scores only the models that it references.
         let scores_all = self.is_synchronous() && !self.definition.features.0.is_empty();
         for (name, model) in self.definition.models.0.iter().rev() {
-            referenced_names.extend(scores_all.then_some(name.as_str()));
+            if scores_all {
+                referenced_names.insert(name.as_str());
+            }
             if referenced_names.contains(name.as_str()) {
                 referenced_names
                     .extend(self.model_inputs(model).iter().flat_map(|input| words(input.get_ref())));
             }
         }
 
+        // A definition uses only earlier ones, so one backward pass finds the indirect references too.
         for (name, text) in self.definition.lets.0.iter().chain(&self.definition.features.0).rev() {
             if referenced_names.contains(name.as_str()) {
                 referenced_names.extend(words(text.get_ref()));
@@ -129,30 +132,31 @@ impl<'a> PolicyCompiler<'a> {
     pub(super) fn scheduled_event(&mut self) -> Option<EventColumns> {
         let catalog = self.context.catalog;
         let policy = self.definition;
-        let at = policy.policy.span().start;
+        let offset = policy.policy.span().start;
         if policy.every.is_none() {
-            self.report_absence(at, "the policy must have an [event] section or set `every`");
+            self.report_absence(offset, "the policy must have an [event] section or set `every`");
             return None;
         }
 
         let is_called = policy.http.is_some() || policy.kafka.is_some() || policy.asked_by.is_some();
-        let ([(name, entity)], false) = (&policy.entities.0[..], is_called) else {
+        if is_called || policy.entities.0.len() != 1 {
             self.diagnostics.error(
-                at,
+                offset,
                 "a policy with `every` must have exactly one entity, and no [http], [kafka] or `asked_by`",
             );
             return None;
-        };
+        }
 
+        let (name, entity) = &policy.entities.0[0];
         let entity = &entity.get_ref().0;
         let row = entity.row.iter().filter_map(|row| catalog.find(row));
 
         // Unrelated tables may have a column with the same name, so prefer those that the pack writes or
         // references.
-        let (own, others) = self.context.histories.split_at(self.context.own_histories);
+        let (written, others) = self.context.histories.split_at(self.context.own_histories);
         let referenced_names = self.referenced_names();
         let read = others.iter().filter(|history| referenced_names.contains(history.name.as_str()));
-        let mut tables = row.chain(own.iter().chain(read).chain(others).map(|history| history.table));
+        let mut tables = row.chain(written.iter().chain(read).chain(others).map(|history| history.table));
         let found = tables.find_map(|id| {
             let table = catalog.table(id);
             let key = table.column(&entity.column).filter(|key| table.partition_column == Some(*key))?;
@@ -160,7 +164,7 @@ impl<'a> PolicyCompiler<'a> {
         });
         let Some((table, table_name, key_type)) = found else {
             self.diagnostics.error(
-                at,
+                offset,
                 format!("entity {name} has no row table or history partitioned by {}", entity.column),
             );
             return None;
@@ -184,8 +188,9 @@ impl<'a> PolicyCompiler<'a> {
             duration::parse_us(text).ok().filter(|every_us| *every_us >= 1_000_000)
         })?;
         let offset_us = match &policy.at {
-            Some(at) => self
-                .read(at, "time of day such as 03:00", |at| parse_iso8601(&format!("1970-01-01 {at}:00")))?,
+            Some(time) => self.read(time, "time of day such as 03:00", |text| {
+                parse_iso8601(&format!("1970-01-01 {text}:00"))
+            })?,
             None => 0,
         };
 
@@ -233,12 +238,14 @@ impl<'a> PolicyCompiler<'a> {
     pub(super) fn alerts(&mut self, event: &EventColumns) -> Option<(TableId, Vec<ColumnSource>)> {
         let definition = self.definition.alerts.as_ref()?;
         let (stream, column_sources) = self.publish(event, Some(definition))?;
-        let [key, home] = [stream, event.table.table].map(|table| {
+        let partition_key = |table| {
             let table = self.context.catalog.table(table);
             table.partition_column.map(|column| &table.columns[column].name)
-        });
+        };
 
-        if let Some(home) = home.filter(|_| key != home) {
+        if let Some(home) = partition_key(event.table.table)
+            && partition_key(stream) != Some(home)
+        {
             let message = format!(
                 "the alert stream must be partitioned like the event table; use PARTITION ON COLUMN {home}"
             );

@@ -29,12 +29,18 @@ impl PolicyCompiler<'_> {
         }
 
         let alerts = definition.alerts.as_ref().zip(policy.outputs.alerts.as_ref());
-        if let Some(alerts) = alerts.filter(|_| !self.is_synchronous() || policy.outputs.alerts_if_late) {
+        if let Some(alerts) = alerts
+            && (!self.is_synchronous() || policy.outputs.alerts_if_late)
+        {
             self.check_stream(policy, types, alerts);
             self.check_alert_actions(policy, alerts);
         }
 
-        let Some(event) = definition.event.as_ref().filter(|_| self.is_synchronous()) else { return };
+        let Some(event) = &definition.event else { return };
+        if !self.is_synchronous() {
+            return;
+        }
+
         self.check_history(policy, event);
         self.check_event_table(policy, event);
         self.check_decision_columns(policy, event);
@@ -45,6 +51,7 @@ impl PolicyCompiler<'_> {
             &policy.event.column_sources,
             event.table.span().start,
         );
+
         if let Some(stream) = definition.publish.as_ref().zip(policy.outputs.publish.as_ref()) {
             self.check_stream(policy, types, stream);
         }
@@ -56,22 +63,23 @@ impl PolicyCompiler<'_> {
         let catalog = self.context.catalog;
         let entity = &policy.sources.entities[number];
         let program = &policy.logic.program;
-        let at = self.definition.entities.0[number].1.span().start;
+        let offset = self.definition.entities.0[number].1.span().start;
         let column = &policy.event.names[entity.value];
         let event_type = entity.key_type;
         let read = entity.histories_read(number, program);
+
         let is_set = policy
             .logic
             .side_effects()
-            .any(|it| matches!(it, SideEffect::Set { entity, .. } if *entity == number));
+            .any(|effect| matches!(effect, SideEffect::Set { entity, .. } if *entity == number));
         let mut is_remote =
             policy.trigger.is_custom_procedure && !entity.is_home && policy.logic.uses_ledgers_of(number);
 
         for (id, is_scattered) in
-            read.map(|it| (it.table, it.is_scattered)).chain(entity.row.zip(Some(false)))
+            read.map(|path| (path.table, path.is_scattered)).chain(entity.row.map(|row| (row, false)))
         {
             let table = catalog.table(id);
-            let name = &catalog.table(id).name;
+            let name = &table.name;
             let Some(key_type) = table.column(column).map(|key| table.columns[key].column_type) else {
                 continue;
             };
@@ -82,10 +90,10 @@ impl PolicyCompiler<'_> {
                     "no row of {name} would match: its {column} is {key_type}, but the event's is \
                      {event_type}"
                 );
-                self.diagnostics.mistake(at, message);
+                self.diagnostics.mistake(offset, message);
             } else if is_set && entity.row == Some(id) && is_narrower(key_type, event_type) {
                 self.diagnostics.mistake(
-                    at,
+                    offset,
                     format!(
                         "{name}.{column} is too narrow for the keys that `set` may insert; change it to \
                          {event_type}"
@@ -100,7 +108,7 @@ impl PolicyCompiler<'_> {
                 "a custom procedure evaluates rules in one partition, but the data of {name} spans all \
                  partitions"
             );
-            self.diagnostics.mistake(at, message);
+            self.diagnostics.mistake(offset, message);
         }
     }
 
@@ -112,10 +120,13 @@ impl PolicyCompiler<'_> {
         let Some(known) = histories.find(|known| known.name.eq_ignore_ascii_case(&name)) else { return };
         let table = &catalog.table(known.table).name;
         let time = &catalog.table(known.table).columns[known.time].name;
-        let found = match known.table == policy.event.table {
-            true if time.eq_ignore_ascii_case(definition.time.get_ref()) => return,
-            true => format!("the rows of {table} ordered by {time}"),
-            false => format!("the rows of {table}"),
+
+        let found = if known.table != policy.event.table {
+            format!("the rows of {table}")
+        } else if time.eq_ignore_ascii_case(definition.time.get_ref()) {
+            return;
+        } else {
+            format!("the rows of {table} ordered by {time}")
         };
 
         let message = format!(
@@ -127,7 +138,7 @@ impl PolicyCompiler<'_> {
     /// Checks for the indexes that labels and late-event alerts need.
     fn check_event_table(&mut self, policy: &Policy, definition: &EventDefinition) {
         let table = self.context.catalog.table(policy.event.table);
-        let at = definition.table.span().start;
+        let offset = definition.table.span().start;
         let name = &table.name;
         let time = definition.time.get_ref();
         let home = table.partition_column.map_or("", |column| &table.columns[column].name);
@@ -137,7 +148,7 @@ impl PolicyCompiler<'_> {
                 "labels need an index to find their events; add CREATE INDEX {name}_IN_ORDER ON {name} \
                  ({home}, {time})"
             );
-            self.diagnostics.mistake(at, message);
+            self.diagnostics.mistake(offset, message);
         }
 
         if policy.outputs.alerts_if_late
@@ -145,27 +156,27 @@ impl PolicyCompiler<'_> {
         {
             let message =
                 format!("late events would be missed; the first index of {name} must be on ({home}, {time})");
-            self.diagnostics.mistake(at, message);
+            self.diagnostics.mistake(offset, message);
         }
     }
 
     /// Checks that no column with a decision field is also a label or a caller input.
     fn check_decision_columns(&mut self, policy: &Policy, definition: &EventDefinition) {
         let event = &policy.event;
-        let at = definition.table.span().start;
+        let offset = definition.table.span().start;
         for (column, (name, source)) in event.column_names.iter().zip(&event.column_sources).enumerate() {
             let ColumnSource::Output(_) = source else { continue };
             if event.label_columns.iter().any(|(_, later)| *later == column) {
                 let message = format!(
                     "a label would overwrite the decision field in {name}; use a separate column for labels"
                 );
-                self.diagnostics.mistake(at, message);
+                self.diagnostics.mistake(offset, message);
             } else if event.names.contains(name) {
                 let message = format!(
                     "a decision field would overwrite the caller's value in {name}; remove it from \
                      [event.columns]"
                 );
-                self.diagnostics.mistake(at, message);
+                self.diagnostics.mistake(offset, message);
             }
         }
     }
@@ -178,9 +189,9 @@ impl PolicyCompiler<'_> {
         (definition, (id, column_sources)): Stream<'_>,
     ) {
         let stream = self.context.catalog.table(*id);
-        let at = definition.stream.span().start;
+        let offset = definition.stream.span().start;
         let home = policy.home();
-        self.check_column_sources(policy, types, *id, column_sources, at);
+        self.check_column_sources(policy, types, *id, column_sources, offset);
 
         let is_colocated = |key: usize| {
             column_sources.get(key) == Some(&ColumnSource::Value(home))
@@ -194,7 +205,7 @@ impl PolicyCompiler<'_> {
             let message = format!(
                 "rows of {name} are written in the event's partition; partition it on {column} {key_type}"
             );
-            self.diagnostics.mistake(at, message);
+            self.diagnostics.mistake(offset, message);
         }
     }
 
@@ -203,9 +214,10 @@ impl PolicyCompiler<'_> {
         let stream = self.context.catalog.table(*id);
         let rule_actions =
             policy.logic.rules.iter().map(|rule| rule.action.as_ref().unwrap_or(&policy.logic.otherwise));
-        let decision_actions =
-            policy.logic.actions.iter().map(|(action, _)| action).filter(|_| self.is_synchronous());
-        let actions = BTreeSet::from_iter(rule_actions.chain(decision_actions));
+        let mut actions = BTreeSet::from_iter(rule_actions);
+        if self.is_synchronous() {
+            actions.extend(policy.logic.actions.iter().map(|(action, _)| action));
+        }
 
         for (column, _) in stream
             .columns
@@ -213,8 +225,9 @@ impl PolicyCompiler<'_> {
             .zip(column_sources)
             .filter(|(_, source)| **source == ColumnSource::Output(OutputField::Action))
         {
-            if let Some(action) =
-                actions.iter().find(|it| convert(&Value::from(it.as_str()), column.column_type).is_err())
+            if let Some(action) = actions
+                .iter()
+                .find(|action| convert(&Value::from(action.as_str()), column.column_type).is_err())
             {
                 let message = format!(
                     "action {action} does not fit in {}.{}; use a wider VARCHAR",
@@ -232,7 +245,7 @@ impl PolicyCompiler<'_> {
         types: &ValueTypes,
         table: TableId,
         column_sources: &[ColumnSource],
-        at: usize,
+        offset: usize,
     ) {
         let table = self.context.catalog.table(table);
         // After any error, skip columns without a source, because that error may already have reported them.
@@ -252,14 +265,15 @@ impl PolicyCompiler<'_> {
                 let message = format!(
                     "{name} is NOT NULL, but an expression can have no value; add a DEFAULT or allow NULL"
                 );
-                self.diagnostics.mistake(at, message);
+                self.diagnostics.mistake(offset, message);
             } else if may_be_null && !column.nullable {
-                self.diagnostics
-                    .mistake(at, format!("{name} is NOT NULL, so an event without it would fail"));
-            } else if let Some(source_type) = source_type.filter(|own| is_narrower(column.column_type, *own))
+                let message = format!("{name} is NOT NULL, so an event without it would fail");
+                self.diagnostics.mistake(offset, message);
+            } else if let Some(source_type) = source_type
+                && is_narrower(column.column_type, source_type)
             {
                 self.diagnostics.mistake(
-                    at,
+                    offset,
                     format!("{name} cannot hold the value of every event; change it to {source_type}"),
                 );
             }

@@ -32,12 +32,12 @@ pub fn find(policies: &Policies, after: &Policies) -> Vec<String> {
 }
 
 fn changed_inputs(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
-    policies.iter().filter_map(|was| {
-        let columns = after.get(&was.id.pack, &was.id.name)?.event.changed_inputs(&was.event)?;
+    policies.iter().filter_map(|old| {
+        let columns = after.get(&old.id.pack, &old.id.name)?.event.changed_inputs(&old.event)?;
         Some(format!(
             "{} now computes {columns} differently: stored events and list entries keep their values, so \
              windows, lists and retries may not match them",
-            was.id.full_name
+            old.id.full_name
         ))
     })
 }
@@ -59,15 +59,15 @@ pub fn untokenized_columns(policies: &Policies, others: &Policies) -> BTreeSet<S
 
 /// Returns a warning for each policy that changes from single-partition to multi-partition.
 pub fn multi_partition_warnings(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
-    let is_slower = |was: &Policy| {
-        was.trigger.routing.is_single_partition
+    let is_slower = |old: &Policy| {
+        old.trigger.routing.is_single_partition
             && after
-                .get(&was.id.pack, &was.id.name)
-                .is_some_and(|now| !now.trigger.routing.is_single_partition)
+                .get(&old.id.pack, &old.id.name)
+                .is_some_and(|new| !new.trigger.routing.is_single_partition)
     };
 
-    policies.iter().filter(move |was| is_slower(was)).map(|was| {
-        let name = &was.id.full_name;
+    policies.iter().filter(move |old| is_slower(old)).map(|old| {
+        let name = &old.id.full_name;
         format!(
             "{name} now runs as a multi-partition transaction, which uses more CPU, because active or shadow \
              rules need data in other partitions"
@@ -100,20 +100,24 @@ fn renamed_actions(policies: &Policies, after: &Policies) -> Vec<String> {
     let compared_before = compared_strings(policies);
     let compared_after = compared_strings(after);
     let mut warnings = Vec::new();
-    for (was, now) in policies.iter().filter_map(|it| Some((it, after.get(&it.id.pack, &it.id.name)?))) {
-        let [old, new] = [was, now].map(|it| {
-            BTreeSet::from_iter(it.logic.actions.iter().map(|(action, _)| (it.event.table, &**action)))
+    for (previous, next) in
+        policies.iter().filter_map(|policy| Some((policy, after.get(&policy.id.pack, &policy.id.name)?)))
+    {
+        let [old, new] = [previous, next].map(|policy| {
+            BTreeSet::from_iter(
+                policy.logic.actions.iter().map(|(action, _)| (policy.event.table, &**action)),
+            )
         });
         if new.difference(&old).any(|action| compared_after.contains(action)) {
             let removed = old
                 .difference(&new)
-                .filter(|it| compared_before.contains(it) && !compared_after.contains(it));
+                .filter(|action| compared_before.contains(action) && !compared_after.contains(action));
 
             warnings.extend(removed.map(|(_, action)| {
                 format!(
                     "earlier events of {} still have action {action}, which no rule tests for anymore; if \
                      you renamed it, test for both names",
-                    was.id.full_name
+                    previous.id.full_name
                 )
             }));
         }
@@ -126,11 +130,14 @@ fn renamed_actions(policies: &Policies, after: &Policies) -> Vec<String> {
 fn compared_strings(policies: &Policies) -> BTreeSet<(TableId, &str)> {
     let readers = policies.iter().flat_map(|policy| policy.with_follow_ups());
     let compared = readers.flat_map(|reader| {
-        reader.logic.program.text_comparisons().into_iter().filter_map(|it| match it.operand {
-            Operand::Column(of) => {
-                Some((reader.sources.entities[of.entity].histories[of.history].table, it.text))
+        reader.logic.program.text_comparisons().into_iter().filter_map(|comparison| {
+            match comparison.operand {
+                Operand::Column(column) => Some((
+                    reader.sources.entities[column.entity].histories[column.history].table,
+                    comparison.text,
+                )),
+                Operand::Variable(_) => None,
             }
-            Operand::Variable(_) => None,
         })
     });
 
@@ -139,10 +146,10 @@ fn compared_strings(policies: &Policies) -> BTreeSet<(TableId, &str)> {
 
 /// Returns a warning for each ledger that was removed or whose kind or entity changed.
 fn changed_ledgers(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
-    let now = after.ledgers();
-    policies.ledgers().into_iter().filter_map(move |(name, ledger)| match now.get(name) {
+    let remaining = after.ledgers();
+    policies.ledgers().into_iter().filter_map(move |(name, ledger)| match remaining.get(name) {
         None => Some(format!("ledger {name} was removed; if you renamed it, its entries do not carry over")),
-        Some(next) => ((next.kind, &next.entity) != (ledger.kind, &ledger.entity)).then(|| {
+        Some(next) => (next.kind != ledger.kind || next.entity != ledger.entity).then(|| {
             format!(
                 "ledger {name} changed its kind or entity, but its existing entries still apply to any \
                  holder with the same key; if this is unintended, roll back and use a new name"
@@ -161,11 +168,11 @@ fn changed_lists(policies: &Policies, after: &Policies) -> impl Iterator<Item = 
     };
 
     initial_entries(policies).into_keys().filter_map(move |list| {
-        let was = described(policies.list_format(list)?);
-        let is = described(after.list_format(list)?);
-        (was != is).then(|| {
+        let old = described(policies.list_format(list)?);
+        let new = described(after.list_format(list)?);
+        (old != new).then(|| {
             format!(
-                "list {list} changed from {was} to {is}, but existing entries are not converted and may \
+                "list {list} changed from {old} to {new}, but existing entries are not converted and may \
                  match differently; review them at /api/v1/lists/{list} and re-add those that you need"
             )
         })
@@ -174,9 +181,9 @@ fn changed_lists(policies: &Policies, after: &Policies) -> impl Iterator<Item = 
 
 /// Returns a warning for each existing list whose `first` entries changed.
 fn ignored_initial_entries(policies: &Policies, after: &Policies) -> Vec<String> {
-    let now = initial_entries(after);
+    let new_entries = initial_entries(after);
     let warning = |(list, before)| {
-        let changed: Vec<_> = now.get(list)?.symmetric_difference(&before).collect();
+        let changed: Vec<_> = new_entries.get(list)?.symmetric_difference(&before).collect();
         let example = changed.first()?;
         let more = if changed.len() > 1 { format!(" and {} more", changed.len() - 1) } else { String::new() };
 

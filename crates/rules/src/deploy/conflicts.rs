@@ -33,12 +33,15 @@ pub fn check_name_conflicts(before: &Catalog, pack: &PackDef) -> Result<(), Pack
         let schema = ddl::parse(schema_of(known)).ok()?;
         Some((&known.name, BTreeSet::from_iter(declared_names(&schema).map(|(key, ..)| key))))
     });
-    let (own, others): (Vec<_>, Vec<_>) = schemas.partition(|(name, _)| **name == pack.name);
+    let (previous, others): (Vec<_>, Vec<_>) = schemas.partition(|(name, _)| **name == pack.name);
     let declared = ddl::parse(schema_of(pack)).unwrap_or_default();
 
     for (key, kind, name) in declared_names(&declared) {
-        let declares_key = |(_, keys): &&(_, BTreeSet<_>)| keys.contains(&key);
-        if let (None, Some((other, _))) = (own.iter().find(declares_key), others.iter().find(declares_key)) {
+        if previous.iter().any(|(_, keys)| keys.contains(&key)) {
+            continue;
+        }
+
+        if let Some((other, _)) = others.iter().find(|(_, keys)| keys.contains(&key)) {
             let message = format!(
                 "{kind} {name} is already declared by pack {other}; rename it, or remove the declaration \
                  to use the existing one"
@@ -52,11 +55,11 @@ pub fn check_name_conflicts(before: &Catalog, pack: &PackDef) -> Result<(), Pack
 
 /// Returns the unique key, kind and name of each object in a schema.
 fn declared_names(schema: &Catalog) -> impl Iterator<Item = (String, &str, &str)> {
-    let tables = schema.tables.iter().map(|it| ("table", it.kind_word(), &*it.name));
-    let topics = schema.topics.iter().map(|it| ("topic", "topic", &*it.name));
-    let procedures = schema.procedures.iter().map(|it| ("procedure", "procedure", &*it.name));
-    let all = tables.chain(topics).chain(procedures);
-    all.map(|(namespace, kind, name)| (format!("{namespace} {}", name.to_ascii_uppercase()), kind, name))
+    let tables = schema.tables.iter().map(|table| ("table", table.kind_word(), &*table.name));
+    let topics = schema.topics.iter().map(|topic| ("topic", "topic", &*topic.name));
+    let procedures = schema.procedures.iter().map(|procedure| ("procedure", "procedure", &*procedure.name));
+    let objects = tables.chain(topics).chain(procedures);
+    objects.map(|(namespace, kind, name)| (format!("{namespace} {}", name.to_ascii_uppercase()), kind, name))
 }
 
 /// Builds an error located at the policy that uses `topic`, or at the pack's schema if no policy does.
@@ -88,8 +91,11 @@ pub fn check_change(before: &Arc<Catalog>, after: &CompiledCatalog) -> Result<()
 fn check_topic_targets(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError> {
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
-            let conflict = diverted_topic(policy, after).filter(|_| diverted_topic(policy, before).is_none());
-            conflict.map_or(Ok(()), |conflict| Err(conflict.error(pack, policy)))?;
+            if let Some(conflict) = diverted_topic(policy, after)
+                && diverted_topic(policy, before).is_none()
+            {
+                return Err(conflict.error(pack, policy));
+            }
         }
     }
     Ok(())
@@ -98,8 +104,9 @@ fn check_topic_targets(before: &Catalog, after: &CompiledCatalog) -> Result<(), 
 /// Rejects new packs that have mistakes (see `Diagnostic::is_mistake`) or inconsistent policies.
 pub fn check_mistakes(after: &CompiledCatalog, is_new: impl Fn(&PackDef) -> bool) -> Result<(), PackError> {
     let all = after.policies();
-    for (pack, compiled) in after.packs() {
-        reject(pack, mistakes(compiled).filter(|_| is_new(pack)).collect())?;
+    for (pack, compiled) in after.packs().filter(|(pack, _)| is_new(pack)) {
+        reject(pack, mistakes(compiled).collect())?;
+
         let policies = compiled.as_ref().map_or(&[][..], |compiled| &compiled.policies);
         let topic_conflict =
             || policies.iter().find_map(|policy| Some((&**policy, diverted_topic(policy, after)?)));
@@ -107,7 +114,7 @@ pub fn check_mistakes(after: &CompiledCatalog, is_new: impl Fn(&PackDef) -> bool
             .or_else(|| plaintext_key_conflict(policies))
             .or_else(topic_conflict);
         let conflict = conflict.or_else(|| list_mode_conflict(policies, &all));
-        if let Some((policy, conflict)) = conflict.filter(|_| is_new(pack)) {
+        if let Some((policy, conflict)) = conflict {
             return Err(conflict.error(pack, policy));
         }
     }
@@ -118,10 +125,10 @@ pub fn check_mistakes(after: &CompiledCatalog, is_new: impl Fn(&PackDef) -> bool
 /// Rejects a shadow that has a mistake, because it could never be deployed. Mistakes in the active rules are
 /// ignored, because the shadow may be the fix.
 pub fn check_shadow(after: &CompiledCatalog, name: &str) -> Result<(), PackError> {
-    let mut packs = after.packs().filter(|(pack, _)| pack.name == name);
-    packs.try_for_each(|(pack, compiled)| {
-        reject(pack, mistakes(compiled).filter(shadow::is_shadow_diagnostic).collect())
-    })
+    for (pack, compiled) in after.packs().filter(|(pack, _)| pack.name == name) {
+        reject(pack, mistakes(compiled).filter(shadow::is_shadow_diagnostic).collect())?;
+    }
+    Ok(())
 }
 
 /// Rejects a table change that introduces a mistake in an unchanged pack, or that changes the time column of
@@ -131,15 +138,18 @@ fn check_unchanged_packs(before: &Arc<Catalog>, after: &CompiledCatalog) -> Resu
     let earlier = LazyCell::new(|| CompiledCatalog::from(before.clone()));
     for (pack, compiled) in after.packs().filter(|(pack, _)| has_pack(before, pack)) {
         let is_new = |mistake: &Diagnostic| {
-            let mut known =
-                earlier.packs().filter(|(known, _)| known.name == pack.name).flat_map(|(_, it)| mistakes(it));
-            known.all(|known| (&known.file, known.line) != (&mistake.file, mistake.line))
+            let mut known = earlier
+                .packs()
+                .filter(|(known, _)| known.name == pack.name)
+                .flat_map(|(_, old)| mistakes(old));
+            known.all(|known| known.file != mistake.file || known.line != mistake.line)
         };
 
         reject(pack, mistakes(compiled).filter(is_new).collect())?;
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
-            time_column_conflict(policy, before, after)
-                .map_or(Ok(()), |conflict| Err(conflict.error(pack, policy)))?;
+            if let Some(conflict) = time_column_conflict(policy, before, after) {
+                return Err(conflict.error(pack, policy));
+            }
         }
     }
 
@@ -171,7 +181,9 @@ fn check_policies(after: &CompiledCatalog) -> Result<(), PackError> {
                 return Err(conflict.error(pack, policy));
             }
 
-            custom_policies.extend(policy.trigger.is_custom_procedure.then_some(&**policy));
+            if policy.trigger.is_custom_procedure {
+                custom_policies.push(policy);
+            }
         }
     }
 
@@ -192,8 +204,8 @@ impl Conflict<'_> {
         for (file, text, definition) in definitions_of(pack) {
             if *definition.policy.get_ref() == policy.id.name {
                 let quoted = ['"', '\''].map(|quote| text.find(&format!("{quote}{}{quote}", self.subject)));
-                let at = quoted.into_iter().flatten().min().unwrap_or(definition.policy.span().start);
-                Diagnostics::new(file, text, &mut found).error(at, &self.message);
+                let offset = quoted.into_iter().flatten().min().unwrap_or(definition.policy.span().start);
+                Diagnostics::new(file, text, &mut found).error(offset, &self.message);
             }
         }
 
@@ -263,11 +275,11 @@ fn holder_type_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)>
 
             if let Some((other, theirs)) = holders.iter().find(|(_, other)| is_incompatible(other)) {
                 let name = &entity.name;
-                let own = entity.key_type;
+                let ours = entity.key_type;
                 let theirs = theirs.key_type;
                 let other = &other.id.name;
                 let message = format!(
-                    "{name} is {own} here but {theirs} in policy {other}, so its ledger entries would not \
+                    "{name} is {ours} here but {theirs} in policy {other}, so its ledger entries would not \
                      be found"
                 );
                 return Some((policy, Conflict { subject: &policy.id.name, message }));
@@ -288,10 +300,11 @@ fn plaintext_key_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>
         deciding.flat_map(|policy| policy.sources.entities.iter().map(move |entity| (&**policy, entity)));
 
     entities.find_map(|(policy, entity)| {
-        let other = &tokens::tokenizing_policy(pack.iter().map(Arc::as_ref), &entity.name)
-            .filter(|_| !entity.is_token)?
-            .id
-            .name;
+        if entity.is_token {
+            return None;
+        }
+
+        let other = &tokens::tokenizing_policy(pack.iter().map(Arc::as_ref), &entity.name)?.id.name;
         let name = &entity.name;
         let column = &policy.event.names[entity.value];
         let message =
@@ -309,7 +322,8 @@ fn list_mode_conflict<'a>(pack: &'a [Arc<Policy>], all: &Policies) -> Option<(&'
         pack.iter().flat_map(|policy| policy.sources.lists.iter().map(move |list| (&**policy, list)));
 
     lists.find_map(|(policy, list)| {
-        let differs = |its: &ListUse| its.name == list.name && is_network_list(its) != is_network_list(list);
+        let differs =
+            |other: &ListUse| other.name == list.name && is_network_list(other) != is_network_list(list);
         let other = &all.iter().find(|other| other.sources.lists.iter().any(differs))?.id.full_name;
         let message = format!(
             "this policy and {other} disagree on whether list {} holds networks, so entries would not \

@@ -122,9 +122,9 @@ impl DeploymentTerms {
     pub fn merge(&self, other: &DeploymentTerms) -> Option<DeploymentTerms> {
         let guard = match (&self.guard, &other.guard) {
             (None, None) => None,
-            (own, other) => Some(own.as_ref()?.merge(other.as_ref()?)?),
+            (ours, theirs) => Some(ours.as_ref()?.merge(theirs.as_ref()?)?),
         };
-        let is_same = (self.is_rollback, self.reinstates) == (other.is_rollback, other.reinstates);
+        let is_same = self.is_rollback == other.is_rollback && self.reinstates == other.reinstates;
         is_same.then_some(DeploymentTerms { guard, ..*self })
     }
 
@@ -244,12 +244,17 @@ impl Deployment {
 
     /// Returns the terms of a proposal.
     fn terms(&self) -> Option<DeploymentTerms> {
-        let read = || self.guards.as_deref().and_then(|text| serde_json::from_str(text).ok());
-        (self.kind == DeploymentKind::Proposal).then(|| read().unwrap_or_default())
+        if self.kind != DeploymentKind::Proposal {
+            return None;
+        }
+        Some(self.guards.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default())
     }
 
     fn endorsement(&self) -> Option<Endorsement> {
-        serde_json::from_str(self.guards.as_deref().filter(|_| self.kind == DeploymentKind::Proposal)?).ok()
+        if self.kind != DeploymentKind::Proposal {
+            return None;
+        }
+        serde_json::from_str(self.guards.as_deref()?).ok()
     }
 
     fn guards(&self) -> ByRule<Guard> {
@@ -265,6 +270,7 @@ impl Deployment {
 /// Returns the target ruleset of a rollback. Repeated rollbacks move further back instead of undoing each
 /// other.
 pub fn ruleset_before(history: &[Deployment]) -> Option<Ruleset> {
+    // Replay the history as a stack, in which a rollback pops every version after its target.
     let mut versions: Vec<i64> = Vec::new();
     for entry in history.iter().filter(|entry| entry.activates_ruleset()) {
         match versions.iter().rposition(|version| *version == entry.ruleset) {
@@ -302,6 +308,7 @@ pub fn proposals_of_others<'h>(
     author: &str,
     is_authorized: impl Fn(Json) -> bool,
 ) -> Vec<(&'h str, DeploymentTerms)> {
+    // Starting with the approver excludes their own proposals.
     let mut authors = BTreeSet::from([author.to_lowercase()]);
     let open = history.iter().rev().take_while(|entry| !entry.activates_ruleset());
     let mut proposals = Vec::new();
@@ -309,7 +316,9 @@ pub fn proposals_of_others<'h>(
 
     for entry in open {
         has_later_demotion |= entry.kind == DeploymentKind::Demotion;
-        if entry.endorsement().is_some_and(|it| it.sha256 == sha256 && is_authorized(it.proposer))
+        if entry
+            .endorsement()
+            .is_some_and(|endorsement| endorsement.sha256 == sha256 && is_authorized(endorsement.proposer))
             && let Some((other, terms)) = entry.author.as_deref().zip(entry.terms())
             && authors.insert(other.to_lowercase())
             && !(terms.reinstates && has_later_demotion)
@@ -363,11 +372,12 @@ pub(super) fn is_activation(row: &TollgateDeploymentsRef<'_>) -> bool {
 }
 
 fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Vec<Deployment>, Abort> {
-    let mut counts = [0; 2];
     // Count separately, so that a flood of proposals cannot displace the entries that rollbacks need.
+    let mut changes = 0;
+    let mut others = 0;
     let is_recent = |row: &TollgateDeploymentsRef<'_>| {
-        let count =
-            &mut counts[usize::from(DeploymentKind::of(row).is_some_and(DeploymentKind::changes_decisions))];
+        let is_change = DeploymentKind::of(row).is_some_and(DeploymentKind::changes_decisions);
+        let count = if is_change { &mut changes } else { &mut others };
         *count += 1;
         *count <= HISTORY_MAX
     };
@@ -384,7 +394,7 @@ pub fn history(store: &Store, pack: &str) -> Vec<Deployment> {
 /// Appends an entry to the history. `store` must be partition 0.
 pub fn record(store: &mut Store, entry: &Deployment, now_us: i64) -> Result<(), Abort> {
     let tables = SystemTables::new(store.catalog());
-    let tx = &mut tables.tx(store, now_us);
+    let mut tx = tables.tx(store, now_us);
     let serial = rows(tx.store(), &entry.pack).last().map_or(1, |last| last.serial() + 1);
 
     Ok(tx.tollgate_deployments().insert(TollgateDeployments {

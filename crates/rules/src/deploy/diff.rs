@@ -38,7 +38,7 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
                 keys
             }),
             _ if models.contains(file) => {
-                texts.map(|text| summary(file, text).map(|it| (String::new(), it)).into_iter().collect())
+                texts.map(|text| summary(file, text).map(|hash| (String::new(), hash)).into_iter().collect())
             }
             _ => lines(texts, file.ends_with(".csv"))
                 .map(|lines| lines.map(|lines| (String::new(), lines)).into_iter().collect()),
@@ -61,13 +61,14 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
 /// Returns the differences from `active` to `candidate` that overwrite a change made since `base`.
 pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec<Difference> {
     let remote = between(base, active);
-    let remote: BTreeMap<_, _> = remote.iter().map(|it| ((&*it.file, &*it.key), it)).collect();
+    let remote: BTreeMap<_, _> =
+        remote.iter().map(|change| ((&*change.file, &*change.key), change)).collect();
     let share_line = |left: &Option<String>, right: &Option<String>| {
         let lines: FxHashSet<_> = left.iter().flat_map(|text| text.lines()).collect();
         right.iter().flat_map(|text| text.lines()).any(|line| lines.contains(line))
     };
-    let mut lost = between(active, candidate);
 
+    let mut lost = between(active, candidate);
     lost.retain(|local| match remote.get(&(&*local.file, &*local.key)) {
         None => false,
         Some(remote) if local.key.is_empty() => {
@@ -82,6 +83,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
         Some(_) => true,
     });
 
+    // `between` ignores comments, so look for added comment lines that the candidate lacks.
     for (file, _) in active
         .files
         .iter()
@@ -113,7 +115,9 @@ fn summary(file: &str, text: &str) -> Option<String> {
 fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) {
     match value {
         toml::Value::Table(table) => {
-            table.iter().for_each(|(name, value)| flatten(&format!("{key}.{name}"), value, keys))
+            for (name, value) in table {
+                flatten(&format!("{key}.{name}"), value, keys);
+            }
         }
         toml::Value::Array(items) if items.iter().any(toml::Value::is_table) => {
             let mut order = Vec::new();
@@ -129,8 +133,12 @@ fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) 
             // Order matters, because the first matching rule decides.
             keys.insert(format!("{key} order"), order.join(", "));
         }
-        toml::Value::String(text) => drop(keys.insert(key.to_string(), text.clone())),
-        other => drop(keys.insert(key.to_string(), serde_json::to_string(other).unwrap_or_default())),
+        toml::Value::String(text) => {
+            keys.insert(key.to_string(), text.clone());
+        }
+        other => {
+            keys.insert(key.to_string(), serde_json::to_string(other).unwrap_or_default());
+        }
     }
 }
 
@@ -164,7 +172,10 @@ fn order_changes(file: &str, texts: [&str; 2]) -> Vec<Difference> {
 /// Returns whether the common items are in a different order.
 fn is_reordered<T: Eq + Hash>(before: &[T], after: &[T]) -> bool {
     let [in_before, in_after] = [before, after].map(FxHashSet::from_iter);
-    before.iter().filter(|it| in_after.contains(it)).ne(after.iter().filter(|it| in_before.contains(it)))
+    before
+        .iter()
+        .filter(|item| in_after.contains(item))
+        .ne(after.iter().filter(|item| in_before.contains(item)))
 }
 
 /// Returns the lines that are unique to each side. Returns both texts in full if only the order differs, or
@@ -196,12 +207,12 @@ mod tests {
                 texts.map(|text| PackDef { name: "p".into(), files: vec![(file.into(), text.into())] });
             between(&before, &after)
                 .into_iter()
-                .map(|it| format!("{}: {}", it.key, it.after.unwrap()))
+                .map(|change| format!("{}: {}", change.key, change.after.unwrap()))
                 .collect::<Vec<_>>()
         };
 
-        let [one, other] = ["http.body = { a = 'a', b = 'b' }", "http.body = { b = 'b', a = 'a' }"];
-        assert_eq!(diff("p.toml", [one, other]), ["http.body order: b, a"]);
+        let texts = ["http.body = { a = 'a', b = 'b' }", "http.body = { b = 'b', a = 'a' }"];
+        assert_eq!(diff("p.toml", texts), ["http.body order: b, a"]);
         assert_eq!(diff("t.csv", ["km\n1\n2", "km\n1\n3\n2"]), [": 3"]);
         assert_eq!(diff("t.csv", ["km\n1\n2", "km\n2\n1\n3"]), [": km\n2\n1\n3"]);
     }

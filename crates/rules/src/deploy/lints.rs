@@ -49,8 +49,10 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
         let name = &definition.policy;
         if let Some(policy) = policies.iter().find(|policy| policy.id.name == *name.get_ref()) {
             let rule_locations = rule_locations(pack, (file, text), &definition);
-            let mut warn = |(file, text, at): SourceLocation<'_>, message| {
-                Diagnostics::new(file, text, &mut found).warning(at, message);
+            debug_assert_eq!(rule_locations.len(), policy.logic.rules.len(), "each rule has a location");
+
+            let mut warn = |(file, text, offset): SourceLocation<'_>, message| {
+                Diagnostics::new(file, text, &mut found).warning(offset, message);
             };
             lint_rules(policy, |rule, message| warn(rule_locations[rule], message));
 
@@ -71,18 +73,17 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
             let level_warnings =
                 lint_levels(policy, &definition).into_iter().chain(lint_time_mode(policy, &definition));
             let column_warnings = lint_columns(catalog, policy, &definition);
-            for (at, message) in level_warnings.chain(column_warnings).chain(lint_writes(policy, &definition))
+            for (offset, message) in
+                level_warnings.chain(column_warnings).chain(lint_writes(policy, &definition))
             {
-                warn((file, text, at), message);
+                warn((file, text, offset), message);
             }
 
             let mut warn_at = |expression: &str, message| {
-                let in_file = text.find(expression).map(|at| (file, text, at));
+                let in_file = text.find(expression).map(|offset| (file, text, offset));
                 let in_rule = || {
-                    Some(
-                        rule_locations
-                            [policy.logic.rules.iter().position(|rule| rule.when.contains(expression))?],
-                    )
+                    let rule = policy.logic.rules.iter().position(|rule| rule.when.contains(expression))?;
+                    Some(rule_locations[rule])
                 };
                 warn(in_file.or_else(in_rule).unwrap_or((file, text, name.span().start)), message);
             };
@@ -135,7 +136,7 @@ fn rule_locations<'a>(
     let rows = definition.tables.iter().flat_map(|table| {
         let (file, text) = find_file(&pack.files, table.file.get_ref()).expect("the pack was compiled");
         let rows = decision_table::rules(table, text, |_| true).expect("the pack was compiled");
-        rows.into_iter().map(move |row| (file, text, row.at))
+        rows.into_iter().map(move |row| (file, text, row.offset))
     });
 
     let rules = definition.enabled_rules().filter(|rule| rule.after.is_none());
@@ -179,7 +180,8 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
     }
 
     for Gap { index, next, example } in regions.gaps() {
-        let [name, next] = [index, next].map(|index| &rules[index].name);
+        let name = &rules[index].name;
+        let next = &rules[next].name;
         warn(index, format!("gap between {name} and {next}: no rule matches when {example}"));
     }
 }
@@ -192,7 +194,7 @@ fn lint_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<(
         let is_declared = definition.actions.0.iter().any(|(known, _)| known == action);
         let message = if let Some(other) = spellings.insert(action.to_uppercase(), action) {
             format!("actions {other} and {action} differ only in case; use one spelling")
-        } else if let Some(word) = compile::misspelled_keyword(action).filter(|_| !is_declared) {
+        } else if !is_declared && let Some(word) = compile::misspelled_keyword(action) {
             format!("action {action} looks misspelled; did you mean {word}? If not, declare it in [actions]")
         } else {
             continue;
@@ -226,7 +228,7 @@ fn lint_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
     let highest = i64::from(scoring.highest_score(&policy.logic.rules));
     // The compiler already reports levels above `SCORE_MAX`.
     let too_high =
-        definition.levels.iter().filter(|it| (highest + 1..=SCORE_MAX).contains(it.from.get_ref()));
+        definition.levels.iter().filter(|level| (highest + 1..=SCORE_MAX).contains(level.from.get_ref()));
     let reported = too_high.map(|LevelDefinition { from, level, .. }| {
         (
             from.span().start,
@@ -241,18 +243,17 @@ fn lint_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
 fn lint_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
     let event = &policy.event;
     let mut found = Vec::new();
-    let Some(at) = definition.event.as_ref().map(|event| event.table.span().start) else { return found };
-    for (name, source) in
-        event.column_names.iter().zip(&event.column_sources).filter(|_| policy.logic.scoring.is_none())
-    {
-        if matches!(source, ColumnSource::Output(OutputField::Score | OutputField::Level))
+    let Some(offset) = definition.event.as_ref().map(|event| event.table.span().start) else { return found };
+    for (name, source) in event.column_names.iter().zip(&event.column_sources) {
+        if policy.logic.scoring.is_none()
+            && matches!(source, ColumnSource::Output(OutputField::Score | OutputField::Level))
             && !event.names.contains(name)
         {
             let message = format!(
                 "{name} is always empty because the policy has no [score]; if callers supply it, add it \
                  to [http.body]"
             );
-            found.push((at, message));
+            found.push((offset, message));
         }
     }
 
@@ -262,7 +263,7 @@ fn lint_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinitio
         return found;
     };
 
-    let at = publish.stream.span().start;
+    let offset = publish.stream.span().start;
     let stream = catalog.table(*stream);
     for (column, source) in stream.columns.iter().zip(column_sources) {
         let stream = &stream.name;
@@ -284,7 +285,7 @@ fn lint_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinitio
             }
             _ => continue,
         };
-        found.push((at, message));
+        found.push((offset, message));
     }
 
     found
@@ -309,14 +310,16 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
     let mut found = Vec::new();
     let has_alert_source =
         policy.has_follow_ups() || policy.trigger.schedule.is_some() || policy.outputs.alerts_if_late;
-    if let Some(alerts) = definition.alerts.as_ref().filter(|_| !has_alert_source) {
+    if !has_alert_source && let Some(alerts) = &definition.alerts {
         let message = "[alerts] is unused: alerts come only from `after`, `every` and `alert_if_late`; use \
              [publish] for decisions";
         found.push((alerts.stream.span().start, message.to_string()));
     }
 
     let label = definition.event.as_ref().and_then(|event| event.label.as_ref());
-    if let Some(label) = label.filter(|_| policy.event.id.is_none()) {
+    if let Some(label) = label
+        && policy.event.id.is_none()
+    {
         let message = format!(
             "procedure {}.label is not created, because labels require an `id` in [event]",
             policy.trigger.procedure
@@ -339,12 +342,21 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
 }
 
 /// Finds definitions that would keep some events from being decided. `all` holds the pack's policies.
-fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl Iterator<Item = String> {
+fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> Vec<String> {
+    if !policy.stores_decisions() {
+        return Vec::new();
+    }
+
     let event = &policy.event;
     let table = catalog.table(policy.event.table);
+
     let is_entity_key = |column: &usize| {
-        let mut values =
-            policy.sources.entities.iter().map(|entity| entity.value).filter(|it| Some(*it) != event.id);
+        let mut values = policy
+            .sources
+            .entities
+            .iter()
+            .map(|entity| entity.value)
+            .filter(|value| Some(*value) != event.id);
         values.any(|value| event.column_sources.get(*column) == Some(&ColumnSource::Value(value)))
     };
 
@@ -367,7 +379,7 @@ fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl 
             )
         });
 
-    key_warning.into_iter().chain(id_warning).filter(|_| policy.stores_decisions())
+    key_warning.into_iter().chain(id_warning).collect()
 }
 
 /// Finds windows that are longer than the table's TTL. `warn` receives the expression's source text and a
@@ -421,12 +433,14 @@ fn lint_operands(
     };
 
     let comparisons = policy.logic.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
-    let comparisons: Vec<_> =
-        comparisons.filter_map(|it| Some((policy.column_of(catalog, it.operand)?, it))).collect();
+    let comparisons: Vec<_> = comparisons
+        .filter_map(|comparison| Some((policy.column_of(catalog, comparison.operand)?, comparison)))
+        .collect();
+
+    // First collect the valid actions that each scope tests for, because they affect the warnings below.
     let mut actions = BTreeMap::new();
     let mut compared = BTreeMap::<_, BTreeSet<&str>>::new();
     let mut reported = BTreeSet::new();
-
     for (column, TextComparison { text, scope, .. }) in &comparisons {
         let actions = actions.entry(*column).or_insert_with(|| actions_in(*column));
         compared.entry((*column, *scope)).or_default().extend(actions.get(text));
@@ -453,6 +467,7 @@ fn lint_operands(
             }
             None => continue,
         };
+
         if reported.insert((expression.clone(), text)) {
             warn(&expression, format!("`{expression}`: {message}"));
         }
@@ -493,9 +508,11 @@ fn lint_tokens(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, St
         .program
         .text_comparisons()
         .into_iter()
-        .filter(|it| !it.text.is_empty() && !is_token(it.text));
+        .filter(|comparison| !comparison.text.is_empty() && !is_token(comparison.text));
 
-    let uses = comparisons.map(|it| (it.operand, it.source_text)).chain(policy.logic.program.arguments());
+    let uses = comparisons
+        .map(|comparison| (comparison.operand, comparison.source_text))
+        .chain(policy.logic.program.arguments());
     for (operand, expression) in uses.take(COMPARISONS_MAX) {
         let name = policy.column_of(catalog, operand).filter(|(table, _)| *table == policy.event.table);
         let name = name.map(|(_, column)| &policy.event.column_names[column]);

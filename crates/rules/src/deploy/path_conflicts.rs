@@ -24,10 +24,10 @@ pub fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError>
             let pack = before.packs.iter().find(|pack| pack.name == policy.id.pack);
             pack.is_some_and(|pack| error_at_path(pack, path, "").is_some())
         };
-        let (owner, newcomer) = match (had_path(other), had_path(policy)) {
-            (false, true) => (&**policy, *other),
-            _ => (*other, &**policy),
-        };
+
+        // Blame the pack that did not have the path before this change.
+        let (owner, newcomer) =
+            if had_path(policy) && !had_path(other) { (&**policy, *other) } else { (*other, &**policy) };
         let message = format!(
             "policy {} of pack {} already uses path {path}; choose a different path for policy {} of pack \
              {}",

@@ -26,23 +26,30 @@ pub struct Event {
 #[inline(always)]
 fn take_as_declared(reader: &mut ParamReader<'_>, column_type: Type, value: &mut Value) -> bool {
     match (column_type, value) {
-        (Type::BigInt, value) => reader.take_integer().map(|number| *value = Value::BigInt(number)).is_some(),
+        (Type::BigInt, value) => {
+            let Some(number) = reader.take_integer() else { return false };
+            *value = Value::BigInt(number);
+        }
         (Type::Timestamp, value) => {
-            reader.take_timestamp().map(|micros| *value = Value::Timestamp(micros)).is_some()
+            let Some(micros) = reader.take_timestamp() else { return false };
+            *value = Value::Timestamp(micros);
         }
         (Type::Varchar { max, .. }, Value::Varchar(buffer)) => {
             let mut rest = *reader;
+            let Some(text) = rest.take_str() else { return false };
             // Bulk loaders send NULL as `\N`, which the slow path handles.
-            let text = rest.take_str().filter(|text| text.len() <= max as usize && !text.starts_with('\\'));
-            text.inspect(|text| {
-                buffer.clear();
-                buffer.push_str(text);
-                *reader = rest;
-            })
-            .is_some()
+            if text.len() > max as usize || text.starts_with('\\') {
+                return false;
+            }
+
+            buffer.clear();
+            buffer.push_str(text);
+            *reader = rest;
         }
-        _ => false,
+        _ => return false,
     }
+
+    true
 }
 
 /// Checks that the parameters are a valid new event at `now_us`.
@@ -71,17 +78,22 @@ pub(crate) fn resolve_time(
 /// Decodes an event, reusing the allocations of `values`.
 #[inline(always)]
 pub(crate) fn read_event(
-    event_table: &EventTable,
+    table: &EventTable,
     trigger: &Trigger,
     parameters: &[u8],
     now_us: i64,
     mut values: Vec<Value>,
 ) -> Result<Event, ParameterError> {
-    let table = event_table;
+    debug_assert_eq!(table.parameters.len(), table.bounds.len(), "each parameter has bounds");
+
     let mut reader = ParamReader::new(parameters)?;
 
     // Trailing optional parameters may be omitted.
-    if !table.parameters.get(reader.total()..).is_some_and(|rest| rest.iter().all(|it| it.omittable)) {
+    if !table
+        .parameters
+        .get(reader.total()..)
+        .is_some_and(|rest| rest.iter().all(|parameter| parameter.omittable))
+    {
         let expected = table.parameters.len();
         return Err(ParameterError::count(&trigger.procedure, expected, reader.total()));
     }
@@ -92,7 +104,7 @@ pub(crate) fn read_event(
         if !take_as_declared(&mut reader, parameter.column_type, value) {
             // Borrow a copy, so that the reader itself can stay in registers.
             let mut copy = reader;
-            *value = read_value(event_table, &mut copy, position, now_us)?;
+            *value = read_value(table, &mut copy, position, now_us)?;
             reader = copy;
         }
         bounds.check(value).map_err(|reason| ParameterError::value(&parameter.name, position, reason))?;
@@ -110,6 +122,8 @@ pub(super) fn check_time_and_id(
     values: &mut [Value],
     now_us: i64,
 ) -> Result<i64, ParameterError> {
+    debug_assert_eq!(values.len(), table.names.len(), "the event has one value per name");
+
     if !table.is_time_given {
         values[table.time] = Value::Timestamp(now_us);
     }
@@ -158,9 +172,12 @@ fn read_value(
 /// Returns the value of a parameter that is NULL or omitted.
 #[inline]
 pub(super) fn default_of(table: &EventTable, position: usize, now_us: i64) -> Result<Value, ParameterError> {
-    match &table.parameters[position] {
-        _ if table.now_values.contains(&position) => Ok(Value::Timestamp(now_us)),
-        parameter if parameter.nullable => Ok(table.defaults[position].clone()),
-        parameter => Err(ParameterError::value(&parameter.name, position, "must not be NULL")),
+    let parameter = &table.parameters[position];
+    if table.now_values.contains(&position) {
+        Ok(Value::Timestamp(now_us))
+    } else if parameter.nullable {
+        Ok(table.defaults[position].clone())
+    } else {
+        Err(ParameterError::value(&parameter.name, position, "must not be NULL"))
     }
 }

@@ -93,7 +93,9 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
     let is_single = path.first().is_some_and(|first| first.as_ref().ends_with("Acct"));
     for name in path.iter().map(AsRef::as_ref) {
         if let Some(wanted) = name.strip_prefix('@') {
-            let attribute = element.attributes().find(|it| it.name() == wanted && it.namespace().is_none());
+            let attribute = element
+                .attributes()
+                .find(|attribute| attribute.name() == wanted && attribute.namespace().is_none());
             return attribute.map(|attribute| bounded(attribute.value())).transpose();
         }
 
@@ -156,7 +158,11 @@ fn parse(bytes: &[u8]) -> Result<Document<'_>, String> {
 /// its namespace.
 fn document<'a>(xml: &'a Document<'a>) -> Option<(Element<'a>, &'a str)> {
     let mut documents = xml.descendants().filter(|node| node.tag_name().name() == "Document");
-    let document = documents.next().filter(|_| documents.next().is_none())?;
+    let document = documents.next()?;
+    if documents.next().is_some() {
+        return None;
+    }
+
     let (_, definition) = document.tag_name().namespace()?.rsplit_once([':', '/'])?;
     Some((document, definition.get(.."pain.001.001.09".len())?))
 }
@@ -174,6 +180,7 @@ pub(super) fn read(
     let (document, definition) = document(&xml).ok_or_else(unknown)?;
     let known = KINDS.into_iter().find(|(_, name, ..)| definition.starts_with(name));
     let (kind, name, root, transaction) = known.ok_or_else(unknown)?;
+
     let [root] = Vec::from_iter(children(document, root))[..] else {
         return Err(member_error(root, "must occur exactly once"));
     };
@@ -202,6 +209,7 @@ pub(super) fn read(
                 "GrpHdr" => message_values[position].clone(),
                 // In pain.001, banks read the debtor only from the payment group.
                 "Dbtr" | "DbtrAcct" | "DbtrAgt" if kind == Kind::Initiation => group_values[position].clone(),
+                // Any other path is looked up in the transaction, then in its group, then in the message.
                 _ => find(transaction, &input.path)
                     .transpose()
                     .or_else(|| group_values[position].clone().transpose())
@@ -218,7 +226,9 @@ pub(super) fn read(
 
             let mut references = Vec::new();
             for name in REFERENCES {
-                references.extend(reference(transaction, &["PmtId", name])?.map(|text| (name, text)));
+                if let Some(text) = reference(transaction, &["PmtId", name])? {
+                    references.push((name, text));
+                }
             }
 
             group.transactions.push(references);
@@ -266,8 +276,9 @@ fn amount(kind: Kind, transaction: Element<'_>, within: &[&str]) -> Result<Optio
     };
 
     let all_at = |path: &&[&str]| {
-        let step =
-            |parents: Vec<_>, name: &&str| parents.into_iter().flat_map(|it| children(it, name)).collect();
+        let step = |parents: Vec<_>, name: &&str| {
+            parents.into_iter().flat_map(|parent| children(parent, name)).collect()
+        };
         path.iter().fold(vec![transaction], step)
     };
 
@@ -283,27 +294,28 @@ fn amount(kind: Kind, transaction: Element<'_>, within: &[&str]) -> Result<Optio
 pub(crate) fn check_input(input: &Input) -> Result<(), String> {
     let member = input.member();
     let is_known = ["message", "id", "amount", "currency"].contains(&member.as_str())
-        || member.starts_with(|c: char| c.is_ascii_uppercase());
+        || member.starts_with(|first: char| first.is_ascii_uppercase());
+    if is_known {
+        return Ok(());
+    }
 
-    is_known.then_some(()).ok_or_else(|| {
-        format!(
-            "unknown ISO 20022 field '{member}'; expected message, id, amount, currency or a path such as \
+    Err(format!(
+        "unknown ISO 20022 field '{member}'; expected message, id, amount, currency or a path such as \
              Cdtr.Nm"
-        )
-    })
+    ))
 }
 
 /// Checks the format of a status code and its optional reason code.
 pub(crate) fn check_code(code: &str) -> Result<(), String> {
     let is_code = |part: &str| part.len() == 4 && part.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    let error = || {
-        format!(
-            "invalid status code '{code}'; expected a status such as PDNG, or a status and reason such as \
-             RJCT/AM02"
-        )
-    };
+    if code.splitn(2, '/').all(is_code) {
+        return Ok(());
+    }
 
-    code.splitn(2, '/').all(is_code).then_some(()).ok_or_else(error)
+    Err(format!(
+        "invalid status code '{code}'; expected a status such as PDNG, or a status and reason such as \
+             RJCT/AM02"
+    ))
 }
 
 impl References {
@@ -320,8 +332,8 @@ impl References {
         let id = results.first().and_then(|result| result.id).unwrap_or(&self.message);
         let mut report = element("GrpHdr", &(leaf("MsgId", id) + &leaf("CreDtTm", &iso(now_us))));
         let original = leaf("OrgnlMsgId", &self.message) + &leaf("OrgnlMsgNmId", &self.definition);
-
         report += &element("OrgnlGrpInfAndSts", &original);
+
         let mut results = results.iter();
         for Group { id, transactions } in &self.groups {
             let statuses = transactions.iter().zip(&mut results);
@@ -351,13 +363,17 @@ fn status(references: &[(&str, String)], result: &EventResult<'_>) -> String {
         Some((status, reason)) => (status, element("Rsn", &leaf("Cd", reason))),
         None => (code, String::new()),
     };
-    let information = result.customer.filter(|text| !text.is_empty());
+    if let Some(text) = result.customer.filter(|text| !text.is_empty()) {
+        reason += &leaf("AddtlInf", &format!("{text:.INFORMATION_CHARS_MAX$}"));
+    }
 
-    reason.extend(information.map(|text| leaf("AddtlInf", &format!("{text:.INFORMATION_CHARS_MAX$}"))));
     let mut out = result.id.map(|id| leaf("StsId", id)).unwrap_or_default();
     out.extend(references.iter().map(|(name, text)| leaf(&format!("Orgnl{name}"), text)));
     out += &leaf("TxSts", status);
-    out.extend((!reason.is_empty()).then(|| element("StsRsnInf", &reason)));
+    if !reason.is_empty() {
+        out += &element("StsRsnInf", &reason);
+    }
+
     element("TxInfAndSts", &out)
 }
 
@@ -366,6 +382,7 @@ fn element(name: &str, xml: &str) -> String {
 }
 
 fn leaf(name: &str, text: &str) -> String {
-    let text = text.replace(|c: char| c < ' ' || matches!(c, '\u{fffe}' | '\u{ffff}'), " ");
+    let text =
+        text.replace(|character: char| character < ' ' || matches!(character, '\u{fffe}' | '\u{ffff}'), " ");
     element(name, &text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"))
 }

@@ -29,7 +29,8 @@ const TRACKS: [usize; 3] = [35, 36, 45];
 
 impl Layout {
     fn parse(notation: &str) -> Option<Layout> {
-        let (content, rest) = notation.split_at(notation.find(|c: char| c == '.' || c.is_ascii_digit())?);
+        let (content, rest) =
+            notation.split_at(notation.find(|symbol: char| symbol == '.' || symbol.is_ascii_digit())?);
         let content = match content.trim() {
             "n" => Content::Digits,
             "x+n" => Content::Amount,
@@ -67,7 +68,10 @@ impl Dialect {
         let notations = STANDARD.split_whitespace().chain([RESERVED; 23]).chain(["b8"]);
         let layouts =
             notations.map(|notation| Layout::parse(notation).expect("the built-in layouts are valid"));
-        Dialect { encoding, layouts: layouts.collect() }
+        let layouts: Vec<_> = layouts.collect();
+        debug_assert_eq!(layouts.len(), 128, "each field has a layout");
+
+        Dialect { encoding, layouts }
     }
 
     /// Overrides the standard layout of a field.
@@ -94,6 +98,7 @@ impl Dialect {
             ));
         }
 
+        // The bit of field 1 announces a secondary bitmap, for fields 65 to 128.
         let mut bitmap = reader.bitmap()? << 64;
         if bitmap & bit(1) != 0 {
             bitmap |= reader.bitmap()?;
@@ -107,7 +112,7 @@ impl Dialect {
 
             // A left-padded card number would be misread as a different card. Real card numbers never start
             // with 0.
-            if (self.encoding, number) == (Encoding::Bcd, 2) && text.len() % 2 == 1 && text.starts_with('0') {
+            if self.encoding == Encoding::Bcd && number == 2 && text.len() % 2 == 1 && text.starts_with('0') {
                 return Err(member_error(number, layout_error("is left-padded but must be right-padded")));
             }
 
@@ -126,6 +131,7 @@ impl Dialect {
 }
 
 fn bit(field: usize) -> u128 {
+    debug_assert!((1..=128).contains(&field), "field {field} is not in the bitmap");
     1 << (128 - field)
 }
 
@@ -170,10 +176,11 @@ impl Reader<'_> {
     }
 
     fn digits(&mut self, count: usize, is_fixed: bool) -> Result<String, String> {
-        let digits = Some(self.symbols(count, is_fixed)?);
-        digits
-            .filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))
-            .ok_or_else(|| layout_error("is not a number"))
+        let digits = self.symbols(count, is_fixed)?;
+        if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(layout_error("is not a number"));
+        }
+        Ok(digits)
     }
 
     fn number(&mut self, count: usize) -> Result<usize, String> {
@@ -186,9 +193,11 @@ impl Reader<'_> {
             return self.take(count).map(hexadecimal);
         }
 
-        let text = Some(self.text(2 * count)?.to_ascii_uppercase());
-        text.filter(|text| text.bytes().all(|byte| byte.is_ascii_hexdigit()))
-            .ok_or_else(|| layout_error("is not hexadecimal"))
+        let text = self.text(2 * count)?.to_ascii_uppercase();
+        if !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return Err(layout_error("is not hexadecimal"));
+        }
+        Ok(text)
     }
 
     fn bitmap(&mut self) -> Result<u128, MessageError> {
@@ -237,9 +246,10 @@ pub(crate) fn check_input(input: &Input, feeds_token: bool) -> Result<(), String
 /// Checks the format of a response code.
 pub(crate) fn check_code(code: &str) -> Result<(), String> {
     let is_code = code.len() == 2 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    is_code
-        .then_some(())
-        .ok_or_else(|| format!("invalid response code '{code}'; expected two characters, such as 05"))
+    if !is_code {
+        return Err(format!("invalid response code '{code}'; expected two characters, such as 05"));
+    }
+    Ok(())
 }
 
 impl Request<'_> {
@@ -261,7 +271,9 @@ impl Request<'_> {
                 let time = match [7, 13, 12].map(|number| self.text(number)) {
                     [Some(sent), ..] => sent.to_string(),
                     [_, Some(date), Some(time)] => format!("{date}{time}"),
-                    [.., time] => self.text(37).filter(|it| !it.is_empty()).or(time)?.to_string(),
+                    [.., time] => {
+                        self.text(37).filter(|reference| !reference.is_empty()).or(time)?.to_string()
+                    }
                 };
                 Some(format!("{:04}{trace}{time}{acquirer:0>11}", self.mti))
             }
@@ -289,6 +301,7 @@ impl Request<'_> {
         fields.push((RESPONSE_CODE, code.as_bytes()));
         fields.sort_unstable();
 
+        // The secondary bitmap is sent only if a field above 64 is present.
         let bitmap: u128 = fields.iter().map(|(number, _)| bit(*number)).sum();
         let (bitmap, length) = if bitmap as u64 == 0 { (bitmap, 8) } else { (bitmap | bit(1), 16) };
         let mti = format!("{:04}", self.mti + 10).into_bytes();
@@ -296,7 +309,9 @@ impl Request<'_> {
         let mut out = match self.encoding {
             Encoding::Ascii => [&mti, hexadecimal(bitmap).as_bytes()].concat(),
             Encoding::Binary => [&mti, bitmap].concat(),
-            Encoding::Bcd => [&[0, 2].map(|at| (mti[at] << 4) | (mti[at + 1] & 15)), bitmap].concat(),
+            Encoding::Bcd => {
+                [&[0, 2].map(|index| (mti[index] << 4) | (mti[index + 1] & 15)), bitmap].concat()
+            }
         };
 
         out.extend(fields.iter().flat_map(|(_, bytes)| *bytes));

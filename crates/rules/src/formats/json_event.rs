@@ -39,13 +39,17 @@ pub fn read(
 ) -> Result<Option<MessageError>, MessageError> {
     let malformed = |error: serde_json::Error| MessageError::Malformed(error.to_string());
     // Validating UTF-8 once is faster than per string. `from_slice` is used only for its error position.
-    let root = str::from_utf8(message).map_or_else(|_| serde_json::from_slice(message), serde_json::from_str);
+    let root = match str::from_utf8(message) {
+        Ok(text) => serde_json::from_str(text),
+        Err(_) => serde_json::from_slice(message),
+    };
     let mut objects = Objects { root: Object::new(root.map_err(malformed)?), inner: Vec::new() };
     let members = inputs.iter().map(|input| objects.find(&input.path).map(|found| found.map(RawValue::get)));
     let converted = convert(members, inputs, parameters, out);
+
+    // Look for misspellings even if the conversion failed, because one may be the cause.
     let mut warning = None;
     let inner = objects.inner.iter().map(|(path, object)| (*path, object));
-
     for (path, object) in [(&[][..], &objects.root)].into_iter().chain(inner) {
         let has_unused = (object.used.get().count_ones() as usize) < object.members.len();
         if has_unused && (object.lacks_member.get() || unknown == UnknownFields::Reject) {
@@ -104,10 +108,13 @@ pub(crate) const YEARS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_4
 
 pub(super) fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) -> Result<Value, ValueError> {
     let micros = |units_per_second: i64| {
+        if raw == "null" {
+            return Ok(Value::Null);
+        }
+
         // Many systems send quoted numbers. Other column types accept them too.
         let digits = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"')).unwrap_or(raw);
-        let number = if raw == "null" { return Ok(Value::Null) } else { number::parse_value(digits) };
-        let micros = match number {
+        let micros = match number::parse_value(digits) {
             Some(Value::BigInt(number)) => number.checked_mul(1_000_000 / units_per_second),
             // DECIMAL has a scale of 12.
             Some(Value::Decimal(number)) => {

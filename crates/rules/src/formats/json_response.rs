@@ -83,7 +83,9 @@ pub fn event_json(event_table: &EventTable, parameters: &[u8]) -> Vec<u8> {
     let values = ParamReader::new(parameters).into_iter().flatten().map_while(|raw| raw.ok()?.to_value());
     let mut out = vec![b'{'];
     for (name, value) in event_table.names.iter().zip(values) {
-        out.extend((out.len() > 1).then_some(b','));
+        if out.len() > 1 {
+            out.push(b',');
+        }
         write(name, &mut out);
         out.push(b':');
         write(&JsonValue::new(&value, false, Style::Policy), &mut out);

@@ -62,8 +62,10 @@ impl Format {
     ) -> Result<Message<'a>, MessageError> {
         let mut event = Vec::new();
         let origin = match self {
-            Format::Json => json_event::read(bytes, inputs, parameters, UnknownFields::Ignore, &mut event)
-                .map(|_| Origin::Json)?,
+            Format::Json => {
+                json_event::read(bytes, inputs, parameters, UnknownFields::Ignore, &mut event)?;
+                Origin::Json
+            }
             Format::Iso8583(dialect) => {
                 let request = dialect.read(bytes)?;
                 event = event_of(inputs, parameters, |_, input| Ok(request.member(&input.path[0])))?;
@@ -119,20 +121,19 @@ impl Message<'_> {
         now_us: i64,
     ) -> Vec<u8> {
         let mut results = rows.iter().map(|(policy, row)| event_result(endpoint, policy, row));
-        let mut out = Vec::new();
         match &self.origin {
             Origin::Json => {
-                rows.iter().for_each(|(policy, row)| json_response::write_json(policy, row, 0.0, &mut out))
+                let mut out = Vec::new();
+                for (policy, row) in rows {
+                    json_response::write_json(policy, row, 0.0, &mut out);
+                }
+                out
             }
             Origin::Iso8583(request) => {
-                out.extend(results.next().iter().flat_map(|one| request.encode_response(one)))
+                results.next().map(|result| request.encode_response(&result)).unwrap_or_default()
             }
-            Origin::Iso20022(references) => {
-                out = references.encode_response(&results.collect::<Vec<_>>(), now_us)
-            }
+            Origin::Iso20022(references) => references.encode_response(&results.collect::<Vec<_>>(), now_us),
         }
-
-        out
     }
 }
 

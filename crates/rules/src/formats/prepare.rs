@@ -39,9 +39,12 @@ pub fn parameters(
     }
 
     reader.finish()?;
+
     let mut out = Vec::with_capacity(2 * set.len());
     let mut writer = ParamWriter::new(&mut out);
-    compute(table, inputs, key, fields)?.iter().for_each(|value| _ = writer.put_value(value));
+    for value in &compute(table, inputs, key, fields)? {
+        writer.put_value(value);
+    }
     writer.finish();
     Ok(out)
 }
@@ -75,7 +78,8 @@ pub fn values(
     }
 
     values.resize(table.names.len(), Value::Null);
-    event_parameters::check_time_and_id(table, &mut values, now_us).map(|at_us| (values, at_us))
+    let at_us = event_parameters::check_time_and_id(table, &mut values, now_us)?;
+    Ok((values, at_us))
 }
 
 /// Converts a value in place, without copying a string that already fits.
@@ -93,7 +97,8 @@ fn field_error(table: &EventTable, position: usize, reason: String) -> Parameter
 }
 
 fn column_error(table: &EventTable, slot: usize, reason: String) -> ParameterError {
-    let position = table.inputs.as_ref().and_then(|inputs| inputs.slots.iter().position(|it| *it == slot));
+    let position =
+        table.inputs.as_ref().and_then(|inputs| inputs.slots.iter().position(|sent| *sent == slot));
     ParameterError::value(&table.names[slot], position.unwrap_or(slot), reason)
 }
 
@@ -116,21 +121,27 @@ fn compute(
     key: Option<&TokenKey>,
     fields: Vec<Value>,
 ) -> Result<Vec<Value>, ParameterError> {
+    debug_assert_eq!(fields.len(), inputs.slots.len(), "each field has a slot");
+
     let columns = table.parameters.len();
     let token_slots = || table.tokens.iter().copied().zip(columns + inputs.sources.len()..);
     let mut slots = vec![Value::Null; columns + inputs.sources.len() + table.tokens.len()];
+
     for (position, (value, &slot)) in fields.into_iter().zip(&inputs.slots).enumerate() {
         let invalid = |reason| ParameterError::value(&inputs.fields[position].name, position, reason);
         let source = slot.checked_sub(columns).map(|index| &inputs.sources[index]);
         slots[slot] = match (value, source) {
-            (Value::Null, _) if !inputs.fields[position].nullable => Err(invalid(ValueError::Null))?,
+            (Value::Null, _) if !inputs.fields[position].nullable => return Err(invalid(ValueError::Null)),
             (Value::Null, Some(source)) => source.default.clone(),
             (Value::Null, None) if table.assignment(slot).is_none() => default_of(table, slot),
             (value, _) => value,
         };
-        source.map_or(Ok(()), |source| source.bounds.check(&slots[slot])).map_err(invalid)?;
+        if let Some(source) = source {
+            source.bounds.check(&slots[slot]).map_err(invalid)?;
+        }
     }
 
+    // Expressions can read tokens, so tokenize each column as soon as its value is final.
     for (slot, token_slot) in token_slots().filter(|(slot, _)| table.assignment(*slot).is_none()) {
         slots[token_slot] = token(table, key, slot, &slots)?;
     }
@@ -151,7 +162,11 @@ fn compute(
 
     let too_costly = || format!("cannot be computed within {INPUT_STEPS} steps; send shorter values");
     assigned.map_err(|_| column_error(table, slot, too_costly()))??;
-    token_slots().for_each(|(slot, token_slot)| slots.swap(slot, token_slot));
+
+    // Replace the plaintext with its tokens, and discard it along with the source fields.
+    for (slot, token_slot) in token_slots() {
+        slots.swap(slot, token_slot);
+    }
     slots.truncate(columns);
     Ok(slots)
 }
@@ -177,7 +192,9 @@ fn evaluate(
     let mut visible = Cow::from(slots);
 
     if !is_tokenized {
-        sent_tokens.by_ref().for_each(|read| visible.to_mut()[*read] = Value::Null);
+        for read in sent_tokens.by_ref() {
+            visible.to_mut()[*read] = Value::Null;
+        }
     } else if holds_token(&slots[*slot]) {
         return Ok(slots[*slot].clone());
     }

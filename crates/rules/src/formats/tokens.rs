@@ -79,7 +79,8 @@ impl TokenKey {
 
         // The parts of a key from `join_key`, such as a bank and an account, can be any text.
         let is_composite = number.contains('|');
-        if number.len() > if is_composite { COMPOSITE_BYTES_MAX } else { TOKEN_BYTES } {
+        let bytes_max = if is_composite { COMPOSITE_BYTES_MAX } else { TOKEN_BYTES };
+        if number.len() > bytes_max {
             return None;
         }
 
@@ -169,10 +170,11 @@ pub(crate) fn tokenizing_policy<'p>(
 /// Scheduled policies have no `[event]` section in which to declare this.
 pub(crate) fn mark_scheduled_tokens(pack: &mut [Policy]) {
     for position in 0..pack.len() {
-        let entity =
-            pack[position].sources.entities.first().filter(|_| pack[position].trigger.schedule.is_some());
-        let entity = entity.filter(|entity| matches!(entity.key_type, Type::Varchar { .. }));
-        if entity.is_some_and(|entity| tokenizing_policy(pack.iter(), &entity.name).is_some()) {
+        if pack[position].trigger.schedule.is_some()
+            && let Some(entity) = pack[position].sources.entities.first()
+            && matches!(entity.key_type, Type::Varchar { .. })
+            && tokenizing_policy(pack.iter(), &entity.name).is_some()
+        {
             pack[position].sources.entities[0].is_token = true;
         }
     }
@@ -197,8 +199,9 @@ pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumn
         }
 
         for path in sources.entities.iter().filter(|path| path.is_token) {
-            let key = event.names[path.value].to_uppercase();
-            names.extend(path.row.map(|table| (catalog.table(table).name.clone(), key)));
+            if let Some(table) = path.row {
+                names.push((catalog.table(table).name.clone(), event.names[path.value].to_uppercase()));
+            }
         }
     }
 
@@ -214,7 +217,9 @@ pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumn
 /// another tokenizes.
 pub fn check(policies: &Policies, key: Option<&TokenKey>) -> Result<(), TokenError> {
     for policy in policies.iter() {
-        if let (None, Some(value)) = (key, policy.event.tokens.first()) {
+        if key.is_none()
+            && let Some(value) = policy.event.tokens.first()
+        {
             return Err(TokenError::MissingKey(token_description(policy, *value)));
         }
         if let Some(conflict) = plaintext_conflict(policy, policies) {

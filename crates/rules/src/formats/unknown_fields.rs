@@ -55,10 +55,15 @@ pub fn check<'a>(
     let missing = expected.iter().filter(|wanted| names.clone().all(|name| name != **wanted));
     let missing: SmallVec<[_; 16]> = missing.map(|name| (*name, Outline::of(name))).collect();
     let mut unknown = names.filter(|name| expected.iter().all(|wanted| wanted != name));
+
     let pairs = unknown.clone().take(NAMES_MAX).flat_map(|name| {
         let outline = Outline::of(name);
-        missing.iter().filter(move |(_, other)| outline.resembles(*other)).map(move |it| (name, it.0))
+        missing
+            .iter()
+            .filter(move |(_, other)| outline.resembles(*other))
+            .map(move |(wanted, _)| (name, *wanted))
     });
+
     let error = |name: &str, remedy: &str| {
         let parent = String::from_iter(parent.iter().flat_map(|outer| [outer.as_str(), "."]));
         member_error(format!("{parent}{name:.NAME_BYTES_MAX$}"), format!("unknown field; {remedy}"))
@@ -66,8 +71,10 @@ pub fn check<'a>(
     let misspelled = pairs.take(COMPARISONS_MAX).find(|(name, wanted)| nearest(name, [*wanted]).is_some());
     let warning = misspelled.map(|(name, wanted)| error(name, &format!("did you mean {wanted}?")));
 
-    match unknown.next().filter(|_| mode == UnknownFields::Reject) {
-        Some(name) => Err(warning.unwrap_or_else(|| error(name, "remove it, or add it to the policy"))),
-        None => Ok(warning),
+    if mode == UnknownFields::Reject
+        && let Some(name) = unknown.next()
+    {
+        return Err(warning.unwrap_or_else(|| error(name, "remove it, or add it to the policy")));
     }
+    Ok(warning)
 }

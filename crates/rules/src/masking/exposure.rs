@@ -73,7 +73,11 @@ impl Exposure {
         let event = &policy.event;
         let program = &policy.logic.program;
         let columns = |table: &TableDef| {
-            table.visible().iter().map(|it| (it.name.to_ascii_lowercase(), it.personal)).collect::<Vec<_>>()
+            table
+                .visible()
+                .iter()
+                .map(|column| (column.name.to_ascii_lowercase(), column.personal))
+                .collect::<Vec<_>>()
         };
         let lets = policy
             .logic
@@ -125,9 +129,11 @@ impl Exposure {
     pub(crate) fn personal_names(&self, current: &Catalog) -> PersonalNames {
         let mut names = Names::new();
         for (table, columns) in &self.tables {
-            let now = current.find(table).map(|id| current.table(id));
+            let table = current.find(table).map(|id| current.table(id));
             let is_public = |name: &str| {
-                now.is_some_and(|now| now.column(name).is_some_and(|at| !now.columns[at].personal))
+                table.is_some_and(|table| {
+                    table.column(name).is_some_and(|index| !table.columns[index].personal)
+                })
             };
             let personal = columns.iter().filter(|(name, was_personal)| *was_personal || !is_public(name));
             names.extend(personal.map(|(name, _)| name.clone()));
@@ -135,7 +141,8 @@ impl Exposure {
 
         // A definition can read a computed column of earlier events, so one pass is not enough.
         let mut known = 0;
-        while std::mem::replace(&mut known, names.len()) < names.len() {
+        while known < names.len() {
+            known = names.len();
             for (name, uses) in &self.lets {
                 if !names.is_disjoint(uses) {
                     names.insert(name.clone());
@@ -143,8 +150,8 @@ impl Exposure {
             }
         }
 
-        let [has_personal_reason, has_personal_severity] =
-            [&self.in_reasons, &self.in_severities].map(|shown| !names.is_disjoint(shown));
+        let has_personal_reason = !names.is_disjoint(&self.in_reasons);
+        let has_personal_severity = !names.is_disjoint(&self.in_severities);
 
         // Rows do not record which ruleset wrote their messages, so mask them conservatively.
         if !names.is_empty() {

@@ -31,14 +31,19 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     let decision_outputs = event
         .into_iter()
         .chain(policy.outputs.publish.iter().map(|(stream, column_sources)| (*stream, column_sources)));
-    let alert_outputs = policy.with_follow_ups().flat_map(|rules| {
-        let decides = std::ptr::eq(rules, policy) && policy.trigger.schedule.is_none();
-        let alerts = rules.outputs.alerts.iter().filter(move |_| !decides || policy.outputs.alerts_if_late);
-        alerts.map(move |(stream, column_sources)| (rules, (*stream, column_sources)))
+    let alerting = policy.with_follow_ups().filter(|rules| {
+        let decides = std::ptr::eq(*rules, policy) && policy.trigger.schedule.is_none();
+        !decides || policy.outputs.alerts_if_late
+    });
+    let alert_outputs = alerting.filter_map(|rules| {
+        let (stream, column_sources) = rules.outputs.alerts.as_ref()?;
+        Some((rules, (*stream, column_sources)))
     });
 
     let mut found = BTreeSet::new();
-    for (rules, (table, column_sources)) in decision_outputs.map(|it| (policy, it)).chain(alert_outputs) {
+    for (rules, (table, column_sources)) in
+        decision_outputs.map(|output| (policy, output)).chain(alert_outputs)
+    {
         let personal = PersonalNames::of(rules, catalog);
         let table = catalog.table(table);
         let is_copy = |source: &ColumnSource| match source {
@@ -80,7 +85,9 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
 
     let personal = PersonalNames::of(policy, catalog);
     let names = &policy.event.names;
-    if let Some(id) = policy.event.id.filter(|_| personal.has_personal_id) {
+    if let Some(id) = policy.event.id
+        && personal.has_personal_id
+    {
         found.insert(format!(
             "event ID {} is personal, but users who can read decisions can confirm a guessed ID, and \
              late-event alerts include it; use an opaque ID",
@@ -149,7 +156,7 @@ pub fn has_personal_key_or_id(policy: &Policy, catalog: &Catalog) -> bool {
 pub fn shows_personal(MaskContext { catalog, .. }: MaskContext<'_>, reader: &dyn EventReader) -> bool {
     reader.columns_shown().iter().any(|(table, column)| {
         let table = catalog.find(table).map(|id| catalog.table(id));
-        table.is_some_and(|table| table.column(column).is_some_and(|at| table.columns[at].personal))
+        table.is_some_and(|table| table.column(column).is_some_and(|index| table.columns[index].personal))
     })
 }
 
@@ -224,7 +231,11 @@ impl<'a> Masker<'a> {
 
     fn value(&mut self, json: &mut Json, parent: &Rc<Scope>) {
         match json {
-            Json::Array(all) => all.iter_mut().for_each(|one| self.value(one, parent)),
+            Json::Array(items) => {
+                for item in items {
+                    self.value(item, parent);
+                }
+            }
             Json::Object(members) => {
                 // In a review, the amount is a sibling of `decision` but needs the decision's scope.
                 let decision = members.get("decision").and_then(Json::as_object).unwrap_or(members);
@@ -241,12 +252,10 @@ impl<'a> Masker<'a> {
                 }
 
                 let histories = members.get("histories").and_then(Json::as_array);
-                if histories
-                    .is_some_and(|all| all.iter().any(|history| self.has_personal_key(history, parent)))
-                {
-                    for key in members.get_mut("key") {
-                        self.hide(key);
-                    }
+                let is_key_personal =
+                    histories.into_iter().flatten().any(|history| self.has_personal_key(history, parent));
+                if is_key_personal && let Some(key) = members.get_mut("key") {
+                    self.hide(key);
                 }
             }
             _ => {}
@@ -256,11 +265,21 @@ impl<'a> Masker<'a> {
     fn entries(&mut self, json: &mut Json) {
         let is_from_rule = json["rule"].is_string() || lists::decision_of(json["author"].as_str()).is_some();
         match json {
-            Json::Array(all) => all.iter_mut().for_each(|one| self.entries(one)),
-            Json::Object(entry) if is_from_rule => {
-                entry.get_mut("reason").into_iter().for_each(|it| self.hide(it))
+            Json::Array(items) => {
+                for item in items {
+                    self.entries(item);
+                }
             }
-            Json::Object(members) => members.values_mut().for_each(|member| self.entries(member)),
+            Json::Object(entry) if is_from_rule => {
+                if let Some(reason) = entry.get_mut("reason") {
+                    self.hide(reason);
+                }
+            }
+            Json::Object(members) => {
+                for member in members.values_mut() {
+                    self.entries(member);
+                }
+            }
             _ => {}
         }
     }
@@ -275,13 +294,13 @@ impl<'a> Masker<'a> {
         let text = |name: &str| members.get(name).and_then(Json::as_str);
         let ruleset = text("ruleset").and_then(Ruleset::parse);
         let (pack, policy) = match text("pack").zip(text("policy")) {
-            Some(own) => own,
+            Some(names) => names,
             None if ruleset.is_some() => (&*parent.pack, &*parent.policy),
             None => return parent.clone(),
         };
 
         let is_match =
-            |known: &&Rc<Scope>| (&*known.pack, &*known.policy, known.ruleset) == (pack, policy, ruleset);
+            |known: &&Rc<Scope>| known.pack == pack && known.policy == policy && known.ruleset == ruleset;
         if let Some(known) = self.scopes.iter().find(is_match) {
             return known.clone();
         }
@@ -303,27 +322,34 @@ impl<'a> Masker<'a> {
     fn personal_names(&mut self, pack: &str, policy: &str, ruleset: Option<Ruleset>) -> PersonalNames {
         let catalog = self.context.catalog;
         let active = self.context.policies.get(pack, policy).map(|policy| Exposure::of(policy, catalog));
-        let Some(ruleset) = ruleset.filter(|its| active.as_ref().is_none_or(|now| now.ruleset != *its))
-        else {
-            return active.map(|now| now.personal_names(catalog)).unwrap_or_default();
+        let is_historical =
+            |ruleset: &Ruleset| active.as_ref().is_none_or(|active| active.ruleset != *ruleset);
+        let Some(ruleset) = ruleset.filter(is_historical) else {
+            return active.map(|active| active.personal_names(catalog)).unwrap_or_default();
         };
 
-        let known =
-            self.historical.iter().find(|it| (&*it.pack, &*it.policy, it.ruleset) == (pack, policy, ruleset));
+        let known = self
+            .historical
+            .iter()
+            .find(|old| old.pack == pack && old.policy == policy && old.ruleset == ruleset);
         let unknown = (pack.to_string(), ruleset);
         if known.is_none() && !self.unknown_rulesets.contains(&unknown) {
             self.unknown_rulesets.push(unknown);
         }
 
-        let then =
+        let names =
             known.map_or_else(PersonalNames::for_unknown_ruleset, |known| known.personal_names(catalog));
-        active.iter().fold(then, |then, now| then.merge_active(now, catalog))
+        match &active {
+            Some(active) => names.merge_active(active, catalog),
+            None => names,
+        }
     }
 
     /// Returns whether the event reader of the policy's custom procedure exposes a personal column.
     fn has_personal_records(&self, pack: &str, policy: &str) -> bool {
         let MaskContext { policies, event_readers, .. } = self.context;
-        let reader = policies.get(pack, policy).and_then(|it| event_readers.get(&it.trigger.procedure));
+        let reader =
+            policies.get(pack, policy).and_then(|policy| event_readers.get(&policy.trigger.procedure));
         reader.is_some_and(|reader| shows_personal(self.context, *reader))
     }
 
@@ -337,16 +363,15 @@ impl<'a> Masker<'a> {
                 let is_personal =
                     |name: &str| is_record || personal.occurs_in(name) || parent.personal.occurs_in(name);
 
-                columns
-                    .iter_mut()
-                    .filter(|(name, _)| is_personal(name))
-                    .for_each(|(_, value)| self.hide(value));
+                for (_, value) in columns.iter_mut().filter(|(name, _)| is_personal(name)) {
+                    self.hide(value);
+                }
             }
             ("what" | "description", text) if scope.has_personal_records => self.hide(text),
             ("about", Json::Object(keys)) => {
-                keys.iter_mut()
-                    .filter(|(entity, _)| personal.entities.contains(entity))
-                    .for_each(|(_, key)| self.hide(key));
+                for (_, key) in keys.iter_mut().filter(|(entity, _)| personal.entities.contains(entity)) {
+                    self.hide(key);
+                }
             }
             ("seen" | "inputs", Json::Array(pairs)) => {
                 let is_personal =
@@ -376,7 +401,12 @@ impl<'a> Masker<'a> {
     fn hide(&mut self, json: &mut Json) {
         match json {
             Json::Null => return,
-            Json::Array(all) => return all.iter_mut().for_each(|one| self.hide(one)),
+            Json::Array(items) => {
+                for item in items {
+                    self.hide(item);
+                }
+                return;
+            }
             Json::String(text) => *text = mask::text(text),
             other => *other = STARS.into(),
         }

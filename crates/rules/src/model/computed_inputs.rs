@@ -54,7 +54,11 @@ impl Normalizer {
     /// Returns the stored spelling. Users also enter keys that are already in that spelling, so `text` is
     /// unchanged unless the expression leaves its own result unchanged.
     pub fn apply<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        let Some(assignment) = self.0.as_ref().filter(|_| !is_token(text)) else { return text.into() };
+        let assignment = match &self.0 {
+            Some(assignment) if !is_token(text) => assignment,
+            _ => return text.into(),
+        };
+
         let evaluate = |text: Option<&str>| {
             let mut slots = vec![Value::Null; assignment.formula.variables.iter().max()? + 1];
             slots[assignment.slot] = text.map_or(Value::Null, Value::from);
@@ -115,7 +119,10 @@ impl EventTable {
 
     /// Returns whether a field is tokenized, or is a source field of a tokenized column.
     pub(crate) fn is_secret_field(&self, field: usize) -> bool {
-        self.inputs.as_ref().map_or(self.tokens.contains(&field), |it| it.secrets.contains(&it.slots[field]))
+        match &self.inputs {
+            Some(inputs) => inputs.secrets.contains(&inputs.slots[field]),
+            None => self.tokens.contains(&field),
+        }
     }
 
     pub(crate) fn assignment(&self, value: usize) -> Option<&Arc<Assignment>> {
@@ -123,14 +130,19 @@ impl EventTable {
     }
 
     fn assignment_of(&self, column: &str) -> Option<&Arc<Assignment>> {
-        self.inputs.as_ref()?.assignments.iter().find(|it| self.names[it.slot].eq_ignore_ascii_case(column))
+        self.inputs
+            .as_ref()?
+            .assignments
+            .iter()
+            .find(|assignment| self.names[assignment.slot].eq_ignore_ascii_case(column))
     }
 
     /// Returns the normalizer of a column. It has an effect only on a string that is computed from itself.
     /// The expression's other fields count as missing, so that `coalesce(a, b).lower()` normalizes `a`.
     pub fn normalizer(&self, column: &str) -> Normalizer {
-        let normalizes = |it: &&Arc<Assignment>| {
-            it.formula.kind == tollgate_cel::Kind::Text && it.formula.variables.contains(&it.slot)
+        let normalizes = |assignment: &&Arc<Assignment>| {
+            assignment.formula.kind == tollgate_cel::Kind::Text
+                && assignment.formula.variables.contains(&assignment.slot)
         };
         Normalizer(self.assignment_of(column).filter(normalizes).cloned())
     }

@@ -105,9 +105,9 @@ impl Declines {
     pub(crate) fn totals(&self) -> (u64, u64) {
         let mut counts: Vec<_> = self.counts().iter().map(|(customer, count)| (*count, *customer)).collect();
         counts.sort_unstable();
-        let all = counts.iter().map(|(count, _)| count).sum();
+        let total = counts.iter().map(|(count, _)| count).sum();
         let heaviest = counts.iter().rev().filter_map(|(count, customer)| customer.and(Some(count)));
-        (all, all - heaviest.take(HEAVIEST_CUSTOMERS).sum::<u64>())
+        (total, total - heaviest.take(HEAVIEST_CUSTOMERS).sum::<u64>())
     }
 
     pub(crate) fn counts(&self) -> MutexGuard<'_, FxHashMap<Option<u64>, u64>> {
@@ -123,8 +123,15 @@ mod tests {
     fn counts_are_exact_across_concurrent_and_exited_threads() {
         let counters = DecisionCounters::new(3);
         for outcome in [Outcome::Accept, Outcome::Block] {
-            let count = || (0..10_000).for_each(|_| counters.add(outcome, &[0, 2]));
-            std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(count))));
+            std::thread::scope(|scope| {
+                for _ in 0..4 {
+                    scope.spawn(|| {
+                        for _ in 0..10_000 {
+                            counters.add(outcome, &[0, 2]);
+                        }
+                    });
+                }
+            });
         }
 
         assert_eq!((counters.decisions(), counters.outcomes()[Outcome::Block as usize]), (80_000, 40_000));

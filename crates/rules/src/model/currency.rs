@@ -44,7 +44,8 @@ pub(crate) fn is_currency_code(text: &str) -> bool {
 pub fn currency_code(value: &Value) -> Cow<'static, str> {
     let number = match value {
         Value::Varchar(text) if is_currency_code(text.trim()) => {
-            let official = (0..ISO_4217.len()).step_by("USD840 ".len()).map(|at| &ISO_4217[at..at + 3]);
+            let official =
+                (0..ISO_4217.len()).step_by("USD840 ".len()).map(|start| &ISO_4217[start..start + 3]);
             let text = text.trim();
             let mut codes = official.chain(UNOFFICIAL);
             return codes.find(|code| code.eq_ignore_ascii_case(text)).unwrap_or(UNKNOWN).into();

@@ -78,10 +78,11 @@ impl EventTable {
     /// Returns the indexes of the values that two copies of a historical event have in common. Values that
     /// default to the clock or are derived from other stored values can differ.
     pub fn identifying_values(&self) -> impl Iterator<Item = usize> {
-        let is_stable = |at: &usize| {
-            !self.now_values.contains(at) && self.assignment(*at).is_none_or(|it| !it.is_redundant)
+        let is_stable = |index: &usize| {
+            !self.now_values.contains(index)
+                && self.assignment(*index).is_none_or(|assignment| !assignment.is_redundant)
         };
-        (0..self.names.len()).filter(move |at| *at == self.time || is_stable(at))
+        (0..self.names.len()).filter(move |index| *index == self.time || is_stable(index))
     }
 
     /// Checks the timestamp of a historical event, which can have any age.
@@ -91,15 +92,17 @@ impl EventTable {
 
     /// Returns the name under which a file of past events can hold the original action.
     pub fn action_column(&self) -> Option<&str> {
-        let column =
-            self.column_sources.iter().position(|it| *it == ColumnSource::Output(OutputField::Action));
-        Some(column.map_or("action", |column| &self.column_names[column]))
-            .filter(|name| self.fields().iter().all(|field| field.name != *name))
+        let column = self
+            .column_sources
+            .iter()
+            .position(|source| *source == ColumnSource::Output(OutputField::Action));
+        let name: &str = column.map_or("action", |column| &self.column_names[column]);
+        self.fields().iter().all(|field| field.name != name).then_some(name)
     }
 
     /// Returns the names of the values that a file of past events can supply.
     pub fn file_columns(&self) -> Vec<&str> {
-        let time = self.names.get(self.time).filter(|_| !self.is_time_given);
+        let time = if self.is_time_given { None } else { self.names.get(self.time) };
         let label = self.label.and(self.label_columns.first()).map(|(name, _)| name);
         let names = self.fields().iter().map(|field| &field.name).chain(time).chain(label);
         names.map(String::as_str).chain(self.action_column()).collect()
@@ -107,7 +110,9 @@ impl EventTable {
 
     /// Returns whether any column stores the value of an expression in `[event.columns]` or of a feature.
     pub fn has_computed_outputs(&self) -> bool {
-        self.column_sources.iter().any(|it| matches!(it, ColumnSource::Output(OutputField::Computed(..))))
+        self.column_sources
+            .iter()
+            .any(|source| matches!(source, ColumnSource::Output(OutputField::Computed(..))))
     }
 
     /// Returns the table column that stores a value.
@@ -146,10 +151,12 @@ impl EventTable {
 
     /// Returns the decision ID for an event ID entered by a user, normalizing it first (`00ff` to `00FF`).
     pub fn decision_id_of_text(&self, text: &str) -> DecisionId {
-        let text = &*self.id.map(|id| self.normalizer(&self.names[id])).unwrap_or_default().apply(text);
-        let id = self.id.and_then(|id| convert(&Value::from(text), self.parameters[id].column_type).ok());
-        id.filter(|id| !id.is_null())
-            .map_or_else(|| self.decision_id(text), |id| self.decision_id(&id.to_string()))
+        let Some(id) = self.id else { return self.decision_id(text) };
+        let text = self.normalizer(&self.names[id]).apply(text);
+        match convert(&Value::from(&*text), self.parameters[id].column_type) {
+            Ok(value) if !value.is_null() => self.decision_id(&value.to_string()),
+            _ => self.decision_id(&text),
+        }
     }
 
     pub fn type_of(&self, field: OutputField) -> Type {

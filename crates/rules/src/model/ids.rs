@@ -21,7 +21,7 @@ impl Ruleset {
     /// Parses the hexadecimal form.
     pub fn parse(text: &str) -> Option<Ruleset> {
         // Rulesets are stored in BIGINT columns, where `i64::MIN` represents NULL.
-        u64::from_str_radix(text, 16).ok().map(u64::cast_signed).filter(|it| *it != i64::MIN).map(Ruleset)
+        u64::from_str_radix(text, 16).ok().map(u64::cast_signed).filter(|hash| *hash != i64::MIN).map(Ruleset)
     }
 }
 
@@ -45,7 +45,10 @@ pub fn decision_id(table: &str, event: &str) -> DecisionId {
 
 /// Parses the output of [`hex`].
 pub fn parse_id(text: &str) -> Option<DecisionId> {
-    u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32).map(u128::to_be_bytes)
+    if text.len() != 32 {
+        return None;
+    }
+    u128::from_str_radix(text, 16).ok().map(u128::to_be_bytes)
 }
 
 /// Formats a decision ID as 32 hexadecimal digits.

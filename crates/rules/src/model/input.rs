@@ -18,11 +18,13 @@ impl InputBounds {
     pub fn apply_defaults(&mut self, magnitude: i64) {
         let InputBounds { above, at_least, below } = *self;
         let lower = above.max(at_least);
-        if lower.is_none() {
-            self.above = Some(-magnitude).filter(|min| below.is_none_or(|below| *min < below));
-        }
 
-        self.below = below.or(Some(magnitude).filter(|max| lower.is_none_or(|lower| lower < *max)));
+        if lower.is_none() && below.is_none_or(|below| -magnitude < below) {
+            self.above = Some(-magnitude);
+        }
+        if below.is_none() && lower.is_none_or(|lower| lower < magnitude) {
+            self.below = Some(magnitude);
+        }
     }
 
     /// Checks a value against the bounds. NULL always passes.
@@ -41,14 +43,17 @@ impl InputBounds {
             Value::BigInt(number) => Some(number.cmp(bound)),
             other => Some(compare(other, &Value::BigInt(*bound))),
         };
-        if let Some(above) = self.above.filter(|above| compare_to(above).is_some_and(|it| it.is_le())) {
+
+        if let Some(above) = self.above.filter(|above| compare_to(above).is_some_and(|order| order.is_le())) {
             return Err(ValueError::Invalid(format!("must be greater than {above}")));
         }
-        if let Some(least) = self.at_least.filter(|least| compare_to(least).is_some_and(|it| it.is_lt())) {
+        if let Some(least) =
+            self.at_least.filter(|least| compare_to(least).is_some_and(|order| order.is_lt()))
+        {
             return Err(ValueError::Invalid(format!("must be at least {least}")));
         }
 
-        match self.below.filter(|below| compare_to(below).is_some_and(|it| it.is_ge())) {
+        match self.below.filter(|below| compare_to(below).is_some_and(|order| order.is_ge())) {
             Some(below) => Err(ValueError::Invalid(format!("must be less than {below}"))),
             None => Ok(()),
         }
@@ -148,7 +153,10 @@ impl Input {
 
         let path: Vec<String> = path.split('.').map(|member| member.trim().to_string()).collect();
         let is_name = |member: &String| {
-            !member.is_empty() && member.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '@'))
+            !member.is_empty()
+                && member
+                    .chars()
+                    .all(|character| character.is_alphanumeric() || matches!(character, '_' | '-' | '@'))
         };
 
         if !path.iter().all(is_name) {

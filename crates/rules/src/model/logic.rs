@@ -72,7 +72,7 @@ impl RuleLogic {
     /// Returns whether any rule reads or writes a ledger of the entity.
     pub(crate) fn uses_ledgers_of(&self, entity: usize) -> bool {
         self.side_effects()
-            .any(|it| matches!(it, SideEffect::Give { entity: holder, .. } if *holder == entity))
+            .any(|effect| matches!(effect, SideEffect::Give { entity: holder, .. } if *holder == entity))
             || self.reads_ledgers_of(entity)
     }
 
@@ -115,6 +115,12 @@ impl RuleLogic {
 
 /// Builds [`RuleLogic::rule_positions`]. The rules must be in compilation order.
 pub(crate) fn rule_positions(rules: &[Rule]) -> Vec<u16> {
+    debug_assert!(rules.len() <= usize::from(u16::MAX), "rule indexes must fit in 16 bits");
+    debug_assert!(
+        rules.is_sorted_by_key(|rule| rule.condition.position()),
+        "the rules are not in compilation order"
+    );
+
     let mut positions = Vec::new();
     for (position, rule) in rules.iter().enumerate() {
         positions.resize(rule.condition.position() + 1, position as u16);

@@ -61,17 +61,23 @@ impl Matching {
     /// Returns the entry that a rule adds for an event value. CIDR blocks are rejected so that a caller
     /// cannot list every address by sending `0.0.0.0/0`. Long values are truncated so that they still match.
     pub fn entry_of_event(self, value: &str) -> Option<String> {
-        let is_network = self == Matching::Network && value.contains('/');
-        let cutoff = value.char_indices().nth(PREFIX_CHARACTERS_MAX).filter(|_| self == Matching::Prefix);
-        let value = cutoff.map_or(clip(value), |(end, _)| &value[..end]);
-        self.entry(value).ok().filter(|entry| !is_network && entry != LIST_MARKER)
+        if self == Matching::Network && value.contains('/') {
+            return None;
+        }
+
+        let value = match value.char_indices().nth(PREFIX_CHARACTERS_MAX) {
+            Some((end, _)) if self == Matching::Prefix => &value[..end],
+            _ => clip(value),
+        };
+        self.entry(value).ok().filter(|entry| entry != LIST_MARKER)
     }
 
     /// Returns the canonical form like [`Matching::entry`], but also normalizes numbers (`0042` becomes `42`)
     /// if the list has a numeric type.
     pub(crate) fn typed_entry(self, text: &str, number_type: Option<Type>) -> Result<String, ValueError> {
-        let Some(number_type) = number_type.filter(|_| self == Matching::Exact) else {
-            return self.entry(text);
+        let number_type = match number_type {
+            Some(number_type) if self == Matching::Exact => number_type,
+            _ => return self.entry(text),
         };
 
         let number = convert(&Value::from(text.trim()), number_type).ok();
@@ -90,7 +96,7 @@ impl Matching {
             Matching::Exact => value != LIST_MARKER && contains(value),
             Matching::Prefix => {
                 let mut characters = value.char_indices().take(PREFIX_CHARACTERS_MAX);
-                characters.any(|(at, last)| contains(&value[..at + last.len_utf8()]))
+                characters.any(|(offset, last)| contains(&value[..offset + last.len_utf8()]))
             }
             Matching::Network => address_of(value).is_some_and(|(address, address_bits)| {
                 (0..=address_bits).any(|bits| contains(&network_of(address, bits)))

@@ -79,8 +79,11 @@ impl Policies {
             .iter()
             .flat_map(|policy| policy.sources.lists.iter().map(move |list_use| (policy, list_use)));
         let uses: Vec<_> = uses.filter(|(_, list_use)| list_use.name == list).collect();
+
         let mut matchings = uses.iter().map(|(_, list_use)| list_use.matching);
         let matching = matchings.find(|matching| *matching != Matching::Exact).unwrap_or_default();
+
+        // The list has a numeric type only if all of its uses agree on it.
         let mut types = uses.iter().map(|(policy, list_use)| policy.event.number_type(&list_use.column));
         let number_type = types.next()?.filter(|first| types.all(|other| other == Some(*first)));
 

@@ -96,6 +96,11 @@ impl Policy {
 
     /// Records a decision in the statistics.
     pub fn count(&self, event: &[Value], now_us: i64, outcome: Outcome, hits: &[u16]) {
+        debug_assert!(
+            hits.iter().all(|hit| usize::from(*hit) < self.logic.rules.len()),
+            "unknown rule index"
+        );
+
         self.stats.counters.add(outcome, hits);
         for hit in hits.iter().map(|hit| usize::from(*hit)) {
             if outcome != Outcome::Accept && self.logic.rules[hit].active_guard(now_us).is_some() {

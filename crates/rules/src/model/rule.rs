@@ -45,6 +45,11 @@ impl Rule {
         self.guard.is_some_and(|guard| guard.is_demoted)
     }
 
+    /// Returns whether this rule has a higher precedence than `other`, or the same one and comes first.
+    pub(crate) fn outranks(&self, other: &Rule) -> bool {
+        self.precedence > other.precedence || self.precedence == other.precedence && is_before(self, other)
+    }
+
     /// Returns whether this rule follows `other` in the same first-hit decision table.
     pub(crate) fn is_later_row_than(&self, other: &Rule) -> bool {
         in_same_table(other, self) && is_before(other, self)
@@ -73,12 +78,12 @@ pub struct Guard {
 }
 
 /// Returns whether both rules are rows of the same first-hit decision table.
-pub(crate) fn in_same_table(one: &Rule, other: &Rule) -> bool {
-    one.first_hit_table.is_some() && one.first_hit_table == other.first_hit_table
+pub(crate) fn in_same_table(rule: &Rule, other: &Rule) -> bool {
+    rule.first_hit_table.is_some() && rule.first_hit_table == other.first_hit_table
 }
 
-pub(crate) fn is_before(one: &Rule, other: &Rule) -> bool {
-    one.condition.position() < other.condition.position()
+pub(crate) fn is_before(rule: &Rule, other: &Rule) -> bool {
+    rule.condition.position() < other.condition.position()
 }
 
 /// A side effect of a rule. Indexes refer to the policy's entities and lists, the entity's ledgers, and the

@@ -50,8 +50,9 @@ impl ScoreFormula {
     ) -> Result<i16, Missing> {
         let program = &logic.program;
         let event = self.event(observed.event, points);
-        let observed @ ObservedEvent { at_us, observations, .. } =
-            ObservedEvent { event: &event, ..*observed };
+        let ObservedEvent { at_us, observations, .. } = *observed;
+        let observed = ObservedEvent { event: &event, at_us, observations };
+
         let score = match program.value(self.expression, &event, at_us, observations) {
             Ok(value) => ScoreFormula::truncate(&value).unwrap_or(0),
             Err(_) if program.value_overflows(self.expression, &event, at_us, observations) => SCORE_MAX,

@@ -111,7 +111,7 @@ impl HistoryPath {
         let kind = TableKind::Table(TableOrganization::History { key, time });
         let copy = catalog.copies_of(id).find(|copy| catalog.table(*copy).kind == kind);
         let path = HistoryPath::find(catalog.table(id), id, key, time)?;
-        let wanted_copy = Derived::copy(catalog, id, key, time).filter(|_| path.is_scattered);
+        let wanted_copy = if path.is_scattered { Derived::copy(catalog, id, key, time) } else { None };
         Some(HistoryPath { wanted_copy, copy, ..path })
     }
 
@@ -157,7 +157,7 @@ pub struct LabeledHistory {
 pub(crate) fn reads_other_partitions(entities: &[EntityPath], program: &Program) -> bool {
     entities.iter().enumerate().any(|(entity, path)| {
         !path.is_home && program.reads_entity(entity)
-            || path.histories_read(entity, program).any(|it| it.is_scattered)
+            || path.histories_read(entity, program).any(|history| history.is_scattered)
     })
 }
 

@@ -14,7 +14,8 @@ pub fn text_of(value: &Value) -> Option<Cow<'_, str>> {
 /// Passes [`text_of`] to `work`, without allocating for integers.
 #[inline]
 pub(crate) fn with_text_of<T>(value: &Value, work: impl FnOnce(&str) -> T) -> Option<T> {
-    let (mut digits, written);
+    let mut digits;
+    let written;
     let text = match (value, value.as_integer()) {
         (Value::Null, _) => return None,
         (Value::Varchar(text), _) => text,
@@ -39,7 +40,7 @@ pub fn clip(text: &str) -> &str {
 
 /// Returns the words of an expression that could be identifiers.
 pub fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_alphanumeric() && c != '_')
+    text.split(|character: char| !character.is_alphanumeric() && character != '_')
 }
 
 pub(crate) const TOKEN_PREFIX: &str = "tok_";

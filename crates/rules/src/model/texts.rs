@@ -34,6 +34,7 @@ impl Texts {
     #[inline]
     pub fn fill<T>(&mut self, sources: impl Iterator<Item = T>, mut write: impl FnMut(T, &mut String)) {
         self.clear();
+
         let mut hashes = [0; HASH_WORDS];
         let mut checked = 0;
         for source in sources {
@@ -43,6 +44,7 @@ impl Texts {
                 self.end_text();
             }
 
+            // Deduplicate before truncating, so that duplicates do not count toward the limit.
             if self.ends.len() - checked == UNCHECKED_MAX || self.buffer.len() > TEXTS_BYTES_MAX {
                 self.remove_duplicates(checked, &mut hashes);
                 checked = self.ends.len();
@@ -66,6 +68,8 @@ impl Texts {
     /// Removes duplicates, starting at `index`. `hashes` has a bit set for each earlier string, which avoids
     /// most comparisons.
     fn remove_duplicates(&mut self, mut index: usize, hashes: &mut [u64; HASH_WORDS]) {
+        debug_assert!(index <= self.ends.len(), "the first unchecked string is out of range");
+
         let mut start = self.start_of(index);
         while let Some(end) = self.ends.get(index).map(|end| *end as usize) {
             let text = &self.buffer.as_bytes()[start..end];
@@ -82,7 +86,7 @@ impl Texts {
                 }
             } else {
                 *word |= bit;
-                index = index + 1;
+                index += 1;
                 start = next;
             }
         }
@@ -91,7 +95,12 @@ impl Texts {
     /// Truncates the last string if the total size exceeds the limit. Returns whether it did.
     fn truncate_last(&mut self) -> bool {
         let excess = (self.buffer.len() - self.ends.len() * SEPARATOR.len()).saturating_sub(TEXTS_BYTES_MAX);
-        let Some(end) = self.ends.pop_if(|_| excess > 0) else { return false };
+        if excess == 0 {
+            return false;
+        }
+
+        let Some(end) = self.ends.pop() else { return false };
+
         self.buffer.truncate(self.buffer.floor_char_boundary(end as usize - excess));
         if self.buffer.len() > self.start_of(self.ends.len()) {
             self.end_text();
@@ -130,7 +139,11 @@ impl Texts {
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &str> {
         let mut start = 0;
         let ends = self.ends.iter().map(|end| *end as usize);
-        ends.map(move |end| &self.buffer[std::mem::replace(&mut start, end + SEPARATOR.len())..end])
+        ends.map(move |end| {
+            let text = &self.buffer[start..end];
+            start = end + SEPARATOR.len();
+            text
+        })
     }
 
     /// Returns the strings joined with semicolons.
@@ -157,9 +170,9 @@ fn rough_hash(text: &[u8]) -> u64 {
 }
 
 impl<'a> FromIterator<&'a str> for Texts {
-    fn from_iter<I: IntoIterator<Item = &'a str>>(all: I) -> Texts {
+    fn from_iter<I: IntoIterator<Item = &'a str>>(items: I) -> Texts {
         let mut texts = Texts::default();
-        for text in all {
+        for text in items {
             texts.push(text);
         }
         texts

@@ -157,8 +157,8 @@ impl Schedule {
     /// so that runs continue during the hour that repeats when clocks go back.
     pub fn period_us(&self, now_us: i64) -> i64 {
         let local_us = now_us + self.zone.as_ref().map_or(0, |zone| zone.offset_us(now_us));
-        (if self.is_short() { now_us } else { local_us })
-            - (local_us - self.offset_us).rem_euclid(self.every_us)
+        let elapsed_us = (local_us - self.offset_us).rem_euclid(self.every_us);
+        if self.is_short() { now_us - elapsed_us } else { local_us - elapsed_us }
     }
 
     fn is_short(&self) -> bool {
@@ -168,6 +168,7 @@ impl Schedule {
     /// Returns an entity's *turn*: a timestamp within the period, derived from its key. A run processes
     /// entities in this order, so one timestamp records its progress.
     pub(crate) fn turn_us(&self, period_us: i64, key: &str) -> i64 {
+        debug_assert!(self.every_us > 0, "a schedule has a positive period");
         period_us + (u128::from_be_bytes(decision_id("", key)) % self.every_us as u128) as i64
     }
 }

@@ -36,7 +36,9 @@ system_call! {
 /// Returns whether a derived table is still incomplete. Every partition gives the same answer.
 #[inline]
 pub(super) fn is_pending(sources: &DataSources, store: &Store, table: TableId) -> bool {
-    sources.backfills.is_some_and(|all| store.count(all) > 0 && store.find_int(all, table.into()).is_some())
+    sources
+        .backfills
+        .is_some_and(|pending| store.count(pending) > 0 && store.find_int(pending, table.into()).is_some())
 }
 
 /// Schedules the backfills of the tables that a schema change has added to `before`, and cancels those of the
@@ -46,16 +48,16 @@ pub fn schedule(stores: &mut [&mut Store], before: &Catalog) -> Result<(), Abort
     let Some(backfills) = catalog.find(BACKFILLS) else { return Ok(()) };
     for (target, table) in (0..).zip(&catalog.tables) {
         let was_derived =
-            before.tables.get(usize::from(target)).is_some_and(|it| it.derived_from().is_some());
+            before.tables.get(usize::from(target)).is_some_and(|old| old.derived_from().is_some());
         if was_derived && table.is_dropped() {
             remove(stores, backfills, target)?;
         } else if !was_derived && table.derived_from().is_some() {
             let decisions = || SystemTables::new(&catalog).table_id(TollgateDecisions::ID);
             let source = table.copy_source().unwrap_or_else(decisions);
             if stores.iter().any(|store| store.count(source) > 0) {
-                stores
-                    .iter_mut()
-                    .try_for_each(|store| set_cursor(store, backfills, target, Some(Vec::new())))?;
+                for store in stores.iter_mut() {
+                    set_cursor(store, backfills, target, Some(Vec::new()))?;
+                }
             }
         }
     }
@@ -87,11 +89,16 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, call: BackfillStep
     let Some(backfills) = catalog.find(BACKFILLS) else { return Ok(false) };
     let rows = stores[0].scan(backfills).map(|row| decode_row(catalog.table(backfills), row.row()));
     let Some(target) = rows.filter_map(|row| row[0].as_integer()).min() else { return Ok(false) };
+
+    // A partition whose cursor is NULL has finished.
     let unfinished = stores.iter().enumerate().find_map(|(partition, store)| {
         Some((partition, store.row(backfills, store.find_int(backfills, target)?).tail_value(0)?.to_vec()))
     });
     let target = target as TableId;
-    let Some((partition, from)) = unfinished else { return remove(stores, backfills, target).map(|()| true) };
+    let Some((partition, from)) = unfinished else {
+        remove(stores, backfills, target)?;
+        return Ok(true);
+    };
 
     // Each step would otherwise scan the whole table on disk.
     if stores[partition].has_unbuilt_indexes() {
@@ -99,12 +106,12 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, call: BackfillStep
     }
 
     let next = match catalog.table(target).copy_source() {
-        // Until a flush has built the index, each step would scan the whole source.
-        Some(_) if stores[partition].has_unbuilt_indexes() => return Ok(true),
         Some(_) => backfill_copy(stores, target, partition as u16, &from, rows_max)?,
         None => record_ids(policies, tx, target, partition, &from, rows_max)?,
     };
-    set_cursor(tx.stores()[partition], backfills, target, next).map(|()| true)
+
+    set_cursor(tx.stores()[partition], backfills, target, next)?;
+    Ok(true)
 }
 
 /// Records the IDs of a partition's decisions, in time order from index key `from`. Returns the key at which
@@ -117,25 +124,31 @@ fn record_ids(
     from: &[u8],
     rows_max: usize,
 ) -> Result<Option<Vec<u8>>, Abort> {
+    debug_assert!(rows_max > 0, "a step must make progress");
+
     let writers: Vec<_> =
-        policies.iter().filter(|it| it.trigger.routing.decision_ids == Some(target)).collect();
+        policies.iter().filter(|policy| policy.trigger.routing.decision_ids == Some(target)).collect();
     let first = writers.first().ok_or_else(|| Abort::user("no active policy uses the decision ID table"))?;
     let decisions = first.sources.system_tables.table_id(TollgateDecisions::ID);
     let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
+
     let mut found = Vec::new();
     let mut last_us = None;
     let mut next = None;
     let rows = tx.stores()[partition].index_range(decisions, 0, from, Bound::Unbounded);
-
     for (count, row) in rows.map(TollgateDecisionsRef::from).enumerate() {
-        if last_us.replace(row.at()) != Some(row.at()) && count >= rows_max {
+        // The cursor is only a timestamp, so a step cannot end between decisions of the same time.
+        if count >= rows_max && last_us != Some(row.at()) {
             key::push_integer(row.at(), Type::Timestamp, next.insert(Vec::new()));
             break;
         }
+        last_us = Some(row.at());
 
         let header = DecisionHeader::read(row.decision())?;
-        let by_name = writers.iter().find(|it| it.id.name == header.policy && it.id.pack == header.pack);
-        let by_table = || writers.iter().find(|it| retention::belongs_to_table(&it.event, row.id(), &header));
+        let by_name =
+            writers.iter().find(|policy| policy.id.name == header.policy && policy.id.pack == header.pack);
+        let by_table =
+            || writers.iter().find(|policy| retention::belongs_to_table(&policy.event, row.id(), &header));
         if let Some(policy) = by_name.or_else(by_table) {
             let mut decision = StoredDecision::read(row.decision())?.into_owned();
             decision.adapt_to(&policy.event);
@@ -143,9 +156,9 @@ fn record_ids(
         }
     }
 
-    let partitions = &mut Partitions::all(tx, &first.sources);
+    let mut partitions = Partitions::all(tx, &first.sources);
     for (policy, id, decision) in found {
-        decision_ids::record(policy, partitions, partition, &id, &decision)?;
+        decision_ids::record(policy, &mut partitions, partition, &id, &decision)?;
     }
 
     Ok(next)

@@ -46,6 +46,7 @@ impl Buffers {
         std::mem::swap(&mut self.event, &mut decision.event);
         std::mem::swap(&mut self.reasons, &mut evaluation.reasons);
         std::mem::swap(&mut self.advice, &mut evaluation.advice);
+
         if let Cow::Owned(observations) = &mut decision.observations {
             std::mem::swap(&mut self.observation_bytes, observations);
         }

@@ -28,8 +28,8 @@ pub type SharedTokenKey = Arc<OnceLock<TokenKey>>;
 /// Returns a message that suggests a similar name.
 pub fn resolve(policies: &Policies, key: &SharedTokenKey, name: &str) -> Result<Arc<dyn Callee>, SqlError> {
     let callable = policies.iter().filter(|policy| policy.stores_decisions());
-    let names =
-        callable.flat_map(|policy| [&policy.id.full_name, &policy.trigger.procedure].map(|it| (it, policy)));
+    let names = callable
+        .flat_map(|policy| [&policy.id.full_name, &policy.trigger.procedure].map(|known| (known, policy)));
     let Some((_, policy)) = names.clone().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
         let hint = did_you_mean(name, names.map(|(known, _)| known.as_str()));
         return Err(SqlError::syntax(format!(
@@ -54,8 +54,11 @@ impl PolicyCallee {
         let policy = &self.policy;
         let mut parameters = Vec::new();
         let mut writer = ParamWriter::new(&mut parameters);
-        arguments.iter().for_each(|value| _ = writer.put_value(value));
+        for value in arguments {
+            writer.put_value(value);
+        }
         writer.finish();
+
         if policy.event.needs_preparation() {
             parameters = prepare::parameters(&policy.event, &policy.trigger, self.key.get(), &parameters)?;
         }
@@ -74,6 +77,7 @@ impl PolicyCallee {
                     result.row.push(decided.output_cell(field, ListFormat::Json, scratch).into_value());
                 }
 
+                // The calling procedure can still fail, so the decision is counted only once it succeeds.
                 let Some(hits) = hits.map(<[u16]>::to_vec) else { return };
                 let policy = policy.clone();
                 let event = decided.decision.event.clone();
@@ -99,6 +103,7 @@ impl Callee for PolicyCallee {
     fn call(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort> {
         // Decision IDs are random, and a transaction can make several decisions.
         tx.reseed();
+
         let result = self.decide(tx, arguments);
 
         // The hit mask refers to the policy's rules, which the calling procedure does not have.

@@ -65,7 +65,7 @@ impl Member {
             id: take(from)?,
             revision: i16::from_le_bytes(take(from)?),
             at_us: i64::from_le_bytes(take(from)?),
-            amount: Some(i128::from_le_bytes(take(from)?)).filter(|it| *it != i128::MIN).map(Decimal),
+            amount: Some(i128::from_le_bytes(take(from)?)).filter(|amount| *amount != i128::MIN).map(Decimal),
             score: Some(i16::from_le_bytes(take(from)?)).filter(|score| *score >= 0),
             is_pending: take(from)? == [1],
         })
@@ -158,9 +158,10 @@ impl Case {
 
     /// Marks a review as closed.
     pub fn record_verdict(&mut self, id: &DecisionId, verdict: &str) {
-        for it in self.members.iter_mut().filter(|member| member.id == *id) {
-            it.is_pending = false;
+        for member in self.members.iter_mut().filter(|member| member.id == *id) {
+            member.is_pending = false;
         }
+
         let is_unanimous = self.verdict.as_deref().is_none_or(|earlier| earlier == verdict);
         self.verdict = Some(if is_unanimous { verdict.into() } else { String::new() });
     }
@@ -173,7 +174,8 @@ impl Case {
 
     /// Writes the case. It is closed if no review is pending, and deleted if it has no reviews.
     pub fn save(&mut self, tables: &SystemTables, tx: &mut Tx<'_>) -> Result<(), Abort> {
-        let before = tx.read().tollgate_cases().get(&self.id).map(|it| (it.status(), it.assignee().into()));
+        let before =
+            tx.read().tollgate_cases().get(&self.id).map(|row| (row.status(), row.assignee().into()));
         let is_closed = self.pending().next().is_none();
         self.closed_us = is_closed.then(|| self.closed_us.unwrap_or(tx.now_us()));
 
@@ -191,16 +193,18 @@ impl Case {
             self.write(tx)?;
             Some((i8::from(self.closed_us.is_some()), self.assignee.clone().unwrap_or_default()))
         };
+
         if before == after {
             return Ok(());
         }
 
+        // Move the case from the count of its old status and assignee to that of the new ones.
+        let policy = &*self.policy;
         for (group, change) in [(before, -1), (after, 1)] {
-            let (Some((status, assignee)), policy) = (group, &*self.policy) else { continue };
+            let Some((status, assignee)) = group else { continue };
             let old = tx.read().tollgate_case_counts().get(policy, status, &assignee).map(|row| row.cases());
             let row =
                 TollgateCaseCounts { policy, status, assignee: &assignee, cases: old.unwrap_or(0) + change };
-
             if row.cases > 0 {
                 tx.tollgate_case_counts().upsert(row)?;
             } else {
@@ -212,13 +216,15 @@ impl Case {
     }
 
     fn write(&self, tx: &mut Tx<'_>) -> Result<(), Abort> {
+        debug_assert!(!self.members.is_empty(), "a case without reviews must be deleted");
+
         let mut members = Vec::new();
         for member in self.members.iter() {
             member.write(&mut members);
         }
 
         // The bits of a nonnegative float are ordered like its value.
-        let rank = |it: Decimal| -(it.0.signum() as i64) * it.to_f64().abs().to_bits() as i64;
+        let rank = |amount: Decimal| -(amount.0.signum() as i64) * amount.to_f64().abs().to_bits() as i64;
         tx.tollgate_cases().upsert(TollgateCases {
             id: &self.id,
             policy: &self.policy,
@@ -246,7 +252,8 @@ fn claim(tx: &mut Tx<'_>, id: &DecisionId, reviewer: Option<&str>) -> Result<(),
     if tx.read().tollgate_reviews().get(id).is_some_and(|row| row.reviewer() != reviewer) {
         let now_us = tx.now_us();
         tx.tollgate_reviews().update(id, |review| {
-            review.set_state(reviewer.map_or(ReviewState::Open, |_| ReviewState::Claimed) as i8);
+            let state = if reviewer.is_some() { ReviewState::Claimed } else { ReviewState::Open };
+            review.set_state(state as i8);
             review.set_reviewer(reviewer);
             review.set_claimed_at(reviewer.map(|_| now_us));
         })?;
@@ -259,7 +266,8 @@ fn claim(tx: &mut Tx<'_>, id: &DecisionId, reviewer: Option<&str>) -> Result<(),
 /// policy's column layout.
 pub(super) fn add_review(
     policy: &Policy,
-    (tx, partition): (&mut Tx<'_>, usize),
+    tx: &mut Tx<'_>,
+    partition: usize,
     id: &DecisionId,
     decision: &StoredDecision<'_>,
 ) -> Result<(), Abort> {
@@ -268,6 +276,7 @@ pub(super) fn add_review(
 
     // An ID can be reused after its decision has expired, which may be before its review has.
     remove_review(tables, tx, id)?;
+
     let customer = text_of(&decision.event[event.home]).unwrap_or_default();
     let currency = event.currency_column().and_then(|_| event.currency_of(&decision.event));
     let key = IndexKey::of(&policy.id.full_name).text(clip(&customer)).state(0).state(0);
@@ -276,7 +285,8 @@ pub(super) fn add_review(
     // Events without a key, or with a truncated one, may belong to different customers.
     let is_identified = !customer.is_empty() && clip(&customer) == customer;
     let first = key.all(tx.store(), tables.table_id(TollgateCases::ID), CUSTOMER_INDEX).next();
-    let open = first.filter(|_| is_identified).map(Case::from);
+    let open = if is_identified { first.map(Case::from) } else { None };
+
     let mut case = open.unwrap_or_else(|| Case {
         id: decision_id(&hex(id), &format!("{partition} {}", decision.decided_us)),
         policy: policy.id.full_name.clone(),
@@ -335,6 +345,9 @@ pub fn before_delete<'r>(
     }
 
     let tables = SystemTables::new(catalog);
-    let tx = &mut tables.tx(store, now_us);
-    rows.try_for_each(|row| remove_review(&tables, tx, &id_of(row.tail_value(0).unwrap_or_default())))
+    let mut tx = tables.tx(store, now_us);
+    for row in rows {
+        remove_review(&tables, &mut tx, &id_of(row.tail_value(0).unwrap_or_default()))?;
+    }
+    Ok(())
 }

@@ -84,7 +84,7 @@ impl Cell<'_> {
                 let end = if in_bytes || text.len() <= max as usize {
                     text.floor_char_boundary(max as usize)
                 } else {
-                    text.char_indices().nth(max as usize).map_or(text.len(), |(at, _)| at)
+                    text.char_indices().nth(max as usize).map_or(text.len(), |(offset, _)| offset)
                 };
                 writer.put_text(&text[..end])
             }
@@ -116,9 +116,7 @@ impl ListFormat {
 #[inline]
 fn is_plain(text: &str) -> bool {
     let needs_escape = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .fold(false, |has_one, byte| has_one | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\'))
+        bytes.iter().fold(false, |found, byte| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\'))
     };
 
     let bytes = text.as_bytes();
@@ -133,18 +131,21 @@ fn is_plain(text: &str) -> bool {
 /// Appends the strings as a JSON array.
 fn push_json<'a>(mut texts: impl Iterator<Item = &'a str>, are_plain: bool, out: &mut String) {
     if !are_plain {
-        return out
-            .push_str(&serde_json::to_string(&Vec::from_iter(texts)).expect("strings serialize to JSON"));
+        out.push_str(&serde_json::to_string(&Vec::from_iter(texts)).expect("strings serialize to JSON"));
+        return;
     }
 
-    let Some(first) = texts.next() else { return out.push_str("[]") };
+    let Some(first) = texts.next() else {
+        out.push_str("[]");
+        return;
+    };
+
     out.push_str("[\"");
     out.push_str(first);
     for text in texts {
         out.push_str("\",\"");
         out.push_str(text);
     }
-
     out.push_str("\"]");
 }
 
@@ -161,10 +162,13 @@ mod tests {
             id: DecisionId,
         ) {
             let texts: Vec<Cow<'_, str>> = texts.into_iter().map(Cow::from).collect();
-            let [mut json, mut joined, mut digits] = [const { String::new() }; 3];
+            let mut json = String::new();
+            let mut joined = String::new();
+            let mut digits = String::new();
             ListFormat::Json.push_names(&texts, &mut json);
             ListFormat::Text.push_names(&texts, &mut joined);
             push_hex(&id, &mut digits);
+
             let reasons = texts.iter().map(|text| &**text).collect();
             let cell = |form: ListFormat| form.cell(&reasons, &mut String::new()).into_value();
             prop_assert_eq!(cell(ListFormat::Json), Value::Varchar(json.clone()));

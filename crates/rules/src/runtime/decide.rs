@@ -34,7 +34,8 @@ use tollgate_storage::{Store, typed::Access};
 pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     let header = response_header(&policy.event, &policy.outputs);
     let (kind, code) = if policy.trigger.routing.is_single_partition {
-        let (policy, parameter) = (policy.clone(), policy.event.home);
+        let parameter = policy.event.home;
+        let policy = policy.clone();
         let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             Buffers::with(|buffers| {
                 decide_single_partition(&policy, tx, parameters, buffers, |decided, scratch| {
@@ -143,6 +144,8 @@ fn decide_single_partition(
         tx.now_us(),
         take(&mut buffers.event),
     )?;
+
+    // Check for a retry first: its time may no longer be acceptable, but it must get its original response.
     if let Some(stored) = check_retry(&policy.event, tx, &event)? {
         respond(&stored, &mut buffers.text);
         return Ok(());
@@ -154,16 +157,13 @@ fn decide_single_partition(
     let mut hits = Positions::new();
     let mut decided =
         IdentifiedDecision { id, decision: assess(policy, Stores::of(tx), event, &mut hits, buffers)? };
-    let checkpoint = tx.checkpoint();
-    let store = &mut [tx.store_mut()];
 
-    persist(
-        policy,
-        &mut Partitions::one(store, &policy.sources, now_us, checkpoint),
-        &decided,
-        &hits,
-        &mut buffers.text,
-    )?;
+    let checkpoint = tx.checkpoint();
+    let mut stores = [tx.store_mut()];
+    let mut partitions = Partitions::one(&mut stores, &policy.sources, now_us, checkpoint);
+    persist(policy, &mut partitions, &decided, &hits, &mut buffers.text)?;
+
+    // Statistics cannot be rolled back, so count only after every write has succeeded.
     decided.count(policy, &hits);
     tx.decided(decided.for_counters(&hits));
     respond(&decided, &mut buffers.text);
@@ -197,13 +197,14 @@ pub(super) fn decide_multi_partition(
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
     let id = id_for(&policy.sources, &mut tx.partition(home), &event);
     let mut hits = Positions::new();
-    let partitions = &mut Partitions::all(tx, &policy.sources);
+
+    let mut partitions = Partitions::all(tx, &policy.sources);
     let held = partitions.held_stores();
     let stores = partitions.stores_for(home, &held);
     let mut decided = IdentifiedDecision { id, decision: assess(policy, stores, event, &mut hits, buffers)? };
-
     drop(held);
-    persist(policy, partitions, &decided, &hits, &mut buffers.text)?;
+    persist(policy, &mut partitions, &decided, &hits, &mut buffers.text)?;
+
     tx.decision = decided.for_counters(&hits);
     respond(&decided, Some(&hits), &mut buffers.text);
     buffers.reclaim(&mut decided);
@@ -248,14 +249,17 @@ pub(super) fn check_retry_everywhere(
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
     let Some(id) = event.id else { return Ok(None) };
     let partitions = Partitions::all(tx, &policy.sources);
-    let has_decision = |at: &usize| policy.sources.system_tables.has_decision(partitions.store(*at), &id);
-    let mut found = Some(home).filter(has_decision);
+    let has_decision =
+        |partition: &usize| policy.sources.system_tables.has_decision(partitions.store(*partition), &id);
+
+    let mut found = has_decision(&home).then_some(home);
     if found.is_none() && policy.checks_ids_globally() {
         let others = partitions.require(decision_ids::locate(policy, &partitions, &id));
         found = others.iter().map(usize::from).find(has_decision);
     }
 
-    found.map_or(Ok(None), |at| previous_decision(&policy.event, &mut tx.partition(at), event, id))
+    let Some(partition) = found else { return Ok(None) };
+    previous_decision(&policy.event, &mut tx.partition(partition), event, id)
 }
 
 fn previous_decision(
@@ -268,7 +272,8 @@ fn previous_decision(
     let Some(stored) = read.tollgate_decisions().get(&id) else { return Ok(None) };
     let mut stored = StoredDecision::read(stored.decision())?.into_owned();
     let values = stored.event_for(event_table);
-    let given = event_table.parameters.len();
+
+    let parameter_count = event_table.parameters.len();
     let differs = |position: &usize| {
         // An omitted timestamp defaults to the current time, so it differs on every retry.
         let is_now = || event.values[*position] == Value::Timestamp(tx.now_us());
@@ -277,12 +282,12 @@ fn previous_decision(
                 && stored.has_column(event_table, *position)
                 && !(event_table.now_values.contains(position) && is_now())
                 // A new exchange rate must not turn a retry into a different event.
-                && event_table.assignment(*position).is_none_or(|it| !it.is_redundant)
+                && event_table.assignment(*position).is_none_or(|assignment| !assignment.is_redundant)
                 // The stored time may be the arrival time instead of the one that was sent.
                 && (*position != event_table.time || event_table.uses_caller_time())
     };
 
-    if let Some(position) = (0..given).find(differs) {
+    if let Some(position) = (0..parameter_count).find(differs) {
         let name = &event_table.names[position];
         let id = event_table.id.expect("the event has an ID column");
         let id_name = &event_table.names[id];
@@ -341,6 +346,7 @@ pub(super) fn assess<'p>(
     let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, now_us);
     let (evaluation, hits) =
         evaluation::evaluate(&policy.logic, &event.values, event.at_us, &inputs, is_muted, buffers)?;
+
     let extras = DecisionExtras {
         import: None,
         labels: Vec::new(),
@@ -371,13 +377,14 @@ pub fn evaluate_in_background(
 ) -> Result<bool, Abort> {
     partitions.deliver_copies()?;
     let home = partitions.index_of(&values[policy.event.home]);
-    let all = partitions.held_stores();
+    let held = partitions.held_stores();
+
     let event = Event { values, at_us, id: None };
     let mut hits = Positions::new();
     let mut decision =
-        assess(policy, partitions.stores_for(home, &all), event, &mut hits, &mut Buffers::default())?;
+        assess(policy, partitions.stores_for(home, &held), event, &mut hits, &mut Buffers::default())?;
+    drop(held);
 
-    drop(all);
     decision.evaluation.outcome = outcome;
     let decided = IdentifiedDecision { id, decision };
     let has_changed = side_effects::apply(policy, partitions, &decided, &hits)?;
@@ -397,7 +404,11 @@ pub fn evaluate_in_background(
 fn row_values(sources: &DataSources, store: &Store, inputs: &impl RuleInputs) -> Vec<(i64, Option<Value>)> {
     let mut values = Vec::new();
     for (position, entity) in sources.entities.iter().enumerate() {
-        let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) else { continue };
+        let Some(table) = entity.row else { continue };
+        if entity.row_columns.is_empty() {
+            continue;
+        }
+
         let table = store.catalog().table(table);
         let row = inputs.row(position);
         let value = |&(column, hash)| (hash, row.map(|row| column_value(table, row, column)));
@@ -418,10 +429,11 @@ fn persist(
     let IdentifiedDecision { id, decision } = decided;
     let home = partitions.index_of(&decision.event[policy.event.home]);
     let later_decisions = late_events::later_decisions(policy, partitions, home, decision)?;
-    let tx = &mut partitions.at(home);
-    output_rows::insert_row(tx, policy.event.table, &policy.event.column_sources, decided, scratch)?;
+
+    let mut tx = partitions.at(home);
+    output_rows::insert_row(&mut tx, policy.event.table, &policy.event.column_sources, decided, scratch)?;
     if let Some((stream, column_sources)) = &policy.outputs.publish {
-        output_rows::insert_row(tx, *stream, column_sources, decided, scratch)?;
+        output_rows::insert_row(&mut tx, *stream, column_sources, decided, scratch)?;
     }
 
     policy.sources.system_tables.insert_decision(
@@ -430,8 +442,9 @@ fn persist(
         decision,
         retention::expiry_us(policy, decision),
     )?;
-    output_rows::set_timers(policy, tx, id)?;
-    output_rows::queue_review(policy, tx, home, decided)?;
+
+    output_rows::set_timers(policy, &mut tx, id)?;
+    output_rows::queue_review(policy, &mut tx, home, decided)?;
     decision_ids::record(policy, partitions, home, id, decision)?;
     late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
     side_effects::apply(policy, partitions, decided, hits)?;
@@ -490,7 +503,9 @@ impl RuleEvaluator for Policy {
 
         let first =
             budget::limit(budget::EVENT_STEPS, || evaluate_first_match(&self.logic, event, at_us, &inputs));
-        Ok(first.map_err(|error| Abort::User(error.to_string()))?.map(|rule| {
+        let first = first.map_err(|error| Abort::User(error.to_string()))?;
+
+        Ok(first.map(|rule| {
             let action = self.logic.rules[rule].action.as_ref();
             RuleHit { rule, outcome: action.map_or(Outcome::None, |action| self.logic.outcome(action)) }
         }))

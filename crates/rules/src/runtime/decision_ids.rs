@@ -28,7 +28,9 @@ pub fn footprint(
     ring: &Ring,
     ids: impl IntoIterator<Item = DecisionId>,
 ) -> Option<Footprint> {
-    let mut footprint = policy.trigger.routing.decision_ids.map(|_| Footprint::default())?;
+    policy.trigger.routing.decision_ids?;
+
+    let mut footprint = Footprint::default();
     for id in ids {
         footprint.add_bytes(ring, &id);
     }
@@ -75,14 +77,18 @@ pub fn record(
         .map(|ttl| retention::expiry_us(policy, decision).saturating_sub(ttl.period_us));
 
     let mut at_us = decision.decided_us.max(base_us.unwrap_or(i64::MIN));
+
     let now_us = partitions.now_us;
     let store = partitions.store_mut(ring.partition_of_bytes(id).into());
     let existing = IndexKey::of(id).find(store, table);
     let existing =
-        existing.map(|row| [AT, HOME].map(|it| column_value(store.catalog().table(table), row, it)));
+        existing.map(|row| [AT, HOME].map(|column| column_value(store.catalog().table(table), row, column)));
     if let Some([Value::Timestamp(existing_us), existing_token]) = &existing {
         at_us = at_us.max(*existing_us);
-        token = token.filter(|_| token == existing_token.as_integer());
+        // The ID is used in several places, so lookups must search every partition.
+        if token != existing_token.as_integer() {
+            token = None;
+        }
     }
 
     let row =
@@ -98,7 +104,9 @@ pub fn forget(tx: &mut MultiTx<'_>, tables: &SystemTables, id: &DecisionId) -> R
     let partition = usize::from(tx.ring().partition_of_bytes(id));
     let stores = tx.stores();
     let catalog = stores[partition].catalog().clone();
-    for (table, _) in (0..).zip(&catalog.tables).filter(|(_, it)| it.decision_ids_source().is_some()) {
+    for (table, _) in
+        (0..).zip(&catalog.tables).filter(|(_, definition)| definition.decision_ids_source().is_some())
+    {
         if IndexKey::of(id).find(stores[partition], table).is_some()
             && !stores.iter().any(|store| tables.has_decision(store, id))
         {

@@ -42,9 +42,11 @@ pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure
     let name = policy.trigger.dry_run_procedure();
     let routed = policy.clone();
     let policy = policy.clone();
+
     let read = |policy: &Policy, parameters: &[u8], now_us| {
         event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())
     };
+
     let code = if decision.kind == Kind::Multi {
         Code::Multi(Box::new(move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             let event = read(&policy, parameters, tx.now_us())?;
@@ -92,7 +94,11 @@ fn respond(
 
     let fields = policy.outputs.response_columns().map(|(name, field)| (name, policy.event.type_of(field)));
     let header = TableHeader::new(fields.chain(DETAIL_COLUMNS.map(|name| (name, VARCHAR_DEFAULT))));
-    results.one_row(&header, |row| values.iter().for_each(|value| _ = row.put_value(value)));
+    results.one_row(&header, |row| {
+        for value in &values {
+            row.put_value(value);
+        }
+    });
     Ok(())
 }
 
@@ -100,9 +106,11 @@ fn respond(
 fn details(policy: &Policy, decision: &StoredDecision<'_>) -> Option<[Json; 2]> {
     let logic = &policy.logic;
     let StoredDecision { event, at_us, .. } = decision;
-    let is_own = (policy.id.ruleset, &*policy.id.name) == (decision.ruleset, &*decision.policy);
-    let observations =
-        Observations::decode(&logic.program, &decision.observations).ok().filter(|_| is_own)?;
+    if policy.id.ruleset != decision.ruleset || *policy.id.name != *decision.policy {
+        return None;
+    }
+
+    let observations = Observations::decode(&logic.program, &decision.observations).ok()?;
     let scores = logic.program.model_scores(event, *at_us, &observations).collect();
     Some([json_response::features(logic, event, *at_us, &observations).into(), scores])
 }

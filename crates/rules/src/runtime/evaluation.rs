@@ -55,6 +55,7 @@ fn evaluate_rules<'p>(
         let position = logic.rule_position(condition);
         let rule = &logic.rules[position];
         let first_hit_table = rule.first_hit_table;
+        // In a first-hit decision table, the rows after the first match are ignored.
         if first_hit_table.is_none() || first_hit_table != decided_table {
             if is_muted(rule) && logic.may_mute(rule) {
                 hits.muted.push(position as u16)
@@ -67,8 +68,9 @@ fn evaluate_rules<'p>(
 
     let unknown = match evaluated.unknown().len() {
         1.. if decided_table.is_some() => overflow::count_relevant_unknown(logic, &evaluated),
-        all => all,
+        count => count,
     };
+
     let mut evaluation = build_result(logic, event, at_us, &hits.counted, unknown, buffers);
     if buffers.observations.exceed_scan_limit() {
         let observed = ObservedEvent { event, at_us, observations: &buffers.observations };
@@ -90,10 +92,10 @@ pub(crate) fn evaluate_conditions(
 ) -> tollgate_cel::ConditionResults {
     let mut evaluated = logic.program.evaluate(event, at_us, observations);
     let observed = ObservedEvent { event, at_us, observations };
-    if let Some(hits) = evaluated
+    let overflow_hits = evaluated
         .overflow_suspects()
-        .map(|all| overflow::overflow_hits(logic, all, &evaluated, &observed, is_muted))
-    {
+        .map(|suspects| overflow::overflow_hits(logic, suspects, &evaluated, &observed, is_muted));
+    if let Some(hits) = overflow_hits {
         evaluated.assume_true(hits);
     }
 
@@ -126,13 +128,13 @@ fn describe_missing(
     const NAMED_MAX: usize = 5;
 
     let ObservedEvent { event, at_us, observations } = *observed;
-    let counts =
+    let is_relevant =
         |rule: &&Rule| !hits.iter().any(|hit| rule.is_later_row_than(&logic.rules[usize::from(*hit)]));
     let is_unknown =
         |rule: &&Rule| logic.program.holds(rule.condition, event, at_us, observations) == Truth::Unknown;
-    let unknown = logic.rules.iter().filter(is_unknown).filter(counts).map(|rule| rule.condition);
-    let mut missing = Texts::default();
+    let unknown = logic.rules.iter().filter(is_unknown).filter(is_relevant).map(|rule| rule.condition);
 
+    let mut missing = Texts::default();
     missing.fill(unknown, |id, out| {
         *out += &logic.program.missing_value(id, event, at_us, observations).expression
     });
@@ -158,30 +160,37 @@ fn build_result<'p>(
     unknown: usize,
     buffers: &mut Buffers,
 ) -> Evaluation<'p> {
+    debug_assert!(unknown <= logic.rules.len(), "more unknown rules than rules");
+
     let Buffers { observations, reasons, advice, .. } = buffers;
     let observed = &ObservedEvent { event, at_us, observations };
     let evaluated = logic.rules.len() - unknown;
     let mut coverage = match logic.rules.len() {
-        0 => 100 * i8::from(!logic.features.is_empty() || !logic.computed.is_empty()),
+        0 if logic.features.is_empty() && logic.computed.is_empty() => 0,
+        0 => 100,
         rules => (evaluated * 100 / rules) as i8,
     };
-    let hit = || hits.iter().map(|&position| &logic.rules[usize::from(position)]);
+    let matched_rules = || hits.iter().map(|&position| &logic.rules[usize::from(position)]);
     let text = |id| logic.program.text(id, event, at_us, observations);
+
     let mut rules: Vec<Cow<'_, str>> = take(&mut buffers.rules);
     let mut deciding: Option<&Rule> = None;
     let mut has_customer = false;
     let mut has_advice = false;
-
-    rules.extend(hit().map(|rule| {
+    rules.reserve(hits.len());
+    for rule in matched_rules() {
         deciding = Rule::deciding(deciding, rule);
         has_customer |= rule.customer.is_some();
         has_advice |= rule.advise.is_some();
-        Cow::from(&rule.name)
-    }));
-    reasons.fill(hit().filter_map(|rule| rule.reason), logic.program.text_writer(event, at_us, observations));
+        rules.push(Cow::from(&rule.name));
+    }
 
+    reasons.fill(
+        matched_rules().filter_map(|rule| rule.reason),
+        logic.program.text_writer(event, at_us, observations),
+    );
     if has_advice {
-        advice.fill(hit().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text)
+        advice.fill(matched_rules().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text)
     } else {
         advice.clear()
     }
@@ -190,10 +199,10 @@ fn build_result<'p>(
     let mut level = None;
     let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&logic.otherwise);
     if let Some(scoring) = &logic.scoring {
-        let mut partial_score = scoring.score(hit());
+        let mut partial_score = scoring.score(matched_rules());
         let mut missing = None;
         if let Some(formula) = &scoring.formula {
-            match formula.score(logic, observed, scoring.points(hit())) {
+            match formula.score(logic, observed, scoring.points(matched_rules())) {
                 Ok(score) => partial_score = score,
                 Err(value) => missing = Some(value),
             }
@@ -219,14 +228,17 @@ fn build_result<'p>(
         }
     }
 
+    // A rule with precedence overrides the action of the score.
     let overriding = deciding.filter(|rule| rule.precedence != Precedence::Plain);
     let action = overriding.and_then(|rule| rule.action.as_ref()).unwrap_or(action);
     let outcome = logic.outcome(action);
     let customer = match overriding {
         Some(rule) => rule.customer,
         None if has_customer => {
-            let resolution = precedence::resolve(logic, hit(), outcome);
-            hit().find_map(|rule| rule.customer.filter(|_| resolution.explains_outcome(rule)))
+            let resolution = precedence::resolve(logic, matched_rules(), outcome);
+            matched_rules()
+                .find(|rule| rule.customer.is_some() && resolution.explains_outcome(rule))
+                .and_then(|rule| rule.customer)
         }
         None => None,
     };
@@ -234,7 +246,7 @@ fn build_result<'p>(
     let severity = deciding.and_then(|rule| rule.severity);
     let severity = severity.and_then(|id| {
         let value = logic.program.value(id, event, at_us, observations).ok()?;
-        Some(value).filter(|value| *value != Value::Null).map(|value| value.to_string().into())
+        (value != Value::Null).then(|| value.to_string().into())
     });
 
     Evaluation {

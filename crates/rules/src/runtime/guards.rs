@@ -41,7 +41,10 @@ impl GuardRequest {
             for (rule, rate) in rules {
                 let theirs = *other.per_million.get(policy)?.get(rule)?;
                 let is_similar = theirs.abs_diff(*rate) <= theirs.min(*rate).max(ONE_PERCENT);
-                *rate = is_similar.then_some(theirs.max(*rate))?;
+                if !is_similar {
+                    return None;
+                }
+                *rate = theirs.max(*rate);
             }
         }
 
@@ -99,7 +102,6 @@ pub fn guardable_rules<'p>(policy: &'p Policy, active: &Policies) -> BTreeSet<&'
             .filter(|rule| !rule.is_demoted())
             .map(|rule| (&rule.name, signature(&known.logic, rule)))
     });
-
     let before: BTreeMap<_, _> = before.collect();
     let is_guardable = |rule: &&Rule| {
         policy.logic.may_mute(rule) && before.get(&rule.name) != Some(&signature(&policy.logic, rule))
@@ -115,21 +117,22 @@ pub fn demoted_in(logic: &RuleLogic, other: &Policy) -> Vec<(usize, Guard)> {
 
 /// Returns the index in `logic` of a rule from `other`, if the rule is unchanged.
 fn position_of_same(logic: &RuleLogic, other: &Policy, rule: &Rule) -> Option<usize> {
-    logic
-        .rules
-        .iter()
-        .position(|own| own.name == rule.name && signature(logic, own) == signature(&other.logic, rule))
+    logic.rules.iter().position(|candidate| {
+        candidate.name == rule.name && signature(logic, candidate) == signature(&other.logic, rule)
+    })
 }
 
 /// Returns the parts of a rule that determine its decline rate: the points, the action, the condition and the
 /// definitions that the condition uses.
 fn signature<'p>(logic: &'p RuleLogic, rule: &'p Rule) -> (i64, Option<&'p str>, Vec<&'p str>) {
     let mut texts = vec![rule.when.as_str()];
+    // A definition uses only earlier ones, so one backward pass finds the indirect uses too.
     for (name, text) in logic.lets.iter().rev() {
         if texts.iter().flat_map(|known| words(known)).any(|word| word == name) {
             texts.push(text);
         }
     }
+
     (rule.points, rule.action.as_deref(), texts)
 }
 
@@ -216,11 +219,13 @@ impl GuardMonitor {
         let is_same = before.id.ruleset == policy.id.ruleset
             && before.logic.rules.iter().zip(&policy.logic.rules).all(|(old, new)| old.guard == new.guard);
 
-        for (old, new) in before.stats.declines.iter().zip(&policy.stats.declines).filter(|_| is_same) {
-            let old = old.counts();
-            let mut new = new.counts();
-            for (customer, count) in old.iter() {
-                *new.entry(*customer).or_default() += count;
+        if is_same {
+            for (old, new) in before.stats.declines.iter().zip(&policy.stats.declines) {
+                let old = old.counts();
+                let mut new = new.counts();
+                for (customer, count) in old.iter() {
+                    *new.entry(*customer).or_default() += count;
+                }
             }
         }
 
@@ -241,6 +246,7 @@ impl GuardMonitor {
         let policy = &self.policy;
         let declines: Vec<_> = policy.stats.declines.iter().map(Declines::totals).collect();
         let decisions = self.decisions_counted();
+
         let breaches = policy.logic.rules.iter().enumerate().filter_map(|(position, rule)| {
             let guard = rule.active_guard(now_us)?;
             let (declined, counted) = declines[position];
@@ -258,6 +264,7 @@ impl GuardMonitor {
             Breach { rule: name.clone(), reason }
         });
 
+        // Start a new counting window.
         if breach.is_none() && decisions >= DECISIONS_MAX {
             self.decisions += decisions - std::mem::take(&mut self.carried_decisions);
             for declines in self.policy.stats.declines.iter() {

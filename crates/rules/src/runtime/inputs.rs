@@ -165,8 +165,11 @@ impl<'a> StoreInputs<'a> {
 
     /// Returns all partitions, or restarts the transaction if it holds only some.
     fn everywhere(&self) -> &[&'a Store] {
+        if self.all.is_empty() {
+            return std::slice::from_ref(&self.home);
+        }
+
         match self.home.placement().map(|(ring, _)| ring.partitions()) {
-            _ if self.all.is_empty() => std::slice::from_ref(&self.home),
             Some(count) if self.all.len() < count.into() => restart_with(PartitionSet::all(count)),
             _ => self.all,
         }
@@ -175,20 +178,26 @@ impl<'a> StoreInputs<'a> {
     /// Returns the partition that has the decision of a row of `table`, which was found in `store` or in a
     /// copy there.
     fn source_store<'s>(&'s self, store: &'s Store, table: TableId, row: RowRef<'_>) -> &'s Store {
-        let Some(source) = store.partition_of_row(table, row).filter(|_| !self.all.is_empty()) else {
+        if self.all.is_empty() {
             return store;
-        };
+        }
 
-        // Further rows are likely to need further partitions, so restart only once.
-        position_of(self.all, source)
-            .map_or_else(|| self.everywhere()[usize::from(source)], |at| self.all[at])
+        let Some(source) = store.partition_of_row(table, row) else { return store };
+        match position_of(self.all, source) {
+            Some(position) => self.all[position],
+            // Further rows are likely to need further partitions, so restart only once.
+            None => self.everywhere()[usize::from(source)],
+        }
     }
 
     /// Returns whether a list has an unexpired entry that matches `text`. `key` must be an empty buffer.
     fn has_entry(&self, list: &ListUse, text: &str, key: &mut Vec<u8>) -> bool {
+        debug_assert!(key.is_empty(), "the key buffer holds an earlier key");
+
         let Some(lists) = self.sources.lists_table else { return false };
         key::push_text(Some(list.name.as_bytes()), key);
         let name_bytes = key.len();
+
         let mut contains = |entry: &str| {
             key.truncate(name_bytes);
             key::push_text(Some(entry.as_bytes()), key);
@@ -198,10 +207,11 @@ impl<'a> StoreInputs<'a> {
             })
         };
 
+        // Without its marker, the list has not been stored yet, so use the entries in the pack.
         if list.is_provisional && !contains(LIST_MARKER) {
             return list
                 .matching
-                .any_entry(text, |entry| list.initial_entries.iter().any(|first| first == entry));
+                .any_entry(text, |entry| list.initial_entries.iter().any(|initial| initial == entry));
         }
 
         list.matching.any_entry(text, contains)
@@ -217,9 +227,10 @@ fn convert_exact(value: &Value, number_type: Type) -> Option<Value> {
         other => other.as_integer().map(|_| Type::BigInt)?,
     };
 
-    (value_type != number_type)
-        .then(|| convert(value, number_type).ok())?
-        .filter(|it| compare(it, value).is_eq())
+    if value_type == number_type {
+        return None;
+    }
+    convert(value, number_type).ok().filter(|converted| compare(converted, value).is_eq())
 }
 
 /// The lookup key of an entity. Integer keys are the most common and have a fast path.
@@ -265,6 +276,7 @@ impl RuleInputs for StoreInputs<'_> {
         let path = &self.sources.entities[entity];
         let table = path.row?;
         let key = Key::new(&self.event[path.value], path.key_type)?;
+
         let find = |store: &'_ Store| match &key {
             Key::Integer(key) => store.find_int(table, *key),
             Key::Text(key) => store.find(table, key),
@@ -338,9 +350,15 @@ impl RuleInputs for StoreInputs<'_> {
 
         with_text_of(key, |holder| {
             let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.now_us);
-            let former =
-                self.home.placement().filter(|_| !is_local).and_then(|(ring, _)| former_partition(ring, key));
-            self.owner(path).iter().chain(former.map(|it| self.partition(it))).map(balance).sum()
+            let former = match self.home.placement() {
+                Some((ring, _)) if !is_local => former_partition(ring, key),
+                _ => None,
+            };
+            self.owner(path)
+                .iter()
+                .chain(former.map(|partition| self.partition(partition)))
+                .map(balance)
+                .sum()
         })
     }
 }

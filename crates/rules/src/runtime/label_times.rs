@@ -191,14 +191,15 @@ fn earlier_row<'l>(
 
     let id = decision_id(&table.name, &text_of(&column_value(table, row, history.id?))?);
     let log = log_of(&id);
+
     let mut earlier = None::<RowBuf>;
     for &column in &history.columns {
         let log = log.iter().filter(|record| record.is_for(&table.columns[column].name));
         if log.clone().any(|record| record.visible_us() > Some(at_us)) {
             let row = earlier.as_ref().map_or(row, RowBuf::as_ref);
-            let with = |label| labels::with_label(table, row, column, label, at_us).ok();
+            let with_label = |label| labels::with_label(table, row, column, label, at_us).ok();
             // An old label may no longer fit its column.
-            earlier = with(label_at(log, at_us)).or_else(|| with(None));
+            earlier = with_label(label_at(log, at_us)).or_else(|| with_label(None));
         }
     }
 

@@ -154,10 +154,9 @@ pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: Label) -> Option
     let all_have_keys = call.labels.iter().all(|label| label.key.is_some());
     let mut footprint =
         decision_ids::footprint(policy, ring, ids).or(all_have_keys.then(Footprint::default))?;
-
     for label in &call.labels {
-        for key in label.parse_key(policy).ok()?.iter() {
-            footprint.add(ring, key);
+        if let Some(key) = label.parse_key(policy).ok()? {
+            footprint.add(ring, &key);
         }
     }
 
@@ -167,16 +166,17 @@ pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: Label) -> Option
 pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> Result<LabelReport, Abort> {
     let policy = policies.find(&call.policy)?;
     let column = label_column(policy, call.column.as_deref())?;
-    let partitions = &mut Partitions::all(tx, &policy.sources);
+    let mut partitions = Partitions::all(tx, &policy.sources);
+
     if partitions.held_stores().len() < partitions.every().len() {
         // Restart at most once for the partitions of all events.
-        let homes = call.labels.iter().filter_map(|label| label.locate(policy, partitions).ok());
+        let homes = call.labels.iter().filter_map(|label| label.locate(policy, &partitions).ok());
         partitions.require(homes.fold(PartitionSet::EMPTY, PartitionSet::union));
     }
 
     let mut report = LabelReport { unknown: Vec::new(), ambiguous: Vec::new() };
     for label in call.labels {
-        let outcome = apply_label(policy, partitions, column, &label);
+        let outcome = apply_label(policy, &mut partitions, column, &label);
         let id = label.id;
         match outcome {
             Ok(LabelOutcome::Written) => {}
@@ -207,6 +207,7 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         parameter(&policy.event.names[id], policy.event.parameters[id].column_type, false),
         parameter("label", VARCHAR_DEFAULT, true),
     ];
+
     let routed = policy.clone();
     let policy = policy.clone();
     let procedure = name.clone();
@@ -225,9 +226,10 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
 
         let event = text(0, &policy.event.names[id])?.unwrap_or_default();
         let value = text(1, "label")?;
-        let partitions = &mut Partitions::all(tx, &policy.sources);
-        let rows = match apply_label(&policy, partitions, label, &EventLabel::new(&event, value.as_deref()))?
-        {
+        let event_label = EventLabel::new(&event, value.as_deref());
+
+        let mut partitions = Partitions::all(tx, &policy.sources);
+        let rows = match apply_label(&policy, &mut partitions, label, &event_label)? {
             LabelOutcome::Written => 1i64,
             LabelOutcome::Unknown => 0,
             LabelOutcome::Ambiguous => return Err(Abort::user(format!("{event}: {AMBIGUOUS}"))),
@@ -247,13 +249,17 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
 pub fn label_column(policy: &Policy, name: Option<&str>) -> Result<usize, Abort> {
     let named = |name| policy.event.label_columns.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
     let column = name.map_or(policy.event.label, |name| Some(named(name)?.1));
-    column.filter(|_| policy.event.id.is_some()).ok_or_else(|| {
-        let key = name.map_or("`label`".to_string(), |name| format!("later = [\"{name}\"]"));
-        Abort::user(format!(
-            "cannot label events of {}: its [event] must set `id` and {key}",
-            policy.id.full_name
-        ))
-    })
+    if let Some(column) = column
+        && policy.event.id.is_some()
+    {
+        return Ok(column);
+    }
+
+    let key = name.map_or("`label`".to_string(), |name| format!("later = [\"{name}\"]"));
+    Err(Abort::user(format!(
+        "cannot label events of {}: its [event] must set `id` and {key}",
+        policy.id.full_name
+    )))
 }
 
 /// Returns the value of a label column in the event's row, unless it is NULL or the column default.
@@ -298,12 +304,15 @@ fn apply_label(
 ) -> Result<LabelOutcome, Abort> {
     let id = policy.event.decision_id_of_text(&label.id);
     let key = label.parse_key(policy)?;
+
     let mut found = Vec::new();
     for home in partitions.require(label.locate(policy, partitions)?).iter().map(usize::from) {
         let known = system_tables::decision_in(&policy.event, &policy.sources, partitions.store(home), &id)?;
-        let known =
-            known.filter(|it| key.as_ref().is_none_or(|key| *key == it.decision.event[policy.home()]));
-        found.extend(known.map(|known| (home, known)));
+        if let Some(known) = known
+            && key.as_ref().is_none_or(|key| *key == known.decision.event[policy.home()])
+        {
+            found.push((home, known));
+        }
     }
 
     if found.len() > 1 && label.label.is_some() {
@@ -313,7 +322,7 @@ fn apply_label(
     let mut is_known = false;
     for (home, known) in found {
         let delayed = label.delay_us.map(|delay_us| known.decision.at_us.saturating_add(delay_us));
-        let known_us = label.known_us.or(delayed).filter(|_| label.label.is_some());
+        let known_us = if label.label.is_some() { label.known_us.or(delayed) } else { None };
         is_known |=
             label_event(policy, partitions, (home, &known), column, label.label.as_deref(), known_us)?;
     }
@@ -331,7 +340,8 @@ pub fn label_in(
     label: Option<&str>,
 ) -> Result<bool, Abort> {
     let known = system_tables::decision_in(&policy.event, &policy.sources, partitions.store(partition), id)?;
-    known.map_or(Ok(false), |known| label_event(policy, partitions, (partition, &known), column, label, None))
+    let Some(known) = known else { return Ok(false) };
+    label_event(policy, partitions, (partition, &known), column, label, None)
 }
 
 /// Labels an event and applies the side effects. Returns whether the event's row exists.
@@ -348,12 +358,14 @@ fn label_event(
     let label = label.map(|label| {
         if policy.event.label == Some(column) { policy.event.canonical_label(label) } else { label }
     });
+
     let is_fraud = policy.event.label == Some(column) && policy.event.is_fraud(label);
     let mut ledgers = policy.sources.entities.iter().flat_map(|entity| &entity.ledgers);
     if is_fraud && known_us > Some(at) && ledgers.any(|ledger| ledger.kind == LedgerKind::Reward) {
         return Err(Abort::Row("it would revoke rewards before it is known; send it at that time".into()));
     }
 
+    // Once an event has a label log, every later label must be in it, with or without a time.
     let is_logged = known_us.is_some() || !known.decision.extras.labels.is_empty();
     let has_changed = if is_logged {
         let record = LabelRecord { known_us, ..LabelRecord::new(column_name, label, at) };
@@ -361,6 +373,7 @@ fn label_event(
     } else {
         relabel(policy, partitions, (home, known), column, label)?
     };
+
     if has_changed != Some(true) {
         return Ok(has_changed.is_some());
     }
@@ -411,6 +424,7 @@ pub fn log_label(
     let now_us = partitions.now_us;
     let name = &*policy.event.column_names[column];
     let Some(row) = event_row(&policy.event, store, decision)? else { return Ok(None) };
+
     let table = store.catalog().table(policy.event.table);
     let labeled = with_label(table, row.as_ref(), column, record.label.as_deref(), now_us)?;
     let log = decision.extras.labels.iter().filter(|old| old.is_for(name));
@@ -418,7 +432,7 @@ pub fn log_label(
     // Repeating an import must not undo a later correction.
     let is_repeated = label_times::current(log.clone().filter(|old| old.is_imported || !record.is_imported))
         .iter()
-        .any(|old| (old.known_us, &old.label) == (record.known_us, &record.label));
+        .any(|old| old.known_us == record.known_us && old.label == record.label);
     let has_times = label_times::current(log).iter().any(|old| old.visible_us().is_some());
     if is_repeated && (record.visible_us().is_some() || !has_times && labeled == row) {
         return Ok(Some(false));
@@ -447,6 +461,7 @@ pub fn log_label(
 
     horizon.include(decision.at_us, &record);
     log.push(record);
+
     let latest = label_times::label_at(log.iter().filter(|old| old.is_for(name)), i64::MAX);
     relabel(policy, partitions, (home, known), column, latest)?;
 
@@ -495,6 +510,7 @@ fn relabel(
     let mut tx = partitions.at(home);
     let at = decision.decided_us;
 
+    // Only the first change is queued, because it records the label that the indexer has seen.
     if has_changed == Some(true) && tx.read().tollgate_relabeled().get(id, at).is_none() {
         let was_fraud = old.map(|old| event.is_fraud(Some(&old)).into());
         tx.tollgate_relabeled().insert(TollgateRelabeled { id, at, was_fraud })?;
@@ -553,6 +569,7 @@ pub fn find_row(
     let table = store.catalog().table(event_table.table);
     let mut found = None;
     let value = |position: usize| event.get(position).unwrap_or(&Value::Null);
+
     let (key, index, until_us) = match RowPath::of(event_table, table) {
         Some(RowPath::PrimaryKey(values)) => {
             let key: Vec<Value> = values.into_iter().map(value).cloned().collect();

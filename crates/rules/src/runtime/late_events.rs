@@ -55,8 +55,8 @@ pub(crate) fn later_decisions(
     let time = |row| value(row, policy.event.time);
     let is_newer = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
     let newer: Vec<_> = rows.take_while(|row| is_newer(*row)).collect();
-    let mut found = Vec::new();
 
+    let mut found = Vec::new();
     for (index, &row) in newer.iter().enumerate() {
         let id = value(row, policy.event.id.expect("late-event alerts require an ID column"));
         let Some(decided) = system_tables::decision_in(
@@ -73,11 +73,11 @@ pub(crate) fn later_decisions(
             continue;
         }
 
+        // Rows are newest first, so those up to `index` with the same time were not visible to this event.
         let unseen = newer[..=index].iter().filter(|other| time(**other) == time(row));
         let later = LaterDecision { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
-        if reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?.0.action
-            == later.decided.decision.evaluation.action
-        {
+        let (evaluation, _) = reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
+        if evaluation.action == later.decided.decision.evaluation.action {
             found.push(later);
         }
     }
@@ -95,13 +95,13 @@ pub(crate) fn alert_on_changes(
     late: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     for later in candidates {
+        // The rules may read the late event's row through an entity copy.
         partitions.deliver_copies()?;
         let (mut evaluation, observations) =
             reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
         let IdentifiedDecision { id, mut decision } = later.decided;
         let original = &decision.evaluation.action;
         let revised = &evaluation.action;
-
         if original != revised {
             let late = &late.decision.event[policy.event.id.expect("late-event alerts require an ID column")];
             let message = format!("{original} would have been {revised} if {late} had arrived on time");

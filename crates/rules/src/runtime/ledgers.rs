@@ -241,15 +241,16 @@ impl Ledger {
 
     /// Returns an entry's points after decay. Rounds up, so an active entry always has at least one point.
     fn current_points(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> i64 {
-        match (is_active(entry, now_us), self.decays) {
-            (false, _) => 0,
-            (true, false) => entry.points(),
-            (true, true) => {
-                let [left, whole] =
-                    [now_us, entry.at()].map(|from_us| (entry.until() - from_us).max(1) as u128);
-                (entry.points() as u128 * left).div_ceil(whole) as i64
-            }
+        if !is_active(entry, now_us) {
+            return 0;
         }
+        if !self.decays {
+            return entry.points();
+        }
+
+        let remaining_us = (entry.until() - now_us).max(1) as u128;
+        let lifetime_us = (entry.until() - entry.at()).max(1) as u128;
+        (entry.points() as u128 * remaining_us).div_ceil(lifetime_us) as i64
     }
 
     /// Adds an entry with as many of its points as the caps allow. Returns whether an entry was added.
@@ -257,6 +258,8 @@ impl Ledger {
         let store = tx.store();
         let now_us = tx.now_us();
         let expiring_after = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
+
+        // A counterpart earns nothing if it is blank, is the holder, or already has an unexpired entry.
         let is_farmed = new.counterpart.is_some_and(|other| {
             let letters = |text| str::trim(text).chars().flat_map(char::to_lowercase);
             let is_same = |known| letters(known).eq(letters(clip(other)));
@@ -281,7 +284,7 @@ impl Ledger {
             LedgerKind::Reward => self.max_points - self.balance(store, new.holder, now_us),
         };
 
-        let headroom_today = self.max_points_per_day.map_or(headroom, |most| {
+        let headroom_today = self.max_points_per_day.map_or(headroom, |daily_cap| {
             let today =
                 expiring_after(now_us - MICROS_PER_DAY).filter(|entry| entry.at() > now_us - MICROS_PER_DAY);
 
@@ -290,7 +293,7 @@ impl Ledger {
             let counts_toward_cap = |entry: &TollgateLedgersRef<'_>| {
                 self.kind == LedgerKind::Reward || entry.revoked_at().is_none_or(|at_us| now_us < at_us)
             };
-            most - today.filter(counts_toward_cap).map(|entry| entry.points()).sum::<i64>()
+            daily_cap - today.filter(counts_toward_cap).map(|entry| entry.points()).sum::<i64>()
         });
 
         new.points = new.points.min(headroom).min(headroom_today);
@@ -298,7 +301,8 @@ impl Ledger {
             return Ok(false);
         }
 
-        new.write(tx, &self.full_name).map(|()| true)
+        new.write(tx, &self.full_name)?;
+        Ok(true)
     }
 
     fn statement(&self, tx: &Tx<'_>, holder: &str) -> HolderStatement {
@@ -404,11 +408,11 @@ system_call! {
 
 fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p EntityPath, &'p Ledger), Abort> {
     let entities = || policies.iter().flat_map(|policy| &policy.sources.entities);
-    let all = || entities().flat_map(|entity| entity.ledgers.iter().map(move |ledger| (entity, ledger)));
+    let ledgers = || entities().flat_map(|entity| entity.ledgers.iter().map(move |ledger| (entity, ledger)));
     let name = format!("{pack}.{name}");
 
-    all().find(|(_, ledger)| ledger.full_name == name).ok_or_else(|| {
-        let hint = did_you_mean(&name, all().map(|(_, ledger)| ledger.full_name.as_str()));
+    ledgers().find(|(_, ledger)| ledger.full_name == name).ok_or_else(|| {
+        let hint = did_you_mean(&name, ledgers().map(|(_, ledger)| ledger.full_name.as_str()));
         Abort::user(format!("unknown penalty, reward or tag {name}{hint}"))
     })
 }
@@ -428,9 +432,10 @@ impl Holding {
         let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
         let key = entity.key(&self.holder)?;
         let holder = key.to_string();
-        let tx = &mut tx.partition_of(key);
-        work(tx, ledger, &holder)?;
-        Ok(ledger.statement(tx, &holder))
+
+        let mut tx = tx.partition_of(key);
+        work(&mut tx, ledger, &holder)?;
+        Ok(ledger.statement(&tx, &holder))
     }
 }
 
@@ -453,8 +458,8 @@ pub(crate) fn appeals(
         entries_in_state(store, ledger.table, &ledger.full_name, EntryState::Appealed).take(SHOWN_MAX)
     });
     let mut waiting: Vec<_> = waiting.collect();
-
     waiting.sort_by_key(|entry| entry.at());
+
     let entries = waiting.iter().take(SHOWN_MAX).map(|entry| ledger.describe(entry, now_us)).collect();
     Ok(PendingAppeals { entries })
 }
@@ -469,15 +474,16 @@ pub(crate) fn give(
     call.holding.change(policies, tx, |tx, ledger, holder| {
         // The first half of the ID hashes the idempotency key, and the second half hashes the request.
         let id = call.idempotency_key.as_ref().map(|key| {
-            let [mut id, body] = [json!([key, holder]), json!([call.points, call.lasts_us, call.reason])]
-                .map(|part| decision_id(&ledger.full_name, &part.to_string()));
+            let hash = |part: serde_json::Value| decision_id(&ledger.full_name, &part.to_string());
+            let mut id = hash(json!([key, holder]));
+            let body = hash(json!([call.points, call.lasts_us, call.reason]));
             id[HALF_ID..].copy_from_slice(&body[HALF_ID..]);
             id
         });
 
         if let Some(id) = id {
-            let mut given = entries(tx.store(), ledger.table, &ledger.full_name, holder, 0);
-            match given.find(|entry| entry.id().starts_with(&id[..HALF_ID])) {
+            let mut existing = entries(tx.store(), ledger.table, &ledger.full_name, holder, 0);
+            match existing.find(|entry| entry.id().starts_with(&id[..HALF_ID])) {
                 Some(entry) if *entry.id() == id => return Ok(()),
                 Some(_) => {
                     return Err(Abort::user(
@@ -498,6 +504,7 @@ pub(crate) fn give(
             author: call.author.as_deref(),
             ..NewEntry::default()
         };
+
         if ledger.give(tx, entry)? {
             return Ok(());
         }
@@ -529,11 +536,11 @@ pub(crate) fn dispute(
         };
         let mut selected =
             entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_selected).peekable();
+
         let hint =
             if selected.peek().is_some() { hint } else { "the entry does not exist or is no longer active" };
         let eligible = selected.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
         let ids: Vec<_> = eligible.map(|entry| id_of(entry.id())).collect();
-
         if ids.is_empty() {
             let state = STATES[call.state as usize].1;
             return Err(Abort::user(format!(
@@ -542,7 +549,9 @@ pub(crate) fn dispute(
             )));
         }
 
-        ids.iter()
-            .try_for_each(|id| set_state(tx, id, call.state, call.reason.as_deref(), call.author.as_deref()))
+        for id in &ids {
+            set_state(tx, id, call.state, call.reason.as_deref(), call.author.as_deref())?;
+        }
+        Ok(())
     })
 }

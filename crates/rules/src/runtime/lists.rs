@@ -46,10 +46,11 @@ pub(crate) fn add_for_decision(
     row: TollgateLists<'_>,
 ) -> Result<bool, Abort> {
     let mut encoded = Vec::new();
-    for text in [row.list, row.entry].iter() {
+    for text in [row.list, row.entry] {
         key::push_text(Some(text.as_bytes()), &mut encoded);
     }
 
+    // This lookup needs no further partition, so an entry that is already listed causes no restart.
     let existing = partitions.list_entry(&encoded).map(|existing| TollgateListsRef::from(existing).until());
     if existing.is_some_and(|until| until.is_none() || until >= row.until) {
         return Ok(false);
@@ -193,6 +194,8 @@ pub fn deploy(stores: &mut [&mut Store], lists: &[ListUse], now_us: i64) -> Resu
 /// of all of them.
 pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Result<(), Abort> {
     let Some(table) = store.catalog().find("TOLLGATE_LISTS") else { return Ok(()) };
+
+    // Find all missing lists before creating any, so that a list declared twice gets both sets of entries.
     let mut missing = Vec::new();
     for list in lists {
         if dynamic::find(store, table, &[Value::from(list.name.as_str()), Value::from(LIST_MARKER)])?
@@ -225,15 +228,21 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
         let hint = did_you_mean(&list, names.iter().map(String::as_str));
         return Err(Abort::user(format!("list {list} is not declared in the [lists] of any policy{hint}")));
     }
+
     let now_us = tx.now_us();
-    put.iter().try_for_each(|put| archive_entry(&mut tx.partition(0), &list, &put.entry, false))?;
-    remove.iter().try_for_each(|entry| archive_entry(&mut tx.partition(0), &list, entry, true))?;
+    for entry in &put {
+        archive_entry(&mut tx.partition(0), &list, &entry.entry, false)?;
+    }
+    for entry in &remove {
+        archive_entry(&mut tx.partition(0), &list, entry, true)?;
+    }
 
     let mut tx = tx.partition(0);
     let mut removed = 0;
     for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {
         removed += i64::from(tx.tollgate_lists().delete(&list, entry)?);
     }
+
     for entry in put.iter().filter(|entry| entry.entry != LIST_MARKER) {
         tx.tollgate_lists().upsert(TollgateLists {
             list: &list,
@@ -244,6 +253,7 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
             at: now_us,
         })?;
     }
+
     Ok(removed)
 }
 
@@ -260,7 +270,6 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
         if let Some(entry) = entry {
             key::push_text(Some(entry.as_bytes()), &mut bytes);
         }
-
         bytes
     };
 
@@ -296,13 +305,18 @@ pub fn entry_normalizer<'k>(
     key: Option<&'k TokenKey>,
 ) -> impl Fn(&str) -> Result<String, ValueError> + use<'k> {
     let (matching, number_type) = policies.list_format(list).unwrap_or_default();
-    let key = key.filter(|_| policies.is_list_tokenized(list));
-    let uses = policies.iter().flat_map(|policy| policy.sources.lists.iter().map(move |it| (policy, it)));
-    let uses = uses.filter(|(_, it)| it.name == list && matching != crate::model::Matching::Network);
-    let normalizers = Vec::from_iter(uses.map(|(policy, it)| policy.event.normalizer(&it.column)));
+    let key = if policies.is_list_tokenized(list) { key } else { None };
+    let uses = policies
+        .iter()
+        .flat_map(|policy| policy.sources.lists.iter().map(move |list_use| (policy, list_use)));
+    let uses =
+        uses.filter(|(_, list_use)| list_use.name == list && matching != crate::model::Matching::Network);
+    let normalizers =
+        Vec::from_iter(uses.map(|(policy, list_use)| policy.event.normalizer(&list_use.column)));
 
     move |entry| {
-        let normalized = normalizers.iter().map(|normalizer| normalizer.apply(entry)).find(|it| it != entry);
+        let normalized =
+            normalizers.iter().map(|normalizer| normalizer.apply(entry)).find(|text| text != entry);
         let entry = normalized.as_deref().unwrap_or(entry);
         match key {
             Some(key) => key.token(entry).ok_or_else(|| ValueError::Invalid(INVALID_NUMBER.to_string())),

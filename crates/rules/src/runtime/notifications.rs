@@ -24,11 +24,14 @@ pub fn streams_in_use(policies: &Policies) -> Vec<&'static str> {
         policy.has_follow_ups() || policy.trigger.schedule.is_some() || policy.outputs.alerts_if_late
     });
 
-    has_reviews
-        .then_some(VERDICTS_STREAM)
-        .into_iter()
-        .chain(has_findings.then_some(FINDINGS_STREAM))
-        .collect()
+    let mut streams = Vec::new();
+    if has_reviews {
+        streams.push(VERDICTS_STREAM);
+    }
+    if has_findings {
+        streams.push(FINDINGS_STREAM);
+    }
+    streams
 }
 
 /// Publishes the verdict of a review that this transaction has just closed.
@@ -39,19 +42,20 @@ pub fn publish_verdict(
     id: &DecisionId,
     case_id: Option<&str>,
 ) -> Result<(), Abort> {
-    let tx = &mut partitions.at(partition);
+    let mut tx = partitions.at(partition);
     let decided = decision_in(&policy.event, &policy.sources, tx.store(), id)?;
     let Some(review) = tx.read().tollgate_reviews().get(id) else { return Ok(()) };
-    let is_fraud = policy.event.is_fraud(review.verdict().map(|it| policy.event.canonical_label(it)));
+    let is_fraud =
+        policy.event.is_fraud(review.verdict().map(|verdict| policy.event.canonical_label(verdict)));
     let details =
         [cell(review.verdict()), Value::TinyInt(is_fraud.into()), cell(review.reviewer()), cell(case_id)];
 
     append(
         policy,
-        tx,
+        &mut tx,
         VERDICTS_STREAM,
         (partition, Some(id)),
-        decided.as_ref().map(|it| &it.decision),
+        decided.as_ref().map(|decided| &decided.decision),
         details,
     )
 }
@@ -64,9 +68,12 @@ pub(crate) fn publish_finding(
     IdentifiedDecision { id, decision }: &IdentifiedDecision<'_>,
     kind: &str,
 ) -> Result<(), Abort> {
-    let found = &decision.evaluation;
-    let rules = Value::Varchar(found.rules.join(","));
-    let details = [kind.into(), cell(found.severity.as_deref()), rules, cell(Some(found.reasons.joined()))];
+    debug_assert!(matches!(kind, "delayed" | "scheduled" | "late_event"), "unknown kind of finding");
+
+    let finding = &decision.evaluation;
+    let rules = Value::Varchar(finding.rules.join(","));
+    let details =
+        [kind.into(), cell(finding.severity.as_deref()), rules, cell(Some(finding.reasons.joined()))];
     let id = policy.trigger.schedule.is_none().then_some(id);
     append(policy, &mut partitions.at(partition), FINDINGS_STREAM, (partition, id), Some(decision), details)
 }
@@ -88,15 +95,19 @@ fn append(
     let event = &policy.event;
     let now_us = tx.now_us();
     let Some(table) = catalog.find(stream) else { return Ok(()) };
+
     let id = id.map(hex);
     let offset = tx.store().stream_bounds(table).1;
     let message = decision_id(stream, &format!("{partition} {offset} {now_us} {id:?}"));
-    let value = |at: Option<usize>| cell(at.and_then(|at| text_of(decision?.event.get(at)?)).as_deref());
+    let value =
+        |index: Option<usize>| cell(index.and_then(|index| text_of(decision?.event.get(index)?)).as_deref());
 
     // EVENT_ID is never masked, because applications need it.
-    let is_public =
-        |at: &usize| event.column_of(*at).is_none_or(|at| !catalog.table(event.table).columns[at].personal);
+    let is_public = |index: &usize| {
+        event.column_of(*index).is_none_or(|column| !catalog.table(event.table).columns[column].personal)
+    };
     let entity = policy.sources.entities.first();
+
     let mut row = vec![
         Value::Varchar(format!("msg_{}", hex(&message))),
         cell(id.as_deref()),
@@ -105,9 +116,8 @@ fn append(
         cell(Some(&policy.id.name)),
         cell(entity.map(|entity| entity.name.as_str())),
         value(entity.map(|entity| entity.value)),
-        cell(decision.map(|it| &*it.evaluation.action).filter(|action| !action.is_empty())),
+        cell(decision.map(|decision| &*decision.evaluation.action).filter(|action| !action.is_empty())),
     ];
-
     row.extend(details);
     Ok(dynamic::insert(tx.store_mut(), table, &row, now_us)?)
 }

@@ -15,9 +15,8 @@ pub(crate) fn alert(
     tx: &mut Tx<'_>,
     decided: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
-    outputs.alerts.iter().try_for_each(|(stream, column_sources)| {
-        insert_row(tx, *stream, column_sources, decided, &mut String::new())
-    })
+    let Some((stream, column_sources)) = &outputs.alerts else { return Ok(()) };
+    insert_row(tx, *stream, column_sources, decided, &mut String::new())
 }
 
 pub fn insert_row(
@@ -76,5 +75,5 @@ pub(crate) fn queue_review(
         expires: retention::expiry_us(policy, decision),
     })?;
 
-    cases::add_review(policy, (tx, partition), id, decision)
+    cases::add_review(policy, tx, partition, id, decision)
 }

@@ -45,12 +45,19 @@ pub(crate) fn count_relevant_unknown(logic: &RuleLogic, results: &tollgate_cel::
     let rule = |condition: ExpressionId| &logic.rules[logic.rule_position(condition)];
     let mut hits = results.hits().map(rule).peekable();
     let mut last_hit = None;
-    let counts = |row: &&Rule| {
-        last_hit = std::iter::from_fn(|| hits.next_if(|hit| is_before(hit, row))).last().or(last_hit);
-        !last_hit.is_some_and(|hit| row.is_later_row_than(hit))
-    };
+    let mut count = 0;
 
-    results.unknown().map(rule).filter(counts).count()
+    // Both sequences are in rule order, so one pass finds the last hit before each unknown rule.
+    for row in results.unknown().map(rule) {
+        while let Some(hit) = hits.next_if(|hit| is_before(hit, row)) {
+            last_hit = Some(hit);
+        }
+        if !last_hit.is_some_and(|hit| row.is_later_row_than(hit)) {
+            count += 1;
+        }
+    }
+
+    count
 }
 
 /// Returns the highest strictness among the deciding rule and the overflowing rules that would take
@@ -61,12 +68,10 @@ fn strictest_action(
     overflows: &[&Rule],
     is_muted: &mut dyn FnMut(&Rule) -> bool,
 ) -> Option<u8> {
-    let mut counts = |rule: &&Rule| !(is_muted(rule) && logic.may_mute(rule));
-    let deciding = hits.iter().copied().filter(&mut counts).fold(None, Rule::deciding);
-    let would_decide = |rule: &&Rule| {
-        deciding.is_none_or(|hit| (hit.precedence, false) < (rule.precedence, is_before(rule, hit)))
-    };
-    let candidates = overflows.iter().copied().filter(would_decide).filter(counts);
+    let mut is_effective = |rule: &&Rule| !(is_muted(rule) && logic.may_mute(rule));
+    let deciding = hits.iter().copied().filter(&mut is_effective).fold(None, Rule::deciding);
+    let would_decide = |rule: &&Rule| deciding.is_none_or(|hit| rule.outranks(hit));
+    let candidates = overflows.iter().copied().filter(would_decide).filter(is_effective);
     candidates.chain(deciding).filter_map(|rule| strictness(logic, rule)).max()
 }
 

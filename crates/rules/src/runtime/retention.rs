@@ -115,14 +115,18 @@ impl<'a> DecisionRetention<'a> {
         compiled_for: &Arc<Catalog>,
     ) -> Option<DecisionRetention<'a>> {
         let catalog = store.catalog();
-        let tables = catalog.table(table).is_internal().then(|| SystemTables::new(catalog))?;
+        if !catalog.table(table).is_internal() {
+            return None;
+        }
+
+        let tables = SystemTables::new(catalog);
         let kinds = [
             (TollgateDecisions::ID, RecordKind::Decision),
             (TollgateLabels::ID, RecordKind::Label),
             (TollgateReviews::ID, RecordKind::Review),
         ];
-
         let (_, kind) = kinds.into_iter().find(|(id, _)| tables.table_id(*id) == table)?;
+
         let is_current = Arc::ptr_eq(catalog, compiled_for) || catalog == compiled_for;
         let policies = policies.iter().filter(|policy| policy.stores_decisions());
         let shortest_us =
@@ -140,7 +144,8 @@ impl<'a> DecisionRetention<'a> {
     /// Returns the usual distances from the time by which rows are ordered on disk to their expiry, and the
     /// shortest possible distance if that differs. Returns `None` until the policies are recompiled.
     pub fn lags_us(&self) -> Option<(Vec<i64>, Option<i64>)> {
-        let ttls = self.policies.as_ref()?.iter().filter_map(|it| Some(it.event.ttl.as_ref()?.period_us));
+        let ttls =
+            self.policies.as_ref()?.iter().filter_map(|policy| Some(policy.event.ttl.as_ref()?.period_us));
         Some(match self.kind {
             RecordKind::Decision => {
                 (BTreeSet::from_iter(ttls).into_iter().collect(), Some(self.shortest_us.min(RETRY_US)))
@@ -163,40 +168,46 @@ impl<'a> DecisionRetention<'a> {
         // stored expiry time. This check ignores the event time. If the TTL is shortened, a row that was
         // written long after its event may therefore outlive the event's row.
         let not_before = |at_us: i64, expires_us: i64| {
-            Some(expires_us.min(at_us.saturating_add(self.shortest_us))).filter(|it| *it >= cutoff_us)
+            let bound_us = expires_us.min(at_us.saturating_add(self.shortest_us));
+            (bound_us >= cutoff_us).then_some(bound_us)
         };
-        let of_decision = |row: TollgateDecisionsRef<'_>| {
+
+        let decision_expiry = |row: TollgateDecisionsRef<'_>| {
             let header = DecisionHeader::read(row.decision()).ok();
             let by_policy = header.and_then(|header| {
-                let same_name =
-                    policies.iter().find(|it| it.id.name == header.policy && it.id.pack == header.pack);
+                let same_name = policies
+                    .iter()
+                    .find(|policy| policy.id.name == header.policy && policy.id.pack == header.pack);
 
                 // The policy with this name may now use a different table.
-                let mut all = same_name.into_iter().chain(policies);
-                let policy = all.find(|it| belongs_to_table(&it.event, row.id(), &header)).or(same_name)?;
+                let mut candidates = same_name.into_iter().chain(policies);
+                let policy = candidates
+                    .find(|policy| belongs_to_table(&policy.event, row.id(), &header))
+                    .or(same_name)?;
                 Some(earliest_expiry_us(policy, &header, row.decision(), cutoff_us))
             });
 
             by_policy.unwrap_or(row.expires())
         };
 
-        let of_id = |id: &[u8]| {
+        // A label or review expires with its decision, or at once if the decision is gone.
+        let expiry_by_id = |id: &[u8]| {
             let found = IndexKey::of(id).find(self.store, self.decisions);
-            found.map_or(i64::MIN, |row| of_decision(row.into()))
+            found.map_or(i64::MIN, |row| decision_expiry(row.into()))
         };
 
         match self.kind {
             RecordKind::Decision => {
                 let row = TollgateDecisionsRef::from(row);
-                not_before(row.at(), row.expires()).unwrap_or_else(|| of_decision(row))
+                not_before(row.at(), row.expires()).unwrap_or_else(|| decision_expiry(row))
             }
             RecordKind::Label => {
                 let row = TollgateLabelsRef::from(row);
-                not_before(row.at(), row.expires()).unwrap_or_else(|| of_id(row.id()))
+                not_before(row.at(), row.expires()).unwrap_or_else(|| expiry_by_id(row.id()))
             }
             RecordKind::Review => {
                 let row = TollgateReviewsRef::from(row);
-                not_before(row.at(), row.expires()).unwrap_or_else(|| of_id(row.id()))
+                not_before(row.at(), row.expires()).unwrap_or_else(|| expiry_by_id(row.id()))
             }
         }
     }

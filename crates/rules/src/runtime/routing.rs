@@ -42,6 +42,7 @@ impl Policy {
                 (None, _) => {}
             }
         });
+
         if footprint.partitions.is_empty() {
             // The call is invalid, and only has to report that.
             footprint.partitions.insert(self.partition_of(ring, parameters).unwrap_or(0));
@@ -57,7 +58,8 @@ impl Policy {
         self.with_event(ring, parameters, now_us, |event, home| {
             reads.extend(routing.histories.iter().filter_map(|history| {
                 let key = event.values[history.key].clone();
-                let from_us = history.reach_us.map_or(i64::MIN, |it| event.at_us.saturating_sub(it));
+                let from_us =
+                    history.reach_us.map_or(i64::MIN, |reach_us| event.at_us.saturating_sub(reach_us));
                 let partition = ring.partition_of_value(&key)?;
                 Some(KeyRead { partition, table: history.table, key, times: from_us..=event.at_us })
             }));

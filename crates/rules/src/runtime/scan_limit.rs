@@ -1,7 +1,7 @@
 //! Adjusts a decision whose rules could not be evaluated within the scan limit, so that flooding a key cannot
 //! switch a rule off.
 
-use crate::model::{Evaluation, ObservedEvent, Precedence, Rule, RuleLogic, is_before};
+use crate::model::{Evaluation, ObservedEvent, Precedence, Rule, RuleLogic};
 
 /// Makes the decision at least as strict as the policy's action for an exceeded scan limit, and adds a
 /// reason. Rules that could not have changed the decision are ignored.
@@ -16,16 +16,19 @@ pub(super) fn enforce<'p>(
     let ObservedEvent { event, at_us, observations } = *observed;
     let hits = hits.iter().map(|hit| &logic.rules[usize::from(*hit)]);
     let deciding = hits.clone().fold(None, Rule::deciding);
+
+    // With scoring, any rule can change the action unless a rule with precedence has matched.
     let deciding = deciding.filter(|rule| logic.scoring.is_none() || rule.precedence != Precedence::Plain);
     let is_outranked = |rule: &Rule| {
-        deciding.is_some_and(|hit| (rule.precedence, false) < (hit.precedence, is_before(hit, rule)))
-            || hits.clone().any(|hit| rule.is_later_row_than(hit))
+        deciding.is_some_and(|hit| hit.outranks(rule)) || hits.clone().any(|hit| rule.is_later_row_than(hit))
     };
+
     let mut exceeding = logic
         .rules
         .iter()
-        .filter(|it| logic.program.exceeds_scan_limit(it.condition, event, at_us, observations));
+        .filter(|rule| logic.program.exceeds_scan_limit(rule.condition, event, at_us, observations));
     let rule = exceeding.find(|rule| !(is_outranked(rule) || is_muted(rule) && logic.may_mute(rule)));
+
     let subject = match (rule, &logic.scoring) {
         (Some(rule), _) => format!("Rule {}", rule.name),
         (None, Some(scoring))
@@ -41,8 +44,11 @@ pub(super) fn enforce<'p>(
 
     let reason = format!("{subject} exceeded the scan limit of {} rows", logic.program.scan_limit());
     evaluation.reasons = std::iter::once(&*reason).chain(evaluation.reasons.iter()).collect();
+
+    // An equally strict fallback replaces only the default action, which applies when no rule matched.
     if let Some(fallback) = &logic.past_scan_limit
-        && (fallback.outcome as u8, hits.len() == 0) > (evaluation.outcome as u8, false)
+        && (fallback.outcome as u8 > evaluation.outcome as u8
+            || fallback.outcome == evaluation.outcome && hits.len() == 0)
     {
         evaluation.action = (&fallback.action).into();
         evaluation.outcome = fallback.outcome;

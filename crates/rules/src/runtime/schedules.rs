@@ -48,8 +48,8 @@ pub fn entity_keys(
     require_schedule(policy)?;
     let read = policy.sources.entities[0].histories_read(0, &policy.logic.program);
     let tables: FxHashSet<_> = read.map(|history| history.table).chain([policy.event.table]).collect();
-    let mut keys = FxHashSet::default();
 
+    let mut keys = FxHashSet::default();
     for (snapshot, &id) in snapshots.iter().flat_map(|snapshot| tables.iter().map(move |id| (snapshot, id))) {
         let table = snapshot.catalog().table(id);
         let column = table.column(&policy.event.names[0]).expect("the table has the entity's key column");
@@ -108,9 +108,10 @@ fn progress_name(policy_id: &PolicyId) -> String {
 pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: ScheduleStep) -> Result<u64, Abort> {
     let policy = policies.find(&call.policy)?;
     let schedule = require_schedule(policy)?;
+
     if call.is_due {
         let name = &progress_name(&policy.id);
-        let tx = &mut tx.partition(0);
+        let mut tx = tx.partition(0);
         let turns_us: Vec<_> = call.keys.iter().map(|key| schedule.turn_us(call.period_us, key)).collect();
         if !turns_us.is_sorted() {
             return Err(Abort::user(format!(
@@ -122,8 +123,12 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
         // Progress past the end of the period was recorded under an earlier, longer schedule.
         let done_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
         let done_us = done_us.filter(|done_us| *done_us < call.period_us + schedule.every_us);
+
+        // Skip the entities that an interrupted run has already evaluated.
         call.keys.drain(..turns_us.partition_point(|turn_us| Some(*turn_us) <= done_us));
-        if let Some(&last_us) = turns_us.last().filter(|_| !call.keys.is_empty()) {
+        if let Some(&last_us) = turns_us.last()
+            && !call.keys.is_empty()
+        {
             tx.tollgate_runs().upsert(TollgateRuns { policy: name, period_start: last_us })?;
         }
     }
@@ -136,17 +141,12 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
 
         // A history table may have a wider key type than the entity table.
         let Ok(key) = policy.sources.entities[0].key(key) else { continue };
-        let partitions = &mut Partitions::all(tx, &policy.sources);
+        let mut partitions = Partitions::all(tx, &policy.sources);
         let values = vec![key, Value::Timestamp(now_us)];
 
-        changed += u64::from(decide::evaluate_in_background(
-            policy,
-            partitions,
-            id,
-            values,
-            now_us,
-            Outcome::Accept,
-        )?);
+        if decide::evaluate_in_background(policy, &mut partitions, id, values, now_us, Outcome::Accept)? {
+            changed += 1;
+        }
     }
 
     Ok(changed)
@@ -154,7 +154,7 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
 
 pub(crate) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRecord) -> Result<bool, Abort> {
     let policy = policies.find(&call.policy)?;
-    let tx = &mut tx.partition(0);
+    let mut tx = tx.partition(0);
     let schedule = require_schedule(policy)?;
     let name = &format!("{} {}", policy.id.full_name, schedule.description);
     let last_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
@@ -162,11 +162,11 @@ pub(crate) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRe
         return Ok(last_us < Some(call.period_us));
     }
 
+    // This also deletes the progress row, and the rows of earlier schedules.
     let belongs_to_policy = |row: &&str| row.split(' ').next() == Some(&policy.id.full_name);
     let rows = Vec::from_iter(
         tx.read().tollgate_runs().scan().map(|run| run.policy()).filter(belongs_to_policy).map(String::from),
     );
-
     for row in rows {
         tx.tollgate_runs().delete(&row)?;
     }

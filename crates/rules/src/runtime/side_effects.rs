@@ -62,8 +62,9 @@ fn select_effects<'p>(
     writing.sort_by_key(|rule| Reverse(rule.precedence));
 
     let from_rules =
-        writing.into_iter().flat_map(|rule| rule.side_effects.iter().map(move |one| (Some(rule), one)));
-    let otherwise = logic.otherwise_side_effects.iter().filter(|_| hits.is_empty()).map(|one| (None, one));
+        writing.into_iter().flat_map(|rule| rule.side_effects.iter().map(move |effect| (Some(rule), effect)));
+    let otherwise: &[SideEffect] = if hits.is_empty() { &logic.otherwise_side_effects } else { &[] };
+    let otherwise = otherwise.iter().map(|effect| (None, effect));
     let mut columns = Vec::new();
 
     from_rules.chain(otherwise).filter(move |(_, effect)| match **effect {
@@ -195,14 +196,21 @@ fn entry_id(
     };
 
     let entry = decision_id(&ledger.full_name, &cause);
-    let given_us =
-        partitions.of(&decision.event[entity.value]).read().tollgate_ledgers().get(&entry).map(|it| it.at());
-    let Some(given_us) = given_us.filter(|_| policy.trigger.schedule.is_none()) else { return Ok(entry) };
+    let existing_us = partitions
+        .of(&decision.event[entity.value])
+        .read()
+        .tollgate_ledgers()
+        .get(&entry)
+        .map(|row| row.at());
+    let Some(existing_us) = existing_us else { return Ok(entry) };
+    if policy.trigger.schedule.is_some() {
+        return Ok(entry);
+    }
 
     // Entries outlive their events, so the existing entry may belong to an earlier event with the same ID.
     let stored = policy.sources.system_tables.decision(partitions.store(home), id)?;
     let decided_us = stored.map_or(decision.decided_us, |stored| stored.decided_us);
-    let is_same_event = decided_us <= given_us;
+    let is_same_event = decided_us <= existing_us;
 
     Ok(if is_same_event {
         entry
@@ -241,7 +249,8 @@ pub fn set_columns<'v>(
     row.truncate(definition.visible().len());
     let mut has_changed = false;
     for (column, value) in columns {
-        has_changed |= std::mem::replace(&mut row[column], value.clone()) != *value;
+        has_changed |= row[column] != *value;
+        row[column] = value.clone();
     }
 
     if has_changed {

@@ -150,13 +150,15 @@ impl StoredDecision<'_> {
     /// Returns the event's values in the current column layout of `table`. Columns added since the decision
     /// get their defaults.
     pub fn event_for(&self, table: &EventTable) -> Vec<Value> {
+        debug_assert!(table.columns.len().is_multiple_of(HASH_BYTES), "a column hash is truncated");
+
         let value = |(position, hash): (usize, &[u8])| {
             let target_type = table.parameters.get(position).map(|parameter| parameter.column_type);
             match self.value_of(hash) {
-                Some(value) => target_type.map_or_else(
-                    || value.clone(),
-                    |target_type| convert(value, target_type).unwrap_or(Value::Null),
-                ),
+                Some(value) => match target_type {
+                    Some(target_type) => convert(value, target_type).unwrap_or(Value::Null),
+                    None => value.clone(),
+                },
                 None if position == table.time => Value::Timestamp(self.at_us),
                 None if table.now_values.contains(&position) => Value::Timestamp(self.decided_us),
                 None => table.defaults[position].clone(),
@@ -242,61 +244,44 @@ impl StoredDecision<'_> {
     }
 
     pub fn into_owned(self) -> StoredDecision<'static> {
-        let own = |text: Cow<'_, str>| Cow::from(text.into_owned());
-        let all = |texts: Vec<Cow<'_, str>>| texts.into_iter().map(own).collect();
-        let StoredDecision { policy, pack, ruleset, decided_us, at_us, event, columns, observations, .. } =
-            self;
-        let Evaluation {
-            outcome,
-            action,
-            score,
-            level,
-            severity,
-            coverage,
-            rules,
-            reasons,
-            advice,
-            customer,
-        } = self.evaluation;
+        let owned = |text: Cow<'_, str>| Cow::from(text.into_owned());
+        let all_owned = |texts: Vec<Cow<'_, str>>| texts.into_iter().map(owned).collect();
+
+        let evaluation = self.evaluation;
+        let evaluation = Evaluation {
+            outcome: evaluation.outcome,
+            action: owned(evaluation.action),
+            score: evaluation.score,
+            level: evaluation.level.map(owned),
+            severity: evaluation.severity.map(owned),
+            coverage: evaluation.coverage,
+            rules: all_owned(evaluation.rules),
+            reasons: evaluation.reasons,
+            advice: evaluation.advice,
+            customer: evaluation.customer.map(owned),
+        };
 
         let DecisionExtras { muted, row_values, shadow, computed, import, labels } = self.extras;
+        let muted = all_owned(muted);
         let labels = labels.into_iter().map(LabelRecord::into_owned).collect();
-        let [policy, pack, action] = [policy, pack, action].map(own);
-        let [level, severity, customer] = [level, severity, customer].map(|text| text.map(own));
-        let [rules, muted] = [rules, muted].map(all);
         let shadow = shadow.map(|ShadowEvaluation { ruleset, outcome, action, rules }| ShadowEvaluation {
             ruleset,
             outcome,
-            action: own(action),
-            rules: all(rules),
+            action: owned(action),
+            rules: all_owned(rules),
         });
 
-        let evaluation = Evaluation {
-            outcome,
-            action,
-            score,
-            level,
-            severity,
-            coverage,
-            rules,
-            reasons,
-            advice,
-            customer,
-        };
-
-        let [columns, observations] = [columns, observations].map(|bytes| Cow::from(bytes.into_owned()));
-        let extras = DecisionExtras { muted, row_values, shadow, computed, import, labels };
         StoredDecision {
-            policy,
-            pack,
-            ruleset,
-            decided_us,
-            at_us,
-            event,
-            columns,
-            observations,
+            policy: owned(self.policy),
+            pack: owned(self.pack),
+            ruleset: self.ruleset,
+            decided_us: self.decided_us,
+            at_us: self.at_us,
+            event: self.event,
+            columns: self.columns.into_owned().into(),
+            observations: self.observations.into_owned().into(),
             evaluation,
-            extras,
+            extras: DecisionExtras { muted, row_values, shadow, computed, import, labels },
         }
     }
 
@@ -360,6 +345,7 @@ impl<'a> DecisionHeader<'a> {
     #[inline(always)]
     fn into_decision(self) -> Option<StoredDecision<'a>> {
         let DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
+
         let mut event = (0..count).map(|_| Value::Null).collect::<Vec<_>>();
         let mut last = None;
         for value in &mut event {
@@ -375,6 +361,7 @@ impl<'a> DecisionHeader<'a> {
         let outcome = rest.outcome()?;
         let action = rest.text()?;
         let score = if rest.0.take_null() { None } else { Some(i16::try_from(rest.integer()?).ok()?) };
+
         let level = rest.optional()?;
         let severity = rest.optional()?;
         let customer = rest.optional()?;
@@ -382,6 +369,8 @@ impl<'a> DecisionHeader<'a> {
         let rules = rest.list(Values::text)?;
         let reasons = rest.texts()?;
         let advice = rest.texts()?;
+
+        // The extras, if any, were read as the last event value.
         let (columns, extras) = match (columns.strip_suffix(&EXTRAS_HASH), last) {
             (Some(columns), Some(bytes)) => {
                 event.pop();
@@ -389,6 +378,7 @@ impl<'a> DecisionHeader<'a> {
             }
             _ => (columns, DecisionExtras::default()),
         };
+
         if rest.0.position() != rest.0.total() || rest.0.finish().is_err() {
             return None;
         }
@@ -406,8 +396,6 @@ impl<'a> DecisionHeader<'a> {
             customer,
         };
 
-        let columns = columns.into();
-        let observations = observations.into();
         Some(StoredDecision {
             policy,
             pack,
@@ -415,8 +403,8 @@ impl<'a> DecisionHeader<'a> {
             decided_us,
             at_us,
             event,
-            columns,
-            observations,
+            columns: columns.into(),
+            observations: observations.into(),
             evaluation,
             extras,
         })
@@ -454,8 +442,8 @@ impl DecisionExtras<'_> {
         let mut bytes = Vec::with_capacity(64);
         let mut writer = ParamWriter::new(&mut bytes);
         write_texts(&mut writer, self.muted.iter());
-        writer.put_i16(self.row_values.len() as i16);
 
+        writer.put_i16(self.row_values.len() as i16);
         for (hash, value) in &self.row_values {
             writer.put_i64(*hash).put_i8(value.is_some().into());
             if let Some(value) = value {
@@ -516,7 +504,10 @@ impl<'a> Values<'a> {
 
     #[inline(always)]
     fn header(mut self) -> Option<DecisionHeader<'a>> {
-        self.integer().filter(|version| *version == i64::from(VERSION))?;
+        if self.integer()? != i64::from(VERSION) {
+            return None;
+        }
+
         let pack = self.text()?;
         let policy = self.text()?;
         let ruleset = Ruleset(self.integer()?);
@@ -573,7 +564,8 @@ impl<'a> Values<'a> {
     #[inline(always)]
     fn value(&mut self) -> Option<Value> {
         let mut value = Value::Null;
-        self.value_into(&mut value).map(|()| value)
+        self.value_into(&mut value)?;
+        Some(value)
     }
 
     /// Decodes a value in place, which is several times faster than constructing and moving it.

@@ -92,8 +92,8 @@ pub(crate) fn list(
     let key =
         call.holder.as_ref().zip(policy.sources.entities.first()).map(|(holder, entity)| entity.key(holder));
     let holder = key.transpose()?.map(|key| key.to_string());
-    let mut active = Vec::new();
 
+    let mut active = Vec::new();
     for store in tx.stores() {
         match &holder {
             Some(holder) => active.extend(ledgers::entries(store, table, ledger, holder, now_us)),
@@ -121,7 +121,8 @@ pub(crate) fn suppress(
     call: Suppress,
 ) -> Result<SuppressionReceipt, Abort> {
     let policy = policies.find(&call.policy)?;
-    let entity = policy.sources.entities.first().filter(|_| !policy.trigger.is_custom_procedure).ok_or_else(|| {
+    let entity = if policy.trigger.is_custom_procedure { None } else { policy.sources.entities.first() };
+    let entity = entity.ok_or_else(|| {
         Abort::user(format!(
             "cannot suppress rules of {}: it has no entity or is called by a custom procedure; use a list \
              in its rules instead",
@@ -145,11 +146,12 @@ pub(crate) fn suppress(
 
     let key = entity.key(&call.holder)?;
     let holder = &key.to_string();
-    let tx = &mut tx.partition_of(key);
+    let mut tx = tx.partition_of(key);
     let ledger = &policy.sources.suppressions;
     let lasts_us = call.lasts_us;
     let reason = call.reason.as_deref();
     let author = call.author.as_deref();
+
     let stays_suppressed = |rule: Option<&str>| {
         lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
     };
@@ -160,11 +162,13 @@ pub(crate) fn suppress(
         .map(|entry| entry.rule_name().map(String::from))
         .collect();
 
-    ledgers::revoke_all(tx, ledger, holder, reason, author)?;
+    ledgers::revoke_all(&mut tx, ledger, holder, reason, author)?;
+
+    // An entry without a rule name suppresses all rules.
     let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
     for rule in named.chain(call.rules.is_empty().then_some(None)) {
         NewEntry {
-            id: random_id(tx),
+            id: random_id(&mut tx),
             holder,
             duration_us: lasts_us,
             rule,
@@ -172,7 +176,7 @@ pub(crate) fn suppress(
             author,
             ..NewEntry::default()
         }
-        .write(tx, ledger)?;
+        .write(&mut tx, ledger)?;
     }
 
     let at = iso(now_us);

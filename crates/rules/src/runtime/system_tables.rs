@@ -136,7 +136,11 @@ impl<'a, 's> Partitions<'a, 's> {
     /// Applies the transaction's writes to the entity copies, so that its rules can read them.
     #[inline]
     pub(crate) fn deliver_copies(&mut self) -> Result<(), Abort> {
-        match self.ring.map_or(Ok(()), |_| deliver_copies(self.stores)) {
+        if self.ring.is_none() {
+            return Ok(());
+        }
+
+        match deliver_copies(self.stores) {
             Ok(()) => Ok(()),
             Err(DeliveryError::Missing(partitions)) => restart_with(partitions.into_iter().collect()),
             Err(DeliveryError::Write(error)) => Err(error.into()),
@@ -167,6 +171,7 @@ impl<'a, 's> Partitions<'a, 's> {
     /// Returns the stores for evaluating an event in partition `home`. `all` must come from
     /// [`Partitions::held_stores`].
     pub fn stores_for<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
+        debug_assert_eq!(all.len(), self.stores.len(), "the stores are not those of the held partitions");
         Stores { home: all[self.position(home)], all, now_us: self.now_us, checkpoint: self.checkpoint }
     }
 
@@ -199,12 +204,14 @@ impl<'a, 's> Partitions<'a, 's> {
     ) -> Result<T, Abort> {
         // A rollback must not undo the delivery of earlier writes.
         self.deliver_copies()?;
+
         let marks: Vec<_> = self.stores.iter().map(|store| store.mark()).collect();
         let outcome = work(self);
         if outcome.is_err() {
             for (store, mark) in self.stores.iter_mut().zip(marks) {
                 store.rollback_to(mark);
             }
+            // Other partitions may still see list entries that were just rolled back.
             self.publish_lists();
         }
 

@@ -88,8 +88,9 @@ pub(crate) fn fire(
     let known = policies.iter().next().map(|policy| policy.sources.system_tables.clone());
     let tables = known.unwrap_or_else(|| SystemTables::new(tx.stores()[0].catalog()));
     let now_us = tx.now_us();
-    let mut timers = Vec::new();
 
+    // Read one timer more than can fire, to report when the next one is due.
+    let mut timers = Vec::new();
     for (partition, store) in tx.stores().iter().enumerate() {
         let oldest =
             store.index_range(tables.table_id(TollgateTimers::ID), 0, Bound::Unbounded, Bound::Unbounded);
@@ -109,6 +110,7 @@ pub(crate) fn fire(
 
     for &(_, partition, id, delay_us) in &timers[..due] {
         tx.partition(partition).tollgate_timers().delete(&id, delay_us)?;
+
         // The event may have been erased, or the rules removed, since the timer was set.
         let Some(decision) = tables.decision(tx.stores()[partition], &id)? else { continue };
         let Some(policy) = policies.get(&decision.pack, &decision.policy) else { continue };
@@ -120,12 +122,13 @@ pub(crate) fn fire(
         let mut values = decision.event_for(&rules.event);
         let evaluation = &decision.evaluation;
         values.push(Value::from(&*evaluation.action));
-
         let at_us = decision.at_us.saturating_add(delay_us);
+
         // An event that has since been labeled as fraud earns no rewards, just like a rejected one.
         let is_fraud = rules.logic.gives_rewards()
             && labels::is_labeled_as_fraud(&policy.event, &policy.sources, tx.stores()[partition], &id)?;
         let outcome = if is_fraud { Outcome::Reject } else { evaluation.outcome };
+
         let result = match call.step {
             TimerStep::DiscardOldest => {
                 let names =
@@ -138,9 +141,9 @@ pub(crate) fn fire(
                 }),
         };
 
-        report.failures.extend(
-            result.err().map(|error| format!("{} after decision {}: {error}", rules.id.full_name, hex(&id))),
-        );
+        if let Err(error) = result {
+            report.failures.push(format!("{} after decision {}: {error}", rules.id.full_name, hex(&id)));
+        }
     }
 
     Ok(report)

@@ -43,14 +43,20 @@ impl<'a> DecisionOutline<'a> {
         let score = if rest.0.take_null() { None } else { u8::try_from(rest.integer()?).ok() };
 
         // Skip the level, severity, customer message and coverage.
-        let _ = (rest.optional()?, rest.optional()?, rest.optional()?, rest.integer()?);
+        rest.optional()?;
+        rest.optional()?;
+        rest.optional()?;
+        rest.integer()?;
+
         let rules = (0..rest.count()?).map(|_| rest.0.take_str()).collect::<Option<_>>()?;
         let mut shadow_action = None;
         let mut is_imported = false;
 
-        if let Some(&RawParam::Varbinary(bytes)) = event.last().filter(|_| columns.ends_with(&EXTRAS_HASH)) {
+        if let Some(&RawParam::Varbinary(bytes)) = event.last()
+            && columns.ends_with(&EXTRAS_HASH)
+        {
             let extras = Values::new(bytes)?.extras()?;
-            shadow_action = extras.shadow.map(|it| it.action);
+            shadow_action = extras.shadow.map(|shadow| shadow.action);
             is_imported = extras.import.is_some();
         }
 
