@@ -91,7 +91,7 @@ fn summaries(tx: &Tx<'_>) -> Vec<Draft> {
 fn list(tx: &mut Tx<'_>, DraftList { pack }: DraftList) -> Result<Vec<Draft>, Abort> {
     let mut drafts = summaries(tx);
     drafts.retain(|draft| draft.pack == pack);
-    drafts.sort_by(|a, b| a.name.cmp(&b.name));
+    drafts.sort_by(|left, right| left.name.cmp(&right.name));
     Ok(drafts)
 }
 

@@ -335,8 +335,8 @@ fn insert(database: &mut Database, table: &str, row: &BTreeMap<String, Json>) ->
 
     let mut values = Vec::with_capacity(columns.len());
     for column in columns {
-        let given = row.iter().find(|(name, _)| column.name.eq_ignore_ascii_case(name));
-        values.push(match given {
+        let supplied = row.iter().find(|(name, _)| column.name.eq_ignore_ascii_case(name));
+        values.push(match supplied {
             Some((name, value)) => json::value_of(&value.to_string(), column.column_type)
                 .map_err(|reason| format!("{table}.{name}: {reason}"))?,
             None => default_value(column, database.now_us),
@@ -371,6 +371,7 @@ fn submit_event(
     let inputs = inputs.or(policy.trigger.kafka.as_ref().map(|kafka| &kafka.inputs));
     let inputs =
         inputs.ok_or("the policy needs an [http] or [kafka] section to define its message format")?;
+
     let body = body.to_string();
     let event = &policy.event;
     let mut parameters = Vec::new();
@@ -394,12 +395,13 @@ fn submit_event(
     // event. Such an event gets an explicit time parameter. A retry does not, because it keeps the time of
     // the original call.
     let id = policy.event.id.filter(|id| !parameters[*id].is_null());
-    let is_retry = id.is_some_and(|id| !ids.insert([id, policy.home()].map(|it| parameters[it].to_string())));
-    let explicit_time_us = Some(database.now_us).filter(|at_us| database.next_us() != *at_us && !is_retry);
-    if let Some((time @ Value::Null, explicit_time_us)) =
-        parameters.get_mut(policy.event.time).zip(explicit_time_us)
+    let is_retry =
+        id.is_some_and(|id| !ids.insert([id, policy.home()].map(|index| parameters[index].to_string())));
+    if database.next_us() != database.now_us
+        && !is_retry
+        && let Some(time @ Value::Null) = parameters.get_mut(policy.event.time)
     {
-        *time = Value::Timestamp(explicit_time_us);
+        *time = Value::Timestamp(database.now_us);
     }
 
     if !features.is_empty() {
@@ -418,10 +420,10 @@ fn submit_event(
 fn check_features(row: &[Value], expected: &serde_json::Map<String, Json>) -> Result<(), String> {
     let parse =
         |json: &Value| serde_json::from_str::<BTreeMap<String, Json>>(&json.to_string()).unwrap_or_default();
-    let all = BTreeMap::from_iter(row.iter().rev().take(DETAIL_COLUMNS.len()).flat_map(parse));
+    let features = BTreeMap::from_iter(row.iter().rev().take(DETAIL_COLUMNS.len()).flat_map(parse));
     for (name, expected) in expected {
-        let Some(actual) = all.get(name) else {
-            let hint = did_you_mean(name, all.keys().map(String::as_str));
+        let Some(actual) = features.get(name) else {
+            let hint = did_you_mean(name, features.keys().map(String::as_str));
             return Err(format!("the policy has no feature or model {name}{hint}"));
         };
 

@@ -112,11 +112,10 @@ impl FromStr for Grant {
             Some(("read", name)) => Ok(Grant::Read(name.into())),
             Some(("write", name)) => Ok(Grant::Write(name.into())),
             _ => {
-                let names = Permission::ALL.map(|permission| permission.to_string());
-                let found = names.iter().position(|name| name.eq_ignore_ascii_case(text));
-                found
-                    .map(|at| Grant::Permission(Permission::ALL[at]))
-                    .ok_or_else(|| InvalidGrant(text.to_string()))
+                let found = Permission::ALL
+                    .into_iter()
+                    .find(|permission| permission.to_string().eq_ignore_ascii_case(text));
+                found.map(Grant::Permission).ok_or_else(|| InvalidGrant(text.to_string()))
             }
         }
     }
@@ -195,8 +194,8 @@ impl Privileges {
 
     /// Returns whether these privileges include every grant of `other`, including those from `ALLOW` clauses.
     pub fn includes(&self, other: &Privileges, catalog: &Catalog) -> bool {
-        let has_all = |own: &[String], names: &[String]| {
-            own == names || names.iter().all(|name| contains_name(own, name))
+        let has_all = |granted: &[String], names: &[String]| {
+            granted == names || names.iter().all(|name| contains_name(granted, name))
         };
         let topic_clauses = catalog.topics.iter().map(|topic| &topic.allow);
         let mut clauses = topic_clauses.chain(catalog.procedures.iter().map(|procedure| &procedure.allow));

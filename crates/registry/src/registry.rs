@@ -122,24 +122,28 @@ impl RegisteredProcedure {
 
     /// Returns the policy whose decisions this procedure stores.
     pub fn decision_policy(&self) -> Option<&Arc<Policy>> {
-        self.policy.as_ref().filter(|_| !self.procedure.read_only)
+        if self.procedure.read_only { None } else { self.policy.as_ref() }
     }
 
     /// Returns the policy of a dry-run procedure.
     pub fn dry_run_policy(&self) -> Option<&Arc<Policy>> {
-        self.policy.as_ref().filter(|_| self.procedure.read_only)
+        if self.procedure.read_only { self.policy.as_ref() } else { None }
     }
 
     /// Returns the permission required to call this procedure without a `call:` grant.
     #[inline]
     pub fn permission(&self) -> Permission {
-        match (self.origin == Origin::Table, self.procedure.name.starts_with('@'), self.procedure.read_only) {
-            (true, _, true) => Permission::DefaultProcRead,
-            // The bulk loaders are equivalent to `TABLE.insert`.
-            (true, _, false) | (_, true, false) => Permission::DefaultProc,
+        let is_system = self.procedure.name.starts_with('@');
+        let is_read_only = self.procedure.read_only;
+
+        match self.origin {
+            Origin::Table if is_read_only => Permission::DefaultProcRead,
+            Origin::Table => Permission::DefaultProc,
             // `@StreamRead` bypasses masking and `ALLOW` clauses.
-            (false, true, true) => Permission::Admin,
-            (false, false, _) => Permission::AllProc,
+            _ if is_system && is_read_only => Permission::Admin,
+            // The bulk loaders are equivalent to `TABLE.insert`.
+            _ if is_system => Permission::DefaultProc,
+            _ => Permission::AllProc,
         }
     }
 
@@ -158,7 +162,11 @@ impl RegisteredProcedure {
 
     /// Returns the table of a default procedure, such as `CARDS` for `CARDS.select`.
     pub fn default_procedure_table(&self, catalog: &Catalog) -> Option<TableId> {
-        let (table, _) = (self.origin == Origin::Table).then(|| self.procedure.name.rsplit_once('.'))??;
+        if self.origin != Origin::Table {
+            return None;
+        }
+
+        let (table, _) = self.procedure.name.rsplit_once('.')?;
         catalog.find(table)
     }
 
@@ -238,7 +246,6 @@ impl Registry {
             .chain(crate::stored_tests::procedures())
             .chain(crate::stored_models::procedures())
             .chain(tollgate_rules::system_procedures());
-
         let system_procedures = system_procedures.map(Procedure::bounded);
         for procedure in system_procedures.chain(tasks::procedures(&registry.tasks)) {
             registry.add(procedure, Origin::Schema(0)).expect("system procedure names are unique");
@@ -396,7 +403,9 @@ impl Registry {
             if !tables.is_empty() {
                 is_new = tables.iter().all(|table| data.find(table).is_none());
             }
-            sources.extend(source.as_deref().filter(|_| is_new));
+            if is_new && let Some(source) = source.as_deref() {
+                sources.push(source);
+            }
         }
 
         sources
@@ -419,6 +428,7 @@ impl Registry {
             let table = table.clone();
             return Err(RegistryError::UnknownTable { procedure, table });
         }
+
         Ok(())
     }
 
@@ -426,7 +436,11 @@ impl Registry {
         let id = self.procedures.len() as ProcedureId;
         if origin != Origin::Retired {
             let http = policy.as_ref().and_then(|policy| policy.trigger.http.as_ref());
-            self.paths.extend(http.filter(|_| !procedure.read_only).map(|http| (http.path.clone(), id)));
+            if let Some(http) = http
+                && !procedure.read_only
+            {
+                self.paths.insert(http.path.clone(), id);
+            }
             self.folded.insert(procedure.name.to_ascii_lowercase(), id);
             self.exact.insert(procedure.name.clone(), id);
         }
@@ -442,7 +456,7 @@ impl Registry {
         let reads_tables = reads_tables.collect();
         let evaluated_policy = self.evaluated_policies.get(&procedure.name).cloned();
         let tables = tables.into();
-        let token_columns = self.token_columns.clone().filter(|_| origin != Origin::Pack);
+        let token_columns = if origin == Origin::Pack { None } else { self.token_columns.clone() };
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
 
         self.procedures.push(RegisteredProcedure {
@@ -543,10 +557,13 @@ impl Registry {
 
                 // The token columns must match. Otherwise, an event that was parsed before a column became
                 // tokenized would be stored in plaintext as a dead letter.
-                let tokens = |policy: &Option<Arc<Policy>>| policy.as_ref().map(|it| it.event.tokens.clone());
+                let tokens =
+                    |policy: &Option<Arc<Policy>>| policy.as_ref().map(|policy| policy.event.tokens.clone());
                 updated.kind == existing.kind
                     && tokens(policy) == tokens(&registered.policy)
-                    && added.iter().all(|added| added.is_some_and(|it| it.iter().all(|new| new.omittable)))
+                    && added
+                        .iter()
+                        .all(|added| added.is_some_and(|added| added.iter().all(|new| new.omittable)))
             };
 
             match registered.origin {
@@ -583,6 +600,7 @@ impl Registry {
         let mut procedures: BTreeMap<String, Derived> = table_procedures
             .map(|procedure| (procedure.name.clone(), (procedure, Origin::Table, None)))
             .collect();
+
         for (pack, compiled) in catalog.packs() {
             match compiled {
                 Ok(compiled_pack) => {
@@ -599,6 +617,7 @@ impl Registry {
                 }
             }
         }
+
         self.policies = catalog.policies();
         self.models = catalog.models().clone();
         self.token_columns = tollgate_rules::formats::tokens::columns(&self.policies, catalog);
@@ -610,6 +629,7 @@ impl Registry {
         for procedure in system_procedures {
             procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack, None));
         }
+
         procedures
     }
 
@@ -714,9 +734,12 @@ impl Registry {
     /// Explains why a declared procedure is unavailable. Returns `None` if it is available or not declared.
     pub fn unavailable_reason(&self, name: &str) -> Option<String> {
         let has_name = |declared: &&ProcedureDecl| declared.name.eq_ignore_ascii_case(name);
-        let declared = self.catalog.procedures.iter().find(has_name).filter(|_| self.find(name).is_none())?;
-        let name = &declared.name;
+        let declared = self.catalog.procedures.iter().find(has_name)?;
+        if self.find(name).is_some() {
+            return None;
+        }
 
+        let name = &declared.name;
         Some(match (&declared.sql, &declared.class) {
             (Some(_), _) => format!("procedure {name} has invalid SQL: {}", self.sql_errors.get(name)?),
             (None, Some(class)) => format!(

@@ -229,6 +229,7 @@ impl SchemaChange {
 
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
         path_conflicts::check(&before, &after)?;
+
         let rules = NewRules::new(&before, &after);
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {
             let message = format!("the schema and rules would total {} bytes", rules.ddl.len());
@@ -242,17 +243,16 @@ impl SchemaChange {
             SchemaChangeError::Declaration(format!("cannot parse the resulting schema: {}", error.message))
         })?;
 
-        let (prepared, emptied_logs, retained_packs) = Default::default();
         Ok(SchemaChange {
             before,
             after,
             next,
             declared,
             now_us,
-            prepared,
+            prepared: Vec::new(),
             rules,
-            emptied_logs,
-            retained_packs,
+            emptied_logs: Vec::new(),
+            retained_packs: Vec::new(),
         })
     }
 
@@ -268,9 +268,10 @@ impl SchemaChange {
 
     /// Starts the preparation. Returns whether there are rows to rewrite or indexes or views to build.
     pub fn begin_preparation(&mut self, partitions: u16) -> bool {
-        let new = |_| Preparation::new(&self.before, &self.after, self.now_us);
-        let new = (0..partitions).filter_map(new);
-        self.prepared = new.map(|preparation| Arc::new(Mutex::new(preparation))).collect();
+        self.prepared = (0..partitions)
+            .filter_map(|_| Preparation::new(&self.before, &self.after, self.now_us))
+            .map(|preparation| Arc::new(Mutex::new(preparation)))
+            .collect();
         !self.prepared.is_empty()
     }
 
@@ -328,8 +329,9 @@ fn check_tasks_and_roles(
     after: &CompiledCatalog,
 ) -> Result<(), String> {
     for role in &after.roles {
-        let read = role.permissions.iter().try_for_each(|permission| permission.parse::<Grant>().map(drop));
-        read.map_err(|reason| format!("role {}: {reason}", role.name))?;
+        for permission in &role.permissions {
+            permission.parse::<Grant>().map_err(|reason| format!("role {}: {reason}", role.name))?;
+        }
     }
 
     // It must remain possible to disable a task whose procedure was dropped.
@@ -371,9 +373,9 @@ impl Task for SchemaChange {
                 }
                 None => store.change_catalog(self.next.clone(), self.now_us),
             };
-
             changed
                 .map_err(|error| Abort::SchemaChange(constraints::existing_rows_error(error, &self.after)))?;
+
             if let Some(declared) = &self.declared {
                 store_declarations(store, declared, self.now_us)?;
             }
@@ -382,9 +384,9 @@ impl Task for SchemaChange {
                 stored_models::record_change(store, &self.before, self.now_us)?;
             }
 
-            self.emptied_logs
-                .iter()
-                .try_for_each(|topic| logs::discard_topic_records(store, *topic, self.now_us))?;
+            for topic in &self.emptied_logs {
+                logs::discard_topic_records(store, *topic, self.now_us)?;
+            }
         }
 
         lists::deploy(stores, &self.rules.lists, self.now_us)?;
@@ -526,8 +528,7 @@ mod tests {
             SchemaChange::by_schemas(&registry, store, CONFIGURED_AT_START, 1).expect("valid change")
         };
         if let Some(mut change) = plan(&stores[0]) {
-            let [a, b] = stores;
-            change.run(&mut [a, b]).expect("the change succeeds");
+            change.run(&mut stores.each_mut()).expect("the change succeeds");
         }
 
         assert_eq!(stores[0].catalog(), stores[1].catalog());
@@ -543,8 +544,7 @@ mod tests {
 
         let text = "DROP TABLE u; ALTER TABLE t ADD COLUMN n INTEGER; CREATE TABLE v (x INTEGER)";
         let (mut change, _) = SchemaChange::by_ddl(&running, text, 2).expect("valid change");
-        let [a, b] = &mut stores;
-        change.run(&mut [a, b]).expect("the change succeeds");
+        change.run(&mut stores.each_mut()).expect("the change succeeds");
 
         let altered = stores[0].catalog().clone();
         start(&mut stores, DDL);
@@ -575,10 +575,11 @@ mod tests {
     fn pack_files_do_not_override_later_deployments() {
         const DEPLOYED_US: i64 = 200;
 
-        let [first, from_files, deployed] =
-            [version("a", 30, "first"), version("b", 10, "of_files"), version("c", 60, "deployed")];
+        let first = version("a", 30, "first");
+        let from_files = version("b", 10, "of_files");
+        let deployed = version("c", 60, "deployed");
         let next_files = version("d", 10, "of_files");
-        let with = |pack| Registry::new().pack(pack).expect("valid pack");
+        let registry_with = |pack| Registry::new().pack(pack).expect("valid pack");
 
         for (configured_us, active, topic, days, columns) in [
             (DEPLOYED_US - 1, &deployed, "deployed", 400, "CAB"),
@@ -587,14 +588,18 @@ mod tests {
         ] {
             let mut store = Store::new(Arc::default());
             let apply_files = |store: &mut Store, pack, configured_us, now_us| {
-                let change =
-                    SchemaChange::by_schemas(&with(pack), store, configured_us, now_us).expect("valid");
-                change.map(|mut change| change.run(&mut [store]).expect("the change succeeds")).is_some()
+                let change = SchemaChange::by_schemas(&registry_with(pack), store, configured_us, now_us)
+                    .expect("valid");
+                let Some(mut change) = change else { return false };
+                change.run(&mut [store]).expect("the change succeeds");
+                true
             };
             assert!(apply_files(&mut store, &first, CONFIGURED_AT_START, 1));
-            let running = with(&first).bind(store.catalog().clone());
+
+            let running = registry_with(&first).bind(store.catalog().clone());
             let mut deployment = SchemaChange::by_pack(&running, &deployed, DEPLOYED_US).expect("valid").0;
             deployment.run(&mut [&mut store]).expect("the change succeeds");
+
             let running = running.bind(store.catalog().clone());
             let text = "ALTER TABLE e ALTER USING TTL 400 DAYS ON COLUMN at";
             let mut alteration = SchemaChange::by_ddl(&running, text, DEPLOYED_US).expect("valid").0;
@@ -604,6 +609,7 @@ mod tests {
             let catalog = store.catalog().clone();
             assert_eq!(tollgate_rules::ruleset(&catalog.packs[0]), tollgate_rules::ruleset(active));
             assert_eq!(Vec::from_iter(catalog.topics.iter().map(|topic| &topic.name)), [topic]);
+
             let table = catalog.table(catalog.find("e").expect("the table"));
             assert_eq!(table.ttl.as_ref().map(|ttl| ttl.period_us), Some(days * 86_400_000_000));
             let last_columns = table.visible()[3..].iter().map(|column| &*column.name);
@@ -631,33 +637,36 @@ mod tests {
                  otherwise = {{ action = 'PASS' }}\n[http]\npath = '{path}'"
             );
             let files =
-                [("schema.sql", schema), ("check.toml", policy)].map(|(n, text)| (n.to_string(), text));
+                [("schema.sql", schema), ("check.toml", policy)].map(|(file, text)| (file.to_string(), text));
 
             PackDef { name: name.to_string(), files: files.to_vec() }
         };
+
         let registry = |packs: &[PackDef]| {
             packs.iter().try_fold(Registry::new(), |registry, pack| registry.pack(pack)).expect("valid packs")
         };
         let error_message =
             |change: Result<(), SchemaChangeError>| change.expect_err("path conflict").to_string();
-        let a = pack("a", "/check");
-        let b = pack("b", "/check");
+        let pack_a = pack("a", "/check");
+        let pack_b = pack("b", "/check");
         let conflict_message = |owner: &str, newcomer: &str| {
             format!(
                 "pack {newcomer}: check.toml:6:8: error: policy check_{owner} of pack {owner} already \
                  uses path /check; choose a different path for policy check_{newcomer} of pack {newcomer}"
             )
         };
+
         let deploy = |running: &Registry, pack| SchemaChange::by_pack(running, pack, 0).map(drop);
         assert_eq!(
-            error_message(deploy(&registry(std::slice::from_ref(&a)), &b)),
+            error_message(deploy(&registry(std::slice::from_ref(&pack_a)), &pack_b)),
             conflict_message("a", "b")
         );
-        // The current owner keeps the path, even if the other pack is older.
-        let running = registry(&[pack("a", "/other"), b.clone()]);
-        assert_eq!(error_message(deploy(&running, &a)), conflict_message("b", "a"));
 
-        let both = registry(&[a, b]);
+        // The current owner keeps the path, even if the other pack is older.
+        let running = registry(&[pack("a", "/other"), pack_b.clone()]);
+        assert_eq!(error_message(deploy(&running, &pack_a)), conflict_message("b", "a"));
+
+        let both = registry(&[pack_a, pack_b]);
         let new =
             SchemaChange::by_schemas(&both, &Store::new(Arc::default()), CONFIGURED_AT_START, 0).map(drop);
         assert_eq!(error_message(new), conflict_message("a", "b"));
@@ -670,10 +679,9 @@ mod tests {
         let plan = |text| SchemaChange::by_ddl(&registry, text, 2).expect("valid change").0;
         let mut first = plan("DROP TABLE u");
         let mut second = plan("CREATE TABLE v (x INTEGER)");
-        let [a, b] = &mut stores;
 
-        first.run(&mut [a, b]).expect("the change succeeds");
-        let error = second.run(&mut [a, b]).expect_err("the plan is stale").to_string();
+        first.run(&mut stores.each_mut()).expect("the change succeeds");
+        let error = second.run(&mut stores.each_mut()).expect_err("the plan is stale").to_string();
         assert!(error.contains("changed concurrently"), "{error}");
     }
 }

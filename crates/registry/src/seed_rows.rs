@@ -48,8 +48,8 @@ pub fn write(
                     Abort::Write(error) => error.message(registry.catalog()),
                     other => other.to_string(),
                 };
-                let (file, at) = source.locate(statement.at);
-                Abort::Row(format!("schema {file}, statement on line {}: {reason}", at.line))
+                let (file, position) = source.locate(statement.at);
+                Abort::Row(format!("schema {file}, statement on line {}: {reason}", position.line))
             })?;
         }
     }
@@ -112,7 +112,9 @@ impl Writer<'_, '_> {
         let mut parameters = Vec::new();
         let mut response = Vec::new();
         let mut writer = ParamWriter::new(&mut parameters);
-        values.iter().for_each(|value| _ = writer.put_value(value));
+        for value in values {
+            writer.put_value(value);
+        }
         writer.finish();
 
         let tables = registered.map_or(&[][..], |registered| &registered.tables);
@@ -149,8 +151,7 @@ impl Writer<'_, '_> {
             let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
             let mut tx = tx.with_policy(registered.and_then(|registered| registered.rule_evaluator()));
             let outcome = code(&mut tx, &parameters, &mut Results::new(&mut response));
-
-            for scope in scope {
+            if let Some(scope) = scope {
                 store.guard(scope);
             }
 

@@ -162,10 +162,11 @@ impl StoredModel {
 
     /// Returns whether the file is no longer needed to decide, to roll back or to explain a stored decision.
     pub fn is_expired(&self, catalog: &Catalog, oldest_decision_us: Option<i64>, now_us: i64) -> bool {
-        let needed_since_us = match self.was_deployed {
+        let needed_since_us = if self.was_deployed {
             // `used_us` is the time at which the replacement was planned. Decisions continued until it ran.
-            true => (now_us - DEPLOYED_RETENTION_US).min(oldest_decision_us.unwrap_or(now_us) - DAY_US),
-            false => now_us - UPLOAD_RETENTION_US,
+            (now_us - DEPLOYED_RETENTION_US).min(oldest_decision_us.unwrap_or(now_us) - DAY_US)
+        } else {
+            now_us - UPLOAD_RETENTION_US
         };
         self.used_us < needed_since_us && self.packs(catalog).next().is_none()
     }
@@ -180,9 +181,10 @@ pub(crate) fn rows<'s>(store: &'s Store, table: &str) -> impl Iterator<Item = Ro
 }
 
 fn list(store: &Store) -> Vec<StoredModel> {
-    let mut all = Vec::from_iter(rows(store, "TOLLGATE_MODELS").map(|row| StoredModel::from_row(row.into())));
-    all.sort_by_key(|model| model.used_us);
-    all
+    let mut models =
+        Vec::from_iter(rows(store, "TOLLGATE_MODELS").map(|row| StoredModel::from_row(row.into())));
+    models.sort_by_key(|model| model.used_us);
+    models
 }
 
 fn oldest_decision_us(store: &Store) -> Option<i64> {
@@ -213,9 +215,9 @@ fn begin(tx: &mut Tx<'_>, call: ModelBegin) -> Result<StoredModel, Abort> {
         None => {}
     }
 
-    let all = list(tx.store());
-    let files = all.len() + 1;
-    let total = all.iter().map(|model| model.bytes).sum::<u64>() + bytes;
+    let models = list(tx.store());
+    let files = models.len() + 1;
+    let total = models.iter().map(|model| model.bytes).sum::<u64>() + bytes;
     if total > total_bytes_max || files > FILES_MAX {
         return Err(Abort::user(format!(
             "the stored models would total {total} bytes in {files} files, but the limits are \
@@ -240,7 +242,7 @@ fn append(tx: &mut Tx<'_>, call: ModelAppend) -> Result<StoredModel, Abort> {
         return Err(Abort::user(format!("invalid chunk {chunk}: the model has only {next} chunks")));
     }
 
-    if (chunk, content.len()) != (next, expected) {
+    if chunk != next || content.len() != expected {
         return Err(Abort::user(format!(
             "received chunk {chunk} with {} bytes, expected chunk {next} with {expected} bytes",
             content.len()
@@ -277,7 +279,8 @@ fn shrink(tx: &mut Tx<'_>, ModelShrink { sha256, used_us }: ModelShrink) -> Resu
     };
 
     tx.tollgate_model_chunks().delete(&sha256, i64::from(last))?;
-    StoredModel { chunks: last, is_verified: false, ..model }.save(tx).map(|_| true)
+    StoredModel { chunks: last, is_verified: false, ..model }.save(tx)?;
+    Ok(true)
 }
 
 fn read(tx: &mut Tx<'_>, ModelRead { sha256, chunk }: ModelRead) -> Result<Option<Bytes>, Abort> {
@@ -307,7 +310,8 @@ fn retain(tx: &mut Tx<'_>, sha256: &str) -> Result<(), Abort> {
         }
     };
 
-    StoredModel { was_deployed: true, ..model }.save_as_used(tx).map(drop)
+    StoredModel { was_deployed: true, ..model }.save_as_used(tx)?;
+    Ok(())
 }
 
 /// Retains the files that a schema change starts or stops using. `store` is partition 0 after the change.
@@ -321,8 +325,10 @@ pub(crate) fn record_change(store: &mut Store, before: &Catalog, now_us: i64) ->
         std::collections::BTreeSet::from_iter(references.map(|(_, hash)| hash))
     });
 
-    old.symmetric_difference(&new)
-        .try_for_each(|hash| retain(&mut SystemTables::new(&after).tx(store, now_us), hash))
+    for hash in old.symmetric_difference(&new) {
+        retain(&mut SystemTables::new(&after).tx(store, now_us), hash)?;
+    }
+    Ok(())
 }
 
 /// Loads the models of the store's packs. `store` must be partition 0.

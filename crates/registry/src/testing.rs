@@ -192,8 +192,8 @@ impl Database {
         if def.is_stream() {
             rows.sort_by_key(|(at_us, _)| *at_us);
         } else {
-            let compare_rows = |(_, a): &(i64, Vec<Value>), (_, b): &(i64, Vec<Value>)| {
-                let orders = a.iter().zip(b).map(|(a, b)| compare(a, b));
+            let compare_rows = |(_, left): &(i64, Vec<Value>), (_, right): &(i64, Vec<Value>)| {
+                let orders = left.iter().zip(right).map(|(left, right)| compare(left, right));
                 orders.fold(std::cmp::Ordering::Equal, std::cmp::Ordering::then)
             };
             rows.sort_by(compare_rows);
@@ -305,8 +305,8 @@ impl Database {
         let key = &procedure.routed_parameters()[parameter];
         match raw {
             None => {
-                let given = ParamReader::new(parameters).map_or(0, |reader| reader.total());
-                Err(ParameterError::count(&procedure.name, procedure.parameters.len(), given).into())
+                let received = ParamReader::new(parameters).map_or(0, |reader| reader.total());
+                Err(ParameterError::count(&procedure.name, procedure.parameters.len(), received).into())
             }
             Some(raw) => partition_of(&self.ring, key.column_type, &raw)
                 .map_err(|reason| ParameterError::value(&key.name, parameter, reason).into()),
@@ -327,7 +327,9 @@ impl Database {
         self.last_us = self.next_us();
         // Writes through `partition_of` have not reached the entity copies yet.
         deliver_copies(&mut Vec::from_iter(&mut self.stores)).expect("all partitions are present");
-        let footprint = self.registry.get(id).procedure.footprint.as_ref().filter(|_| partitions.len() > 1);
+
+        let footprint =
+            if partitions.len() > 1 { self.registry.get(id).procedure.footprint.as_ref() } else { None };
         self.last_held = match footprint.and_then(|footprint| footprint(&self.ring, parameters)) {
             Some(footprint) => footprint.partitions,
             None => partitions.clone().map(|partition| partition as u16).collect(),
@@ -346,11 +348,13 @@ impl Database {
     /// single-partition procedure runs in `home`.
     fn attempt(&mut self, id: ProcedureId, parameters: &[u8], home: u16) -> Result<Vec<u8>, Abort> {
         shared_lists::publish(&mut Vec::from_iter(&mut self.stores));
+
         let registered = self.registry.get(id);
         let procedure = &registered.procedure;
         let now_us = self.last_us;
         let seed = self.last_us as u64;
         let held = self.last_held;
+
         let stores = (0..).zip(&mut self.stores).filter(|(partition, _)| held.contains(*partition));
         let mut stores = Vec::from_iter(stores.map(|(_, store)| store));
         let marks: Vec<Savepoint> = stores.iter().map(|store| store.mark()).collect();
@@ -383,11 +387,16 @@ impl Database {
                 DeliveryError::Write(error) => Abort::from(error),
             })
         }));
+
         if let Some(NeedsPartitions(more)) = outcome.as_ref().err().and_then(|panic| panic.downcast_ref()) {
             self.last_held = held.union(*more);
         }
 
-        let violation = stores.iter_mut().filter_map(|store| store.unguard()).reduce(|first, _| first);
+        let mut violation = None;
+        for store in stores.iter_mut() {
+            violation = violation.or(store.unguard());
+        }
+
         let wrote = stores.iter().zip(&marks).any(|(store, mark)| store.mark() != *mark);
         let outcome = match outcome {
             Err(panic) => Err(Abort::Internal(panic_text(&*panic))),

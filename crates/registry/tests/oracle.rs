@@ -79,7 +79,7 @@ impl Oracle {
             return Ok((0, format!("Card has insufficient balance: {}", money(card.balance))));
         }
 
-        if card.unlimited && card.expires_us.is_none_or(|e| e <= at_us) {
+        if card.unlimited && card.expires_us.is_none_or(|expires_us| expires_us <= at_us) {
             self.record(card_id, at_us, station, 1, 0, 0);
             return Ok((0, "Card Expired".into()));
         }
@@ -107,14 +107,16 @@ impl Oracle {
     fn is_fraud(&self, card_id: i32, at_us: i64) -> bool {
         let none = Vec::new();
         let entries: Vec<_> =
-            self.events.get(&card_id).unwrap_or(&none).iter().filter(|e| e.code == 1).collect();
-        let double = entries.iter().any(|e| (e.at_us - at_us).abs() < 1_000_000);
-        let hour: Vec<_> =
-            entries.iter().filter(|e| e.at_us > at_us - 3_600_000_000 && e.at_us <= at_us).collect();
-        let mut stations: Vec<_> = hour.iter().map(|e| e.station).collect();
-
+            self.events.get(&card_id).unwrap_or(&none).iter().filter(|event| event.code == 1).collect();
+        let double = entries.iter().any(|entry| (entry.at_us - at_us).abs() < 1_000_000);
+        let hour: Vec<_> = entries
+            .iter()
+            .filter(|entry| entry.at_us > at_us - 3_600_000_000 && entry.at_us <= at_us)
+            .collect();
+        let mut stations: Vec<_> = hour.iter().map(|entry| entry.station).collect();
         stations.sort_unstable();
         stations.dedup();
+
         double || stations.len() >= 5 || hour.len() >= 10
     }
 
@@ -128,7 +130,8 @@ impl Oracle {
         self.record(card_id, at_us, station, -1, 0, 1);
 
         let rides = self.rides.entry(card_id).or_default();
-        let latest = (0..rides.len()).filter(|&i| rides[i].0 <= at_us).max_by_key(|&i| rides[i].0);
+        let latest =
+            (0..rides.len()).filter(|&ride| rides[ride].0 <= at_us).max_by_key(|&ride| rides[ride].0);
         if let Some(ride) = latest
             && !rides[ride].2
         {
@@ -190,8 +193,8 @@ impl SystemUnderTest {
         for value in parameters {
             writer.put_value(value);
         }
-
         writer.finish();
+
         let registered = self.registry.get(self.registry.find(name).unwrap());
         let Code::Single(code) = &registered.procedure.code else {
             panic!("expected a single-partition procedure")
@@ -288,7 +291,7 @@ fn run(calls: u32, seed: u64) {
 
     let mut clock_ms = start_ms;
     let mut recent: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
-    for n in 0..calls {
+    for call in 0..calls {
         clock_ms += rng.random_range(0..4_000);
         let card_id = if rng.random_bool(0.02) { CARDS + 7 } else { rng.random_range(1..=CARDS) };
         let station = if rng.random_bool(0.01) { rng.random_range(-5..40) } else { rng.random_range(1..=17) };
@@ -309,7 +312,7 @@ fn run(calls: u32, seed: u64) {
             Value::Integer(amount),
         ];
 
-        let (expected, got) = match rng.random_range(0..10) {
+        let (expected, actual) = match rng.random_range(0..10) {
             0..6 => {
                 (oracle.validate_entry(card_id, at_ms, station, amount), system.call("ValidateEntry", &tap))
             }
@@ -322,14 +325,18 @@ fn run(calls: u32, seed: u64) {
                 ),
             ),
         };
-        assert_eq!(got, expected, "seed {seed}, call {n}: card {card_id}, {at_ms} ms, station {station}");
+        assert_eq!(
+            actual, expected,
+            "seed {seed}, call {call}: card {card_id}, {at_ms} ms, station {station}"
+        );
     }
 
     compare_rows(&oracle, &system);
 }
 
 fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
-    let balances: Vec<_> = system.rows("cards").into_iter().map(|r| (r[0].clone(), r[3].clone())).collect();
+    let balances: Vec<_> =
+        system.rows("cards").into_iter().map(|row| (row[0].clone(), row[3].clone())).collect();
     for (id, balance) in balances {
         let Value::Integer(id) = id else { panic!("expected an integer ID") };
         assert_eq!(balance, Value::Integer(oracle.cards[&id].balance), "card {id}");
@@ -355,28 +362,31 @@ fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
     let sorted = |events: &BTreeMap<i32, Vec<Event>>| {
         let mut all = events.clone();
         for list in all.values_mut() {
-            list.sort_by_key(|e| (e.at_us, e.station, e.code, e.amount, e.accept));
+            list.sort_by_key(|event| (event.at_us, event.station, event.code, event.amount, event.accept));
         }
         all
     };
     assert_eq!(sorted(&events), sorted(&oracle.events));
 
-    let text = |v: &Value| if let Value::Varchar(s) = v { s.clone() } else { panic!("expected a string") };
-    let fraud: Vec<_> = system.rows("fraud").iter().map(|r| (text(&r[0]), r[5].clone())).collect();
+    let text = |value: &Value| {
+        if let Value::Varchar(string) = value { string.clone() } else { panic!("expected a string") }
+    };
+    let fraud: Vec<_> = system.rows("fraud").iter().map(|row| (text(&row[0]), row[5].clone())).collect();
     let expected: Vec<_> =
         oracle.fraud.iter().map(|(id, amount)| (id.clone(), Value::Integer(*amount))).collect();
     assert_eq!(fraud, expected);
 
     let trips: Vec<_> =
-        system.rows("trips").iter().map(|r| (text(&r[0]), r[2].clone(), r[4].clone())).collect();
-    let station = |s: i16| Value::Integer(i32::from(s));
+        system.rows("trips").iter().map(|row| (text(&row[0]), row[2].clone(), row[4].clone())).collect();
+    let station = |id: i16| Value::Integer(i32::from(id));
     let expected: Vec<_> =
-        oracle.trips.iter().map(|(id, a, b)| (id.clone(), station(*a), station(*b))).collect();
+        oracle.trips.iter().map(|(id, from, to)| (id.clone(), station(*from), station(*to))).collect();
     assert_eq!(trips, expected);
 
     let alerts: Vec<_> =
-        system.rows("card_alert_export").iter().map(|r| (r[0].clone(), text(&r[7]))).collect();
-    let expected: Vec<_> = oracle.alerts.iter().map(|(id, m)| (Value::Integer(*id), m.clone())).collect();
+        system.rows("card_alert_export").iter().map(|row| (row[0].clone(), text(&row[7]))).collect();
+    let expected: Vec<_> =
+        oracle.alerts.iter().map(|(id, message)| (Value::Integer(*id), message.clone())).collect();
     assert_eq!(alerts, expected);
 }
 

@@ -33,7 +33,9 @@ fn measure_ns(mut call: impl FnMut(usize)) -> f64 {
     let mut next = 0..;
     let mut round = |calls: usize| {
         let started = std::time::Instant::now();
-        next.by_ref().take(calls).for_each(&mut call);
+        for index in next.by_ref().take(calls) {
+            call(index);
+        }
         started.elapsed().as_nanos() as f64 / calls as f64
     };
 
@@ -155,13 +157,14 @@ fn taps(scenario: &str, gap_us: i64, stations: i16, exits: bool) {
         "entries.within(\"1h\").map(tap, tap.station_id).distinct().size() >= 5",
         "entries.within(\"1h\").size() >= 10",
     ];
-
     let rules = rules.map(|rule| compiler.condition(rule).expect("valid rule"));
     let program = compiler.finish();
     let tables: Vec<TableId> = (0..catalog.tables.len() as TableId).collect();
     let events = metro::ReadTables::new(&store, &tables);
+
     let compiled =
         |card: i32| fraud_rules::evaluate(NOW, events.card_events().history(card)).map(|rule| rule as usize);
+
     let event = vec![Value::Null; 7];
     let mut observations = Observations::default();
     let mut interpreted = |card: i32| {
@@ -180,11 +183,11 @@ fn taps(scenario: &str, gap_us: i64, stations: i16, exits: bool) {
         hits += i32::from(compiled(card).is_some());
     }
 
-    let rust_ns = measure_ns(|n| {
-        black_box(compiled(n as i32 % CARDS));
+    let rust_ns = measure_ns(|call| {
+        black_box(compiled(call as i32 % CARDS));
     });
-    let cel_ns = measure_ns(|n| {
-        black_box(interpreted(n as i32 % CARDS));
+    let cel_ns = measure_ns(|call| {
+        black_box(interpreted(call as i32 % CARDS));
     });
     let share = hits * 100 / CARDS;
     println!("{scenario:<44} {share:>3} % fraud: {rust_ns:>7.1} ns in Rust, {cel_ns:>7.1} ns as rules");
@@ -283,19 +286,20 @@ fn payments(count: usize, rows: i64) {
     let compile_ns = measure_ns(|_| {
         black_box(compile(&catalog, &rules));
     });
+
     let program = compile(&catalog, &rules);
     let inputs = |user: usize| StoreInputs { store: &store, table, time_offset, key: user as i64 };
     let mut observations = Observations::default();
-    let observe_ns = measure_ns(|n| {
-        let user = n % USERS as usize;
+    let observe_ns = measure_ns(|call| {
+        let user = call % USERS as usize;
         program.observe_into(&mut observations, &events[user], NOW, &inputs(user));
         black_box(&observations);
     });
 
     let mut hits = 0;
     let mut evaluations = 0;
-    let total_ns = measure_ns(|n| {
-        let user = n % USERS as usize;
+    let total_ns = measure_ns(|call| {
+        let user = call % USERS as usize;
         program.observe_into(&mut observations, &events[user], NOW, &inputs(user));
         hits += program.evaluate(&events[user], NOW, &observations).hits().count();
         evaluations += 1;

@@ -24,12 +24,14 @@ impl Registry {
 
         for declared in self.catalog.procedures.iter().filter(|declared| !is_taken(self, &declared.name)) {
             // The declaration in a schema file has the positions for error messages.
-            let mut in_files = self.declared.procedures.iter().filter(|it| it.name == declared.name);
-            let source = in_files.find(|it| it.plpgsql == declared.plpgsql).unwrap_or(declared);
+            let mut in_files = self.declared.procedures.iter().filter(|source| source.name == declared.name);
+            let source = in_files.find(|source| source.plpgsql == declared.plpgsql).unwrap_or(declared);
             let declared = &ProcedureDecl { plpgsql: source.plpgsql.clone(), ..declared.clone() };
             match sql::procedure(declared, &self.catalog, resolver) {
                 Some(Ok(procedure)) => procedures.push(Arc::new(procedure)),
-                Some(Err(error)) => drop(errors.insert(declared.name.clone(), error.to_string())),
+                Some(Err(error)) => {
+                    errors.insert(declared.name.clone(), error.to_string());
+                }
                 None => {}
             }
         }
@@ -51,9 +53,14 @@ impl Registry {
             return Err(RegistryError::DuplicateProcedure(declared.name.clone()));
         }
 
-        let [old, new] = [self.decision_policies(), after.policies()]
-            .map(|policies| move |name: &str| callee::resolve(&policies, &self.token_key, name));
-        sql::broken_by_change(before, after, [&old, &new])
-            .map_or(Ok(()), |reason| Err(RegistryError::Sql(reason)))
+        let old_policies = self.decision_policies();
+        let new_policies = after.policies();
+        let resolve_old = |name: &str| callee::resolve(&old_policies, &self.token_key, name);
+        let resolve_new = |name: &str| callee::resolve(&new_policies, &self.token_key, name);
+
+        match sql::broken_by_change(before, after, [&resolve_old, &resolve_new]) {
+            Some(reason) => Err(RegistryError::Sql(reason)),
+            None => Ok(()),
+        }
     }
 }

@@ -72,14 +72,17 @@ impl SchemaChange {
         }
 
         let StartupPlan { present, applied, additive_only, record, retained_packs, .. } = start;
+
         // A pack may take ownership of an existing topic only if the stored topic matches its declaration in
         // the files, either now or at the previous start.
         let packs = registry.declared().packs.iter();
         let pack_keys = BTreeSet::from_iter(packs.flat_map(pack_schema::declaration_keys));
         let is_free = |topic: &TopicDef| {
             let key = ddl::topic_key(&before, topic);
-            !pack_keys.contains(&key) || [&last, &declared].iter().any(|it| it.get(&key) == present.get(&key))
+            !pack_keys.contains(&key)
+                || [&last, &declared].iter().any(|files| files.get(&key) == present.get(&key))
         };
+
         let plan = || {
             let mut after = ddl::declare_except(&before, schemas, &applied, &additive_only)?;
             inherit_attachments(&before, &mut after, now_us);
@@ -157,7 +160,10 @@ impl<'a> StartupPlan<'a> {
         let key = format!("pack {}", pack.name);
         let since = format!("{FILES_SINCE}{}", pack.name);
         if self.last.get(&key) == self.declared.get(&key) {
-            return self.record.extend(self.last.get(&since).map(|text| (since, text.clone())));
+            if let Some(text) = self.last.get(&since) {
+                self.record.insert(since, text.clone());
+            }
+            return;
         }
 
         let data = self.store.catalog();
@@ -165,6 +171,7 @@ impl<'a> StartupPlan<'a> {
         let ruleset = tollgate_rules::ruleset(pack);
         let entries = deployments::history(self.store, &pack.name);
         let differs = active.is_none_or(|known| tollgate_rules::ruleset(known) != ruleset);
+
         let since_us = match self.last.get(&key) {
             Some(_) => self
                 .last
@@ -185,12 +192,16 @@ impl<'a> StartupPlan<'a> {
         if is_in_history {
             self.applied
                 .extend(keys.iter().filter_map(|key| Some((key.clone(), self.declared.get(key)?.clone()))));
-            self.retained_packs.extend(differs.then(|| pack.name.clone()));
+            if differs {
+                self.retained_packs.push(pack.name.clone());
+            }
         } else if active.is_some()
             && entries.iter().any(|entry| entry.at_us > configured_us && entry.activates_ruleset())
         {
             self.additive_only.extend(keys);
-            self.retained_packs.extend(differs.then(|| pack.name.clone()));
+            if differs {
+                self.retained_packs.push(pack.name.clone());
+            }
         } else {
             // The files replace the active version. Recreate missing objects too, because the new rules may
             // need something that a deployment dropped or prevented from being created.
@@ -200,14 +211,13 @@ impl<'a> StartupPlan<'a> {
                 self.applied.remove(&key);
             }
 
-            if active.is_none() {
+            if let Some(active) = active {
+                self.applied.extend(pack_schema::applied_declarations(data, active, pack));
+            } else {
                 for key in present {
                     self.mark_additive_only(key);
                 }
             }
-
-            self.applied
-                .extend(active.iter().flat_map(|known| pack_schema::applied_declarations(data, known, pack)));
         }
     }
 
@@ -226,8 +236,9 @@ impl<'a> StartupPlan<'a> {
 fn inherit_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) {
     // Compile lazily, because compilation is slow and few packs have guards.
     let unguarded = Arc::new(after.clone());
-    let policies =
-        LazyCell::new(|| [before.clone(), unguarded].map(|it| CompiledCatalog::from(it).policies()));
+    let policies = LazyCell::new(|| {
+        [before.clone(), unguarded].map(|catalog| CompiledCatalog::from(catalog).policies())
+    });
     for pack in &mut after.packs {
         let replaced = before.packs.iter().find(|known| known.name == pack.name && *known != pack);
         let Some(replaced) = replaced else { continue };
@@ -250,11 +261,10 @@ fn check_compiled_tables(declared: &Catalog, data: &Catalog) -> Result<(), Schem
             && crate::registry::compiled::difference(table, stored).is_some()
     };
 
-    declared.tables.iter().find(differs).map_or(Ok(()), |table| {
-        Err(SchemaChangeError::Declaration(format!(
-            "table {} differs from its declaration, and the database last ran with `compiled_schemas = \
+    let Some(table) = declared.tables.iter().find(differs) else { return Ok(()) };
+    Err(SchemaChangeError::Declaration(format!(
+        "table {} differs from its declaration, and the database last ran with `compiled_schemas = \
              false`; restore that setting",
-            table.name
-        )))
-    })
+        table.name
+    )))
 }

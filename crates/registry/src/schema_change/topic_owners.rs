@@ -58,7 +58,11 @@ fn definition<'a>(catalog: &'a Catalog, name: &str) -> Option<(&'a TopicDef, Vec
 /// Ends pack ownership of the `dropped` topics (uppercase names), even if the DDL recreated them. A topic
 /// that a policy consumes keeps its owner.
 pub(super) fn release(after: &mut Catalog, dropped: &[String]) {
-    for pack in after.packs.iter_mut().filter(|_| !dropped.is_empty()) {
+    if dropped.is_empty() {
+        return;
+    }
+
+    for pack in &mut after.packs {
         let topics = PackTopics::new(pack);
         let stays = |topic: &&String| !dropped.contains(topic) || topics.policy_topics.contains(*topic);
         topics.record(pack, topics.owned().iter().filter(stays).cloned().collect());
@@ -93,17 +97,20 @@ impl<'a> TopicTransfer<'a> {
 
         // If two packs claim a topic, the pack whose policy uses it wins.
         owners.extend(by_topic(&before.packs, earlier.iter().map(|topics| &topics.policy_topics)));
-        let declarers = by_topic(&declared.packs, from_files.iter().map(|it| &it.declared));
+        let declarers = by_topic(&declared.packs, from_files.iter().map(|topics| &topics.declared));
+
         let next_versions = after.packs.iter().zip(&next);
-        let next_versions =
-            BTreeMap::from_iter(next_versions.map(|(pack, it)| (&pack.name, (!has_pack(before, pack), it))));
+        let next_versions = BTreeMap::from_iter(
+            next_versions.map(|(pack, topics)| (&pack.name, (!has_pack(before, pack), topics))),
+        );
         let new_versions = next_versions.values().filter(|(is_new, _)| *is_new);
         let new_policy_topics = new_versions.flat_map(|(_, topics)| topics.policy_topics.clone()).collect();
+
         let may_change = |topic: &&TopicDef| {
             let name = upper_name(topic);
             let is_free = is_free(topic);
             let owner = owners.get(&name);
-            let Some((is_new, next_topics)) = owner.and_then(|it| next_versions.get(it)) else {
+            let Some((is_new, next_topics)) = owner.and_then(|owner| next_versions.get(owner)) else {
                 return is_free;
             };
 
@@ -112,14 +119,19 @@ impl<'a> TopicTransfer<'a> {
         };
 
         let foreign: BTreeSet<_> =
-            before.topics.iter().filter(|it| !may_change(it)).map(upper_name).collect();
+            before.topics.iter().filter(|topic| !may_change(topic)).map(upper_name).collect();
         let taken = &BTreeSet::from_iter(declared.topics.iter().map(upper_name)) - &foreign;
-        let next_owner = |topic: &String| if taken.contains(topic) { &declarers } else { &owners }.get(topic);
+        let next_owner =
+            |topic: &String| if taken.contains(topic) { declarers.get(topic) } else { owners.get(topic) };
 
         for (pack, topics) in after.packs.iter_mut().zip(&next) {
-            let own = after.topics.iter().map(upper_name).filter(|it| next_owner(it) == Some(&pack.name));
-            let own = own.collect();
-            topics.record(pack, own);
+            let owned = after
+                .topics
+                .iter()
+                .map(upper_name)
+                .filter(|topic| next_owner(topic) == Some(&pack.name))
+                .collect();
+            topics.record(pack, owned);
         }
 
         TopicTransfer { before, declared, owners, declarers, foreign, new_policy_topics }
@@ -134,11 +146,10 @@ impl<'a> TopicTransfer<'a> {
                     || definition(self.before, &topic.name) != definition(after, &topic.name))
         };
 
-        self.before
-            .topics
-            .iter()
-            .find(is_taken)
-            .map_or(Ok(()), |topic| Err(self.ownership_error(topic, after)))
+        match self.before.topics.iter().find(is_taken) {
+            Some(topic) => Err(self.ownership_error(topic, after)),
+            None => Ok(()),
+        }
     }
 
     fn ownership_error(&self, topic: &TopicDef, after: &CompiledCatalog) -> SchemaChangeError {

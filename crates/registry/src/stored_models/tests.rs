@@ -22,15 +22,17 @@ fn upload_is_ordered_idempotent_and_bounded() {
     let chunk = |chunk, size| ModelAppend { sha256: "a".into(), chunk, content: vec![7; size].into() };
     let verified = |used_us| ModelVerified { sha256: "a".into(), used_us };
     let removal = |used_us| ModelShrink { sha256: "a".into(), used_us };
+
     assert!(run(store, 1, append, chunk(0, CHUNK_BYTES)).is_err());
     run(store, 1, begin, start("a", bytes)).unwrap();
     for rejected in [0, bytes, u64::MAX] {
         assert!(run(store, 2, begin, start("b", rejected)).is_err());
     }
     assert!(run(store, 2, mark_verified, verified(1)).is_err());
+
     let steps = [(1, 3), (0, 3), (0, CHUNK_BYTES), (0, CHUNK_BYTES), (1, 4), (1, 3), (2, 0)];
     let stored =
-        steps.map(|(index, size)| run(store, 3, append, chunk(index, size)).ok().map(|it| it.chunks));
+        steps.map(|(index, size)| run(store, 3, append, chunk(index, size)).ok().map(|model| model.chunks));
     assert_eq!(stored, [None, None, Some(1), Some(1), None, Some(2), None]);
 
     // A chunk is replaced while the file is being verified and removed.
@@ -51,6 +53,7 @@ fn catalog_cannot_reference_unverified_file() {
     let store = &mut Store::new(Arc::new(catalog_using(&sha256)));
     run(store, 1, begin, ModelBegin { sha256: sha256.clone(), bytes: 5, total_bytes_max: 5 }).unwrap();
     run(store, 2, append, ModelAppend { sha256, chunk: 0, content: "wrong".into() }).unwrap();
+
     let error = record_change(store, &Catalog::default(), 3).unwrap_err();
     assert!(error.to_string().contains("is not stored"), "{error}");
     assert_eq!(load(store).unloaded().count(), 1);

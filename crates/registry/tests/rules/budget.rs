@@ -15,8 +15,8 @@ fn amplifying(condition: &str) -> PackDef {
     *policy += "\n[let]\nn0 = 'size'\n";
     *policy += &format!("wide = 'kind.replace(\"k\", \"{0}\").replace(\"k\", \"{0}\")'\n", "k".repeat(512));
 
-    for n in 0..13 {
-        *policy += &format!("n{} = 'n{n} + n{n}'\n", n + 1);
+    for depth in 0..13 {
+        *policy += &format!("n{} = 'n{depth} + n{depth}'\n", depth + 1);
     }
 
     pack

@@ -75,7 +75,7 @@ fn check(harness: &mut Harness) {
         let anns = list(harness, &CaseFilter { assignee: Some("ann".into()), ..filter }, CaseSort::Amount);
         assert_eq!(
             json!(anns),
-            json!(Vec::from_iter(cases.iter().filter(|it| it.assignee.as_deref() == Some("ann"))))
+            json!(Vec::from_iter(cases.iter().filter(|case| case.assignee.as_deref() == Some("ann"))))
         );
 
         for case in cases {
@@ -95,7 +95,7 @@ fn check(harness: &mut Harness) {
             reviews.retain(|review| review.verdict.is_none() || status == CaseStatus::Closed);
             assert_eq!(
                 amount(&case),
-                reviews.iter().map(|it| json!(it.money).as_i64().unwrap()).sum::<i64>()
+                reviews.iter().map(|review| json!(review.money).as_i64().unwrap()).sum::<i64>()
             );
             assert_eq!(case.opened_at, reviews[0].at);
         }
@@ -114,7 +114,9 @@ fn cases_agree_with_their_reviews() {
         let wallet = format!("w{}", random.random_range(0..12));
         let author = ["ann", "bob"][random.random_range(0..2)];
         match random.random_range(0..20) {
-            0 => _ = harness.erase(&wallet_with(&[]), ("wallet", &wallet)),
+            0 => {
+                harness.erase(&wallet_with(&[]), ("wallet", &wallet));
+            }
             1..4 => {
                 let next = CaseTakeNext { queue: None, sort: CaseSort::Amount, author: author.into() };
                 if let Some(case) = harness.0.call_system(&next).unwrap() {
@@ -193,9 +195,10 @@ fn comments_are_deduplicated_and_erased() {
     harness.spend("janet", "1", 1, "d");
     let case = Subject::case(&open_cases(&mut harness)[0].id);
     let other = Subject::entity("wallet", "w");
-    let own = Subject::entity("wallet", "janet");
+    let erased = Subject::entity("wallet", "janet");
 
-    for (subject, text) in [(&case, "a"), (&own, "b"), (&other, "knows janet"), (&other, "c"), (&other, "c")]
+    for (subject, text) in
+        [(&case, "a"), (&erased, "b"), (&other, "knows janet"), (&other, "c"), (&other, "c")]
     {
         let add = CommentAdd {
             subject: subject.clone(),

@@ -50,7 +50,12 @@ fn without_copies() -> Database {
 fn derived_tables(database: &Database) -> Vec<String> {
     let catalog = database.catalog();
     assert_eq!(ddl::parse(&ddl::render(&catalog)).unwrap(), *catalog);
-    catalog.tables.iter().filter(|it| it.derived_from().is_some()).map(|it| it.name.clone()).collect()
+    catalog
+        .tables
+        .iter()
+        .filter(|table| table.derived_from().is_some())
+        .map(|table| table.name.clone())
+        .collect()
 }
 
 fn assert_copies_match(database: &Database) {
@@ -76,12 +81,13 @@ fn backfill(database: &mut Database, rows: u32) -> bool {
 
 /// Makes one random call and returns its outcome. Many events share a timestamp, and some share an ID.
 fn random_call(database: &mut Database, seed: u64, moves_rows: bool) -> String {
-    let random = &mut SmallRng::seed_from_u64(seed);
+    let mut random = SmallRng::seed_from_u64(seed);
     let card = random.random_range(0..9_i64);
     let id = random.random_range(0..400_i64);
     let device = [Value::Null, "a".into(), "b".into(), "".into()][random.random_range(0..4)].clone();
     let shop = [Value::Null, 1.into(), 2.into(), 3.into()][random.random_range(0..4)].clone();
     let at = Value::Timestamp(database.now_us - random.random_range(0..4) * 1_000_000);
+
     let outcome = match random.random_range(0..20) {
         0 if moves_rows => database.call("Remove", (card, shop)),
         1 | 2 if moves_rows => database.call("Relocate", (device, id)),
@@ -106,7 +112,7 @@ fn random_call(database: &mut Database, seed: u64, moves_rows: bool) -> String {
 fn copies_match_source_and_preserve_answers() {
     // An index on a keyed table orders ties by physical position, which is unspecified once rows move.
     for (primary_key, moves_rows) in [("", true), (", PRIMARY KEY (card, id)", false)] {
-        let mut both = [false, true].map(|_| Harness::new(&pack(primary_key, false)));
+        let mut both = [(); 2].map(|()| Harness::new(&pack(primary_key, false)));
         let mut steps = 0;
         for seed in 0..700 {
             if seed == 200 {
@@ -117,16 +123,17 @@ fn copies_match_source_and_preserve_answers() {
 
             // The second database never finishes its backfill, so its rules read the source table.
             steps += usize::from(backfill(&mut both[0].0, 2));
-            let [actual, expected] = both.each_mut().map(|it| random_call(&mut it.0, seed, moves_rows));
+            let [actual, expected] =
+                both.each_mut().map(|harness| random_call(&mut harness.0, seed, moves_rows));
             assert_eq!(actual, expected, "call {seed}");
         }
 
         assert!((50..400).contains(&steps), "{steps} backfill steps");
-        assert_eq!(both.each_ref().map(|it| derived_tables(&it.0).len()), [3, 3]);
+        assert_eq!(both.each_ref().map(|harness| derived_tables(&harness.0).len()), [3, 3]);
         assert!(backfill(&mut both[1].0, 1));
 
         for seed in 700..800 {
-            drop(random_call(&mut both[0].0, seed, true));
+            random_call(&mut both[0].0, seed, true);
         }
 
         assert_copies_match(&both[0].0);
@@ -138,7 +145,7 @@ fn order_is_preserved_for_any_number_of_equal_timestamps() {
     let mut both = [Harness::new(&pack("", true)), Harness(without_copies())];
     for id in 0..270 {
         let event = (id * 7 % 50, id, "a", 1, Value::Timestamp(both[0].0.now_us));
-        let [actual, expected] = both.each_mut().map(|it| it.0.call("pay", event.clone()).unwrap());
+        let [actual, expected] = both.each_mut().map(|harness| harness.0.call("pay", event.clone()).unwrap());
         assert_eq!(actual, expected, "event {id}");
     }
 }
@@ -148,8 +155,9 @@ fn copies_follow_schema_changes_and_erasure() {
     let mut harness = Harness::new(&pack("", true));
     assert!(!backfill(&mut harness.0, 1), "an empty table needs no backfill");
     for seed in 0..100 {
-        drop(random_call(&mut harness.0, seed, true));
+        random_call(&mut harness.0, seed, true);
     }
+
     for (change, is_rebuilt) in [
         ("ADD COLUMN note VARCHAR(4) DEFAULT 'x' BEFORE device", false),
         ("DROP COLUMN note", false),
@@ -163,8 +171,10 @@ fn copies_follow_schema_changes_and_erasure() {
         while backfill(&mut harness.0, 100) {}
         assert_copies_match(&harness.0);
     }
+
     assert!(harness.erase(&pack("", true), ("c", "3")).contains(&"PAYS".to_string()));
     assert_copies_match(&harness.0);
+
     let ids = derived_tables(&harness.0).into_iter().find(|name| name.contains("DECISION_IDS")).unwrap();
     assert_eq!(harness.0.table(&ids).rows.len(), harness.0.table("TOLLGATE_DECISIONS").rows.len());
 
@@ -176,7 +186,7 @@ fn copies_follow_schema_changes_and_erasure() {
 
 #[test]
 fn calls_lock_few_partitions_once_the_copies_are_built() {
-    let database = &mut without_copies();
+    let mut database = without_copies();
     // The card and the shop have the same key, so at most three of the four partitions are involved.
     let locked = |database: &mut Database, id: i64| {
         database.call("pay", (1, id, "a", 1, Value::Timestamp(database.now_us))).unwrap();
@@ -184,13 +194,13 @@ fn calls_lock_few_partitions_once_the_copies_are_built() {
         assert_eq!(database.call("pay.label", (id, "fraud")).unwrap().get::<i64>("modified_tuples"), 1);
         by_decision.max(database.last_held().len())
     };
-    assert_eq!(locked(database, 0), 4);
+    assert_eq!(locked(&mut database, 0), 4);
 
-    alter(database, "CREATE TABLE other (id INTEGER)");
-    assert_eq!(locked(database, 1), 4);
+    alter(&mut database, "CREATE TABLE other (id INTEGER)");
+    assert_eq!(locked(&mut database, 1), 4);
 
-    while backfill(database, 100) {}
-    assert!((2..10).all(|id| locked(database, id) <= 3));
+    while backfill(&mut database, 100) {}
+    assert!((2..10).all(|id| locked(&mut database, id) <= 3));
 
     for card in 2..10 {
         let error = database.call("pay", (card, 0, "a", 1, Value::Timestamp(database.now_us))).unwrap_err();

@@ -413,7 +413,7 @@ fn renaming_an_action_that_rules_test_for_warns() {
 fn invalid_definition_is_not_reported_as_unknown() {
     let pack = edited("size > 5", "twice > 5", "\n[let]\ntwice = 'szie * 2'");
     let found = check_pack(&Registry::new(), &pack).map(drop).unwrap_err();
-    let messages = std::collections::BTreeSet::from_iter(found.iter().map(|it| &*it.message));
+    let messages = std::collections::BTreeSet::from_iter(found.iter().map(|diagnostic| &*diagnostic.message));
     let expected = ["unknown name `szie`; did you mean size?"];
     assert_eq!(messages, expected.into());
 }
@@ -585,10 +585,9 @@ fn ambiguous_action_must_be_declared() {
         let mut pack = edited("'STOP'", &format!("'{action}'"), more);
         pack.files[0].1 = pack.files[0].1.replace("VARCHAR(8)", "VARCHAR(20)");
         let errors = check_pack(&Registry::new(), &pack).err();
-
-        errors
-            .inspect(|found| assert!(found[0].message.contains("or block in [actions]"), "{found:?}"))
-            .is_some()
+        let Some(found) = errors else { return false };
+        assert!(found[0].message.contains("or block in [actions]"), "{found:?}");
+        true
     };
 
     for action in ["NO_PAY", "DISALLOW", "REVOKE", "PASS_LATER", "UNBLOCK", "NOT_FRAUD", "THRESHOLD"] {
@@ -605,8 +604,8 @@ fn ambiguous_action_must_be_declared() {
 #[test]
 fn travel_time_uses_the_pack_timetable() {
     let too_fast = "owner.things.exists(t, now - t.at < travel_time(t.size, size, 'hops.csv'))";
-    let with = |file: &str, text: &str| with_file(pack_of(&[too_fast]), file, text);
-    let mut database = running(&with("hops.csv", "from,to,time\n1,2,5m\n2,3,5m"));
+    let with_timetable = |file: &str, text: &str| with_file(pack_of(&[too_fast]), file, text);
+    let mut database = running(&with_timetable("hops.csv", "from,to,time\n1,2,5m\n2,3,5m"));
     let mut tap = |(minutes, station): (i64, i64)| {
         database.now_us += minutes * 60_000_000;
         decide(&mut database, station).0
@@ -615,14 +614,17 @@ fn travel_time_uses_the_pack_timetable() {
 
     let error = |pack: PackDef| check_pack(&Registry::new(), &pack).map(drop).unwrap_err().remove(0).message;
     let named_hops = "from,to,time\nHarvard,Porter,2m";
-    assert!(error(with("hops.csv", named_hops)).contains("is an integer, but the timetable has no numeric"));
+    assert!(
+        error(with_timetable("hops.csv", named_hops))
+            .contains("is an integer, but the timetable has no numeric")
+    );
 
     let misspelled = pack_of(&["travel_time(kind, 'Harvrd', 'hops.csv') > duration('1m')"]);
     let misspelled = error(with_file(misspelled, "hops.csv", named_hops));
     assert_eq!(misspelled, "the timetable has no station Harvrd; did you mean Harvard?");
-    assert_eq!(error(with("hop.csv", "")), "the pack has no file hops.csv; did you mean hop.csv?");
+    assert_eq!(error(with_timetable("hop.csv", "")), "the pack has no file hops.csv; did you mean hop.csv?");
     assert_eq!(
-        error(with("hops.csv", "from,to,time\n1,2,-5m")),
+        error(with_timetable("hops.csv", "from,to,time\n1,2,-5m")),
         "hops.csv: line 2: travel time must be between 0s and 30d"
     );
 }
@@ -750,16 +752,17 @@ pub(super) fn other_pack(more: &str) -> PackDef {
 
 #[test]
 fn pack_owns_only_the_topics_that_it_created() {
-    let own = "CREATE TOPIC rows_in EXECUTE PROCEDURE things.insert;";
+    let created = "CREATE TOPIC rows_in EXECUTE PROCEDURE things.insert;";
     let ddl = "CREATE TABLE notes (id BIGINT); CREATE PROCEDURE Note AS INSERT INTO notes VALUES (?);";
     let existing = "CREATE TOPIC notes_in EXECUTE PROCEDURE Note;";
     let server = Registry::new().schema("server", &format!("{ddl}{existing}"), []).unwrap();
+
     let (declaring, _) = check_pack(&server, &with_ddl(edited("", "", ""), existing)).unwrap();
     let found = check_pack(&declaring, &with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC notes_in;"));
     let found = found.map(drop).unwrap_err();
     assert!(found[0].message.contains("is not owned by this pack"), "{found:?}");
 
-    let (first, _) = check_pack(&server, &with_ddl(edited("", "", ""), own)).unwrap();
+    let (first, _) = check_pack(&server, &with_ddl(edited("", "", ""), created)).unwrap();
     let (second, _) = check_pack(&first, &edited("", "", "")).unwrap();
     assert!(second.catalog().topics.iter().any(|topic| topic.name == "rows_in"));
     assert!(check_pack(&second, &other_pack("[kafka]\ntopic = 'rows_in'")).is_err());

@@ -48,8 +48,8 @@ fn erase_after(change: impl FnOnce(&mut PackDef)) {
         "CREATE VIEW alerted (who, n) AS SELECT wallet_id, COUNT(*) FROM wallet_alerts GROUP BY wallet_id;";
     let mut pack = wallet_with(&[(end, &format!("{end} {view}"))]);
     let mut harness = Harness::new(&pack);
-
     harness.simulate(1, 0..100, true);
+
     let tables = |harness: &Harness| -> Vec<_> {
         harness
             .0
@@ -92,7 +92,9 @@ fn erasing_a_payee_keeps_the_payer_rows() {
             "policy = '{table}'\nevent = {{ table = '{table}', time = 'at' }}\nentities.account = '{key}'
             otherwise.action = 'PASS'"
         );
-        files.extend((table != "notes").then(|| (format!("{table}.toml"), policy)));
+        if table != "notes" {
+            files.push((format!("{table}.toml"), policy));
+        }
     }
 
     files.insert(1, ("schema.sql".to_string(), schema));

@@ -53,7 +53,9 @@ fn negative_amounts_are_rejected_and_card_checks_are_not() {
         for policy in registry.policies().of_pack(name) {
             let Some(bounds) = policy.event.money.map(|money| policy.event.bounds[money]) else { continue };
             assert!(bounds.check(&Value::Decimal(Decimal::new(-1, 2))).is_err(), "{}", policy.id.name);
-            allow_zero.extend(bounds.check(&Value::BigInt(0)).map(|()| policy.id.name.clone()));
+            if bounds.check(&Value::BigInt(0)).is_ok() {
+                allow_zero.push(policy.id.name.clone());
+            }
         }
     }
 

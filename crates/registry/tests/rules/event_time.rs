@@ -89,7 +89,7 @@ fn check_warns_when_callers_control_windows_by_default() {
     let pack = wallet_with(&[("time_mode = 'replay'", "")]);
     let (_, found) = check_pack(&Registry::new(), &pack).unwrap();
     assert!(
-        matches!(&found[..], [one] if one.to_string().contains("a backdated event can evade")),
+        matches!(&found[..], [only] if only.to_string().contains("a backdated event can evade")),
         "{found:?}"
     );
 }

@@ -101,8 +101,8 @@ fn dry_run_predicts_the_decision_and_changes_nothing() {
     for history in ["user.pays", "shop.pays"] {
         let mut harness = Harness::new(&pack(rule, &[("user.pays", history)]));
         let state = |Harness(database): &Harness| {
-            let rows =
-                ["pays", "paid", "TOLLGATE_DECISIONS", "TOLLGATE_REVIEWS"].map(|it| database.table(it).rows);
+            let rows = ["pays", "paid", "TOLLGATE_DECISIONS", "TOLLGATE_REVIEWS"]
+                .map(|name| database.table(name).rows);
             (rows, database.registry().policies().get("wallet", "Pay").unwrap().stats.counters.decisions())
         };
 
@@ -145,6 +145,7 @@ fn score_formula_handles_points_limits_and_missing_values() {
 fn explanation_cites_the_score_formula_if_no_rule_matched() {
     let mut harness = Harness::new(&pack(&format!("[score]\nvalue = 'cents * 2'\n{LEVELS}"), &[]));
     call(&mut harness, "Pay", 1, Some(40));
+
     let rows = harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let decision = StoredDecision::read(&rows[0]).unwrap();
     let registry = harness.0.registry();
@@ -159,16 +160,23 @@ fn explanation_masks_only_personal_features() {
     let delayed = "[alerts]\nstream = 'paid'\n[[rule]]\nname = 'later'\nwhen = 'regular'\nafter = '1h'";
     let pack = pack(delayed, &[("cents BIGINT", "cents BIGINT PERSONAL")]);
     let (_, warnings) = check_pack(&Registry::new(), &pack).unwrap();
-    assert!(warnings.iter().any(|it| it.message.contains("PAID.MEAN stores it unmasked")), "{warnings:?}");
+    assert!(
+        warnings.iter().any(|warning| warning.message.contains("PAID.MEAN stores it unmasked")),
+        "{warnings:?}"
+    );
 
     let mut harness = Harness::new(&pack);
     for id in 1..3 {
-        drop(call(&mut harness, "Pay", id, Some(id)));
+        call(&mut harness, "Pay", id, Some(id));
     }
 
     let rows = harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let registry = harness.0.registry();
-    let last = rows.iter().map(|row| StoredDecision::read(row).unwrap()).max_by_key(|it| it.at_us).unwrap();
+    let last = rows
+        .iter()
+        .map(|row| StoredDecision::read(row).unwrap())
+        .max_by_key(|decision| decision.at_us)
+        .unwrap();
     let mut explained =
         json!(explanation::explain(&[0; 16], &last, registry.policies().get("wallet", "Pay").unwrap()));
     assert_eq!(explained["features"], json!({ "seen": 1, "mean": 1.0, "regular": false, "cents": 2 }));

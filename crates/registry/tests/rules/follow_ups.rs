@@ -52,7 +52,7 @@ fn resumed_run_evaluates_each_entity_once() {
     let Harness(mut database) = Harness::new(&wallet_with(&[(known_fraud, steps_down)]));
 
     for wallet in 0..50 {
-        drop(database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap());
+        database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap();
     }
 
     let nightly = database.registry().policies().get("wallet", "nightly").unwrap().clone();
@@ -171,7 +171,9 @@ fn late_event_alerts_match_the_reference_model() {
             for (other, (other_step, before)) in spends.iter_mut().enumerate() {
                 let counts = (step + 1..step + 3).contains(other_step);
                 *before += usize::from(counts);
-                expected.extend((counts && *before == 3).then(|| format!("{wallet}-{other}")));
+                if counts && *before == 3 {
+                    expected.push(format!("{wallet}-{other}"));
+                }
             }
 
             spends.push((step, spends.iter().filter(|(other, _)| (step - 2..=step).contains(other)).count()));
@@ -199,6 +201,7 @@ fn id_reused_after_its_decision_expired_earns_points_again() {
         let id = Value::Varbinary(id.to_vec());
         dynamic::delete(harness.0.partition_of("w").store_mut(), table, &[id]).unwrap();
     }
+
     assert_eq!(harness.0.table("TOLLGATE_LEDGERS").column::<i64>("points"), [10, 10]);
 }
 
@@ -265,7 +268,7 @@ fn test_case_supports_schedules_alerts_and_retries() {
     pack.files.push(("spends.test.toml".to_string(), cases));
     let outcomes = pack_tests::run(&Registry::new().pack(&pack).unwrap(), &pack).unwrap();
     assert_eq!(
-        Vec::from_iter(outcomes.iter().map(|it| it.failure.as_deref())),
+        Vec::from_iter(outcomes.iter().map(|outcome| outcome.failure.as_deref())),
         [None, Some("the test case has no events")]
     );
 }

@@ -434,9 +434,9 @@ fn token_matches_the_openssl_reference() {
 
 proptest! {
     #[test]
-    fn tokens_are_equal_exactly_when_digits_are(a in "[01 +-]{0,4}1", b in "[01 ().]{0,4}1") {
+    fn tokens_are_equal_exactly_when_digits_are(left in "[01 +-]{0,4}1", right in "[01 ().]{0,4}1") {
         let digits = |text: &str| text.matches(char::is_numeric).collect::<String>();
-        prop_assert_eq!(token(&a) == token(&b), digits(&a) == digits(&b));
-        prop_assert_eq!(token(&token(&a)), token(&a));
+        prop_assert_eq!(token(&left) == token(&right), digits(&left) == digits(&right));
+        prop_assert_eq!(token(&token(&left)), token(&left));
     }
 }

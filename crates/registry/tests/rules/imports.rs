@@ -141,7 +141,7 @@ fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
     const STEPS: usize = 240;
 
     for (seed, entity) in [(0, "u"), (1, "s"), (2, "u")] {
-        let random = &mut StdRng::seed_from_u64(seed);
+        let mut random = StdRng::seed_from_u64(seed);
         let mut shop = Shop::new(&counting(entity, "live", ""));
         let events = [(); STEPS].map(|()| (random.random_range(0..4), random.random_range(0..50_i64)));
         let is_imported = |step: usize| step.is_multiple_of(2);
@@ -157,12 +157,16 @@ fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
         let order = |step: usize| (if is_imported(step) { events[step].1 } else { i64::MAX }, step);
         for (step, &(customer, day)) in events.iter().enumerate() {
             let counts = |other: usize, labels: &[(usize, i64, bool)]| {
-                let latest = labels.iter().filter(|it| it.0 == other && it.1 <= day).max_by_key(|it| it.1);
-                (entity == "s" || events[other].0 == customer) && latest.is_some_and(|it| it.2)
+                let latest = labels
+                    .iter()
+                    .filter(|label| label.0 == other && label.1 <= day)
+                    .max_by_key(|label| label.1);
+                (entity == "s" || events[other].0 == customer) && latest.is_some_and(|label| label.2)
             };
             let live = (0..step).filter(|other| counts(*other, &labels[..step])).count() as i64;
-            let replayed =
-                (0..STEPS).filter(|it| order(*it) < order(step) && counts(*it, &labels)).count() as i64;
+            let replayed = (0..STEPS)
+                .filter(|other| order(*other) < order(step) && counts(*other, &labels))
+                .count() as i64;
             let payment = Payment { id: step as i64, customer, day, live, replayed };
             let (event, known, is_fraud) = labels[step];
 
@@ -190,14 +194,18 @@ fn corrections_apply_and_survive_a_repeated_import() {
     let payment = Payment::default();
     shop.import(payment, 7);
     shop.expect(10, 1);
+
     shop.import(payment, 14);
     shop.expect(10, 0);
     shop.expect(14, 1);
+
     shop.label(0, "ok", None).unwrap();
     shop.import(payment, 14);
     shop.expect(20, 0);
+
     shop.label(0, "fraud", None).unwrap();
     shop.expect(1, 1);
+
     shop.label(0, "fraud", Some(201)).unwrap();
     shop.expect(200, 0);
     shop.database.now_us += DAY_US;

@@ -63,13 +63,16 @@ fn calls_and_typed_values_produce_the_same_events_and_errors() {
         ("c,,5", "last4 (position 1): must not be NULL"),
         ("c,3,5,,,a-very-long-shop", "card (position 4): the computed value does not fit"),
     ] {
-        let values: Vec<_> =
-            fields.split(',').map(|it| if it.is_empty() { Value::Null } else { it.into() }).collect();
+        let values: Vec<_> = fields
+            .split(',')
+            .map(|field| if field.is_empty() { Value::Null } else { field.into() })
+            .collect();
         let called = database.call("Order", values.clone());
         let actual = match prepare::values(&policy.event, None, values, 0) {
             Ok((event, _)) => {
                 called.unwrap();
-                let is_stored = |row: &Vec<Value>| [2, 4, 3, 5, 0, 6].map(|it| row[it].clone()) == event[..6];
+                let is_stored =
+                    |row: &Vec<Value>| [2, 4, 3, 5, 0, 6].map(|column| row[column].clone()) == event[..6];
                 assert!(database.table("orders").rows.iter().any(is_stored), "{fields}");
                 event[..6].iter().map(Value::to_string).collect::<Vec<_>>().join(" ")
             }
@@ -154,7 +157,7 @@ fn only_near_misses_of_missing_fields_warn() {
         let body = format!(r#"{{"id": "a", "cents": 1, "card": {{{more}}}"#);
         let inputs = &policy.trigger.http.as_ref().unwrap().inputs;
         match json_event::read(body.as_bytes(), inputs, policy.event.fields(), mode, &mut Vec::new()) {
-            Ok(warning) => warning.map(|it| it.to_string()).unwrap_or_default(),
+            Ok(warning) => warning.map(|warning| warning.to_string()).unwrap_or_default(),
             Err(error) => format!("error {error}"),
         }
     };

@@ -196,8 +196,8 @@ fn edited_files_preserve_demotions_and_post_rollback_tables() {
 
     let guard = model::Guard { per_million: 1, until_us: 0, is_demoted: true };
     let demoted = guards::ByRule::from([("things".to_string(), [("r0".to_string(), guard)].into())]);
-    let [index, ttl] =
-        ["CREATE INDEX by_size ON things (size)", "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at"];
+    let index = "CREATE INDEX by_size ON things (size)";
+    let ttl = "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at";
 
     for (manual_ddl, wanted, ttl_days) in [(index, 60, 60), (ttl, 60, 400), (ttl, 1, 400)] {
         let mut node = Node::with(&first);
@@ -256,15 +256,15 @@ fn newly_configured_pack_keeps_later_deployments() {
 
 #[test]
 fn startup_does_not_activate_a_pending_proposal() {
-    let [first, one, other] = [5, 6, 7].map(|limit| version(limit, 30, "Score"));
+    let [first, second, third] = [5, 6, 7].map(|limit| version(limit, 30, "Score"));
     let mut node = Node::with(&first);
-    for proposal in [&one, &other] {
+    for proposal in [&second, &third] {
         let record = deployments::Deployment::new(proposal, deployments::DeploymentKind::Proposal);
         node.now_us += 1;
         deployments::record(&mut node.store, &record, node.now_us).unwrap();
     }
 
-    assert!([&one, &other].map(|files| node.start(files)) == [["things"]; 2] && node.has(&first));
+    assert!([&second, &third].map(|files| node.start(files)) == [["things"]; 2] && node.has(&first));
 }
 
 #[test]
@@ -301,11 +301,11 @@ fn startup_does_not_take_a_topic_from_its_owner() {
     let with_topic = |topic: &str| edited("", "", &format!("[kafka]\ntopic = '{topic}'"));
     let both = |things: &PackDef, topic: &str| {
         let other = other_pack(&format!("[kafka]\ntopic = '{topic}'"));
-        Registry::new().pack(things).and_then(|it| it.pack(&other)).unwrap()
+        Registry::new().pack(things).and_then(|registry| registry.pack(&other)).unwrap()
     };
     let mut node = Node::with(&with_topic("first"));
-
     node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC by_hand");
+
     let mut deployed = with_topic("deployed");
     deployed.files[0].1 += "CREATE TOPIC side EXECUTE PROCEDURE things.insert;";
     node.change(SchemaChange::by_pack, &deployed);
@@ -371,7 +371,9 @@ fn previous_files_reclaim_an_unchanged_topic() {
 
     let mut node = Node { store: Store::new(Arc::default()), now_us: 0 };
     for pack in [&first, &edited("", "", ""), &first] {
-        node.start_with(Registry::new().schema("file", schema, []).and_then(|it| it.pack(pack)).unwrap());
+        node.start_with(
+            Registry::new().schema("file", schema, []).and_then(|registry| registry.pack(pack)).unwrap(),
+        );
     }
 
     assert!(node.has(&first));

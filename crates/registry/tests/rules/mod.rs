@@ -103,9 +103,12 @@ fn response_fields_identify_the_policy_version() {
 
     let versions =
         [policy("reasons = \"decision.reasons\"\n"), policy(""), policy("why = \"decision.reasons\"\n")];
-    for (a, first) in versions.iter().enumerate() {
-        for (b, second) in versions.iter().enumerate() {
-            assert_eq!(first.outputs.has_response_columns(names(second).iter().map(String::as_str)), a == b);
+    for (first_index, first) in versions.iter().enumerate() {
+        for (second_index, second) in versions.iter().enumerate() {
+            assert_eq!(
+                first.outputs.has_response_columns(names(second).iter().map(String::as_str)),
+                first_index == second_index
+            );
         }
     }
 }
@@ -192,6 +195,7 @@ fn stored_decision_survives_column_reordering() {
 
     let amount = Value::Decimal(Decimal::new(5, 0));
     let event = vec![Value::from("tx1"), Value::from("a"), amount, Value::Timestamp(7)];
+
     let decision = stored_decision::StoredDecision {
         event: event.clone(),
         columns: before.columns.clone().into(),

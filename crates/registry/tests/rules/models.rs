@@ -177,6 +177,7 @@ fn model_affects_the_ruleset_hash_and_cost() {
     let compiled = tollgate_rules::compile(Registry::new().pack(&pack).unwrap().catalog(), &pack).unwrap();
     expect!["running totals over 30d of customer.payments; up to 25 operations of model fraud"]
         .assert_eq(&costs::rule_costs(&compiled.policies[0])[0].text);
+
     pack.files[0].1 = text("logistic.onnx");
     assert_ne!(tollgate_rules::ruleset(&pack), compiled.ruleset);
 }
@@ -200,7 +201,11 @@ fn model_errors_include_their_location() {
     let diagnostics = changes.map(|(from, to)| {
         let pack = pack("xgboost_named.json", &POLICY.replace(from, to));
         let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
-        found.iter().map(|it| format!("{it}\n")).find(|it| !it.contains("has no samples")).unwrap()
+        found
+            .iter()
+            .map(|diagnostic| format!("{diagnostic}\n"))
+            .find(|line| !line.contains("has no samples"))
+            .unwrap()
     });
 
     expect![[r#"
@@ -306,6 +311,9 @@ fn problems_with_samples_and_default_inputs_name_the_remedy() {
         (pack("xgboost_named.json", &unnamed), "error: xgboost_named.json needs a feature `earlier`"),
     ] {
         let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
-        assert!(found.iter().any(|it| it.to_string().contains(expected)), "{expected}: {found:?}");
+        assert!(
+            found.iter().any(|diagnostic| diagnostic.to_string().contains(expected)),
+            "{expected}: {found:?}"
+        );
     }
 }

@@ -125,7 +125,7 @@ impl Harness {
     /// Runs a random mix of events and operator actions. Timers, fraud labels and ledger edits depend on
     /// earlier decisions, so disable `with_feedback` when comparing runs with different rules.
     pub(super) fn simulate(&mut self, seed: u64, steps: std::ops::Range<u32>, with_feedback: bool) {
-        let random = &mut StdRng::seed_from_u64(seed);
+        let mut random = StdRng::seed_from_u64(seed);
         for step in steps {
             self.0.now_us += [1_000, MINUTE_US / 10, MINUTE_US, 120 * MINUTE_US][random.random_range(0..4)];
             let now_us = self.0.now_us;
@@ -136,9 +136,15 @@ impl Harness {
             match random.random_range(0..30) {
                 0 => self.label("challenge", earlier, "failed"),
                 1 | 2 if with_feedback => self.label("label", earlier, "fraud"),
-                3 => _ = self.0.call("WALLETS.upsert", (wallet, random.random_range(0..3_i8))).unwrap(),
-                4 => _ = self.0.call("WALLETS.delete", (wallet,)).unwrap(),
-                5 => _ = self.suppress(&wallet, &[]).unwrap(),
+                3 => {
+                    self.0.call("WALLETS.upsert", (wallet, random.random_range(0..3_i8))).unwrap();
+                }
+                4 => {
+                    self.0.call("WALLETS.delete", (wallet,)).unwrap();
+                }
+                5 => {
+                    self.suppress(&wallet, &[]).unwrap();
+                }
                 6 | 7 => {
                     let entry = ListEntry {
                         entry: payee,
@@ -147,37 +153,34 @@ impl Harness {
                         author: None,
                         at_us: 0,
                     };
-
-                    self.0
-                        .call_system(&ListChange {
-                            list: "sanctioned_payees".to_string(),
-                            put: vec![entry],
-                            remove: vec![wallet],
-                        })
-                        .unwrap();
+                    let change = ListChange {
+                        list: "sanctioned_payees".to_string(),
+                        put: vec![entry],
+                        remove: vec![wallet],
+                    };
+                    self.0.call_system(&change).unwrap();
                 }
-                8 | 9 if with_feedback => _ = self.dispute(&wallet, EntryState::Revoked),
+                8 | 9 if with_feedback => {
+                    // The wallet may have nothing to revoke.
+                    let _ = self.dispute(&wallet, EntryState::Revoked);
+                }
                 10 if with_feedback => {
-                    _ = self.0.call_system(&LedgerGive {
+                    let _ = self.0.call_system(&LedgerGive {
                         holding: heat(&wallet),
                         points: 5,
                         lasts_us: Some(DAY_US),
                         reason: None,
                         author: None,
                         idempotency_key: None,
-                    })
+                    });
                 }
                 11..14 if with_feedback => {
                     assert_eq!(self.0.call_system(&TimersFire::default()).unwrap().failures, [""; 0])
                 }
                 _ => {
                     let at = Value::Timestamp(now_us - random.random_range(0..3) * MINUTE_US);
-                    self.0
-                        .call(
-                            "Spend",
-                            (wallet, step.to_string(), random.random_range(0..70_000), payee, device, at),
-                        )
-                        .unwrap();
+                    let cents = random.random_range(0..70_000);
+                    self.0.call("Spend", (wallet, step.to_string(), cents, payee, device, at)).unwrap();
                 }
             }
         }
@@ -230,32 +233,14 @@ fn backtest_reproduces_past_decisions() {
 
         // Directly inserted rows are also part of the history.
         for id in ["a", "b"] {
-            let none = || Value::Null;
-            harness
-                .0
-                .call(
-                    "SPENDS.insert",
-                    (
-                        "w1",
-                        id,
-                        1,
-                        none(),
-                        "d1",
-                        Value::Timestamp(start_us - 9 * MINUTE_US),
-                        none(),
-                        "BLOCK",
-                        none(),
-                        "failed",
-                    ),
-                )
-                .unwrap();
+            let at = Value::Timestamp(start_us - 9 * MINUTE_US);
+            let row = ("w1", id, 1, Value::Null, "d1", at, Value::Null, "BLOCK", Value::Null, "failed");
+            harness.0.call("SPENDS.insert", row).unwrap();
         }
 
         // This event has the same key and time as those rows, so only insertion order distinguishes it.
-        harness
-            .0
-            .call("Spend", ("w1", "c", 1, "w2", "d1", Value::Timestamp(start_us - 9 * MINUTE_US)))
-            .unwrap();
+        let at = Value::Timestamp(start_us - 9 * MINUTE_US);
+        harness.0.call("Spend", ("w1", "c", 1, "w2", "d1", at)).unwrap();
 
         for part in 0..4 {
             harness.deploy(&versions[part as usize % 2]);
@@ -276,7 +261,8 @@ fn backtest_reproduces_past_decisions() {
 fn backtest_matches_a_live_run_of_the_candidate() {
     let candidate = wallet_with(&[("50000", "20000"), ("heat = 70", "heat = 5"), ("\"1m\"", "\"5h\"")]);
     for seed in 0..3 {
-        let [mut old, mut new] = [&wallet_with(&[]), &candidate].map(Harness::new);
+        let mut old = Harness::new(&wallet_with(&[]));
+        let mut new = Harness::new(&candidate);
         old.simulate(seed, 0..500, false);
         new.simulate(seed, 0..500, false);
 
@@ -328,7 +314,8 @@ fn single_and_multi_partition_backtests_agree() {
 fn shadow_has_no_side_effects_and_report_matches_row_counts() {
     let pack = wallet_with(&[]);
     let strict = wallet_with(&[("50000", "100")]);
-    let [mut plain, mut shadowed] = [&pack, &shadow::with(&pack, &strict.files)].map(Harness::new);
+    let mut plain = Harness::new(&pack);
+    let mut shadowed = Harness::new(&shadow::with(&pack, &strict.files));
     plain.simulate(1, 0..600, true);
     shadowed.simulate(1, 0..600, true);
 
@@ -460,6 +447,7 @@ fn few_customers_cannot_trigger_a_demotion() {
     let mut harness = Harness::new(&guards::with(wallet_with(&[]), &guards));
     let policy = harness.0.registry().policies().iter().find(|policy| policy.id.name == "spends");
     let mut monitor = GuardMonitor::new(policy.unwrap().clone());
+
     let mut demoted_after = |customers: u32| {
         for number in 0..200 {
             harness.spend(&format!("w{}", number % customers), &format!("{customers} {number}"), 90_000, "d");
@@ -477,9 +465,10 @@ fn shadow_does_not_reset_a_guard() {
     let mut harness = Harness::new(&pack);
     let policy = |harness: &Harness| harness.0.registry().policies().get("wallet", "spends").unwrap().clone();
     let mut monitor = GuardMonitor::new(policy(&harness));
+
     let is_demoted = |round: u32| {
         for number in 0..10 {
-            drop(harness.spend(&format!("w{round}{number}"), &format!("{round}{number}"), 90_000, "d"))
+            harness.spend(&format!("w{round}{number}"), &format!("{round}{number}"), 90_000, "d");
         }
 
         harness.0.change(SchemaChange::by_shadow(harness.0.registry(), &pack, &pack.files, 0).unwrap());
@@ -514,10 +503,10 @@ fn events_sharing_an_id_have_separate_reviews_and_labels() {
             let verdict = verdict.map(str::to_string);
             let work =
                 ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
-            let result = harness.0.call_system(&work);
-
-            result
-                .map_or(json!("refused"), |it| json!(it)["reviews"][0]["decision"]["about"]["wallet"].clone())
+            match harness.0.call_system(&work) {
+                Ok(result) => json!(result)["reviews"][0]["decision"]["about"]["wallet"].clone(),
+                Err(_) => json!("refused"),
+            }
         };
         assert_eq!(work(None, ReviewState::Claimed, None), **wallet);
         assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), **wallet);
@@ -632,8 +621,9 @@ fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
     harness.label("label", "2".to_string(), "chargeback");
     let mut work = |reviewer: &str, id: Option<&str>| {
         let state = if id.is_some() { ReviewState::Closed } else { ReviewState::Claimed };
-        let (id, verdict, reviewer) =
-            (id.map(str::to_string), id.map(|_| "genuine".to_string()), reviewer.to_string());
+        let verdict = id.is_some().then(|| "genuine".to_string());
+        let id = id.map(str::to_string);
+        let reviewer = reviewer.to_string();
         let result =
             harness.0.call_system(&ReviewWork { policy: spends(), id, state, reviewer, verdict, note: None });
         result.map_or(json!("refused"), |result| json!(result)["reviews"][0]["decision"]["event"].clone())
@@ -738,10 +728,8 @@ fn report_is_unaffected_by_future_timestamps_and_rewards() {
     let mut harness = Harness::new(&wallet_with(&[]));
     harness.spend("w", "1", 90_000, "d");
     harness.label("label", "1".to_string(), "Chargeback");
-    harness
-        .0
-        .call("Spend", ("x", "2", 1, "p", "d", Value::Timestamp(harness.0.now_us + 9999 * DAY_US)))
-        .unwrap();
+    let future = Value::Timestamp(harness.0.now_us + 9999 * DAY_US);
+    harness.0.call("Spend", ("x", "2", 1, "p", "d", future)).unwrap();
 
     let report = harness.report();
     assert_eq!(report["idle_rules"], json!(["suspect", "burst"]));

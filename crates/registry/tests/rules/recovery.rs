@@ -28,8 +28,8 @@ const INDEPENDENT: [Fault; 11] = [
 
 fn assert_errors(pack: &PackDef, expected: &[&str]) {
     let mut found = check_pack(&Registry::new(), pack).err().unwrap_or_default();
-    found.retain(|it| it.is_error);
-    let is_reported = |part: &&str| found.iter().any(|it| it.message.contains(part));
+    found.retain(|diagnostic| diagnostic.is_error);
+    let is_reported = |part: &&str| found.iter().any(|diagnostic| diagnostic.message.contains(part));
     assert!(found.len() == expected.len() && expected.iter().all(is_reported), "{expected:?}: {found:#?}");
 }
 
@@ -43,7 +43,9 @@ fn assert_faults(faults: &[Fault]) {
 fn independent_faults_give_one_error_each() {
     assert_faults(&[]);
     assert_faults(&INDEPENDENT);
-    INDEPENDENT.windows(1).chain(INDEPENDENT.windows(3)).for_each(assert_faults);
+    for faults in INDEPENDENT.windows(1).chain(INDEPENDENT.windows(3)) {
+        assert_faults(faults);
+    }
 }
 
 #[test]
@@ -73,7 +75,7 @@ fn errors_of_schema_policies_and_tests_are_reported_together() {
     pack.files.extend([("pay.test.toml".into(), case.into()), ("x.toml".into(), "a = b\nc = 'd\n".into())]);
 
     let found = check_pack(&Registry::new(), &pack).map(drop).unwrap_err();
-    let count = |file| found.iter().filter(|it| it.file == file).count();
+    let count = |file| found.iter().filter(|diagnostic| diagnostic.file == file).count();
     assert_eq!(["schema.sql", "pay.toml", "pay.test.toml", "x.toml"].map(count), [1, 2, 2, 2], "{found:#?}");
 }
 

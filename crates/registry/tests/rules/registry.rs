@@ -80,7 +80,6 @@ fn ddl_that_breaks_compiled_procedures_is_rejected() {
              RechargeCard: the table would be dropped"
         ],
     );
-
     check(
         "DROP INDEX card_events_by_card",
         expect![

@@ -91,16 +91,16 @@ impl Event {
     }
 
     fn matches(&self, filter: &Filter) -> bool {
-        let has_key = |it: &EntityFilter| {
+        let has_key = |entity: &EntityFilter| {
             let is_selected =
-                |at: usize| it.entities.contains(&format!("p.{}.{}", self.policy, ENTITIES[at]));
-            (0..3).any(|at| self.keys[at].to_string() == it.key && is_selected(at))
+                |index: usize| entity.entities.contains(&format!("p.{}.{}", self.policy, ENTITIES[index]));
+            (0..3).any(|index| self.keys[index].to_string() == entity.key && is_selected(index))
         };
 
         (filter.from_us..filter.to_us).contains(&self.at_us)
-            && filter.policy.as_ref().is_none_or(|it| it == self.policy)
-            && filter.action.as_ref().is_none_or(|it| it == self.action())
-            && filter.rule.as_ref().is_none_or(|it| self.rules().any(|(name, _)| it == name))
+            && filter.policy.as_ref().is_none_or(|policy| policy == self.policy)
+            && filter.action.as_ref().is_none_or(|action| action == self.action())
+            && filter.rule.as_ref().is_none_or(|rule| self.rules().any(|(name, _)| rule == name))
             && filter.min_score <= self.score()
             && filter.max_score.is_none_or(|max| self.score().is_some_and(|score| score <= max))
             && filter.entity.as_ref().is_none_or(has_key)
@@ -153,10 +153,10 @@ impl World {
         let label = imported_us.and(self.pick(&LABELS));
         let sent_us = self.past_time().max(at_us - DAY_US / 2);
         let mut values = vec![Value::Timestamp(imported_us.unwrap_or(sent_us))];
-
         values.extend(
             [number, flags].into_iter().chain(keys).map(Value::BigInt).chain([cents.into(), currency.into()]),
         );
+
         if imported_us.is_some() {
             let event = PastEvent {
                 values,
@@ -228,7 +228,7 @@ impl World {
 
     fn change(&mut self) {
         let flags = self.pick(&[0, 0, 0, 1, 1, 2, 3, 4, 7]);
-        let keys = [4, 9, 30].map(|it| self.random.random_range(0..it));
+        let keys = [4, 9, 30].map(|count| self.random.random_range(0..count));
         let partition = self.random.random_range(0..4);
         let number = self.random.random_range(0..self.events.len());
         let work = self.pick(&[8, 32, 100]);
@@ -238,7 +238,9 @@ impl World {
             0..45 => self.add(flags, keys, None),
             45..55 => self.database.now_us += self.pick(&[MINUTE_US / 3, 25 * MINUTE_US, DAY_US / 2]),
             55..70 => self.label(number, label),
-            70..90 => _ = self.database.call_system_in(partition, &IndexStep { work }).unwrap(),
+            70..90 => {
+                self.database.call_system_in(partition, &IndexStep { work }).unwrap();
+            }
             90..93 => {
                 let at_us = floor(self.past_time(), MINUTE_US);
                 for _ in 0..self.pick(&[1, 2, 14]) {
@@ -304,17 +306,19 @@ impl World {
             types.iter().flat_map(|name| POLICIES.map(|policy| format!("p.{policy}.{name}"))).collect();
         filter.entity = self.sometimes(&["1", "2", "7"]).map(|key| EntityFilter { key, entities });
         filter.label = filter.label.or(self.sometimes(&["chargeback", "fine"]));
-        (filter.min_score, filter.max_score) = self
+        let (min_score, max_score) = self
             .sometimes(&[(Some(30), Some(40)), (Some(55), None), (None, Some(0))])
             .unwrap_or((None, None));
+        filter.min_score = min_score;
+        filter.max_score = max_score;
 
         let limit = self.pick(&[3, 50]);
         let work = self.pick(&[5, 60, 4096]);
         let (hits, _) = self.search(&filter, limit, work);
         let matching = self.events.iter().filter(|event| !event.is_deleted && event.matches(&filter));
         let mut expected = Vec::from_iter(matching.map(|event| (event.at_us, event.id, event.label)));
-
         expected.sort();
+
         let found = hits.iter().rev().map(|hit| (hit.position.at_us, hit.position.id, hit.label.as_deref()));
         assert_eq!(Vec::from_iter(found), expected, "{filter:?}");
     }
@@ -325,14 +329,17 @@ impl World {
         let filter = Filter { from_us, to_us: from_us + 20 * interval_us - MINUTE_US, ..self.filter() };
         let by_rule = self.random.random() || filter.rule.is_some();
         let work = self.pick(&[10, 10_000]);
+
         let mut differences = BTreeMap::<_, (i64, i128)>::new();
         let mut add = |start_us: i64, names: [&str; 4], is_fraud: Option<bool>, count: i64, amount: i128| {
             let sum = differences.entry((start_us, names.join(" "), is_fraud)).or_default();
-            *sum = (sum.0 + count, sum.1 + amount);
+            sum.0 += count;
+            sum.1 += amount;
         };
 
         for event in self.events.iter().filter(|event| !event.is_imported && event.matches(&filter)) {
-            let rules = event.rules().map(|it| it.0).filter(|name| filter.rule.iter().all(|it| it == name));
+            let rules =
+                event.rules().map(|rule| rule.0).filter(|name| filter.rule.iter().all(|rule| rule == name));
             let start_us = from_us + floor(event.at_us - from_us, interval_us);
             let amount = event.cents.unwrap_or(0);
             let missing = (event.cents.is_none() && !by_rule).then_some(("", "cents"));
@@ -351,16 +358,10 @@ impl World {
                 let part = self.database.call_system_in(partition, &call).unwrap();
                 assert!(part.is_complete && part.to_us > call.from_us);
 
-                for it in
-                    cells::decode(&part.cells).unwrap().iter().filter(|it| it.measure != Measure::MissingAny)
-                {
-                    add(
-                        it.start_us,
-                        [&it.policy[2..], it.action, it.currency, it.name],
-                        it.is_fraud,
-                        it.count,
-                        it.amount,
-                    );
+                let cells = cells::decode(&part.cells).unwrap();
+                for cell in cells.iter().filter(|cell| cell.measure != Measure::MissingAny) {
+                    let names = [&cell.policy[2..], cell.action, cell.currency, cell.name];
+                    add(cell.start_us, names, cell.is_fraud, cell.count, cell.amount);
                 }
 
                 call.from_us = part.to_us;
@@ -421,7 +422,7 @@ fn rare_combinations_need_no_scan_and_an_idle_indexer_writes_nothing() {
     }
 
     let marks =
-        |world: &mut World| world.database.stores_mut().iter().map(|it| it.mark()).collect::<Vec<_>>();
+        |world: &mut World| world.database.stores_mut().iter().map(|store| store.mark()).collect::<Vec<_>>();
     let before = marks(&mut world);
     world.index_all(128);
     assert_eq!(marks(&mut world), before);

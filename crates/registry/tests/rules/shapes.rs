@@ -84,7 +84,7 @@ fn entity_key_must_be_tokenized_in_all_policies() {
         "{events} {other_events} CREATE TABLE r (k VARCHAR(40) NOT NULL, tier TINYINT, PRIMARY KEY (k)); \
          PARTITION TABLE r ON COLUMN k;"
     );
-    let with = |policy: &str| {
+    let with_policy = |policy: &str| {
         let mut pack = pack_over(&schema, "tokens = ['k']", "", "u.e.size() > 5");
         pack.files.insert(0, ("a.toml".to_string(), policy.to_string()));
         pack
@@ -93,12 +93,15 @@ fn entity_key_must_be_tokenized_in_all_policies() {
     let plaintext = pack_over(&schema, "", "", "u.e.size() > 5");
     let second =
         plaintext.files[0].1.replace("policy = 'p'", "policy = 'a'").replace("table = 'e'", "table = 'f'");
-    assert_eq!(first_error(&with(&second)), "policy p tokenizes the key of u; add k to tokens in [event]");
+    assert_eq!(
+        first_error(&with_policy(&second)),
+        "policy p tokenizes the key of u; add k to tokens in [event]"
+    );
 
     let nightly = "policy = 'a'\nevery = '1d'\nentities = { u = { column = 'k', row = 'r' } }
         rule = [{ name = 'r', when = 'u.e.size() > 5', set = { 'u.tier' = 1 } }]";
-    let [tokens, plaintext] =
-        [with(nightly), plaintext].map(|pack| running(&pack).registry().policies().clone());
+    let tokens = running(&with_policy(nightly)).registry().policies().clone();
+    let plaintext = running(&plaintext).registry().policies().clone();
     assert!(tokens.iter().all(|policy| policy.sources.entities[0].check_token("4111111111111111").is_err()));
     assert!(
         change_warnings::find(&tokens, &plaintext).concat().contains("E.k switches between tokenized and")
@@ -115,10 +118,12 @@ fn key_type_mismatch_is_rejected_in_packs_and_ddl() {
             PARTITION TABLE h ON COLUMN k; CREATE INDEX h_of_k ON h (k, at);"
         )
     };
+
     for key in ["VARCHAR(8)", "DECIMAL"] {
         let message = first_error(&pack_over(&row(key), "", "row = 'r'", "u.tier > 1"));
         assert!(message.starts_with("no row of R would match"), "{message}");
     }
+
     let message = first_error(&pack_over(&history("VARCHAR(8)"), "", "", "u.h.size() > 1"));
     assert!(message.starts_with("no row of H would match"), "{message}");
     running(&pack_over(&history("VARCHAR(8)"), "", "", "k > 1"));
@@ -229,9 +234,9 @@ fn layouts_that_would_fail_events_or_miss_rows_are_rejected() {
          COLUMN k;"
     );
     let mut setting = pack_over(&narrow_row, "", "row = 'r'", "k > 1");
-
     setting.files[0].1 =
         setting.files[0].1.replace("action = 'STOP'", "action = 'STOP', set = { 'u.tier' = 1 }");
+
     let string_keyed = EVENTS.replace("BIGINT", "VARCHAR(8)").replace(" e ", " f ").replace("e_of", "f_of");
     let holders = pack_over(&format!("{EVENTS} {string_keyed}"), "", "", "u.heat > 1");
     let ledger = "penalties = { heat = { of = 'u', lasts = '1d' } }";
@@ -273,6 +278,7 @@ fn layouts_that_would_fail_events_or_miss_rows_are_rejected() {
     ] {
         let found = check_pack(&Registry::new(), &pack).map(drop).expect_err(message);
         assert!(matches!(&found[..], [only] if only.message.contains(message)), "{message}: {found:?}");
+
         // If the pack is already active, it keeps running and does not block unrelated DDL.
         let active = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
         assert!(SchemaChange::by_ddl(&active, "CREATE TABLE other (a INTEGER)", 0).is_ok(), "{message}");
@@ -285,7 +291,7 @@ fn index_that_determines_the_window_time_cannot_be_dropped() {
         PARTITION TABLE b ON COLUMN k; CREATE INDEX first ON b (k, placed); CREATE INDEX second ON b (k, settled);";
     let database = running(&pack_over(&[EVENTS, bets].concat(), "", "", "u.b.within('1h').size() > 1"));
     let change =
-        |ddl| SchemaChange::by_ddl(database.registry(), ddl, 0).map(drop).map_err(|it| it.to_string());
+        |ddl| SchemaChange::by_ddl(database.registry(), ddl, 0).map(drop).map_err(|error| error.to_string());
     assert_eq!(change("DROP INDEX second"), Ok(()));
     assert!(change("DROP INDEX first").unwrap_err().contains("would use SETTLED"));
 }
@@ -296,7 +302,7 @@ fn a_policy_without_entities_runs_in_the_partition_of_its_event() {
     pack.files[0].1 = pack.files[0].1.replace("entities = ", "# ");
     let mut database = running(&pack);
     for key in 0..20 {
-        drop(database.call("p", (1, key, Value::Null)).unwrap());
+        database.call("p", (1, key, Value::Null)).unwrap();
     }
 }
 

@@ -23,12 +23,12 @@ fn overruled_rule_is_omitted_from_summary_and_customer_message() {
 #[test]
 fn raw_points_are_explained_and_unreachable_level_warns() {
     let levels = &format!("[score]\n{LEVELS}");
-    let with = |points: i64| edited("action = 'STOP'", &format!("points = {points}"), levels);
+    let with_points = |points: i64| edited("action = 'STOP'", &format!("points = {points}"), levels);
     let remark = "Score 100 (150 raw points).";
-    assert_eq!(decide(&mut running(&with(150)), 6), ("STOP".to_string(), json!([remark])));
+    assert_eq!(decide(&mut running(&with_points(150)), 6), ("STOP".to_string(), json!([remark])));
 
     let warnings = |points| {
-        let (_, found) = check_pack(&Registry::new(), &with(points)).unwrap();
+        let (_, found) = check_pack(&Registry::new(), &with_points(points)).unwrap();
         found.into_iter().map(|found| found.message).collect::<Vec<_>>()
     };
     assert_eq!(warnings(69), ["level HIGH is unreachable: the rules produce a score of at most 69"]);

@@ -35,24 +35,24 @@ fn unknown_action_check_handles_many_actions() {
 
 #[test]
 fn unused_alerts_section_warns() {
-    let with = |rules: &str| {
+    let check = |rules: &str| {
         diagnostics(&with_ddl(edited("", "", &format!("{rules}[alerts]\nstream = 'outbox'")), STREAM))
     };
-    assert!(with("").contains("warning: [alerts] is unused"), "{}", with(""));
-    assert_eq!(with("[[rule]]\nname = 'later'\nafter = '1m'\nwhen = 'size > 9'\n"), "");
+    assert!(check("").contains("warning: [alerts] is unused"), "{}", check(""));
+    assert_eq!(check("[[rule]]\nname = 'later'\nafter = '1m'\nwhen = 'size > 9'\n"), "");
 }
 
 #[test]
 fn publishing_the_caller_action_instead_of_the_decision_warns() {
-    let with = |columns: &str| {
+    let check = |columns: &str| {
         let http = "[http]\npath = '/t'\nbody = { owner_id = 'owner', size = 'size', action = 'action' }";
         diagnostics(&with_ddl(
             edited("", "", &format!("{http}\n[publish]\nstream = 'outbox'\n{columns}")),
             STREAM,
         ))
     };
-    assert!(with("").contains("OUTBOX.action holds the caller's value"), "{}", with(""));
-    assert_eq!(with("columns = { action = 'decision.action' }"), "");
+    assert!(check("").contains("OUTBOX.action holds the caller's value"), "{}", check(""));
+    assert_eq!(check("columns = { action = 'decision.action' }"), "");
 }
 
 #[test]
@@ -114,10 +114,10 @@ fn actions_that_differ_only_in_case_warn() {
 
 #[test]
 fn label_without_an_event_id_warns() {
-    let with =
+    let check =
         |id: &str| diagnostics(&edited("time = 'at'", &format!("time = 'at', label = 'kind'{id}"), ""));
-    assert!(with("").contains("warning: procedure things.label is not created"), "{}", with(""));
-    assert_eq!(with(", id = 'size'"), "");
+    assert!(check("").contains("warning: procedure things.label is not created"), "{}", check(""));
+    assert_eq!(check(", id = 'size'"), "");
 }
 
 #[test]

@@ -138,7 +138,8 @@ fn partition_of(values: &[Value]) -> usize {
 impl Model {
     fn new(shop: &'static str, seed: u64) -> Model {
         let catalog = Registry::new().pack(&pack(shop, PROGRAMS[0])).unwrap().catalog().clone();
-        let [leaders, followers] = [(); 2].map(|()| [(); 2].map(|()| Store::new(catalog.clone())));
+        let leaders = [(); 2].map(|()| Store::new(catalog.clone()));
+        let followers = [(); 2].map(|()| Store::new(catalog.clone()));
         let table = catalog.find("sales").unwrap();
         let random = SmallRng::seed_from_u64(seed);
         Model { shop, table, leaders, followers, rows: Vec::new(), random, minute: 400 }
@@ -161,7 +162,9 @@ impl Model {
         };
 
         let label = [Value::Null, "fraud".into(), "fine".into()][random.random_range(0..3)].clone();
-        let [user, shop] = [(); 2].map(|()| [0, 1, 3, 2, 2, 2, 2, 2, 2, 1][random.random_range(0..10)]);
+        let keys = [0, 1, 3, 2, 2, 2, 2, 2, 2, 1];
+        let user: usize = keys[random.random_range(0..10)];
+        let shop: usize = keys[random.random_range(0..10)];
         let shop = if self.shop.contains("VARCHAR") {
             Value::Varchar("s".repeat(shop))
         } else {
@@ -201,7 +204,9 @@ impl Model {
         let any = self.random.random_range(0..self.rows.len().max(1));
         match self.random.random_range(0..12) {
             _ if self.rows.is_empty() => self.insert(event),
-            0 => drop(self.delete(any)),
+            0 => {
+                self.delete(any);
+            }
             1 | 2 => {
                 let mut values = self.delete(any);
                 values[5] = event[5].clone();
@@ -230,7 +235,7 @@ impl Model {
         }
 
         for row in std::mem::take(&mut self.rows).iter() {
-            drop(self.add_to_reference(row.0.clone()));
+            self.add_to_reference(row.0.clone());
         }
     }
 
@@ -260,8 +265,8 @@ impl Model {
             event,
         );
 
-        let [list, totals] =
-            [None, Some(&stored)].map(|stored| ListInputs { rows: &rows, stored, scans: Cell::new(0) });
+        let list = ListInputs { rows: &rows, stored: None, scans: Cell::new(0) };
+        let totals = ListInputs { rows: &rows, stored: Some(&stored), scans: Cell::new(0) };
         let expected = policy.logic.program.observe(event, at_us, &list);
         assert_eq!(policy.logic.program.observe(event, at_us, &totals), expected, "{event:?}");
         assert_eq!(policy.logic.program.observe(event, at_us, &stored), expected, "{event:?}");
@@ -472,12 +477,14 @@ fn work_and_memory_are_bounded() {
 #[test]
 fn totals_for_small_keys_are_limited_by_table_size_and_evicted() {
     const SHOPS: i64 = 100;
+
     let mut model = Model::new(HISTORY, 0);
     let counter = Arc::new(Counter::default());
     let measure = Measure { signature: 0, width: 1, edges: 2, summands: counter };
     let sell = |model: &mut Model, at_us: i64| {
         model.insert([&sale(at_us, 1)[..6], &[Value::Integer((at_us % SHOPS) as i32)]].concat());
     };
+
     // Queries a shop and returns whether it has running totals afterward.
     let query = |model: &Model, shop: i64| {
         let stores = &[&model.leaders[0]];
@@ -487,6 +494,7 @@ fn totals_for_small_keys_are_limited_by_table_size_and_evicted() {
         assert!(totals[1] - totals[0] <= 20);
         timeline.has_totals(&measure)
     };
+
     for at_us in 0..20 * SHOPS {
         sell(&mut model, at_us);
     }
@@ -502,10 +510,13 @@ fn totals_for_small_keys_are_limited_by_table_size_and_evicted() {
     });
     assert!(gets_totals);
 
-    (0..SHOPS).for_each(|shop| _ = query(&model, shop));
+    for shop in 0..SHOPS {
+        query(&model, shop);
+    }
     while model.rows.len() > 100 {
         model.delete(0);
     }
+
     model.commit();
     let bytes = |store: &Store| store.memory()[usize::from(model.table)].index_bytes;
     assert!(bytes(&model.leaders[0]) < bytes(&model.followers[0]) + 8 * 100);
