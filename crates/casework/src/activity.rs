@@ -75,10 +75,10 @@ pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<Activit
     // Only the columns that the reader declares are checked for personal data.
     let is_shown = |money: &usize| reader.columns_shown().contains(&(reader.table(), &event.names[*money]));
     let money = event.money.filter(is_shown).map(ColumnSource::Value);
+
     let stores = [store];
     let mut from_us = call.from_us;
     let mut rows = Vec::new();
-
     for (source, key) in sources.iter().enumerate() {
         let limit = rows.len() + STEP_ROWS.div_ceil(sources.len());
         let mut last_us = call.before_us;
@@ -106,7 +106,8 @@ pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<Activit
     for &(at_us, source, outcome, amount) in &rows {
         if at_us >= from_us && outcome != Outcome::None {
             let total = totals.entry((at_us.div_euclid(SECOND_US), source, outcome as u16)).or_default();
-            *total = (total.0 + 1, total.1.saturating_add(amount));
+            total.0 += 1;
+            total.1 = total.1.saturating_add(amount);
         }
     }
 

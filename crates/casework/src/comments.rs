@@ -153,6 +153,7 @@ impl Thread {
 
         // IDs derive from the time, so that a retried deletion cannot hit a later comment.
         let serial = rows.last().map_or(at, |last| at.max(last.serial() + 1));
+
         rows.retain(|row| row.kind() == kind as i8);
         let previous = rows.iter().rfind(|row| row.author() == author);
         if is_comment && previous.is_some_and(|row| row.body() == body && at - row.at() < RETRY_US) {
@@ -201,15 +202,18 @@ fn with_thread(
             (Thread { tables, subject: entity_subject(entity, &subject.key), pack: None }, 0)
         }
         None => match cases::find(policies, tx, &subject.key) {
-            Some((policy, at, case)) => (Thread::of_case(&policy.sources.system_tables, &case), at),
+            Some((policy, partition, case)) => {
+                (Thread::of_case(&policy.sources.system_tables, &case), partition)
+            }
             None => return Ok(None),
         },
     };
 
-    let tx = &mut tx.partition(partition);
-    change(&thread, tx)?;
+    let mut tx = tx.partition(partition);
+    change(&thread, &mut tx)?;
+
     let comments: Vec<_> = thread
-        .rows(tx)
+        .rows(&tx)
         .into_iter()
         .filter_map(|row| {
             Some(Comment {

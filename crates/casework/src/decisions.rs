@@ -71,7 +71,8 @@ pub(crate) fn decisions_in_range(
     table: TableId,
     times_us: Range<i64>,
 ) -> impl Iterator<Item = TollgateDecisionsRef<'_>> {
-    let [from, to] = [times_us.start, times_us.end].map(time_key);
+    let from = time_key(times_us.start);
+    let to = time_key(times_us.end);
     let rows = store.index_range(table, BY_TIME, Bound::Included(&from), Bound::Excluded(&to));
     rows.map(TollgateDecisionsRef::from)
 }

@@ -161,18 +161,22 @@ fn explain_in_full(
         Ok(observations) => observations,
         Err(error) => return DecisionExplanation { values, unexplained: Some(error.to_string()), ..outline },
     };
+
     let observed = ObservedEvent { event: &event, at_us: decision.at_us, observations: &observations };
     let evaluation = &decision.evaluation;
     let (hits, resolution) = hits_of(policy, evaluation);
     let effective_reasons = effective_reasons(policy, &observed, evaluation, &hits, resolution);
+
     let rules =
         policy.logic.rules.iter().map(|rule| explain_rule(policy, rule, &observed, evaluation, resolution));
     let scores = policy.logic.program.scores(&event, decision.at_us, &observations).into_iter();
     let models = scores.map(|model| ModelExplanation {
         name: model.name.to_string(),
         score: model.score,
-        method: model.contributions.as_ref().map(|all| all.method.to_string()),
-        contributions: model.contributions.map(|all| largest_contributions(&model.inputs, &all.values)),
+        method: model.contributions.as_ref().map(|effects| effects.method.to_string()),
+        contributions: model
+            .contributions
+            .map(|effects| largest_contributions(&model.inputs, &effects.values)),
         inputs: model.inputs,
     });
 
@@ -191,14 +195,14 @@ fn explain_in_full(
 fn largest_contributions(inputs: &[(String, String)], values: &[f64]) -> Vec<Contribution> {
     const SHOWN_MAX: usize = 10;
 
-    let all = inputs.iter().cloned().zip(values).map(|((input, value), exact)| Contribution {
+    let contributions = inputs.iter().cloned().zip(values).map(|((input, value), exact)| Contribution {
         input,
         value,
         contribution: (exact * 1e6).round() / 1e6,
     });
 
-    let mut largest = Vec::from_iter(all.filter(|it| it.contribution != 0.0));
-    largest.sort_by(|a, b| b.contribution.abs().total_cmp(&a.contribution.abs()));
+    let mut largest = Vec::from_iter(contributions.filter(|input| input.contribution != 0.0));
+    largest.sort_by(|left, right| right.contribution.abs().total_cmp(&left.contribution.abs()));
     largest.truncate(SHOWN_MAX);
     largest
 }
@@ -215,10 +219,12 @@ fn remarks(
     let is_hit = |rule: &Rule| has_hit(rule, evaluation);
     let deciding = hits.iter().copied().fold(None, Rule::deciding);
     let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&evaluation.action));
+
     let is_muted = |rule: &Rule| decision.extras.muted.iter().any(|muted| *muted == rule.name);
     let rows = policy.logic.rules.iter().filter(|rule| is_hit(rule) || is_muted(rule));
     let first_rows: BTreeMap<usize, &Rule> =
         rows.filter_map(|row| Some((row.first_hit_table?, row))).collect();
+
     let remark = |rule: &Rule| {
         let name = &rule.name;
         if !is_hit(rule) {
@@ -242,22 +248,22 @@ fn remarks(
         Some(format!("{name} has action {action}, but {} {why}.", deciding.name))
     };
 
+    let mut remarks = Vec::from_iter(definition_remarks(policy, observed, hits));
+    remarks.extend(policy.logic.rules.iter().filter_map(remark));
+    remarks.extend(score_remarks(policy, evaluation, hits, deciding));
+    if evaluation.coverage < 100 {
+        remarks.extend(missing_keys(policy, event));
+    }
+    if observations.exceed_scan_limit() {
+        let limit = policy.logic.program.scan_limit();
+        remarks.push(format!("Values that need a scan of more than {limit} rows (scan_limit) are unknown."));
+    }
+
     let positions =
         (0..).zip(&policy.logic.rules).filter(|(_, rule)| is_hit(rule)).map(|(position, _)| position);
-    let written = side_effects::describe(policy, &Vec::from_iter(positions), evaluation.outcome, event);
-    let rule_remarks =
-        definition_remarks(policy, observed, hits).chain(policy.logic.rules.iter().filter_map(remark));
-
-    rule_remarks
-        .chain(score_remarks(policy, evaluation, hits, deciding))
-        .chain(missing_keys(policy, event).filter(|_| evaluation.coverage < 100))
-        .chain(observations.exceed_scan_limit().then(|| {
-            let limit = policy.logic.program.scan_limit();
-            format!("Values that need a scan of more than {limit} rows (scan_limit) are unknown.")
-        }))
-        .chain(written)
-        .chain(follow_up_remark(policy))
-        .collect()
+    remarks.extend(side_effects::describe(policy, &Vec::from_iter(positions), evaluation.outcome, event));
+    remarks.extend(follow_up_remark(policy));
+    remarks
 }
 
 /// Returns notes on how the points led to the score and action. `deciding` is the rule that set the action,
@@ -268,40 +274,46 @@ fn score_remarks(
     hits: &[&Rule],
     deciding: Option<&Rule>,
 ) -> Vec<String> {
-    let scored = policy.logic.scoring.as_ref().zip(evaluation.score.filter(|score| *score != NO_SCORE));
-    let level = scored
-        .map(|(scoring, score)| scoring.level(score.into()))
-        .filter(|it| it.action != evaluation.action);
-    let override_remark = level.zip(deciding).map(|(level, rule)| {
-        format!("The score maps to {}, but {} takes precedence.", level.action, rule.name)
-    });
-    let without_score = policy.logic.scoring.as_ref().filter(|_| evaluation.score == Some(NO_SCORE));
-    let partial_score_remark =
-        without_score.filter(|_| evaluation.action != policy.logic.otherwise).and_then(|scoring| {
-            let score = scoring.score(hits.iter().copied());
-            let Level { level, action, .. } = scoring.level(score.into());
-            (*action == evaluation.action && deciding.is_none()).then(|| {
-                format!("The matched rules alone score {score}, which is level {level} with action {action}.")
-            })
-        });
+    let Some(scoring) = &policy.logic.scoring else { return Vec::new() };
 
-    let groups = policy.logic.scoring.iter().flat_map(|scoring| scoring.groups.iter().enumerate());
-    let group_remarks = groups.filter_map(|(group, (name, cap))| {
+    let mut remarks = Vec::new();
+    for (group, (name, cap)) in scoring.groups.iter().enumerate() {
         let points: i64 = hits.iter().filter(|rule| rule.group == Some(group)).map(|rule| rule.points).sum();
-        (points > *cap).then(|| format!("Group {name} has {points} points, capped at {cap}."))
-    });
-    let points_remark = scored.and_then(|(scoring, score)| {
-        let points = scoring.points(hits.iter().copied());
-        match &scoring.formula {
-            Some(formula) if formula.uses_points => {
-                Some(format!("The score is {}, with {points} points.", formula.text))
-            }
-            Some(formula) => Some(format!("The score is {}.", formula.text)),
-            None => (points != i64::from(score)).then(|| format!("Score {score} ({points} raw points).")),
+        if points > *cap {
+            remarks.push(format!("Group {name} has {points} points, capped at {cap}."));
         }
-    });
+    }
 
-    group_remarks.chain(points_remark).chain(override_remark).chain(partial_score_remark).collect()
+    let Some(score) = evaluation.score else { return remarks };
+    if score == NO_SCORE {
+        let score = scoring.score(hits.iter().copied());
+        let Level { level, action, .. } = scoring.level(score.into());
+        if *action == evaluation.action && *action != policy.logic.otherwise && deciding.is_none() {
+            remarks.push(format!(
+                "The matched rules alone score {score}, which is level {level} with action {action}."
+            ));
+        }
+        return remarks;
+    }
+
+    let points = scoring.points(hits.iter().copied());
+    match &scoring.formula {
+        Some(formula) if formula.uses_points => {
+            remarks.push(format!("The score is {}, with {points} points.", formula.text));
+        }
+        Some(formula) => remarks.push(format!("The score is {}.", formula.text)),
+        None if points != i64::from(score) => remarks.push(format!("Score {score} ({points} raw points).")),
+        None => {}
+    }
+
+    let level = scoring.level(score.into());
+    if level.action != evaluation.action
+        && let Some(rule) = deciding
+    {
+        remarks.push(format!("The score maps to {}, but {} takes precedence.", level.action, rule.name));
+    }
+
+    remarks
 }
 
 /// Returns a note for each missing entity key. Conditions do not mention the key, so without this note the
@@ -395,7 +407,8 @@ fn hits_of<'p>(policy: &'p Policy, evaluation: &Evaluation<'_>) -> (Vec<&'p Rule
 /// this version of the policy did not make the decision.
 pub fn effective_reasons_for(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Vec<String>> {
     let evaluation = &decision.evaluation;
-    if (policy.id.ruleset, &*policy.id.name) != (decision.ruleset, &*decision.policy)
+    if policy.id.ruleset != decision.ruleset
+        || policy.id.name != decision.policy
         || evaluation.rules.is_empty()
     {
         return None;
@@ -429,8 +442,12 @@ fn effective_reasons(
     let (supporting, others): (Vec<&Rule>, _) =
         hits.iter().partition(|rule| resolution.explains_outcome(rule));
     let lacks_reason = supporting.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
-    let formula = policy.logic.scoring.as_ref().and_then(|scoring| scoring.formula.as_ref());
-    let formula = formula.filter(|_| supporting.is_empty() && evaluation.score != Some(NO_SCORE));
+    let formula = match &policy.logic.scoring {
+        Some(scoring) if supporting.is_empty() && evaluation.score != Some(NO_SCORE) => {
+            scoring.formula.as_ref()
+        }
+        _ => None,
+    };
     if formula.is_none() && others.is_empty() && (!lacks_reason || evaluation.reasons.is_empty()) {
         return None;
     }
@@ -443,7 +460,9 @@ fn effective_reasons(
     });
 
     // If there is no score, the last reason lists the missing values.
-    if let Some(missing) = evaluation.reasons.iter().last().filter(|_| evaluation.score == Some(NO_SCORE)) {
+    if evaluation.score == Some(NO_SCORE)
+        && let Some(missing) = evaluation.reasons.iter().last()
+    {
         effective_reasons.push(missing);
     }
 
@@ -555,7 +574,7 @@ pub fn history(
         ledgers: balances.collect(),
         events: history.events.iter().filter_map(|event| past_event(policy, catalog, event)).collect(),
         before: history.next_page_us.map(exact_time),
-        missing_index: policy.missing_index(catalog, entity).filter(|_| history.is_partial),
+        missing_index: if history.is_partial { policy.missing_index(catalog, entity) } else { None },
     }
 }
 
@@ -593,7 +612,9 @@ pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Optio
         });
     }
 
-    if let Some(action) = shown.action.as_deref().filter(|_| past.record.is_none()) {
+    if let Some(action) = shown.action.as_deref()
+        && past.record.is_none()
+    {
         let outcome = policy.logic.outcome(action);
         shown.outcome = Some((outcome != Outcome::None).then(|| outcome_name(outcome).to_string()));
     }

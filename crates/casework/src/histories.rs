@@ -226,7 +226,8 @@ impl Events<'_> {
         };
 
         let entity = self.policy.sources.entities.iter().position(|entity| entity.name == call.entity);
-        let Some((entity, key)) = entity.and_then(|at| Some((at, self.policy.key(at, &call.key)?))) else {
+        let Some((entity, key)) = entity.and_then(|index| Some((index, self.policy.key(index, &call.key)?)))
+        else {
             return Ok(history);
         };
 
@@ -236,8 +237,11 @@ impl Events<'_> {
 
         let inputs = StoreInputs::new(&self.policy.sources, self.current, &event);
         history.row = inputs.row(entity).map(EncodedRow::from);
-        history.description =
-            self.reader.filter(|_| entity == 0).and_then(|reader| reader.description(self.store, &key));
+        if entity == 0
+            && let Some(reader) = self.reader
+        {
+            history.description = reader.description(self.store, &key);
+        }
 
         for (ordinal, ledger) in path.ledgers.iter().enumerate() {
             let points = inputs.balance(entity, ordinal).unwrap_or(0);
@@ -259,11 +263,11 @@ impl Events<'_> {
     ) -> (Vec<RowRef<'k>>, Option<i64>) {
         let limit = (call.limit as usize).clamp(1, DECISIONS_MAX);
         let takes_all = call.outcomes == outcome_bits(Outcome::ALL);
+
         let mut rows = Vec::new();
         let mut scanned = 0;
         let mut last_us = call.before_us;
         let mut next_page_us = None;
-
         self.visit(entity, key, call.before_us.saturating_sub(1), |row| {
             let at_us = self.time_of(row);
             let is_full = rows.len() >= limit && at_us != last_us || rows.len() >= DECISIONS_MAX;
@@ -275,7 +279,7 @@ impl Events<'_> {
                 rows.push(row);
             }
 
-            scanned = scanned + 1;
+            scanned += 1;
             last_us = at_us;
             true
         });
@@ -299,11 +303,13 @@ impl Events<'_> {
         let mut rows = Vec::new();
         self.visit(0, key, at_us, |row| {
             let has_time = self.time_of(row) == at_us && rows.len() < DECISIONS_MAX;
-            rows.extend(has_time.then_some(row));
+            if has_time {
+                rows.push(row);
+            }
             has_time
         });
-        rows.reverse();
 
+        rows.reverse();
         rows
     }
 
@@ -324,27 +330,25 @@ impl Events<'_> {
         &self,
         row: RowRef<'_>,
     ) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
-        let own = self.policy.event.id.and_then(|id| self.column(row, ColumnSource::Value(id)));
-        let own = own.map(|id| self.policy.event.decision_id(&id.to_string()));
-        let id =
-            own.or_else(|| parse_id(&self.column(row, ColumnSource::Output(OutputField::Id))?.to_string()));
+        let event_id = self.policy.event.id.and_then(|id| self.column(row, ColumnSource::Value(id)));
+        let id = match event_id {
+            Some(event_id) => Some(self.policy.event.decision_id(&event_id.to_string())),
+            None => self
+                .column(row, ColumnSource::Output(OutputField::Id))
+                .and_then(|id| parse_id(&id.to_string())),
+        };
         let Some(id) = id else { return self.find_decision_by_time(row) };
 
         // A bulk-loaded row may share its ID with another customer's event.
         let home = self.policy.home();
-        let key = self.column(row, ColumnSource::Value(self.policy.home()));
+        let key = self.column(row, ColumnSource::Value(home));
         let has_same_key = |decision: &StoredDecision<'_>| {
             !decision.has_column(&self.policy.event, home)
                 || decision.event_for(&self.policy.event).get(home) == key.as_ref()
         };
 
-        Ok(self
-            .policy
-            .sources
-            .system_tables
-            .decision(self.store, &id)?
-            .filter(has_same_key)
-            .map(|decision| (id, decision)))
+        let decision = self.policy.sources.system_tables.decision(self.store, &id)?;
+        Ok(decision.filter(has_same_key).map(|decision| (id, decision)))
     }
 
     /// Finds the decision for a row without an ID. This works only if the event time equals the decision
@@ -359,13 +363,14 @@ impl Events<'_> {
         for stored_decision in decisions_in_range(self.store, table, at_us..at_us.saturating_add(1)) {
             let decision = StoredDecision::read(stored_decision.decision())?;
             // Another event may have the same timestamp, so compare all values.
-            let has = |(value, position)| {
+            let matches_row = |(value, position)| {
                 self.column(row, ColumnSource::Value(position)).unwrap_or(Value::Null) == value
             };
             let action = self.column(row, ColumnSource::Output(OutputField::Action));
 
-            if (&*decision.pack, &*decision.policy) == (&policy.id.pack, &policy.id.name)
-                && decision.event_for(&policy.event).into_iter().zip(0..).all(has)
+            if decision.pack == policy.id.pack
+                && decision.policy == policy.id.name
+                && decision.event_for(&policy.event).into_iter().zip(0..).all(matches_row)
                 && action.is_none_or(|action| action == Value::from(&*decision.evaluation.action))
             {
                 return Ok(Some((id_of(stored_decision.id()), decision.into_owned())));
@@ -413,6 +418,7 @@ impl Events<'_> {
         let key = &event[policy.home()];
         let ordinal = self.rows_at(key, at_us).iter().position(|other| is_same(*other, row)).unwrap_or(0);
         let id = format!("{}:{key}:{at_us}:{ordinal}", policy.trigger.procedure);
+
         let mut evaluation = bare_evaluation(outcome, record.failed_check.clone());
         let mut observations = Vec::new();
         let mut has_different_outcome = false;
@@ -479,8 +485,8 @@ fn bare_evaluation<'a>(outcome: Outcome, reason: Option<String>) -> Evaluation<'
 }
 
 /// Compares rows by address, because two events can be equal in every column.
-fn is_same(one: RowRef<'_>, other: RowRef<'_>) -> bool {
-    ptr::eq(one.fixed.as_ptr(), other.fixed.as_ptr())
+fn is_same(row: RowRef<'_>, other: RowRef<'_>) -> bool {
+    ptr::eq(row.fixed.as_ptr(), other.fixed.as_ptr())
 }
 
 /// Returns the key of a decision's first entity, in the format that [`Policy::key`] parses.

@@ -78,6 +78,7 @@ pub struct LinkScan<'a> {
 }
 
 /// The state of a search. Run all [`LinkSearch::scans`], and repeat while [`LinkSearch::advance`] is true.
+#[derive(Default)]
 pub struct LinkSearch<'a> {
     sources: &'a [EntitySource],
     depth_max: u16,
@@ -100,19 +101,7 @@ impl<'a> LinkSearch<'a> {
         depth_max: u16,
         follows_hubs: bool,
     ) -> Self {
-        let (nodes, indexes, level, edges, unindexed, warnings) = Default::default();
-        let mut search = LinkSearch {
-            sources,
-            depth_max,
-            follows_hubs,
-            nodes,
-            indexes,
-            level,
-            edges,
-            unindexed,
-            warnings,
-        };
-
+        let mut search = LinkSearch { sources, depth_max, follows_hubs, ..LinkSearch::default() };
         search.add_node(start, None);
         search
     }
@@ -121,8 +110,6 @@ impl<'a> LinkSearch<'a> {
         self.indexes.insert((entity_type.clone(), key.clone()), self.nodes.len());
         self.level.insert(self.nodes.len(), BTreeMap::new());
         let depth = parent.map_or(0, |parent| self.nodes[parent].depth + 1);
-        let totals = EntityTotals::empty();
-        let neighbors = BTreeMap::new();
 
         self.nodes.push(EntityNode {
             entity_type,
@@ -131,8 +118,8 @@ impl<'a> LinkSearch<'a> {
             parent,
             hub: false,
             status: None,
-            totals,
-            neighbors,
+            totals: EntityTotals::empty(),
+            neighbors: BTreeMap::new(),
         });
     }
 
@@ -149,9 +136,12 @@ impl<'a> LinkSearch<'a> {
                     && other.entity != source.entity
                     && pairs.insert((source.name(), source.events(), other.name(), other.events()))
             });
-
             let others = Vec::from_iter(others.map(|other| other.name().to_string()));
             let adds_totals = distinct.iter().any(|first| std::ptr::eq(*first, source));
+            if !adds_totals && others.is_empty() {
+                continue;
+            }
+
             let nodes: Vec<_> = self
                 .level
                 .keys()
@@ -162,10 +152,7 @@ impl<'a> LinkSearch<'a> {
                 })
                 .collect();
 
-            for nodes in nodes
-                .chunks((SCAN_ROWS_MAX / rows_max) as usize)
-                .filter(|_| adds_totals || !others.is_empty())
-            {
+            for nodes in nodes.chunks((SCAN_ROWS_MAX / rows_max) as usize) {
                 let keys = nodes.iter().map(|index| self.nodes[*index].key.clone()).collect();
                 let call = source.scan(keys, rows_max, others.clone());
                 scans.push(LinkScan { source, call, nodes: nodes.to_vec(), adds_totals });
@@ -178,8 +165,11 @@ impl<'a> LinkSearch<'a> {
     /// Adds one partition's result of a scan.
     pub fn add(&mut self, scan: &LinkScan<'_>, activities: Vec<Activity>) {
         for (&index, Activity { totals, neighbors }) in scan.nodes.iter().zip(activities) {
-            if !totals.complete && totals.events < scan.call.rows_max.into() {
-                self.unindexed.extend(scan.source.index_warning().map(|warning| (index, warning)));
+            if !totals.complete
+                && totals.events < scan.call.rows_max.into()
+                && let Some(warning) = scan.source.index_warning()
+            {
+                self.unindexed.insert(index, warning);
             }
             if scan.adds_totals {
                 self.nodes[index].totals.merge(totals);
@@ -250,7 +240,8 @@ impl<'a> LinkSearch<'a> {
             let mut declarations = self.sources.iter().filter(|source| source.name() == node.entity_type);
             let is_customer =
                 declarations.any(|source| source.policy.sources.entities[0].name == *entity_type);
-            *count > if is_customer { NEIGHBORS_MAX } else { START_NEIGHBORS_MAX }
+            let limit = if is_customer { NEIGHBORS_MAX } else { START_NEIGHBORS_MAX };
+            *count > limit
         })
     }
 
@@ -310,8 +301,12 @@ impl From<EntityGraph> for EntityLinks {
     fn from(EntityGraph { nodes, complete, .. }: EntityGraph) -> EntityLinks {
         let links = nodes.iter().filter(|node| node.entity_type == nodes[0].entity_type).filter_map(|node| {
             let shared = &nodes[node.parent?];
-            let [key, shares, with] = [node, shared, &nodes[shared.parent?]].map(|node| node.key.clone());
-            Some(EntityLink { key, shares, with, depth: node.depth / 2 })
+            Some(EntityLink {
+                key: node.key.clone(),
+                shares: shared.key.clone(),
+                with: nodes[shared.parent?].key.clone(),
+                depth: node.depth / 2,
+            })
         });
         EntityLinks { links: links.collect(), complete }
     }

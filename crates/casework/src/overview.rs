@@ -70,14 +70,16 @@ impl CaseworkOverview {
         for policy in context.policies.iter() {
             let id = &policy.id;
             let event = &policy.event;
-            queues.extend(policy.outputs.reviews_per_day.map(|a_day| ReviewQueueDeclaration {
-                pack: id.pack.clone(),
-                policy: id.name.clone(),
-                a_day,
-                within_s: policy.outputs.review_within_us / 1_000_000,
-                money: event.money.map(|money| event.names[money].clone()),
-                fraud: event.fraud.clone(),
-            }));
+            if let Some(a_day) = policy.outputs.reviews_per_day {
+                queues.push(ReviewQueueDeclaration {
+                    pack: id.pack.clone(),
+                    policy: id.name.clone(),
+                    a_day,
+                    within_s: policy.outputs.review_within_us / 1_000_000,
+                    money: event.money.map(|money| event.names[money].clone()),
+                    fraud: event.fraud.clone(),
+                });
+            }
 
             for ledger in policy.sources.entities.iter().flat_map(|entity| &entity.ledgers) {
                 let declaration = LedgerDeclaration {

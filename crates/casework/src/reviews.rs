@@ -115,21 +115,22 @@ impl<'a, 's> Queue<'a, 's> {
             for partition in homes.iter().map(usize::from) {
                 let tx = self.partitions.at(partition);
                 let read = tx.read();
-                let row =
-                    read.tollgate_reviews().get(&id).filter(|row| row.policy() == self.policy.id.full_name);
+                let Some(row) = read.tollgate_reviews().get(&id) else { continue };
+                if row.policy() != self.policy.id.full_name {
+                    continue;
+                }
 
-                found.extend(row.map(|row| {
-                    let is_in = |state: ReviewState| row.state() == state as i8;
-                    let is_own = row.reviewer() == Some(&call.reviewer);
-                    let is_preferred = match call.state {
-                        ReviewState::Open => is_in(ReviewState::Claimed),
-                        ReviewState::Claimed => false,
-                        ReviewState::Closed => is_own,
-                    };
+                let is_in = |state: ReviewState| row.state() == state as i8;
+                let is_own = row.reviewer() == Some(&call.reviewer);
+                let is_preferred = match call.state {
+                    ReviewState::Open => is_in(ReviewState::Claimed),
+                    ReviewState::Claimed => false,
+                    ReviewState::Closed => is_own,
+                };
 
-                    let is_held = is_own && is_in(ReviewState::Claimed);
-                    ((!is_held, !is_preferred, row.state(), row.at()), (id, partition))
-                }));
+                let is_held = is_own && is_in(ReviewState::Claimed);
+                let rank = (!is_held, !is_preferred, row.state(), row.at());
+                found.push((rank, (id, partition)));
             }
         }
 
@@ -152,7 +153,7 @@ impl<'a, 's> Queue<'a, 's> {
         call: &ReviewWork,
         verdict: Option<&Verdict<'_>>,
     ) -> Result<(), Abort> {
-        let tx = &mut self.partitions.at(partition);
+        let mut tx = self.partitions.at(partition);
         let read = tx.read();
         let row = read.tollgate_reviews().get(&id).expect("the review was just found");
         match row.reviewer() {
@@ -169,18 +170,17 @@ impl<'a, 's> Queue<'a, 's> {
             _ => {}
         }
 
-        let case = Case::of_review(tx, &id);
-        let case = &mut case.ok_or_else(|| Abort::user("review has expired"))?;
+        let mut case = Case::of_review(&tx, &id).ok_or_else(|| Abort::user("review has expired"))?;
         let assignee = (call.state == ReviewState::Claimed).then_some(&*call.reviewer);
         match verdict {
             Some(verdict) => {
-                cases::close_reviews(self.policy, &mut self.partitions, partition, case, &[id], verdict)
+                cases::close_reviews(self.policy, &mut self.partitions, partition, &mut case, &[id], verdict)
             }
             None => {
                 tx.tollgate_reviews().update(&id, |review| {
                     review.set_note(call.note.as_deref().map(clip));
                 })?;
-                cases::set_assignee(self.policy, tx, case, assignee, &call.reviewer)
+                cases::set_assignee(self.policy, &mut tx, &mut case, assignee, &call.reviewer)
             }
         }
     }
@@ -303,11 +303,13 @@ pub(crate) fn update(
         Some(id) => Some(queue.find(id, &call)?),
         None if call.state != ReviewState::Claimed => return Err(Abort::user("a review ID is required")),
         None => {
-            let own = queue.oldest(ReviewState::Claimed, 0, Some(&call.reviewer), 1).pop();
-            own.or_else(|| queue.oldest(ReviewState::Open, 0, None, 1).pop())
+            let claimed = queue.oldest(ReviewState::Claimed, 0, Some(&call.reviewer), 1).pop();
+            claimed.or_else(|| queue.oldest(ReviewState::Open, 0, None, 1).pop())
         }
     };
 
-    location.into_iter().try_for_each(|location| queue.change(location, &call, verdict.as_ref()))?;
+    if let Some(location) = location {
+        queue.change(location, &call, verdict.as_ref())?;
+    }
     queue.render(location.as_slice())
 }

@@ -91,8 +91,8 @@ pub(crate) fn find<'p>(
     id: &str,
 ) -> Option<(&'p Arc<Policy>, usize, Case)> {
     let id = parse_id(id)?;
-    let (partition, case) =
-        (0..tx.partitions()).find_map(|at| Some((at, Case::load(&tx.partition(at), &id)?)))?;
+    let (partition, case) = (0..tx.partitions())
+        .find_map(|partition| Some((partition, Case::load(&tx.partition(partition), &id)?)))?;
     Some((policies.iter().find(|policy| policy.id.full_name == case.policy)?, partition, case))
 }
 
@@ -111,20 +111,21 @@ fn get(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseGet) -> Result<Optio
 
 fn assign(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseAssign) -> Result<Option<CaseSummary>, Abort> {
     let Some((policy, partition, mut case)) = find(policies, tx, &call.id) else { return Ok(None) };
-    let tx = &mut tx.partition(partition);
+    let mut tx = tx.partition(partition);
     if case.closed_us.is_some() {
         return Err(Abort::user("case is closed, so its assignee cannot change"));
     }
 
     if let Some(other) = case.assignee.as_ref().filter(|current| **current != call.author)
-        && ![&call.assignee, &call.previous].contains(&&case.assignee)
+        && call.assignee != case.assignee
+        && call.previous != case.assignee
     {
         return Err(Abort::user(format!(
             "case is assigned to {other}; to take it over, set `previous` to {other}"
         )));
     }
 
-    set_assignee(policy, tx, &mut case, call.assignee.as_deref(), &call.author)?;
+    set_assignee(policy, &mut tx, &mut case, call.assignee.as_deref(), &call.author)?;
     Ok(Some(CaseSummary::new(policy, &case)))
 }
 
@@ -142,7 +143,7 @@ pub(crate) fn set_assignee(
         return Ok(());
     }
 
-    let kind = assignee.map_or(CommentKind::Released, |_| CommentKind::Assigned);
+    let kind = if assignee.is_some() { CommentKind::Assigned } else { CommentKind::Released };
     Thread::of_case(tables, case).append(tx, kind, author, assignee.or(current).unwrap_or_default(), true)?;
     case.assign(tx, assignee)?;
     case.save(tables, tx)
@@ -215,7 +216,7 @@ fn check_retry(
         latest.ok_or_else(|| Abort::user("case has no such review at this revision; read it again"))?;
     let reviewer = latest.reviewer().unwrap_or_default();
     let label = latest.verdict().unwrap_or_default();
-    if (reviewer, label) == (verdict.reviewer, verdict.label) {
+    if reviewer == verdict.reviewer && label == verdict.label {
         return Ok(());
     }
 
@@ -241,12 +242,15 @@ pub(crate) fn close_reviews(
     }
 
     let tables = &policy.sources.system_tables;
-    let tx = &mut partitions.at(partition);
-    let text = match (ids.len(), case.members.len()) {
-        (closed, all) if closed < all => format!("{} ({closed} of {all} reviews)", verdict.label),
-        _ => verdict.label.into(),
+    let mut tx = partitions.at(partition);
+    let closed = ids.len();
+    let total = case.members.len();
+    let text = if closed < total {
+        format!("{} ({closed} of {total} reviews)", verdict.label)
+    } else {
+        verdict.label.into()
     };
 
-    Thread::of_case(tables, case).append(tx, CommentKind::Verdict, verdict.reviewer, &text, true)?;
-    case.save(tables, tx)
+    Thread::of_case(tables, case).append(&mut tx, CommentKind::Verdict, verdict.reviewer, &text, true)?;
+    case.save(tables, &mut tx)
 }

@@ -141,7 +141,6 @@ impl<'a> Group<'a> {
             for number in numbers {
                 key::push_integer(number, Type::BigInt, &mut start);
             }
-
             key::push_text(Some(&id), &mut start);
             start
         });
@@ -180,20 +179,25 @@ struct Selection<'a> {
 }
 
 fn merge<'a>(groups: &[Group<'a>], call: &CasesList) -> Selection<'a> {
-    let is_match =
-        |it: &&Group<'_>| call.filter.includes(it.policy) && call.filter.matches(it.status, &it.assignee);
+    let is_match = |group: &&Group<'_>| {
+        call.filter.includes(group.policy) && call.filter.matches(group.status, &group.assignee)
+    };
     let groups = groups.iter().filter(is_match);
     let mut found =
         Selection { total: groups.clone().map(|group| group.cases).sum(), ..Selection::default() };
+
     let mut sources = Vec::from_iter(groups.map(|group| group.entries(call.sort, call.cursor).peekable()));
-    let heads = sources.iter_mut().enumerate().filter_map(|(at, it)| Some(Reverse((it.peek()?.0, at))));
+    let heads =
+        sources.iter_mut().enumerate().filter_map(|(index, source)| Some(Reverse((source.peek()?.0, index))));
     let mut heads = BinaryHeap::from_iter(heads);
 
     while found.entries.len() <= call.limit.into()
-        && let Some(Reverse((_, at))) = heads.pop()
+        && let Some(Reverse((_, index))) = heads.pop()
     {
-        found.entries.extend(sources[at].next());
-        heads.extend(sources[at].peek().map(|entry| Reverse((entry.0, at))));
+        found.entries.extend(sources[index].next());
+        if let Some((cursor, ..)) = sources[index].peek() {
+            heads.push(Reverse((*cursor, index)));
+        }
     }
 
     found
@@ -204,8 +208,8 @@ fn look_up<'a>(policies: &'a Policies, stores: &[&'a Store], call: &CasesList) -
     let filter = &call.filter;
     let mut found = Selection::default();
     for policy in queues(policies).filter(|policy| filter.includes(policy)) {
-        let [cases, links] =
-            [TollgateCases::ID, TollgateCaseReviews::ID].map(|id| policy.sources.system_tables.table_id(id));
+        let cases = policy.sources.system_tables.table_id(TollgateCases::ID);
+        let links = policy.sources.system_tables.table_id(TollgateCaseReviews::ID);
         let normalize = |text| Some(text_of(&policy.key(0, text)?)?.into_owned());
         let customer = filter.customer.as_deref().map(|text| normalize(text).unwrap_or_else(|| text.into()));
         let mut rows = Vec::new();
@@ -277,12 +281,13 @@ pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: CasesList) -
         _ => look_up(policies, &stores, &call),
     };
     let page = &entries[..limit.min(entries.len())];
+    let resume_after = if entries.len() > limit { page.last() } else { None };
 
     Ok(CasePage {
         cases: page.iter().map(|(_, policy, row)| CaseSummary::new(policy, &Case::from(*row))).collect(),
         total,
         sort: call.sort,
-        next_cursor: page.last().filter(|_| entries.len() > limit).map(|last| last.0.encode(call.sort)),
+        next_cursor: resume_after.map(|(cursor, ..)| cursor.encode(call.sort)),
         partial: is_partial,
         queues: queues(policies).map(|policy| count(policy, &groups, now_us)).collect(),
     })

@@ -87,7 +87,7 @@ impl CaseSummary {
             queue: case.policy.clone(),
             entity: entity.map(|entity| entity.name.clone()),
             customer: case.customer.clone(),
-            status: case.closed_us.map_or(CaseStatus::Open, |_| CaseStatus::Closed),
+            status: if case.closed_us.is_some() { CaseStatus::Closed } else { CaseStatus::Open },
             assignee: case.assignee.clone(),
             revision: case.revision,
             review_count: case.members.len(),

@@ -80,8 +80,10 @@ fn overriding_rules(logic: &RuleLogic, position: usize, effect: ListEffect) -> V
         let is_earlier_row = *index < position
             && rule.first_hit_table.is_some()
             && rule.first_hit_table == other.first_hit_table;
+        let outranks =
+            other.precedence > rule.precedence || other.precedence == rule.precedence && *index < position;
 
-        differs == Some(true) && (other.precedence, position) > (rule.precedence, *index)
+        differs == Some(true) && outranks
             || is_earlier_row && differs != Some(false)
             || is_scored && other.points < 0
     };
@@ -117,7 +119,9 @@ pub fn list_rules(source: &EntitySource) -> Vec<ListRule> {
     // Prefer a general list to one with a specific meaning, such as a sanctions list.
     for (effect, word) in [(ListEffect::Block, "block"), (ListEffect::Allow, "allow")] {
         let candidates = found.iter_mut().filter(|rule| rule.effect == effect && rule.writable);
-        if let Some(best) = candidates.min_by_key(|it| (!it.list.contains(word), it.overridden_by.len())) {
+        if let Some(best) =
+            candidates.min_by_key(|rule| (!rule.list.contains(word), rule.overridden_by.len()))
+        {
             best.default = true;
         }
     }
@@ -134,10 +138,11 @@ pub fn lists_of<'a>(source: &'a EntitySource, rules: &'a [ListRule]) -> impl Ite
 
 /// Returns the status of an entity, given the rules for its type.
 pub fn status(rules: &[ListRule], memberships: &[ListMembership]) -> Option<EntityStatus> {
-    let matched = || rules.iter().filter(|rule| memberships.iter().any(|it| it.list == rule.list));
+    let matched =
+        || rules.iter().filter(|rule| memberships.iter().any(|membership| membership.list == rule.list));
     let is_overridden = |rule: &ListRule| {
-        matched().any(|it| {
-            (&it.pack, &it.policy) == (&rule.pack, &rule.policy) && rule.overridden_by.contains(&it.rule)
+        matched().any(|other| {
+            other.pack == rule.pack && other.policy == rule.policy && rule.overridden_by.contains(&other.rule)
         })
     };
 
@@ -201,21 +206,25 @@ pub(crate) fn memberships(
     let now_us = tx.now_us();
     let matches = |ListLookup { list, key }: &ListLookup| {
         let mut uses = policies.iter().flat_map(|policy| &policy.sources.lists);
-        let inexact = uses.find(|it| it.name == *list && it.matching != Matching::Exact);
+        let inexact = uses.find(|list_use| list_use.name == *list && list_use.matching != Matching::Exact);
+        let matching = inexact.map_or(Matching::Exact, |list_use| list_use.matching);
+
         let mut found = Vec::new();
-        inexact.map_or(Matching::Exact, |it| it.matching).any_entry(clip(key), |entry| {
-            let row = read.tollgate_lists().get(list, entry);
-            found.extend(row.filter(|row| row.until().is_none_or(|until| until > now_us)).map(|row| {
-                ListMembership {
+        matching.any_entry(clip(key), |entry| {
+            if let Some(row) = read.tollgate_lists().get(list, entry)
+                && row.until().is_none_or(|until| until > now_us)
+            {
+                found.push(ListMembership {
                     list: list.clone(),
                     entry: entry.to_string(),
                     until: row.until().map(iso),
                     reason: row.reason().map(String::from),
                     author: row.author().map(String::from),
                     at: iso(row.at()),
-                }
-            }));
+                });
+            }
 
+            // Continue, because several prefixes or networks can match.
             false
         });
 

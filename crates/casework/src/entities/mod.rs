@@ -37,22 +37,20 @@ impl EntitySource {
             let personal = PersonalNames::of(policy, catalog);
             let event = &policy.event;
             let has_personal_label =
-                event.label.is_some_and(|at| personal.occurs_in(&event.column_names[at]));
+                event.label.is_some_and(|column| personal.occurs_in(&event.column_names[column]));
 
             for (entity, path) in policy.sources.entities.iter().enumerate() {
-                let parts =
-                    [personal.entities.contains(&path.name), personal.has_personal_money, has_personal_label];
-                let [is_visible, has_amounts, has_labels] =
-                    parts.map(|is_personal| may_see_personal || !is_personal);
+                let has_personal_key = personal.entities.contains(&path.name);
+                let has_personal = has_personal_key || personal.has_personal_money || has_personal_label;
 
                 sources.push(EntitySource {
                     policy: policy.clone(),
                     entity,
                     missing_index: policy.missing_index(catalog, entity),
-                    is_visible,
-                    reveals_personal: may_see_personal && parts.contains(&true),
-                    has_amounts,
-                    has_labels,
+                    is_visible: may_see_personal || !has_personal_key,
+                    reveals_personal: may_see_personal && has_personal,
+                    has_amounts: may_see_personal || !personal.has_personal_money,
+                    has_labels: may_see_personal || !has_personal_label,
                 });
             }
         }

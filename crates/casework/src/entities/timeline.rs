@@ -57,7 +57,9 @@ pub fn merge(pages: Vec<TimelinePage>, limit: usize) -> (Vec<(usize, PastEvent)>
     let mut entries = BTreeMap::new();
     for (stream, page) in pages.into_iter().enumerate() {
         let cursor = |at_us, ordinal| Cursor { at_us: Reverse(at_us), stream, ordinal };
-        entries.extend(page.next.map(|next| (cursor(next.at_us, next.ordinal), None)));
+        if let Some(next) = page.next {
+            entries.insert(cursor(next.at_us, next.ordinal), None);
+        }
         for (event, ordinal) in page.events.into_iter().zip(page.ordinals) {
             entries.insert(cursor(event.at_us, ordinal), Some(event));
         }
@@ -66,9 +68,9 @@ pub fn merge(pages: Vec<TimelinePage>, limit: usize) -> (Vec<(usize, PastEvent)>
     let mut events = Vec::new();
     for (cursor, event) in entries {
         // The merged page must end where the page of any stream ends.
-        match event.filter(|_| events.len() < limit) {
-            Some(event) => events.push((cursor.stream, event)),
-            None => return (events, Some(cursor)),
+        match event {
+            Some(event) if events.len() < limit => events.push((cursor.stream, event)),
+            _ => return (events, Some(cursor)),
         }
     }
 
@@ -96,6 +98,7 @@ impl EntityEvent {
     pub fn new(policy: &Policy, mut event: HistoryEvent) -> EntityEvent {
         event.pack.get_or_insert_with(|| policy.id.pack.clone());
         event.policy.get_or_insert_with(|| policy.id.name.clone());
+
         let table = &policy.event;
         let text = |name: &String| match &event.values[name] {
             Json::Null => None,
@@ -105,16 +108,19 @@ impl EntityEvent {
 
         let value = |value: usize| text(&table.names[value]);
         let label = table.label.and_then(|column| text(&table.column_names[column]));
-        let currency =
-            table.currency_column().map(|it| currency_code(&value(it).map_or(Value::Null, Value::Varchar)));
+        let currency = table
+            .currency_column()
+            .map(|column| currency_code(&value(column).map_or(Value::Null, Value::Varchar)));
         let entities = policy.sources.entities.iter();
 
         EntityEvent {
             event_id: table.id.and_then(value),
-            entities: entities.filter_map(|it| Some((it.name.clone(), value(it.value)?))).collect(),
+            entities: entities
+                .filter_map(|entity| Some((entity.name.clone(), value(entity.value)?)))
+                .collect(),
             amount: table
                 .money
-                .and_then(|it| serde_json::from_value(event.values[&table.names[it]].clone()).ok()),
+                .and_then(|money| serde_json::from_value(event.values[&table.names[money]].clone()).ok()),
             currency: currency.or_else(|| table.currency_of(&[])).map(String::from),
             fraud: table.is_fraud(label.as_deref()),
             label,

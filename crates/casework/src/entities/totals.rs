@@ -67,10 +67,12 @@ impl EntityTotals {
     pub(crate) fn add(&mut self, policy: &Policy, event: EventFacts) {
         let is_declined = matches!(event.outcome, Outcome::Reject | Outcome::Block);
         let is_fraud = policy.event.is_fraud(event.label.as_deref());
+
         self.events += 1;
         self.declined += u64::from(is_declined);
         self.reviewed += u64::from(event.outcome == Outcome::Review);
         self.fraud += u64::from(is_fraud);
+
         if !event.action.is_empty() {
             let outcome = (event.outcome != Outcome::None).then(|| outcome_name(event.outcome).to_string());
             self.add_action(EntityActionTotal { action: event.action, outcome, events: 1 });
@@ -80,7 +82,8 @@ impl EntityTotals {
         }
 
         if let Some(total) = event.amount {
-            let [declined, fraud] = [is_declined, is_fraud].map(|counts| if counts { total } else { 0.0 });
+            let declined = if is_declined { total } else { 0.0 };
+            let fraud = if is_fraud { total } else { 0.0 };
             let policy = policy.id.full_name.clone();
             self.add_amount(EntityAmount { policy, currency: event.currency, total, declined, fraud });
         }
@@ -104,18 +107,18 @@ impl EntityTotals {
         for action in other.actions {
             self.add_action(action);
         }
-
         for amount in other.amounts {
             self.add_amount(amount);
         }
-
         for (label, events) in other.labels {
             *self.labels.entry(label).or_default() += events;
         }
     }
 
     fn add_action(&mut self, new: EntityActionTotal) {
-        match self.actions.binary_search_by(|it| (&it.action, &it.outcome).cmp(&(&new.action, &new.outcome)))
+        match self
+            .actions
+            .binary_search_by(|known| (&known.action, &known.outcome).cmp(&(&new.action, &new.outcome)))
         {
             Ok(index) => self.actions[index].events += new.events,
             Err(index) => self.actions.insert(index, new),
@@ -125,7 +128,7 @@ impl EntityTotals {
     fn add_amount(&mut self, new: EntityAmount) {
         match self
             .amounts
-            .binary_search_by(|it| (&it.policy, &it.currency).cmp(&(&new.policy, &new.currency)))
+            .binary_search_by(|known| (&known.policy, &known.currency).cmp(&(&new.policy, &new.currency)))
         {
             Ok(index) => {
                 let known = &mut self.amounts[index];
@@ -139,7 +142,7 @@ impl EntityTotals {
 }
 
 /// Adds two amounts. The result is finite and has eight decimal places, so that 0.1 + 0.2 is 0.3.
-fn sum(one: f64, other: f64) -> f64 {
-    let sum = (one + other).clamp(f64::MIN, f64::MAX);
+fn sum(left: f64, right: f64) -> f64 {
+    let sum = (left + right).clamp(f64::MIN, f64::MAX);
     if sum.fract() == 0.0 { sum } else { (sum * 1e8).round() / 1e8 }
 }

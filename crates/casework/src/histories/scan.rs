@@ -121,13 +121,17 @@ impl Events<'_> {
         entity: usize,
         key: &'k Value,
         until_us: i64,
-        visit: impl FnMut(RowRef<'k>) -> bool,
+        mut visit: impl FnMut(RowRef<'k>) -> bool,
     ) {
         match self.timeline(entity, key) {
             Some(timeline) => timeline.visit(until_us, visit),
             None => {
                 let rows = self.unindexed_rows(entity, std::slice::from_ref(key)).into_iter().flatten();
-                rows.filter(|row| self.time_of(*row) <= until_us).all(visit);
+                for row in rows.filter(|row| self.time_of(*row) <= until_us) {
+                    if !visit(row) {
+                        break;
+                    }
+                }
             }
         }
     }
@@ -182,8 +186,8 @@ impl Events<'_> {
         let customers = newest.take(UNINDEXED_ROWS_MAX).filter_map(|row| {
             let row = TollgateDecisionsRef::from(row.row());
             let header = DecisionHeader::read(row.decision()).ok()?;
-            keys.contains(&header.value_at(event, value).ok()?)
-                .then(|| header.value_at(event, event.home).ok())?
+            let key = header.value_at(event, value).ok()?;
+            if keys.contains(&key) { header.value_at(event, event.home).ok() } else { None }
         });
 
         customers.filter(|customer| seen.insert(customer.to_string())).take(CUSTOMERS_MAX).collect()
@@ -194,18 +198,22 @@ impl Events<'_> {
         let key = self.policy.key(entity, &call.key).unwrap_or(Value::Null);
         let limit = (call.limit as usize).clamp(1, DECISIONS_MAX);
         let takes_all = call.outcomes == outcome_bits(Outcome::ALL);
+
         let mut rows = Vec::new();
         let mut ordinals = Vec::new();
         let mut next = None;
         let mut scanned = 0;
         let mut previous: Option<Position> = None;
-
         self.visit(entity, &key, call.start.at_us, |row| {
             let at_us = self.time_of(row);
-            let ordinal = previous.filter(|it| it.at_us == at_us).map_or(0, |it| it.ordinal + 1);
+            let ordinal = previous.filter(|last| last.at_us == at_us).map_or(0, |last| last.ordinal + 1);
             previous = Some(Position { at_us, ordinal });
-            if at_us < call.from_us || at_us == call.start.at_us && ordinal < call.start.ordinal {
-                return at_us >= call.from_us;
+
+            if at_us < call.from_us {
+                return false;
+            }
+            if at_us == call.start.at_us && ordinal < call.start.ordinal {
+                return true;
             }
             if rows.len() == limit || scanned == SCAN_ROWS_MAX {
                 next = previous;
@@ -249,6 +257,7 @@ impl Events<'_> {
     fn activity(&self, entity: usize, rows: &[RowRef<'_>], call: &EntityScan) -> Activity {
         let mut activity = Activity::default();
         activity.totals.complete = rows.len() <= call.rows_max as usize && !self.is_partial(entity);
+
         let rows = &rows[..rows.len().min(call.rows_max as usize)];
         for row in rows.iter() {
             activity.totals.add(self.policy, self.facts(*row, call));
@@ -258,7 +267,8 @@ impl Events<'_> {
             activity.totals.set_times(self.time_of(*oldest), self.time_of(*newest));
         }
 
-        for other in self.policy.sources.entities.iter().filter(|it| call.neighbors.contains(&it.name)) {
+        for other in self.policy.sources.entities.iter().filter(|other| call.neighbors.contains(&other.name))
+        {
             let keys = rows.iter().filter_map(|row| self.column(*row, ColumnSource::Value(other.value)));
             let counts = activity.neighbors.entry(other.name.clone()).or_default();
             for key in keys.map(|key| key.to_string()).filter(|key| !key.is_empty()) {
@@ -274,14 +284,16 @@ impl Events<'_> {
         let (action, outcome) = self.action(row);
         let table = self.store.catalog().table(event.table);
         let value = |value| self.column(row, ColumnSource::Value(value)).unwrap_or(Value::Null);
-        let label = event.label.filter(|_| call.has_labels).and_then(|column| {
+        let label_column = if call.has_labels { event.label } else { None };
+        let label = label_column.and_then(|column| {
             let label = column_value(table, row, column);
             (!label.is_null()).then(|| label.to_text(table.columns[column].column_type))
         });
 
         // An event that a custom procedure did not decide, such as a top-up, is not a payment.
         let has_amount = call.has_amounts && (self.reader.is_none() || outcome != Outcome::None);
-        let amount = match event.money.filter(|_| has_amount).map(|it| convert(&value(it), Type::Float)) {
+        let money = if has_amount { event.money } else { None };
+        let amount = match money.map(|money| convert(&value(money), Type::Float)) {
             Some(Ok(Value::Float(amount))) if amount.is_finite() => Some(amount),
             _ => None,
         };

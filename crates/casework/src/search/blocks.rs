@@ -76,7 +76,10 @@ pub(super) fn store(tx: &mut Tx<'_>, blocks: &[Block], size: i64) -> Result<(), 
         union.append(block, 1);
     }
 
-    (1..HEIGHTS).try_for_each(|height| replace(tx, height, &union, size * FANOUT.pow(height as u32)))
+    for height in 1..HEIGHTS {
+        replace(tx, height, &union, size * FANOUT.pow(height as u32))?;
+    }
+    Ok(())
 }
 
 /// Cuts the range of `new` out of the existing blocks, and appends `new` to its predecessor if that has room.
@@ -107,16 +110,19 @@ pub(super) fn amend(tx: &mut Tx<'_>, additions: &[(i64, Terms)]) -> Result<(), A
     for height in 0..HEIGHTS {
         let mut changed = Vec::<Block>::new();
         for (at_us, terms) in additions {
-            if changed.last().is_none_or(|block| !block.times.contains(at_us)) {
-                let row = overlapping(Partition::of(tx), height, *at_us..at_us + 1).next();
-                changed.extend(row.as_ref().map(Block::read).transpose()?);
+            if changed.last().is_none_or(|block| !block.times.contains(at_us))
+                && let Some(row) = overlapping(Partition::of(tx), height, *at_us..at_us + 1).next()
+            {
+                changed.push(Block::read(&row)?);
             }
             if let Some(block) = changed.last_mut().filter(|block| block.times.contains(at_us)) {
                 block.terms.merge(terms, height);
             }
         }
 
-        changed.iter().try_for_each(|block| block.write(tx, height))?;
+        for block in &changed {
+            block.write(tx, height)?;
+        }
     }
 
     Ok(())

@@ -73,7 +73,7 @@ struct Key {
 }
 
 fn kind(outcome: Outcome, is_fraud: Option<bool>, measure: Measure) -> u8 {
-    (outcome as u8) << 5 | is_fraud.map_or(0, |it| 1 + u8::from(it)) << 3 | measure as u8
+    (outcome as u8) << 5 | is_fraud.map_or(0, |fraud| 1 + u8::from(fraud)) << 3 | measure as u8
 }
 
 impl Key {
@@ -82,7 +82,7 @@ impl Key {
         (count, amount): (i64, i128),
         name: impl Fn(usize) -> Option<&'a str>,
     ) -> Option<Cell<'a>> {
-        let name = |at: usize| (self.names[at] as usize).checked_sub(1).map_or(Some(""), &name);
+        let name = |index: usize| (self.names[index] as usize).checked_sub(1).map_or(Some(""), &name);
         let kind = usize::from(self.kind);
         Some(Cell {
             start_us: self.start_us,
@@ -126,20 +126,27 @@ impl Cells {
     /// Returns the cells that are not zero, in unspecified order.
     pub fn iter(&self) -> impl Iterator<Item = Cell<'_>> {
         let sums = self.sums.iter().filter(|(_, sum)| **sum != (0, 0));
-        sums.filter_map(|(key, sum)| key.cell(*sum, |at| Some(self.names[at].as_str())))
+        sums.filter_map(|(key, sum)| key.cell(*sum, |index| Some(self.names[index].as_str())))
     }
 
     fn number(&mut self, name: &str) -> u32 {
-        let known = if name.is_empty() { Some(0) } else { self.numbers.get(name).copied() };
-        known.unwrap_or_else(|| {
-            self.names.push(name.to_string());
-            *self.numbers.entry(name.to_string()).or_insert(self.names.len() as u32)
-        })
+        if name.is_empty() {
+            return 0;
+        }
+        if let Some(number) = self.numbers.get(name) {
+            return *number;
+        }
+
+        self.names.push(name.to_string());
+        let number = self.names.len() as u32;
+        self.numbers.insert(name.to_string(), number);
+        number
     }
 
     fn add(&mut self, key: Key, count: i64, amount: i128) {
-        let sum = self.sums.entry(key).or_default();
-        *sum = (sum.0 + count, sum.1.saturating_add(amount));
+        let (total_count, total_amount) = self.sums.entry(key).or_default();
+        *total_count += count;
+        *total_amount = total_amount.saturating_add(amount);
     }
 
     /// Adds a decision to its minute `count` times. Imported events are not counted.
@@ -166,6 +173,7 @@ impl Cells {
         let action = self.number(outline.action);
         let currency = self.number(&currency);
         let start_us = floor(outline.decided_us, MINUTE_US);
+
         let mut add = |measure, name: &str| {
             let has_amount = matches!(measure, Measure::Decisions | Measure::Rule);
             let (currency, amount) = if has_amount { (currency, amount) } else { (0, 0) };
@@ -205,11 +213,12 @@ impl Cells {
         let mut sums: Vec<_> = self.sums.iter().filter(|(_, sum)| **sum != (0, 0)).collect();
         sums.sort_unstable();
         for (key, (count, amount)) in sums {
-            varint::write(key.start_us - std::mem::replace(&mut previous_us, key.start_us), &mut out);
+            varint::write(key.start_us - previous_us, &mut out);
+            previous_us = key.start_us;
+
             for name in key.names.iter() {
                 varint::write(*name, &mut out);
             }
-
             out.push(key.kind);
             varint::write(*count, &mut out);
             varint::write(*amount, &mut out);
@@ -225,7 +234,10 @@ pub fn decode(mut bytes: &[u8]) -> Result<Vec<Cell<'_>>, Abort> {
 }
 
 fn read_cells<'a>(from: &mut &'a [u8]) -> Option<Vec<Cell<'a>>> {
-    from.split_off_first().filter(|version| **version == VERSION)?;
+    if *from.split_off_first()? != VERSION {
+        return None;
+    }
+
     let mut dictionary = Vec::new();
     let mut cells = Vec::new();
     let mut start_us = 0i64;
@@ -239,7 +251,9 @@ fn read_cells<'a>(from: &mut &'a [u8]) -> Option<Vec<Cell<'a>>> {
         start_us = start_us.checked_add(varint::read(from)?)?;
         let names = [varint::read(from)?, varint::read(from)?, varint::read(from)?, varint::read(from)?];
         let key = Key { start_us, names, kind: *from.split_off_first()? };
-        cells.push(key.cell((varint::read(from)?, varint::read(from)?), |at| dictionary.get(at).copied())?);
+        cells.push(
+            key.cell((varint::read(from)?, varint::read(from)?), |index| dictionary.get(index).copied())?,
+        );
     }
 
     Some(cells)

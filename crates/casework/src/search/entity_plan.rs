@@ -6,13 +6,13 @@ use super::{
 };
 use std::{collections::BTreeSet, ops::Range};
 use tollgate_procedures::builtin::tables::TollgateDecisionsRef;
-use tollgate_rules::model::{ColumnSource, HistoryPath, OutputField, Policies, Policy, parse_id};
+use tollgate_rules::model::{ColumnSource, OutputField, Policies, Policy, parse_id};
 use tollgate_schema::{
     codec::RawParam,
     record::column_value,
     value::{Value, convert},
 };
-use tollgate_storage::{Store, Timeline};
+use tollgate_storage::Timeline;
 
 /// The times that a scan must read regardless of the index blocks.
 pub(super) struct Candidates {
@@ -27,7 +27,9 @@ impl Candidates {
     pub(super) fn add(&mut self, times: &[i64], limit: usize) {
         self.times.extend(times);
         self.work += times.len() as u32;
-        self.range.start = times.get(limit - 1).map_or(self.range.start, |it| self.range.start.max(*it));
+        if let Some(oldest_us) = times.get(limit - 1) {
+            self.range.start = self.range.start.max(*oldest_us);
+        }
     }
 }
 
@@ -44,15 +46,16 @@ impl<'a> EntityPlan<'a> {
     pub(super) fn new(
         partition: Partition<'_>,
         policies: &'a Policies,
-        (filter, entity): (&Filter, &EntityFilter),
+        filter: &Filter,
+        entity: &EntityFilter,
         candidates: &mut Candidates,
         limit: usize,
     ) -> EntityPlan<'a> {
         let mut plan = EntityPlan { keys: Vec::new(), scanned: Vec::new() };
         let storing = policies.iter().filter(|policy| policy.stores_decisions());
-        for policy in storing.filter(|it| filter.allows_policy(&it.id.pack, &it.id.name)) {
+        for policy in storing.filter(|policy| filter.allows_policy(&policy.id.pack, &policy.id.name)) {
             for (index, key) in entity.keys(policy) {
-                if look_up(partition, policy, (index, &key), candidates, limit).is_none() {
+                if look_up(partition, policy, index, &key, candidates, limit).is_none() {
                     plan.scanned.push(policy);
                 }
                 plan.keys.push((policy, index, key));
@@ -63,37 +66,32 @@ impl<'a> EntityPlan<'a> {
     }
 
     pub(super) fn allows(&self, entry: &Entry<'_>) -> bool {
-        let mut keys = self.keys.iter().filter(|it| entry.policy.is_some_and(|own| std::ptr::eq(own, it.0)));
+        let Some(entry_policy) = entry.policy else { return false };
+        let mut keys = self.keys.iter().filter(|(policy, ..)| std::ptr::eq(entry_policy, *policy));
         keys.any(|(policy, index, key)| {
             let entity = &policy.sources.entities[*index];
             match (entry.outline.value(&policy.event, entity.value), key) {
                 (Some(RawParam::Varchar(text)), Value::Varchar(key)) => text == key,
                 (value, _) => {
-                    value.and_then(|it| convert(&it.to_value()?, entity.key_type).ok()).as_ref() == Some(key)
+                    value.and_then(|raw| convert(&raw.to_value()?, entity.key_type).ok()).as_ref()
+                        == Some(key)
                 }
             }
         })
     }
 }
 
-/// Returns the index of a policy's events by an entity's key and the event time, if there is one.
-pub(super) fn history_path(store: &Store, policy: &Policy, entity: usize) -> Option<HistoryPath> {
-    let event = &policy.event;
-    let key = event.column_of(policy.sources.entities[entity].value)?;
-    let time = event.column_of(event.time)?;
-    HistoryPath::find(store.catalog().table(event.table), event.table, key, time)
-}
-
 /// Adds the decisions of one history to `candidates`. Returns `None` if that takes a scan.
 fn look_up(
     partition: Partition<'_>,
     policy: &Policy,
-    (entity, key): (usize, &Value),
+    entity: usize,
+    key: &Value,
     candidates: &mut Candidates,
     limit: usize,
 ) -> Option<()> {
     let event = &policy.event;
-    let path = history_path(partition.store, policy, entity)?;
+    let path = policy.event_path(partition.store.catalog(), entity)?;
     let timeline = Timeline { stores: &[partition.store], table: event.table, index: path.index, key };
     if !event.uses_caller_time() {
         let mut times = Vec::new();
@@ -113,7 +111,9 @@ fn look_up(
         rows.len() <= limit
     });
     candidates.work += rows.len() as u32;
-    (rows.len() <= limit).then_some(())?;
+    if rows.len() > limit {
+        return None;
+    }
 
     for row in rows {
         let text = |source| {
@@ -124,7 +124,9 @@ fn look_up(
 
         let id = event.id.and_then(|id| text(ColumnSource::Value(id))).map(|id| event.decision_id(&id));
         let id = id.or_else(|| parse_id(&text(ColumnSource::Output(OutputField::Id))?))?;
-        candidates.times.extend(partition.decision(&id).map(|it| TollgateDecisionsRef::from(it.row()).at()));
+        if let Some(decision) = partition.decision(&id) {
+            candidates.times.insert(TollgateDecisionsRef::from(decision.row()).at());
+        }
         candidates.work += LOOKUP_WORK;
     }
 

@@ -1,7 +1,6 @@
 //! Searches the events of a custom procedure, which stores no decisions. The time axis is the event time.
 
 use super::{
-    entity_plan::history_path,
     merge::{Hit, Matches, Position, Probe},
     partition::LOOKUP_WORK,
 };
@@ -60,7 +59,9 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
                 || found.work >= probe.work
                 || !events.can_reevaluate()
             {
-                found.work += if events.can_reevaluate() { 0 } else { probe.work };
+                if !events.can_reevaluate() {
+                    found.work += probe.work;
+                }
                 return Ok(Matches { frontier: Some(position), ..found });
             }
         }
@@ -84,8 +85,10 @@ impl<'a> Search<'a> {
         let filter = &probe.filter;
         let rules = &events.policy.logic.rules;
         let mut outcomes = Outcome::ALL.to_vec();
-        outcomes.retain(|it| *it != Outcome::None && filter.allows_action(action_of(*it), *it));
-        outcomes.retain(|it| *it != Outcome::Accept || filter.rule.is_none());
+        outcomes.retain(|outcome| {
+            *outcome != Outcome::None && filter.allows_action(action_of(*outcome), *outcome)
+        });
+        outcomes.retain(|outcome| *outcome != Outcome::Accept || filter.rule.is_none());
 
         let keys = filter.entity.as_ref().map(|entity| entity.keys(events.policy));
         let can_match = !outcomes.is_empty()
@@ -102,7 +105,7 @@ impl<'a> Search<'a> {
     fn timelines(&self) -> Result<(Option<usize>, Vec<Value>), Abort> {
         let Events { store, policy, .. } = *self.events;
         if let Some([(entity, key)]) = self.keys.as_deref()
-            && let Some(path) = history_path(store, policy, *entity)
+            && let Some(path) = policy.event_path(store.catalog(), *entity)
         {
             return Ok((path.index, vec![key.clone()]));
         }

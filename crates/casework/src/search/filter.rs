@@ -84,7 +84,8 @@ impl Filter {
     }
 
     pub(super) fn scores(&self) -> Option<RangeInclusive<u16>> {
-        self.min_score.or(self.max_score).map(|_| self.min_score.unwrap_or(0)..=self.max_score.unwrap_or(100))
+        let has_bound = self.min_score.is_some() || self.max_score.is_some();
+        has_bound.then(|| self.min_score.unwrap_or(0)..=self.max_score.unwrap_or(100))
     }
 
     /// Returns the accepted states of a label, or `None` if the filter names a specific label.
@@ -102,8 +103,10 @@ impl Filter {
     pub(super) fn allows_outline(&self, outline: &DecisionOutline<'_>) -> bool {
         self.allows_policy(&outline.pack, &outline.policy)
             && self.allows_action(outline.action, outline.outcome)
-            && self.rule.as_ref().is_none_or(|rule| outline.rules.iter().any(|it| it == rule))
-            && self.scores().is_none_or(|scores| outline.score.is_some_and(|it| scores.contains(&it.into())))
+            && self.rule.as_ref().is_none_or(|rule| outline.rules.iter().any(|hit| hit == rule))
+            && self
+                .scores()
+                .is_none_or(|scores| outline.score.is_some_and(|score| scores.contains(&score.into())))
     }
 
     pub(super) fn allows_label(&self, entry: &Entry<'_>) -> bool {
@@ -121,7 +124,8 @@ impl EntityFilter {
     /// Returns the index of each selected entity of a policy, with the key in that entity's type.
     pub fn keys(&self, policy: &Policy) -> Vec<(usize, Value)> {
         let is_selected = |name: &str| self.entities.contains(&format!("{}.{name}", policy.id.full_name));
-        let selected = policy.sources.entities.iter().enumerate().filter(|(_, it)| is_selected(&it.name));
+        let selected =
+            policy.sources.entities.iter().enumerate().filter(|(_, entity)| is_selected(&entity.name));
         selected.filter_map(|(index, _)| Some((index, policy.key(index, &self.key)?))).collect()
     }
 }

@@ -61,6 +61,7 @@ pub(super) fn step(
     for (id, at_us) in applied {
         tx.tollgate_relabeled().delete(&id, at_us)?;
     }
+
     blocks::store(tx, &fold.blocks, block_size)?;
     totals::store_minutes(tx, &fold.cells)?;
     if let Some(last) = fold.blocks.last() {
@@ -74,6 +75,7 @@ pub(super) fn step(
         blocks::store(tx, &repair.blocks, block_size)?;
         progress.stale = rest.map_or(Progress::NONE.stale, |rest_us| rest_us..before.stale.end);
     }
+
     if progress != before {
         save(tx, &progress)?;
     }
@@ -152,9 +154,10 @@ impl<'a> Fold<'a> {
         for row in partition.rows(TollgateDecisions::ID, None, times, Direction::Forward) {
             let row = TollgateDecisionsRef::from(row.row());
             let is_tie = row.at() < end_us;
-            if work >= work_max * if is_tie { TIES_FACTOR } else { 1 } {
+            let limit = if is_tie { work_max * TIES_FACTOR } else { work_max };
+            if work >= limit {
                 // Only imports have this many equal timestamps. They are not counted, and searches scan them.
-                for block in self.blocks.last_mut() {
+                if let Some(block) = self.blocks.last_mut() {
                     block.terms.is_saturated = is_tie;
                 }
                 return Ok(Some(end_us));
@@ -167,10 +170,16 @@ impl<'a> Fold<'a> {
                 row.at() < tracked_us || partition.is_relabeled(row)
             };
 
-            work += if may_have_label { 1 + entry.load_label(partition.store)? } else { 1 };
+            work += 1;
+            if may_have_label {
+                work += entry.load_label(partition.store)?;
+            }
+
             self.cells.count(&entry, entry.is_fraud(), 1);
             if let Some(size) = self.block_size {
-                work += if row.at() / MINUTE_US == end_us / MINUTE_US { 0 } else { LOOKUP_WORK };
+                if row.at() / MINUTE_US != end_us / MINUTE_US {
+                    work += LOOKUP_WORK;
+                }
                 if self.blocks.last().is_none_or(|block| block.decisions >= size && !is_tie) {
                     self.blocks.push(Block { times: end_us..end_us, ..Block::default() });
                 }
@@ -183,7 +192,9 @@ impl<'a> Fold<'a> {
             }
 
             end_us = row.at() + 1;
-            self.counted_us = if entry.outline.is_imported { self.counted_us } else { end_us };
+            if !entry.outline.is_imported {
+                self.counted_us = end_us;
+            }
         }
 
         Ok(None)
@@ -202,6 +213,7 @@ impl<'a> Fold<'a> {
         for change in changes.by_ref().take(limit.max(1) as usize) {
             let change = TollgateRelabeledRef::from(change.row());
             keys.push((id_of(change.id()), change.at()));
+
             let row = partition.decision(change.id());
             let row = row.as_ref().map(|row| TollgateDecisionsRef::from(row.row()));
             let Some(row) = row.filter(|row| row.at() == change.at()) else { continue };
@@ -210,7 +222,7 @@ impl<'a> Fold<'a> {
                 continue;
             }
 
-            self.cells.count(&entry, change.was_fraud().map(|it| it != 0), -1);
+            self.cells.count(&entry, change.was_fraud().map(|flag| flag != 0), -1);
             self.cells.count(&entry, entry.is_fraud(), 1);
             if self.block_size.is_some() {
                 let mut terms = Terms::default();

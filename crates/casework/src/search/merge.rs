@@ -129,6 +129,9 @@ impl Merge {
 
     /// Returns the position at which another search can continue, or `None` if no matches remain.
     pub fn cursor(&self) -> Option<Position> {
-        self.sources.iter().any(|it| it.frontier.is_some() || !it.hits.is_empty()).then_some(self.position)
+        self.sources
+            .iter()
+            .any(|source| source.frontier.is_some() || !source.hits.is_empty())
+            .then_some(self.position)
     }
 }

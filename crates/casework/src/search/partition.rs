@@ -61,8 +61,12 @@ impl<'a> Partition<'a> {
     }
 
     pub(super) fn progress(self) -> Progress {
-        let table = Some(self.table(TollgateIndexer::ID)).filter(|table| *table != TableId::MAX);
-        let Some(row) = table.and_then(|table| self.store.scan(table).next()) else { return Progress::NONE };
+        let table = self.table(TollgateIndexer::ID);
+        if table == TableId::MAX {
+            return Progress::NONE;
+        }
+
+        let Some(row) = self.store.scan(table).next() else { return Progress::NONE };
         let row = TollgateIndexerRef::from(row.row());
         let stale = row.stale_from_us()..row.stale_to_us();
         Progress { started_us: row.started_us(), watermark_us: row.watermark_us(), stale }
@@ -82,8 +86,8 @@ impl<'a> Partition<'a> {
 
         let [from, to] = [times.start, times.end].map(|time_us| {
             let mut key = Vec::with_capacity(16);
-            for it in prefix.into_iter().chain([time_us]) {
-                key::push_integer(it, Type::BigInt, &mut key);
+            for number in prefix.into_iter().chain([time_us]) {
+                key::push_integer(number, Type::BigInt, &mut key);
             }
             key
         });
@@ -101,12 +105,14 @@ impl<'a> Partition<'a> {
     /// Returns whether a label change of the decision is queued.
     pub(super) fn is_relabeled(self, row: TollgateDecisionsRef<'_>) -> bool {
         let table = self.table(TollgateRelabeled::ID);
-        self.store.count(table) > 0 && {
-            let mut key = Vec::with_capacity(32);
-            key::push_text(Some(row.id()), &mut key);
-            key::push_integer(row.at(), Type::Timestamp, &mut key);
-            self.store.find(table, &key).is_some()
+        if self.store.count(table) == 0 {
+            return false;
         }
+
+        let mut key = Vec::with_capacity(32);
+        key::push_text(Some(row.id()), &mut key);
+        key::push_integer(row.at(), Type::Timestamp, &mut key);
+        self.store.find(table, &key).is_some()
     }
 }
 
@@ -128,7 +134,8 @@ impl<'a> Entry<'a> {
 
     /// Reads the current label from the event's row, and returns the work that this took.
     pub(super) fn load_label(&mut self, store: &Store) -> Result<u32, Abort> {
-        let Some((event, column)) = self.policy.and_then(|it| Some((&it.event, it.event.label?))) else {
+        let Some((event, column)) = self.policy.and_then(|policy| Some((&policy.event, policy.event.label?)))
+        else {
             return Ok(0);
         };
 

@@ -50,7 +50,7 @@ pub(super) fn search(policies: &Policies, tx: &mut Tx<'_>, call: DecisionSearch)
     let filter = &call.probe.filter;
     let mut candidates = Candidates { times: BTreeSet::new(), range: probe.times(tx.now_us()), work: 0 };
     let limit = (probe.work as usize / 2).max(1);
-    let plan = |entity| EntityPlan::new(partition, policies, (filter, entity), &mut candidates, limit);
+    let plan = |entity| EntityPlan::new(partition, policies, filter, entity, &mut candidates, limit);
     let entity = filter.entity.as_ref().map(plan);
 
     if filter.label.is_some() {
@@ -87,15 +87,21 @@ struct Scan<'a> {
 
 impl Scan<'_> {
     fn run(&mut self, times: Range<i64>) -> Result<(), Stop> {
+        if times.is_empty() {
+            return Ok(());
+        }
+
         let scanned = self.entity.map(|plan| &plan.scanned[..]);
         let terms = TermFilter::new(&self.probe.filter, self.policies, scanned);
-        let Some(terms) = terms.filter(|_| !times.is_empty()) else { return self.read(times) };
+        let Some(terms) = terms else { return self.read(times) };
         if scanned.is_some_and(<[_]>::is_empty) {
             return self.candidates.range(times).rev().try_for_each(|at_us| self.read(*at_us..at_us + 1));
         }
 
         let stale = self.partition.progress().stale;
-        let [stale_start, stale_end] = [stale.start, stale.end].map(|it| it.clamp(times.start, times.end));
+        let stale_start = stale.start.clamp(times.start, times.end);
+        let stale_end = stale.end.clamp(times.start, times.end);
+
         self.descend(&terms, HEIGHTS - 1, stale_end..times.end)?;
         self.read(stale_start..stale_end)?;
         self.descend(&terms, HEIGHTS - 1, times.start..stale_start)
@@ -111,18 +117,24 @@ impl Scan<'_> {
         for block in blocks::overlapping(self.partition, height, times.clone()) {
             let block = TollgateSearchBlocksRef::from(block.row());
             self.descend(terms, height - 1, block.to_us()..end_us)?;
+
             let covered = block.from_us().max(times.start)..block.to_us().min(end_us);
             let mut spans = terms.spans(block.terms(), &covered)?;
             spans.extend(self.candidates.range(covered.clone()).map(|at_us| *at_us..at_us + 1));
             spans.sort_unstable_by_key(|span| Reverse(span.end));
             spans.dedup_by(|earlier, later| {
                 let overlaps = earlier.end >= later.start;
-                later.start = if overlaps { later.start.min(earlier.start) } else { later.start };
+                if overlaps {
+                    later.start = later.start.min(earlier.start);
+                }
                 overlaps
             });
-            spans.into_iter().try_for_each(|span| self.descend(terms, height - 1, span))?;
-            end_us = covered.start;
 
+            for span in spans {
+                self.descend(terms, height - 1, span)?;
+            }
+
+            end_us = covered.start;
             self.charge(
                 LOOKUP_WORK + (block.terms().len() / BYTES_PER_WORK) as u32,
                 Position::start_of(end_us),
@@ -156,7 +168,9 @@ impl Scan<'_> {
                 ties.truncate(work as usize + 1);
             }
             if is_last {
-                ties.drain(..).try_for_each(|(position, row)| self.check(position, &row))?;
+                for (position, row) in ties.drain(..) {
+                    self.check(position, &row)?;
+                }
             }
         }
 

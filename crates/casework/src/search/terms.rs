@@ -58,7 +58,9 @@ impl Terms {
 
         // Checking a label takes a random read. A salt gives each fraud its own term, with its exact time.
         let salt = if entry.is_fraud() == Some(true) { ((at_us % 8191) as u16) << OUTCOME_BITS } else { 0 };
-        let [pack, policy, action] = [&*outline.pack, &*outline.policy, outline.action].map(hash);
+        let pack = hash(&outline.pack);
+        let policy = hash(&outline.policy);
+        let action = hash(outline.action);
         let outcome = outline.outcome as u16 | salt;
         let label = entry.label.as_deref().map_or(0, hash);
         let scores = outline.score.map_or(0, |score| score_bit(score.into()));
@@ -114,16 +116,18 @@ impl Terms {
 }
 
 fn visit(mut bytes: &[u8], mut visit: impl FnMut(Term, Posting)) -> Option<()> {
+    if bytes.split_off_first().is_some_and(|version| *version != VERSION) {
+        return None;
+    }
+
     let mut first_us = 0i64;
-    bytes.split_off_first().is_none_or(|version| *version == VERSION).then_some(())?;
     while !bytes.is_empty() {
         let (fields, _) = bytes.split_off(..size_of::<Term>())?.as_chunks();
         let scores = varint::read(&mut bytes)?;
         first_us = first_us.checked_add(varint::read(&mut bytes)?)?;
-
         let last_us = first_us.checked_add(varint::read(&mut bytes)?)?;
         visit(
-            std::array::from_fn(|at| u16::from_le_bytes(fields[at])),
+            std::array::from_fn(|index| u16::from_le_bytes(fields[index])),
             Posting { scores, first_us, last_us },
         );
     }
@@ -148,16 +152,20 @@ impl TermFilter {
     pub(super) fn new(filter: &Filter, policies: &Policies, only: Option<&[&Policy]>) -> Option<TermFilter> {
         let events = policies.iter().map(|policy| &policy.event);
         let labels = match (filter.label.as_deref(), filter.label_states()) {
-            (Some(FRAUD), _) => Some(events.flat_map(|it| &it.fraud).map(|label| hash(label)).collect()),
-            (Some(label), None) => Some(events.map(|it| hash(it.canonical_label(label))).collect()),
+            (Some(FRAUD), _) => {
+                Some(events.flat_map(|event| &event.fraud).map(|label| hash(label)).collect())
+            }
+            (Some(label), None) => Some(events.map(|event| hash(event.canonical_label(label))).collect()),
             _ => None,
         };
 
         let unrestricted = Filter { from_us: filter.from_us, to_us: filter.to_us, ..Filter::default() };
         (*filter != unrestricted).then(|| TermFilter {
             names: [&filter.pack, &filter.policy, &filter.action, &filter.rule]
-                .map(|it| it.as_deref().map(hash)),
-            policies: only.map(|all| all.iter().map(|it| [hash(&it.id.pack), hash(&it.id.name)]).collect()),
+                .map(|name| name.as_deref().map(hash)),
+            policies: only.map(|only| {
+                only.iter().map(|policy| [hash(&policy.id.pack), hash(&policy.id.name)]).collect()
+            }),
             outcomes: filter.outcomes,
             scores: filter.scores().map(|scores| scores.fold(0, |bits, score| bits | score_bit(score))),
             is_labeled: filter.label.as_ref().map(|_| filter.label_states() != Some(&[None])),
@@ -167,7 +175,11 @@ impl TermFilter {
 
     /// Returns the parts of `times` in which a block with these terms may have matches. They can overlap.
     pub(super) fn spans(&self, terms: &[u8], times: &Range<i64>) -> Result<Vec<Range<i64>>, Abort> {
-        let mut spans = Vec::from_iter(terms.is_empty().then(|| times.clone()));
+        if terms.is_empty() {
+            return Ok(Vec::from([times.clone()]));
+        }
+
+        let mut spans = Vec::new();
         let check = |[pack, policy, action, outcome, rule, label]: Term, posting: Posting| {
             let mut names = self.names.iter().zip([pack, policy, action, rule]);
             let span = posting.first_us.max(times.start)..(posting.last_us + 1).min(times.end);
@@ -177,7 +189,9 @@ impl TermFilter {
                 && self.scores.is_none_or(|scores| scores & posting.scores != 0)
                 && self.is_labeled.is_none_or(|is_labeled| is_labeled == (label != 0))
                 && self.labels.as_ref().is_none_or(|labels| labels.contains(&label));
-            spans.extend((is_match && !span.is_empty()).then_some(span));
+            if is_match && !span.is_empty() {
+                spans.push(span);
+            }
         };
 
         visit(terms, check).ok_or_else(varint::corrupt)?;

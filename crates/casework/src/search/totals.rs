@@ -34,10 +34,14 @@ const BACKLOG_WORK_MAX: u32 = 16_384;
 pub(super) fn store_minutes(tx: &mut Tx<'_>, minutes: &Cells) -> Result<(), Abort> {
     for width_us in WIDTHS_US {
         let mut cells: Vec<_> =
-            minutes.iter().map(|it| Cell { start_us: floor(it.start_us, width_us), ..it }).collect();
+            minutes.iter().map(|cell| Cell { start_us: floor(cell.start_us, width_us), ..cell }).collect();
         cells.sort_by_key(|cell| (cell.start_us, cell.policy));
-        let mut rows = cells.chunk_by(|a, b| (a.start_us, a.policy) == (b.start_us, b.policy));
-        rows.try_for_each(|cells| store(tx, width_us, cells))?;
+
+        for row in
+            cells.chunk_by(|left, right| left.start_us == right.start_us && left.policy == right.policy)
+        {
+            store(tx, width_us, row)?;
+        }
     }
 
     Ok(())
@@ -104,6 +108,7 @@ pub(super) fn read(policies: &Policies, tx: &mut Tx<'_>, call: TotalsRead) -> Re
     let query = &call.query;
     let mut sum = Cells::default();
     let to_us = read_stored(partition, &call, &mut sum)?;
+
     let progress = partition.progress();
     let split_us = progress.watermark_us.clamp(call.from_us, to_us);
     let mut backlog = Fold::new(policies, progress, None);
@@ -132,7 +137,7 @@ fn read_stored(partition: Partition<'_>, call: &TotalsRead, sum: &mut Cells) -> 
             }
 
             let cells = if query.allows_policy(row.policy()) { cells::decode(row.cells())? } else { vec![] };
-            work = work + 1 + cells.len() as u32;
+            work += 1 + cells.len() as u32;
             last_us = row.at();
             sum.extend(cells.into_iter().filter_map(|cell| query.project(cell)));
         }
@@ -154,7 +159,9 @@ impl TotalsQuery {
         let mut runs = Vec::<(i64, Range<i64>)>::new();
         while from_us < self.filter.to_us {
             let end_us = (self.bucket_of(from_us) + self.interval_us).min(self.filter.to_us);
-            let level = WIDTHS_US.iter().rposition(|it| from_us % it == 0 && from_us + it <= end_us);
+            let level = WIDTHS_US
+                .iter()
+                .rposition(|width_us| from_us % width_us == 0 && from_us + width_us <= end_us);
             let level = level.expect("the range and the interval are whole minutes");
             let wider_us = WIDTHS_US.get(level + 1).map_or(end_us, |wider| floor(from_us, *wider) + wider);
             let to_us = floor(end_us, WIDTHS_US[level]).min(wider_us);
@@ -171,9 +178,9 @@ impl TotalsQuery {
     }
 
     fn allows_policy(&self, full_name: &str) -> bool {
-        let names = || full_name.split_once('.').unwrap_or_default();
-        self.filter.pack.as_ref().is_none_or(|pack| pack == names().0)
-            && self.filter.policy.as_ref().is_none_or(|name| cells::stored_name(name) == names().1)
+        let (pack, policy) = full_name.split_once('.').unwrap_or_default();
+        self.filter.pack.as_ref().is_none_or(|name| name == pack)
+            && self.filter.policy.as_ref().is_none_or(|name| cells::stored_name(name) == policy)
     }
 
     /// Moves a matching cell to its bucket, and clears the dimensions that the query does not group by.

@@ -47,7 +47,7 @@ impl<'a> Decision<'a> {
         let row = TollgateDecisionsRef::from(row);
         let mut stored = StoredDecision::read(row.decision()).map_err(undecodable)?;
         let reader = viewer.reader(&stored.pack, &stored.policy);
-        for reader in reader.iter() {
+        if let Some(reader) = reader {
             stored.adapt_to(&reader.policy.event);
         }
 
@@ -104,7 +104,7 @@ impl<'a> Decision<'a> {
             let rows = Vec::from_iter(self.partitions[0].scan(self.viewer.table(TollgateDeployments::ID)));
             let mut rows: Vec<_> = rows.iter().map(|row| TollgateDeploymentsRef::from(row.row())).collect();
             rows.sort_by_key(|row| (row.pack(), row.serial()));
-            let packs = rows.chunk_by(|a, b| a.pack() == b.pack());
+            let packs = rows.chunk_by(|left, right| left.pack() == right.pack());
             packs.map(|rows| (rows[0].pack().to_string(), Versions::of(rows.iter().copied()))).collect()
         });
 
@@ -120,6 +120,7 @@ impl<'a> Decision<'a> {
         let label = event.label?;
         let id = event.id?;
         let id_column = event.column_of(id)?;
+
         let rows = self.home.reader(event.table);
         let has_id = |row: &RowCow<'_>| column_value(table, row.row(), id_column) == values[id];
         let key_part = |column: &usize| {
@@ -138,14 +139,14 @@ impl<'a> Decision<'a> {
             let ranges = [at_us..=at_us, i64::MIN..=i64::MAX];
             ranges.into_iter().find_map(|times| rows.history(&key, times, Direction::Backward).find(has_id))
         } else if let Some(key) =
-            primary_key.and_then(|it| it.columns.iter().map(key_part).collect::<Option<Vec<_>>>())
+            primary_key.and_then(|key| key.columns.iter().map(key_part).collect::<Option<Vec<_>>>())
         {
             rows.get(&key.concat()).filter(has_id)
         } else {
             let columns = [event.column_of(event.home)?, id_column];
             let labels = reader.labels.get_or_init(|| {
-                let all = self.partitions.iter().flat_map(|partition| partition.stream_rows(event.table));
-                FxHashMap::from_iter(all.filter_map(|row| {
+                let events = self.partitions.iter().flat_map(|partition| partition.stream_rows(event.table));
+                FxHashMap::from_iter(events.filter_map(|row| {
                     let label = label_in_row(table, row.row(), label)?;
                     Some((columns.map(|column| column_value(table, row.row(), column).to_string()), label))
                 }))

@@ -175,10 +175,15 @@ pub fn definitions() -> impl Iterator<Item = &'static ViewDefinition> {
 
 /// Returns the system views for one SQL request. `policies` must have been compiled against `catalog`.
 pub fn views(policies: &Policies, catalog: &Arc<Catalog>, masks_personal: bool) -> Vec<Arc<dyn SystemView>> {
-    let policies = policies.clone();
-    let catalog = catalog.clone();
-    let (tables, readers, versions) = Default::default();
-    let viewer = Arc::new(Viewer { policies, catalog, masks_personal, tables, readers, versions });
+    let viewer = Arc::new(Viewer {
+        policies: policies.clone(),
+        catalog: catalog.clone(),
+        masks_personal,
+        tables: OnceLock::new(),
+        readers: OnceLock::new(),
+        versions: OnceLock::new(),
+    });
+
     VIEWS.map(|(definition, scan)| Arc::new(View { definition, scan, viewer: viewer.clone() }) as _).into()
 }
 
@@ -223,12 +228,13 @@ impl Viewer {
             }
         };
 
-        self.readers
-            .get_or_init(|| self.policies.iter().filter(|it| it.stores_decisions()).map(reader).collect())
+        self.readers.get_or_init(|| {
+            self.policies.iter().filter(|policy| policy.stores_decisions()).map(reader).collect()
+        })
     }
 
     fn reader(&self, pack: &str, policy: &str) -> Option<&PolicyReader> {
-        self.readers().iter().find(|it| it.policy.id.name == policy && it.policy.id.pack == pack)
+        self.readers().iter().find(|reader| reader.policy.id.name == policy && reader.policy.id.pack == pack)
     }
 }
 
@@ -251,7 +257,8 @@ impl SystemView for View {
 
     /// The partition of a row is a hash of its entity's key. Totals are merged across partitions.
     fn hides_order(&self) -> bool {
-        self.definition.table != DECISION_TOTALS.table && self.viewer.readers().iter().any(|it| it.masks_key)
+        self.definition.table != DECISION_TOTALS.table
+            && self.viewer.readers().iter().any(|reader| reader.masks_key)
     }
 
     fn scan(

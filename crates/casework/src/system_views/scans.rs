@@ -48,8 +48,8 @@ fn get<'a>(table: TableReader<'a>, id: &[u8]) -> Option<RowCow<'a>> {
 fn in_range<'a>(table: TableReader<'a>, prefix: Option<i64>, times: &RangeInclusive<i64>) -> RowStream<'a> {
     let [from, to] = [*times.start(), *times.end()].map(|time| {
         let mut encoded = Vec::new();
-        for it in prefix.into_iter().chain([time]) {
-            key::push_integer(it, Type::BigInt, &mut encoded);
+        for number in prefix.into_iter().chain([time]) {
+            key::push_integer(number, Type::BigInt, &mut encoded);
         }
         encoded
     });
@@ -144,16 +144,18 @@ fn label_column(viewer: &Viewer, decision: &Decision<'_>, record: &LabelRecord<'
     // A column that no longer exists may have been personal.
     let is_public = |table: TableId| {
         let table = viewer.catalog.table(table);
-        table.column(&record.column).is_some_and(|at| !table.columns[at].personal)
+        table.column(&record.column).is_some_and(|index| !table.columns[index].personal)
     };
     let is_visible = !viewer.masks_personal || event.is_some_and(|event| is_public(event.table));
-    let is_main = event.is_some_and(|it| it.label.is_some_and(|at| record.is_for(&it.column_names[at])));
-    let label = record.label.as_deref().filter(|_| is_visible);
+    let is_main = event
+        .is_some_and(|event| event.label.is_some_and(|column| record.is_for(&event.column_names[column])));
+    let label = if is_visible { record.label.as_deref() } else { None };
 
     match name {
         "column_name" => record.column.to_lowercase().into(),
         "label" => label.into(),
-        "is_fraud" => is_fraud(decision, label.filter(|_| is_main)).into(),
+        "is_fraud" if is_main => is_fraud(decision, label).into(),
+        "is_fraud" => Datum::Null,
         "labeled_at" => Datum::Timestamp(record.recorded_us),
         "known_at" => Datum::Timestamp(record.known_us.unwrap_or(record.recorded_us)),
         _ => decision.column(name),
@@ -188,12 +190,12 @@ pub(super) fn labels(
         emit!(sink, None);
         let decision = Decision::read(viewer, partitions, home, row.row())?;
         let log = &decision.stored.extras.labels;
-        for (at, record) in log.iter().enumerate() {
+        for (index, record) in log.iter().enumerate() {
             // The first label with a time is preceded by a copy of the label that it replaces.
             let is_copy = record.visible_us().is_none()
                 && log
-                    .get(at + 1)
-                    .is_some_and(|it| it.known_us.is_some() && it.recorded_us == record.recorded_us);
+                    .get(index + 1)
+                    .is_some_and(|next| next.known_us.is_some() && next.recorded_us == record.recorded_us);
             if !is_copy && record.recorded_us != LabelRecord::LOADED_US {
                 emit!(sink, Some(&|name| label_column(viewer, &decision, record, name)));
             }
@@ -218,26 +220,30 @@ pub(super) fn cases(
             "pack" => pack.into(),
             "policy" => policy.into(),
             "entity_key" => {
-                masked_text(&case.customer, reader.map_or(viewer.masks_personal, |it| it.masks_key))
+                masked_text(&case.customer, reader.map_or(viewer.masks_personal, |reader| reader.masks_key))
             }
             "status" => if case.closed_us.is_some() { "closed" } else { "open" }.into(),
             "assignee" => case.assignee.as_deref().into(),
             "reviews" => Datum::Integer(case.members.len() as i64),
             "pending_reviews" => Datum::Integer(case.pending().count() as i64),
-            "amount" if reader.map_or(viewer.masks_personal, |it| it.masked.has_personal_money) => {
+            "amount" if reader.map_or(viewer.masks_personal, |reader| reader.masked.has_personal_money) => {
                 Datum::Null
             }
             "amount" => case.amount().into(),
-            "currency" => match (&case.currency, reader.and_then(|it| it.policy.event.currency.as_ref())) {
-                (Some(code), _) | (None, Some(Currency::Fixed(code))) => Datum::text(code),
-                _ => Datum::Null,
-            },
+            "currency" => {
+                match (&case.currency, reader.and_then(|reader| reader.policy.event.currency.as_ref())) {
+                    (Some(code), _) | (None, Some(Currency::Fixed(code))) => Datum::text(code),
+                    _ => Datum::Null,
+                }
+            }
             "score" => case.score().map(i64::from).into(),
             "opened_at" => Datum::Timestamp(case.opened_us()),
             "closed_at" => case.closed_us.map(Datum::Timestamp).into(),
-            "verdict" => {
-                case.verdict.as_deref().filter(|it| case.closed_us.is_some() && !it.is_empty()).into()
-            }
+            "verdict" => case
+                .verdict
+                .as_deref()
+                .filter(|verdict| case.closed_us.is_some() && !verdict.is_empty())
+                .into(),
             _ => unreachable!("tollgate.cases has no column {name}"),
         };
         emit!(sink, Some(&column));
@@ -255,9 +261,16 @@ struct Groups(BTreeMap<[Datum; 5], Sums>);
 
 impl Groups {
     fn add(&mut self, group: [&str; 5], is_fraud: Option<bool>, count: i64, amount: i128) {
-        let subsets = is_fraud.map_or(1, |is_fraud| 2 + usize::from(is_fraud));
-        for sum in &mut self.0.entry(group.map(Datum::text)).or_default()[..subsets] {
-            *sum = (sum.0 + count, sum.1.saturating_add(amount));
+        let subsets = match is_fraud {
+            None => 1,
+            Some(false) => 2,
+            Some(true) => 3,
+        };
+
+        let sums = self.0.entry(group.map(Datum::text)).or_default();
+        for (total_count, total_amount) in &mut sums[..subsets] {
+            *total_count += count;
+            *total_amount = total_amount.saturating_add(amount);
         }
     }
 
@@ -270,8 +283,9 @@ impl Groups {
 
         let policy = format!("{}.{}", stored.pack, stored.policy);
         let currency = decision.column("currency");
-        let is_fraud = if let Datum::Boolean(it) = decision.column("is_fraud") { Some(it) } else { None };
-        let amount = decision.column("amount").numeric().to_decimal().map_or(0, |it| it.0);
+        let is_fraud =
+            if let Datum::Boolean(fraud) = decision.column("is_fraud") { Some(fraud) } else { None };
+        let amount = decision.column("amount").numeric().to_decimal().map_or(0, |amount| amount.0);
         let no_rule = ["".into()];
 
         for rule in if by_rule { &result.rules[..] } else { &no_rule } {
@@ -304,26 +318,29 @@ pub(super) fn totals<const BY_RULE: bool>(
         })
         .collect();
 
-    let of_total = |row: &RowCow<'_>| TollgateTotalsRef::from(row.row()).at();
-    let of_decision =
+    let total_minute = |row: &RowCow<'_>| TollgateTotalsRef::from(row.row()).at();
+    let decision_minute =
         |row: &RowCow<'_>| TollgateDecisionsRef::from(row.row()).at().div_euclid(MINUTE_US) * MINUTE_US;
+
     loop {
         let next = sources.iter_mut().flat_map(|(_, stored, uncounted)| {
-            [stored.peek().map(of_total), uncounted.peek().map(of_decision)]
+            [stored.peek().map(total_minute), uncounted.peek().map(decision_minute)]
         });
-        let (Some(minute), mut groups) = (next.flatten().min(), Groups::default()) else { return Ok(()) };
+        let Some(minute) = next.flatten().min() else { return Ok(()) };
 
+        let mut groups = Groups::default();
         for (home, stored, uncounted) in &mut sources {
-            while let Some(row) = stored.next_if(|row| of_total(row) == minute) {
+            while let Some(row) = stored.next_if(|row| total_minute(row) == minute) {
                 emit!(sink, None);
-                let all = cells::decode(TollgateTotalsRef::from(row.row()).cells()).map_err(undecodable)?;
-                for it in all.iter().filter(|cell| cell.measure == measure) {
-                    let group = [it.policy, it.name, it.action, outcome_name(it.outcome), it.currency];
-                    groups.add(group, it.is_fraud, it.count, it.amount);
+                let cells = cells::decode(TollgateTotalsRef::from(row.row()).cells()).map_err(undecodable)?;
+                for cell in cells.iter().filter(|cell| cell.measure == measure) {
+                    let group =
+                        [cell.policy, cell.name, cell.action, outcome_name(cell.outcome), cell.currency];
+                    groups.add(group, cell.is_fraud, cell.count, cell.amount);
                 }
             }
 
-            while let Some(row) = uncounted.next_if(|row| of_decision(row) == minute) {
+            while let Some(row) = uncounted.next_if(|row| decision_minute(row) == minute) {
                 emit!(sink, None);
                 groups.count(&Decision::read(viewer, partitions, home, row.row())?, BY_RULE);
             }
@@ -345,10 +362,11 @@ fn total_column(
 ) -> Datum {
     let [policy, rule, action, outcome, currency] = group;
     let (pack, policy) = policy.split_once('.').unwrap_or_default();
-    let (lacks_amount, masks_label) =
-        viewer.reader(pack, policy).map_or((viewer.masks_personal, viewer.masks_personal), |it| {
-            (it.masked.has_personal_money || it.policy.event.money.is_none(), it.masks_label)
-        });
+    let reader = viewer.reader(pack, policy);
+    let masks_label = reader.map_or(viewer.masks_personal, |reader| reader.masks_label);
+    let lacks_amount = reader.map_or(viewer.masks_personal, |reader| {
+        reader.masked.has_personal_money || reader.policy.event.money.is_none()
+    });
 
     match name {
         "amount" | "fraud_amount" if lacks_amount => Datum::Null,
@@ -359,7 +377,8 @@ fn total_column(
         "rule" => rule.into(),
         "action" => action.into(),
         "outcome" => outcome.into(),
-        "currency" => Some(currency).filter(|code| !code.is_empty()).into(),
+        "currency" if currency.is_empty() => Datum::Null,
+        "currency" => currency.into(),
         "decisions" => all.0.into(),
         "amount" => Datum::from(Decimal(all.1)),
         "labeled" => labeled.0.into(),

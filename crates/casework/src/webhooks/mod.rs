@@ -109,7 +109,7 @@ fn parse(json: &str) -> Result<Webhook, Abort> {
 impl Webhook {
     /// Returns the secrets that sign a message at `now_us`.
     pub fn secrets(&self, now_us: i64) -> impl Iterator<Item = &str> {
-        let previous = self.previous_secret.as_deref().filter(|_| now_us < self.previous_until_us);
+        let previous = if now_us < self.previous_until_us { self.previous_secret.as_deref() } else { None };
         std::iter::once(self.secret.as_str()).chain(previous)
     }
 
@@ -138,11 +138,11 @@ impl Webhook {
             for event in EventType::ALL {
                 let store = &*tx.stores()[partition];
                 let end = store.stream_bounds(event.table(store)).1 as i64;
-                let tx = &mut tx.partition(partition);
+                let mut tx = tx.partition(partition);
                 if !events.contains(&event) {
                     tx.tollgate_exports().delete(&self.reader(), event.stream())?;
                 } else if !self.events.contains(&event) {
-                    exports::commit_position(tx, &self.reader(), event.stream(), end)?;
+                    exports::commit_position(&mut tx, &self.reader(), event.stream(), end)?;
                 }
             }
         }
@@ -170,11 +170,15 @@ impl Webhook {
 }
 
 fn list(tx: &mut MultiTx<'_>, _: WebhookList) -> Result<Vec<WebhookStatus>, Abort> {
-    let all: Result<Vec<_>, _> =
-        tx.partition(0).read().tollgate_webhooks().scan().map(|row| parse(row.webhook())).collect();
-    let mut all = all?;
-    all.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(all.into_iter().map(|webhook| webhook.status(tx)).collect())
+    let mut webhooks = tx
+        .partition(0)
+        .read()
+        .tollgate_webhooks()
+        .scan()
+        .map(|row| parse(row.webhook()))
+        .collect::<Result<Vec<Webhook>, Abort>>()?;
+    webhooks.sort_by(|left, right| left.name.cmp(&right.name));
+    Ok(webhooks.into_iter().map(|webhook| webhook.status(tx)).collect())
 }
 
 fn save(tx: &mut MultiTx<'_>, call: WebhookSave) -> Result<Option<WebhookStatus>, Abort> {
@@ -216,7 +220,8 @@ fn delete(tx: &mut MultiTx<'_>, WebhookDelete { name }: WebhookDelete) -> Result
     if dropped >= queue::STEP_ROWS as u64 {
         webhook.dropped += dropped;
         webhook.disabled_reason = Some("it is being deleted".to_string());
-        return webhook.store(tx).map(|()| Some(false));
+        webhook.store(tx)?;
+        return Ok(Some(false));
     }
 
     webhook.subscribe(tx, &[])?;

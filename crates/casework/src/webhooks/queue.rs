@@ -193,8 +193,11 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
 
     // Merge the streams by time, so that a backlog of one event type cannot starve another.
     while messages.len() < length_max
-        && let Some((_, oldest)) =
-            unread.iter_mut().enumerate().filter_map(|(at, (.., rows))| Some((rows.peek()?.1, at))).min()
+        && let Some((_, oldest)) = unread
+            .iter_mut()
+            .enumerate()
+            .filter_map(|(index, (.., rows))| Some((rows.peek()?.1, index)))
+            .min()
         && let (event, partition, ref mut rows) = unread[oldest]
         && let Some((offset, at_us, row)) = rows.next()
     {
@@ -204,7 +207,7 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
 
     let mut oldest = DeliveryState::ALL.iter().filter_map(|state| rows(stores[0], &call.name, *state).next());
     Ok(Some(Batch {
-        next_retry_us: retrying().next().filter(|_| limit > 0).map(|row| row.due()),
+        next_retry_us: if limit > 0 { retrying().next().map(|row| row.due()) } else { None },
         has_capacity: capacity > 0,
         has_expired: oldest.any(|row| row.due() < now_us - RETENTION_US),
         webhook,
@@ -220,7 +223,9 @@ pub(super) fn backoff_us(attempts: i32, random: u64) -> i64 {
 
 pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, Abort> {
     let found = Webhook::load(tx, &call.webhook.name)?;
-    let Some(mut webhook) = found.filter(|it| it.created_us == call.webhook.created_us) else { return Ok(0) };
+    let Some(mut webhook) = found.filter(|stored| stored.created_us == call.webhook.created_us) else {
+        return Ok(0);
+    };
     let now_us = tx.now_us();
     let dropped_before = webhook.dropped;
 
@@ -233,13 +238,13 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
             }
 
             webhook.dropped += offset - position;
-            let tx = &mut tx.partition(partition.into());
-            exports::commit_position(tx, &webhook.reader(), event.stream(), offset as i64 + 1)?;
+            let mut tx = tx.partition(partition.into());
+            exports::commit_position(&mut tx, &webhook.reader(), event.stream(), offset as i64 + 1)?;
         }
 
         let Some(error) = error else {
             tx.partition(0).tollgate_deliveries().delete(&webhook.name, &message.id)?;
-            webhook.delivered = webhook.delivered + 1;
+            webhook.delivered += 1;
             webhook.last_success_us = Some(now_us);
             continue;
         };
@@ -262,7 +267,7 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
 /// Schedules the next attempt for a message, or marks it as failed.
 fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &AttemptError) -> Result<(), Abort> {
     let now_us = tx.now_us();
-    let tx = &mut tx.partition(0);
+    let mut tx = tx.partition(0);
     let (first_attempt, attempts) = match tx.read().tollgate_deliveries().get(name, &message.id) {
         Some(row) => (row.first_attempt(), row.attempts().saturating_add(1)),
         // The message was erased during the attempt.
@@ -298,7 +303,7 @@ pub(super) fn purge(tx: &mut MultiTx<'_>, name: &str, before_us: i64) -> Result<
     let excess = rows(store, name, DeliveryState::Failed).count().saturating_sub(QUEUE_MAX);
     for (state, excess) in [(DeliveryState::Retrying, 0), (DeliveryState::Failed, excess)] {
         let oldest = rows(store, name, state).take(STEP_ROWS).enumerate();
-        let expired = oldest.take_while(|(at, row)| *at < excess || row.due() < before_us);
+        let expired = oldest.take_while(|(index, row)| *index < excess || row.due() < before_us);
         ids.extend(expired.map(|(_, row)| row.message_id().to_string()));
     }
 
@@ -327,8 +332,9 @@ pub(super) fn retry(tx: &mut MultiTx<'_>, WebhookRetry { name, at_us }: WebhookR
 
 pub(super) fn list(tx: &mut MultiTx<'_>, call: WebhookQueue) -> Result<Vec<Undelivered>, Abort> {
     let store = &*tx.stores()[0];
-    let all = call.states.iter().flat_map(|&it| rows(store, &call.name, it).map(move |row| (it, row)));
-    let page = all.skip(call.offset as usize).take(call.limit as usize).map(|(state, row)| Undelivered {
+    let queued =
+        call.states.iter().flat_map(|&state| rows(store, &call.name, state).map(move |row| (state, row)));
+    let page = queued.skip(call.offset as usize).take(call.limit as usize).map(|(state, row)| Undelivered {
         id: row.message_id().into(),
         state,
         due_us: row.due(),

@@ -55,7 +55,9 @@ impl World {
             .map(|message| {
                 let id = message.id.parse().unwrap();
                 let status = Some(endpoint(id)).filter(|status| *status != 200);
-                self.received.extend(status.is_none().then_some(id));
+                if status.is_none() {
+                    self.received.insert(id);
+                }
 
                 let retry_after_us = if status == Some(429) { DELAY_MAX_US } else { 0 };
                 let error = status.map(|_| AttemptError { status, message: "failed".into(), retry_after_us });
@@ -75,8 +77,14 @@ impl World {
             self.run(record, call);
         }
 
-        let it = self.run(super::list, WebhookList {}).remove(0);
-        let counts = [it.webhook.delivered, it.pending, it.retrying, it.failed, it.webhook.dropped];
+        let status = self.run(super::list, WebhookList {}).remove(0);
+        let counts = [
+            status.webhook.delivered,
+            status.pending,
+            status.retrying,
+            status.failed,
+            status.webhook.dropped,
+        ];
         assert_eq!((counts.iter().sum(), counts[0]), (self.published, self.received.len() as u64));
         counts
     }
@@ -159,7 +167,7 @@ fn previous_secret_signs_until_the_overlap_ends() {
 #[test]
 fn backoff_doubles_up_to_an_hour_with_jitter() {
     assert_eq!(
-        [1, 2, 3, 11, 12, i32::MAX].map(|it| backoff_us(it, 0) / 1_000_000),
+        [1, 2, 3, 11, 12, i32::MAX].map(|attempts| backoff_us(attempts, 0) / 1_000_000),
         [2, 4, 8, 2048, 3600, 3600]
     );
     assert_eq!([999_999, 1_000_000].map(|random| backoff_us(1, random)), [1_000_001, 2_000_000]);
