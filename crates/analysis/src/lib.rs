@@ -216,7 +216,7 @@ impl<'v> HistorySnapshot<'v> {
         let stored = stored.find(|stored| stored.pack() == name && stored.ruleset() == ruleset.0)?;
         let pack = StoredRuleset { at_us: stored.at(), ddl: stored.ddl().to_string() }.pack(name)?;
         let read = |hash: &str| model_store::assemble(self.system_rows(TollgateModelChunks::ID), hash);
-        let _models = ModelSet::of([&pack]).load(read);
+        let _models = ModelSet::for_packs([&pack]).load(read);
         Some(tollgate_rules::compile(self.catalog(), &pack).ok()?.policies)
     }
 

@@ -58,7 +58,8 @@ fn authorize(
 ) -> Result<CaseSort, ApiError> {
     let registry = context.router.registry();
     let selected = queues(registry.policies()).filter(|policy| filter.includes(policy));
-    let personal = Vec::from_iter(selected.map(|policy| PersonalFields::of(policy, registry.catalog())));
+    let personal =
+        Vec::from_iter(selected.map(|policy| PersonalFields::for_policy(policy, registry.catalog())));
     if let Some(queue) = &filter.queue
         && personal.is_empty()
     {
@@ -95,7 +96,7 @@ fn mask<'a>(context: &HttpContext, caller: &Caller, cases: impl IntoIterator<Ite
         let personal = *by_queue.entry(case.queue.clone()).or_insert_with(|| {
             let policy = registry.policies().iter().find(|policy| policy.id.full_name == case.queue);
             let all = PersonalFields { customer: true, amount: true };
-            policy.map_or(all, |policy| PersonalFields::of(policy, registry.catalog()))
+            policy.map_or(all, |policy| PersonalFields::for_policy(policy, registry.catalog()))
         });
         if !may_read {
             case.mask(personal);

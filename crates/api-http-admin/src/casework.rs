@@ -33,8 +33,8 @@ use tollgate_rules::{
     runtime::{
         labels::{AMBIGUOUS, EventLabel, Label, LabelValue},
         ledgers::{
-            EntryState, HolderStatement, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement,
-            PendingAppeals,
+            EntryState, HolderStatement, Holding, LedgerAddPoints, LedgerAppeals, LedgerDispute,
+            LedgerStatement, PendingAppeals,
         },
         suppression::{Suppress, SuppressionList, SuppressionReceipt, SuppressionsList},
     },
@@ -74,7 +74,7 @@ pub(crate) fn routes() -> Routes {
     responses((status = 200, description = "The declarations.", body = CaseworkOverview)),
 )]
 async fn overview(State(context): AppState) -> Result<Json<CaseworkOverview>, ApiError> {
-    Ok(Json(CaseworkOverview::of(context.router.registry().mask_context())))
+    Ok(Json(CaseworkOverview::collect(context.router.registry().mask_context())))
 }
 
 async fn run_call<C: SystemCall>(State(context): AppState, call: C) -> Result<Json<C::Answer>, ApiError> {
@@ -229,7 +229,7 @@ async fn add_entry(
     let reason = entry.reason;
     let author = author_of(&caller, entry.author);
     let call =
-        |holding| LedgerGive { holding, points, lasts_us: duration_us, reason, author, idempotency_key };
+        |holding| LedgerAddPoints { holding, points, lasts_us: duration_us, reason, author, idempotency_key };
     run_holding_call(node, &caller, holding, call).await
 }
 

@@ -289,7 +289,7 @@ fn guards_of(pack: &PackDef) -> Vec<RuleGuard> {
         })
     };
 
-    guards::of(pack).into_iter().flat_map(policy_guards).collect()
+    guards::from_pack(pack).into_iter().flat_map(policy_guards).collect()
 }
 
 async fn deploy_request(

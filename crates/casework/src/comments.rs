@@ -135,7 +135,8 @@ impl Thread {
     }
 
     fn rows<'a>(&self, tx: &'a Tx<'_>) -> Vec<TollgateCommentsRef<'a>> {
-        let rows = IndexKey::of(&self.subject).all(tx.store(), self.tables.table_id(TollgateComments::ID), 0);
+        let rows =
+            IndexKey::new(&self.subject).all(tx.store(), self.tables.table_id(TollgateComments::ID), 0);
         rows.map(TollgateCommentsRef::from).collect()
     }
 

@@ -62,6 +62,6 @@ impl HistoricalPack {
 
     /// Returns, for each policy, which of its outputs derive from `PERSONAL` columns.
     pub fn exposures(&self) -> impl Iterator<Item = Exposure> {
-        self.policies.iter().map(|policy| Exposure::of(policy, &self.catalog))
+        self.policies.iter().map(|policy| Exposure::for_policy(policy, &self.catalog))
     }
 }

@@ -189,7 +189,7 @@ fn procedure<C: SystemCall>(
                 reader,
                 store,
                 stores: &[store],
-                current: Stores::of(tx),
+                current: Stores::from_transaction(tx),
                 evaluated_rows: Cell::new(0),
                 customers: OnceCell::new(),
             },

@@ -63,7 +63,7 @@ pub struct ListDeclaration {
 
 impl CaseworkOverview {
     /// Collects the declarations of the active packs.
-    pub fn of(context: MaskContext<'_>) -> CaseworkOverview {
+    pub fn collect(context: MaskContext<'_>) -> CaseworkOverview {
         let mut queues = Vec::new();
         let mut ledgers = BTreeMap::new();
         let mut lists = Vec::new();
@@ -105,7 +105,7 @@ impl CaseworkOverview {
             }));
         }
 
-        let policies = context.policies.iter().map(|policy| PolicyMetadata::of(context, policy)).collect();
+        let policies = context.policies.iter().map(|policy| PolicyMetadata::new(context, policy)).collect();
         CaseworkOverview { policies, queues, ledgers: ledgers.into_values().collect(), lists }
     }
 }

@@ -75,7 +75,7 @@ struct ActivityMetadata {
 }
 
 impl PolicyMetadata {
-    pub(crate) fn of(context: MaskContext<'_>, policy: &Policy) -> PolicyMetadata {
+    pub(crate) fn new(context: MaskContext<'_>, policy: &Policy) -> PolicyMetadata {
         let event = &policy.event;
         let reader = reader_of(context, policy);
         let action = |action: &str, outcome| ActionMetadata {

@@ -84,7 +84,7 @@ impl<'a, 's> Queue<'a, 's> {
         let mut found = Vec::new();
         for (partition, store) in self.partitions.stores().into_iter().enumerate() {
             let rows =
-                IndexKey::of(&self.policy.id.full_name).state(state as i8).rows(store, table, 0, after_us);
+                IndexKey::new(&self.policy.id.full_name).state(state as i8).rows(store, table, 0, after_us);
             let rows = rows
                 .map(TollgateReviewsRef::from)
                 .filter(|row| reviewer.is_none() || row.reviewer() == reviewer);

@@ -307,7 +307,8 @@ impl TtlTable {
                 Vec::new()
             }
             _ => {
-                let retention = DecisionRetention::of(table, store, registry.policies(), registry.catalog());
+                let retention =
+                    DecisionRetention::for_table(table, store, registry.policies(), registry.catalog());
                 let search = Search { store, table, retention: retention.as_ref(), cutoff, is_first };
                 let mut expired = if has_disk_rows { self.disk.step(&search, batch) } else { Vec::new() };
                 expired.extend(self.find_by_scan(store, batch - expired.len(), |row| match &retention {

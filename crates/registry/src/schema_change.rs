@@ -162,7 +162,7 @@ impl SchemaChange {
         files: &[(String, String)],
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
-        let change = SchemaChange::by_attachments(registry, &shadow::with(active, files), now_us)?;
+        let change = SchemaChange::by_attachments(registry, &shadow::with_shadow(active, files), now_us)?;
         conflicts::check_shadow(&change.after, &active.name)?;
         Ok(change)
     }

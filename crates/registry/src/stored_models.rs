@@ -338,7 +338,7 @@ pub fn load(store: &Store) -> ModelSet {
 
 /// Loads the models of `packs`. `store` must be partition 0.
 pub fn load_for(store: &Store, packs: &[tollgate_schema::catalog::PackDef]) -> ModelSet {
-    ModelSet::of(packs).load(|hash| model_store::assemble(rows(store, "TOLLGATE_MODEL_CHUNKS"), hash))
+    ModelSet::for_packs(packs).load(|hash| model_store::assemble(rows(store, "TOLLGATE_MODEL_CHUNKS"), hash))
 }
 
 #[cfg(test)]

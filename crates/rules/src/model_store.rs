@@ -183,7 +183,7 @@ pub(crate) fn resolve(file: &str, text: &str) -> Result<Arc<Model>, ModelError> 
 pub struct ModelSet(Vec<Arc<ModelFile>>);
 
 impl ModelSet {
-    pub fn of<'p>(packs: impl IntoIterator<Item = &'p PackDef>) -> ModelSet {
+    pub fn for_packs<'p>(packs: impl IntoIterator<Item = &'p PackDef>) -> ModelSet {
         let files = packs.into_iter().flat_map(references);
         ModelSet(files.map(|(file, hash)| ModelFile::intern(file, hash)).collect())
     }

@@ -36,7 +36,7 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
         })
         .read_only(),
         with_policies(policies, ledgers::appeals).read_only(),
-        with_footprint(policies, ledgers::give, |policies, ring, call| {
+        with_footprint(policies, ledgers::add_points, |policies, ring, call| {
             call.holding.footprint(policies, ring)
         }),
         with_footprint(policies, ledgers::dispute, |policies, ring, call| {

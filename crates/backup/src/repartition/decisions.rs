@@ -94,7 +94,7 @@ impl Mover<'_> {
         self.each_row("TOLLGATE_CASES", |mover, _, source, row| {
             let mut case = Case::from(row);
             let store = mover.sources[source];
-            let decision = |id| store.reader(decisions).get(&IndexKey::of(id).into_bytes());
+            let decision = |id| store.reader(decisions).get(&IndexKey::new(id).into_bytes());
             case.members
                 .retain(|member| !dropped.contains(&(source, member.id)) && decision(member.id).is_some());
 
@@ -106,7 +106,7 @@ impl Mover<'_> {
             case.save(&tables, &mut tables.tx(&mut mover.targets[target], clock::wall_us()))?;
             mover.commit(target)?;
 
-            let subject = IndexKey::of(case.subject()).into_bytes();
+            let subject = IndexKey::new(case.subject()).into_bytes();
             let thread = Bound::Included(&*subject);
             for row in store.reader(comments).index_range(0, thread, thread, Direction::Forward) {
                 mover.insert(target, comments, row.row())?;

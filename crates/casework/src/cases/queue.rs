@@ -55,7 +55,7 @@ message! {
 }
 
 impl CaseCursor {
-    fn of(policy: &Policy, sort: CaseSort, row: RowRef<'_>) -> CaseCursor {
+    fn from_row(policy: &Policy, sort: CaseSort, row: RowRef<'_>) -> CaseCursor {
         let row = TollgateCasesRef::from(row);
         let (rank, opened_us) = match sort {
             CaseSort::Amount => (row.amount_rank(), row.opened_at()),
@@ -129,7 +129,7 @@ impl<'a> Group<'a> {
         after: Option<CaseCursor>,
     ) -> impl Iterator<Item = Entry<'a>> + use<'a> {
         let policy = self.policy;
-        let prefix = IndexKey::of(&policy.id.full_name).state(self.status).text(&self.assignee).into_bytes();
+        let prefix = IndexKey::new(&policy.id.full_name).state(self.status).text(&self.assignee).into_bytes();
         let start = after.map(|CaseCursor { rank, opened_us, id }| {
             let numbers = match sort {
                 CaseSort::Age => vec![rank],
@@ -155,7 +155,7 @@ impl<'a> Group<'a> {
         let table = policy.sources.system_tables.table_id(TollgateCases::ID);
         let all = Bound::Included(&*prefix);
         let rows = self.store.index_range(table, index, start.as_deref().map_or(all, Bound::Excluded), all);
-        rows.map(move |row| (CaseCursor::of(policy, sort, row), policy, row))
+        rows.map(move |row| (CaseCursor::from_row(policy, sort, row), policy, row))
     }
 }
 
@@ -217,11 +217,11 @@ fn look_up<'a>(policies: &'a Policies, stores: &[&'a Store], call: &CasesList) -
         for &store in stores {
             if let Some(text) = &filter.decision {
                 rows.extend(crate::reviews::candidate_ids(policy, text).filter_map(|id| {
-                    let link = TollgateCaseReviewsRef::from(IndexKey::of(id).find(store, links)?);
-                    IndexKey::of(link.case_id()).find(store, cases)
+                    let link = TollgateCaseReviewsRef::from(IndexKey::new(id).find(store, links)?);
+                    IndexKey::new(link.case_id()).find(store, cases)
                 }));
             } else if let Some(customer) = &customer {
-                let key = IndexKey::of(&policy.id.full_name).text(customer).state(filter.status as i8);
+                let key = IndexKey::new(&policy.id.full_name).text(customer).state(filter.status as i8);
                 rows.extend(key.all(store, cases, CUSTOMER_INDEX).take(CUSTOMER_CASES_MAX + 1));
             }
         }
@@ -236,7 +236,7 @@ fn look_up<'a>(policies: &'a Policies, stores: &[&'a Store], call: &CasesList) -
 
         found
             .entries
-            .extend(rows.into_iter().map(|row| (CaseCursor::of(policy, call.sort, row), policy, row)));
+            .extend(rows.into_iter().map(|row| (CaseCursor::from_row(policy, call.sort, row), policy, row)));
     }
 
     found.total = found.entries.len() as u64;

@@ -122,8 +122,8 @@ pub struct PersonalFields {
 }
 
 impl PersonalFields {
-    pub fn of(policy: &Policy, catalog: &Catalog) -> PersonalFields {
-        let personal = PersonalNames::of(policy, catalog);
+    pub fn for_policy(policy: &Policy, catalog: &Catalog) -> PersonalFields {
+        let personal = PersonalNames::for_policy(policy, catalog);
         let customer = personal.occurs_in(&policy.event.names[policy.home()]);
         PersonalFields { customer, amount: personal.has_personal_money }
     }

@@ -34,7 +34,7 @@ impl EntitySource {
     pub fn all(policies: &Policies, catalog: &Catalog, may_see_personal: bool) -> Vec<EntitySource> {
         let mut sources = Vec::new();
         for policy in policies.iter().filter(|policy| policy.trigger.schedule.is_none()) {
-            let personal = PersonalNames::of(policy, catalog);
+            let personal = PersonalNames::for_policy(policy, catalog);
             let event = &policy.event;
             let has_personal_label =
                 event.label.is_some_and(|column| personal.occurs_in(&event.column_names[column]));

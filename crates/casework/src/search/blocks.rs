@@ -85,7 +85,7 @@ pub(super) fn store(tx: &mut Tx<'_>, blocks: &[Block], size: i64) -> Result<(), 
 /// Cuts the range of `new` out of the existing blocks, and appends `new` to its predecessor if that has room.
 fn replace(tx: &mut Tx<'_>, height: i64, new: &Block, size: i64) -> Result<(), Abort> {
     let Range { start, end } = new.times;
-    let touched = overlapping(Partition::of(tx), height, start - 1..end).map(|row| Block::read(&row));
+    let touched = overlapping(Partition::new(tx), height, start - 1..end).map(|row| Block::read(&row));
     for mut old in touched.collect::<Result<Vec<_>, _>>()? {
         if old.times.end > end {
             Block { times: end..old.times.end, ..old.clone() }.write(tx, height)?;
@@ -111,7 +111,7 @@ pub(super) fn amend(tx: &mut Tx<'_>, additions: &[(i64, Terms)]) -> Result<(), A
         let mut changed = Vec::<Block>::new();
         for (at_us, terms) in additions {
             if changed.last().is_none_or(|block| !block.times.contains(at_us))
-                && let Some(row) = overlapping(Partition::of(tx), height, *at_us..at_us + 1).next()
+                && let Some(row) = overlapping(Partition::new(tx), height, *at_us..at_us + 1).next()
             {
                 changed.push(Block::read(&row)?);
             }

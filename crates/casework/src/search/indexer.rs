@@ -46,18 +46,19 @@ pub(super) fn step(
     tx: &mut Tx<'_>,
     IndexStep { work }: IndexStep,
 ) -> Result<bool, Abort> {
-    let before = Partition::of(tx).progress();
+    let before = Partition::new(tx).progress();
     let now_us = tx.now_us();
     let mut progress = before.clone();
     let block_size = i64::from(work / BLOCKS_PER_STEP);
     let mut fold = Fold::new(policies, before.clone(), Some(block_size));
 
     let counted = EARLIEST_US..before.watermark_us;
-    let (mut applied, has_more_labels) = fold.label_changes(Partition::of(tx), counted, work / WRITE_WORK)?;
+    let (mut applied, has_more_labels) =
+        fold.label_changes(Partition::new(tx), counted, work / WRITE_WORK)?;
     blocks::amend(tx, &fold.amendments)?;
 
-    let new_rest = fold.decisions(Partition::of(tx), before.watermark_us..now_us, work)?;
-    applied.extend(queued(Partition::of(tx), before.watermark_us..new_rest.unwrap_or(now_us)));
+    let new_rest = fold.decisions(Partition::new(tx), before.watermark_us..now_us, work)?;
+    applied.extend(queued(Partition::new(tx), before.watermark_us..new_rest.unwrap_or(now_us)));
     for (id, at_us) in applied {
         tx.tollgate_relabeled().delete(&id, at_us)?;
     }
@@ -71,7 +72,7 @@ pub(super) fn step(
 
     if new_rest.is_none() && !before.stale.is_empty() {
         let mut repair = Fold::new(policies, before.clone(), Some(block_size));
-        let rest = repair.decisions(Partition::of(tx), before.stale.clone(), work)?;
+        let rest = repair.decisions(Partition::new(tx), before.stale.clone(), work)?;
         blocks::store(tx, &repair.blocks, block_size)?;
         progress.stale = rest.map_or(Progress::NONE.stale, |rest_us| rest_us..before.stale.end);
     }
@@ -105,7 +106,7 @@ fn queued(partition: Partition<'_>, times: Range<i64>) -> impl Iterator<Item = C
 /// Notifies the indexer of an imported event, whose time can be before the watermark.
 pub fn record_import(policy: &Policy, tx: &mut Tx<'_>, at_us: i64) -> Result<(), Abort> {
     policy.stats.record_revision();
-    let progress = Partition::of(tx).progress();
+    let progress = Partition::new(tx).progress();
     if at_us >= progress.watermark_us || progress.stale.contains(&at_us) {
         return Ok(());
     }

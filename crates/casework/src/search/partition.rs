@@ -52,7 +52,7 @@ pub(super) struct Partition<'a> {
 }
 
 impl<'a> Partition<'a> {
-    pub(super) fn of(tx: &'a Tx<'_>) -> Partition<'a> {
+    pub(super) fn new(tx: &'a Tx<'_>) -> Partition<'a> {
         Partition { store: tx.store(), tables: tx.tables() }
     }
 

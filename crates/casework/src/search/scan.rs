@@ -45,7 +45,7 @@ impl From<Abort> for Stop {
 }
 
 pub(super) fn search(policies: &Policies, tx: &mut Tx<'_>, call: DecisionSearch) -> Result<Matches, Abort> {
-    let partition = Partition::of(tx);
+    let partition = Partition::new(tx);
     let probe = &call.probe;
     let filter = &call.probe.filter;
     let mut candidates = Candidates { times: BTreeSet::new(), range: probe.times(tx.now_us()), work: 0 };

@@ -104,7 +104,7 @@ message! {
 }
 
 pub(super) fn read(policies: &Policies, tx: &mut Tx<'_>, call: TotalsRead) -> Result<TotalsPart, Abort> {
-    let partition = Partition::of(tx);
+    let partition = Partition::new(tx);
     let query = &call.query;
     let mut sum = Cells::default();
     let to_us = read_stored(partition, &call, &mut sum)?;

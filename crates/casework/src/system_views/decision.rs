@@ -105,7 +105,9 @@ impl<'a> Decision<'a> {
             let mut rows: Vec<_> = rows.iter().map(|row| TollgateDeploymentsRef::from(row.row())).collect();
             rows.sort_by_key(|row| (row.pack(), row.serial()));
             let packs = rows.chunk_by(|left, right| left.pack() == right.pack());
-            packs.map(|rows| (rows[0].pack().to_string(), Versions::of(rows.iter().copied()))).collect()
+            packs
+                .map(|rows| (rows[0].pack().to_string(), Versions::from_history(rows.iter().copied())))
+                .collect()
         });
 
         versions.get(&*self.stored.pack)?.number(self.stored.ruleset)

@@ -215,7 +215,7 @@ impl Viewer {
 
     fn readers(&self) -> &[PolicyReader] {
         let reader = |policy: &Arc<Policy>| {
-            let masked = self.masks_personal.then(|| PersonalNames::of(policy, &self.catalog));
+            let masked = self.masks_personal.then(|| PersonalNames::for_policy(policy, &self.catalog));
             let masked = masked.unwrap_or_default();
             let event = &policy.event;
 

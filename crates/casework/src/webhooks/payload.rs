@@ -44,7 +44,7 @@ pub struct Subject<'a> {
 
 impl<'a> Subject<'a> {
     /// Reads the columns with which the rows of both streams start.
-    pub fn of(row: RowRef<'a>) -> Subject<'a> {
+    pub fn from_row(row: RowRef<'a>) -> Subject<'a> {
         let row = TollgateFindingsRef::from(row);
         Subject {
             decision_id: row.decision_id(),
@@ -113,7 +113,7 @@ impl EventType {
 
     /// Returns the ID and the body of the message for a row of this type's stream.
     pub fn render(self, at_us: i64, row: RowRef<'_>) -> (String, String) {
-        let subject = Subject::of(row);
+        let subject = Subject::from_row(row);
         match self {
             EventType::ReviewClosed => {
                 let row = TollgateVerdictsRef::from(row);

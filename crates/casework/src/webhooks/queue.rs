@@ -154,7 +154,7 @@ fn rows_after<'a>(
     after_us: i64,
 ) -> impl Iterator<Item = TollgateDeliveriesRef<'a>> + use<'a> {
     let table = store.catalog().find("TOLLGATE_DELIVERIES").expect("a leader has all system tables");
-    IndexKey::of(name).state(state as i8).rows(store, table, 0, after_us).map(TollgateDeliveriesRef::from)
+    IndexKey::new(name).state(state as i8).rows(store, table, 0, after_us).map(TollgateDeliveriesRef::from)
 }
 
 /// Returns a webhook's queued messages in one state, ordered by due time.

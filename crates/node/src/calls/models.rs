@@ -44,7 +44,7 @@ pub async fn load(router: &CallRouter, pack: &PackDef) -> Result<ModelSet, Schem
         return Err(SchemaRejection::User(reason));
     }
 
-    let models = ModelSet::of([pack]);
+    let models = ModelSet::for_packs([pack]);
     if models.unloaded().next().is_none() {
         return Ok(models);
     }

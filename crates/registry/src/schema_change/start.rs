@@ -245,8 +245,11 @@ fn inherit_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) 
         if pack_schema::has_same_schema(pack, replaced) {
             *pack = pack_schema::with_tables_of(pack, Some(replaced));
         }
-        if !guards::of(replaced).is_empty() {
-            *pack = guards::with(pack.clone(), &guards::inherited(&pack.name, policies.each_ref(), now_us));
+        if !guards::from_pack(replaced).is_empty() {
+            *pack = guards::with_guards(
+                pack.clone(),
+                &guards::inherited(&pack.name, policies.each_ref(), now_us),
+            );
         }
     }
 }

@@ -69,7 +69,8 @@ fn an_entity_too_large_to_scan_gets_running_totals() {
 
 #[test]
 fn expensive_shadow_rules_do_not_fail_the_decision() {
-    let mut database = running(&shadow::with(&pack_of(&["size > 5"]), &amplifying(SLOW_PATTERN).files));
+    let mut database =
+        running(&shadow::with_shadow(&pack_of(&["size > 5"]), &amplifying(SLOW_PATTERN).files));
     let (decision, explanation) = explained(&mut database, 9);
     assert_eq!(decision.evaluation.action, "STOP");
     assert_eq!(explanation["shadow"]["action"], "OVER_BUDGET");

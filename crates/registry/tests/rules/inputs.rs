@@ -141,7 +141,8 @@ fn invalid_inputs_are_reported() {
 
 #[test]
 fn shadow_must_compute_the_same_inputs() {
-    let with_shadow = |from, to| Registry::new().pack(&shadow::with(&shop("", ""), &shop(from, to).files));
+    let with_shadow =
+        |from, to| Registry::new().pack(&shadow::with_shadow(&shop("", ""), &shop(from, to).files));
     assert!(with_shadow("DENY", "BLOCK").is_ok());
 
     for (from, to, expected) in [("GBP,2", "GBP,3", "computes base"), (".trim()", "", "computes email")] {

@@ -31,7 +31,7 @@ struct Node {
 }
 
 impl Node {
-    fn with(files: &PackDef) -> Node {
+    fn new(files: &PackDef) -> Node {
         let mut node = Node { store: Store::new(Arc::default()), now_us: 0 };
         node.start(files);
         node
@@ -108,7 +108,7 @@ impl Node {
 
 #[test]
 fn startup_compares_new_files_with_the_latest_deployment() {
-    let mut node = Node::with(&version(5, 60, "First"));
+    let mut node = Node::new(&version(5, 60, "First"));
     node.change(SchemaChange::by_pack, &version(5, 1, "Second"));
     node.start(&version(6, 60, "First"));
     assert!(node.has(&version(6, 60, "First")) && node.topics_execute("First"));
@@ -133,7 +133,7 @@ fn rollback_restores_topics_but_not_tables() {
     for (next, ttl_days, procedure) in
         [(&other_rule, 1, "First"), (&other_topic, 60, "Third"), (&second, 1, "Second")]
     {
-        let mut node = Node::with(&first);
+        let mut node = Node::new(&first);
         node.change(SchemaChange::by_pack, &second);
         node.roll_back(&first);
         assert!(node.topics_execute("First") && node.ttl_days() == 1 && node.has_rollback_warning());
@@ -154,7 +154,7 @@ fn manual_ttl_survives_a_version_without_the_table() {
     let mut second = version(6, 30, "First");
     second.files[0].1.clear();
 
-    let mut node = Node::with(&first);
+    let mut node = Node::new(&first);
     node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
     node.change(SchemaChange::by_pack, &second);
     node.roll_back(&first);
@@ -165,7 +165,7 @@ fn manual_ttl_survives_a_version_without_the_table() {
 #[test]
 fn startup_does_not_reapply_rolled_back_files() {
     let [good, bad, better] = [5, 0, 7].map(|limit| version(limit, 30, "Score"));
-    let mut node = Node::with(&good);
+    let mut node = Node::new(&good);
     node.change(SchemaChange::by_pack, &bad);
     node.roll_back(&good);
     assert_eq!(node.start(&bad), ["things"]);
@@ -200,12 +200,12 @@ fn edited_files_preserve_demotions_and_post_rollback_tables() {
     let ttl = "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at";
 
     for (manual_ddl, wanted, ttl_days) in [(index, 60, 60), (ttl, 60, 400), (ttl, 1, 400)] {
-        let mut node = Node::with(&first);
+        let mut node = Node::new(&first);
         node.change(SchemaChange::by_pack, &version(5, 1, "Score"));
-        node.roll_back(&guards::with(first.clone(), &demoted));
+        node.roll_back(&guards::with_guards(first.clone(), &demoted));
         node.start(&commented);
         assert!(node.has(&commented) && node.has_rollback_warning() && node.ttl_days() == 1);
-        assert_eq!(guards::of(&node.store.catalog().packs[0]), demoted);
+        assert_eq!(guards::from_pack(&node.store.catalog().packs[0]), demoted);
 
         node.change(SchemaChange::by_ddl, manual_ddl);
         node.start(&version(5, wanted, "Renamed"));
@@ -219,7 +219,7 @@ fn skipped_files_add_their_columns_after_the_pack_is_dropped() {
     let mut wider = version(6, 30, "Score");
     wider.files[0].1 = wider.files[0].1.replacen(") USING", ", weight INTEGER) USING", 1);
 
-    let mut node = Node::with(&first);
+    let mut node = Node::new(&first);
     node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
     node.shadow(&wider).unwrap();
     assert_eq!(node.start(&wider), ["things"]);
@@ -237,7 +237,7 @@ fn shadow_is_validated_like_a_deployment() {
     let mut invalid = version(5, 30, "Score");
     invalid.files[1].1 = invalid.files[1].1.replace("size > 5", "at > now - duration('1y')");
 
-    let error = Node::with(&first).shadow(&invalid).unwrap_err().to_string();
+    let error = Node::new(&first).shadow(&invalid).unwrap_err().to_string();
     let deployed = check_pack(&Registry::new(), &invalid).map(drop).unwrap_err().remove(0);
     assert!(error.contains(&format!("@shadow/{deployed}")), "{error}");
 }
@@ -246,7 +246,7 @@ fn shadow_is_validated_like_a_deployment() {
 fn newly_configured_pack_keeps_later_deployments() {
     let [good, bad, better] = [5, 0, 7].map(|limit| version(limit, 30, "Score"));
     for (files, active) in [(&bad, &good), (&better, &better)] {
-        let mut node = Node::with(&bad);
+        let mut node = Node::new(&bad);
         node.change(SchemaChange::by_pack, &good);
         node.start_with(Registry::new());
         node.start(files);
@@ -257,7 +257,7 @@ fn newly_configured_pack_keeps_later_deployments() {
 #[test]
 fn startup_does_not_activate_a_pending_proposal() {
     let [first, second, third] = [5, 6, 7].map(|limit| version(limit, 30, "Score"));
-    let mut node = Node::with(&first);
+    let mut node = Node::new(&first);
     for proposal in [&second, &third] {
         let record = deployments::Deployment::new(proposal, deployments::DeploymentKind::Proposal);
         node.now_us += 1;
@@ -270,7 +270,7 @@ fn startup_does_not_activate_a_pending_proposal() {
 #[test]
 fn shadow_does_not_recreate_a_dropped_topic() {
     let first = version(5, 30, "Score");
-    let mut node = Node::with(&first);
+    let mut node = Node::new(&first);
     node.change(SchemaChange::by_ddl, "DROP TOPIC side");
     node.shadow(&version(6, 30, "Score")).unwrap();
     assert_eq!(Vec::from_iter(node.store.catalog().topics.iter().map(|topic| &topic.name)), ["own"]);
@@ -303,7 +303,7 @@ fn startup_does_not_take_a_topic_from_its_owner() {
         let other = other_pack(&format!("[kafka]\ntopic = '{topic}'"));
         Registry::new().pack(things).and_then(|registry| registry.pack(&other)).unwrap()
     };
-    let mut node = Node::with(&with_topic("first"));
+    let mut node = Node::new(&with_topic("first"));
     node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC by_hand");
 
     let mut deployed = with_topic("deployed");
@@ -334,7 +334,7 @@ fn startup_does_not_take_a_topic_from_its_owner() {
 
 #[test]
 fn topic_moves_from_a_schema_file_to_a_pack_and_survives_redeployment() {
-    let mut node = Node::with(&edited("", "", ""));
+    let mut node = Node::new(&edited("", "", ""));
     node.start_with(Registry::new().schema("file", "CREATE OPAQUE TOPIC own;", []).unwrap());
     node.start(&version(5, 30, "Score"));
     assert!(node.topics_execute("Score"));
@@ -346,7 +346,7 @@ fn topic_moves_from_a_schema_file_to_a_pack_and_survives_redeployment() {
 #[test]
 fn former_owner_cannot_reclaim_or_block_a_dropped_topic() {
     let with_side = |ddl: &str| with_ddl(edited("", "", ""), ddl);
-    let mut node = Node::with(&with_side("CREATE OPAQUE TOPIC side;"));
+    let mut node = Node::new(&with_side("CREATE OPAQUE TOPIC side;"));
     node.change(SchemaChange::by_ddl, "DROP TOPIC side");
     node.change(SchemaChange::by_pack, &other_pack("[kafka]\ntopic = 'side'"));
 
@@ -396,7 +396,7 @@ fn naming_a_compiled_procedure_does_not_grant_its_topic() {
 
 #[test]
 fn schema_file_cannot_change_the_topic_of_an_unconfigured_pack() {
-    let mut node = Node::with(&with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC side;"));
+    let mut node = Node::new(&with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC side;"));
     let file = || Registry::new().schema("file", "CREATE OPAQUE PARTITIONED TOPIC side;", []).unwrap();
     let start = SchemaChange::by_schemas(&file(), &node.store, CONFIGURED_AT_START, 9).map(drop);
     assert!(start.unwrap_err().to_string().contains("DROP PACK things"));
@@ -412,7 +412,7 @@ fn schema_file_cannot_change_the_topic_of_an_unconfigured_pack() {
 #[test]
 fn recreated_topic_changes_owner_unless_a_policy_needs_it() {
     let with_side = |ddl: &str| with_ddl(edited("", "", ""), ddl);
-    let mut node = Node::with(&with_side("CREATE OPAQUE TOPIC side;"));
+    let mut node = Node::new(&with_side("CREATE OPAQUE TOPIC side;"));
     node.change(SchemaChange::by_ddl, "DROP TOPIC side; CREATE OPAQUE TOPIC side");
     assert!(
         node.rejection(&with_side("CREATE OPAQUE PARTITIONED TOPIC side;"))
@@ -427,7 +427,7 @@ fn recreated_topic_changes_owner_unless_a_policy_needs_it() {
 
 #[test]
 fn topic_ownership_survives_shadows_and_versions_without_the_topic() {
-    let mut node = Node::with(&with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC side;"));
+    let mut node = Node::new(&with_ddl(edited("", "", ""), "CREATE OPAQUE TOPIC side;"));
     node.change(SchemaChange::by_pack, &edited("", "", ""));
     node.shadow(&edited("size > 5", "size > 6", "")).unwrap();
     node.start(&edited("size > 5", "size > 7", ""));
@@ -440,7 +440,7 @@ fn startup_adopts_an_identical_unowned_topic() {
     let with_side = |ddl: &str| with_ddl(edited("", "", ""), ddl);
     let plain = with_side("CREATE OPAQUE TOPIC side;");
     let partitioned = with_side("CREATE OPAQUE PARTITIONED TOPIC side;");
-    let mut node = Node::with(&edited("", "", ""));
+    let mut node = Node::new(&edited("", "", ""));
     node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC side");
     node.change(SchemaChange::by_pack, &plain);
     assert!(
@@ -455,7 +455,7 @@ fn startup_adopts_an_identical_unowned_topic() {
 #[test]
 fn pack_cannot_change_the_key_of_a_manually_created_topic() {
     let stream = "CREATE STREAM s (a INTEGER, b INTEGER); CREATE TOPIC USING STREAM s KEYS";
-    let mut node = Node::with(&edited("", "", ""));
+    let mut node = Node::new(&edited("", "", ""));
     node.change(SchemaChange::by_ddl, format!("{stream} (a)").as_str());
     assert!(
         node.rejection(&with_ddl(edited("", "", ""), &format!("{stream} (b);")))
@@ -466,7 +466,7 @@ fn pack_cannot_change_the_key_of_a_manually_created_topic() {
 #[test]
 fn startup_cannot_change_a_manually_created_export_topic() {
     let stream = |to: &str| format!("CREATE STREAM s EXPORT TO TOPIC {to} (a INTEGER, b INTEGER);");
-    let mut node = Node::with(&edited("", "", ""));
+    let mut node = Node::new(&edited("", "", ""));
     node.change(SchemaChange::by_ddl, stream("t WITH KEY (a)").as_str());
     for other in ["t WITH KEY (b)", "u"] {
         let files = Registry::new().pack(&with_ddl(edited("", "", ""), &stream(other))).unwrap();
@@ -479,7 +479,7 @@ fn startup_cannot_change_a_manually_created_export_topic() {
 fn dropping_a_stream_releases_topic_ownership() {
     let ddl =
         |keys: &str| format!("CREATE STREAM s (a INTEGER, b INTEGER); CREATE TOPIC USING STREAM s {keys};");
-    let mut node = Node::with(&with_ddl(edited("", "", ""), &ddl("")));
+    let mut node = Node::new(&with_ddl(edited("", "", ""), &ddl("")));
     node.change(SchemaChange::by_ddl, format!("DROP STREAM s CASCADE; {}", ddl("KEYS (a)")).as_str());
     assert!(
         node.rejection(&with_ddl(edited("", "", ""), &ddl("KEYS (b)")))
@@ -492,7 +492,7 @@ fn rollback_does_not_change_a_topic_the_pack_no_longer_owns() {
     let with_side = |verb: &str| {
         with_ddl(edited("", "", ""), &format!("CREATE TOPIC side EXECUTE PROCEDURE things.{verb};"))
     };
-    let mut node = Node::with(&with_side("delete"));
+    let mut node = Node::new(&with_side("delete"));
     node.change(SchemaChange::by_ddl, "DROP PACK things");
     node.change(SchemaChange::by_pack, &with_side("delete"));
 

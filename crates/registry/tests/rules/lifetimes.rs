@@ -47,7 +47,8 @@ fn expired_after(database: &mut Database, time_us: i64) -> Vec<bool> {
     let store = tx.store();
     let expired_in = |name: &str| {
         let table = store.catalog().find(name).unwrap();
-        let retention = DecisionRetention::of(table, store, registry.policies(), registry.catalog()).unwrap();
+        let retention =
+            DecisionRetention::for_table(table, store, registry.policies(), registry.catalog()).unwrap();
         store.scan(table).map(move |row| retention.has_expired(row.row(), cutoff_us))
     };
 

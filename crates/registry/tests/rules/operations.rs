@@ -17,7 +17,8 @@ use tollgate_rules::{
         guards::{self, GuardMonitor},
         labels::{EventLabel, Label},
         ledgers::{
-            EntryState, HolderStatement, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement,
+            EntryState, HolderStatement, Holding, LedgerAddPoints, LedgerAppeals, LedgerDispute,
+            LedgerStatement,
         },
         lists::{ListChange, ListEntry},
         suppression::{Suppress, SuppressionReceipt},
@@ -165,7 +166,7 @@ impl Harness {
                     let _ = self.dispute(&wallet, EntryState::Revoked);
                 }
                 10 if with_feedback => {
-                    let _ = self.0.call_system(&LedgerGive {
+                    let _ = self.0.call_system(&LedgerAddPoints {
                         holding: heat(&wallet),
                         points: 5,
                         lasts_us: Some(DAY_US),
@@ -315,7 +316,7 @@ fn shadow_has_no_side_effects_and_report_matches_row_counts() {
     let pack = wallet_with(&[]);
     let strict = wallet_with(&[("50000", "100")]);
     let mut plain = Harness::new(&pack);
-    let mut shadowed = Harness::new(&shadow::with(&pack, &strict.files));
+    let mut shadowed = Harness::new(&shadow::with_shadow(&pack, &strict.files));
     plain.simulate(1, 0..600, true);
     shadowed.simulate(1, 0..600, true);
 
@@ -393,9 +394,9 @@ fn unchanged_demoted_rule_is_ignored_in_backtest_and_shadow() {
     for (change, changed) in
         [(("a_day = 200", "a_day = 100"), json!(null)), (("50000", "40000"), json!("BLOCK"))]
     {
-        let active = guards::with(wallet_with(&[]), &guards);
+        let active = guards::with_guards(wallet_with(&[]), &guards);
         let candidate = wallet_with(&[change]);
-        let mut harness = Harness::new(&shadow::with(&active, &candidate.files));
+        let mut harness = Harness::new(&shadow::with_shadow(&active, &candidate.files));
         assert_eq!(harness.spend("w", "1", 90_000, "d"), "PASS");
         assert_eq!(harness.report()["shadows"][0]["changes"][0]["to"], changed);
         assert_eq!(harness.backtest(Some(&candidate), 0)["changes"][0]["to"], changed);
@@ -444,7 +445,7 @@ fn backtest_does_not_backdate_initial_entries_of_an_existing_list() {
 fn few_customers_cannot_trigger_a_demotion() {
     let guard = Guard { per_million: 0, until_us: i64::MAX, is_demoted: false };
     let guards = [("spends".to_string(), [("over_limit".to_string(), guard)].into())].into();
-    let mut harness = Harness::new(&guards::with(wallet_with(&[]), &guards));
+    let mut harness = Harness::new(&guards::with_guards(wallet_with(&[]), &guards));
     let policy = harness.0.registry().policies().iter().find(|policy| policy.id.name == "spends");
     let mut monitor = GuardMonitor::new(policy.unwrap().clone());
 
@@ -460,8 +461,10 @@ fn few_customers_cannot_trigger_a_demotion() {
 #[test]
 fn shadow_does_not_reset_a_guard() {
     let guard = Guard { per_million: 0, until_us: i64::MAX, is_demoted: false };
-    let pack =
-        guards::with(wallet_with(&[]), &[("spends".into(), [("over_limit".into(), guard)].into())].into());
+    let pack = guards::with_guards(
+        wallet_with(&[]),
+        &[("spends".into(), [("over_limit".into(), guard)].into())].into(),
+    );
     let mut harness = Harness::new(&pack);
     let policy = |harness: &Harness| harness.0.registry().policies().get("wallet", "spends").unwrap().clone();
     let mut monitor = GuardMonitor::new(policy(&harness));
@@ -543,8 +546,14 @@ fn revoked_points_do_not_count_toward_the_daily_limit() {
     let give = |harness: &mut Harness| {
         let holding = heat("w");
         let points = 40;
-        let call =
-            LedgerGive { holding, points, lasts_us: None, reason: None, author: None, idempotency_key: None };
+        let call = LedgerAddPoints {
+            holding,
+            points,
+            lasts_us: None,
+            reason: None,
+            author: None,
+            idempotency_key: None,
+        };
         harness.0.call_system(&call).map(drop).map_err(|error| error.to_string())
     };
     assert_eq!(give(&mut harness), Ok(()));
@@ -694,7 +703,7 @@ fn shadow_does_not_create_lists() {
         ])
     };
 
-    let mut harness = Harness::new(&shadow::with(&wallet_with(&[]), &with_first("oops").files));
+    let mut harness = Harness::new(&shadow::with_shadow(&wallet_with(&[]), &with_first("oops").files));
     assert_eq!(harness.spend("w", "1", 1, "oops"), "PASS");
     assert_eq!(harness.report()["shadows"][0]["changes"][0]["to"], "REVIEW");
 
@@ -708,7 +717,7 @@ fn short_penalty_at_the_cap_does_not_displace_a_long_one() {
     for (points, lasts_us) in [(100, Some(MINUTE_US)), (70, None)] {
         harness
             .0
-            .call_system(&LedgerGive {
+            .call_system(&LedgerAddPoints {
                 holding: heat("w"),
                 points,
                 lasts_us,

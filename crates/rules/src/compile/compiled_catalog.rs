@@ -39,7 +39,7 @@ impl CompiledCatalog {
 
 impl From<Arc<Catalog>> for CompiledCatalog {
     fn from(catalog: Arc<Catalog>) -> CompiledCatalog {
-        let models = ModelSet::of(&catalog.packs);
+        let models = ModelSet::for_packs(&catalog.packs);
         let packs = catalog.packs.iter().map(|pack| procedures(&catalog, pack)).collect();
         CompiledCatalog { catalog, packs, models }
     }

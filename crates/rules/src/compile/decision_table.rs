@@ -19,7 +19,7 @@ pub(crate) struct TableRule {
     pub(crate) action: Option<String>,
     pub(crate) reason: Option<String>,
     pub(crate) customer: Option<String>,
-    pub(crate) advise: Option<String>,
+    pub(crate) advice: Option<String>,
     /// A message about a cell that is probably misinterpreted. It is not a parse error, because already
     /// deployed tables must keep working.
     pub(crate) lint: Option<String>,
@@ -57,7 +57,7 @@ pub(crate) fn rules(
             action: None,
             reason: None,
             customer: None,
-            advise: None,
+            advice: None,
             lint: header_lint.clone(),
         };
 
@@ -79,7 +79,7 @@ pub(crate) fn rules(
                 }
                 "reason" => rule.reason = text(),
                 "customer" => rule.customer = text(),
-                "advise" => rule.advise = text(),
+                "advise" => rule.advice = text(),
                 _ if cell.is_empty() => {}
                 subject if has_semicolons && !is_text(subject) && may_group_thousands(cell) => {
                     return Err((

@@ -23,7 +23,7 @@ pub fn pack_of(pack: &PackDef) -> Option<PackDef> {
 }
 
 /// Returns a copy of the pack with `files` as its shadow. An empty slice removes the shadow.
-pub fn with(pack: &PackDef, files: &[(String, String)]) -> PackDef {
+pub fn with_shadow(pack: &PackDef, files: &[(String, String)]) -> PackDef {
     let active_files = pack.files.iter().filter(|(name, _)| !name.starts_with(PREFIX)).cloned();
     let mut files: Vec<_> = files
         .iter()

@@ -112,11 +112,13 @@ impl PolicyCompiler<'_> {
 
             let is_valid = |name: &String| !self.context.invalid_names.contains(name);
             for (name, points) in definition.give.0.iter().filter(|(name, _)| is_valid(name)) {
-                effects
-                    .push((points.span().start, self.give(event, entities, name, Some(*points.get_ref()))));
+                effects.push((
+                    points.span().start,
+                    self.ledger_effect(event, entities, name, Some(*points.get_ref())),
+                ));
             }
             for name in definition.tag.iter().filter(|name| is_valid(name.get_ref())) {
-                effects.push((name.span().start, self.give(event, entities, name.get_ref(), None)));
+                effects.push((name.span().start, self.ledger_effect(event, entities, name.get_ref(), None)));
             }
             for (name, lasts) in &definition.list.0 {
                 effects.push((lasts.span().start, self.list(event, name, lasts.get_ref())));
@@ -138,7 +140,7 @@ impl PolicyCompiler<'_> {
     }
 
     /// Compiles a `give` or `tag` side effect. `points` is `None` for a tag.
-    fn give(
+    fn ledger_effect(
         &self,
         event: &EventColumns,
         entities: &[EntityPath],
@@ -184,7 +186,7 @@ impl PolicyCompiler<'_> {
             }
         };
 
-        Ok(SideEffect::Give { entity, ledger, points, counterpart, kind: declared.kind })
+        Ok(SideEffect::AddPoints { entity, ledger, points, counterpart, kind: declared.kind })
     }
 
     fn list(&self, event: &EventColumns, name: &str, lasts: &str) -> Result<SideEffect, String> {

@@ -143,7 +143,7 @@ impl PolicyCompiler<'_> {
         let time = definition.time.get_ref();
         let home = table.partition_column.map_or("", |column| &table.columns[column].name);
 
-        if !policy.event.label_columns.is_empty() && RowPath::of(&policy.event, table).is_none() {
+        if !policy.event.label_columns.is_empty() && RowPath::for_table(&policy.event, table).is_none() {
             let message = format!(
                 "labels need an index to find their events; add CREATE INDEX {name}_IN_ORDER ON {name} \
                  ({home}, {time})"

@@ -65,7 +65,7 @@ impl DeploymentKind {
     }
 
     /// Returns the kind of a row, or `None` if a newer release wrote an unknown kind.
-    fn of(entry: &TollgateDeploymentsRef<'_>) -> Option<DeploymentKind> {
+    fn from_row(entry: &TollgateDeploymentsRef<'_>) -> Option<DeploymentKind> {
         KINDS.into_iter().find(|(_, word)| *word == entry.kind()).map(|(kind, _)| kind)
     }
 
@@ -214,7 +214,7 @@ impl Deployment {
     fn from_row(entry: &TollgateDeploymentsRef<'_>) -> Option<Deployment> {
         Some(Deployment {
             pack: entry.pack().to_string(),
-            kind: DeploymentKind::of(entry)?,
+            kind: DeploymentKind::from_row(entry)?,
             ruleset: entry.ruleset(),
             author: entry.author().map(str::to_string),
             note: entry.note().map(str::to_string),
@@ -363,12 +363,12 @@ fn propose(tx: &mut Tx<'_>, call: Propose) -> Result<(), Abort> {
 /// partition 0.
 pub(super) fn rows<'s>(store: &'s Store, pack: &str) -> Vec<TollgateDeploymentsRef<'s>> {
     let Some(table) = store.catalog().find("TOLLGATE_DEPLOYMENTS") else { return Vec::new() };
-    IndexKey::of(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from).collect()
+    IndexKey::new(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from).collect()
 }
 
 /// Returns whether a row records a deployment or rollback.
 pub(super) fn is_activation(row: &TollgateDeploymentsRef<'_>) -> bool {
-    matches!(DeploymentKind::of(row), Some(DeploymentKind::Deployment | DeploymentKind::Rollback))
+    matches!(DeploymentKind::from_row(row), Some(DeploymentKind::Deployment | DeploymentKind::Rollback))
 }
 
 fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Vec<Deployment>, Abort> {
@@ -376,7 +376,7 @@ fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Ve
     let mut changes = 0;
     let mut others = 0;
     let is_recent = |row: &TollgateDeploymentsRef<'_>| {
-        let is_change = DeploymentKind::of(row).is_some_and(DeploymentKind::changes_decisions);
+        let is_change = DeploymentKind::from_row(row).is_some_and(DeploymentKind::changes_decisions);
         let count = if is_change { &mut changes } else { &mut others };
         *count += 1;
         *count <= HISTORY_MAX

@@ -160,7 +160,7 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
 
     for (index, rule) in rules.iter().enumerate() {
         let name = &rule.name;
-        if rule.advise.as_ref().is_some_and(|advice| advice.contains('{')) {
+        if rule.advice.as_ref().is_some_and(|advice| advice.contains('{')) {
             warn(
                 index,
                 format!(

@@ -28,7 +28,7 @@ system_call! {
 
 impl Versions {
     /// Numbers the rulesets in a pack's history rows, which must be ordered by `SERIAL`.
-    pub fn of<'r>(history: impl IntoIterator<Item = TollgateDeploymentsRef<'r>>) -> Versions {
+    pub fn from_history<'r>(history: impl IntoIterator<Item = TollgateDeploymentsRef<'r>>) -> Versions {
         let mut seen = BTreeSet::new();
         let activated = history.into_iter().filter(deployments::is_activation).map(|row| row.ruleset());
         Versions { rulesets: activated.filter(|ruleset| seen.insert(*ruleset)).collect() }
@@ -46,7 +46,8 @@ impl Versions {
 }
 
 pub(crate) fn procedure() -> Procedure {
-    let read =
-        Procedure::system(|tx, VersionsRead { pack }| Ok(Versions::of(deployments::rows(tx.store(), &pack))));
+    let read = Procedure::system(|tx, VersionsRead { pack }| {
+        Ok(Versions::from_history(deployments::rows(tx.store(), &pack)))
+    });
     read.read_only()
 }

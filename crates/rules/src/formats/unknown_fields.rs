@@ -19,7 +19,7 @@ struct Outline {
 }
 
 impl Outline {
-    fn of(name: &str) -> Outline {
+    fn new(name: &str) -> Outline {
         let bytes = name.bytes().take(NAME_BYTES_MAX).filter(|byte| !matches!(byte, b'_' | b'-'));
         bytes.fold(Outline { length: 0, characters: 0 }, |outline, byte| Outline {
             length: outline.length + 1,
@@ -53,11 +53,11 @@ pub fn check<'a>(
     let expected: SmallVec<[&str; 32]> =
         inputs.iter().filter_map(|input| Some(input.path.strip_prefix(parent)?.first()?.as_str())).collect();
     let missing = expected.iter().filter(|wanted| names.clone().all(|name| name != **wanted));
-    let missing: SmallVec<[_; 16]> = missing.map(|name| (*name, Outline::of(name))).collect();
+    let missing: SmallVec<[_; 16]> = missing.map(|name| (*name, Outline::new(name))).collect();
     let mut unknown = names.filter(|name| expected.iter().all(|wanted| wanted != name));
 
     let pairs = unknown.clone().take(NAMES_MAX).flat_map(|name| {
-        let outline = Outline::of(name);
+        let outline = Outline::new(name);
         missing
             .iter()
             .filter(move |(_, other)| outline.resembles(*other))

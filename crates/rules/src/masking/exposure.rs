@@ -69,7 +69,7 @@ pub(crate) fn tables_of<'a>(
 
 impl Exposure {
     /// Analyzes a policy that was compiled against `catalog`.
-    pub fn of(policy: &Policy, catalog: &Catalog) -> Exposure {
+    pub fn for_policy(policy: &Policy, catalog: &Catalog) -> Exposure {
         let event = &policy.event;
         let program = &policy.logic.program;
         let columns = |table: &TableDef| {
@@ -165,8 +165,8 @@ impl Exposure {
 
 impl PersonalNames {
     /// Returns the personal names of an active policy.
-    pub fn of(policy: &Policy, catalog: &Catalog) -> PersonalNames {
-        Exposure::of(policy, catalog).personal_names(catalog)
+    pub fn for_policy(policy: &Policy, catalog: &Catalog) -> PersonalNames {
+        Exposure::for_policy(policy, catalog).personal_names(catalog)
     }
 
     /// Treats everything as personal, because an unavailable ruleset could have exposed any value.

@@ -44,7 +44,7 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     for (rules, (table, column_sources)) in
         decision_outputs.map(|output| (policy, output)).chain(alert_outputs)
     {
-        let personal = PersonalNames::of(rules, catalog);
+        let personal = PersonalNames::for_policy(rules, catalog);
         let table = catalog.table(table);
         let is_copy = |source: &ColumnSource| match source {
             ColumnSource::Output(OutputField::Reasons | OutputField::Customer) => {
@@ -83,7 +83,7 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
         }));
     }
 
-    let personal = PersonalNames::of(policy, catalog);
+    let personal = PersonalNames::for_policy(policy, catalog);
     let names = &policy.event.names;
     if let Some(id) = policy.event.id
         && personal.has_personal_id
@@ -127,17 +127,17 @@ pub fn has_personal_holders(context: MaskContext<'_>, pack: &str, ledger: &str) 
 /// Returns whether an entity's keys are personal. Users who may not see such keys must not look entities up
 /// by key either, because trying candidate keys would reveal which ones exist.
 pub fn is_personal_key(policy: &Policy, catalog: &Catalog, entity: &str) -> bool {
-    PersonalNames::of(policy, catalog).entities.iter().any(|personal| personal == entity)
+    PersonalNames::for_policy(policy, catalog).entities.iter().any(|personal| personal == entity)
 }
 
 /// Returns whether any entity of a policy has personal keys, which links and appeals would expose.
 pub fn has_personal_keys(policy: &Policy, catalog: &Catalog) -> bool {
-    !PersonalNames::of(policy, catalog).entities.is_empty()
+    !PersonalNames::for_policy(policy, catalog).entities.is_empty()
 }
 
 /// Returns whether any feature of a policy derives from a personal column.
 pub fn has_personal_features(policy: &Policy, catalog: &Catalog) -> bool {
-    let personal = PersonalNames::of(policy, catalog);
+    let personal = PersonalNames::for_policy(policy, catalog);
     policy.logic.features.iter().any(|feature| personal.occurs_in(&feature.name))
 }
 
@@ -148,7 +148,7 @@ pub fn reads_personal(policy: &Policy, catalog: &Catalog) -> bool {
 
 /// Returns whether a policy's event ID or any of its entity keys is personal.
 pub fn has_personal_key_or_id(policy: &Policy, catalog: &Catalog) -> bool {
-    let personal = PersonalNames::of(policy, catalog);
+    let personal = PersonalNames::for_policy(policy, catalog);
     personal.has_personal_id || !personal.entities.is_empty()
 }
 
@@ -321,7 +321,8 @@ impl<'a> Masker<'a> {
 
     fn personal_names(&mut self, pack: &str, policy: &str, ruleset: Option<Ruleset>) -> PersonalNames {
         let catalog = self.context.catalog;
-        let active = self.context.policies.get(pack, policy).map(|policy| Exposure::of(policy, catalog));
+        let active =
+            self.context.policies.get(pack, policy).map(|policy| Exposure::for_policy(policy, catalog));
         let is_historical =
             |ruleset: &Ruleset| active.as_ref().is_none_or(|active| active.ruleset != *ruleset);
         let Some(ruleset) = ruleset.filter(is_historical) else {

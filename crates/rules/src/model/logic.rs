@@ -72,7 +72,7 @@ impl RuleLogic {
     /// Returns whether any rule reads or writes a ledger of the entity.
     pub(crate) fn uses_ledgers_of(&self, entity: usize) -> bool {
         self.side_effects()
-            .any(|effect| matches!(effect, SideEffect::Give { entity: holder, .. } if *holder == entity))
+            .any(|effect| matches!(effect, SideEffect::AddPoints { entity: holder, .. } if *holder == entity))
             || self.reads_ledgers_of(entity)
     }
 

@@ -13,7 +13,7 @@ pub struct Rule {
     pub when: String,
     pub points: i64,
     pub action: Option<String>,
-    pub advise: Option<String>,
+    pub advice: Option<String>,
     pub condition: ExpressionId,
     pub reason: Option<ExpressionId>,
     pub customer: Option<ExpressionId>,
@@ -90,20 +90,22 @@ pub(crate) fn is_before(rule: &Rule, other: &Rule) -> bool {
 /// event's values.
 #[derive(Debug)]
 pub(crate) enum SideEffect {
-    Give { entity: usize, ledger: usize, points: i64, counterpart: Option<usize>, kind: LedgerKind },
+    AddPoints { entity: usize, ledger: usize, points: i64, counterpart: Option<usize>, kind: LedgerKind },
     List { list: usize, value: usize, duration_us: i64 },
     Set { entity: usize, column: usize, name: String, value: Value },
 }
 
 impl SideEffect {
     pub(crate) fn is_reward(&self) -> bool {
-        matches!(self, SideEffect::Give { kind: LedgerKind::Reward, .. })
+        matches!(self, SideEffect::AddPoints { kind: LedgerKind::Reward, .. })
     }
 
     /// Returns whether it writes only to the event's partition.
     pub(crate) fn is_local(&self, entities: &[EntityPath]) -> bool {
         match self {
-            SideEffect::Give { entity, .. } | SideEffect::Set { entity, .. } => entities[*entity].is_home,
+            SideEffect::AddPoints { entity, .. } | SideEffect::Set { entity, .. } => {
+                entities[*entity].is_home
+            }
             SideEffect::List { .. } => false,
         }
     }
@@ -111,7 +113,7 @@ impl SideEffect {
     /// Returns the index of the event value that identifies its target.
     pub(crate) fn key(&self, entities: &[EntityPath]) -> usize {
         match self {
-            SideEffect::Give { entity, .. } | SideEffect::Set { entity, .. } => entities[*entity].value,
+            SideEffect::AddPoints { entity, .. } | SideEffect::Set { entity, .. } => entities[*entity].value,
             SideEffect::List { value, .. } => *value,
         }
     }

@@ -182,7 +182,7 @@ impl Case {
         let after = if self.members.is_empty() {
             let subject = self.subject();
             let comments =
-                IndexKey::of(&subject).rows(tx.store(), tables.table_id(TollgateComments::ID), 0, 0);
+                IndexKey::new(&subject).rows(tx.store(), tables.table_id(TollgateComments::ID), 0, 0);
             for serial in Vec::from_iter(comments.map(|row| TollgateCommentsRef::from(row).serial())) {
                 tx.tollgate_comments().delete(&subject, serial)?;
             }
@@ -279,7 +279,7 @@ pub(super) fn add_review(
 
     let customer = text_of(&decision.event[event.home]).unwrap_or_default();
     let currency = event.currency_column().and_then(|_| event.currency_of(&decision.event));
-    let key = IndexKey::of(&policy.id.full_name).text(clip(&customer)).state(0).state(0);
+    let key = IndexKey::new(&policy.id.full_name).text(clip(&customer)).state(0).state(0);
     let key = key.text(currency.as_deref().unwrap_or_default());
 
     // Events without a key, or with a truncated one, may belong to different customers.

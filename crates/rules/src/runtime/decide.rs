@@ -155,8 +155,10 @@ fn decide_single_partition(
     let id = id_for(&policy.sources, tx, &event);
     let now_us = tx.now_us();
     let mut hits = Positions::new();
-    let mut decided =
-        IdentifiedDecision { id, decision: assess(policy, Stores::of(tx), event, &mut hits, buffers)? };
+    let mut decided = IdentifiedDecision {
+        id,
+        decision: assess(policy, Stores::from_transaction(tx), event, &mut hits, buffers)?,
+    };
 
     let checkpoint = tx.checkpoint();
     let mut stores = [tx.store_mut()];
@@ -496,7 +498,7 @@ impl IdentifiedDecision<'_> {
 
 impl RuleEvaluator for Policy {
     fn first_hit(&self, tx: &Tx<'_>, event: &[Value], at_us: i64) -> Result<Option<RuleHit>, Abort> {
-        let inputs = StoreInputs::new(&self.sources, Stores::of(tx), event);
+        let inputs = StoreInputs::new(&self.sources, Stores::from_transaction(tx), event);
         if !self.logic.program.may_match(at_us, &inputs) {
             return Ok(None);
         }

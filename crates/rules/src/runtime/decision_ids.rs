@@ -48,7 +48,7 @@ pub fn locate(policy: &Policy, partitions: &Partitions<'_, '_>, id: &DecisionId)
         return partitions.every();
     }
 
-    let Some(row) = IndexKey::of(id).find(store, table) else { return PartitionSet::EMPTY };
+    let Some(row) = IndexKey::new(id).find(store, table) else { return PartitionSet::EMPTY };
     let token = column_value(store.catalog().table(table), row, HOME).as_integer();
     token.map_or(partitions.every(), |token| PartitionSet::one(ring.partition_of_token(token as i32)))
 }
@@ -80,7 +80,7 @@ pub fn record(
 
     let now_us = partitions.now_us;
     let store = partitions.store_mut(ring.partition_of_bytes(id).into());
-    let existing = IndexKey::of(id).find(store, table);
+    let existing = IndexKey::new(id).find(store, table);
     let existing =
         existing.map(|row| [AT, HOME].map(|column| column_value(store.catalog().table(table), row, column)));
     if let Some([Value::Timestamp(existing_us), existing_token]) = &existing {
@@ -107,7 +107,7 @@ pub fn forget(tx: &mut MultiTx<'_>, tables: &SystemTables, id: &DecisionId) -> R
     for (table, _) in
         (0..).zip(&catalog.tables).filter(|(_, definition)| definition.decision_ids_source().is_some())
     {
-        if IndexKey::of(id).find(stores[partition], table).is_some()
+        if IndexKey::new(id).find(stores[partition], table).is_some()
             && !stores.iter().any(|store| tables.has_decision(store, id))
         {
             dynamic::delete(stores[partition], table, &[Value::Varbinary(id.to_vec())])?;

@@ -181,7 +181,7 @@ fn build_result<'p>(
     for rule in matched_rules() {
         deciding = Rule::deciding(deciding, rule);
         has_customer |= rule.customer.is_some();
-        has_advice |= rule.advise.is_some();
+        has_advice |= rule.advice.is_some();
         rules.push(Cow::from(&rule.name));
     }
 
@@ -190,7 +190,7 @@ fn build_result<'p>(
         logic.program.text_writer(event, at_us, observations),
     );
     if has_advice {
-        advice.fill(matched_rules().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text)
+        advice.fill(matched_rules().filter_map(|rule| rule.advice.as_ref()), |text, out| *out += text)
     } else {
         advice.clear()
     }

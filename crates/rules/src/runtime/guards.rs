@@ -154,7 +154,7 @@ pub fn inherited(pack: &str, [before, after]: [&Policies; 2], now_us: i64) -> By
 }
 
 /// Returns the guards stored in a deployed pack.
-pub fn of(pack: &PackDef) -> ByRule<Guard> {
+pub fn from_pack(pack: &PackDef) -> ByRule<Guard> {
     read(text(pack))
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn read(text: Option<&str>) -> ByRule<Guard> {
 }
 
 /// Returns the pack with its guards replaced.
-pub fn with(mut pack: PackDef, guards: &ByRule<Guard>) -> PackDef {
+pub fn with_guards(mut pack: PackDef, guards: &ByRule<Guard>) -> PackDef {
     pack.files.retain(|(name, _)| name != FILE);
     if !guards.is_empty() {
         pack.files.push((FILE.to_string(), serde_json::to_string(guards).expect("the map keys are strings")));
@@ -177,7 +177,7 @@ pub fn with(mut pack: PackDef, guards: &ByRule<Guard>) -> PackDef {
 }
 
 pub(crate) fn attach(pack: &PackDef, policies: &mut [Policy]) {
-    let guards = of(pack);
+    let guards = from_pack(pack);
     for policy in policies {
         let Some(guards) = guards.get(&policy.id.name) else { continue };
         for rule in policy.logic.rules.iter_mut() {

@@ -37,7 +37,7 @@ pub struct Stores<'a> {
 impl<'a> Stores<'a> {
     /// Returns the stores of a single-partition transaction.
     #[inline(always)]
-    pub fn of(tx: &'a Tx<'_>) -> Stores<'a> {
+    pub fn from_transaction(tx: &'a Tx<'_>) -> Stores<'a> {
         Stores { home: tx.store(), all: &[], now_us: tx.now_us(), checkpoint: tx.checkpoint() }
     }
 

@@ -124,7 +124,7 @@ impl LabelLogs for StoredLogs<'_> {
     }
 
     fn log<'a>(&'a self, store: &'a Store, id: &DecisionId, _: RowRef<'_>) -> Vec<LabelRecord<'a>> {
-        let row = IndexKey::of(id).find(store, self.tables.table_id(TollgateDecisions::ID));
+        let row = IndexKey::new(id).find(store, self.tables.table_id(TollgateDecisions::ID));
         let header =
             row.and_then(|row| DecisionHeader::read(TollgateDecisionsRef::from(row).decision()).ok());
         header.and_then(|header| header.extras().ok()).map_or_else(Vec::new, |extras| extras.labels)

@@ -570,7 +570,7 @@ pub fn find_row(
     let mut found = None;
     let value = |position: usize| event.get(position).unwrap_or(&Value::Null);
 
-    let (key, index, until_us) = match RowPath::of(event_table, table) {
+    let (key, index, until_us) = match RowPath::for_table(event_table, table) {
         Some(RowPath::PrimaryKey(values)) => {
             let key: Vec<Value> = values.into_iter().map(value).cloned().collect();
             dynamic::visit_rows(store, event_table.table, &key, &mut |row| {
@@ -612,7 +612,7 @@ pub(crate) enum RowPath {
 
 impl RowPath {
     /// Returns the access path, or `None` if the table has no suitable key or index.
-    pub(crate) fn of(event: &EventTable, table: &TableDef) -> Option<RowPath> {
+    pub(crate) fn for_table(event: &EventTable, table: &TableDef) -> Option<RowPath> {
         let value_of = |column: usize| match event.column_sources.get(column) {
             Some(&ColumnSource::Value(value)) => Some(value),
             _ => None,

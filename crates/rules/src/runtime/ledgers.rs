@@ -156,7 +156,7 @@ pub fn entries<'s>(
     holder: &str,
     after_us: i64,
 ) -> impl Iterator<Item = TollgateLedgersRef<'s>> + use<'s> {
-    IndexKey::of(ledger)
+    IndexKey::new(ledger)
         .text(clip(holder))
         .rows(store, table, BY_HOLDER, after_us)
         .map(TollgateLedgersRef::from)
@@ -180,7 +180,7 @@ pub(crate) fn entries_in_state<'s>(
     ledger: &str,
     state: EntryState,
 ) -> impl Iterator<Item = TollgateLedgersRef<'s>> + use<'s> {
-    IndexKey::of(ledger).state(state as i8).rows(store, table, BY_STATE, 0).map(TollgateLedgersRef::from)
+    IndexKey::new(ledger).state(state as i8).rows(store, table, BY_STATE, 0).map(TollgateLedgersRef::from)
 }
 
 /// Returns whether an entry is neither expired nor revoked at `now_us`. In a backtest, the revocation can be
@@ -254,7 +254,7 @@ impl Ledger {
     }
 
     /// Adds an entry with as many of its points as the caps allow. Returns whether an entry was added.
-    pub(crate) fn give(&self, tx: &mut Tx<'_>, mut new: NewEntry<'_>) -> Result<bool, Abort> {
+    pub(crate) fn add_entry(&self, tx: &mut Tx<'_>, mut new: NewEntry<'_>) -> Result<bool, Abort> {
         let store = tx.store();
         let now_us = tx.now_us();
         let expiring_after = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
@@ -344,7 +344,7 @@ pub fn revoke_rewards(
         for ledger in entity.ledgers.iter().filter(|ledger| ledger.kind == LedgerKind::Reward) {
             let Some(holder) = text_of(key) else { continue };
             let reason = format!("decision {} was labeled as fraud", hex(&fraud.id));
-            revoke_all(&mut partitions.of(key), &ledger.full_name, &holder, Some(&reason), None)?;
+            revoke_all(&mut partitions.for_key(key), &ledger.full_name, &holder, Some(&reason), None)?;
         }
     }
 
@@ -382,7 +382,7 @@ system_call! {
 
 system_call! {
     /// Adds a manual entry and returns the holder's statement.
-    LedgerGive("@LedgerGive") -> HolderStatement {
+    LedgerAddPoints("@LedgerGive") -> HolderStatement {
         holding: Holding,
         points: u32,
         /// The entry's lifetime. Defaults to the ledger's.
@@ -466,10 +466,10 @@ pub(crate) fn appeals(
 
 const HALF_ID: usize = size_of::<DecisionId>() / 2;
 
-pub(crate) fn give(
+pub(crate) fn add_points(
     policies: &Policies,
     tx: &mut MultiTx<'_>,
-    call: LedgerGive,
+    call: LedgerAddPoints,
 ) -> Result<HolderStatement, Abort> {
     call.holding.change(policies, tx, |tx, ledger, holder| {
         // The first half of the ID hashes the idempotency key, and the second half hashes the request.
@@ -505,7 +505,7 @@ pub(crate) fn give(
             ..NewEntry::default()
         };
 
-        if ledger.give(tx, entry)? {
+        if ledger.add_entry(tx, entry)? {
             return Ok(());
         }
 

@@ -108,7 +108,7 @@ pub struct DecisionRetention<'a> {
 impl<'a> DecisionRetention<'a> {
     /// Returns `None` for other tables, whose rows expire by their TTL alone. `compiled_for` is the catalog
     /// that `policies` were compiled against.
-    pub fn of(
+    pub fn for_table(
         table: TableId,
         store: &'a Store,
         policies: &'a Policies,
@@ -192,7 +192,7 @@ impl<'a> DecisionRetention<'a> {
 
         // A label or review expires with its decision, or at once if the decision is gone.
         let expiry_by_id = |id: &[u8]| {
-            let found = IndexKey::of(id).find(self.store, self.decisions);
+            let found = IndexKey::new(id).find(self.store, self.decisions);
             found.map_or(i64::MIN, |row| decision_expiry(row.into()))
         };
 

@@ -68,7 +68,7 @@ fn select_effects<'p>(
     let mut columns = Vec::new();
 
     from_rules.chain(otherwise).filter(move |(_, effect)| match **effect {
-        SideEffect::Give { .. } => outcome == Outcome::Accept || !effect.is_reward(),
+        SideEffect::AddPoints { .. } => outcome == Outcome::Accept || !effect.is_reward(),
         SideEffect::List { .. } => true,
         SideEffect::Set { entity, column, .. } => {
             let is_first = !columns.contains(&(entity, column));
@@ -84,7 +84,7 @@ pub fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]
     let describe_one = |(rule, effect): (Option<&Rule>, &SideEffect)| {
         let key = text_of(&event[effect.key(&policy.sources.entities)])?;
         let description = match effect {
-            SideEffect::Give { entity, ledger, points, .. } => {
+            SideEffect::AddPoints { entity, ledger, points, .. } => {
                 let holder = &policy.sources.entities[*entity];
                 let ledger = &holder.ledgers[*ledger];
                 let holder = &holder.name;
@@ -131,7 +131,7 @@ fn apply_one(
     let reason = rule.and_then(|rule| rule_reason(&policy.logic, rule, decided));
 
     match *effect {
-        SideEffect::Give { entity, ledger, points, counterpart, .. } => {
+        SideEffect::AddPoints { entity, ledger, points, counterpart, .. } => {
             let ledger = &policy.sources.entities[entity].ledgers[ledger];
             // The counterpart's column can store the holder's own key in a normalized spelling.
             let is_holder = |value: usize| {
@@ -155,7 +155,7 @@ fn apply_one(
                 author: None,
             };
 
-            ledger.give(&mut partitions.of(key), entry)
+            ledger.add_entry(&mut partitions.for_key(key), entry)
         }
         SideEffect::List { list, duration_us, .. } => {
             let list = &policy.sources.lists[list];
@@ -169,7 +169,7 @@ fn apply_one(
             let table = policy.sources.entities[entity]
                 .row
                 .expect("the compiler checked that the entity has a row table");
-            set_columns(partitions.of(key).store_mut(), table, key, [(column, value)], now_us)
+            set_columns(partitions.for_key(key).store_mut(), table, key, [(column, value)], now_us)
         }
     }
 }
@@ -197,7 +197,7 @@ fn entry_id(
 
     let entry = decision_id(&ledger.full_name, &cause);
     let existing_us = partitions
-        .of(&decision.event[entity.value])
+        .for_key(&decision.event[entity.value])
         .read()
         .tollgate_ledgers()
         .get(&entry)

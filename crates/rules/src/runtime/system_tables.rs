@@ -63,7 +63,7 @@ impl SystemTables {
 
     pub fn decision(&self, store: &Store, id: &DecisionId) -> Result<Option<StoredDecision<'static>>, Abort> {
         let table = self.table_id(TollgateDecisions::ID);
-        let Some(row) = IndexKey::of(id).find(store, table) else { return Ok(None) };
+        let Some(row) = IndexKey::new(id).find(store, table) else { return Ok(None) };
         Ok(Some(StoredDecision::read(TollgateDecisionsRef::from(row).decision())?.into_owned()))
     }
 }
@@ -156,7 +156,7 @@ impl<'a, 's> Partitions<'a, 's> {
         self.tables.tx(self.stores[self.position(partition)], self.now_us)
     }
 
-    pub(crate) fn of(&mut self, key: &Value) -> Tx<'_> {
+    pub(crate) fn for_key(&mut self, key: &Value) -> Tx<'_> {
         self.at(self.index_of(key))
     }
 
@@ -223,7 +223,7 @@ impl<'a, 's> Partitions<'a, 's> {
 pub struct IndexKey(Vec<u8>);
 
 impl IndexKey {
-    pub fn of(text: impl AsRef<[u8]>) -> IndexKey {
+    pub fn new(text: impl AsRef<[u8]>) -> IndexKey {
         IndexKey(Vec::with_capacity(64)).text(text)
     }
 

@@ -297,7 +297,7 @@ impl DeployRequest {
                 now_us,
             ));
 
-            let pack = guards::with(pack, &guards);
+            let pack = guards::with_guards(pack, &guards);
             if !guards.is_empty() {
                 change = change_by(registry, &pack, now_us)?.0;
             }
@@ -507,10 +507,10 @@ pub(super) async fn demote(
     let plan = move |registry: &Registry, now_us| {
         request.check(registry, &pack)?;
         let pack = active_pack(registry, &pack)?;
-        let mut guards = guards::of(pack);
+        let mut guards = guards::from_pack(pack);
         guards.entry(policy).or_default().entry(rule).and_modify(|guard| guard.is_demoted = true);
 
-        let pack = &guards::with(pack.clone(), &guards);
+        let pack = &guards::with_guards(pack.clone(), &guards);
         let mut change = SchemaChange::by_attachments(registry, pack, now_us)?;
         change.set_deployment(&request.history_entry(pack, DeploymentKind::Demotion));
         Ok((change, Vec::new()))
