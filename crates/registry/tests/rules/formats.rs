@@ -347,6 +347,7 @@ fn invalid_format_and_token_settings_are_rejected() {
     assert!(
         tokens::check(&Registry::new().pack(&pack).unwrap().decision_policies(), None)
             .unwrap_err()
+            .to_string()
             .contains(tokens::NO_KEY)
     );
 
