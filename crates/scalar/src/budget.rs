@@ -63,12 +63,11 @@ impl std::fmt::Debug for PlanBudget {
 impl PlanBudget {
     /// Creates a budget that reports to `watch`.
     pub fn new(watch: impl FnMut(Usage) -> Result<()> + 'static) -> PlanBudget {
-        let (steps, reported_steps, bytes) = Default::default();
         PlanBudget(Rc::new(PlanAccount {
             watch: RefCell::new(Box::new(watch)),
-            steps,
-            reported_steps,
-            bytes,
+            steps: Cell::new(0),
+            reported_steps: Cell::new(0),
+            bytes: Cell::new(0),
         }))
     }
 
@@ -255,7 +254,9 @@ impl<'a> Budget<'a> {
             items.sort_by(|left, right| {
                 let left = key(left);
                 let right = key(right);
-                self.spend(steps_of(left)).unwrap_or_else(|error| interrupt(error));
+                if let Err(error) = self.spend(steps_of(left)) {
+                    interrupt(error);
+                }
                 compare(left, right)
             })
         })

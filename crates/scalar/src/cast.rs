@@ -53,7 +53,7 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
         }
         (datum @ (Datum::Interval(_) | Datum::Array(_)), _)
         | (datum, SqlType::Boolean | SqlType::Interval | SqlType::Array(_)) => {
-            let message = format!("cannot cast {} to {to}", SqlType::of(&datum));
+            let message = format!("cannot cast {} to {to}", SqlType::from_datum(&datum));
             return Err(SqlError::new(ErrorKind::Type, message));
         }
         (datum, _) => cast_to_column(&datum, to.column_type())?,
@@ -76,6 +76,7 @@ fn parse_array(text: &str) -> Result<Datum> {
     let inside = inside.ok_or_else(|| {
         SqlError::value(format!("malformed array literal '{text:.40}'; expected a value such as '{{1,2}}'"))
     })?;
+
     let mut elements = Vec::new();
     let mut element = String::new();
     let mut is_quoted = false;

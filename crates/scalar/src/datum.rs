@@ -100,12 +100,13 @@ impl Datum {
     /// Returns whether the values are equal and also print the same, unlike 1.0 and 1.00.
     pub fn is_identical(&self, other: &Datum) -> bool {
         match (self, other) {
-            (Datum::Decimal(a), Datum::Decimal(b)) => a.scale() == b.scale() && a == b,
-            (Datum::Float(a), Datum::Float(b)) => a.to_bits() == b.to_bits(),
-            (Datum::Interval(a), Datum::Interval(b)) => a == b,
-            (Datum::Jsonb(a), Datum::Jsonb(b)) => **a == **b,
-            (Datum::Array(a), Datum::Array(b)) => {
-                a.len() == b.len() && a.iter().zip(b.iter()).all(|(a, b)| a.is_identical(b))
+            (Datum::Decimal(left), Datum::Decimal(right)) => left.scale() == right.scale() && left == right,
+            (Datum::Float(left), Datum::Float(right)) => left.to_bits() == right.to_bits(),
+            (Datum::Interval(left), Datum::Interval(right)) => left == right,
+            (Datum::Jsonb(left), Datum::Jsonb(right)) => **left == **right,
+            (Datum::Array(left), Datum::Array(right)) => {
+                left.len() == right.len()
+                    && left.iter().zip(right.iter()).all(|(left, right)| left.is_identical(right))
             }
             _ => self == other,
         }
@@ -215,17 +216,18 @@ impl Datum {
 
     fn compare(&self, other: &Datum) -> Ordering {
         match (self, other) {
-            (Datum::Boolean(a), Datum::Boolean(b)) => a.cmp(b),
-            (Datum::Float(a), Datum::Float(b)) => compare_floats(*a, *b),
-            (Datum::Decimal(a), Datum::Decimal(b)) => a.cmp(b),
-            (Datum::Interval(a), Datum::Interval(b)) => a.length_us().cmp(&b.length_us()),
-            (Datum::Text(a), Datum::Text(b)) => a.cmp(b),
-            (Datum::Binary(a), Datum::Binary(b)) => a.cmp(b),
+            (Datum::Boolean(left), Datum::Boolean(right)) => left.cmp(right),
+            (Datum::Float(left), Datum::Float(right)) => compare_floats(*left, *right),
+            (Datum::Decimal(left), Datum::Decimal(right)) => left.cmp(right),
+            (Datum::Interval(left), Datum::Interval(right)) => left.length_us().cmp(&right.length_us()),
+            (Datum::Text(left), Datum::Text(right)) => left.cmp(right),
+            (Datum::Binary(left), Datum::Binary(right)) => left.cmp(right),
             // NULL elements sort last.
-            (Datum::Array(a), Datum::Array(b)) => {
-                a.iter().map(|it| (it.is_null(), it)).cmp(b.iter().map(|it| (it.is_null(), it)))
-            }
-            (Datum::Jsonb(a), Datum::Jsonb(b)) => a.key().cmp(b.key()),
+            (Datum::Array(left), Datum::Array(right)) => left
+                .iter()
+                .map(|element| (element.is_null(), element))
+                .cmp(right.iter().map(|element| (element.is_null(), element))),
+            (Datum::Jsonb(left), Datum::Jsonb(right)) => left.key().cmp(right.key()),
             _ => self.rank().cmp(&other.rank()),
         }
     }
@@ -241,7 +243,8 @@ impl Ord for Datum {
     #[inline]
     fn cmp(&self, other: &Datum) -> Ordering {
         match (self, other) {
-            (Datum::Integer(a), Datum::Integer(b)) | (Datum::Timestamp(a), Datum::Timestamp(b)) => a.cmp(b),
+            (Datum::Integer(left), Datum::Integer(right))
+            | (Datum::Timestamp(left), Datum::Timestamp(right)) => left.cmp(right),
             _ => self.compare(other),
         }
     }
@@ -387,8 +390,8 @@ impl fmt::Display for Interval {
         let mut parts: Vec<String> = counts
             .map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" }))
             .collect();
-        let rest = self.micros % MICROS_PER_DAY;
 
+        let rest = self.micros % MICROS_PER_DAY;
         if rest != 0 || parts.is_empty() {
             let sign = if rest < 0 { "-" } else { "" };
             let seconds = rest.abs() / MICROS_PER_SECOND;

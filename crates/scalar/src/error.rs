@@ -129,7 +129,9 @@ impl SqlError {
     pub fn at(mut self, span: Span) -> SqlError {
         let line = span.start.line as u32;
         let column = span.start.column as u32;
-        self.position = self.position.or((line > 0).then_some(Position { line, column }));
+        if self.position.is_none() && line > 0 {
+            self.position = Some(Position { line, column });
+        }
         self
     }
 }

@@ -83,6 +83,7 @@ impl TableFunction {
         let right = other.clone();
         let parameters = [self.parameters, other.parameters].concat();
         let columns = [self.columns, other.columns].concat();
+
         let code: Arc<TableCode> = Arc::new(move |arguments, budget| {
             let mut both = [
                 left.rows(&arguments[..count], budget)?.fuse(),

@@ -185,7 +185,8 @@ impl Numeric {
     /// Returns -1, 0 or 1.
     pub fn signum(&self) -> i64 {
         match &self.0 {
-            Repr::Large(unscaled, _) => 1 - 2 * i64::from(unscaled.is_negative()),
+            Repr::Large(unscaled, _) if unscaled.is_negative() => -1,
+            Repr::Large(..) => 1,
             Repr::Small(high, low, _) => (*high, *low).cmp(&(0, 0)) as i64,
         }
     }
@@ -211,7 +212,7 @@ impl Numeric {
             for (zeros, unit) in [(8, 100_000_000), (2, 100), (1, 10)] {
                 while scale >= zeros && (unscaled.clone() % T::from(unit)).is_zero() {
                     unscaled = unscaled / T::from(unit);
-                    scale = scale - zeros;
+                    scale -= zeros;
                 }
             }
             (unscaled, scale)
@@ -435,8 +436,9 @@ impl FromStr for Numeric {
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let digits = whole.bytes().chain(fraction.bytes()).map(|byte| byte.wrapping_sub(b'0'));
-        let (Ok(exponent), Some(0..=9)) = (trim(exponent).parse::<i32>(), digits.clone().max()) else {
-            return Err(invalid_input(SqlType::Decimal, input));
+        let exponent = match trim(exponent).parse::<i32>() {
+            Ok(exponent) if matches!(digits.clone().max(), Some(0..=9)) => exponent,
+            _ => return Err(invalid_input(SqlType::Decimal, input)),
         };
 
         let scale = fraction.len() as i64 - i64::from(exponent);

@@ -22,7 +22,7 @@ impl Random {
         let seed = self.seed.ok_or_else(|| SqlError::unsupported("a random value in this context"))?;
         self.counter += 1;
         let hash = digest(&SHA256, [seed, u128::from(self.counter).to_le_bytes()].as_flattened());
-        Ok(std::array::from_fn(|at| hash.as_ref()[at]))
+        Ok(std::array::from_fn(|index| hash.as_ref()[index]))
     }
 
     /// Returns a FLOAT that is at least 0 and less than 1.
@@ -34,7 +34,10 @@ impl Random {
     /// Returns a version 4 UUID.
     pub fn uuid(&mut self) -> Result<Datum> {
         let mut bytes = self.next_bytes()?;
-        (bytes[6], bytes[8]) = (bytes[6] & 0x0F | 0x40, bytes[8] & 0x3F | 0x80);
+        // Set the version and the variant.
+        bytes[6] = bytes[6] & 0x0F | 0x40;
+        bytes[8] = bytes[8] & 0x3F | 0x80;
+
         let digits = format!("{:032x}", u128::from_be_bytes(bytes));
         Ok([0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-").into())
     }

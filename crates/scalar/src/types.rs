@@ -73,8 +73,8 @@ impl SqlType {
             LocalTimestamp, Timestamp, Time, Interval, Varchar, Name, Text, Json, Jsonb, Uuid, Binary,
         ];
 
-        let own = if let Reference(_) = self { BigInt } else { self };
-        ELEMENTS.iter().find(|element| **element == own).map_or(self, Array)
+        let base = if let Reference(_) = self { BigInt } else { self };
+        ELEMENTS.iter().find(|element| **element == base).map_or(self, Array)
     }
 
     /// Returns the element type, or `None` if this is not an array type.
@@ -119,7 +119,7 @@ impl SqlType {
     }
 
     /// Returns the type of a value. Strings are `Unknown`, like string literals.
-    pub fn of(datum: &Datum) -> SqlType {
+    pub fn from_datum(datum: &Datum) -> SqlType {
         match datum {
             Datum::Null | Datum::Text(_) => SqlType::Unknown,
             Datum::Boolean(_) => SqlType::Boolean,
@@ -130,7 +130,9 @@ impl SqlType {
             Datum::Interval(_) => SqlType::Interval,
             Datum::Binary(_) => SqlType::Binary,
             Datum::Jsonb(_) => SqlType::Jsonb,
-            Datum::Array(elements) => elements.iter().map(SqlType::of).max().unwrap_or_default().array(),
+            Datum::Array(elements) => {
+                elements.iter().map(SqlType::from_datum).max().unwrap_or_default().array()
+            }
         }
     }
 

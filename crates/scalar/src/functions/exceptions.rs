@@ -17,34 +17,34 @@ use tollgate_schema::{expression::scalar::substring, value::ArithmeticOp};
 /// The overloads that take precedence over the library's.
 pub(super) const ENTRIES: &[Entry] = &[
     // These accept a number of places for every type, and round a FLOAT's halves away from zero.
-    ("round", "number, bigint? -> same", |a| {
-        round(&a[0], a.get(1).map_or(0, Datum::integer), Rounding::Nearest)
+    ("round", "number, bigint? -> same", |args| {
+        round(&args[0], args.get(1).map_or(0, Datum::integer), Rounding::Nearest)
     }),
-    ("trunc", "number, bigint? -> same", |a| {
-        round(&a[0], a.get(1).map_or(0, Datum::integer), Rounding::ToZero)
+    ("trunc", "number, bigint? -> same", |args| {
+        round(&args[0], args.get(1).map_or(0, Datum::integer), Rounding::ToZero)
     }),
     // MOD is the `%` operator, which also accepts a FLOAT.
     ("mod", "bigint, bigint -> bigint", remainder),
     ("mod", "decimal, decimal -> decimal", remainder),
     ("mod", "float, float -> float", remainder),
     // The default base is e.
-    ("log", "float -> float", |a| float(a[0].float().ln())),
-    ("log", "float, float -> float", |a| float(a[1].float().log(a[0].float()))),
+    ("log", "float -> float", |args| float(args[0].float().ln())),
+    ("log", "float, float -> float", |args| float(args[1].float().log(args[0].float()))),
     // Underflow gives zero.
-    ("exp", "float -> float", |a| float(a[0].float().exp())),
-    ("power pow", "float, float -> float", |a| float(a[0].float().powf(a[1].float()))),
+    ("exp", "float -> float", |args| float(args[0].float().exp())),
+    ("power pow", "float, float -> float", |args| float(args[0].float().powf(args[1].float()))),
     // A NULL argument makes the result NULL.
     ("concat", "printable... -> text", concat),
     // A negative length selects nothing.
-    ("substring substr", "text, bigint, bigint? -> text", |a| {
-        text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(Datum::integer)))
+    ("substring substr", "text, bigint, bigint? -> text", |args| {
+        text(substring(args[0].as_str(), args[1].integer(), args.get(2).map(Datum::integer)))
     }),
     // A negative count is an error.
-    ("left", "text, bigint -> text", |a| text(substring(a[0].as_str(), 1, Some(count(&a[1])?)))),
-    ("right", "text, bigint -> text", |a| {
-        text(substring(a[0].as_str(), length(a[0].as_str()) - count(&a[1])? + 1, None))
+    ("left", "text, bigint -> text", |args| text(substring(args[0].as_str(), 1, Some(count(&args[1])?)))),
+    ("right", "text, bigint -> text", |args| {
+        text(substring(args[0].as_str(), length(args[0].as_str()) - count(&args[1])? + 1, None))
     }),
-    ("repeat", "text, bigint -> text", |a| repeat(a[0].as_str(), count(&a[1])?)),
+    ("repeat", "text, bigint -> text", |args| repeat(args[0].as_str(), count(&args[1])?)),
     // These take VoltDB's time units, as they do in a materialized view.
     ("date_trunc", "unit, timestamp -> timestamp", truncate_to_unit),
     ("to_timestamp", "unit, bigint -> timestamp", units_to_timestamp),
@@ -54,8 +54,8 @@ pub(super) const METERED: &[MeteredEntry] = &[
     // The library's overload is repeated so that a quoted pattern is not read as a position.
     ("substring", "text, text -> text", matching_substring),
     // The argument is a JSON string.
-    ("array_length", "text -> bigint", |a, budget| {
-        Ok(document(&a[0], budget)?.as_array().map(|array| array.len() as i64).into())
+    ("array_length", "text -> bigint", |args, budget| {
+        Ok(document(&args[0], budget)?.as_array().map(|array| array.len() as i64).into())
     }),
 ];
 

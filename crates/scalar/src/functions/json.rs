@@ -8,21 +8,21 @@ use crate::{Datum, SqlError, budget::Budget, error::Result};
 use serde_json::Value as Json;
 
 pub(super) const METERED: &[MeteredEntry] = &[
-    ("field", "text, text -> text", |a, budget| {
-        let document = document(&a[0], budget)?;
-        to_datum(path(a[1].as_str())?.into_iter().try_fold(&document, |json, step| match step {
+    ("field", "text, text -> text", |args, budget| {
+        let document = document(&args[0], budget)?;
+        to_datum(path(args[1].as_str())?.into_iter().try_fold(&document, |json, step| match step {
             Step::Field(name) => json.get(name),
             Step::Last => json.as_array()?.last(),
             Step::Index(index) => json.get(index),
         }))
     }),
-    ("array_element", "text, bigint -> text", |a, budget| {
-        to_datum(document(&a[0], budget)?.get(usize::try_from(a[1].integer()).unwrap_or(usize::MAX)))
+    ("array_element", "text, bigint -> text", |args, budget| {
+        to_datum(document(&args[0], budget)?.get(usize::try_from(args[1].integer()).unwrap_or(usize::MAX)))
     }),
-    ("set_field", "text, text, text -> text", |a, budget| {
-        let mut root = document(&a[0], budget)?;
-        let new = document(&a[2], budget)?;
-        if let Some(target) = path(a[1].as_str())?.into_iter().try_fold(&mut root, child_mut) {
+    ("set_field", "text, text, text -> text", |args, budget| {
+        let mut root = document(&args[0], budget)?;
+        let new = document(&args[2], budget)?;
+        if let Some(target) = path(args[1].as_str())?.into_iter().try_fold(&mut root, child_mut) {
             *target = new;
         }
 
@@ -55,7 +55,6 @@ pub(super) fn document(datum: &Datum, budget: &mut Budget<'_>) -> Result<Json> {
         b',' | b':' => 1,
         _ => 0,
     };
-
     let bytes = datum.as_str().bytes().map(values).sum::<usize>() * size_of::<Json>();
     budget.hold(bytes)?;
     budget.release(bytes);
@@ -75,7 +74,11 @@ fn path(text: &str) -> Result<Vec<Step<'_>>> {
     let mut steps = Vec::new();
     for part in text.split('.') {
         let mut pieces = part.split('[');
-        steps.extend(pieces.next().filter(|name| !name.is_empty()).map(Step::Field));
+        if let Some(name) = pieces.next()
+            && !name.is_empty()
+        {
+            steps.push(Step::Field(name));
+        }
         for piece in pieces {
             steps.push(match piece.strip_suffix(']').ok_or_else(invalid_path)? {
                 "-1" => Step::Last,

@@ -10,13 +10,13 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Finds the library function for arguments of the `given` types, and gives it a signature of VoltDB's types.
+/// Finds the library function for arguments of these types, and gives it a signature of VoltDB's types.
 /// Returns `None` if no overload accepts them.
 ///
 /// # Errors
 ///
 /// Fails if the call is ambiguous, or needs a type that only PostgreSQL conventions have.
-pub fn from_library(name: &str, given: &[SqlType]) -> Result<Option<Resolved>> {
+pub fn from_library(name: &str, types: &[SqlType]) -> Result<Option<Resolved>> {
     let exception = exceptions::result_type(name);
     let widen = |argument: &SqlType| match exception {
         Some(Pattern::Type(Float)) if argument.is_number() => Float,
@@ -25,12 +25,12 @@ pub fn from_library(name: &str, given: &[SqlType]) -> Result<Option<Resolved>> {
         _ if argument.is_integer() => BigInt,
         _ => *argument,
     };
-    let Some(mut resolved) = resolve(name, given.iter().map(widen).collect())? else { return Ok(None) };
+    let Some(mut resolved) = resolve(name, types.iter().map(widen).collect())? else { return Ok(None) };
 
     match &mut resolved {
         Resolved::Scalar(function) => {
             function.result = match exception {
-                Some(Pattern::Same) if given[0].is_integer() => Pattern::Type(BigInt),
+                Some(Pattern::Same) if types[0].is_integer() => Pattern::Type(BigInt),
                 Some(result @ Pattern::Type(_)) => result,
                 _ => function.result,
             };
@@ -43,6 +43,7 @@ pub fn from_library(name: &str, given: &[SqlType]) -> Result<Option<Resolved>> {
             }
         }
     }
+
     Ok(Some(resolved))
 }
 
@@ -76,6 +77,7 @@ fn adapt(function: &mut Function) -> Result<()> {
         let code = function.code.clone();
         function.code = Arc::new(move |arguments, budget| voltdb_value(code(arguments, budget)?, result));
     }
+
     Ok(())
 }
 

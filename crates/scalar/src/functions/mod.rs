@@ -80,9 +80,13 @@ impl Function {
     ) -> Function {
         Function::metered(name, signature, move |arguments, budget| {
             budget.spend(EXTENSION_STEPS + crate::datum::bytes_of(arguments))?;
-            arguments.iter().try_for_each(|argument| check_length(argument.as_str().len()))?;
+            for argument in arguments {
+                check_length(argument.as_str().len())?;
+            }
+
             let value = code(arguments)?;
-            check_length(value.as_str().len()).map(|()| value)
+            check_length(value.as_str().len())?;
+            Ok(value)
         })
     }
 
@@ -151,7 +155,7 @@ fn pattern(word: &str) -> Pattern {
 
 impl PartialEq for Function {
     fn eq(&self, other: &Function) -> bool {
-        (&self.name, &self.parameters, self.result) == (&other.name, &other.parameters, other.result)
+        self.name == other.name && self.parameters == other.parameters && self.result == other.result
     }
 }
 
@@ -183,13 +187,12 @@ fn matching(pick: impl Fn(&'static str) -> Option<&'static str> + Copy) -> impl 
     let plain = ENTRIES.into_iter().flatten().filter_map(move |&(names, signature, code)| {
         Some(Function::metered(pick(names)?, signature, move |arguments, _| code(arguments)))
     });
-    let metered = METERED.into_iter().flatten();
+    let metered = METERED
+        .into_iter()
+        .flatten()
+        .filter_map(move |&(names, signature, code)| Some(Function::metered(pick(names)?, signature, code)));
 
-    plain.chain(
-        metered.filter_map(move |&(names, signature, code)| {
-            Some(Function::metered(pick(names)?, signature, code))
-        }),
-    )
+    plain.chain(metered)
 }
 
 /// Returns the lowercase names of VoltDB's functions.
@@ -233,7 +236,7 @@ mod tests {
                         Pattern::Unit => {
                             Some(Datum::Integer(random.random_range(0..time::UNITS.len() as i64)))
                         }
-                        Pattern::Number => SqlType::of(&datum).is_number().then_some(datum),
+                        Pattern::Number => SqlType::from_datum(&datum).is_number().then_some(datum),
                         _ => Some(datum),
                     }
                 };

@@ -8,14 +8,14 @@ use tollgate_schema::{
 };
 
 pub(super) const ENTRIES: &[Entry] = &[
-    ("sec", "float -> float", |a| float(1.0 / a[0].float().cos())),
-    ("csc", "float -> float", |a| float(1.0 / a[0].float().sin())),
-    ("bitand", "bigint, bigint -> bigint", |a| bigint(a[0].integer() & a[1].integer())),
-    ("bitor", "bigint, bigint -> bigint", |a| bigint(a[0].integer() | a[1].integer())),
-    ("bitxor", "bigint, bigint -> bigint", |a| bigint(a[0].integer() ^ a[1].integer())),
-    ("bitnot", "bigint -> bigint", |a| bigint(!a[0].integer())),
-    ("bit_shift_left", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shl)),
-    ("bit_shift_right", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shr)),
+    ("sec", "float -> float", |args| float(1.0 / args[0].float().cos())),
+    ("csc", "float -> float", |args| float(1.0 / args[0].float().sin())),
+    ("bitand", "bigint, bigint -> bigint", |args| bigint(args[0].integer() & args[1].integer())),
+    ("bitor", "bigint, bigint -> bigint", |args| bigint(args[0].integer() | args[1].integer())),
+    ("bitxor", "bigint, bigint -> bigint", |args| bigint(args[0].integer() ^ args[1].integer())),
+    ("bitnot", "bigint -> bigint", |args| bigint(!args[0].integer())),
+    ("bit_shift_left", "bigint, bigint -> bigint", |args| shift(args, u64::checked_shl)),
+    ("bit_shift_right", "bigint, bigint -> bigint", |args| shift(args, u64::checked_shr)),
 ];
 
 pub(super) fn float(number: f64) -> Result<Datum> {

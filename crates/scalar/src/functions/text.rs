@@ -8,35 +8,37 @@ use tollgate_schema::{
 };
 
 pub(super) const ENTRIES: &[Entry] = &[
-    ("lcase", "text -> text", |a| text(&lowercase(a[0].as_str()))),
-    ("ucase", "text -> text", |a| text(&uppercase(a[0].as_str()))),
-    ("space", "bigint -> text", |a| repeat(" ", count(&a[0])?)),
-    ("_trim_both", "text, text -> text", |a| {
-        text(a[0].as_str().trim_start_matches(a[1].as_str()).trim_end_matches(a[1].as_str()))
+    ("lcase", "text -> text", |args| text(&lowercase(args[0].as_str()))),
+    ("ucase", "text -> text", |args| text(&uppercase(args[0].as_str()))),
+    ("space", "bigint -> text", |args| repeat(" ", count(&args[0])?)),
+    ("_trim_both", "text, text -> text", |args| {
+        text(args[0].as_str().trim_start_matches(args[1].as_str()).trim_end_matches(args[1].as_str()))
     }),
-    ("_trim_leading", "text, text -> text", |a| text(a[0].as_str().trim_start_matches(a[1].as_str()))),
-    ("_trim_trailing", "text, text -> text", |a| text(a[0].as_str().trim_end_matches(a[1].as_str()))),
-    ("char", "bigint -> text", |a| {
-        let character = u32::try_from(a[0].integer()).ok().and_then(char::from_u32);
-        text(
-            &character
-                .ok_or_else(|| SqlError::value(format!("invalid character code {}", a[0])))?
-                .to_string(),
-        )
+    ("_trim_leading", "text, text -> text", |args| {
+        text(args[0].as_str().trim_start_matches(args[1].as_str()))
     }),
-    ("hex", "bigint -> text", |a| text(&format!("{:X}", a[0].integer()))),
-    ("hex", "varbinary -> text", |a| text(&a[0].to_string())),
-    ("bin", "bigint -> text", |a| text(&format!("{:b}", a[0].integer()))),
+    ("_trim_trailing", "text, text -> text", |args| {
+        text(args[0].as_str().trim_end_matches(args[1].as_str()))
+    }),
+    ("char", "bigint -> text", |args| {
+        let character = u32::try_from(args[0].integer()).ok().and_then(char::from_u32);
+        let character =
+            character.ok_or_else(|| SqlError::value(format!("invalid character code {}", args[0])))?;
+        text(&character.to_string())
+    }),
+    ("hex", "bigint -> text", |args| text(&format!("{:X}", args[0].integer()))),
+    ("hex", "varbinary -> text", |args| text(&args[0].to_string())),
+    ("bin", "bigint -> text", |args| text(&format!("{:b}", args[0].integer()))),
     ("format_currency", "decimal, bigint -> text", format_currency),
     ("str", "decimal, bigint?, bigint? -> text", str),
-    ("inet_aton", "text -> bigint", |a| {
-        let address = a[0].as_str().parse::<core::net::Ipv4Addr>();
-        let address =
-            address.map_err(|_| SqlError::value(format!("invalid IPv4 address '{:.40}'", a[0].as_str())))?;
+    ("inet_aton", "text -> bigint", |args| {
+        let address = args[0].as_str().parse::<core::net::Ipv4Addr>();
+        let address = address
+            .map_err(|_| SqlError::value(format!("invalid IPv4 address '{:.40}'", args[0].as_str())))?;
         Ok(i64::from(address.to_bits()).into())
     }),
-    ("inet_ntoa", "bigint -> text", |a| {
-        text(&core::net::Ipv4Addr::from_bits(a[0].integer() as u32).to_string())
+    ("inet_ntoa", "bigint -> text", |args| {
+        text(&core::net::Ipv4Addr::from_bits(args[0].integer() as u32).to_string())
     }),
 ];
 
@@ -52,7 +54,8 @@ pub fn check_length(bytes: usize) -> Result<()> {
 }
 
 pub(crate) fn text(text: &str) -> Result<Datum> {
-    check_length(text.len()).map(|()| Datum::text(text))
+    check_length(text.len())?;
+    Ok(Datum::text(text))
 }
 
 pub(crate) fn length(text: &str) -> i64 {

@@ -14,67 +14,68 @@ use tollgate_schema::{
     value::{ArithmeticError, Decimal},
 };
 
-pub(super) const ENTRIES: &[Entry] =
-    &[
-        ("truncate", "unit, timestamp -> timestamp", truncate_to_unit),
-        ("time_window", "unit, bigint, timestamp, unit? -> timestamp", |a| {
-            let count = u32::try_from(a[1].integer()).ok().filter(|count| *count > 0);
-            let count =
-                count.ok_or_else(|| SqlError::value("TIME_WINDOW size must be between 1 and 4294967295"))?;
-            let is_end = a.get(3).is_some_and(|word| word_of(word).0 == "end");
-            checked_timestamp(Some(time_window(unit(&a[0])?, count, a[2].integer(), is_end)))
-        }),
-        ("dateadd", "unit, bigint, timestamp -> timestamp", |a| {
-            checked_timestamp(add_units(unit(&a[0])?, a[1].integer(), a[2].integer()))
-        }),
-        ("datediff", "unit, timestamp, timestamp -> bigint", |a| {
-            let unit = unit(&a[0])?;
-            let from = valid_micros(&a[1])?;
-            let to = valid_micros(&a[2])?;
-            let from = truncate(unit, from);
-            let to = truncate(unit, to);
-            let Interval { months, micros, .. } = unit_interval(unit);
+pub(super) const ENTRIES: &[Entry] = &[
+    ("truncate", "unit, timestamp -> timestamp", truncate_to_unit),
+    ("time_window", "unit, bigint, timestamp, unit? -> timestamp", |args| {
+        let count = u32::try_from(args[1].integer()).ok().filter(|count| *count > 0);
+        let count =
+            count.ok_or_else(|| SqlError::value("TIME_WINDOW size must be between 1 and 4294967295"))?;
+        let is_end = args.get(3).is_some_and(|word| word_of(word).0 == "end");
+        checked_timestamp(Some(time_window(unit(&args[0])?, count, args[2].integer(), is_end)))
+    }),
+    ("dateadd", "unit, bigint, timestamp -> timestamp", |args| {
+        checked_timestamp(add_units(unit(&args[0])?, args[1].integer(), args[2].integer()))
+    }),
+    ("datediff", "unit, timestamp, timestamp -> bigint", |args| {
+        let unit = unit(&args[0])?;
+        let from = truncate(unit, valid_micros(&args[1])?);
+        let to = truncate(unit, valid_micros(&args[2])?);
+        let Interval { months, micros, .. } = unit_interval(unit);
 
-            Ok(if months > 0 {
-                (date_of(to).to_months() - date_of(from).to_months()) / i64::from(months)
-            } else {
-                (to - from) / micros
-            }
-            .into())
-        }),
-        ("since_epoch", "unit, timestamp -> bigint", |a| {
-            Ok(since_epoch(a[1].integer(), fixed_us(&a[0])?).into())
-        }),
-        ("from_unixtime", "bigint -> timestamp", |a| {
-            checked_timestamp(to_timestamp(a[0].integer(), MICROS_PER_SECOND))
-        }),
-        ("_extract_integer", "unit, timestamp -> integer", |a| extract(&a[0], &a[1])),
-        ("_extract_decimal", "unit, timestamp -> decimal", |a| extract(&a[0], &a[1])),
-        ("_extract_integer", "unit, interval -> bigint", |a| extract_from_interval(&a[0], a[1].interval())),
-        ("_extract_decimal", "unit, interval -> decimal", |a| extract_from_interval(&a[0], a[1].interval())),
-        ("year", "timestamp -> integer", |a| part(DatePart::Year, &a[0])),
-        ("quarter", "timestamp -> integer", |a| part(DatePart::Quarter, &a[0])),
-        ("month", "timestamp -> integer", |a| part(DatePart::Month, &a[0])),
-        ("week weekofyear week_of_year", "timestamp -> integer", |a| part(DatePart::Week, &a[0])),
-        ("day dayofmonth day_of_month", "timestamp -> integer", |a| part(DatePart::Day, &a[0])),
-        ("dayofweek day_of_week", "timestamp -> integer", |a| part(DatePart::DayOfWeek, &a[0])),
-        ("dayofyear day_of_year", "timestamp -> integer", |a| part(DatePart::DayOfYear, &a[0])),
-        ("weekday", "timestamp -> integer", |a| part(DatePart::Weekday, &a[0])),
-        ("hour", "timestamp -> integer", |a| part(DatePart::Hour, &a[0])),
-        ("minute", "timestamp -> integer", |a| part(DatePart::Minute, &a[0])),
-        ("second", "timestamp -> decimal", |a| part(DatePart::Second, &a[0])),
-        ("min_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(FIRST_US))),
-        ("max_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(LAST_US))),
-        ("is_valid_timestamp", "timestamp -> boolean", |a| Ok(valid_micros(&a[0]).is_ok().into())),
-    ];
+        let difference = if months > 0 {
+            (date_of(to).to_months() - date_of(from).to_months()) / i64::from(months)
+        } else {
+            (to - from) / micros
+        };
+        Ok(difference.into())
+    }),
+    ("since_epoch", "unit, timestamp -> bigint", |args| {
+        Ok(since_epoch(args[1].integer(), fixed_us(&args[0])?).into())
+    }),
+    ("from_unixtime", "bigint -> timestamp", |args| {
+        checked_timestamp(to_timestamp(args[0].integer(), MICROS_PER_SECOND))
+    }),
+    ("_extract_integer", "unit, timestamp -> integer", |args| extract(&args[0], &args[1])),
+    ("_extract_decimal", "unit, timestamp -> decimal", |args| extract(&args[0], &args[1])),
+    ("_extract_integer", "unit, interval -> bigint", |args| {
+        extract_from_interval(&args[0], args[1].interval())
+    }),
+    ("_extract_decimal", "unit, interval -> decimal", |args| {
+        extract_from_interval(&args[0], args[1].interval())
+    }),
+    ("year", "timestamp -> integer", |args| part(DatePart::Year, &args[0])),
+    ("quarter", "timestamp -> integer", |args| part(DatePart::Quarter, &args[0])),
+    ("month", "timestamp -> integer", |args| part(DatePart::Month, &args[0])),
+    ("week weekofyear week_of_year", "timestamp -> integer", |args| part(DatePart::Week, &args[0])),
+    ("day dayofmonth day_of_month", "timestamp -> integer", |args| part(DatePart::Day, &args[0])),
+    ("dayofweek day_of_week", "timestamp -> integer", |args| part(DatePart::DayOfWeek, &args[0])),
+    ("dayofyear day_of_year", "timestamp -> integer", |args| part(DatePart::DayOfYear, &args[0])),
+    ("weekday", "timestamp -> integer", |args| part(DatePart::Weekday, &args[0])),
+    ("hour", "timestamp -> integer", |args| part(DatePart::Hour, &args[0])),
+    ("minute", "timestamp -> integer", |args| part(DatePart::Minute, &args[0])),
+    ("second", "timestamp -> decimal", |args| part(DatePart::Second, &args[0])),
+    ("min_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(FIRST_US))),
+    ("max_valid_timestamp", "-> timestamp", |_| Ok(Datum::Timestamp(LAST_US))),
+    ("is_valid_timestamp", "timestamp -> boolean", |args| Ok(valid_micros(&args[0]).is_ok().into())),
+];
 
 /// The cost of loading the rules of a time zone.
 const ZONE_STEPS: usize = 1_024;
 
 pub(super) const METERED: &[MeteredEntry] =
-    &[("format_timestamp", "timestamp, text -> text", |a, budget| {
+    &[("format_timestamp", "timestamp, text -> text", |args, budget| {
         budget.spend(ZONE_STEPS)?;
-        text(&in_zone(&a[0], a[1].as_str())?.to_string())
+        text(&in_zone(&args[0], args[1].as_str())?.to_string())
     })];
 
 /// Start of VoltDB's valid timestamp range, which covers the years 1583 to 9999.
@@ -134,9 +135,8 @@ fn unit(position: &Datum) -> Result<TimeUnit> {
 
 /// Returns the length of a unit in microseconds. Fails for variable-length units such as MONTH.
 fn fixed_us(position: &Datum) -> Result<i64> {
-    Some(unit_interval(unit(position)?).micros)
-        .filter(|micros| *micros > 0)
-        .ok_or_else(|| unsupported_unit(position))
+    let micros = unit_interval(unit(position)?).micros;
+    if micros > 0 { Ok(micros) } else { Err(unsupported_unit(position)) }
 }
 
 pub(super) fn truncate_to_unit(arguments: &[Datum]) -> Result<Datum> {
@@ -162,8 +162,10 @@ pub(crate) fn checked_timestamp(micros: Option<i64>) -> Result<Datum> {
 }
 
 fn valid_micros(value: &Datum) -> Result<i64> {
-    let micros = Some(value.integer()).filter(|micros| (FIRST_US..=LAST_US).contains(micros));
-    micros.ok_or_else(|| SqlError::value("timestamp is out of range; the year must be between 1583 and 9999"))
+    match value.integer() {
+        micros @ FIRST_US..=LAST_US => Ok(micros),
+        _ => Err(SqlError::value("timestamp is out of range; the year must be between 1583 and 9999")),
+    }
 }
 
 /// Adds an interval to a timestamp. When adding months, the day is clamped to the end of the month.
@@ -174,7 +176,8 @@ pub(crate) fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
     }
 
     let sum = checked_timestamp(micros.checked_add(interval.micros))?;
-    valid_micros(&sum).map(|_| sum)
+    valid_micros(&sum)?;
+    Ok(sum)
 }
 
 fn part(part: DatePart, value: &Datum) -> Result<Datum> {
@@ -221,9 +224,9 @@ fn in_zone(at: &Datum, zone: &str) -> Result<Datum> {
 
     let micros = valid_micros(at)?;
     if zone.starts_with(['+', '-']) {
-        return checked_timestamp(Some(
-            micros + parse_time_us(zone).filter(|us| us.abs() < MICROS_PER_DAY).ok_or_else(unknown)?,
-        ));
+        let offset =
+            parse_time_us(zone).filter(|offset| offset.abs() < MICROS_PER_DAY).ok_or_else(unknown)?;
+        return checked_timestamp(Some(micros + offset));
     }
 
     let zone = jiff::tz::TimeZoneDatabase::bundled().get(zone).map_err(|_| unknown())?;

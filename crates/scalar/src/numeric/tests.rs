@@ -26,6 +26,7 @@ fn arithmetic_matches_bigdecimal_across_the_inline_limit() {
         let b = operand();
         let x = model(&a);
         let y = model(&b);
+
         assert_eq!(a.cmp(&b), x.cmp(&y));
         assert_eq!(model(&a.plus(&b).unwrap()), &x + &y);
         assert_eq!(model(&a.times(&b).unwrap()), &x * &y);
@@ -49,17 +50,17 @@ fn arithmetic_matches_bigdecimal_across_the_inline_limit() {
 
 #[test]
 fn inexact_results_have_the_scale_of_postgresql() {
-    let watch = &mut |_| Ok(());
-    let budget = &mut Budget::new(usize::MAX, watch);
+    let mut watch = |_| Ok(());
+    let mut budget = Budget::new(usize::MAX, &mut watch);
     for (result, expected) in [
         (number("1").divided_by(&number("3")), "0.33333333333333333333"),
         (number("10").divided_by(&number("-4")), "-2.5000000000000000"),
-        (number("2").sqrt(budget), "1.414213562373095"),
-        (number("1").exp(budget), "2.7182818284590452"),
-        (number("2").ln(budget), "0.6931471805599453"),
-        (number("64").log(&number("2"), budget), "6.0000000000000000"),
-        (number("-2").power(&number("-3"), budget), "-0.1250000000000000"),
-        (number("2").power(&number("0.5"), budget), "1.4142135623730950"),
+        (number("2").sqrt(&mut budget), "1.414213562373095"),
+        (number("1").exp(&mut budget), "2.7182818284590452"),
+        (number("2").ln(&mut budget), "0.6931471805599453"),
+        (number("64").log(&number("2"), &mut budget), "6.0000000000000000"),
+        (number("-2").power(&number("-3"), &mut budget), "-0.1250000000000000"),
+        (number("2").power(&number("0.5"), &mut budget), "1.4142135623730950"),
     ] {
         assert_eq!(result.unwrap().to_string(), expected);
     }
@@ -73,10 +74,10 @@ fn size_and_work_are_bounded() {
     }
 
     let canceled = SqlError::value("canceled");
-    let watch = &mut |_| Err(canceled.clone());
-    let budget = &mut Budget::new(usize::MAX, watch);
-    assert_eq!(number("9").power(&number("1e900"), budget), Err(overflow()));
-    assert_eq!(number("3e-1000").ln(budget), Err(canceled.clone()));
+    let mut watch = |_| Err(canceled.clone());
+    let mut budget = Budget::new(usize::MAX, &mut watch);
+    assert_eq!(number("9").power(&number("1e900"), &mut budget), Err(overflow()));
+    assert_eq!(number("3e-1000").ln(&mut budget), Err(canceled.clone()));
 }
 
 #[test]

@@ -14,86 +14,95 @@ pub(super) const TABLES: &[Table] =
 const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
 const PLAIN: &[Entry] = &[
-    ("cardinality", "anyarray -> int4", |a| Ok(length(&a[0]).into())),
-    ("array_length", "anyarray, int4 -> int4", |a| Ok(bound(a, length(&a[0])))),
-    ("array_ndims", "anyarray -> int4", |a| Ok((length(&a[0]) > 0).then_some(1).into())),
-    ("|| array_cat", "anyarray, anyarray => anyarray", |a| {
-        derive(&a[usize::from(a[0].is_null())], a.iter().flat_map(Datum::elements).cloned())
+    ("cardinality", "anyarray -> int4", |args| Ok(length(&args[0]).into())),
+    ("array_length", "anyarray, int4 -> int4", |args| Ok(bound(args, length(&args[0])))),
+    ("array_ndims", "anyarray -> int4", |args| Ok((length(&args[0]) > 0).then_some(1).into())),
+    ("|| array_cat", "anyarray, anyarray => anyarray", |args| {
+        let source = if args[0].is_null() { &args[1] } else { &args[0] };
+        derive(source, args.iter().flat_map(Datum::elements).cloned())
     }),
-    ("|| array_append", "anyarray, anyelement => anyarray", |a| {
-        Ok(Datum::Array(a[0].elements().iter().chain(&a[1..]).cloned().collect()))
+    ("|| array_append", "anyarray, anyelement => anyarray", |args| {
+        Ok(Datum::Array(args[0].elements().iter().chain(&args[1..]).cloned().collect()))
     }),
-    ("|| array_prepend", "anyelement, anyarray => anyarray", |a| {
-        Ok(Datum::Array(a[..1].iter().chain(a[1].elements()).cloned().collect()))
+    ("|| array_prepend", "anyelement, anyarray => anyarray", |args| {
+        Ok(Datum::Array(args[..1].iter().chain(args[1].elements()).cloned().collect()))
     }),
-    ("array_remove", "anyarray, anyelement => anyarray", |a| {
-        derive(&a[0], a[0].elements().iter().filter(|element| **element != a[1]).cloned())
+    ("array_remove", "anyarray, anyelement => anyarray", |args| {
+        derive(&args[0], args[0].elements().iter().filter(|element| **element != args[1]).cloned())
     }),
-    ("array_replace", "anyarray, anyelement, anyelement => anyarray", |a| {
-        derive(&a[0], a[0].elements().iter().map(|old| if *old == a[1] { &a[2] } else { old }).cloned())
+    ("array_replace", "anyarray, anyelement, anyelement => anyarray", |args| {
+        derive(
+            &args[0],
+            args[0].elements().iter().map(|old| if *old == args[1] { &args[2] } else { old }).cloned(),
+        )
     }),
-    ("trim_array", "anyarray, int4 -> anyarray", |a| match (length(&a[0]), a[1].integer()) {
+    ("trim_array", "anyarray, int4 -> anyarray", |args| match (length(&args[0]), args[1].integer()) {
         (all, count @ 0..) if count <= all => {
-            Ok(Datum::Array(a[0].elements()[..(all - count) as usize].into()))
+            Ok(Datum::Array(args[0].elements()[..(all - count) as usize].into()))
         }
         (all, _) => Err(SqlError::coded("2202E", format!("can only trim between 0 and {all} elements"))),
     }),
 ];
 
 const METERED: &[MeteredEntry] = &[
-    ("@>", "anyarray, anyarray -> bool", |a, budget| {
-        Ok((count_in(&a[1], &a[0], budget)? == length(&a[1])).into())
+    ("@>", "anyarray, anyarray -> bool", |args, budget| {
+        Ok((count_in(&args[1], &args[0], budget)? == length(&args[1])).into())
     }),
-    ("<@", "anyarray, anyarray -> bool", |a, budget| {
-        Ok((count_in(&a[0], &a[1], budget)? == length(&a[0])).into())
+    ("<@", "anyarray, anyarray -> bool", |args, budget| {
+        Ok((count_in(&args[0], &args[1], budget)? == length(&args[0])).into())
     }),
-    ("&&", "anyarray, anyarray -> bool", |a, budget| Ok((count_in(&a[0], &a[1], budget)? > 0).into())),
+    ("&&", "anyarray, anyarray -> bool", |args, budget| {
+        Ok((count_in(&args[0], &args[1], budget)? > 0).into())
+    }),
 ];
 
 const BOUND: &[BoundEntry] = &[
-    ("_element", "anyarray, int4 -> anyelement", |a, call| {
-        Ok(slice(&a[0], call.types, &a[1], &a[1]).first().cloned().into())
+    ("_element", "anyarray, int4 -> anyelement", |args, call| {
+        Ok(slice(&args[0], call.types, &args[1], &args[1]).first().cloned().into())
     }),
-    ("_slice", "anyarray, int4, int4 -> anyarray", |a, call| {
-        Ok(Datum::Array(slice(&a[0], call.types, &a[1], &a[2]).into()))
+    ("_slice", "anyarray, int4, int4 -> anyarray", |args, call| {
+        Ok(Datum::Array(slice(&args[0], call.types, &args[1], &args[2]).into()))
     }),
-    ("array_position", "anyarray, anyelement, int4? => int4", |a, call| match a.get(2) {
-        Some(Datum::Null) if length(&a[0]) > 0 => {
+    ("array_position", "anyarray, anyelement, int4? => int4", |args, call| match args.get(2) {
+        Some(Datum::Null) if length(&args[0]) > 0 => {
             Err(SqlError::coded("22004", "the start position must not be NULL"))
         }
-        start => {
-            Ok(positions(a, call.types).find(|position| start.is_none_or(|start| position >= start)).into())
-        }
+        start => Ok(positions(args, call.types)
+            .find(|position| start.is_none_or(|start| position >= start))
+            .into()),
     }),
-    ("array_positions", "anyarray, anyelement => int4[]", |a, call| derive(&a[0], positions(a, call.types))),
-    ("array_lower", "anyarray, int4 -> int4", |a, call| Ok(bound(a, lower_bound(call.types)))),
-    ("array_upper", "anyarray, int4 -> int4", |a, call| {
-        Ok(bound(a, lower_bound(call.types) + length(&a[0]) - 1))
+    ("array_positions", "anyarray, anyelement => int4[]", |args, call| {
+        derive(&args[0], positions(args, call.types))
     }),
-    ("array_dims", "anyarray -> text", |a, call| {
+    ("array_lower", "anyarray, int4 -> int4", |args, call| Ok(bound(args, lower_bound(call.types)))),
+    ("array_upper", "anyarray, int4 -> int4", |args, call| {
+        Ok(bound(args, lower_bound(call.types) + length(&args[0]) - 1))
+    }),
+    ("array_dims", "anyarray -> text", |args, call| {
         let first = lower_bound(call.types);
-        let count = length(&a[0]);
+        let count = length(&args[0]);
         Ok((count > 0).then(|| format!("[{first}:{}]", first + count - 1)).into())
     }),
-    ("array_to_string", "anyarray, text, text? => text", |a, call| {
-        if a[..2].iter().any(Datum::is_null) {
+    ("array_to_string", "anyarray, text, text? => text", |args, call| {
+        if args[..2].iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
 
-        let parts = a[0].elements().iter().filter_map(|element| match element {
-            Datum::Null => a.get(2).filter(|null| !null.is_null()).map(|null| Cow::from(null.as_str())),
+        let parts = args[0].elements().iter().filter_map(|element| match element {
+            Datum::Null => args.get(2).filter(|null| !null.is_null()).map(|null| Cow::from(null.as_str())),
             _ => Some(super::output(element, call.types[0].element().unwrap_or_default(), call.zone)),
         });
-        join(parts.map(Ok), ["", a[1].as_str(), ""]).map(Datum::from)
+        join(parts.map(Ok), ["", args[1].as_str(), ""]).map(Datum::from)
     }),
 ];
 
 const SETS: &[SetEntry] = &[
-    ("unnest", "anyarray -> anyelement", |a, call| rows(a[0].clone(), call.budget)),
-    ("generate_subscripts", "anyarray, int4, bool? -> int4", |a, call| {
+    ("unnest", "anyarray -> anyelement", |args, call| rows(args[0].clone(), call.budget)),
+    ("generate_subscripts", "anyarray, int4, bool? -> int4", |args, call| {
         let first = lower_bound(call.types);
-        let all = (first..first + bound(a, length(&a[0])).integer()).map(|index| vec![Datum::Integer(index)]);
-        Ok(if a.get(2) == Some(&true.into()) { Box::new(all.rev()) } else { Box::new(all) })
+        let all =
+            (first..first + bound(args, length(&args[0])).integer()).map(|index| vec![Datum::Integer(index)]);
+        Ok(if args.get(2) == Some(&true.into()) { Box::new(all.rev()) } else { Box::new(all) })
     }),
 ];
 
@@ -142,9 +151,11 @@ pub(super) fn collect(
 }
 
 /// Builds an array, or returns NULL if `source` is NULL.
-fn derive(source: &Datum, mut elements: impl Iterator<Item = Datum>) -> Result<Datum> {
+fn derive(source: &Datum, elements: impl Iterator<Item = Datum>) -> Result<Datum> {
     let mut array = Builder::default();
-    elements.try_for_each(|element| array.push(element))?;
+    for element in elements {
+        array.push(element)?;
+    }
     Ok(if source.is_null() { Datum::Null } else { array.finish() })
 }
 
@@ -160,7 +171,7 @@ fn length(array: &Datum) -> i64 {
 
 /// Returns the first subscript of the first argument. It is 0 for the vectors of the system catalogs.
 fn lower_bound(types: &[SqlType]) -> i64 {
-    (types[0] != SqlType::Vector).into()
+    if types[0] == SqlType::Vector { 0 } else { 1 }
 }
 
 fn slice<'a>(array: &'a Datum, types: &[SqlType], first: &Datum, last: &Datum) -> &'a [Datum] {
@@ -179,10 +190,15 @@ fn positions(arguments: &[Datum], types: &[SqlType]) -> impl Iterator<Item = Dat
 fn count_in(array: &Datum, other: &Datum, budget: &mut Budget<'_>) -> Result<i64> {
     let mut sorted: Vec<_> = other.elements().iter().filter(|element| !element.is_null()).collect();
     budget.sort(&mut sorted, |element| std::slice::from_ref(*element), <[Datum]>::cmp)?;
-    array.elements().iter().try_fold(0, |count, element| {
+
+    let mut count = 0;
+    for element in array.elements() {
         budget.spend(element.steps() * (sorted.len() + 1).ilog2() as usize)?;
-        Ok(count + i64::from(sorted.binary_search(&element).is_ok()))
-    })
+        if sorted.binary_search(&element).is_ok() {
+            count += 1;
+        }
+    }
+    Ok(count)
 }
 
 /// Parses an array literal such as `{a,"b c",NULL}`.
@@ -227,7 +243,7 @@ pub(super) fn input(text: &str, element: SqlType, zone: &TimeZone) -> Result<Dat
 fn read_element(text: &str) -> Option<(String, usize)> {
     let is_quoted = text.starts_with('"');
     let mut value = String::new();
-    let mut characters = text[usize::from(is_quoted)..].chars();
+    let mut characters = text.strip_prefix('"').unwrap_or(text).chars();
 
     // The lengths of the value and its notation without trailing whitespace.
     let mut lengths = None;
@@ -244,17 +260,22 @@ fn read_element(text: &str) -> Option<(String, usize)> {
         }
     }
 
-    value.truncate(lengths?.0);
-    Some((value, lengths?.1))
+    let (value_length, notation_length) = lengths?;
+    value.truncate(value_length);
+    Some((value, notation_length))
 }
 
 /// Formats an array, quoting the elements that would be ambiguous.
 pub(super) fn output(elements: &[Datum], element: SqlType, zone: &TimeZone) -> String {
     let mut text = "{".to_string();
     for (index, datum) in elements.iter().enumerate() {
-        text += if index > 0 { "," } else { "" };
+        if index > 0 {
+            text.push(',');
+        }
+
         let value = super::output(datum, element, zone);
-        let is_special = |c| SPACE.contains(&c) || matches!(c, '{' | '}' | ',' | '"' | '\\');
+        let is_special =
+            |character| SPACE.contains(&character) || matches!(character, '{' | '}' | ',' | '"' | '\\');
         if datum.is_null() {
             text += "NULL";
         } else if value.is_empty() || value.eq_ignore_ascii_case("NULL") || value.contains(is_special) {

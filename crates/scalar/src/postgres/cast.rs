@@ -87,7 +87,8 @@ pub fn can_cast(from: SqlType, to: SqlType, context: Coercion) -> bool {
 
 fn method(from: SqlType, to: SqlType, context: Coercion, zone: &TimeZone) -> Result<Method> {
     let method = find(from, to, context).ok_or_else(|| {
-        let [found, wanted] = [from, to].map(SqlType::postgres_name);
+        let found = from.postgres_name();
+        let wanted = to.postgres_name();
         match context {
             Coercion::Explicit => SqlError::coded("42846", format!("cannot cast type {found} to {wanted}")),
             _ => SqlError::coded("42804", format!("expected type {wanted}, found {found}; add a cast")),
@@ -112,12 +113,16 @@ pub fn cast_function(
     zone: &TimeZone,
 ) -> Result<Option<Function>> {
     let method = method(from, to, context, zone)?;
-    Ok((!matches!(method, Method::Relabel)).then(|| {
-        let zone = zone.clone();
+    if matches!(method, Method::Relabel) {
+        return Ok(None);
+    }
+
+    let zone = zone.clone();
+    let function =
         Function::typed(&format!("::{}", to.catalog_name()), &[from], to, move |arguments, budget| {
             method.run(&arguments[0], (from, to), &zone, budget)
-        })
-    }))
+        });
+    Ok(Some(function))
 }
 
 /// Casts one value. The caller charges its budget for the size of the value.
@@ -147,15 +152,16 @@ impl Method {
                 self.run(element, element_types(from, to), zone, budget)
             }),
             (Method::Function(cast), _) => {
-                let call = &mut Call { budget, types: &[from.postgres_base()], result: to, zone };
-                cast.call(std::slice::from_ref(datum), call)
+                let mut call = Call { budget, types: &[from.postgres_base()], result: to, zone };
+                cast.call(std::slice::from_ref(datum), &mut call)
             }
             (Method::InOut, _) => {
                 // Measure an array first, because its text can be much larger than the array.
                 let mut length = 0;
                 for element in datum.elements() {
                     length += 1 + output(element, from.element().unwrap_or_default(), zone).len();
-                    check_length(length).and_then(|()| budget.spend(STEPS_PER_ROW))?;
+                    check_length(length)?;
+                    budget.spend(STEPS_PER_ROW)?;
                 }
 
                 let text = output(datum, from, zone);
@@ -172,7 +178,8 @@ fn map_elements(elements: &[Datum], mut convert: impl FnMut(&Datum) -> Result<Da
     let converted = elements.iter().map(|element| {
         let element = convert(element)?;
         bytes += element.bytes();
-        check_array(bytes).map(|()| element)
+        check_array(bytes)?;
+        Ok(element)
     });
     converted.collect::<Result<_>>().map(Datum::Array)
 }
@@ -209,9 +216,9 @@ impl Modifier {
     pub fn apply(self, datum: &Datum, sql_type: SqlType, context: Coercion) -> Result<Datum> {
         match (self, datum) {
             (_, Datum::Null) => Ok(Datum::Null),
-            (_, Datum::Array(elements)) => {
-                map_elements(elements, |it| self.apply(it, sql_type.element().unwrap_or_default(), context))
-            }
+            (_, Datum::Array(elements)) => map_elements(elements, |element| {
+                self.apply(element, sql_type.element().unwrap_or_default(), context)
+            }),
             (Modifier::Numeric(digits, scale), _) => {
                 datum.numeric().fit(digits.into(), scale.into()).map(Datum::Decimal)
             }

@@ -1,6 +1,6 @@
 //! Integer arithmetic in PostgreSQL's widths, and the casts and input of integers, OIDs and booleans.
 
-use super::{ASSIGNMENT, EXPLICIT, Entry, IMPLICIT, Table, invalid_input, out_of_range};
+use super::{ASSIGNMENT, EXPLICIT, Entry, IMPLICIT, Table, invalid_input, number::trim, out_of_range};
 use crate::{Datum, SqlError, SqlType, error::Result};
 use std::num::IntErrorKind;
 use tollgate_schema::value::{
@@ -13,23 +13,27 @@ pub(super) const TABLES: &[Table] = &[Table::Plain(ENTRIES)];
 const BINARY: &str = "int2|int4|int8, same -> same";
 
 const ENTRIES: &[Entry] = &[
-    ("+", BINARY, |a| integer_arithmetic(Add, SqlType::BigInt, &a[0], &a[1])),
-    ("-", BINARY, |a| integer_arithmetic(Subtract, SqlType::BigInt, &a[0], &a[1])),
-    ("*", BINARY, |a| integer_arithmetic(Multiply, SqlType::BigInt, &a[0], &a[1])),
-    ("/", BINARY, |a| integer_arithmetic(Divide, SqlType::BigInt, &a[0], &a[1])),
-    ("%", BINARY, |a| integer_arithmetic(Remainder, SqlType::BigInt, &a[0], &a[1])),
-    ("+", "int2|int4|int8 -> same", |a| Ok(a[0].clone())),
-    ("-", "int2|int4|int8 -> same", |a| checked_integer(a[0].integer().checked_neg(), SqlType::BigInt)),
-    ("num_nulls", "any... => int4", |a| Ok((a.iter().filter(|it| it.is_null()).count() as i64).into())),
-    ("num_nonnulls", "any... => int4", |a| Ok((a.iter().filter(|it| !it.is_null()).count() as i64).into())),
-    (ASSIGNMENT, "int2|int4|int8 -> int2|int4", |a| Ok(a[0].clone())),
-    (IMPLICIT, "int2|int4 -> oid", |a| Ok(i64::from(a[0].integer() as u32).into())),
-    (IMPLICIT, "int8 -> oid", |a| Ok(a[0].clone())),
-    (ASSIGNMENT, "oid -> int4", |a| Ok(i64::from(a[0].integer() as i32).into())),
-    (ASSIGNMENT, "oid -> int8", |a| Ok(a[0].clone())),
-    (EXPLICIT, "int4 -> bool", |a| Ok((a[0].integer() != 0).into())),
-    (EXPLICIT, "bool -> int4", |a| Ok(i64::from(a[0] == true.into()).into())),
-    (ASSIGNMENT, "bool -> text|varchar", |a| Ok(a[0].to_string().into())),
+    ("+", BINARY, |args| integer_arithmetic(Add, SqlType::BigInt, &args[0], &args[1])),
+    ("-", BINARY, |args| integer_arithmetic(Subtract, SqlType::BigInt, &args[0], &args[1])),
+    ("*", BINARY, |args| integer_arithmetic(Multiply, SqlType::BigInt, &args[0], &args[1])),
+    ("/", BINARY, |args| integer_arithmetic(Divide, SqlType::BigInt, &args[0], &args[1])),
+    ("%", BINARY, |args| integer_arithmetic(Remainder, SqlType::BigInt, &args[0], &args[1])),
+    ("+", "int2|int4|int8 -> same", |args| Ok(args[0].clone())),
+    ("-", "int2|int4|int8 -> same", |args| checked_integer(args[0].integer().checked_neg(), SqlType::BigInt)),
+    ("num_nulls", "any... => int4", |args| {
+        Ok((args.iter().filter(|value| value.is_null()).count() as i64).into())
+    }),
+    ("num_nonnulls", "any... => int4", |args| {
+        Ok((args.iter().filter(|value| !value.is_null()).count() as i64).into())
+    }),
+    (ASSIGNMENT, "int2|int4|int8 -> int2|int4", |args| Ok(args[0].clone())),
+    (IMPLICIT, "int2|int4 -> oid", |args| Ok(i64::from(args[0].integer() as u32).into())),
+    (IMPLICIT, "int8 -> oid", |args| Ok(args[0].clone())),
+    (ASSIGNMENT, "oid -> int4", |args| Ok(i64::from(args[0].integer() as i32).into())),
+    (ASSIGNMENT, "oid -> int8", |args| Ok(args[0].clone())),
+    (EXPLICIT, "int4 -> bool", |args| Ok((args[0].integer() != 0).into())),
+    (EXPLICIT, "bool -> int4", |args| Ok(i64::from(args[0] == true.into()).into())),
+    (ASSIGNMENT, "bool -> text|varchar", |args| Ok(args[0].to_string().into())),
 ];
 
 /// Returns the result of a checked operation as a value of an integer type.
@@ -70,10 +74,6 @@ pub fn integer_arithmetic(op: ArithmeticOp, result: SqlType, left: &Datum, right
     checked_integer(number, result)
 }
 
-fn trim(text: &str) -> &str {
-    text.trim_matches(|letter| matches!(letter, ' ' | '\t'..='\r'))
-}
-
 pub(super) fn input(text: &str, to: SqlType) -> Result<Datum> {
     let number = match trim(text).parse::<i64>() {
         Ok(number @ -0x8000_0000..0) if to == SqlType::Oid => Some(i64::from(number as u32)),
@@ -91,11 +91,11 @@ pub(super) fn input(text: &str, to: SqlType) -> Result<Datum> {
 
 /// Parses a boolean, whose words may be abbreviated to a unique prefix.
 pub(super) fn boolean_input(text: &str) -> Result<Datum> {
-    let given = trim(text);
+    let prefix = trim(text);
     let is_prefix =
-        |word: &&str| word.get(..given.len()).is_some_and(|start| start.eq_ignore_ascii_case(given));
-    match [["true", "yes", "on", "1"], ["false", "no", "off", "0"]].map(|words| words.iter().any(is_prefix)) {
-        [is_true, is_false] if is_true != is_false => Ok(is_true.into()),
-        _ => Err(invalid_input(SqlType::Boolean, text)),
-    }
+        |word: &&str| word.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix));
+    let is_true = ["true", "yes", "on", "1"].iter().any(is_prefix);
+    let is_false = ["false", "no", "off", "0"].iter().any(is_prefix);
+
+    if is_true == is_false { Err(invalid_input(SqlType::Boolean, text)) } else { Ok(is_true.into()) }
 }

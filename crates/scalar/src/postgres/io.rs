@@ -26,10 +26,8 @@ pub fn input(text: &str, to: SqlType, zone: &TimeZone) -> Result<Datum> {
         Decimal | Real | Float => number::input(text, to),
         Date | Time | LocalTimestamp | Timestamp | Interval => datetime::input(text, to, zone),
         Json | Jsonb => json::input(text, to),
-        Uuid => {
-            let canonical = parse_uuid(text).filter(|_| text.trim() == text);
-            canonical.map(Datum::text).ok_or_else(|| invalid_input(to, text))
-        }
+        Uuid if text.trim() != text => Err(invalid_input(to, text)),
+        Uuid => parse_uuid(text).map(Datum::text).ok_or_else(|| invalid_input(to, text)),
         Binary => text::bytea_input(text),
         Vector => {
             let elements = text.split_whitespace().map(|word| integer::input(word, BigInt));

@@ -55,25 +55,29 @@ pub enum Resolved {
     Set(TableFunction),
 }
 
-static OVERLOADS: LazyLock<BTreeMap<&str, Vec<Overload>>> = LazyLock::new(|| {
-    let mut index = BTreeMap::<_, Vec<_>>::new();
-    let mut add = |names: &'static str, signature, code| {
-        for name in names.split_whitespace() {
-            index.entry(name).or_default().extend(parse(name, signature, code));
-        }
-    };
+type Index = BTreeMap<&'static str, Vec<Overload>>;
 
+static OVERLOADS: LazyLock<Index> = LazyLock::new(|| {
+    let mut index = Index::new();
     for table in MODULES.iter().copied().flatten() {
-        match table {
-            Table::Plain(all) => all.iter().for_each(|it| add(it.0, it.1, Code::Plain(it.2))),
-            Table::Metered(all) => all.iter().for_each(|it| add(it.0, it.1, Code::Metered(it.2))),
-            Table::Bound(all) => all.iter().for_each(|it| add(it.0, it.1, Code::Bound(it.2))),
-            Table::Sets(all) => all.iter().for_each(|it| add(it.0, it.1, Code::Set(it.2))),
+        match *table {
+            Table::Plain(entries) => register(&mut index, entries, Code::Plain),
+            Table::Metered(entries) => register(&mut index, entries, Code::Metered),
+            Table::Bound(entries) => register(&mut index, entries, Code::Bound),
+            Table::Sets(entries) => register(&mut index, entries, Code::Set),
         }
     }
 
     index
 });
+
+fn register<F: Copy>(index: &mut Index, entries: &[(&'static str, &'static str, F)], wrap: fn(F) -> Code) {
+    for &(names, signature, code) in entries {
+        for name in names.split_whitespace() {
+            index.entry(name).or_default().extend(parse(name, signature, wrap(code)));
+        }
+    }
+}
 
 pub(super) fn overloads(name: &str) -> &'static [Overload] {
     OVERLOADS.get(name).map_or(&[], Vec::as_slice)
@@ -98,13 +102,14 @@ fn parse(name: &'static str, signature: &'static str, code: Code) -> impl Iterat
     let takes_nulls = signature.contains("=>");
     let arrow = if takes_nulls { "=>" } else { "->" };
     let (inputs, outputs) = signature.split_once(arrow).expect("a signature contains an arrow");
-    let [inputs, outputs]: [Vec<&str>; 2] = [inputs, outputs].map(|list| {
-        list.split(',').map(str::trim).filter(|word| !matches!(*word, "" | "unsupported")).collect()
-    });
+    let split = |list: &'static str| {
+        list.split(',').map(str::trim).filter(|word| !matches!(*word, "" | "unsupported"))
+    };
+    let inputs: Vec<&str> = split(inputs).collect();
     let (columns, outputs): (Vec<_>, Vec<_>) =
-        outputs.into_iter().map(|output| output.split_once(' ').unwrap_or((name, output))).unzip();
-    let mut variants = vec![Vec::new()];
+        split(outputs).map(|output| output.split_once(' ').unwrap_or((name, output))).unzip();
 
+    let mut variants = vec![Vec::new()];
     for alternatives in inputs.iter().chain(&outputs) {
         let extend = |start: Vec<Formal>| {
             let words = alternatives.trim_end_matches(['?', '.']).split('|');
@@ -134,13 +139,13 @@ impl Formal {
     }
 
     /// Returns the type to which an argument is converted. `element` is the type of `anyelement`.
-    pub(super) fn actual(self, given: SqlType, element: SqlType) -> SqlType {
+    pub(super) fn actual(self, argument: SqlType, element: SqlType) -> SqlType {
         match self {
             Formal::Type(sql_type) => sql_type,
-            Formal::Any if given == SqlType::Unknown => SqlType::Text,
-            Formal::Any => given,
+            Formal::Any if argument == SqlType::Unknown => SqlType::Text,
+            Formal::Any => argument,
             Formal::Element | Formal::NonArray => element,
-            Formal::Array if given == SqlType::Vector => given,
+            Formal::Array if argument == SqlType::Vector => argument,
             Formal::Array => element.array(),
         }
     }
@@ -172,13 +177,14 @@ impl Overload {
     /// Binds the overload to a call. Returns `None` if it is unsupported.
     pub(super) fn bind(
         &'static self,
-        given: &[SqlType],
+        actuals: &[SqlType],
         element: SqlType,
         zone: &TimeZone,
     ) -> Option<Resolved> {
-        let formals = self.formals(given.len()).into_iter().zip(given);
-        let types: Vec<SqlType> = formals.map(|(formal, given)| formal.actual(*given, element)).collect();
+        let formals = self.formals(actuals.len()).into_iter().zip(actuals);
+        let types: Vec<SqlType> = formals.map(|(formal, actual)| formal.actual(*actual, element)).collect();
         let result = self.results.first()?.1.actual(element, element);
+
         let parameters = types.clone();
         let zone = zone.clone();
         let Code::Set(code) = self.code else {

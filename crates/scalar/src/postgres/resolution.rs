@@ -21,7 +21,7 @@ fn category(formal: Formal) -> SqlType {
         Formal::Type(number) if number.is_number() => Float,
         Formal::Type(Date | Time | LocalTimestamp | Timestamp) => Timestamp,
         Formal::Type(Varchar | Name | Text) => Text,
-        Formal::Type(own @ (Boolean | Interval)) => own,
+        Formal::Type(preferred @ (Boolean | Interval)) => preferred,
         _ => Unknown,
     }
 }
@@ -48,10 +48,11 @@ pub fn common_type(types: impl IntoIterator<Item = SqlType>) -> Result<SqlType> 
             _ if is_related && is_implicit(next, common) => Ok(common),
             _ if is_related && is_implicit(common, next) => Ok(next),
             _ => {
-                let [one, other] = [common, next].map(SqlType::postgres_name);
+                let left = common.postgres_name();
+                let right = next.postgres_name();
                 Err(SqlError::coded(
                     "42804",
-                    format!("types {one} and {other} cannot be matched; add a cast"),
+                    format!("types {left} and {right} cannot be matched; add a cast"),
                 ))
             }
         }
@@ -74,50 +75,55 @@ pub fn comparison_type(left: SqlType, right: SqlType) -> Result<SqlType> {
     };
 
     common.ok_or_else(|| {
-        let [left, right] = [left, right].map(SqlType::postgres_name);
+        let left = left.postgres_name();
+        let right = right.postgres_name();
         SqlError::coded("42883", format!("cannot compare {left} with {right}; add a cast"))
     })
 }
 
-/// Finds the function or operator for arguments of the `given` types. Returns `None` if none accepts them.
+/// Finds the function or operator for arguments of these types. Returns `None` if none accepts them.
 ///
 /// # Errors
 ///
 /// Fails if the call is ambiguous or the overload is unsupported.
-pub fn resolve(name: &str, given: &[SqlType], zone: &TimeZone) -> Result<Option<Resolved>> {
-    let all: Vec<_> = overloads(name).iter().filter(|it| it.arity.contains(&given.len())).collect();
-    if given.len() > ARGUMENTS_MAX && !all.is_empty() {
+pub fn resolve(name: &str, actuals: &[SqlType], zone: &TimeZone) -> Result<Option<Resolved>> {
+    let all: Vec<_> =
+        overloads(name).iter().filter(|overload| overload.arity.contains(&actuals.len())).collect();
+    if actuals.len() > ARGUMENTS_MAX && !all.is_empty() {
         let message = format!("cannot pass more than {ARGUMENTS_MAX} arguments to a function");
         return Err(SqlError::coded("54023", message));
     }
 
-    let candidates: Vec<_> = all.iter().map(|overload| overload.formals(given.len())).collect();
-    let Some(best) = best_match(name, &candidates, given)? else { return Ok(None) };
-    let element = element_type(&candidates[best], given).filter(|element| *element != Unknown);
-    let resolved = all[best].bind(given, element.unwrap_or(Text), zone);
-    resolved.map(Some).ok_or_else(|| SqlError::unsupported(describe(name, given)))
+    let candidates: Vec<_> = all.iter().map(|overload| overload.formals(actuals.len())).collect();
+    let Some(best) = best_match(name, &candidates, actuals)? else { return Ok(None) };
+    let element = element_type(&candidates[best], actuals).filter(|element| *element != Unknown);
+    let resolved = all[best].bind(actuals, element.unwrap_or(Text), zone);
+    resolved.map(Some).ok_or_else(|| SqlError::unsupported(describe(name, actuals)))
 }
 
-/// Returns the index of the parameter list that best matches the `given` types, if any accepts them.
+/// Returns the index of the parameter list that best matches the argument types, if any accepts them.
 ///
 /// # Errors
 ///
 /// Fails if the call is ambiguous.
-pub fn choose(name: &str, candidates: &[&[SqlType]], given: &[SqlType]) -> Result<Option<usize>> {
+pub fn choose(name: &str, candidates: &[&[SqlType]], actuals: &[SqlType]) -> Result<Option<usize>> {
     let formals = |types: &&[SqlType]| types.iter().copied().map(Formal::Type).collect();
-    best_match(name, &candidates.iter().map(formals).collect::<Vec<_>>(), given)
+    best_match(name, &candidates.iter().map(formals).collect::<Vec<_>>(), actuals)
 }
 
 /// Returns the error for a call that no overload accepts, or `None` if the name itself is unknown.
-pub fn mismatch(name: &str, given: &[SqlType]) -> Option<SqlError> {
-    (is_operator(name) || !overloads(name).is_empty()).then(|| {
-        let call = describe(name, given);
-        SqlError::coded("42883", format!("{call} does not exist; check the arguments or add a cast"))
-    })
+pub fn mismatch(name: &str, actuals: &[SqlType]) -> Option<SqlError> {
+    if !is_operator(name) && overloads(name).is_empty() {
+        return None;
+    }
+
+    let call = describe(name, actuals);
+    Some(SqlError::coded("42883", format!("{call} does not exist; check the arguments or add a cast")))
 }
 
-fn describe(name: &str, given: &[SqlType]) -> String {
-    let types: Vec<String> = given.iter().take(ARGUMENTS_MAX).map(|it| it.postgres_name()).collect();
+fn describe(name: &str, actuals: &[SqlType]) -> String {
+    let types: Vec<String> =
+        actuals.iter().take(ARGUMENTS_MAX).map(|actual| actual.postgres_name()).collect();
     match &types[..] {
         [left, right] if is_operator(name) => format!("operator {left} {name} {right}"),
         [right] if is_operator(name) => format!("operator {name} {right}"),
@@ -126,31 +132,31 @@ fn describe(name: &str, given: &[SqlType]) -> String {
 }
 
 /// Returns the type of `anyelement` in a call, or `None` if the parameters do not accept the arguments.
-fn element_type(formals: &[Formal], given: &[SqlType]) -> Option<SqlType> {
+fn element_type(formals: &[Formal], actuals: &[SqlType]) -> Option<SqlType> {
     let mut element = Unknown;
-    for (formal, &given) in formals.iter().zip(given).filter(|(_, given)| **given != Unknown) {
+    for (formal, &actual) in formals.iter().zip(actuals).filter(|(_, actual)| **actual != Unknown) {
         let next = match *formal {
-            Formal::Type(wanted) if is_implicit(given, wanted) => continue,
+            Formal::Type(wanted) if is_implicit(actual, wanted) => continue,
             Formal::Any => continue,
-            Formal::Array => given.element()?,
-            Formal::Element if !formals.contains(&Formal::Array) => given,
-            Formal::Element | Formal::NonArray if given.element().is_none() => given,
+            Formal::Array => actual.element()?,
+            Formal::Element if !formals.contains(&Formal::Array) => actual,
+            Formal::Element | Formal::NonArray if actual.element().is_none() => actual,
             _ => return None,
         };
         element = common_type([element, next]).ok()?;
     }
 
-    (formals.len() == given.len()).then_some(element)
+    (formals.len() == actuals.len()).then_some(element)
 }
 
-fn best_match(name: &str, candidates: &[Vec<Formal>], given: &[SqlType]) -> Result<Option<usize>> {
-    let given: Vec<SqlType> = given.iter().map(|given| given.postgres_base()).collect();
-    let known = || given.iter().copied().filter(|given| *given != Unknown);
+fn best_match(name: &str, candidates: &[Vec<Formal>], actuals: &[SqlType]) -> Result<Option<usize>> {
+    let actuals: Vec<SqlType> = actuals.iter().map(|actual| actual.postgres_base()).collect();
+    let known = || actuals.iter().copied().filter(|actual| *actual != Unknown);
 
     // If all typed arguments agree, the untyped ones probably have the same type.
     let uniform = known().next().filter(|first| known().all(|other| other == *first));
-    let assumed = uniform.map_or(given.clone(), |uniform| vec![uniform; given.len()]);
-    let exact = if is_operator(name) { &assumed } else { &given };
+    let assumed = uniform.map_or(actuals.clone(), |uniform| vec![uniform; actuals.len()]);
+    let exact = if is_operator(name) { &assumed } else { &actuals };
     let is_exact =
         |formals: &Vec<Formal>| formals.iter().copied().eq(exact.iter().copied().map(Formal::Type));
     if let Some(found) = candidates.iter().position(is_exact) {
@@ -158,19 +164,19 @@ fn best_match(name: &str, candidates: &[Vec<Formal>], given: &[SqlType]) -> Resu
     }
 
     let mut remaining: Vec<Candidate<'_>> = candidates.iter().map(Vec::as_slice).enumerate().collect();
-    remaining.retain(|(_, formals)| element_type(formals, &given).is_some());
+    remaining.retain(|(_, formals)| element_type(formals, &actuals).is_some());
     for counts_preferred in [false, true] {
-        let matches = |&(formal, given): &(&Formal, &SqlType)| {
-            let given = Formal::Type(*given);
-            *formal == given || counts_preferred && *formal == Formal::Type(category(given))
+        let matches = |&(formal, actual): &(&Formal, &SqlType)| {
+            let actual = Formal::Type(*actual);
+            *formal == actual || counts_preferred && *formal == Formal::Type(category(actual))
         };
-        keep_best(&mut remaining, |formals| formals.iter().zip(&given).filter(matches).count());
+        keep_best(&mut remaining, |formals| formals.iter().zip(&actuals).filter(matches).count());
     }
 
-    narrow_by_category(&mut remaining, &given);
+    narrow_by_category(&mut remaining, &actuals);
     keep_best(&mut remaining, |formals| element_type(formals, &assumed).is_some());
     if remaining.len() > 1 {
-        let message = format!("{} is not unique; add a cast", describe(name, &given));
+        let message = format!("{} is not unique; add a cast", describe(name, &actuals));
         return Err(SqlError::coded("42725", message));
     }
 
@@ -185,21 +191,25 @@ fn keep_best<S: Ord>(candidates: &mut Vec<Candidate<'_>>, score: impl Fn(&[Forma
 }
 
 /// Guesses a category for each untyped argument, and keeps the candidates that agree with all guesses.
-fn narrow_by_category(candidates: &mut Vec<Candidate<'_>>, given: &[SqlType]) {
+fn narrow_by_category(candidates: &mut Vec<Candidate<'_>>, actuals: &[SqlType]) {
     let mut guesses = Vec::new();
-    for at in (0..given.len()).filter(|at| given[*at] == Unknown) {
-        let formals = || candidates.iter().map(|(_, formals)| formals[at]);
+    for index in (0..actuals.len()).filter(|index| actuals[*index] == Unknown) {
+        let formals = || candidates.iter().map(|(_, formals)| formals[index]);
         let guess = match formals().map(category).next() {
             _ if formals().any(|formal| category(formal) == Text) => Text,
             Some(first) if formals().all(|formal| category(formal) == first) => first,
             _ => return,
         };
-        guesses.push((at, guess, formals().any(|formal| formal == Formal::Type(guess))));
+        guesses.push((index, guess, formals().any(|formal| formal == Formal::Type(guess))));
     }
 
     keep_best(candidates, |formals| {
-        guesses.iter().all(|&(at, guess, has_preferred)| {
-            if has_preferred { formals[at] == Formal::Type(guess) } else { category(formals[at]) == guess }
+        guesses.iter().all(|&(index, guess, has_preferred)| {
+            if has_preferred {
+                formals[index] == Formal::Type(guess)
+            } else {
+                category(formals[index]) == guess
+            }
         })
     });
 }

@@ -20,7 +20,7 @@ fn no_two_overloads_have_the_same_parameters() {
         for count in 0..5 {
             let all = overloads(name).iter().filter(|overload| overload.arity.contains(&count));
             let all: Vec<_> = all.map(|overload| overload.formals(count)).collect();
-            assert!((0..all.len()).all(|at| !all[..at].contains(&all[at])), "{name}: {all:?}");
+            assert!((0..all.len()).all(|index| !all[..index].contains(&all[index])), "{name}: {all:?}");
         }
     }
 }
@@ -39,14 +39,17 @@ fn extreme_arguments_give_an_error_or_a_value_of_the_declared_type() {
     for overload in names().flat_map(overloads).flat_map(|overload| [overload; 40]) {
         let count = random.random_range(*overload.arity.start()..=overload.parameters.len());
         let element = *[SqlType::BigInt, SqlType::Text, SqlType::Interval].choose(&mut random).unwrap();
-        let types: Vec<_> = overload.formals(count).iter().map(|it| it.actual(element, element)).collect();
+        let types: Vec<_> =
+            overload.formals(count).iter().map(|formal| formal.actual(element, element)).collect();
         let Some(Resolved::Scalar(function)) = overload.bind(&types, element, &zone) else { continue };
         let arguments: Vec<_> = types.iter().map(|to| sample(*to, &mut random)).collect();
         let result = Formal::actual(overload.results[0].1, element, element);
         let expected = discriminant(&sample(result, &mut random));
+
         let is_valid = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            let watch = &mut |_| Err(SqlError::value("too expensive"));
-            let value = (function.code)(&arguments, &mut Budget::new(usize::MAX, watch)).unwrap_or_default();
+            let mut watch = |_| Err(SqlError::value("too expensive"));
+            let value =
+                (function.code)(&arguments, &mut Budget::new(usize::MAX, &mut watch)).unwrap_or_default();
             drop(output(&value, result, &zone));
             value.is_null() || discriminant(&value) == expected
         }));

@@ -83,6 +83,7 @@ pub fn parse_type(text: &str) -> Result<(SqlType, Option<Modifier>)> {
     let (sizes, after) = rest.split_once(')').unwrap_or(("(", ""));
     let written = before.split_whitespace().chain(after.split_whitespace()).collect::<Vec<_>>().join(" ");
     let name = written.replace('"', "").replace("pg_catalog.", "");
+
     let invalid = || SqlError::coded("22023", format!("invalid type modifier in {text:.60}"));
     let sizes = sizes.split_terminator(',').map(|size| size.trim().parse().map_err(|_| invalid()));
     let (sql_type, modifier) =

@@ -76,6 +76,7 @@ pub fn add(mut micros: i64, interval: Interval, zone: &TimeZone) -> Result<i64> 
         let local = i128::from(to_local(micros, zone)) + i128::from(interval.days) * i128::from(DAY);
         micros = to_utc(checked(local)?, zone);
     }
+
     checked(micros.saturating_add(interval.micros))
 }
 
@@ -89,6 +90,7 @@ pub(super) fn age(end: i64, start: i64, zone: &TimeZone) -> Result<Interval> {
     let start = to_local(start, zone);
     let last = date_of(end);
     let first = date_of(start);
+
     let time = end.rem_euclid(DAY) - start.rem_euclid(DAY);
     let days = i64::from(last.day) - i64::from(first.day) + time.div_euclid(DAY);
     let borrowed = i64::from(days < 0);

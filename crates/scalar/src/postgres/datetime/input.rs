@@ -59,7 +59,7 @@ pub(super) fn take<'t>(rest: &mut &'t str, accepts: impl Fn(char) -> bool) -> &'
 
 /// Parses an integer without a sign.
 pub(super) fn digits(text: &str) -> Option<i64> {
-    text.parse().ok().filter(|_| !text.starts_with(['+', '-']))
+    if text.starts_with(['+', '-']) { None } else { text.parse().ok() }
 }
 
 /// Parses `ss[.fff]` into microseconds.
@@ -108,7 +108,11 @@ struct Fields<'t> {
 
 impl<'t> Fields<'t> {
     fn parse(mut rest: &'t str, to: SqlType) -> Option<Fields<'t>> {
-        let mut fields = (rest.len() <= TEXT_BYTES_MAX).then(Fields::default)?;
+        if rest.len() > TEXT_BYTES_MAX {
+            return None;
+        }
+
+        let mut fields = Fields::default();
         loop {
             take(&mut rest, |character| character.is_ascii_whitespace() || character == ',');
             match rest.bytes().next() {
@@ -196,7 +200,7 @@ impl<'t> Fields<'t> {
 
     /// Returns the year, month and day, or `None` if the date is incomplete.
     fn calendar_date(&self) -> Option<[i64; 3]> {
-        let short = |text: &str| digits(text).filter(|_| text.len() <= 2);
+        let short = |text: &str| if text.len() <= 2 { digits(text) } else { None };
         let (year, month, day) = match (&self.numbers[..], self.month) {
             (&[year, month, day], None) if year.len() > 2 => (year, short(month)?, day),
             (&[month, day, year], None) => (year, short(month)?, day),
@@ -219,7 +223,8 @@ impl<'t> Fields<'t> {
         let [hour, minute, micros] = self.time.unwrap_or_default();
         let hour = match self.is_pm {
             Some(_) if hour > 12 => return Err(overflow("hour of the 12-hour clock")),
-            Some(is_pm) => hour % 12 + 12 * i64::from(is_pm),
+            Some(true) => hour % 12 + 12,
+            Some(false) => hour % 12,
             None => hour,
         };
 
@@ -246,5 +251,5 @@ pub(super) fn offset(rest: &mut &str) -> Option<TimeZone> {
         _ => parse_offset(text)?,
     };
 
-    fixed(sign * offset).filter(|_| offset < 16 * HOUR)
+    if offset < 16 * HOUR { fixed(sign * offset) } else { None }
 }

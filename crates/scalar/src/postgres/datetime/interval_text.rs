@@ -17,8 +17,10 @@ pub fn parse_interval(text: &str, qualifier: [Unit; 2]) -> Result<Interval> {
         Some(designators) => sum.add_iso8601(designators),
         None => sum.add_words(&text.trim_ascii().to_ascii_lowercase(), qualifier),
     };
+    if parsed.is_none() || sum.units == 0 {
+        return Err(malformed(text, SqlType::Interval));
+    }
 
-    parsed.filter(|()| sum.units != 0).ok_or_else(|| malformed(text, SqlType::Interval))?;
     let interval = Interval::checked(sum.months, sum.days, sum.micros)?;
     if qualifier[1] == Unit::Second { Ok(interval) } else { truncate_interval(qualifier[1], interval) }
 }
@@ -37,7 +39,12 @@ impl Sum {
     /// Records the units from `first` to `last`. Returns `None` if one of them has already occurred.
     fn claim(&mut self, first: Unit, last: Unit) -> Option<()> {
         let units = (2_u32 << last as u32) - (1 << first as u32);
-        (self.units & units == 0).then(|| self.units |= units)
+        if self.units & units != 0 {
+            return None;
+        }
+
+        self.units |= units;
+        Some(())
     }
 
     /// Adds a quantity. A fraction of a year is rounded to months, and other fractions carry down.
@@ -64,8 +71,8 @@ impl Sum {
         let mut is_time = false;
         while !rest.is_empty() {
             let number = take(&mut rest, |character| matches!(character, '0'..='9' | '.' | '-'));
-            let designator;
-            (designator, rest) = rest.split_at_checked(1)?;
+            let (designator, after) = rest.split_at_checked(1)?;
+            rest = after;
 
             let unit = match (designator, is_time) {
                 ("T", _) if number.is_empty() => {
@@ -100,8 +107,11 @@ impl Sum {
                     if lacks_hours { clock(&format!("0:{word}")) } else { clock(word) }?;
 
                 // PostgreSQL would discard the fraction of a day that follows the time.
-                let is_valid = minutes < 60 && micros < 61 * SECOND && self.micros == 0;
-                self.claim(Unit::Microsecond, Unit::Hour).filter(|()| is_valid)?;
+                if minutes >= 60 || micros >= 61 * SECOND || self.micros != 0 {
+                    return None;
+                }
+
+                self.claim(Unit::Microsecond, Unit::Hour)?;
                 self.micros = i128::from(sign * hours) * i128::from(HOUR)
                     + i128::from(sign * (minutes * MINUTE + micros));
                 unit = Unit::Day;
@@ -114,7 +124,9 @@ impl Sum {
                 let whole = if whole.is_empty() { 0 } else { digits(whole)? };
                 let fraction: f64 = if fraction.len() > 1 { fraction.parse().ok()? } else { 0.0 };
                 self.add(sign * whole, sign as f64 * fraction, unit)?;
-                unit = if unit == Unit::Hour { Unit::Day } else { unit };
+                if unit == Unit::Hour {
+                    unit = Unit::Day;
+                }
             }
         }
 
@@ -150,6 +162,9 @@ fn words(mut rest: &str) -> Option<Vec<(i64, &str)>> {
             return None;
         }
 
-        words.push((!word.is_empty()).then_some((sign, word))?);
+        if word.is_empty() {
+            return None;
+        }
+        words.push((sign, word));
     }
 }

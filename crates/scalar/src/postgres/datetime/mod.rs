@@ -62,104 +62,116 @@ pub(super) const TABLES: &[Table] = &[
 ];
 
 const CASTS: &[BoundEntry] = &[
-    (IMPLICIT, "date -> timestamp", |a, _| Ok(a[0].clone())),
-    (IMPLICIT, "date|timestamp -> timestamptz", |a, call| timestamp(to_utc(a[0].integer(), call.zone))),
-    (IMPLICIT, "time -> interval", |a, _| Ok(Datum::Interval(Interval::from_micros(a[0].integer())))),
-    (ASSIGNMENT, "timestamptz -> timestamp", |a, call| timestamp(local(a, call))),
-    (ASSIGNMENT, "timestamp|timestamptz -> date", |a, call| date(local(a, call).div_euclid(DAY))),
-    (ASSIGNMENT, "timestamp|timestamptz -> time", |a, call| Ok(time(local(a, call)))),
-    (ASSIGNMENT, "interval -> time", |a, _| Ok(time(a[0].interval().micros))),
+    (IMPLICIT, "date -> timestamp", |args, _| Ok(args[0].clone())),
+    (IMPLICIT, "date|timestamp -> timestamptz", |args, call| timestamp(to_utc(args[0].integer(), call.zone))),
+    (IMPLICIT, "time -> interval", |args, _| Ok(Datum::Interval(Interval::from_micros(args[0].integer())))),
+    (ASSIGNMENT, "timestamptz -> timestamp", |args, call| timestamp(local(args, call))),
+    (ASSIGNMENT, "timestamp|timestamptz -> date", |args, call| date(local(args, call).div_euclid(DAY))),
+    (ASSIGNMENT, "timestamp|timestamptz -> time", |args, call| Ok(time(local(args, call)))),
+    (ASSIGNMENT, "interval -> time", |args, _| Ok(time(args[0].interval().micros))),
 ];
 
 const OPERATORS: &[BoundEntry] = &[
-    ("+", "date, int4 -> date", |a, _| date(days(&a[0]) + a[1].integer())),
-    ("+", "int4, date -> date", |a, _| date(days(&a[1]) + a[0].integer())),
-    ("-", "date, int4 -> date", |a, _| date(days(&a[0]) - a[1].integer())),
-    ("-", "date, date -> int4", |a, _| Ok((days(&a[0]) - days(&a[1])).into())),
-    ("+", "date, time -> timestamp", |a, _| timestamp(a[0].integer().saturating_add(a[1].integer()))),
-    ("+", "time, date -> timestamp", |a, _| timestamp(a[0].integer().saturating_add(a[1].integer()))),
-    ("+", "date, interval -> timestamp", |a, call| shift(&a[0], a[1].interval(), call)),
-    ("+", "timestamp|timestamptz, interval -> same", |a, call| shift(&a[0], a[1].interval(), call)),
-    ("+", "interval, date|timestamp -> timestamp", |a, call| shift(&a[1], a[0].interval(), call)),
-    ("+", "interval, timestamptz -> timestamptz", |a, call| shift(&a[1], a[0].interval(), call)),
-    ("-", "date, interval -> timestamp", |a, call| shift(&a[0], a[1].interval().negated()?, call)),
-    ("-", "timestamp|timestamptz, interval -> same", |a, call| {
-        shift(&a[0], a[1].interval().negated()?, call)
+    ("+", "date, int4 -> date", |args, _| date(days(&args[0]) + args[1].integer())),
+    ("+", "int4, date -> date", |args, _| date(days(&args[1]) + args[0].integer())),
+    ("-", "date, int4 -> date", |args, _| date(days(&args[0]) - args[1].integer())),
+    ("-", "date, date -> int4", |args, _| Ok((days(&args[0]) - days(&args[1])).into())),
+    ("+", "date, time -> timestamp", |args, _| {
+        timestamp(args[0].integer().saturating_add(args[1].integer()))
     }),
-    ("-", "timestamp|timestamptz, same -> interval", |a, _| {
-        difference(a)?.justify_hours().map(Datum::Interval)
+    ("+", "time, date -> timestamp", |args, _| {
+        timestamp(args[0].integer().saturating_add(args[1].integer()))
     }),
-    ("+", "time, interval -> time", |a, _| Ok(time(a[0].integer() + a[1].interval().micros % DAY))),
-    ("+", "interval, time -> time", |a, _| Ok(time(a[1].integer() + a[0].interval().micros % DAY))),
-    ("-", "time, interval -> time", |a, _| Ok(time(a[0].integer() - a[1].interval().micros % DAY))),
-    ("-", "time, time -> interval", |a, _| difference(a).map(Datum::Interval)),
-    ("+", "interval, interval -> interval", |a, _| {
-        a[0].interval().plus(a[1].interval()).map(Datum::Interval)
+    ("+", "date, interval -> timestamp", |args, call| shift(&args[0], args[1].interval(), call)),
+    ("+", "timestamp|timestamptz, interval -> same", |args, call| shift(&args[0], args[1].interval(), call)),
+    ("+", "interval, date|timestamp -> timestamp", |args, call| shift(&args[1], args[0].interval(), call)),
+    ("+", "interval, timestamptz -> timestamptz", |args, call| shift(&args[1], args[0].interval(), call)),
+    ("-", "date, interval -> timestamp", |args, call| shift(&args[0], args[1].interval().negated()?, call)),
+    ("-", "timestamp|timestamptz, interval -> same", |args, call| {
+        shift(&args[0], args[1].interval().negated()?, call)
     }),
-    ("-", "interval, interval -> interval", |a, _| {
-        a[0].interval().minus(a[1].interval()).map(Datum::Interval)
+    ("-", "timestamp|timestamptz, same -> interval", |args, _| {
+        difference(args)?.justify_hours().map(Datum::Interval)
     }),
-    ("-", "interval -> interval", |a, _| a[0].interval().negated().map(Datum::Interval)),
-    ("*", "interval, float8 -> interval", |a, _| a[0].interval().times(a[1].float()).map(Datum::Interval)),
-    ("*", "float8, interval -> interval", |a, _| a[1].interval().times(a[0].float()).map(Datum::Interval)),
-    ("/", "interval, float8 -> interval", |a, _| {
-        a[0].interval().divided_by(a[1].float()).map(Datum::Interval)
+    ("+", "time, interval -> time", |args, _| Ok(time(args[0].integer() + args[1].interval().micros % DAY))),
+    ("+", "interval, time -> time", |args, _| Ok(time(args[1].integer() + args[0].interval().micros % DAY))),
+    ("-", "time, interval -> time", |args, _| Ok(time(args[0].integer() - args[1].interval().micros % DAY))),
+    ("-", "time, time -> interval", |args, _| difference(args).map(Datum::Interval)),
+    ("+", "interval, interval -> interval", |args, _| {
+        args[0].interval().plus(args[1].interval()).map(Datum::Interval)
+    }),
+    ("-", "interval, interval -> interval", |args, _| {
+        args[0].interval().minus(args[1].interval()).map(Datum::Interval)
+    }),
+    ("-", "interval -> interval", |args, _| args[0].interval().negated().map(Datum::Interval)),
+    ("*", "interval, float8 -> interval", |args, _| {
+        args[0].interval().times(args[1].float()).map(Datum::Interval)
+    }),
+    ("*", "float8, interval -> interval", |args, _| {
+        args[1].interval().times(args[0].float()).map(Datum::Interval)
+    }),
+    ("/", "interval, float8 -> interval", |args, _| {
+        args[0].interval().divided_by(args[1].float()).map(Datum::Interval)
     }),
 ];
 
 const PLAIN: &[Entry] = &[
-    ("date_trunc", "text, timestamp -> timestamp", |a| truncate(a, &UTC)),
-    ("date_trunc", "text, interval -> interval", |a| {
-        field::truncate_interval(field::truncation_unit(a[0].as_str())?, a[1].interval()).map(Datum::Interval)
+    ("date_trunc", "text, timestamp -> timestamp", |args| truncate(args, &UTC)),
+    ("date_trunc", "text, interval -> interval", |args| {
+        field::truncate_interval(field::truncation_unit(args[0].as_str())?, args[1].interval())
+            .map(Datum::Interval)
     }),
     ("date_bin", "interval, timestamp, timestamp -> timestamp", date_bin),
     ("date_bin", "interval, timestamptz, timestamptz -> timestamptz", date_bin),
-    ("justify_hours", "interval -> interval", |a| a[0].interval().justify_hours().map(Datum::Interval)),
-    ("justify_days", "interval -> interval", |a| a[0].interval().justify_days().map(Datum::Interval)),
-    ("justify_interval", "interval -> interval", |a| a[0].interval().justify().map(Datum::Interval)),
+    ("justify_hours", "interval -> interval", |args| args[0].interval().justify_hours().map(Datum::Interval)),
+    ("justify_days", "interval -> interval", |args| args[0].interval().justify_days().map(Datum::Interval)),
+    ("justify_interval", "interval -> interval", |args| args[0].interval().justify().map(Datum::Interval)),
     ("isfinite", "date|timestamp|timestamptz|interval -> bool", |_| Ok(true.into())),
-    ("make_date", "int4, int4, int4 -> date", |a| make_date(a).map(Datum::Timestamp)),
-    ("make_time", "int4, int4, float8 -> time", |a| make_time(a).map(Datum::Timestamp)),
-    ("make_timestamp", "int4, int4, int4, int4, int4, float8 -> timestamp", |a| make_timestamp(a, &UTC)),
+    ("make_date", "int4, int4, int4 -> date", |args| make_date(args).map(Datum::Timestamp)),
+    ("make_time", "int4, int4, float8 -> time", |args| make_time(args).map(Datum::Timestamp)),
+    ("make_timestamp", "int4, int4, int4, int4, int4, float8 -> timestamp", |args| {
+        make_timestamp(args, &UTC)
+    }),
     ("make_interval", "int4?, int4?, int4?, int4?, int4?, int4?, float8? -> interval", make_interval),
-    ("to_timestamp", "float8 -> timestamptz", |a| {
-        timestamp(micros_of(a[0].float() - (EPOCH_US / SECOND) as f64)?.saturating_add(EPOCH_US))
+    ("to_timestamp", "float8 -> timestamptz", |args| {
+        timestamp(micros_of(args[0].float() - (EPOCH_US / SECOND) as f64)?.saturating_add(EPOCH_US))
     }),
     // The result would be a `time with time zone`.
     ("timezone", "text|interval, time -> unsupported", |_| Ok(Datum::Null)),
 ];
 
 const BOUND: &[BoundEntry] = &[
-    ("extract", "text, date|time|timestamp|timestamptz|interval -> numeric", |a, call| {
-        field::extract(a[0].as_str(), &a[1], call.types[1], call.zone)
+    ("extract", "text, date|time|timestamp|timestamptz|interval -> numeric", |args, call| {
+        field::extract(args[0].as_str(), &args[1], call.types[1], call.zone)
     }),
-    ("date_part", "text, date|time|timestamp|timestamptz|interval -> float8", |a, call| {
-        field::date_part(a[0].as_str(), &a[1], call.types[1], call.zone)
+    ("date_part", "text, date|time|timestamp|timestamptz|interval -> float8", |args, call| {
+        field::date_part(args[0].as_str(), &args[1], call.types[1], call.zone)
     }),
-    ("date_trunc", "text, timestamptz -> timestamptz", |a, call| truncate(a, call.zone)),
-    ("date_trunc", "text, timestamptz, text -> timestamptz", |a, call| {
-        truncate(a, &*zone_argument(&a[2], call)?)
+    ("date_trunc", "text, timestamptz -> timestamptz", |args, call| truncate(args, call.zone)),
+    ("date_trunc", "text, timestamptz, text -> timestamptz", |args, call| {
+        truncate(args, &*zone_argument(&args[2], call)?)
     }),
-    ("timezone", "text|interval, timestamptz -> timestamp", |a, call| {
-        timestamp(to_local(a[1].integer(), &*zone_argument(&a[0], call)?))
+    ("timezone", "text|interval, timestamptz -> timestamp", |args, call| {
+        timestamp(to_local(args[1].integer(), &*zone_argument(&args[0], call)?))
     }),
-    ("timezone", "text|interval, timestamp -> timestamptz", |a, call| {
-        timestamp(to_utc(a[1].integer(), &*zone_argument(&a[0], call)?))
+    ("timezone", "text|interval, timestamp -> timestamptz", |args, call| {
+        timestamp(to_utc(args[1].integer(), &*zone_argument(&args[0], call)?))
     }),
-    ("age", "timestamp|timestamptz, same -> interval", |a, call| {
-        calendar::age(a[0].integer(), a[1].integer(), zone_of(call.types[0], call.zone)).map(Datum::Interval)
+    ("age", "timestamp|timestamptz, same -> interval", |args, call| {
+        calendar::age(args[0].integer(), args[1].integer(), zone_of(call.types[0], call.zone))
+            .map(Datum::Interval)
     }),
     ("make_timestamptz", "int4, int4, int4, int4, int4, float8, text? -> timestamptz", make_timestamptz),
-    ("to_char", "timestamp|timestamptz|interval, text -> text", |a, call| {
+    ("to_char", "timestamp|timestamptz|interval, text -> text", |args, call| {
         let zone = (call.types[0] == SqlType::Timestamp).then_some(call.zone);
-        template::to_char(&a[0], template_argument(&a[1], call)?, zone)
+        template::to_char(&args[0], template_argument(&args[1], call)?, zone)
     }),
-    ("to_timestamp", "text, text -> timestamptz", |a, call| {
-        let (local, offset) = template_input::parse(a[0].as_str(), template_argument(&a[1], call)?)?;
+    ("to_timestamp", "text, text -> timestamptz", |args, call| {
+        let (local, offset) = template_input::parse(args[0].as_str(), template_argument(&args[1], call)?)?;
         timestamp(offset.map_or_else(|| to_utc(local, call.zone), |offset| local - offset))
     }),
-    ("to_date", "text, text -> date", |a, call| {
-        date(template_input::parse(a[0].as_str(), template_argument(&a[1], call)?)?.0.div_euclid(DAY))
+    ("to_date", "text, text -> date", |args, call| {
+        date(template_input::parse(args[0].as_str(), template_argument(&args[1], call)?)?.0.div_euclid(DAY))
     }),
     ("overlaps", "time|timestamp|timestamptz, same, same, same => bool", overlaps),
     ("overlaps", "time|timestamp|timestamptz, interval, same, same => bool", overlaps),
@@ -202,7 +214,7 @@ fn days(date: &Datum) -> i64 {
 
 fn micros_of(seconds: f64) -> Result<i64> {
     let micros = (seconds * 1e6).round_ties_even();
-    (micros.abs() < i64::MAX as f64).then_some(micros as i64).ok_or_else(|| overflow("number of seconds"))
+    if micros.abs() < i64::MAX as f64 { Ok(micros as i64) } else { Err(overflow("number of seconds")) }
 }
 
 fn shift(start: &Datum, interval: Interval, call: &Call<'_, '_>) -> Result<Datum> {
@@ -229,14 +241,15 @@ fn zone_argument(argument: &Datum, call: &mut Call<'_, '_>) -> Result<Cow<'stati
         return find_zone(argument.as_str());
     };
 
-    let zone = zone::fixed(micros).filter(|_| (months, days) == (0, 0)).map(Cow::Owned);
+    let zone = if months == 0 && days == 0 { zone::fixed(micros).map(Cow::Owned) } else { None };
     zone.ok_or_else(|| {
         SqlError::coded("22023", "a time zone interval must be under 26 hours, without months or days")
     })
 }
 
 fn template_argument<'d>(argument: &'d Datum, call: &mut Call<'_, '_>) -> Result<&'d str> {
-    call.budget.spend(template::STEPS_PER_BYTE * argument.as_str().len()).map(|()| argument.as_str())
+    call.budget.spend(template::STEPS_PER_BYTE * argument.as_str().len())?;
+    Ok(argument.as_str())
 }
 
 /// Builds a date from a year, month and day. A negative year is before Christ.
@@ -286,7 +299,7 @@ fn make_interval(arguments: &[Datum]) -> Result<Datum> {
 fn overlaps(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
     let mut periods = [(0, None); 2];
     for (period, ends) in periods.iter_mut().zip(arguments.chunks(2)) {
-        let ordered = |one: i64, other: i64| (one.min(other), Some(one.max(other)));
+        let ordered = |from: i64, to: i64| (from.min(to), Some(from.max(to)));
         *period = match *ends {
             [Datum::Timestamp(start), Datum::Timestamp(end)] => ordered(start, end),
             [Datum::Timestamp(start), Datum::Interval(length)] => match call.types[0] {

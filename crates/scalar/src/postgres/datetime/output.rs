@@ -24,6 +24,7 @@ fn format_value(datum: &Datum, from: SqlType, zone: &TimeZone, is_json: bool) ->
             let offset = (from == SqlType::Timestamp).then(|| offset_at(datum.integer(), zone));
             let local = datum.integer().saturating_add(offset.unwrap_or(0));
             let date = date_of(local);
+
             push_number(&mut out, "", ordinal(date.year.into(), 1), 4);
             push_number(&mut out, "-", date.month.into(), 2);
             push_number(&mut out, "-", date.day.into(), 2);
@@ -31,8 +32,12 @@ fn format_value(datum: &Datum, from: SqlType, zone: &TimeZone, is_json: bool) ->
                 push_time(&mut out, if is_json { "T" } else { " " }, local.rem_euclid(DAY));
             }
 
-            out.extend(offset.map(|offset| format_offset(offset, 1 + usize::from(is_json))));
-            out.extend((date.year <= 0).then_some(" BC"));
+            if let Some(offset) = offset {
+                out += &format_offset(offset, if is_json { 2 } else { 1 });
+            }
+            if date.year <= 0 {
+                out += " BC";
+            }
         }
     }
 

@@ -55,7 +55,10 @@ fn strip(rest: &mut &str, prefixes: &[&'static str]) -> &'static str {
 }
 
 fn read_field<'t>(rest: &mut &'t str) -> Option<Field<'t>> {
-    rest.bytes().next().filter(u8::is_ascii_alphabetic)?;
+    if !rest.bytes().next()?.is_ascii_alphabetic() {
+        return None;
+    }
+
     let prefix = strip(rest, &["FM", "fm", "TM", "tm"]);
     let (name, digits, spelling) = PATTERNS.iter().find_map(|&(name, digits)| {
         let text: &'t str = rest;
@@ -121,7 +124,10 @@ impl Parts<'_> {
             "DD" => self.day,
             "DDD" => self.day_of_year,
             "HH24" => self.time / HOUR,
-            "HH12" | "HH" => Some(self.time / HOUR % 12).filter(|hour| *hour != 0).unwrap_or(12),
+            "HH12" | "HH" => match self.time / HOUR % 12 {
+                0 => 12,
+                hour => hour,
+            },
             "MI" => self.time / MINUTE % 60,
             "SS" => self.time / SECOND % 60,
             "SSSSS" | "SSSS" => self.time / SECOND,
@@ -130,8 +136,8 @@ impl Parts<'_> {
             }
             "WW" => (self.day_of_year - 1) / 7 + 1,
             "W" => (self.day - 1) / 7 + 1,
-            "Q" => self.days.map(|_| (self.month + 2) / 3)?,
-            "CC" => self.days.map(|_| ordinal(self.year, 100))?,
+            "Q" if self.days.is_some() => (self.month + 2) / 3,
+            "CC" if self.days.is_some() => ordinal(self.year, 100),
             "D" => days_since_sunday(self.days?) + 1,
             "J" => self.days? + JULIAN_EPOCH,
             "IYYY" => of_era(iso_week(self.days?).0),
@@ -166,17 +172,18 @@ impl Parts<'_> {
     }
 
     fn format_text(&self, field: Field<'_>) -> Option<String> {
-        let is_pm = usize::from(self.time % DAY >= 12 * HOUR);
-        let is_bc = usize::from(self.year <= 0);
+        let is_pm = self.time % DAY >= 12 * HOUR;
+        let is_bc = self.year <= 0;
         let month = (self.month - 1) as usize;
         let offset = format_offset(self.offset, 2);
+
         let (text, width) = match field.name {
             "FX" => ("", 0),
-            "AM" | "PM" => (["AM", "PM"][is_pm], 0),
-            "A.M." | "P.M." => (["A.M.", "P.M."][is_pm], 0),
+            "AM" | "PM" => (if is_pm { "PM" } else { "AM" }, 0),
+            "A.M." | "P.M." => (if is_pm { "P.M." } else { "A.M." }, 0),
             _ if self.days.is_none() => return None,
-            "AD" | "BC" => (["AD", "BC"][is_bc], 0),
-            "A.D." | "B.C." => (["A.D.", "B.C."][is_bc], 0),
+            "AD" | "BC" => (if is_bc { "BC" } else { "AD" }, 0),
+            "A.D." | "B.C." => (if is_bc { "B.C." } else { "A.D." }, 0),
             "MONTH" => (MONTHS[month], 9),
             "MON" => (&MONTHS[month][..3], 0),
             "RM" => (ROMAN_MONTHS[month], 4),
@@ -210,28 +217,46 @@ pub(super) fn to_char(value: &Datum, template: &str, zone: Option<&TimeZone>) ->
     let info = zone.map(|zone| zone.to_offset_info(instant(value.integer())));
     let abbreviation = info.as_ref().map_or("", |info| info.abbreviation());
     let offset = zone.map_or(0, |zone| offset_at(value.integer(), zone));
-    let ([year, month, day, day_of_year, time], days) = if let Datum::Interval(interval) = value {
+
+    let parts = if let Datum::Interval(interval) = value {
         let months = i64::from(interval.months);
         let days = i64::from(interval.days);
-        ([months / 12, months % 12, days, months * 30 + days, interval.micros], None)
+        Parts {
+            year: months / 12,
+            month: months % 12,
+            day: days,
+            day_of_year: months * 30 + days,
+            time: interval.micros,
+            days: None,
+            offset,
+            abbreviation,
+        }
     } else {
         let local = value.integer().saturating_add(offset);
         let date = date_of(local);
-        let time = local.rem_euclid(DAY);
-        let fields =
-            [date.year.into(), date.month.into(), date.day.into(), date.days_since_new_year() + 1, time];
-        (fields, Some(local.div_euclid(DAY)))
+        Parts {
+            year: date.year.into(),
+            month: date.month.into(),
+            day: date.day.into(),
+            day_of_year: date.days_since_new_year() + 1,
+            time: local.rem_euclid(DAY),
+            days: Some(local.div_euclid(DAY)),
+            offset,
+            abbreviation,
+        }
     };
 
-    let parts = Parts { year, month, day, day_of_year, time, days, offset, abbreviation };
     let mut out = String::new();
     for item in items(template) {
         match item {
             Item::Literal { character, .. } => out.push(character),
             Item::Field(field) => {
                 out += &parts.format_number(field).or_else(|| parts.format_text(field)).ok_or_else(|| {
-                    let (code, noun) =
-                        if days.is_some() { ("0A000", "a timestamp") } else { ("22007", "an interval") };
+                    let (code, noun) = if parts.days.is_some() {
+                        ("0A000", "a timestamp")
+                    } else {
+                        ("22007", "an interval")
+                    };
                     let message = format!(
                         "pattern {} is not supported for {noun}; put literal text in double quotes",
                         field.spelling

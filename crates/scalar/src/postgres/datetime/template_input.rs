@@ -22,7 +22,9 @@ pub(super) fn parse(text: &str, template: &str) -> Result<(i64, Option<i64>)> {
         reader.skip_spaces();
     }
 
-    while let Some(item) = items.next().filter(|_| !reader.rest.is_empty()) {
+    while let Some(item) = items.next()
+        && !reader.rest.is_empty()
+    {
         match item {
             Item::Literal { character, is_quoted } => reader.literal(!is_quoted && is_separator(character)),
             Item::Field(field) => {
@@ -70,7 +72,8 @@ impl Reader<'_> {
     }
 
     fn literal(&mut self, expects_separator: bool) {
-        if if expects_separator { self.rest.starts_with(is_separator) } else { self.surplus <= 0 } {
+        let skips = if expects_separator { self.rest.starts_with(is_separator) } else { self.surplus <= 0 };
+        if skips {
             self.skip_character();
         } else {
             self.surplus -= 1;
@@ -199,8 +202,12 @@ impl Reader<'_> {
                 return Err(invalid("the pattern DDD requires a year that has this day"));
             }
 
-            month = if month > 1 { month } else { date.month.into() };
-            day = if day > 1 { day } else { date.day.into() };
+            if month <= 1 {
+                month = date.month.into();
+            }
+            if day <= 1 {
+                day = date.day.into();
+            }
         }
 
         make_date(year, month, day)

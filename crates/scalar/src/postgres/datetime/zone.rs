@@ -110,9 +110,10 @@ pub fn session_zone(value: &str) -> Result<(TimeZone, String)> {
     }
 
     let offset = match lowercase.strip_prefix("interval") {
-        Some(quoted) => Some(parse_interval(quoted.trim().trim_matches('\''), [Unit::Second; 2])?)
-            .filter(|interval| (interval.months, interval.days) == (0, 0))
-            .map(|interval| interval.micros / SECOND),
+        Some(quoted) => {
+            let interval = parse_interval(quoted.trim().trim_matches('\''), [Unit::Second; 2])?;
+            (interval.months == 0 && interval.days == 0).then_some(interval.micros / SECOND)
+        }
         None => {
             value.parse::<f64>().ok().filter(|hours| hours.is_finite()).map(|hours| (hours * 3600.0) as i64)
         }
@@ -138,7 +139,8 @@ pub fn is_utc(zone: &TimeZone) -> bool {
 pub fn is_aligned(zone: &TimeZone, period_us: i64) -> bool {
     // Later transitions repeat a yearly rule.
     let transitions = zone.following(instant(REGULAR_SINCE_US)).take(256);
-    let mut starts = transitions.map(|it| it.timestamp().as_microsecond()).chain([REGULAR_SINCE_US]);
+    let mut starts =
+        transitions.map(|transition| transition.timestamp().as_microsecond()).chain([REGULAR_SINCE_US]);
     starts.all(|start| start % period_us == 0 && offset_at(start, zone) % period_us == 0)
 }
 

@@ -17,9 +17,9 @@ pub(super) const BOUND: &[BoundEntry] = &[
     ("array_to_json", "anyarray -> json", convert),
     ("json_build_array", "any?... => json", build_array),
     ("jsonb_build_array", "any?... => jsonb", build_array),
-    ("json_build_object", "any?... => json", |a, call| build_object(a, [" : ", ", "], call)),
-    ("jsonb_build_object", "any?... => jsonb", |a, call| build_object(a, [":", ","], call)),
-    ("_json_key", "any => text", |a, call| key(&a[0], call.types[0], call.zone).map(Datum::from)),
+    ("json_build_object", "any?... => json", |args, call| build_object(args, [" : ", ", "], call)),
+    ("jsonb_build_object", "any?... => jsonb", |args, call| build_object(args, [":", ","], call)),
+    ("_json_key", "any => text", |args, call| key(&args[0], call.types[0], call.zone).map(Datum::from)),
 ];
 
 /// Returns the function that converts a row to `json`. Its arguments are alternating names and values.
@@ -72,11 +72,8 @@ impl JsonAggregate {
             value => Ok(value),
         });
 
-        finish(
-            &join(parts, if self.is_object { ["{ ", ", ", " }"] } else { ["[", ", ", "]"] })?,
-            self.result(),
-            budget,
-        )
+        let delimiters = if self.is_object { ["{ ", ", ", " }"] } else { ["[", ", ", "]"] };
+        finish(&join(parts, delimiters)?, self.result(), budget)
     }
 }
 

@@ -8,35 +8,37 @@ use super::{
 use crate::{Datum, SqlError, budget::Budget, error::Result, postgres::MeteredEntry};
 
 pub(super) const METERED: &[MeteredEntry] = &[
-    ("|| jsonb_concat", "jsonb, jsonb -> jsonb", |a, budget| {
-        let both = [Json::of(&a[0], budget)?, Json::of(&a[1], budget)?];
+    ("|| jsonb_concat", "jsonb, jsonb -> jsonb", |args, budget| {
+        let both = [Json::from_datum(&args[0], budget)?, Json::from_datum(&args[1], budget)?];
         let kind = if both.iter().all(|json| json.kind == Kind::Object) { Kind::Object } else { Kind::Array };
         let children =
             both.into_iter().flat_map(|json| if json.kind == kind { json.children } else { vec![json] });
         Json { kind, text: "", key: "".into(), children: children.collect() }.into_jsonb()
     }),
-    ("-", "jsonb, text -> jsonb", |a, budget| remove_keys(&a[0], &a[1..], budget)),
-    ("-", "jsonb, text[] -> jsonb", |a, budget| remove_keys(&a[0], a[1].elements(), budget)),
-    ("-", "jsonb, int4 -> jsonb", |a, budget| {
-        let mut json = super::require(Kind::Array, &a[0], budget)?;
-        if let Some(index) = json.element(a[1].integer()) {
+    ("-", "jsonb, text -> jsonb", |args, budget| remove_keys(&args[0], &args[1..], budget)),
+    ("-", "jsonb, text[] -> jsonb", |args, budget| remove_keys(&args[0], args[1].elements(), budget)),
+    ("-", "jsonb, int4 -> jsonb", |args, budget| {
+        let mut json = super::require(Kind::Array, &args[0], budget)?;
+        if let Some(index) = json.element(args[1].integer()) {
             json.children.remove(index);
         }
         json.into_jsonb()
     }),
-    ("#-", "jsonb, text[] -> jsonb", |a, budget| edit(a, Edit::Remove, budget)),
-    ("jsonb_set", "jsonb, text[], jsonb, bool? -> jsonb", |a, budget| {
-        edit(a, if a.get(3) == Some(&false.into()) { Edit::Replace } else { Edit::Set }, budget)
+    ("#-", "jsonb, text[] -> jsonb", |args, budget| edit(args, Edit::Remove, budget)),
+    ("jsonb_set", "jsonb, text[], jsonb, bool? -> jsonb", |args, budget| {
+        edit(args, if args.get(3) == Some(&false.into()) { Edit::Replace } else { Edit::Set }, budget)
     }),
-    ("jsonb_insert", "jsonb, text[], jsonb, bool? -> jsonb", |a, budget| {
-        edit(a, Edit::Insert { is_after: a.get(3) == Some(&true.into()) }, budget)
+    ("jsonb_insert", "jsonb, text[], jsonb, bool? -> jsonb", |args, budget| {
+        edit(args, Edit::Insert { is_after: args.get(3) == Some(&true.into()) }, budget)
     }),
-    ("jsonb_strip_nulls", "jsonb -> jsonb", |a, budget| strip_nulls(Json::of(&a[0], budget)?).into_jsonb()),
-    ("json_strip_nulls", "json -> json", |a, budget| {
-        strip_nulls(Json::of(&a[0], budget)?).format(Style::Compact).map(Datum::from)
+    ("jsonb_strip_nulls", "jsonb -> jsonb", |args, budget| {
+        strip_nulls(Json::from_datum(&args[0], budget)?).into_jsonb()
     }),
-    ("jsonb_pretty", "jsonb -> text", |a, budget| {
-        Json::of(&a[0], budget)?.format(Style::Indented).map(Datum::from)
+    ("json_strip_nulls", "json -> json", |args, budget| {
+        strip_nulls(Json::from_datum(&args[0], budget)?).format(Style::Compact).map(Datum::from)
+    }),
+    ("jsonb_pretty", "jsonb -> text", |args, budget| {
+        Json::from_datum(&args[0], budget)?.format(Style::Indented).map(Datum::from)
     }),
 ];
 
@@ -52,7 +54,7 @@ enum Edit {
 }
 
 fn container<'t>(datum: &'t Datum, budget: &mut Budget<'_>) -> Result<Json<'t>> {
-    let json = Json::of(datum, budget)?;
+    let json = Json::from_datum(datum, budget)?;
     if json.kind.is_scalar() { Err(wrong_kind("object or array", json.kind)) } else { Ok(json) }
 }
 
@@ -101,9 +103,8 @@ fn edit(arguments: &[Datum], edit: Edit, budget: &mut Budget<'_>) -> Result<Datu
                     format!("key '{key:.40}' exists; use jsonb_set to replace it"),
                 ));
             }
-            (Some(index), Edit::Insert { is_after }) => {
-                index + usize::from(is_after)..index + usize::from(is_after)
-            }
+            (Some(index), Edit::Insert { is_after: true }) => index + 1..index + 1,
+            (Some(index), Edit::Insert { is_after: false }) => index..index,
             (Some(index), _) => index..index + 1,
             (None, Edit::Remove | Edit::Replace) => break,
             (None, _) if position < path.len() || json.kind.is_scalar() => break,
@@ -111,7 +112,7 @@ fn edit(arguments: &[Datum], edit: Edit, budget: &mut Budget<'_>) -> Result<Datu
             (None, _) => json.children.len()..json.children.len(),
         };
 
-        let new = arguments.get(2).map(|new| Json::of(new, budget)).transpose()?;
+        let new = arguments.get(2).map(|new| Json::from_datum(new, budget)).transpose()?;
         json.children.splice(replaced, new.map(|new| Json { key: key.into(), ..new }));
     }
 

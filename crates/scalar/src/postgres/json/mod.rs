@@ -20,47 +20,53 @@ pub(super) const TABLES: &[Table] =
     &[Table::Bound(BOUND), Table::Sets(SETS), Table::Bound(build::BOUND), Table::Metered(edit::METERED)];
 
 const BOUND: &[BoundEntry] = &[
-    (ASSIGNMENT, "json -> jsonb", |a, call| Json::of(&a[0], call.budget)?.into_jsonb()),
-    (ASSIGNMENT, "jsonb -> json", |a, _| Ok(a[0].as_str().into())),
-    (EXPLICIT, "jsonb -> bool", |a, call| {
-        Ok((require(Kind::Boolean, &a[0], call.budget)?.text == "true").into())
+    (ASSIGNMENT, "json -> jsonb", |args, call| Json::from_datum(&args[0], call.budget)?.into_jsonb()),
+    (ASSIGNMENT, "jsonb -> json", |args, _| Ok(args[0].as_str().into())),
+    (EXPLICIT, "jsonb -> bool", |args, call| {
+        Ok((require(Kind::Boolean, &args[0], call.budget)?.text == "true").into())
     }),
-    (EXPLICIT, "jsonb -> int2|int4|int8|numeric|float4|float8", |a, call| {
-        let number = Datum::Decimal(require(Kind::Number, &a[0], call.budget)?.text.parse()?);
+    (EXPLICIT, "jsonb -> int2|int4|int8|numeric|float4|float8", |args, call| {
+        let number = Datum::Decimal(require(Kind::Number, &args[0], call.budget)?.text.parse()?);
         super::cast(number, SqlType::Decimal, call.result, Coercion::Explicit, call.zone)
     }),
     ("->", "json|jsonb, text|int4 -> same", child),
     ("->>", "json|jsonb, text|int4 -> text", child),
-    ("#>", "json|jsonb, text[] -> same", |a, call| descend(&a[0], a[1].elements(), call)),
-    ("#>>", "json|jsonb, text[] -> text", |a, call| descend(&a[0], a[1].elements(), call)),
+    ("#>", "json|jsonb, text[] -> same", |args, call| descend(&args[0], args[1].elements(), call)),
+    ("#>>", "json|jsonb, text[] -> text", |args, call| descend(&args[0], args[1].elements(), call)),
     ("json_extract_path", "json, text... -> json", extract_path),
     ("jsonb_extract_path", "jsonb, text... -> jsonb", extract_path),
     ("json_extract_path_text", "json, text... -> text", extract_path),
     ("jsonb_extract_path_text", "jsonb, text... -> text", extract_path),
-    ("json_typeof", "json -> text", |a, _| Ok(Kind::of(a[0].as_str()).name().into())),
-    ("jsonb_typeof", "jsonb -> text", |a, _| Ok(Kind::of(a[0].as_str()).name().into())),
+    ("json_typeof", "json -> text", |args, _| Ok(Kind::from_text(args[0].as_str()).name().into())),
+    ("jsonb_typeof", "jsonb -> text", |args, _| Ok(Kind::from_text(args[0].as_str()).name().into())),
     ("json_array_length", "json -> int4", array_length),
     ("jsonb_array_length", "jsonb -> int4", array_length),
-    ("@> jsonb_contains", "jsonb, jsonb -> bool", |a, call| contains(&a[0], &a[1], call.budget)),
-    ("<@ jsonb_contained", "jsonb, jsonb -> bool", |a, call| contains(&a[1], &a[0], call.budget)),
-    ("? jsonb_exists", "jsonb, text -> bool", |a, call| exists(&a[0], &a[1..], false, call.budget)),
-    ("?| jsonb_exists_any", "jsonb, text[] -> bool", |a, call| {
-        exists(&a[0], a[1].elements(), false, call.budget)
+    ("@> jsonb_contains", "jsonb, jsonb -> bool", |args, call| contains(&args[0], &args[1], call.budget)),
+    ("<@ jsonb_contained", "jsonb, jsonb -> bool", |args, call| contains(&args[1], &args[0], call.budget)),
+    ("? jsonb_exists", "jsonb, text -> bool", |args, call| exists(&args[0], &args[1..], false, call.budget)),
+    ("?| jsonb_exists_any", "jsonb, text[] -> bool", |args, call| {
+        exists(&args[0], args[1].elements(), false, call.budget)
     }),
-    ("?& jsonb_exists_all", "jsonb, text[] -> bool", |a, call| {
-        exists(&a[0], a[1].elements(), true, call.budget)
+    ("?& jsonb_exists_all", "jsonb, text[] -> bool", |args, call| {
+        exists(&args[0], args[1].elements(), true, call.budget)
     }),
 ];
 
 const SETS: &[SetEntry] = &[
-    ("json_array_elements", "json -> value json", |a, call| elements(a, SqlType::Json, call.budget)),
-    ("jsonb_array_elements", "jsonb -> value jsonb", |a, call| elements(a, SqlType::Jsonb, call.budget)),
-    ("json_array_elements_text", "json -> value text", |a, call| elements(a, SqlType::Text, call.budget)),
-    ("jsonb_array_elements_text", "jsonb -> value text", |a, call| elements(a, SqlType::Text, call.budget)),
-    ("json_each", "json -> key text, value json", |a, call| each(a, SqlType::Json, call)),
-    ("jsonb_each", "jsonb -> key text, value jsonb", |a, call| each(a, SqlType::Jsonb, call)),
-    ("json_each_text", "json -> key text, value text", |a, call| each(a, SqlType::Text, call)),
-    ("jsonb_each_text", "jsonb -> key text, value text", |a, call| each(a, SqlType::Text, call)),
+    ("json_array_elements", "json -> value json", |args, call| elements(args, SqlType::Json, call.budget)),
+    ("jsonb_array_elements", "jsonb -> value jsonb", |args, call| {
+        elements(args, SqlType::Jsonb, call.budget)
+    }),
+    ("json_array_elements_text", "json -> value text", |args, call| {
+        elements(args, SqlType::Text, call.budget)
+    }),
+    ("jsonb_array_elements_text", "jsonb -> value text", |args, call| {
+        elements(args, SqlType::Text, call.budget)
+    }),
+    ("json_each", "json -> key text, value json", |args, call| each(args, SqlType::Json, call)),
+    ("jsonb_each", "jsonb -> key text, value jsonb", |args, call| each(args, SqlType::Jsonb, call)),
+    ("json_each_text", "json -> key text, value text", |args, call| each(args, SqlType::Text, call)),
+    ("jsonb_each_text", "jsonb -> key text, value text", |args, call| each(args, SqlType::Text, call)),
     ("json_object_keys", "json -> text", keys),
     ("jsonb_object_keys", "jsonb -> text", keys),
 ];
@@ -80,7 +86,7 @@ fn wrong_kind(expected: &str, found: Kind) -> SqlError {
 }
 
 fn require<'t>(kind: Kind, datum: &'t Datum, budget: &mut Budget<'_>) -> Result<Json<'t>> {
-    let json = Json::of(datum, budget)?;
+    let json = Json::from_datum(datum, budget)?;
     if json.kind == kind { Ok(json) } else { Err(wrong_kind(kind.name(), json.kind)) }
 }
 
@@ -94,7 +100,7 @@ fn wrap_scalar(json: Json<'_>) -> Json<'_> {
 }
 
 fn child(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
-    let json = Json::of(&arguments[0], call.budget)?;
+    let json = Json::from_datum(&arguments[0], call.budget)?;
     let json = if call.types[0] == SqlType::Jsonb { wrap_scalar(json) } else { json };
     let index = match &arguments[1] {
         Datum::Integer(subscript) => json.element(*subscript),
@@ -108,9 +114,9 @@ fn extract_path(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
 }
 
 fn descend(datum: &Datum, path: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
-    let mut root = Json::of(datum, call.budget)?;
+    let mut root = Json::from_datum(datum, call.budget)?;
     // PostgreSQL retains the whitespace before a top-level scalar, unless it unquotes a string.
-    if root.kind.is_scalar() && (root.kind, call.result) != (Kind::String, SqlType::Text) {
+    if root.kind.is_scalar() && (root.kind != Kind::String || call.result != SqlType::Text) {
         root.text = datum.as_str().trim_ascii_end();
     }
     find(&root, path).map_or(Ok(Datum::Null), |json| json.to_datum(call.result))
@@ -136,8 +142,8 @@ fn array_length(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
 }
 
 fn contains(whole: &Datum, part: &Datum, budget: &mut Budget<'_>) -> Result<Datum> {
-    let whole = Json::of(whole, budget)?;
-    let part = Json::of(part, budget)?;
+    let whole = Json::from_datum(whole, budget)?;
+    let part = Json::from_datum(part, budget)?;
     let part = if whole.kind == Kind::Array { wrap_scalar(part) } else { part };
     jsonb::contains(&whole, &part, budget).map(Datum::from)
 }
@@ -162,7 +168,7 @@ fn strings<'d>(values: &'d [Datum], budget: &mut Budget<'_>) -> Result<BTreeSet<
 }
 
 fn exists(datum: &Datum, keys: &[Datum], needs_all: bool, budget: &mut Budget<'_>) -> Result<Datum> {
-    let json = wrap_scalar(Json::of(datum, budget)?);
+    let json = wrap_scalar(Json::from_datum(datum, budget)?);
     let mut missing = strings(keys, budget)?;
     let labels = json.children.iter().filter_map(|child| label(json.kind, child));
     let found = labels.filter(|label| missing.remove(&**label)).count();
@@ -183,6 +189,7 @@ fn keys(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<RowIterator> {
 }
 
 fn each(arguments: &[Datum], to: SqlType, call: &mut Call<'_, '_>) -> Result<RowIterator> {
-    let rows = keys(arguments, call)?.zip(values(&Json::of(&arguments[0], call.budget)?, to, call.budget)?);
+    let rows =
+        keys(arguments, call)?.zip(values(&Json::from_datum(&arguments[0], call.budget)?, to, call.budget)?);
     Ok(Box::new(rows.map(|(key, value)| [key, value].concat())))
 }

@@ -23,7 +23,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn of(text: &str) -> Kind {
+    pub(super) fn from_text(text: &str) -> Kind {
         match text.trim_start_matches(SPACE).as_bytes() {
             [b'n', ..] => Kind::Null,
             [b'"', ..] => Kind::String,
@@ -76,9 +76,10 @@ impl<'t> Json<'t> {
     }
 
     /// Parses an argument. The tree is temporary, but must fit in the budget.
-    pub(super) fn of(datum: &'t Datum, budget: &mut Budget<'_>) -> Result<Json<'t>> {
+    pub(super) fn from_datum(datum: &'t Datum, budget: &mut Budget<'_>) -> Result<Json<'t>> {
         let values = datum.as_str().bytes().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count();
         let bytes = 2 * values * size_of::<Json<'_>>();
+
         budget.spend(datum.as_str().len())?;
         budget.hold(bytes)?;
         budget.release(bytes);
@@ -104,7 +105,10 @@ impl<'t> Json<'t> {
 
     /// Returns the index of the last member with this key.
     pub(super) fn member(&self, key: &str) -> Option<usize> {
-        self.children.iter().rposition(|child| child.key == key).filter(|_| self.kind == Kind::Object)
+        if self.kind != Kind::Object {
+            return None;
+        }
+        self.children.iter().rposition(|child| child.key == key)
     }
 
     /// Returns the index of an array element. A negative subscript counts from the end.
@@ -125,7 +129,8 @@ impl<'t> Json<'t> {
 
     pub(super) fn format(self, style: Style) -> Result<String> {
         let mut text = String::new();
-        self.write(style, 0, &mut text).map(|()| text)
+        self.write(style, 0, &mut text)?;
+        Ok(text)
     }
 
     fn write(mut self, style: Style, depth: usize, out: &mut String) -> Result<()> {
@@ -138,16 +143,25 @@ impl<'t> Json<'t> {
                 if is_object && style != Style::Compact {
                     // The last of several members with the same key wins.
                     self.children.reverse();
-                    self.children.sort_by(|a, b| (a.key.len(), &a.key).cmp(&(b.key.len(), &b.key)));
-                    self.children.dedup_by(|a, b| a.key == b.key);
+                    self.children.sort_by(|left, right| {
+                        (left.key.len(), &left.key).cmp(&(right.key.len(), &right.key))
+                    });
+                    self.children.dedup_by(|left, right| left.key == right.key);
                 }
 
-                let new_line =
-                    |depth| (style == Style::Indented).then(|| format!("\n{}", "    ".repeat(depth)));
+                let new_line = |out: &mut String, depth| {
+                    if style == Style::Indented {
+                        out.push('\n');
+                        out.push_str(&"    ".repeat(depth));
+                    }
+                };
+
                 out.push(if is_object { '{' } else { '[' });
                 for (index, child) in self.children.into_iter().enumerate() {
-                    out.extend((index > 0).then_some(if style == Style::Normal { ", " } else { "," }));
-                    out.extend(new_line(depth + 1));
+                    if index > 0 {
+                        out.push_str(if style == Style::Normal { ", " } else { "," });
+                    }
+                    new_line(out, depth + 1);
                     if is_object {
                         out.extend([&*quote(&child.key), if style == Style::Compact { ":" } else { ": " }]);
                     }
@@ -155,7 +169,7 @@ impl<'t> Json<'t> {
                     child.write(style, depth + 1, out)?;
                 }
 
-                out.extend(new_line(depth));
+                new_line(out, depth);
                 out.push(if is_object { '}' } else { ']' });
             }
             _ => *out += self.text,
@@ -171,12 +185,10 @@ fn too_deep() -> SqlError {
 
 /// Parses an element of a path as an array subscript.
 pub(super) fn subscript(step: &str) -> Option<i64> {
-    Some(step)
-        .filter(|step| step.len() <= SUBSCRIPT_BYTES_MAX)?
-        .trim_ascii_start()
-        .parse::<i32>()
-        .ok()
-        .map(i64::from)
+    if step.len() > SUBSCRIPT_BYTES_MAX {
+        return None;
+    }
+    step.trim_ascii_start().parse::<i32>().ok().map(i64::from)
 }
 
 pub(super) fn quote(text: &str) -> String {
@@ -198,12 +210,14 @@ struct Parser<'t> {
 
 impl<'t> Parser<'t> {
     fn skip(&mut self, token: char) -> bool {
-        self.rest.trim_start_matches(SPACE).strip_prefix(token).map(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.trim_start_matches(SPACE).strip_prefix(token) else { return false };
+        self.rest = rest;
+        true
     }
 
     fn value(&mut self) -> Option<Json<'t>> {
         let start = self.rest.trim_start_matches(SPACE);
-        let kind = Kind::of(start);
+        let kind = Kind::from_text(start);
         self.rest = match kind {
             Kind::Null | Kind::Boolean => {
                 ["null", "true", "false"].iter().find_map(|word| start.strip_prefix(word))?
@@ -225,10 +239,15 @@ impl<'t> Parser<'t> {
 
         let mut children = Vec::with_capacity(2);
         while !self.skip(if is_object { '}' } else { ']' }) {
-            (children.is_empty() || self.skip(',')).then_some(())?;
+            if !children.is_empty() && !self.skip(',') {
+                return None;
+            }
+
             let mut child = self.value()?;
             if is_object {
-                (child.kind == Kind::String && self.skip(':')).then_some(())?;
+                if child.kind != Kind::String || !self.skip(':') {
+                    return None;
+                }
                 child = Json { key: unquote(child.text)?, ..self.value()? };
             }
 
@@ -241,10 +260,10 @@ impl<'t> Parser<'t> {
 }
 
 fn after_string(text: &str) -> Option<&str> {
-    let mut at = 1;
+    let mut offset = 1;
     loop {
-        at += match &text.as_bytes()[at..] {
-            [b'"', ..] => return Some(&text[at + 1..]),
+        offset += match &text.as_bytes()[offset..] {
+            [b'"', ..] => return Some(&text[offset + 1..]),
             [b'\\', b'u', rest @ ..] if rest.get(..4)?.iter().all(u8::is_ascii_hexdigit) => 6,
             [b'\\', escaped, ..] if b"\"\\/bfnrt".contains(escaped) => 2,
             [] | [0..32 | b'\\', ..] => return None,
@@ -256,7 +275,8 @@ fn after_string(text: &str) -> Option<&str> {
 /// Returns the text after a leading JSON number.
 pub(super) fn after_number(text: &str) -> Option<&str> {
     fn after_digits(text: &str) -> Option<&str> {
-        Some(text.trim_start_matches(|c: char| c.is_ascii_digit())).filter(|rest| rest.len() < text.len())
+        let rest = text.trim_start_matches(|character: char| character.is_ascii_digit());
+        (rest.len() < text.len()).then_some(rest)
     }
 
     let rest = text.strip_prefix('-').unwrap_or(text);

@@ -16,69 +16,80 @@ use tollgate_schema::value::ArithmeticOp::{self, Add, Divide, Multiply, Remainde
 const RADIANS_PER_DEGREE: Datum = Datum::Float(PI / 180.0);
 
 pub(super) const ENTRIES: &[Entry] = &[
-    (IMPLICIT, "int2|int4|int8 -> float4", |a| Ok(Datum::Float((a[0].integer() as f32).into()))),
-    (IMPLICIT, "int2|int4|int8|float4 -> float8", |a| Ok(Datum::Float(a[0].float()))),
-    (IMPLICIT, "numeric -> float4", |a| input(&a[0].numeric().to_string(), Real)),
-    (IMPLICIT, "numeric -> float8", |a| checked(a[0].float(), false, a[0].numeric().signum() == 0)),
-    (ASSIGNMENT, "float8 -> float4", |a| arithmetic(Multiply, Real, &a[0], &Datum::Float(1.0))),
-    (ASSIGNMENT, "float4 -> numeric", |a| to_numeric(a[0].float(), Real)),
-    (ASSIGNMENT, "float8 -> numeric", |a| to_numeric(a[0].float(), Float)),
-    (ASSIGNMENT, "float4|float8 -> int2|int4|int8", |a| bigint(to_integer(a[0].float().round_ties_even()))),
+    (IMPLICIT, "int2|int4|int8 -> float4", |args| Ok(Datum::Float((args[0].integer() as f32).into()))),
+    (IMPLICIT, "int2|int4|int8|float4 -> float8", |args| Ok(Datum::Float(args[0].float()))),
+    (IMPLICIT, "numeric -> float4", |args| input(&args[0].numeric().to_string(), Real)),
+    (IMPLICIT, "numeric -> float8", |args| checked(args[0].float(), false, args[0].numeric().signum() == 0)),
+    (ASSIGNMENT, "float8 -> float4", |args| arithmetic(Multiply, Real, &args[0], &Datum::Float(1.0))),
+    (ASSIGNMENT, "float4 -> numeric", |args| to_numeric(args[0].float(), Real)),
+    (ASSIGNMENT, "float8 -> numeric", |args| to_numeric(args[0].float(), Float)),
+    (ASSIGNMENT, "float4|float8 -> int2|int4|int8", |args| {
+        bigint(to_integer(args[0].float().round_ties_even()))
+    }),
     // The mixed overloads make an operation on a `real` and an integer resolve to `double precision`.
-    ("+", "float4, float4 -> float4", |a| arithmetic(Add, Real, &a[0], &a[1])),
-    ("+", "float4, float8 -> float8", |a| arithmetic(Add, Float, &a[0], &a[1])),
-    ("+", "float8, float4|float8 -> float8", |a| arithmetic(Add, Float, &a[0], &a[1])),
-    ("-", "float4, float4 -> float4", |a| arithmetic(Subtract, Real, &a[0], &a[1])),
-    ("-", "float4, float8 -> float8", |a| arithmetic(Subtract, Float, &a[0], &a[1])),
-    ("-", "float8, float4|float8 -> float8", |a| arithmetic(Subtract, Float, &a[0], &a[1])),
-    ("*", "float4, float4 -> float4", |a| arithmetic(Multiply, Real, &a[0], &a[1])),
-    ("*", "float4, float8 -> float8", |a| arithmetic(Multiply, Float, &a[0], &a[1])),
-    ("*", "float8, float4|float8 -> float8", |a| arithmetic(Multiply, Float, &a[0], &a[1])),
-    ("/", "float4, float4 -> float4", |a| arithmetic(Divide, Real, &a[0], &a[1])),
-    ("/", "float4, float8 -> float8", |a| arithmetic(Divide, Float, &a[0], &a[1])),
-    ("/", "float8, float4|float8 -> float8", |a| arithmetic(Divide, Float, &a[0], &a[1])),
-    ("-", "float4|float8 -> same", |a| unary(a, |x| -x)),
-    ("abs @", "float4|float8 -> same", |a| unary(a, f64::abs)),
-    ("sign", "float8 -> float8", |a| unary(a, |x| f64::from(x > 0.0) - f64::from(x < 0.0))),
-    ("round", "float8 -> float8", |a| unary(a, f64::round_ties_even)),
-    ("trunc", "float8 -> float8", |a| unary(a, f64::trunc)),
-    ("ceil ceiling", "float8 -> float8", |a| unary(a, f64::ceil)),
-    ("floor", "float8 -> float8", |a| unary(a, f64::floor)),
-    ("sqrt |/", "float8 -> float8", |a| check_square_root(a[0].float() < 0.0).and(unary(a, f64::sqrt))),
-    ("cbrt ||/", "float8 -> float8", |a| unary(a, f64::cbrt)),
-    ("ln", "float8 -> float8", |a| check_logarithm(a[0].float()).and(unary(a, f64::ln))),
-    ("log log10", "float8 -> float8", |a| check_logarithm(a[0].float()).and(unary(a, f64::log10))),
-    ("exp", "float8 -> float8", |a| {
-        let x = a[0].float();
+    ("+", "float4, float4 -> float4", |args| arithmetic(Add, Real, &args[0], &args[1])),
+    ("+", "float4, float8 -> float8", |args| arithmetic(Add, Float, &args[0], &args[1])),
+    ("+", "float8, float4|float8 -> float8", |args| arithmetic(Add, Float, &args[0], &args[1])),
+    ("-", "float4, float4 -> float4", |args| arithmetic(Subtract, Real, &args[0], &args[1])),
+    ("-", "float4, float8 -> float8", |args| arithmetic(Subtract, Float, &args[0], &args[1])),
+    ("-", "float8, float4|float8 -> float8", |args| arithmetic(Subtract, Float, &args[0], &args[1])),
+    ("*", "float4, float4 -> float4", |args| arithmetic(Multiply, Real, &args[0], &args[1])),
+    ("*", "float4, float8 -> float8", |args| arithmetic(Multiply, Float, &args[0], &args[1])),
+    ("*", "float8, float4|float8 -> float8", |args| arithmetic(Multiply, Float, &args[0], &args[1])),
+    ("/", "float4, float4 -> float4", |args| arithmetic(Divide, Real, &args[0], &args[1])),
+    ("/", "float4, float8 -> float8", |args| arithmetic(Divide, Float, &args[0], &args[1])),
+    ("/", "float8, float4|float8 -> float8", |args| arithmetic(Divide, Float, &args[0], &args[1])),
+    ("-", "float4|float8 -> same", |args| unary(args, |x| -x)),
+    ("abs @", "float4|float8 -> same", |args| unary(args, f64::abs)),
+    ("sign", "float8 -> float8", |args| unary(args, |x| f64::from(x > 0.0) - f64::from(x < 0.0))),
+    ("round", "float8 -> float8", |args| unary(args, f64::round_ties_even)),
+    ("trunc", "float8 -> float8", |args| unary(args, f64::trunc)),
+    ("ceil ceiling", "float8 -> float8", |args| unary(args, f64::ceil)),
+    ("floor", "float8 -> float8", |args| unary(args, f64::floor)),
+    ("sqrt |/", "float8 -> float8", |args| {
+        check_square_root(args[0].float() < 0.0)?;
+        unary(args, f64::sqrt)
+    }),
+    ("cbrt ||/", "float8 -> float8", |args| unary(args, f64::cbrt)),
+    ("ln", "float8 -> float8", |args| {
+        check_logarithm(args[0].float())?;
+        unary(args, f64::ln)
+    }),
+    ("log log10", "float8 -> float8", |args| {
+        check_logarithm(args[0].float())?;
+        unary(args, f64::log10)
+    }),
+    ("exp", "float8 -> float8", |args| {
+        let x = args[0].float();
         checked(x.exp(), x.is_infinite(), x.is_infinite())
     }),
-    ("^ power pow", "float8, float8 -> float8", |a| {
-        let x = a[0].float();
-        let y = a[1].float();
+    ("^ power pow", "float8, float8 -> float8", |args| {
+        let x = args[0].float();
+        let y = args[1].float();
         check_power(x, y < 0.0, y.floor() == y || y.is_nan())?;
         let has_infinity = x.is_infinite() || y.is_infinite();
         checked(x.powf(y), has_infinity, has_infinity || x == 0.0)
     }),
     ("pi", "-> float8", |_| Ok(Datum::Float(PI))),
-    ("degrees", "float8 -> float8", |a| arithmetic(Divide, Float, &a[0], &RADIANS_PER_DEGREE)),
-    ("radians", "float8 -> float8", |a| arithmetic(Multiply, Float, &a[0], &RADIANS_PER_DEGREE)),
-    ("sin", "float8 -> float8", |a| unary(a, f64::sin)),
-    ("cos", "float8 -> float8", |a| unary(a, f64::cos)),
-    ("tan", "float8 -> float8", |a| unary(a, f64::tan)),
-    ("cot", "float8 -> float8", |a| unary(a, |x| 1.0 / x.tan())),
-    ("asin", "float8 -> float8", |a| unary(a, f64::asin)),
-    ("acos", "float8 -> float8", |a| unary(a, f64::acos)),
-    ("atan", "float8 -> float8", |a| unary(a, f64::atan)),
-    ("atan2", "float8, float8 -> float8", |a| Ok(Datum::Float(a[0].float().atan2(a[1].float())))),
-    ("sinh", "float8 -> float8", |a| unary(a, f64::sinh)),
-    ("cosh", "float8 -> float8", |a| unary(a, f64::cosh)),
-    ("tanh", "float8 -> float8", |a| unary(a, f64::tanh)),
-    ("width_bucket", "float8, float8, float8, int4 -> int4", |a| {
-        let [value, start, end, count] = [0, 1, 2, 3].map(|position| a[position].float());
+    ("degrees", "float8 -> float8", |args| arithmetic(Divide, Float, &args[0], &RADIANS_PER_DEGREE)),
+    ("radians", "float8 -> float8", |args| arithmetic(Multiply, Float, &args[0], &RADIANS_PER_DEGREE)),
+    ("sin", "float8 -> float8", |args| unary(args, f64::sin)),
+    ("cos", "float8 -> float8", |args| unary(args, f64::cos)),
+    ("tan", "float8 -> float8", |args| unary(args, f64::tan)),
+    ("cot", "float8 -> float8", |args| unary(args, |x| 1.0 / x.tan())),
+    ("asin", "float8 -> float8", |args| unary(args, f64::asin)),
+    ("acos", "float8 -> float8", |args| unary(args, f64::acos)),
+    ("atan", "float8 -> float8", |args| unary(args, f64::atan)),
+    ("atan2", "float8, float8 -> float8", |args| Ok(Datum::Float(args[0].float().atan2(args[1].float())))),
+    ("sinh", "float8 -> float8", |args| unary(args, f64::sinh)),
+    ("cosh", "float8 -> float8", |args| unary(args, f64::cosh)),
+    ("tanh", "float8 -> float8", |args| unary(args, f64::tanh)),
+    ("width_bucket", "float8, float8, float8, int4 -> int4", |args| {
+        let [value, start, end, count] = [0, 1, 2, 3].map(|position| args[position].float());
         if value.is_nan() || !start.is_finite() || !end.is_finite() {
             return Err(SqlError::coded("2201G", "width_bucket requires a number and finite bounds"));
         }
-        width_bucket(a, || Ok(to_integer(count * (value - start) / (end - start) + 1.0)))
+        width_bucket(args, || Ok(to_integer(count * (value - start) / (end - start) + 1.0)))
     }),
 ];
 
@@ -157,10 +168,12 @@ pub(super) fn output(number: f64, from: SqlType) -> String {
     let text = shortest(number.abs(), from);
     let (mantissa, exponent) = text.split_once('e').expect("scientific notation has an exponent");
     let exponent: i32 = exponent.parse().expect("an exponent is an integer");
-    match (-4..reliable_digits(from) as i32).contains(&exponent).then(|| text.parse::<Numeric>()) {
-        Some(Ok(plain)) => format!("{sign}{plain}"),
-        _ => format!("{sign}{mantissa}e{exponent:+03}"),
+    if (-4..reliable_digits(from) as i32).contains(&exponent)
+        && let Ok(plain) = text.parse::<Numeric>()
+    {
+        return format!("{sign}{plain}");
     }
+    format!("{sign}{mantissa}e{exponent:+03}")
 }
 
 /// Returns the shortest scientific notation that identifies a non-negative number.
@@ -187,8 +200,8 @@ fn shortest(number: f64, from: SqlType) -> String {
         parse(text, from) == Some(number)
             && !(is_large && neighbors.iter().any(|neighbor| is_midpoint(text, *neighbor) == Ok(true)))
     };
+
     let rounded = |places: usize| format!("{number:.places$e}");
     let mut candidates = [rounded(places), text].into_iter().chain((places + 1..16).map(rounded));
-
     candidates.find(is_valid).unwrap_or_else(|| rounded(16))
 }

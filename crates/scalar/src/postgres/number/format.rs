@@ -4,13 +4,13 @@ use super::float::reliable_digits;
 use crate::{Datum, SqlError, SqlType, error::Result, numeric::Rounding, postgres::Entry};
 
 pub(super) const ENTRIES: &[Entry] = &[
-    ("to_char", "int4|int8|numeric, text -> text", |a| {
-        let template = Template::parse(a[1].as_str())?;
-        let rounded = a[0].numeric().round(template.places as i64, Rounding::Nearest)?;
+    ("to_char", "int4|int8|numeric, text -> text", |args| {
+        let template = Template::parse(args[1].as_str())?;
+        let rounded = args[0].numeric().round(template.places as i64, Rounding::Nearest)?;
         template.render(&rounded.to_string())
     }),
-    ("to_char", "float4, text -> text", |a| float_to_char(a, SqlType::Real)),
-    ("to_char", "float8, text -> text", |a| float_to_char(a, SqlType::Float)),
+    ("to_char", "float4, text -> text", |args| float_to_char(args, SqlType::Real)),
+    ("to_char", "float8, text -> text", |args| float_to_char(args, SqlType::Float)),
 ];
 
 const TEMPLATE_BYTES_MAX: usize = 4_096;
@@ -24,8 +24,8 @@ enum Item {
     Digit,
     Point,
     Separator,
-    /// A sign in a fixed position, with its forms for positive and negative numbers.
-    Sign([&'static str; 2]),
+    /// A sign in a fixed position, with its form for positive numbers.
+    Sign(&'static str),
     Literal(char),
 }
 
@@ -108,7 +108,11 @@ impl Template {
                 if pattern == "0" {
                     self.zeros.get_or_insert((position, position)).1 = position;
                 }
-                *(if has_point { &mut self.places } else { &mut self.width }) += 1;
+                if has_point {
+                    self.places += 1;
+                } else {
+                    self.width += 1;
+                }
                 self.items.push(Item::Digit);
             }
             "." | "D" if !has_point && !is_closed => self.items.push(Item::Point),
@@ -121,7 +125,7 @@ impl Template {
             "PR" => self.signs = Some([(" ", " "), ("<", ">")]),
             "MI" | "SG" => {
                 self.signs = Some([("", ""); 2]);
-                self.items.push(Item::Sign([if pattern == "SG" { "+" } else { " " }, "-"]));
+                self.items.push(Item::Sign(if pattern == "SG" { "+" } else { " " }));
             }
             _ => return None,
         }
@@ -131,8 +135,9 @@ impl Template {
 
     /// Formats a number in plain notation, which has no more decimal places than the template.
     fn render(&self, number: &str) -> Result<Datum> {
-        let sign = usize::from(number.starts_with('-'));
-        let (whole, fraction) = number[sign..].split_once('.').unwrap_or((&number[sign..], ""));
+        let is_negative = number.starts_with('-');
+        let magnitude = number.trim_start_matches('-');
+        let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
         let mut digits = format!("{whole:0>width$}{fraction}", width = self.width);
         let has_overflow = whole.len() > self.width;
         if has_overflow {
@@ -145,9 +150,11 @@ impl Template {
         let end = if self.is_compact { needed.min(digits.len()) } else { digits.len() };
         let length = if whole == "0" && end > self.width { 0 } else { whole.len() };
         let start = self.width.saturating_sub(length).min(first_zero);
+
         let has_point = !fraction.is_empty() || has_overflow;
         let padding = |text: &'static str| if self.is_compact { text.trim() } else { text };
-        let (prefix, suffix) = self.signs.unwrap_or([(" ", ""), ("-", "")])[sign];
+        let [positive, negative] = self.signs.unwrap_or([(" ", ""), ("-", "")]);
+        let (prefix, suffix) = if is_negative { negative } else { positive };
         let mut tail = self.items.iter().skip_while(|item| **item != Item::Point);
 
         // PostgreSQL drops the end of such a result, even if it holds the sign.
@@ -162,29 +169,38 @@ impl Template {
 
         let mut out = String::new();
         let mut position = 0;
-        let mut suffix_at = None;
+        let mut number_end = None;
         for item in &self.items {
             let (text, is_number) = match *item {
                 Item::Digit if (start..end).contains(&position) => (&digits[position..=position], true),
                 Item::Point if has_point => (".", true),
                 Item::Digit if position >= end => ("", false),
                 Item::Point => ("", false),
-                Item::Separator if suffix_at.is_some() => (",", false),
+                Item::Separator if number_end.is_some() => (",", false),
                 Item::Digit | Item::Separator => (padding(" "), false),
-                Item::Sign(forms) => (padding(forms[sign]), false),
+                Item::Sign(_) if is_negative => ("-", false),
+                Item::Sign(sign) => (padding(sign), false),
                 Item::Literal(character) => {
                     out.push(character);
                     continue;
                 }
             };
 
-            out.extend([if is_number && suffix_at.is_none() { padding(prefix) } else { "" }, text]);
-            suffix_at = if is_number { Some(out.len()) } else { suffix_at };
-            position += usize::from(*item == Item::Digit);
+            if is_number && number_end.is_none() {
+                out += padding(prefix);
+            }
+            out += text;
+
+            if is_number {
+                number_end = Some(out.len());
+            }
+            if *item == Item::Digit {
+                position += 1;
+            }
         }
 
-        if let Some(at) = suffix_at {
-            out.insert_str(at, padding(suffix));
+        if let Some(offset) = number_end {
+            out.insert_str(offset, padding(suffix));
         }
 
         Ok(out.into())

@@ -27,82 +27,95 @@ pub(super) const TABLES: &[Table] = &[
 ];
 
 const NUMERIC: &[Entry] = &[
-    (IMPLICIT, "int2|int4|int8 -> numeric", |a| Ok(a[0].numeric().into())),
-    (ASSIGNMENT, "numeric -> int2|int4|int8", |a| bigint(a[0].numeric().to_i64())),
-    ("+", "numeric, numeric -> numeric", |a| binary(a, Numeric::plus)),
-    ("-", "numeric, numeric -> numeric", |a| binary(a, Numeric::minus)),
-    ("*", "numeric, numeric -> numeric", |a| binary(a, Numeric::times)),
-    ("/", "numeric, numeric -> numeric", |a| binary(a, Numeric::divided_by)),
-    ("% mod", "numeric, numeric -> numeric", |a| binary(a, Numeric::remainder)),
-    ("div", "numeric, numeric -> numeric", |a| binary(a, |left, right| left.quotient(right, 0, ToZero))),
-    ("+", "numeric|float4|float8 -> same", |a| Ok(a[0].clone())),
-    ("-", "numeric -> numeric", |a| Ok(a[0].numeric().negated().into())),
-    ("abs @", "numeric -> numeric", |a| Ok(a[0].numeric().abs().into())),
-    ("sign", "numeric -> numeric", |a| Ok(Numeric::from(a[0].numeric().signum()).into())),
-    ("round", "numeric, int4? -> numeric", |a| round(a, Nearest)),
-    ("trunc", "numeric, int4? -> numeric", |a| round(a, ToZero)),
-    ("ceil ceiling", "numeric -> numeric", |a| round(a, Up)),
-    ("floor", "numeric -> numeric", |a| round(a, Down)),
-    ("scale", "numeric -> int4", |a| Ok(Datum::Integer(a[0].numeric().scale().into()))),
-    ("min_scale", "numeric -> int4", |a| Ok(Datum::Integer(a[0].numeric().trimmed().scale().into()))),
-    ("trim_scale", "numeric -> numeric", |a| Ok(a[0].numeric().trimmed().into())),
-    ("width_bucket", "numeric, numeric, numeric, int4 -> int4", |a| {
-        let [value, start, end, count] = [0, 1, 2, 3].map(|position| a[position].numeric());
-        width_bucket(a, || {
+    (IMPLICIT, "int2|int4|int8 -> numeric", |args| Ok(args[0].numeric().into())),
+    (ASSIGNMENT, "numeric -> int2|int4|int8", |args| bigint(args[0].numeric().to_i64())),
+    ("+", "numeric, numeric -> numeric", |args| binary(args, Numeric::plus)),
+    ("-", "numeric, numeric -> numeric", |args| binary(args, Numeric::minus)),
+    ("*", "numeric, numeric -> numeric", |args| binary(args, Numeric::times)),
+    ("/", "numeric, numeric -> numeric", |args| binary(args, Numeric::divided_by)),
+    ("% mod", "numeric, numeric -> numeric", |args| binary(args, Numeric::remainder)),
+    ("div", "numeric, numeric -> numeric", |args| {
+        binary(args, |left, right| left.quotient(right, 0, ToZero))
+    }),
+    ("+", "numeric|float4|float8 -> same", |args| Ok(args[0].clone())),
+    ("-", "numeric -> numeric", |args| Ok(args[0].numeric().negated().into())),
+    ("abs @", "numeric -> numeric", |args| Ok(args[0].numeric().abs().into())),
+    ("sign", "numeric -> numeric", |args| Ok(Numeric::from(args[0].numeric().signum()).into())),
+    ("round", "numeric, int4? -> numeric", |args| round(args, Nearest)),
+    ("trunc", "numeric, int4? -> numeric", |args| round(args, ToZero)),
+    ("ceil ceiling", "numeric -> numeric", |args| round(args, Up)),
+    ("floor", "numeric -> numeric", |args| round(args, Down)),
+    ("scale", "numeric -> int4", |args| Ok(Datum::Integer(args[0].numeric().scale().into()))),
+    ("min_scale", "numeric -> int4", |args| Ok(Datum::Integer(args[0].numeric().trimmed().scale().into()))),
+    ("trim_scale", "numeric -> numeric", |args| Ok(args[0].numeric().trimmed().into())),
+    ("width_bucket", "numeric, numeric, numeric, int4 -> int4", |args| {
+        let [value, start, end, count] = [0, 1, 2, 3].map(|position| args[position].numeric());
+        width_bucket(args, || {
             let offset = value.minus(&start)?.times(&count)?;
             Ok(offset.quotient(&end.minus(&start)?, 0, Down)?.plus(&Numeric::ONE)?.to_i64())
         })
     }),
-    ("width_bucket", "anyelement, anyarray -> int4", |a| {
-        if a[1].elements().iter().any(Datum::is_null) {
+    ("width_bucket", "anyelement, anyarray -> int4", |args| {
+        if args[1].elements().iter().any(Datum::is_null) {
             return Err(SqlError::coded("22004", "the thresholds of width_bucket must not be NULL"));
         }
-        Ok(Datum::Integer(a[1].elements().partition_point(|threshold| *threshold <= a[0]) as i64))
+        Ok(Datum::Integer(args[1].elements().partition_point(|threshold| *threshold <= args[0]) as i64))
     }),
 ];
 
 const METERED: &[MeteredEntry] = &[
-    ("sqrt", "numeric -> numeric", |a, budget| Ok(a[0].numeric().sqrt(budget)?.into())),
-    ("exp", "numeric -> numeric", |a, budget| Ok(a[0].numeric().exp(budget)?.into())),
-    ("ln", "numeric -> numeric", |a, budget| Ok(a[0].numeric().ln(budget)?.into())),
-    ("log log10", "numeric -> numeric", |a, budget| Ok(a[0].numeric().log(&10.into(), budget)?.into())),
-    ("log", "numeric, numeric -> numeric", |a, budget| binary(a, |base, number| number.log(base, budget))),
-    ("^ power pow", "numeric, numeric -> numeric", |a, budget| binary(a, |x, y| x.power(y, budget))),
-    ("gcd", "int4|int8, same -> same", |a, budget| bigint(gcd(a, budget)?.to_i64())),
-    ("lcm", "int4|int8, same -> same", |a, budget| bigint(lcm(a, budget)?.to_i64())),
-    ("gcd", "numeric, numeric -> numeric", |a, budget| Ok(gcd(a, budget)?.into())),
-    ("lcm", "numeric, numeric -> numeric", |a, budget| Ok(lcm(a, budget)?.into())),
-    ("factorial", "int8 -> numeric", |a, budget| {
-        if a[0].integer() < 0 {
+    ("sqrt", "numeric -> numeric", |args, budget| Ok(args[0].numeric().sqrt(budget)?.into())),
+    ("exp", "numeric -> numeric", |args, budget| Ok(args[0].numeric().exp(budget)?.into())),
+    ("ln", "numeric -> numeric", |args, budget| Ok(args[0].numeric().ln(budget)?.into())),
+    ("log log10", "numeric -> numeric", |args, budget| Ok(args[0].numeric().log(&10.into(), budget)?.into())),
+    ("log", "numeric, numeric -> numeric", |args, budget| {
+        binary(args, |base, number| number.log(base, budget))
+    }),
+    ("^ power pow", "numeric, numeric -> numeric", |args, budget| binary(args, |x, y| x.power(y, budget))),
+    ("gcd", "int4|int8, same -> same", |args, budget| bigint(gcd(args, budget)?.to_i64())),
+    ("lcm", "int4|int8, same -> same", |args, budget| bigint(lcm(args, budget)?.to_i64())),
+    ("gcd", "numeric, numeric -> numeric", |args, budget| Ok(gcd(args, budget)?.into())),
+    ("lcm", "numeric, numeric -> numeric", |args, budget| Ok(lcm(args, budget)?.into())),
+    ("factorial", "int8 -> numeric", |args, budget| {
+        if args[0].integer() < 0 {
             return Err(SqlError::coded("22003", "factorial of a negative number is undefined"));
         }
-        let multiply = |product: Numeric, factor: i64| budget.spend(64).and(product.times(&factor.into()));
-        Ok((1..=a[0].integer()).try_fold(Numeric::ONE, multiply)?.into())
+
+        let mut product = Numeric::ONE;
+        for factor in 1..=args[0].integer() {
+            budget.spend(64)?;
+            product = product.times(&factor.into())?;
+        }
+        Ok(product.into())
     }),
 ];
 
 const INTEGER: &[Entry] = &[
-    ("abs @", "int2|int4|int8 -> same", |a| bigint(a[0].integer().checked_abs())),
-    ("mod", "int2|int4|int8, same -> same", |a| {
-        arithmetic(ArithmeticOp::Remainder, SqlType::BigInt, &a[0], &a[1])
+    ("abs @", "int2|int4|int8 -> same", |args| bigint(args[0].integer().checked_abs())),
+    ("mod", "int2|int4|int8, same -> same", |args| {
+        arithmetic(ArithmeticOp::Remainder, SqlType::BigInt, &args[0], &args[1])
     }),
-    ("&", "int2|int4|int8, same -> same", |a| Ok((a[0].integer() & a[1].integer()).into())),
-    ("|", "int2|int4|int8, same -> same", |a| Ok((a[0].integer() | a[1].integer()).into())),
-    ("#", "int2|int4|int8, same -> same", |a| Ok((a[0].integer() ^ a[1].integer()).into())),
-    ("~", "int2|int4|int8 -> same", |a| Ok((!a[0].integer()).into())),
+    ("&", "int2|int4|int8, same -> same", |args| Ok((args[0].integer() & args[1].integer()).into())),
+    ("|", "int2|int4|int8, same -> same", |args| Ok((args[0].integer() | args[1].integer()).into())),
+    ("#", "int2|int4|int8, same -> same", |args| Ok((args[0].integer() ^ args[1].integer()).into())),
+    ("~", "int2|int4|int8 -> same", |args| Ok((!args[0].integer()).into())),
     // The count of a shift wraps around, and bits that are shifted out are lost.
-    ("<<", "int2, int4 -> int2", |a| Ok(i64::from((a[0].integer() << (a[1].integer() & 31)) as i16).into())),
-    ("<<", "int4, int4 -> int4", |a| Ok(i64::from((a[0].integer() << (a[1].integer() & 31)) as i32).into())),
-    ("<<", "int8, int4 -> int8", |a| Ok((a[0].integer() << (a[1].integer() & 63)).into())),
-    (">>", "int2|int4, int4 -> same", |a| Ok((a[0].integer() >> (a[1].integer() & 31)).into())),
-    (">>", "int8, int4 -> int8", |a| Ok((a[0].integer() >> (a[1].integer() & 63)).into())),
-    ("to_hex", "int4 -> text", |a| Ok(format!("{:x}", a[0].integer() as i32).into())),
-    ("to_hex", "int8 -> text", |a| Ok(format!("{:x}", a[0].integer()).into())),
+    ("<<", "int2, int4 -> int2", |args| {
+        Ok(i64::from((args[0].integer() << (args[1].integer() & 31)) as i16).into())
+    }),
+    ("<<", "int4, int4 -> int4", |args| {
+        Ok(i64::from((args[0].integer() << (args[1].integer() & 31)) as i32).into())
+    }),
+    ("<<", "int8, int4 -> int8", |args| Ok((args[0].integer() << (args[1].integer() & 63)).into())),
+    (">>", "int2|int4, int4 -> same", |args| Ok((args[0].integer() >> (args[1].integer() & 31)).into())),
+    (">>", "int8, int4 -> int8", |args| Ok((args[0].integer() >> (args[1].integer() & 63)).into())),
+    ("to_hex", "int4 -> text", |args| Ok(format!("{:x}", args[0].integer() as i32).into())),
+    ("to_hex", "int8 -> text", |args| Ok(format!("{:x}", args[0].integer()).into())),
 ];
 
 const SETS: &[SetEntry] = &[
-    ("generate_series", "int4|int8, same, same? -> same", |a, _| series(a, SqlType::BigInt)),
-    ("generate_series", "numeric, numeric, numeric? -> numeric", |a, _| series(a, SqlType::Decimal)),
+    ("generate_series", "int4|int8, same, same? -> same", |args, _| series(args, SqlType::BigInt)),
+    ("generate_series", "numeric, numeric, numeric? -> numeric", |args, _| series(args, SqlType::Decimal)),
 ];
 
 /// Parses a `numeric`, `real` or `double precision` value.
@@ -152,7 +165,9 @@ fn gcd(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Numeric> {
     let mut right = arguments[1].numeric();
     while right.signum() != 0 {
         budget.spend(8 + right.extra_bytes())?;
-        (right, left) = (left.remainder(&right)?, right);
+        let remainder = left.remainder(&right)?;
+        left = right;
+        right = remainder;
     }
 
     // Adding the final zero gives the result the larger of the two scales.
@@ -180,10 +195,12 @@ fn width_bucket(arguments: &[Datum], inside: impl FnOnce() -> Result<Option<i64>
     }
 
     let before = start.cmp(end);
-    match (value.cmp(start) == before, value.cmp(end) == before) {
-        (true, _) => Ok(Datum::Integer(0)),
-        (_, true) => inside()?.map(Datum::Integer).ok_or_else(|| out_of_range(SqlType::Integer)),
-        _ => Ok(Datum::Integer(count + 1)),
+    if value.cmp(start) == before {
+        Ok(Datum::Integer(0))
+    } else if value.cmp(end) == before {
+        inside()?.map(Datum::Integer).ok_or_else(|| out_of_range(SqlType::Integer))
+    } else {
+        Ok(Datum::Integer(count + 1))
     }
 }
 

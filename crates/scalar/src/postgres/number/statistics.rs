@@ -5,24 +5,26 @@ use crate::{Datum, Numeric, budget::Budget, error::Result};
 
 /// The sum and the sum of squares of exact numbers.
 #[derive(Clone)]
-pub struct PowerSums([Numeric; 2]);
+pub struct PowerSums {
+    sum: Numeric,
+    squares: Numeric,
+}
 
 impl PowerSums {
     /// Creates the state for one number.
-    pub fn of(number: Numeric) -> Result<PowerSums> {
-        let square = number.times(&number)?;
-        Ok(PowerSums([number, square]))
+    pub fn new(number: Numeric) -> Result<PowerSums> {
+        Ok(PowerSums { squares: number.times(&number)?, sum: number })
     }
 
     /// Adds the numbers of another state.
     pub fn merge(&mut self, other: &PowerSums) -> Result<()> {
-        self.0 = [self.0[0].plus(&other.0[0])?, self.0[1].plus(&other.0[1])?];
+        *self = PowerSums { sum: self.sum.plus(&other.sum)?, squares: self.squares.plus(&other.squares)? };
         Ok(())
     }
 
     /// Returns the approximate memory size.
     pub fn bytes(&self) -> usize {
-        size_of::<PowerSums>() + self.0[0].extra_bytes() + self.0[1].extra_bytes()
+        size_of::<PowerSums>() + self.sum.extra_bytes() + self.squares.extra_bytes()
     }
 
     /// Returns the variance, or its root, of `count` numbers with `degrees` degrees of freedom.
@@ -33,7 +35,7 @@ impl PowerSums {
         is_root: bool,
         budget: &mut Budget<'_>,
     ) -> Result<Datum> {
-        let [sum, squares] = &self.0;
+        let PowerSums { sum, squares } = self;
         let count = Numeric::from(count);
         let spread = squares.times(&count)?.minus(&sum.times(sum)?)?;
         if spread.signum() == 0 {

@@ -24,47 +24,56 @@ const BASE64_LINE_BYTES: usize = 57;
 const SPACE: [char; 4] = [' ', '\t', '\n', '\r'];
 
 pub(super) const PLAIN: &[Entry] = &[
-    ("||", "bytea, bytea -> bytea", |a| binary(&[a[0].as_bytes(), a[1].as_bytes()].concat())),
-    ("length", "bytea -> int4", |a| Ok((a[0].as_bytes().len() as i64).into())),
-    ("substring substr", "bytea, int4, int4? -> bytea", |a| {
-        let count = a.get(2).map_or(Ok(i64::MAX), |count| substring_length(count.integer()))?;
-        binary(slice(&a[0], a[1].integer(), count))
+    ("||", "bytea, bytea -> bytea", |args| binary(&[args[0].as_bytes(), args[1].as_bytes()].concat())),
+    ("length", "bytea -> int4", |args| Ok((args[0].as_bytes().len() as i64).into())),
+    ("substring substr", "bytea, int4, int4? -> bytea", |args| {
+        let count = args.get(2).map_or(Ok(i64::MAX), |count| substring_length(count.integer()))?;
+        binary(slice(&args[0], args[1].integer(), count))
     }),
-    ("overlay", "bytea, bytea, int4, int4? -> bytea", |a| {
-        let (before, after) = overlay_bounds(a, a[1].as_bytes().len() as i64)?;
-        binary(&[slice(&a[0], 1, before), a[1].as_bytes(), slice(&a[0], after, i64::MAX)].concat())
+    ("overlay", "bytea, bytea, int4, int4? -> bytea", |args| {
+        let (before, after) = overlay_bounds(args, args[1].as_bytes().len() as i64)?;
+        binary(&[slice(&args[0], 1, before), args[1].as_bytes(), slice(&args[0], after, i64::MAX)].concat())
     }),
-    ("position", "bytea, bytea -> int4", |a| Ok(position(&latin1(&a[0]), &latin1(&a[1])))),
-    ("get_byte", "bytea, int4 -> int4", |a| match slice(&a[0], a[1].integer() + 1, 1) {
+    ("position", "bytea, bytea -> int4", |args| Ok(position(&latin1(&args[0]), &latin1(&args[1])))),
+    ("get_byte", "bytea, int4 -> int4", |args| match slice(&args[0], args[1].integer() + 1, 1) {
         [byte] => Ok(i64::from(*byte).into()),
-        _ => Err(SqlError::coded("2202E", format!("byte index {} is out of range", a[1]))),
+        _ => Err(SqlError::coded("2202E", format!("byte index {} is out of range", args[1]))),
     }),
-    ("md5", "text|bytea -> text", |a| text(&encode_hex(&Md5::digest(a[0].as_bytes())))),
-    ("sha256", "bytea -> bytea", |a| binary(digest(&SHA256, a[0].as_bytes()).as_ref())),
-    ("sha384", "bytea -> bytea", |a| binary(digest(&SHA384, a[0].as_bytes()).as_ref())),
-    ("sha512", "bytea -> bytea", |a| binary(digest(&SHA512, a[0].as_bytes()).as_ref())),
-    ("encode", "bytea, text -> text", |a| match &*a[1].as_str().to_ascii_lowercase() {
-        "hex" => text(&encode_hex(a[0].as_bytes())),
+    ("md5", "text|bytea -> text", |args| text(&encode_hex(&Md5::digest(args[0].as_bytes())))),
+    ("sha256", "bytea -> bytea", |args| binary(digest(&SHA256, args[0].as_bytes()).as_ref())),
+    ("sha384", "bytea -> bytea", |args| binary(digest(&SHA384, args[0].as_bytes()).as_ref())),
+    ("sha512", "bytea -> bytea", |args| binary(digest(&SHA512, args[0].as_bytes()).as_ref())),
+    ("encode", "bytea, text -> text", |args| match &*args[1].as_str().to_ascii_lowercase() {
+        "hex" => text(&encode_hex(args[0].as_bytes())),
         "base64" => {
-            let encode = |line: &[u8]| BASE64.encode(line) + &"\n"[..line.len() / BASE64_LINE_BYTES];
-            text(&String::from_iter(a[0].as_bytes().chunks(BASE64_LINE_BYTES).map(encode)))
+            let mut encoded = String::new();
+            for line in args[0].as_bytes().chunks(BASE64_LINE_BYTES) {
+                BASE64.encode_string(line, &mut encoded);
+                if line.len() == BASE64_LINE_BYTES {
+                    encoded.push('\n');
+                }
+            }
+            text(&encoded)
         }
-        "escape" => text(&encode_escape(a[0].as_bytes())),
+        "escape" => text(&encode_escape(args[0].as_bytes())),
         other => Err(unknown_encoding(other)),
     }),
-    ("decode", "text, text -> bytea", |a| match &*a[1].as_str().to_ascii_lowercase() {
-        "hex" => decode_hex(a[0].as_str()),
-        "base64" => match BASE64.decode(a[0].as_str().replace(SPACE, "")) {
+    ("decode", "text, text -> bytea", |args| match &*args[1].as_str().to_ascii_lowercase() {
+        "hex" => decode_hex(args[0].as_str()),
+        "base64" => match BASE64.decode(args[0].as_str().replace(SPACE, "")) {
             Ok(bytes) => binary(&bytes),
             Err(error) => Err(SqlError::coded("22023", format!("invalid base64 data: {error}"))),
         },
-        "escape" => decode_escape(a[0].as_str()),
+        "escape" => decode_escape(args[0].as_str()),
         other => Err(unknown_encoding(other)),
     }),
-    ("convert_to", "text, text -> bytea", |a| require_utf8(&a[1]).and_then(|()| binary(a[0].as_bytes()))),
-    ("convert_from", "bytea, text -> text", |a| {
-        require_utf8(&a[1])?;
-        let decoded = std::str::from_utf8(a[0].as_bytes()).ok().filter(|decoded| !decoded.contains('\0'));
+    ("convert_to", "text, text -> bytea", |args| {
+        require_utf8(&args[1])?;
+        binary(args[0].as_bytes())
+    }),
+    ("convert_from", "bytea, text -> text", |args| {
+        require_utf8(&args[1])?;
+        let decoded = std::str::from_utf8(args[0].as_bytes()).ok().filter(|decoded| !decoded.contains('\0'));
         text(decoded.ok_or_else(|| SqlError::coded("22021", "invalid byte sequence for encoding UTF8"))?)
     }),
 ];
@@ -84,7 +93,8 @@ pub fn bytea_output(bytes: &[u8]) -> String {
 }
 
 fn binary(bytes: &[u8]) -> Result<Datum> {
-    check_length(bytes.len()).map(|()| Datum::Binary(bytes.into()))
+    check_length(bytes.len())?;
+    Ok(Datum::Binary(bytes.into()))
 }
 
 fn slice(datum: &Datum, from: i64, count: i64) -> &[u8] {
@@ -112,7 +122,7 @@ fn decode_hex(text: &str) -> Result<Datum> {
 
     let mut bytes = Vec::new();
     let mut digits = text.chars();
-    while let Some(high) = digits.find(|c| !SPACE.contains(c)) {
+    while let Some(high) = digits.find(|character| !SPACE.contains(character)) {
         let pair = high.to_digit(16).zip(digits.next().and_then(|low| low.to_digit(16)));
         bytes.push(pair.map(|(high, low)| (16 * high + low) as u8).ok_or_else(invalid)?);
     }

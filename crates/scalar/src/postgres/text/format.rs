@@ -25,20 +25,19 @@ pub const KEYWORDS: &str = "\
     xmlnamespaces xmlparse xmlpi xmlroot xmlserialize xmltable";
 
 pub(super) const PLAIN: &[Entry] = &[
-    ("quote_ident", "text -> text", |a| text(&quote_ident(a[0].as_str()))),
-    ("parse_ident", "text -> text[]", |a| parse_ident(a[0].as_str())),
+    ("quote_ident", "text -> text", |args| text(&quote_ident(args[0].as_str()))),
+    ("parse_ident", "text -> text[]", |args| parse_ident(args[0].as_str())),
     ("pg_size_pretty", "int8|numeric -> text", pretty_size),
 ];
 
-pub(super) const BOUND: &[BoundEntry] = &[
-    ("quote_literal", "any -> text", quote_nullable),
-    ("quote_nullable", "any => text", quote_nullable),
-    (
-        "format",
-        "text, any?... => text",
-        |a, call| if a[0].is_null() { Ok(Datum::Null) } else { format(a, call) },
-    ),
-];
+pub(super) const BOUND: &[BoundEntry] =
+    &[
+        ("quote_literal", "any -> text", quote_nullable),
+        ("quote_nullable", "any => text", quote_nullable),
+        ("format", "text, any?... => text", |args, call| {
+            if args[0].is_null() { Ok(Datum::Null) } else { format(args, call) }
+        }),
+    ];
 
 /// Quotes an identifier if it needs quotes.
 pub fn quote_ident(name: &str) -> String {
@@ -156,7 +155,9 @@ fn format(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
 
 /// Consumes `prefix` if `rest` starts with it.
 fn skip(rest: &mut &str, prefix: char) -> bool {
-    rest.strip_prefix(prefix).map(|after| *rest = after).is_some()
+    let Some(after) = rest.strip_prefix(prefix) else { return false };
+    *rest = after;
+    true
 }
 
 /// Consumes a number if `suffix` follows it.

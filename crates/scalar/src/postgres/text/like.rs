@@ -67,9 +67,9 @@ mod tests {
     fn naive(text: &[char], pattern: &[char]) -> bool {
         match (pattern.first(), text.first()) {
             (None, _) => text.is_empty(),
-            (Some('%'), _) => (0..=text.len()).any(|n| naive(&text[n..], &pattern[1..])),
+            (Some('%'), _) => (0..=text.len()).any(|skipped| naive(&text[skipped..], &pattern[1..])),
             (Some('_'), Some(_)) => naive(&text[1..], &pattern[1..]),
-            (Some(p), Some(t)) if p == t => naive(&text[1..], &pattern[1..]),
+            (Some(expected), Some(actual)) if expected == actual => naive(&text[1..], &pattern[1..]),
             _ => false,
         }
     }

@@ -35,65 +35,76 @@ pub(super) const TABLES: &[Table] = &[
 ];
 
 const PLAIN: &[Entry] = &[
-    ("|| textcat", "text, text -> text", |a| text(&[a[0].as_str(), a[1].as_str()].concat())),
-    ("length char_length character_length", "text -> int4", |a| Ok(length(a[0].as_str()).into())),
-    ("octet_length", "text|bytea -> int4", |a| Ok((a[0].as_bytes().len() as i64).into())),
-    ("bit_length", "text|bytea -> int4", |a| Ok((8 * a[0].as_bytes().len() as i64).into())),
-    ("lower", "text -> text", |a| text(&character::lowercase(a[0].as_str()))),
-    ("upper", "text -> text", |a| text(&character::uppercase(a[0].as_str()))),
-    ("initcap", "text -> text", |a| {
+    ("|| textcat", "text, text -> text", |args| text(&[args[0].as_str(), args[1].as_str()].concat())),
+    ("length char_length character_length", "text -> int4", |args| Ok(length(args[0].as_str()).into())),
+    ("octet_length", "text|bytea -> int4", |args| Ok((args[0].as_bytes().len() as i64).into())),
+    ("bit_length", "text|bytea -> int4", |args| Ok((8 * args[0].as_bytes().len() as i64).into())),
+    ("lower", "text -> text", |args| text(&character::lowercase(args[0].as_str()))),
+    ("upper", "text -> text", |args| text(&character::uppercase(args[0].as_str()))),
+    ("initcap", "text -> text", |args| {
         let mut is_in_word = false;
-        text(&String::from_iter(a[0].as_str().chars().map(|c| {
-            if std::mem::replace(&mut is_in_word, is_alphanumeric(c)) { lower(c) } else { upper(c) }
-        })))
+        let mut result = String::with_capacity(args[0].as_str().len());
+        for character in args[0].as_str().chars() {
+            result.push(if is_in_word { lower(character) } else { upper(character) });
+            is_in_word = is_alphanumeric(character);
+        }
+        text(&result)
     }),
-    ("substring substr", "text, int4, int4? -> text", |a| {
-        let count = a.get(2).map(|count| substring_length(count.integer())).transpose()?;
-        text(substring(a[0].as_str(), a[1].integer(), count))
+    ("substring substr", "text, int4, int4? -> text", |args| {
+        let count = args.get(2).map(|count| substring_length(count.integer())).transpose()?;
+        text(substring(args[0].as_str(), args[1].integer(), count))
     }),
-    ("left", "text, int4 -> text", |a| {
-        let whole = a[0].as_str();
-        let count = a[1].integer();
+    ("left", "text, int4 -> text", |args| {
+        let whole = args[0].as_str();
+        let count = args[1].integer();
         text(substring(whole, 1, Some(if count < 0 { length(whole) + count } else { count })))
     }),
-    ("right", "text, int4 -> text", |a| {
-        let whole = a[0].as_str();
-        let count = a[1].integer();
+    ("right", "text, int4 -> text", |args| {
+        let whole = args[0].as_str();
+        let count = args[1].integer();
         // The smallest integer wraps around when PostgreSQL negates it.
         let skipped = if count < 0 { (count as i32).wrapping_neg().into() } else { length(whole) - count };
         text(substring(whole, skipped + 1, None))
     }),
-    ("overlay", "text, text, int4, int4? -> text", |a| {
-        let whole = a[0].as_str();
-        let new = a[1].as_str();
-        let (before, after) = overlay_bounds(a, length(new))?;
+    ("overlay", "text, text, int4, int4? -> text", |args| {
+        let whole = args[0].as_str();
+        let new = args[1].as_str();
+        let (before, after) = overlay_bounds(args, length(new))?;
         text(&[substring(whole, 1, Some(before)), new, substring(whole, after, None)].concat())
     }),
-    ("strpos position", "text, text -> int4", |a| Ok(position(a[0].as_str(), a[1].as_str()))),
-    ("starts_with ^@", "text, text -> bool", |a| Ok(a[0].as_str().starts_with(a[1].as_str()).into())),
-    ("replace", "text, text, text -> text", |a| replace(a[0].as_str(), a[1].as_str(), a[2].as_str())),
-    ("repeat", "text, int4 -> text", |a| repeat(a[0].as_str(), a[1].integer().max(0))),
-    ("reverse", "text -> text", |a| text(&String::from_iter(a[0].as_str().chars().rev()))),
-    ("btrim", "text, text? -> text", |a| text(a[0].as_str().trim_matches(trim_set(a)))),
-    ("ltrim", "text, text? -> text", |a| text(a[0].as_str().trim_start_matches(trim_set(a)))),
-    ("rtrim", "text, text? -> text", |a| text(a[0].as_str().trim_end_matches(trim_set(a)))),
-    ("lpad", "text, int4, text? -> text", |a| {
-        pad(a, a[1].integer().max(0)).and_then(|(truncated, fill)| text(&(fill + truncated)))
+    ("strpos position", "text, text -> int4", |args| Ok(position(args[0].as_str(), args[1].as_str()))),
+    ("starts_with ^@", "text, text -> bool", |args| {
+        Ok(args[0].as_str().starts_with(args[1].as_str()).into())
     }),
-    ("rpad", "text, int4, text? -> text", |a| {
-        pad(a, a[1].integer().max(0)).and_then(|(truncated, fill)| text(&[truncated, &fill].concat()))
+    ("replace", "text, text, text -> text", |args| {
+        replace(args[0].as_str(), args[1].as_str(), args[2].as_str())
     }),
-    ("split_part", "text, text, int4 -> text", |a| {
-        let parts = || split(a[0].as_str(), a[1].as_str());
-        let index = match a[2].integer() {
+    ("repeat", "text, int4 -> text", |args| repeat(args[0].as_str(), args[1].integer().max(0))),
+    ("reverse", "text -> text", |args| text(&String::from_iter(args[0].as_str().chars().rev()))),
+    ("btrim", "text, text? -> text", |args| text(args[0].as_str().trim_matches(trim_set(args)))),
+    ("ltrim", "text, text? -> text", |args| text(args[0].as_str().trim_start_matches(trim_set(args)))),
+    ("rtrim", "text, text? -> text", |args| text(args[0].as_str().trim_end_matches(trim_set(args)))),
+    ("lpad", "text, int4, text? -> text", |args| {
+        let (truncated, fill) = pad(args, args[1].integer().max(0))?;
+        text(&(fill + truncated))
+    }),
+    ("rpad", "text, int4, text? -> text", |args| {
+        let (truncated, fill) = pad(args, args[1].integer().max(0))?;
+        text(&[truncated, &fill].concat())
+    }),
+    ("split_part", "text, text, int4 -> text", |args| {
+        let parts = || split(args[0].as_str(), args[1].as_str());
+        let index = match args[2].integer() {
             0 => return Err(SqlError::coded("22023", "field position must not be zero")),
             position @ 1.. => position - 1,
             position => parts().count() as i64 + position,
         };
         text(usize::try_from(index).ok().and_then(|index| parts().nth(index)).unwrap_or(""))
     }),
-    ("ascii", "text -> int4", |a| Ok(a[0].as_str().chars().next().map_or(0, |c| c as i64).into())),
-    ("chr", "int4 -> text", |a| match (a[0].integer(), char::from_u32(a[0].integer() as u32)) {
+    ("ascii", "text -> int4", |args| {
+        Ok(args[0].as_str().chars().next().map_or(0, |first| first as i64).into())
+    }),
+    ("chr", "int4 -> text", |args| match (args[0].integer(), char::from_u32(args[0].integer() as u32)) {
         (1.., Some(character)) => text(&character.to_string()),
         (code, _) => {
             let message = format!("invalid character code {code}; expected a nonzero Unicode code point");
@@ -104,31 +115,31 @@ const PLAIN: &[Entry] = &[
 
 const METERED: &[MeteredEntry] = &[
     ("string_to_array", "text, text, text? => text[]", string_to_array),
-    ("translate", "text, text, text -> text", |a, budget| {
+    ("translate", "text, text, text -> text", |args, budget| {
         let mut replacements = BTreeMap::new();
-        let mut to = a[2].as_str().chars();
-        for from in a[1].as_str().chars() {
+        let mut to = args[2].as_str().chars();
+        for from in args[1].as_str().chars() {
             budget.spend(8)?;
             replacements.entry(from).or_insert(to.next());
         }
 
-        budget.spend(2 * a[0].as_str().len())?;
-        let translate = |c| replacements.get(&c).copied().unwrap_or(Some(c));
-        text(&String::from_iter(a[0].as_str().chars().filter_map(translate)))
+        budget.spend(2 * args[0].as_str().len())?;
+        let translate = |from| replacements.get(&from).copied().unwrap_or(Some(from));
+        text(&String::from_iter(args[0].as_str().chars().filter_map(translate)))
     }),
 ];
 
 const BOUND: &[BoundEntry] = &[
     ("||", "text, anynonarray -> text", concatenate),
     ("||", "anynonarray, text -> text", concatenate),
-    ("concat", "any... => text", |a, call| join_arguments(a, 0, "", call)),
-    ("concat_ws", "text, any... => text", |a, call| {
-        if a[0].is_null() { Ok(Datum::Null) } else { join_arguments(a, 1, a[0].as_str(), call) }
+    ("concat", "any... => text", |args, call| join_arguments(args, 0, "", call)),
+    ("concat_ws", "text, any... => text", |args, call| {
+        if args[0].is_null() { Ok(Datum::Null) } else { join_arguments(args, 1, args[0].as_str(), call) }
     }),
 ];
 
-const SETS: &[SetEntry] = &[("string_to_table", "text, text, text? => text", |a, call| {
-    array::rows(string_to_array(a, call.budget)?, call.budget)
+const SETS: &[SetEntry] = &[("string_to_table", "text, text, text? => text", |args, call| {
+    array::rows(string_to_array(args, call.budget)?, call.budget)
 })];
 
 /// Returns the one-based position of `part`, or 0 if it does not occur.
@@ -184,7 +195,11 @@ fn split<'t>(whole: &'t str, delimiter: &str) -> impl Iterator<Item = &'t str> {
 }
 
 fn string_to_array(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
-    let element = |part| Ok(Some(Datum::text(part)).filter(|part| Some(part) != arguments.get(2)).into());
+    let element = |part| {
+        let part = Datum::text(part);
+        Ok(if Some(&part) == arguments.get(2) { Datum::Null } else { part })
+    };
+
     match (arguments[0].as_str(), &arguments[1]) {
         _ if arguments[0].is_null() => Ok(Datum::Null),
         (whole @ "", _) | (whole, Datum::Null) => {
@@ -220,7 +235,10 @@ pub(super) fn join(
 ) -> Result<String> {
     let mut joined = open.to_string();
     for (index, part) in parts.into_iter().enumerate() {
-        joined.extend([if index > 0 { separator } else { "" }, part?.as_ref()]);
+        if index > 0 {
+            joined += separator;
+        }
+        joined.push_str(part?.as_ref());
         check_length(joined.len() + close.len())?;
     }
     Ok(joined + close)
@@ -240,12 +258,12 @@ mod tests {
         let arguments =
             arguments.iter().map(|text| input(text, sql_type, &UTC)).collect::<Result<Vec<_>>>()?;
         let mut rows = 0;
-        let watch = &mut |usage: crate::Usage| {
+        let mut watch = |usage: crate::Usage| {
             rows += usage.rows;
             if rows > 20_000 { Err(SqlError::value("canceled")) } else { Ok(()) }
         };
 
-        (function.code)(&arguments, &mut Budget::new(usize::MAX, watch))
+        (function.code)(&arguments, &mut Budget::new(usize::MAX, &mut watch))
     }
 
     #[test]

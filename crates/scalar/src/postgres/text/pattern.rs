@@ -19,32 +19,40 @@ use crate::{
 use std::{ops::Range, rc::Rc};
 
 pub(super) const METERED: &[MeteredEntry] = &[
-    ("~~", "text, text, text? -> bool", |a, budget| like(a[0].as_str(), a[1].as_str(), escape(a)?, budget)),
-    ("~~", "bytea, bytea -> bool", |a, budget| like(&latin1(&a[0]), &latin1(&a[1]), Some('\\'), budget)),
-    ("~~*", "text, text, text? -> bool", |a, budget| {
-        let pattern = lowercase(&with_backslashes(a[1].as_str(), escape(a)?));
-        like(&lowercase(a[0].as_str()), &pattern, Some('\\'), budget)
+    ("~~", "text, text, text? -> bool", |args, budget| {
+        like(args[0].as_str(), args[1].as_str(), escape(args)?, budget)
     }),
-    ("_similar", "text, text, text? -> bool", |a, budget| {
-        Ok(similar(a, budget)?.is_match(a[0].as_str(), budget)?.into())
+    ("~~", "bytea, bytea -> bool", |args, budget| {
+        like(&latin1(&args[0]), &latin1(&args[1]), Some('\\'), budget)
     }),
-    ("~ regexp_like", "text, text, text? -> bool", |a, budget| {
-        Ok(regex(a, 2, budget)?.is_match(a[0].as_str(), budget)?.into())
+    ("~~*", "text, text, text? -> bool", |args, budget| {
+        let pattern = lowercase(&with_backslashes(args[1].as_str(), escape(args)?));
+        like(&lowercase(args[0].as_str()), &pattern, Some('\\'), budget)
     }),
-    ("~*", "text, text -> bool", |a, budget| {
-        Ok(Regex::cached(a[1].as_str(), Flags::parse("i")?, budget)?.is_match(a[0].as_str(), budget)?.into())
+    ("_similar", "text, text, text? -> bool", |args, budget| {
+        Ok(similar(args, budget)?.is_match(args[0].as_str(), budget)?.into())
+    }),
+    ("~ regexp_like", "text, text, text? -> bool", |args, budget| {
+        Ok(regex(args, 2, budget)?.is_match(args[0].as_str(), budget)?.into())
+    }),
+    ("~*", "text, text -> bool", |args, budget| {
+        Ok(Regex::cached(args[1].as_str(), Flags::parse("i")?, budget)?
+            .is_match(args[0].as_str(), budget)?
+            .into())
     }),
     ("substring", "text, text, text? -> text", matching_substring),
-    ("regexp_match", "text, text, text? -> text[]", |a, budget| {
-        next_groups(&mut regex(a, 2, budget)?.matches(a[0].as_str(), 0), budget)
+    ("regexp_match", "text, text, text? -> text[]", |args, budget| {
+        next_groups(&mut regex(args, 2, budget)?.matches(args[0].as_str(), 0), budget)
     }),
-    ("regexp_replace", "text, text, text, text? -> text", |a, budget| replace(a, &[], a.get(3), budget)),
-    ("regexp_replace", "text, text, text, int4, int4?, text? -> text", |a, budget| {
-        replace(a, &a[3..], a.get(5), budget)
+    ("regexp_replace", "text, text, text, text? -> text", |args, budget| {
+        replace(args, &[], args.get(3), budget)
+    }),
+    ("regexp_replace", "text, text, text, int4, int4?, text? -> text", |args, budget| {
+        replace(args, &args[3..], args.get(5), budget)
     }),
     ("regexp_split_to_array", "text, text, text? -> text[]", split),
-    ("regexp_count", "text, text, int4?, text? -> int4", |a, budget| {
-        let mut matches = regex(a, 3, budget)?.matches(a[0].as_str(), start(a.get(2))?);
+    ("regexp_count", "text, text, int4?, text? -> int4", |args, budget| {
+        let mut matches = regex(args, 3, budget)?.matches(args[0].as_str(), start(args.get(2))?);
         let mut count = 0;
         while matches.next(budget)?.is_some() {
             count += 1;
@@ -52,26 +60,26 @@ pub(super) const METERED: &[MeteredEntry] = &[
 
         Ok(Datum::Integer(count))
     }),
-    ("regexp_substr", "text, text, int4?, int4?, text?, int4? -> text", |a, budget| {
-        Ok(locate(a, 4, budget)?.map(|range| &a[0].as_str()[range]).into())
+    ("regexp_substr", "text, text, int4?, int4?, text?, int4? -> text", |args, budget| {
+        Ok(locate(args, 4, budget)?.map(|range| &args[0].as_str()[range]).into())
     }),
-    ("regexp_instr", "text, text, int4?, int4?, int4?, text?, int4? -> int4", |a, budget| {
-        let side @ 0..=1 = at_least(0, a.get(4), "endoption")? else {
+    ("regexp_instr", "text, text, int4?, int4?, int4?, text?, int4? -> int4", |args, budget| {
+        let side @ 0..=1 = at_least(0, args.get(4), "endoption")? else {
             return Err(SqlError::coded("22023", "endoption must be 0 or 1"));
         };
-        let offset = locate(a, 5, budget)?.map(|range| [range.start, range.end][side]);
-        Ok(offset.map_or(0, |offset| length(&a[0].as_str()[..offset]) + 1).into())
+        let offset = locate(args, 5, budget)?.map(|range| if side == 0 { range.start } else { range.end });
+        Ok(offset.map_or(0, |offset| length(&args[0].as_str()[..offset]) + 1).into())
     }),
 ];
 
 pub(super) const SETS: &[SetEntry] = &[
-    ("regexp_split_to_table", "text, text, text? -> text", |a, call| {
-        array::rows(split(a, call.budget)?, call.budget)
+    ("regexp_split_to_table", "text, text, text? -> text", |args, call| {
+        array::rows(split(args, call.budget)?, call.budget)
     }),
-    ("regexp_matches", "text, text, text? -> text[]", |a, call| {
-        let flags = Flags::parse(a.get(2).map_or("", Datum::as_str))?;
+    ("regexp_matches", "text, text, text? -> text[]", |args, call| {
+        let flags = Flags::parse(args.get(2).map_or("", Datum::as_str))?;
         let mut all = Builder::default();
-        let mut matches = Regex::cached(a[1].as_str(), flags, call.budget)?.matches(a[0].as_str(), 0);
+        let mut matches = Regex::cached(args[1].as_str(), flags, call.budget)?.matches(args[0].as_str(), 0);
         while let groups @ Datum::Array(_) = next_groups(&mut matches, call.budget)? {
             all.push(groups)?;
             if !flags.is_global {
@@ -124,7 +132,7 @@ fn with_backslashes(pattern: &str, escape: Option<char>) -> String {
 }
 
 fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>) -> Result<Datum> {
-    if pattern.chars().rev().take_while(|c| Some(*c) == escape).count() % 2 == 0 {
+    if pattern.chars().rev().take_while(|last| Some(*last) == escape).count() % 2 == 0 {
         return checked_like(text, pattern, escape, budget);
     }
 
@@ -200,8 +208,11 @@ fn start(argument: Option<&Datum>) -> Result<usize> {
 fn next_groups(matches: &mut Matches<'_>, budget: &mut Budget<'_>) -> Result<Datum> {
     let Some(found) = matches.next(budget)? else { return Ok(Datum::Null) };
     let groups = matches.groups(found, budget)?;
-    let groups = groups[usize::from(groups.len() > 1)..].iter().cloned();
-    array::collect(groups.map(|group| Ok(group.map(|range| &matches.text[range]).into())), budget)
+    let groups = if groups.len() > 1 { &groups[1..] } else { &groups[..] };
+    array::collect(
+        groups.iter().cloned().map(|group| Ok(group.map(|range| &matches.text[range]).into())),
+        budget,
+    )
 }
 
 /// Finds the substring for `regexp_substr` or `regexp_instr`. The group number follows the flags.
@@ -215,10 +226,8 @@ fn locate(arguments: &[Datum], flags: usize, budget: &mut Budget<'_>) -> Result<
         remaining -= 1;
         if remaining == 0 {
             let groups = matches.groups(found, budget)?;
-            return Ok(groups
-                .get(if (group, groups.len()) == (1, 1) { 0 } else { group })
-                .cloned()
-                .flatten());
+            let index = if group == 1 && groups.len() == 1 { 0 } else { group };
+            return Ok(groups.get(index).cloned().flatten());
         }
     }
 
@@ -232,11 +241,13 @@ fn replace(
     flags: Option<&Datum>,
     budget: &mut Budget<'_>,
 ) -> Result<Datum> {
-    let [whole, pattern, template] = [0, 1, 2].map(|index| arguments[index].as_str());
+    let whole = arguments[0].as_str();
+    let pattern = arguments[1].as_str();
+    let template = arguments[2].as_str();
     let flags = Flags::parse(flags.map_or("", Datum::as_str))?;
 
     // Match number 0 selects all matches.
-    let default = Datum::Integer((!flags.is_global).into());
+    let default = Datum::Integer(if flags.is_global { 0 } else { 1 });
     let wanted = at_least(0, selection.get(1).or(Some(&default)), "the match number")?;
     let mut matches = Regex::cached(pattern, flags, budget)?.matches(whole, start(selection.first())?);
     let mut replaced = String::new();

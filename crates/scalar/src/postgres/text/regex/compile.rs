@@ -32,7 +32,9 @@ pub(super) fn compile(pattern: &str, flags: Flags, budget: &mut Budget<'_>) -> R
     compiler.options()?;
 
     let root = if compiler.flags.is_literal {
-        compiler.rest.chars().try_for_each(|c| compiler.single(Item::Character(c)).map(drop))?;
+        for character in compiler.rest.chars() {
+            compiler.single(Item::Character(character))?;
+        }
         Node::default()
     } else {
         compiler.branches("")?
@@ -104,7 +106,9 @@ impl<'a> Compiler<'a, '_> {
     }
 
     fn skip(&mut self, prefix: &str) -> bool {
-        self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.strip_prefix(prefix) else { return false };
+        self.rest = rest;
+        true
     }
 
     fn character(&mut self) -> Result<char> {
@@ -115,16 +119,16 @@ impl<'a> Compiler<'a, '_> {
 
     /// Consumes a number of `min` to `max` digits.
     fn number(&mut self, radix: u32, min: usize, max: usize) -> Option<u32> {
-        let digits;
-        (digits, self.rest) =
-            self.rest.split_at(self.rest.chars().take(max).take_while(|c| c.is_digit(radix)).count());
+        let length = self.rest.chars().take(max).take_while(|next| next.is_digit(radix)).count();
+        let (digits, rest) = self.rest.split_at(length);
+        self.rest = rest;
         (digits.len() >= min).then(|| u32::from_str_radix(digits, radix).unwrap_or(u32::MAX))
     }
 
     /// Skips comments, and whitespace in the expanded syntax.
     fn skip_ignored(&mut self) {
         loop {
-            self.rest = self.rest.trim_start_matches(|c| self.flags.is_expanded && is_space(c));
+            self.rest = self.rest.trim_start_matches(|next| self.flags.is_expanded && is_space(next));
             let end = match self.rest.as_bytes() {
                 [b'(', b'?', b'#', ..] => ')',
                 [b'#', ..] if self.flags.is_expanded => '\n',
@@ -169,6 +173,7 @@ impl<'a> Compiler<'a, '_> {
         self.check_limit(self.depth, DEPTH_MAX, "levels of parentheses")?;
         self.depth += 1;
         let outer_flags = self.flags;
+
         let start = self.states.len();
         let mut branches = Vec::new();
         let mut jumps = Vec::new();
@@ -178,7 +183,8 @@ impl<'a> Compiler<'a, '_> {
             self.states.insert(self.states.len() - branch.length, State::Fork(branch.length as isize + 2));
             jumps.push(self.states.len());
             self.emit(&[State::Jump(0)])?;
-            branches.push(std::mem::replace(&mut branch, self.branch()?));
+            branches.push(branch);
+            branch = self.branch()?;
         }
 
         self.depth -= 1;
@@ -250,7 +256,8 @@ impl<'a> Compiler<'a, '_> {
         };
 
         self.rest = &self.rest[length..];
-        self.emit(&[State::Constraint(kind.into())]).map(|()| Some(1))
+        self.emit(&[State::Constraint(kind.into())])?;
+        Ok(Some(1))
     }
 
     fn atom(&mut self) -> Result<Node> {
@@ -283,10 +290,10 @@ impl<'a> Compiler<'a, '_> {
     /// Reads a quantifier if there is one.
     fn quantifier(&mut self) -> Result<Option<Quantifier>> {
         self.skip_ignored();
-        let is_ignored = |c| self.flags.is_expanded && is_space(c);
+        let is_ignored = |next| self.flags.is_expanded && is_space(next);
         let bound = self.rest.strip_prefix('{').map(|rest| rest.trim_start_matches(is_ignored));
         let (min, max, has_preference) = match bound {
-            Some(rest) if rest.starts_with(|c: char| c.is_ascii_digit()) => {
+            Some(rest) if rest.starts_with(|next: char| next.is_ascii_digit()) => {
                 self.rest = rest;
                 let min = self.number(10, 1, 9).unwrap_or(0);
                 let has_comma = self.skip(",");
@@ -320,7 +327,9 @@ impl<'a> Compiler<'a, '_> {
 
         // If there are groups, one required copy comes last and sets them.
         let trailing = usize::from(min > 0 && atom.shape.is_some());
-        (trailing..min).try_for_each(|_| self.emit(&body))?;
+        for _ in trailing..min {
+            self.emit(&body)?;
+        }
         for remaining in (1..=max.map_or(1, |max| max - min) as isize).rev() {
             self.emit(&[State::Fork(remaining * stride + isize::from(max.is_none()))])?;
             self.emit(&body)?;
@@ -362,7 +371,7 @@ impl<'a> Compiler<'a, '_> {
             'x' if self.flags.is_perl => self.perl_code_point(),
             'x' => self.number(16, 1, 255),
             'a'..='z' | 'A'..='Z' => {
-                "abBefnrtv".find(letter).map(|at| b"\x07\x08\\\x1b\x0c\n\r\t\x0b"[at].into())
+                "abBefnrtv".find(letter).map(|index| b"\x07\x08\\\x1b\x0c\n\r\t\x0b"[index].into())
             }
             _ => Some(letter as u32),
         };
@@ -404,8 +413,8 @@ impl<'a> Compiler<'a, '_> {
         match self.character()? {
             '\\' => self.escape(),
             '[' if self.skip(":") => {
-                let name;
-                (name, self.rest) = self.rest.split_once(":]").unwrap_or_default();
+                let (name, rest) = self.rest.split_once(":]").unwrap_or_default();
+                self.rest = rest;
                 let is_any_case = self.flags.ignores_case && matches!(name, "lower" | "upper");
                 Ok(Item::Class(if is_any_case { "alpha" } else { name }, false))
             }
@@ -418,7 +427,7 @@ impl<'a> Compiler<'a, '_> {
 
     fn add(&mut self, set: &mut Set, item: Item<'_>) -> Result<()> {
         match item {
-            Item::Character(c) => self.add(set, Item::Range(c, c)),
+            Item::Character(character) => self.add(set, Item::Range(character, character)),
             Item::Range(first, last) => {
                 let folded = if self.flags.ignores_case { last as usize - first as usize } else { 0 };
                 self.folded += folded;

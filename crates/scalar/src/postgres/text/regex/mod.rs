@@ -165,16 +165,21 @@ impl Matches<'_> {
         let Some(offset) = self.offset else { return Ok(None) };
         let regex = &*self.regex;
         let text = self.text;
-        let mut found = None;
+        let mut found: Option<Range<usize>> = None;
         Search { regex, text, budget }.run(&regex.states, offset..text.len(), usize::MAX, &mut |range| {
-            found.insert(range).start + usize::from(regex.root.is_greedy != Some(false))
+            let start = range.start;
+            found = Some(range);
+            // A greedy search continues with the threads that began at the same offset.
+            if regex.root.is_greedy == Some(false) { start } else { start + 1 }
         })?;
-        self.offset = found.as_ref().and_then(|found| {
-            Some(
-                found.end
-                    + if found.start == found.end { text[found.end..].chars().next()?.len_utf8() } else { 0 },
-            )
-        });
+
+        self.offset = match &found {
+            Some(Range { start, end }) if start == end => {
+                text[*end..].chars().next().map(|next| end + next.len_utf8())
+            }
+            Some(range) => Some(range.end),
+            None => None,
+        };
 
         Ok(found)
     }
@@ -207,27 +212,29 @@ impl Search<'_, '_> {
         accept: &mut dyn FnMut(Range<usize>) -> usize,
     ) -> Result<()> {
         let mut threads = self.regex.spare.borrow_mut().pop().unwrap_or_default();
-        let mut at = range.start;
+        let mut offset = range.start;
         let Threads { current, next, pending, visited, generation } = &mut threads;
         visited.resize(visited.len().max(states.len() + 1), 0);
         current.clear();
 
-        while at < cutoff || !current.is_empty() {
+        while offset < cutoff || !current.is_empty() {
             // Skip the offsets at which no match can start.
-            match states.first().filter(|_| current.is_empty()) {
-                Some(State::Constraint('A')) if at > 0 => break,
+            match states.first() {
+                _ if !current.is_empty() => {}
+                Some(State::Constraint('A')) if offset > 0 => break,
                 Some(State::Consume(set)) if cutoff == usize::MAX => {
-                    let skipped =
-                        self.text[at..range.end].find(|c| set.contains(c)).unwrap_or(range.end - at);
+                    let skipped = self.text[offset..range.end]
+                        .find(|character| set.contains(character))
+                        .unwrap_or(range.end - offset);
                     self.budget.spend(skipped)?;
-                    at += skipped;
+                    offset += skipped;
                 }
                 _ => {}
             }
 
-            let character = self.text[at..range.end].chars().next();
+            let character = self.text[offset..range.end].chars().next();
             *generation += 1;
-            current.push((0, at));
+            current.push((0, offset));
             for (first, start) in current.drain(..) {
                 pending.push(first);
                 while let Some(index) = pending.pop() {
@@ -237,25 +244,33 @@ impl Search<'_, '_> {
                     }
 
                     match states.get(index) {
-                        None => cutoff = cutoff.min(accept(start..at)),
+                        None => cutoff = cutoff.min(accept(start..offset)),
                         Some(State::Consume(set)) => {
-                            next.extend(character.filter(|c| set.contains(*c)).map(|_| (index + 1, start)));
+                            if let Some(character) = character
+                                && set.contains(character)
+                            {
+                                next.push((index + 1, start));
+                            }
                         }
                         Some(State::Fork(by)) => pending.extend([index + 1, index.wrapping_add_signed(*by)]),
                         Some(State::Jump(by)) => pending.push(index.wrapping_add_signed(*by)),
                         Some(State::Constraint(kind)) => {
-                            pending.extend(self.holds(*kind, at).then_some(index + 1))
+                            if self.holds(*kind, offset) {
+                                pending.push(index + 1);
+                            }
                         }
                         Some(&State::Look { length, is_behind, is_negated }) => {
-                            let is_found = self.look(&states[index + 1..][..length], at, is_behind)?;
-                            pending.extend((is_found != is_negated).then_some(index + 1 + length));
+                            let is_found = self.look(&states[index + 1..][..length], offset, is_behind)?;
+                            if is_found != is_negated {
+                                pending.push(index + 1 + length);
+                            }
                         }
                     }
                 }
             }
 
             let Some(character) = character else { break };
-            at += character.len_utf8();
+            offset += character.len_utf8();
             std::mem::swap(current, next);
         }
 
@@ -283,42 +298,50 @@ impl Search<'_, '_> {
         self.any(states, range.clone(), range.start + 1, |end| end == range.end)
     }
 
-    fn holds(&self, constraint: char, at: usize) -> bool {
-        let sides = [self.text[..at].chars().next_back(), self.text[at..].chars().next()];
-        match (constraint, sides.map(|side| side.is_some_and(is_word))) {
-            ('A', _) => sides[0].is_none(),
-            ('Z', _) => sides[1].is_none(),
-            ('^', _) => matches!(sides[0], None | Some('\n')),
-            ('$', _) => matches!(sides[1], None | Some('\n')),
-            ('m', [before, after]) => !before && after,
-            ('M', [before, after]) => before && !after,
-            (_, [before, after]) => (before != after) == (constraint == 'y'),
+    fn holds(&self, constraint: char, offset: usize) -> bool {
+        let before = self.text[..offset].chars().next_back();
+        let after = self.text[offset..].chars().next();
+        let follows_word = before.is_some_and(is_word);
+        let precedes_word = after.is_some_and(is_word);
+
+        match constraint {
+            'A' => before.is_none(),
+            'Z' => after.is_none(),
+            '^' => matches!(before, None | Some('\n')),
+            '$' => matches!(after, None | Some('\n')),
+            'm' => !follows_word && precedes_word,
+            'M' => follows_word && !precedes_word,
+            'y' => follows_word != precedes_word,
+            _ => follows_word == precedes_word,
         }
     }
 
-    fn look(&mut self, states: &[State], at: usize, is_behind: bool) -> Result<bool> {
+    fn look(&mut self, states: &[State], offset: usize, is_behind: bool) -> Result<bool> {
         if !is_behind {
-            return self.any(states, at..self.text.len(), at + 1, |_| true);
+            return self.any(states, offset..self.text.len(), offset + 1, |_| true);
         }
 
         self.budget.spend(states.len())?;
         let has_loop = states.iter().any(|state| matches!(state, State::Jump(..0)));
         let from =
-            if has_loop { 0 } else { self.text.floor_char_boundary(at.saturating_sub(4 * states.len())) };
-        self.any(states, from..at, usize::MAX, |end| end == at)
+            if has_loop { 0 } else { self.text.floor_char_boundary(offset.saturating_sub(4 * states.len())) };
+        self.any(states, from..offset, usize::MAX, |end| end == offset)
     }
 
     /// Returns the offset, at least `min`, at which `head` prefers to end such that `tail` matches the rest.
     fn boundary(
         &mut self,
-        [head, tail]: [&[State]; 2],
+        head: &[State],
+        tail: &[State],
         is_greedy: Option<bool>,
         range: Range<usize>,
         min: usize,
     ) -> Result<usize> {
         let mut ends = Vec::new();
         self.run(head, range.clone(), range.start + 1, &mut |found| {
-            ends.extend((found.end >= min).then_some(found.end));
+            if found.end >= min {
+                ends.push(found.end);
+            }
             usize::MAX
         })?;
         if is_greedy == Some(false) {
@@ -352,7 +375,7 @@ impl Search<'_, '_> {
             Some(Shape::Sequence(parts)) => {
                 for part in parts {
                     let (head, tail) = states.split_at(part.length);
-                    let end = self.boundary([head, tail], part.is_greedy, range.clone(), 0)?;
+                    let end = self.boundary(head, tail, part.is_greedy, range.clone(), 0)?;
                     self.divide(part, head, range.start..end, groups)?;
                     states = tail;
                     range.start = end;
@@ -361,31 +384,31 @@ impl Search<'_, '_> {
             Some(Shape::Branches(branches)) => {
                 for branch in branches {
                     let is_last = branch.length == states.len();
-                    let own = &states[usize::from(!is_last)..][..branch.length];
-                    if is_last || self.matches_exactly(own, range.clone())? {
-                        return self.divide(branch, own, range, groups);
+                    let inner = if is_last { states } else { &states[1..=branch.length] };
+                    if is_last || self.matches_exactly(inner, range.clone())? {
+                        return self.divide(branch, inner, range, groups);
                     }
 
                     states = &states[branch.length + 2..];
                 }
             }
             Some(Shape::Repetition { body, is_loop }) => {
-                let own = &states[1..][..body.length];
+                let inner = &states[1..][..body.length];
                 if range.is_empty()
-                    && (body.is_greedy == Some(false) || !self.matches_exactly(own, range.clone())?)
+                    && (body.is_greedy == Some(false) || !self.matches_exactly(inner, range.clone())?)
                 {
                     return Ok(());
                 }
 
                 // Only the last iteration sets the groups.
                 while let Some(tail) = states.get(if *is_loop { 0 } else { body.length + 1 }..) {
-                    match self.boundary([own, tail], body.is_greedy, range.clone(), range.start + 1)? {
-                        end if end == range.end => return self.divide(body, own, range, groups),
-                        end => {
-                            states = tail;
-                            range.start = end;
-                        }
+                    let end = self.boundary(inner, tail, body.is_greedy, range.clone(), range.start + 1)?;
+                    if end == range.end {
+                        return self.divide(body, inner, range, groups);
                     }
+
+                    states = tail;
+                    range.start = end;
                 }
             }
         }

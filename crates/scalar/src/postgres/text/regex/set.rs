@@ -18,15 +18,17 @@ impl Set {
     pub(super) fn add_range(&mut self, first: char, last: char, ignores_case: bool) {
         self.ranges.push((first, last));
         if ignores_case {
-            let cases = (first..=last).flat_map(|c| [lower(c), upper(c)]);
-            self.ranges.extend(cases.filter(|c| !(first..=last).contains(c)).map(|c| (c, c)));
+            let cases = (first..=last).flat_map(|letter| [lower(letter), upper(letter)]);
+            self.ranges.extend(cases.filter(|case| !(first..=last).contains(case)).map(|case| (case, case)));
         }
     }
 
     /// Adds a class or its complement. Returns `None` if the name is unknown.
     pub(super) fn add_class(&mut self, name: &str, is_complement: bool) -> Option<()> {
         let class = (CLASSES.iter().position(|class| class.0 == name)?, is_complement);
-        self.classes.extend((!self.classes.contains(&class)).then_some(class));
+        if !self.classes.contains(&class) {
+            self.classes.push(class);
+        }
         Some(())
     }
 
@@ -39,6 +41,7 @@ impl Set {
             }
             overlaps
         });
+
         self.is_negated = is_negated;
         self.ascii = (0..128_u8).map(|code| u128::from(self.search(code.into())) << code).sum();
 
@@ -46,14 +49,17 @@ impl Set {
     }
 
     #[inline]
-    pub(super) fn contains(&self, c: char) -> bool {
-        if c.is_ascii() { (self.ascii >> c as u32) & 1 == 1 } else { self.search(c) }
+    pub(super) fn contains(&self, character: char) -> bool {
+        if character.is_ascii() { (self.ascii >> character as u32) & 1 == 1 } else { self.search(character) }
     }
 
-    fn search(&self, c: char) -> bool {
-        let range = self.ranges.get(self.ranges.partition_point(|range| range.1 < c));
-        let is_listed = range.is_some_and(|range| range.0 <= c)
-            || self.classes.iter().any(|&(class, is_complement)| CLASSES[class].1(c) != is_complement);
+    fn search(&self, character: char) -> bool {
+        let range = self.ranges.get(self.ranges.partition_point(|range| range.1 < character));
+        let is_listed = range.is_some_and(|range| range.0 <= character)
+            || self
+                .classes
+                .iter()
+                .any(|&(class, is_complement)| CLASSES[class].1(character) != is_complement);
         is_listed != self.is_negated
     }
 }

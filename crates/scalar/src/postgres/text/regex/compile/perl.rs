@@ -38,7 +38,12 @@ impl<'a> Compiler<'a, '_> {
 
     /// Reads the digits of `\x41` or `\x{41}`.
     pub(super) fn perl_code_point(&mut self) -> Option<u32> {
-        if self.skip("{") { self.number(16, 1, 8).filter(|_| self.skip("}")) } else { self.number(16, 1, 2) }
+        if !self.skip("{") {
+            return self.number(16, 1, 2);
+        }
+
+        let code = self.number(16, 1, 8)?;
+        self.skip("}").then_some(code)
     }
 
     /// Reads the name in `\pL` or `\p{Greek}`. The `letter` P complements the property.
