@@ -53,7 +53,9 @@ pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<SqlError> {
     let budget = PlanBudget::default();
     let mut changed = after.tables.iter().enumerate().filter(|(id, new)| before.tables.get(*id) != Some(new));
     changed.find_map(|(_, table)| {
-        if let Some(column) = table.columns.iter().find(|it| !is_valid(&it.default, it.declared_type())) {
+        if let Some(column) =
+            table.columns.iter().find(|column| !is_valid(&column.default, column.declared_type()))
+        {
             let table = &table.name;
             let name = &column.name;
             let wanted = column.declared_type();
@@ -91,8 +93,8 @@ impl RowValidator for Validator {
         let mut steps_left = STEPS_MAX + STEPS_PER_BYTE * row.tail.len();
         for (check, plan) in (0..).zip(&self.checks) {
             let plan = plan.as_ref().map_err(|error| error.kind);
-            let failure = match plan.and_then(|plan| truth(plan, row, &mut steps_left).map_err(|it| it.kind))
-            {
+            let outcome = plan.and_then(|plan| truth(plan, row, &mut steps_left).map_err(|error| error.kind));
+            let failure = match outcome {
                 Ok(Some(true) | None) => continue,
                 Ok(Some(false)) => CheckFailure::Violation,
                 Err(ErrorKind::DivisionByZero) => CheckFailure::DivisionByZero,
@@ -107,7 +109,7 @@ impl RowValidator for Validator {
 }
 
 fn truth(plan: &CheckPlan, row: RowRef<'_>, steps_left: &mut usize) -> Result<Option<bool>> {
-    let watch = &mut |usage: Usage| {
+    let mut watch = |usage: Usage| {
         let left = steps_left.checked_sub(usage.rows * STEPS_PER_ROW);
         *steps_left =
             left.ok_or_else(|| SqlError::new(ErrorKind::Limit, "the constraint is too expensive"))?;
@@ -121,15 +123,15 @@ fn truth(plan: &CheckPlan, row: RowRef<'_>, steps_left: &mut usize) -> Result<Op
         clock: None,
         ring: None,
         memory_bytes: MEMORY_BYTES_MAX,
-        watch,
+        watch: &mut watch,
     };
 
-    let context = &mut Context::new(plan.frame, Partitions::Snapshots(&[]), &mut environment);
+    let mut context = Context::new(plan.frame, Partitions::Snapshots(&[]), &mut environment);
     for load in plan.loads.iter() {
         context.slots[load.slot] = load.read(row);
     }
 
-    stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || plan.condition.truth(context))
+    stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || plan.condition.truth(&mut context))
 }
 
 /// Converts the error for existing rows that do not fit the new `catalog`.

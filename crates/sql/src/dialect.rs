@@ -58,7 +58,9 @@ impl BoundedDialect {
 
     fn count_hook(&self) {
         self.hooks_left.set(self.hooks_left.get().checked_sub(1).unwrap_or_else(|| too_ambiguous()));
-        self.budget.spend(STEPS_PER_HOOK).unwrap_or_else(|error| interrupt(error));
+        if let Err(error) = self.budget.spend(STEPS_PER_HOOK) {
+            interrupt(error);
+        }
     }
 }
 
@@ -93,7 +95,7 @@ impl Dialect for BoundedDialect {
     }
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
-        self.is_postgresql.then(|| postgres::precedence(parser))?.map(Ok)
+        if self.is_postgresql { postgres::precedence(parser).map(Ok) } else { None }
     }
 
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
@@ -103,15 +105,20 @@ impl Dialect for BoundedDialect {
 
         let attempts = &self.attempts_left[parser.index().min(self.attempts_left.len() - 1)];
         attempts.set(attempts.get().checked_sub(1).unwrap_or_else(|| too_ambiguous()));
+
         let depth = self.depth.replace(self.depth.get() + 1);
         if depth >= NESTING_MAX {
             interrupt(too_deep());
         }
 
-        let expr = self.is_postgresql.then(|| postgres::prefix(parser)).flatten().unwrap_or_else(|| {
+        let expr = if self.is_postgresql
+            && let Some(expr) = postgres::prefix(parser)
+        {
+            expr
+        } else {
             self.is_delegating.set(true);
             parser.parse_prefix()
-        });
+        };
         self.depth.set(depth);
 
         // If this error were returned, the parser would retry `NOT` or `CASE` as a column name and could

@@ -51,14 +51,24 @@ impl Expression {
     fn extract(expr: &Expr, variables: &[Variable]) -> Option<Expression> {
         fn renumber(expr: &mut Expr, variables: &[Variable]) -> Option<()> {
             match expr {
-                Expr::Slot(slot) => variables.get(*slot).map(|variable| *slot = variable.slot),
-                _ if expr.subquery().is_some() => None,
-                _ => expr.operands_mut().iter_mut().try_for_each(|operand| renumber(operand, variables)),
+                Expr::Slot(slot) => *slot = variables.get(*slot)?.slot,
+                _ if expr.subquery().is_some() => return None,
+                _ => {
+                    for operand in expr.operands_mut() {
+                        renumber(operand, variables)?;
+                    }
+                }
             }
+            Some(())
         }
 
-        let mut expr = Some(expr).filter(|expr| !expr.is_volatile())?.clone();
-        renumber(&mut expr, variables).map(|()| Expression(expr))
+        if expr.is_volatile() {
+            return None;
+        }
+
+        let mut expr = expr.clone();
+        renumber(&mut expr, variables)?;
+        Some(Expression(expr))
     }
 }
 
@@ -90,10 +100,7 @@ impl Prepared {
 
     /// Returns the result columns. A write without RETURNING has none.
     pub fn columns(&self) -> &[Column] {
-        match &self.statement {
-            Statement::Query(query) => query.columns(),
-            Statement::Write(write) => write.columns().unwrap_or_default(),
-        }
+        self.statement.columns().unwrap_or_default()
     }
 
     /// Returns the expression of `SELECT expression`, if it reads only variables.
@@ -101,8 +108,10 @@ impl Prepared {
         let Statement::Query(query) = &self.statement else { return None };
         let Node::Project { input, computed } = &query.node else { return None };
         let is_simple = matches!(&**input, Node::Values { rows, .. } if rows.len() == 1)
-            && (query.frame.slots, query.frame.caches) == (self.variables.len() + 1, 0);
-        Expression::extract(&computed.first().filter(|_| is_simple)?.1, &self.variables)
+            && query.frame.slots == self.variables.len() + 1
+            && query.frame.caches == 0;
+
+        if is_simple { Expression::extract(&computed.first()?.1, &self.variables) } else { None }
     }
 }
 
@@ -125,12 +134,12 @@ fn partition_keys(
         }
     }
 
-    let mut unknown = None;
+    let mut has_unknown = false;
     for scan in &scans {
         match &scan.placement {
             Placement::Replicated => {}
             Placement::Key(key) => keys.push(key),
-            Placement::All | Placement::PartialGroups => unknown = Some(None),
+            Placement::All | Placement::PartialGroups => has_unknown = true,
         }
     }
 
@@ -138,7 +147,12 @@ fn partition_keys(
     let key_slot = |scan: &&Scan| Some(scan.first + catalog.table(scan.table).partition_column?);
     let joined: Vec<Slot> = scans.iter().filter_map(key_slot).collect();
     keys.retain(|key| !matches!(key, Expr::Slot(slot) if joined.contains(slot)));
-    keys.into_iter().map(|key| Expression::extract(key, variables)).chain(unknown).collect()
+
+    let mut extracted: Vec<_> = keys.into_iter().map(|key| Expression::extract(key, variables)).collect();
+    if has_unknown {
+        extracted.push(None);
+    }
+    extracted
 }
 
 /// Returns the expressions whose values an INSERT stores in `cell`.
@@ -146,10 +160,12 @@ fn inserted_keys<'e>(source: &'e Node, cell: &'e Expr) -> Vec<&'e Expr> {
     let cell = without_checks(cell);
     let is_cell = |slot: &Slot| *cell == Expr::Slot(*slot);
     match source {
-        Node::Values { rows, slots } if let Some(at) = slots.iter().position(is_cell) => {
-            rows.iter().map(|row| without_checks(&row[at])).collect()
+        Node::Values { rows, slots } if let Some(index) = slots.iter().position(is_cell) => {
+            rows.iter().map(|row| without_checks(&row[index])).collect()
         }
-        Node::Project { computed, .. } if let Some((_, key)) = computed.iter().find(|it| is_cell(&it.0)) => {
+        Node::Project { computed, .. }
+            if let Some((_, key)) = computed.iter().find(|(slot, _)| is_cell(slot)) =>
+        {
             vec![without_checks(key)]
         }
         _ => vec![cell],
@@ -159,7 +175,7 @@ fn inserted_keys<'e>(source: &'e Node, cell: &'e Expr) -> Vec<&'e Expr> {
 /// Skips the casts that only check the range or length of a key.
 fn without_checks(key: &Expr) -> &Expr {
     let Expr::Call(function, operands) = key else { return key };
-    let is_integer = |pattern: &Pattern| matches!(pattern, Pattern::Type(it) if it.is_integer());
+    let is_integer = |pattern: &Pattern| matches!(pattern, Pattern::Type(sql_type) if sql_type.is_integer());
     let is_check = function.name.starts_with("Length(")
         || function.name.starts_with("::")
             && function.parameters.iter().chain([&function.result]).all(is_integer);
@@ -249,24 +265,32 @@ impl<'a> Variables<'a> {
         let Variables { context: Context { slots, budget, .. }, now_us, random, changed, arguments } = self;
         let memory_bytes = budget.bytes_max();
         let mut held = 0;
-        let watch = &mut |usage: Usage| {
-            budget.release(std::mem::replace(&mut held, usage.bytes));
-            budget.hold(usage.bytes).and_then(|()| budget.report())
+        let mut watch = |usage: Usage| {
+            budget.release(held);
+            held = usage.bytes;
+            budget.hold(held)?;
+            budget.report()
         };
-        let now_us = *now_us;
-        let parameters = &[];
-        let mut environment =
-            Environment { parameters, now_us, ring, memory_bytes, watch, random: *random, clock: None };
+        let mut environment = Environment {
+            parameters: &[],
+            now_us: *now_us,
+            ring,
+            memory_bytes,
+            watch: &mut watch,
+            random: *random,
+            clock: None,
+        };
+
         let values = prepared.variables.iter().map(|variable| slots[variable.slot].clone());
         let count = match &prepared.statement {
             Statement::Query(query) => {
-                let context = &mut Context::new(query.frame, Partitions::Stores(stores), &mut environment);
+                let mut context = Context::new(query.frame, Partitions::Stores(stores), &mut environment);
                 for (slot, value) in context.slots.iter_mut().zip(values) {
                     *slot = value;
                 }
 
                 let mut count = 0;
-                let outcome = query.node.run(context, &mut |context| {
+                let outcome = query.node.run(&mut context, &mut |context| {
                     let start = cells.len();
                     cells.extend(query.slots.iter().map(|slot| context.slots[*slot].clone()));
                     count += 1;
@@ -274,7 +298,8 @@ impl<'a> Variables<'a> {
                         return Ok(Flow::Stop);
                     }
 
-                    context.budget.hold(crate::budget::held_bytes(&cells[start..])).map(|()| Flow::Continue)
+                    context.budget.hold(crate::budget::held_bytes(&cells[start..]))?;
+                    Ok(Flow::Continue)
                 });
 
                 outcome.map(|_| count)

@@ -59,7 +59,7 @@ pub(crate) fn write(write: &Write, catalog: &Catalog) -> Vec<String> {
         Action::Bulk(_) => {}
         Action::Change(change) => {
             lines.push(format!("  {}", scan(&change.scan, catalog)));
-            for joined in change.joined.iter() {
+            if let Some(joined) = &change.joined {
                 add(&joined.node, catalog, 1, &mut lines);
             }
             add_subqueries(change.expressions(), catalog, 2, &mut lines);
@@ -145,13 +145,13 @@ fn scan(scan: &Scan, catalog: &Catalog) -> String {
         ),
     };
 
-    let access = scan.view.as_ref().map_or(access, |it| {
-        let method = match it.key {
+    let access = scan.view.as_ref().map_or(access, |lookup| {
+        let method = match lookup.key {
             Some(_) => "Key lookup",
-            None if it.from.is_empty() && it.to.is_empty() => "Full scan",
+            None if lookup.from.is_empty() && lookup.to.is_empty() => "Full scan",
             None => "Time range scan",
         };
-        format!("{method} on TOLLGATE.{}", it.view.definition().name.to_uppercase())
+        format!("{method} on TOLLGATE.{}", lookup.view.definition().name.to_uppercase())
     });
 
     let partitions = match scan.placement {

@@ -105,16 +105,16 @@ impl Expr {
     pub(crate) fn operands(&self) -> &[Expr] {
         match self {
             Expr::Literal(_) | Expr::Slot(_) | Expr::Now | Expr::Subquery(..) => &[],
-            Expr::Not(one)
-            | Expr::IsNull(one)
-            | Expr::In(one, _)
-            | Expr::InSubquery(one, _)
-            | Expr::Cast(one, _) => std::slice::from_ref(one),
-            Expr::Compare(_, two)
-            | Expr::Identical(two)
-            | Expr::Any(_, two)
-            | Expr::Arithmetic(_, two)
-            | Expr::Integer(_, _, two) => &two[..],
+            Expr::Not(operand)
+            | Expr::IsNull(operand)
+            | Expr::In(operand, _)
+            | Expr::InSubquery(operand, _)
+            | Expr::Cast(operand, _) => std::slice::from_ref(operand),
+            Expr::Compare(_, sides)
+            | Expr::Identical(sides)
+            | Expr::Any(_, sides)
+            | Expr::Arithmetic(_, sides)
+            | Expr::Integer(_, _, sides) => &sides[..],
             Expr::And(all)
             | Expr::Or(all)
             | Expr::Case(all)
@@ -128,16 +128,16 @@ impl Expr {
     pub(crate) fn operands_mut(&mut self) -> &mut [Expr] {
         match self {
             Expr::Literal(_) | Expr::Slot(_) | Expr::Now | Expr::Subquery(..) => &mut [],
-            Expr::Not(one)
-            | Expr::IsNull(one)
-            | Expr::In(one, _)
-            | Expr::InSubquery(one, _)
-            | Expr::Cast(one, _) => std::slice::from_mut(one),
-            Expr::Compare(_, two)
-            | Expr::Identical(two)
-            | Expr::Any(_, two)
-            | Expr::Arithmetic(_, two)
-            | Expr::Integer(_, _, two) => &mut two[..],
+            Expr::Not(operand)
+            | Expr::IsNull(operand)
+            | Expr::In(operand, _)
+            | Expr::InSubquery(operand, _)
+            | Expr::Cast(operand, _) => std::slice::from_mut(operand),
+            Expr::Compare(_, sides)
+            | Expr::Identical(sides)
+            | Expr::Any(_, sides)
+            | Expr::Arithmetic(_, sides)
+            | Expr::Integer(_, _, sides) => &mut sides[..],
             Expr::And(all)
             | Expr::Or(all)
             | Expr::Case(all)
@@ -151,7 +151,7 @@ impl Expr {
     /// Visits this expression and its subexpressions in pre-order, without entering subqueries.
     pub(crate) fn visit<'e>(&'e self, visit: &mut dyn FnMut(&'e Expr)) {
         visit(self);
-        for operand in self.operands().iter() {
+        for operand in self.operands() {
             operand.visit(visit);
         }
     }
@@ -186,8 +186,14 @@ impl Expr {
     /// Adds the slots that this expression reads to `slots`.
     pub(crate) fn add_slots(&self, slots: &mut Slots) {
         self.visit(&mut |expr| match expr {
-            Expr::Slot(slot) => _ = slots.insert(*slot),
-            other => slots.extend(other.subquery().iter().flat_map(|subquery| &subquery.outer)),
+            Expr::Slot(slot) => {
+                slots.insert(*slot);
+            }
+            other => {
+                if let Some(subquery) = other.subquery() {
+                    slots.extend(&subquery.outer);
+                }
+            }
         });
     }
 

@@ -397,7 +397,8 @@ impl FrameBound {
 impl Aggregate {
     /// Returns whether both aggregates return the same result, unlike `SUM(x * 1.0)` and `SUM(x * 1.00)`.
     pub(crate) fn is_identical(&self, other: &Aggregate) -> bool {
-        self == other && self.expressions().zip(other.expressions()).all(|(a, b)| a.is_identical(b))
+        self == other
+            && self.expressions().zip(other.expressions()).all(|(left, right)| left.is_identical(right))
     }
 
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
@@ -409,9 +410,12 @@ impl Window {
     fn expressions(&self) -> impl Iterator<Item = &Expr> {
         let aggregate =
             if let WindowFunction::Aggregate(aggregate) = &self.function { Some(aggregate) } else { None };
-        let own = self.arguments.iter().chain(&self.partition).chain(self.order.iter().map(|key| &key.expr));
-        let own = own.chain(self.frame.bounds.iter().filter_map(FrameBound::offset));
-        own.chain(aggregate.into_iter().flat_map(Aggregate::expressions))
+        self.arguments
+            .iter()
+            .chain(&self.partition)
+            .chain(self.order.iter().map(|key| &key.expr))
+            .chain(self.frame.bounds.iter().filter_map(FrameBound::offset))
+            .chain(aggregate.into_iter().flat_map(Aggregate::expressions))
     }
 
     pub(crate) fn expressions_mut(&mut self) -> Vec<&mut Expr> {
@@ -562,11 +566,15 @@ impl Node {
             Node::Scan(scan) => written.extend(scan.columns.iter().map(|load| load.slot)),
             Node::Project { computed, .. } => written.extend(computed.iter().map(|(slot, _)| slot)),
             Node::Group { keys, aggregates, .. } => {
-                written
-                    .extend(keys.iter().map(|(slot, _)| slot).chain(aggregates.iter().map(|(slot, _)| slot)));
+                written.extend(keys.iter().map(|(slot, _)| slot));
+                written.extend(aggregates.iter().map(|(slot, _)| slot));
             }
-            Node::Window { window, .. } => written.extend([window.slot]),
-            Node::Recursion { round, .. } => written.extend([round.slot]),
+            Node::Window { window, .. } => {
+                written.insert(window.slot);
+            }
+            Node::Recursion { round, .. } => {
+                written.insert(round.slot);
+            }
             _ => {}
         });
 
@@ -578,8 +586,14 @@ impl Node {
     pub(crate) fn outer(&self, parameters: usize) -> Slots {
         let mut read = Slots::new();
         self.visit(&mut |node| match node {
-            Node::WorkTableScan { round, .. } => read.extend([round.slot]),
-            _ => node.expressions().into_iter().for_each(|expr| expr.add_slots(&mut read)),
+            Node::WorkTableScan { round, .. } => {
+                read.insert(round.slot);
+            }
+            _ => {
+                for expr in node.expressions() {
+                    expr.add_slots(&mut read);
+                }
+            }
         });
         read.split_off(&parameters).difference(&self.written()).copied().collect()
     }
@@ -587,15 +601,15 @@ impl Node {
     /// Removes unused columns and computations. On entry, `needed` holds the slots read downstream. The slots
     /// that this subtree reads are added to it.
     pub(crate) fn prune(&mut self, needed: &mut Slots) {
-        let needed_from =
-            |node: &Node, needed: &Slots| node.written().intersection(needed).copied().collect();
         match self {
             Node::Scan(scan) => scan.choose_columns(needed),
             Node::Project { computed, .. } => computed.retain(|(slot, _)| needed.contains(slot)),
             Node::Join { right: input, nulled: carried, .. }
             | Node::HashLookup { input, carried, .. }
             | Node::Window { input, carried, .. }
-            | Node::Sort { input, carried, .. } => *carried = needed_from(input, needed),
+            | Node::Sort { input, carried, .. } => {
+                *carried = input.written().intersection(needed).copied().collect()
+            }
             Node::Materialize { slots, .. }
             | Node::Intersection { slots, .. }
             | Node::Recursion { slots, .. } => needed.extend(slots.iter()),
@@ -615,7 +629,9 @@ impl Node {
 /// Visits the scans in all subqueries of `expr`.
 pub(crate) fn visit_scans_in<'n>(expr: &'n Expr, visit: &mut dyn FnMut(&'n Scan)) {
     expr.visit(&mut |expr| {
-        expr.subquery().into_iter().for_each(|subquery| visit_scans(&subquery.node, visit))
+        if let Some(subquery) = expr.subquery() {
+            visit_scans(&subquery.node, visit);
+        }
     });
 }
 

@@ -101,13 +101,15 @@ impl Query {
 
     /// Returns the output of an EXPLAIN without ANALYZE, which needs no partition access.
     pub fn explanation(&self) -> Option<&ResultSet> {
-        self.explanation.as_ref().filter(|_| self.analysis.is_none())
+        if self.analysis.is_some() { None } else { self.explanation.as_ref() }
     }
 
     /// Returns the tables, streams and materialized views that the query reads.
     pub fn tables(&self) -> BTreeSet<TableId> {
         let mut tables = BTreeSet::new();
-        visit_scans(&self.node, &mut |scan| _ = tables.insert(scan.table));
+        visit_scans(&self.node, &mut |scan| {
+            tables.insert(scan.table);
+        });
         tables
     }
 
@@ -166,7 +168,10 @@ impl Query {
             if let Some(analysis) = self.analysis {
                 self.analyze(analysis, &mut rows, context)?;
             }
-            return rows.iter().try_for_each(|data| visit(Row { data, slots: &[0] }, &mut context.budget));
+            for data in &rows {
+                visit(Row { data, slots: &[0] }, &mut context.budget)?;
+            }
+            return Ok(());
         }
 
         if let Partitions::Sequential(_) = partitions {
@@ -175,10 +180,11 @@ impl Query {
 
         let mut sink = |context: &mut Context<'_>| {
             context.budget.spend(self.slots.iter().map(|slot| context.slots[*slot].steps()).sum())?;
-            visit(Row { data: &context.slots, slots: &self.slots }, &mut context.budget)
-                .map(|()| Flow::Continue)
+            visit(Row { data: &context.slots, slots: &self.slots }, &mut context.budget)?;
+            Ok(Flow::Continue)
         };
-        self.node.run(context, &mut sink).map(drop)
+        self.node.run(context, &mut sink)?;
+        Ok(())
     }
 
     /// Runs the query, discards its result and adds the measurements to the lines of its plan.
@@ -190,17 +196,23 @@ impl Query {
         context: &mut Context<'_>,
     ) -> Result<()> {
         let started = context.clock.map(|clock| (clock.stopwatch_ns, (clock.stopwatch_ns)()));
-        context.profile =
-            Some(Box::new(Profile::new(context.clock.filter(|_| analysis.has_timing).copied())));
+        let clock = if analysis.has_timing { context.clock.copied() } else { None };
+        context.profile = Some(Box::new(Profile::new(clock)));
+
         context.snapshot_replicated(&self.node)?;
         self.node.run(context, &mut |_| Ok(Flow::Continue))?;
-        if let Some((now, start)) = started.filter(|_| analysis.has_summary) {
+        if analysis.has_summary
+            && let Some((now, start)) = started
+        {
             lines.push(vec![format!("Execution Time: {:.3} ms", (now() - start) as f64 / 1e6).into()]);
         }
 
         let mut texts = lines.iter_mut().flatten();
         visit_lines(&self.node, 0, &mut |line, _| {
-            if let (Some(text), Line::Node(node), Some(profile)) = (texts.next(), line, &context.profile) {
+            if let Some(text) = texts.next()
+                && let Line::Node(node) = line
+                && let Some(profile) = &context.profile
+            {
                 *text = format!("{text} {}", profile.describe(node)).into();
             }
         });
@@ -221,8 +233,9 @@ impl Query {
         let mut rows = Vec::new();
         let mut bytes = 0;
         let bytes_max = environment.memory_bytes;
-        let context = &mut Context::new(self.frame, partitions, environment);
-        self.run(partitions, context, |row, budget| {
+        let mut context = Context::new(self.frame, partitions, environment);
+
+        self.run(partitions, &mut context, |row, budget| {
             let row: Vec<Datum> = row.data().cloned().collect();
             bytes += size_of_val(&row) + bytes_of(&row);
             if rows.len() == rows_max || bytes > bytes_max {
@@ -231,7 +244,6 @@ impl Query {
                 } else {
                     format!("{rows_max} rows")
                 };
-
                 return Err(SqlError::new(
                     ErrorKind::Limit,
                     format!("the result has more than {size}; add WHERE or LIMIT"),

@@ -51,37 +51,38 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     use Token::{Comma, LParen, RParen};
 
     let mut output = Vec::<TokenWithSpan>::with_capacity(tokens.len());
-    let mut at = 0;
+    let mut offset = 0;
 
     // Indexes in `output` of the open parentheses, and of the one that was closed last.
     let mut open = Vec::new();
     let mut closed = 0_usize;
-    while let Some(first) = tokens.get(at) {
+    while let Some(first) = tokens.get(offset) {
         let word = Token::make_keyword;
         let span = first.span;
-        let is = |pattern: &str| starts_with(&tokens[at..], pattern);
-        let follows = |pattern| at > 0 && starts_with(&tokens[at - 1..], pattern);
+        let is = |pattern: &str| starts_with(&tokens[offset..], pattern);
+        let follows = |pattern| offset > 0 && starts_with(&tokens[offset - 1..], pattern);
         let keyword = if let Token::Word(word) = &first.token { word.keyword } else { Keyword::NoKeyword };
+
         let (consumed, replacement) = match keyword {
             _ if first.token == LParen
-                && tokens.get(at + 1).is_some_and(|next| next.token == RParen)
+                && tokens.get(offset + 1).is_some_and(|next| next.token == RParen)
                 && follows("BY|DISTINCT|(|,") =>
             {
                 (2, vec![word("ROLLUP"), LParen, RParen])
             }
             Keyword::GROUPING if is("GROUPING SETS (") => (2, vec![word(GROUPING_SETS)]),
             Keyword::DISTINCT if follows("BY") => (1, vec![word(DISTINCT_SETS), LParen, RParen, Comma]),
-            Keyword::TABLE if at == 0 || follows("(|)|UNION|INTERSECT|EXCEPT|ALL") => {
+            Keyword::TABLE if offset == 0 || follows("(|)|UNION|INTERSECT|EXCEPT|ALL") => {
                 (1, vec![word("SELECT"), Token::Mul, word("FROM")])
             }
-            Keyword::FROM if starts_with(&tokens[at.saturating_sub(3)..], "EXISTS ( SELECT FROM") => {
+            Keyword::FROM if starts_with(&tokens[offset.saturating_sub(3)..], "EXISTS ( SELECT FROM") => {
                 (1, vec![word("NULL"), word("FROM")])
             }
             // A function is always lateral. With the keyword, the parser rejects WITH ORDINALITY.
             Keyword::LATERAL
                 if follows("FROM|JOIN|,")
                     && !is("LATERAL (")
-                    && starts_with(tokens.get(at + 2..).unwrap_or_default(), "(") =>
+                    && starts_with(tokens.get(offset + 2..).unwrap_or_default(), "(") =>
             {
                 (1, Vec::new())
             }
@@ -99,7 +100,7 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             Keyword::EXCLUDE
                 if follows("PRECEDING|FOLLOWING|ROW")
                     && let Some(index) =
-                        EXCLUSIONS.iter().position(|it| is(&format!("EXCLUDE {} )", it.0)))
+                        EXCLUSIONS.iter().position(|(words, _)| is(&format!("EXCLUDE {words} )")))
                     && let Some(&start) = open.last() =>
             {
                 add_exclusion(&mut output, start + 1, index);
@@ -116,7 +117,7 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
         };
 
         output.extend(replacement.into_iter().map(|token| TokenWithSpan { token, span }));
-        at += consumed;
+        offset += consumed;
     }
 
     output
@@ -139,7 +140,8 @@ pub(crate) fn explain_options(mut tokens: &[TokenWithSpan]) -> Result<(Option<An
     if starts_with(tokens, "(") && !starts_with(tokens, "( (|SELECT|WITH|VALUES|TABLE") {
         let end = tokens.iter().position(|token| token.token == Token::RParen).unwrap_or(tokens.len());
         for option in tokens[1..end].split(|token| token.token == Token::Comma) {
-            let words: Vec<_> = option.iter().take(3).map(|it| it.token.to_string().to_uppercase()).collect();
+            let words: Vec<_> =
+                option.iter().take(3).map(|word| word.token.to_string().to_uppercase()).collect();
             let text = words.join(" ").replace('\'', "");
             let (name, value) = text.split_once(' ').unwrap_or((&text, "ON"));
             let flag = match value {
@@ -163,8 +165,12 @@ pub(crate) fn explain_options(mut tokens: &[TokenWithSpan]) -> Result<(Option<An
         tokens = tokens.get(end + 1..).unwrap_or_default();
     } else {
         analyzes = starts_with(tokens, "ANALYZE|ANALYSE");
-        tokens = &tokens[usize::from(analyzes)..];
-        tokens = &tokens[usize::from(starts_with(tokens, "VERBOSE"))..];
+        if analyzes {
+            tokens = &tokens[1..];
+        }
+        if starts_with(tokens, "VERBOSE") {
+            tokens = &tokens[1..];
+        }
     }
 
     if tokens.is_empty() {

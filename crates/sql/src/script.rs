@@ -96,7 +96,8 @@ impl Script {
         if Lexer::new(text).find(|token| !token.is(";")).is_some_and(|first| first.starts_ddl()) {
             // Reserve memory for the DDL syntax tree, which the caller builds next. Its nodes are small, so
             // the estimate is based on the token count.
-            return budget.hold(Lexer::new(text).count() * 2 * size_of::<TokenWithSpan>()).map(|()| None);
+            budget.hold(Lexer::new(text).count() * 2 * size_of::<TokenWithSpan>())?;
+            return Ok(None);
         }
 
         let bytes = syntax_bytes(text);
@@ -142,16 +143,22 @@ impl Script {
 /// Returns the first token of a statement, or the keyword that follows its WITH clause.
 pub fn main_keyword(statement: &str) -> Option<lexer::Token<'_>> {
     let mut tokens = Lexer::new(statement);
+    let first = tokens.next()?;
+    if !first.is("WITH") {
+        return Some(first);
+    }
+
     let mut depth = 0_isize;
     let mut follows_group = false;
-    let first = tokens.next()?;
-    let is_main = |token: &lexer::Token<'_>| {
+    for token in tokens {
+        if follows_group && token.is_any(&["SELECT", "INSERT", "UPDATE", "DELETE"]) {
+            return Some(token);
+        }
         depth += isize::from(token.is("(")) - isize::from(token.is(")"));
-        std::mem::replace(&mut follows_group, depth == 0 && token.is(")"))
-            && token.is_any(&["SELECT", "INSERT", "UPDATE", "DELETE"])
-    };
+        follows_group = depth == 0 && token.is(")");
+    }
 
-    first.is("WITH").then(|| tokens.find(is_main)).flatten().or(Some(first))
+    Some(first)
 }
 
 /// Returns whether every statement in `text` is a query, based on its [`main_keyword`].
@@ -159,7 +166,7 @@ pub fn only_reads(text: &str) -> bool {
     let is_query =
         |first: lexer::Token<'_>| first.is_any(&["(", "SELECT", "WITH", "VALUES", "TABLE", "EXPLAIN"]);
     text.len() > TEXT_BYTES_MAX
-        || lexer::statements(text).all(|at| main_keyword(&text[at]).is_none_or(is_query))
+        || lexer::statements(text).all(|range| main_keyword(&text[range]).is_none_or(is_query))
 }
 
 /// Estimates the memory for the tokens and syntax trees of `text` before they are allocated.
@@ -197,11 +204,13 @@ fn tokenize(text: &str, conventions: Conventions) -> Result<Vec<TokenWithSpan>> 
         let Position { line, column } = lexeme.at;
         let start = Location::new(line.into(), column.into());
         let span = Span::new(start, start);
-        if std::mem::replace(&mut is_first, lexeme.is(";")) && lexeme.starts_ddl() {
+        if is_first && lexeme.starts_ddl() {
             return Err(
                 SqlError::syntax("DDL cannot be combined with other statements in one request").at(span)
             );
         }
+        is_first = lexeme.is(";");
+
         let token = match conventions {
             Conventions::VoltDb => parser_token(lexeme).map(Some),
             Conventions::PostgreSql => {
@@ -209,6 +218,7 @@ fn tokenize(text: &str, conventions: Conventions) -> Result<Vec<TokenWithSpan>> 
             }
         };
         let Some(token) = token.map_err(|message| SqlError::syntax(message).at(span))? else { continue };
+
         if let Token::Word(word) = &token {
             check_name(&word.value, span)?;
         }
@@ -233,16 +243,16 @@ fn count_levels(tokens: &[TokenWithSpan], conventions: Conventions) -> Result<us
     let mut deepest = 0;
     let mut constant_end = 0;
 
-    for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
+    for (index, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
         // A constant at the start of a list item is a leaf of the tree, however long the list is.
         if conventions == Conventions::PostgreSql && matches!(token, Token::LParen | Token::Comma) {
-            constant_end = at + 1 + postgres::constant_length(&tokens[at + 1..]);
+            constant_end = index + 1 + postgres::constant_length(&tokens[index + 1..]);
         }
 
         match token {
             Token::LParen => depth += 1,
             Token::RParen => depth = depth.saturating_sub(1),
-            _ => words += usize::from(at >= constant_end && is_counted(token)),
+            _ => words += usize::from(index >= constant_end && is_counted(token)),
         }
 
         deepest = deepest.max(depth);
@@ -340,7 +350,7 @@ fn split_write(tree: ast::Statement) -> (Option<ast::With>, ast::Statement) {
     let ast::Statement::Query(query) = tree else { return (None, tree) };
     // `main_keyword` does not recognize a write after the nonstandard `WITH … FROM table`.
     let is_standard =
-        query.with.as_ref().is_some_and(|with| with.cte_tables.iter().all(|it| it.from.is_none()));
+        query.with.as_ref().is_some_and(|with| with.cte_tables.iter().all(|cte| cte.from.is_none()));
     match *query.body {
         Insert(write) | Update(write) | Delete(write) if is_standard => (query.with, write),
         _ => (None, ast::Statement::Query(query)),
@@ -353,54 +363,57 @@ fn take_insert_alias(tokens: &mut Vec<TokenWithSpan>) -> Option<ast::Ident> {
         is_any_keyword(&pair[0].token, &["INSERT"]) && is_any_keyword(&pair[1].token, &["INTO"])
     };
     let start = tokens.windows(2).position(is_insert)?;
-    let at = start + if tokens.get(start + 3)?.token == Token::Period { 5 } else { 3 };
-    let [keyword, TokenWithSpan { token: Token::Word(word), span }] = tokens.get(at..at + 2)? else {
+    let index = start + if tokens.get(start + 3)?.token == Token::Period { 5 } else { 3 };
+    let [keyword, TokenWithSpan { token: Token::Word(word), span }] = tokens.get(index..index + 2)? else {
         return None;
     };
+    if !is_any_keyword(&keyword.token, &["AS"]) {
+        return None;
+    }
 
-    let alias = is_any_keyword(&keyword.token, &["AS"]).then(|| word.clone().into_ident(*span))?;
-    tokens.drain(at..at + 2);
+    let alias = word.clone().into_ident(*span);
+    tokens.drain(index..index + 2);
     Some(alias)
 }
 
 /// Wraps a subquery at the start of an IN list in a CASE expression. The parser would otherwise treat `IN
 /// ((SELECT …), 2)` as a malformed subquery.
 fn wrap_leading_subqueries(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
-    let token = |at: usize| tokens.get(at).map_or(&Token::EOF, |token| &token.token);
+    let token = |index: usize| tokens.get(index).map_or(&Token::EOF, |token| &token.token);
     let mut open = Vec::new();
     let mut enclosed = vec![false; tokens.len()];
-    for at in 0..tokens.len() {
-        if *token(at) == Token::LParen {
-            open.push(at);
-        } else if *token(at) == Token::RParen
+    for index in 0..tokens.len() {
+        if *token(index) == Token::LParen {
+            open.push(index);
+        } else if *token(index) == Token::RParen
             && let Some(first @ 2..) = open.pop()
             && is_any_keyword(token(first - 2), &["IN"])
             && *token(first - 1) == Token::LParen
             && is_any_keyword(token(first + 1), &["SELECT", "WITH"])
-            && *token(at + 1) != Token::RParen
+            && *token(index + 1) != Token::RParen
             && !is_any_keyword(
-                token(at + 1),
+                token(index + 1),
                 &["UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT", "OFFSET", "FETCH"],
             )
         {
             enclosed[first] = true;
-            enclosed[at] = true;
+            enclosed[index] = true;
         }
     }
 
-    let mut all = Vec::with_capacity(tokens.len());
+    let mut output = Vec::with_capacity(tokens.len());
     for (token, is_enclosed) in tokens.iter().zip(enclosed) {
         let word = |word| TokenWithSpan { token: Token::make_keyword(word), span: token.span };
         match (is_enclosed, &token.token) {
-            (false, _) => all.push(token.clone()),
+            (false, _) => output.push(token.clone()),
             (true, Token::LParen) => {
-                all.extend([word("CASE"), word("WHEN"), word("TRUE"), word("THEN"), token.clone()])
+                output.extend([word("CASE"), word("WHEN"), word("TRUE"), word("THEN"), token.clone()])
             }
-            (true, _) => all.extend([token.clone(), word("END")]),
+            (true, _) => output.extend([token.clone(), word("END")]),
         }
     }
 
-    all
+    output
 }
 
 /// Rewrites `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING`, `TOP ?` and
@@ -408,19 +421,17 @@ fn wrap_leading_subqueries(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
 fn rewrite(conventions: Conventions, mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let mut rewritten = Vec::with_capacity(rest.len());
     while let Some(first) = rest.first() {
-        let token = |at: usize| rest.get(at).map_or(&Token::EOF, |token| &token.token);
-        let is = |at: usize, word: &str| is_any_keyword(token(at), &[word]);
-        let is_parameter = |at: usize| matches!(token(at), Token::Placeholder(_));
-        let quantified = |op: Token, quantifier: &str, at: usize| {
-            (
-                at + 1,
-                vec![op, Token::make_keyword(quantifier), Token::LParen, token(at).clone(), Token::RParen],
-            )
+        let token = |index: usize| rest.get(index).map_or(&Token::EOF, |token| &token.token);
+        let is = |index: usize, word: &str| is_any_keyword(token(index), &[word]);
+        let is_parameter = |index: usize| matches!(token(index), Token::Placeholder(_));
+        let quantified = |op: Token, quantifier: &str, index: usize| {
+            let quantifier = Token::make_keyword(quantifier);
+            (index + 1, vec![op, quantifier, Token::LParen, token(index).clone(), Token::RParen])
         };
-
         let operator = |name| {
             vec![Token::make_keyword("OPERATOR"), Token::LParen, Token::make_word(name, None), Token::RParen]
         };
+
         let (consumed, replacement) = match token(0) {
             _ if conventions == Conventions::PostgreSql
                 && let Some(found) = postgres::rewrite(&rewritten, rest) =>
@@ -440,15 +451,10 @@ fn rewrite(conventions: Conventions, mut rest: &[TokenWithSpan]) -> Vec<TokenWit
                 (2, vec![Token::make_keyword("TRUE")])
             }
             _ if is(0, "VALUES") && is_parameter(1) => {
-                let row = rest[1..].iter().map(|token| token.token.clone());
-                (
-                    rest.len(),
-                    [first.token.clone(), Token::LParen]
-                        .into_iter()
-                        .chain(row)
-                        .chain([Token::RParen])
-                        .collect(),
-                )
+                let mut values = vec![first.token.clone(), Token::LParen];
+                values.extend(rest[1..].iter().map(|token| token.token.clone()));
+                values.push(Token::RParen);
+                (rest.len(), values)
             }
             _ if is(0, "TOP") && is_parameter(1) => {
                 (2, vec![first.token.clone(), Token::LParen, token(1).clone(), Token::RParen])
@@ -470,7 +476,8 @@ fn rewrite(conventions: Conventions, mut rest: &[TokenWithSpan]) -> Vec<TokenWit
 }
 
 fn ends_in_varchar(tokens: &[TokenWithSpan]) -> bool {
-    matches!(tokens, [.., name, open] if is_any_keyword(&name.token, &["VARCHAR", "CHAR", "CHARACTER", "VARYING"]) && open.token == Token::LParen)
+    let [.., name, open] = tokens else { return false };
+    is_any_keyword(&name.token, &["VARCHAR", "CHAR", "CHARACTER", "VARYING"]) && open.token == Token::LParen
 }
 
 /// Converts a parser error, extracting the position from the end of its message.
@@ -484,6 +491,7 @@ fn parse_error(error: ParserError) -> SqlError {
         Some((text, Some(Position { line: line.parse().ok()?, column: column.parse().ok()? })))
     });
     let (text, position) = location.unwrap_or((&message, None));
+
     let mut characters = text.chars();
     let message: String =
         characters.next().into_iter().flat_map(char::to_lowercase).chain(characters).collect();
@@ -541,7 +549,8 @@ mod tests {
     fn operators_cannot_hide_a_statement_from_the_lexer() {
         for text in [r"SELECT a#e'\''; DELETE FROM t --'", "SELECT 1 +### 2; DELETE FROM t --###"] {
             let script = Script::parse_as(text, Conventions::PostgreSql, &PlanBudget::default());
-            assert!(only_reads(text) && !script.is_ok_and(|it| it.unwrap().statements.len() > 1), "{text}");
+            assert!(only_reads(text), "{text}");
+            assert!(!script.is_ok_and(|script| script.unwrap().statements.len() > 1), "{text}");
         }
     }
 

@@ -92,14 +92,11 @@ struct Search<'s, 'c> {
 impl Transaction {
     /// Creates a transaction and determines the partitions that it needs.
     pub fn new(statements: Vec<Statement>, catalog: &Catalog, ring: &Ring) -> Transaction {
-        let single_partition = match statements
-            .iter()
-            .map(|statement| match statement {
-                Statement::Query(query) => query.partition_scope(ring),
-                Statement::Write(write) => write.partition_scope(catalog, ring),
-            })
-            .fold(PartitionScope::Any, PartitionScope::and)
-        {
+        let scopes = statements.iter().map(|statement| match statement {
+            Statement::Query(query) => query.partition_scope(ring),
+            Statement::Write(write) => write.partition_scope(catalog, ring),
+        });
+        let single_partition = match scopes.fold(PartitionScope::Any, PartitionScope::and) {
             PartitionScope::One(partition) => Some(partition),
             PartitionScope::None | PartitionScope::Any => Some(0),
             PartitionScope::All => None,
@@ -111,12 +108,11 @@ impl Transaction {
             .filter_map(Statement::as_write)
             .any(|write| catalog.copies_of(write.table).next().is_some());
         let is_prescanned = statements.iter().any(|statement| prescannable_change(statement).is_some());
-        let single_partition = single_partition.filter(|_| !(may_restart && is_prescanned));
 
         Transaction {
             statements: statements.into_iter().map(|statement| (statement, Vec::new())).collect(),
             position: 0,
-            single_partition,
+            single_partition: if may_restart && is_prescanned { None } else { single_partition },
             snapshots: Vec::new(),
         }
     }
@@ -152,12 +148,10 @@ impl Transaction {
         for (position, (statement, matched)) in self.statements.iter_mut().enumerate() {
             let Some((write, change)) = prescannable_change(statement) else { continue };
             self.position = position;
+
             let mut search = Search::new(write, change, snapshots[0].catalog(), environment)?;
-            search.update(
-                matched,
-                snapshots.iter().map(|snapshot| snapshot.reader(write.table)),
-                &self.snapshots,
-            )?;
+            let readers = snapshots.iter().map(|snapshot| snapshot.reader(write.table));
+            search.update(matched, readers, &self.snapshots)?;
             rows_scanned += search.rows_scanned;
 
             // The rows of all statements stay in memory until the transaction runs.
@@ -190,13 +184,13 @@ impl Transaction {
         let mut outcomes = Vec::new();
         let mut size = ChangeSize::default();
         let mut bytes = 0;
+
         for (position, (statement, matched)) in self.statements.iter_mut().enumerate() {
             self.position = position;
             let mut rows = Vec::new();
             let count = match (&*statement, prescannable_change(statement)) {
                 (_, Some((write, change))) => {
-                    let found =
-                        finish_search(write, change, (matched, &self.snapshots), stores, environment)?;
+                    let found = finish_search(write, change, matched, &self.snapshots, stores, environment)?;
                     write.apply(found, stores, &mut size, &mut rows)?
                 }
                 (Statement::Write(write), _) => {
@@ -253,7 +247,8 @@ impl Statement {
 fn finish_search(
     write: &Write,
     change: &Change,
-    (matched, snapshots): (&mut Vec<MatchedRows>, &[ReadSnapshot]),
+    matched: &mut Vec<MatchedRows>,
+    snapshots: &[ReadSnapshot],
     stores: &[&mut Store],
     environment: &mut Environment<'_>,
 ) -> Result<Vec<FoundRow>> {
@@ -268,11 +263,11 @@ fn finish_search(
 
     let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
     search.update(matched, stores.iter().map(|store| store.reader(write.table)), snapshots)?;
+
     let limit = search.limit.unwrap_or(usize::MAX);
     let is_truncated = matched.iter().any(|matched| matched.is_truncated);
     let mut rows: Vec<FoundRow> =
         matched.drain(..).flat_map(|matched| matched.rows).map(|(_, row)| row).collect();
-
     if is_truncated && rows.len() < limit {
         return Err(SqlError::new(
             ErrorKind::Conflict,
@@ -295,11 +290,9 @@ fn prescannable_change(statement: &Statement) -> Option<(&Write, &Change)> {
     let mut scans = 0;
     write.visit_scans(&mut |_| scans += 1);
 
-    (change.scan.access.path == Path::FullScan
-        && scans == 1
-        && !change.targets_view
-        && change.joined.is_none())
-    .then_some((write, change))
+    let is_only_scan = scans == 1 && change.joined.is_none();
+    let is_full_scan = change.scan.access.path == Path::FullScan;
+    (is_only_scan && is_full_scan && !change.targets_view).then_some((write, change))
 }
 
 impl<'s, 'c> Search<'s, 'c> {
@@ -325,15 +318,12 @@ impl<'s, 'c> Search<'s, 'c> {
         let is_replicated = matches!(self.change.scan.placement, Placement::Replicated);
         matched.resize_with(if is_replicated { 1 } else { now.len() }, MatchedRows::default);
         let mut size = ChangeSize::default();
+
         for (partition, (matched, now)) in matched.iter_mut().zip(now).enumerate() {
-            self.update_partition(
-                partition,
-                matched,
-                now,
-                before.get(partition).map(|snapshot| snapshot.reader(self.write.table)),
-            )?;
-            size.rows = size.rows + matched.rows.len();
-            size.bytes = size.bytes + matched.bytes;
+            let before = before.get(partition).map(|snapshot| snapshot.reader(self.write.table));
+            self.update_partition(partition, matched, now, before)?;
+            size.rows += matched.rows.len();
+            size.bytes += matched.bytes;
         }
 
         if self.limit.is_none() { self.write.check(size, self.table) } else { Ok(()) }
@@ -353,10 +343,10 @@ impl<'s, 'c> Search<'s, 'c> {
         }
 
         matched.bytes = matched.rows.iter().map(|(_, row)| row.bytes()).sum();
-        let rows_max = self
-            .limit
-            .filter(|_| self.change.order.is_empty())
-            .map_or(usize::MAX, |limit| limit.saturating_add(SPARE_ROWS));
+        let rows_max = match self.limit {
+            Some(limit) if self.change.order.is_empty() => limit.saturating_add(SPARE_ROWS),
+            _ => usize::MAX,
+        };
 
         // `Err(None)` stops the scan once enough rows have matched.
         let mut visit = |page, row: RowRef<'_>| {
@@ -392,7 +382,10 @@ impl<'s, 'c> Search<'s, 'c> {
             scan_result = now.disk_rows().try_for_each(|row| visit(None, row.row()));
         }
 
-        scan_result.err().flatten().map_or(Ok(()), Err)
+        match scan_result {
+            Err(Some(error)) => Err(error),
+            Ok(()) | Err(None) => Ok(()),
+        }
     }
 }
 

@@ -172,25 +172,33 @@ impl Write {
             Action::Insert(insert) => visit_scans(&insert.source, visit),
             Action::Change(change) => {
                 visit(&change.scan);
-                for joined in change.joined.iter() {
+                if let Some(joined) = &change.joined {
                     visit_scans(&joined.node, visit);
                 }
-                change.expressions().for_each(|expr| visit_scans_in(expr, visit));
+                for expr in change.expressions() {
+                    visit_scans_in(expr, visit);
+                }
             }
             Action::Bulk(_) => {}
         }
 
         let returned = self.returning.iter().flat_map(|returning| &returning.values);
         let on_conflict = self.on_conflict().into_iter().flat_map(OnConflict::expressions);
-        returned.chain(on_conflict).for_each(|expr| visit_scans_in(expr, visit));
+        for expr in returned.chain(on_conflict) {
+            visit_scans_in(expr, visit);
+        }
     }
 
     /// Returns the tables, streams and materialized views whose existing rows the statement reads. For
     /// UPDATE, DELETE and ON CONFLICT DO UPDATE, this includes the target table.
     pub fn tables(&self) -> BTreeSet<TableId> {
-        let mut tables =
-            BTreeSet::from_iter(self.on_conflict().filter(|_| self.is_upsert()).map(|_| self.table));
-        self.visit_scans(&mut |scan| _ = tables.insert(scan.table));
+        let mut tables = BTreeSet::new();
+        if self.on_conflict().is_some() && self.is_upsert() {
+            tables.insert(self.table);
+        }
+        self.visit_scans(&mut |scan| {
+            tables.insert(scan.table);
+        });
         tables
     }
 
@@ -269,6 +277,7 @@ impl Write {
         let mut found = None;
         let mut all_fit = true;
         let stores = [store];
+
         change.scan.visit(
             &mut Context::new(self.frame, Partitions::Stores(&stores), environment),
             |context, stored| {
@@ -282,19 +291,22 @@ impl Write {
                     returned.push(returning.evaluate(RowRef { fixed: &fixed, ..stored.row }, context)?);
                 }
 
-                found =
-                    Some((stored.id.expect("a primary key lookup yields a row ID"), stored.row.tail.len()));
-                context.budget.finish().map(|()| Flow::Stop)
+                let id = stored.id.expect("a primary key lookup yields a row ID");
+                found = Some((id, stored.row.tail.len()));
+                context.budget.finish()?;
+                Ok(Flow::Stop)
             },
         )?;
 
-        let ([store], Some((id, tail_bytes)), true) = (stores, found, all_fit) else {
-            return Ok(all_fit.then_some(0));
-        };
+        if !all_fit {
+            return Ok(None);
+        }
+        let Some((id, tail_bytes)) = found else { return Ok(Some(0)) };
+        let [store] = stores;
 
         // Count both the old and the new row, as `FoundRow::bytes` does.
-        size.rows = size.rows + 1;
-        size.bytes = size.bytes + 2 * (fixed.len() + tail_bytes);
+        size.rows += 1;
+        size.bytes += 2 * (fixed.len() + tail_bytes);
         self.check(*size, store.catalog().table(self.table))?;
         store
             .update_fixed(self.table, id, &fixed)
@@ -310,12 +322,12 @@ impl Write {
         environment: &mut Environment<'_>,
     ) -> Result<Vec<FoundRow>> {
         let table = stores[0].catalog().table(self.table);
-        let context = &mut Context::new(self.frame, Partitions::Stores(stores), environment);
-        let limit = sort::count(&change.limit, context)?.unwrap_or(usize::MAX);
+        let mut context = Context::new(self.frame, Partitions::Stores(stores), environment);
+        let limit = sort::count(&change.limit, &mut context)?.unwrap_or(usize::MAX);
         let mut rows = Vec::new();
         let mut bytes = 0;
 
-        change.visit(context, |context, stored| {
+        change.visit(&mut context, |context, stored| {
             if change.order.is_empty() && rows.len() >= limit {
                 return Ok(Flow::Stop);
             }
@@ -328,11 +340,13 @@ impl Write {
                 bytes = rows.iter().map(FoundRow::bytes).sum();
             }
 
-            self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table).map(|()| Flow::Continue)
+            self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table)?;
+            Ok(Flow::Continue)
         })?;
-        change.keep_first(&mut rows, limit);
 
-        context.budget.finish().map(|()| rows)
+        change.keep_first(&mut rows, limit);
+        context.budget.finish()?;
+        Ok(rows)
     }
 
     /// Applies the changes in `rows`, which must reflect the current contents of `stores`.
@@ -345,12 +359,14 @@ impl Write {
     ) -> Result<u64> {
         let Action::Change(change) = &self.action else { unreachable!("`apply` is never called for INSERT") };
         let is_replicated = matches!(change.scan.placement, Placement::Replicated);
+        let copies = if is_replicated { stores.len() } else { 1 };
         let count = rows.len();
         let table = stores[0].catalog().table(self.table);
+
         size.rows += count;
-        size.bytes +=
-            rows.iter().map(FoundRow::bytes).sum::<usize>() * if is_replicated { stores.len() } else { 1 };
+        size.bytes += rows.iter().map(FoundRow::bytes).sum::<usize>() * copies;
         self.check(*size, table)?;
+
         if self.returning.is_some() {
             returned.extend(rows.iter_mut().map(|row| std::mem::take(&mut row.returned)));
         }
@@ -368,7 +384,8 @@ impl Write {
             } else {
                 store.update(self.table, *id, new.as_ref())
             };
-            return updated.map(|()| 1).map_err(|error| storage_error(error.into(), store.catalog()));
+            updated.map_err(|error| storage_error(error.into(), store.catalog()))?;
+            return Ok(1);
         }
 
         let mut changes: Vec<Vec<RowChange>> = stores.iter().map(|_| Vec::new()).collect();
@@ -428,16 +445,17 @@ impl Change {
                 && table.primary_key.iter().all(|key| !key.columns.contains(column))
         };
 
-        (self.scan.access.path, self.scan.access.list) == (Path::PrimaryKey, None)
+        self.scan.access.path == Path::PrimaryKey
+            && self.scan.access.list.is_none()
             && matches!(self.limit, Expr::Literal(Datum::Null))
             && !self.assignments.is_empty()
             && self.assignments.iter().all(is_number)
     }
 
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
-        let own =
-            self.assignments.iter().map(|(_, value)| value).chain(self.order.iter().map(|key| &key.expr));
-        own.chain([&self.limit]).chain(self.scan.expressions())
+        let values = self.assignments.iter().map(|(_, value)| value);
+        let keys = self.order.iter().map(|key| &key.expr);
+        values.chain(keys).chain([&self.limit]).chain(self.scan.expressions())
     }
 
     /// Calls `visit` once for each target row. If it joins with several rows, the first is in the slots.
@@ -452,13 +470,13 @@ impl Change {
         let Some(Joined { node, is_outer: true }) = &self.joined else {
             return self.scan.visit(context, |context, stored| {
                 let stored = stored.expect(STORED);
-                let mut flow = Flow::Continue;
                 let Some(joined) = &self.joined else { return visit(context, stored) };
+
+                let mut flow = Flow::Continue;
                 joined.node.run(context, &mut |context| {
                     flow = visit(context, stored)?;
                     Ok(Flow::Stop)
                 })?;
-
                 Ok(flow)
             });
         };
@@ -491,17 +509,22 @@ impl Change {
         table: &TableDef,
         context: &mut Context<'_>,
     ) -> Result<FoundRow> {
-        context
-            .budget
-            .spend((stored.row.fixed.len() + stored.row.tail.len()) / crate::budget::BYTES_PER_STEP)?;
+        let bytes = stored.row.fixed.len() + stored.row.tail.len();
+        context.budget.spend(bytes / crate::budget::BYTES_PER_STEP)?;
 
         let mut order = Vec::new();
         context.compute(self.order.iter().map(|key| &key.expr), &mut order)?;
-        let new = (!self.assignments.is_empty())
-            .then(|| updated_row(&self.assignments, &self.scan, stored.row, table, context))
-            .transpose()?;
+
+        let new = if self.assignments.is_empty() {
+            None
+        } else {
+            Some(updated_row(&self.assignments, &self.scan, stored.row, table, context)?)
+        };
         let row = new.as_ref().map_or(stored.row, RowBuf::as_ref);
-        let returned = returning.map(|it| it.evaluate(row, context)).transpose()?.unwrap_or_default();
+        let returned = match returning {
+            Some(returning) => returning.evaluate(row, context)?,
+            None => Vec::new(),
+        };
 
         Ok(FoundRow {
             returned,
@@ -515,7 +538,7 @@ impl Change {
     /// Retains the first `count` rows in ORDER BY order.
     pub(crate) fn keep_first(&self, rows: &mut Vec<FoundRow>, count: usize) {
         if rows.len() > count {
-            rows.sort_by(|a, b| sort::compare(&self.order, &a.order, &b.order));
+            rows.sort_by(|left, right| sort::compare(&self.order, &left.order, &right.order));
             rows.truncate(count);
         }
     }
@@ -578,11 +601,12 @@ fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
         }
         _ => return false,
     };
-    let (row::Slot::Fixed { offset }, Some(width), true) =
-        (column.location, column_type.fixed_width(), column_type.can_hold(number))
-    else {
+
+    let row::Slot::Fixed { offset } = column.location else { return false };
+    let Some(width) = column_type.fixed_width() else { return false };
+    if !column_type.can_hold(number) {
         return false;
-    };
+    }
 
     fixed[offset as usize..][..width].copy_from_slice(&number.to_le_bytes()[..width]);
     true

@@ -106,9 +106,9 @@ fn ends_operand(token: &Token) -> bool {
 }
 
 fn leading_operator(text: &str) -> Option<&str> {
-    let is_part = |at: &usize| match text.as_bytes()[*at..] {
+    let is_part = |offset: &usize| match text.as_bytes()[*offset..] {
         [] | [b'-', b'-', ..] | [b'/', b'*', ..] | [b'#', b'#', ..] => false,
-        [b'?', ..] => *at == 0,
+        [b'?', ..] => *offset == 0,
         [byte, ..] => b"+-*/<>=~!@#%^&|".contains(&byte),
     };
 
@@ -158,16 +158,14 @@ pub(crate) fn rewrite(before: &[TokenWithSpan], rest: &[TokenWithSpan]) -> Optio
     let first = &rest.first()?.token;
     let is = |word| crate::script::is_any_keyword(first, &[word]);
     let words = |words: &str| words.split(' ').map(Token::make_keyword).collect();
-    let keywords = [0, 1, 2].map(|at| rest.get(at).map_or(K::NoKeyword, |token| keyword(&token.token)));
+    let keywords = [0, 1, 2].map(|index| rest.get(index).map_or(K::NoKeyword, |token| keyword(&token.token)));
+
+    // Any word can be an alias or a qualified column.
+    if before.last().is_some_and(|last| last.token == Token::Period || keyword(&last.token) == K::AS) {
+        return None;
+    }
 
     Some(match keywords {
-        // Any word can be an alias or a qualified column.
-        _ if before
-            .last()
-            .is_some_and(|last| last.token == Token::Period || keyword(&last.token) == K::AS) =>
-        {
-            return None;
-        }
         _ if is("ISNULL") => (1, words("IS NULL")),
         _ if is("NOTNULL") => (1, words("IS NOT NULL")),
         [K::BETWEEN, K::ASYMMETRIC, _] => (2, words("BETWEEN")),
@@ -181,7 +179,7 @@ pub(crate) fn rewrite(before: &[TokenWithSpan], rest: &[TokenWithSpan]) -> Optio
 
 /// Returns the precedence of the next token as an infix operator, if it differs from the generic one.
 pub(super) fn precedence(parser: &Parser<'_>) -> Option<u8> {
-    let token = |at| &parser.peek_nth_token_ref(at).token;
+    let token = |index| &parser.peek_nth_token_ref(index).token;
     Some(match token(0) {
         Token::Eq | Token::Neq | Token::Lt | Token::LtEq | Token::Gt | Token::GtEq => COMPARISON,
         Token::Caret => EXPONENT,
@@ -221,6 +219,7 @@ pub(super) fn prefix(parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError
     let next = &parser.peek_nth_token_ref(1).token;
     let has_quoted_alias = matches!(next, Token::Word(alias) if alias.quote_style.is_some());
     let is_call = *next == Token::LParen;
+
     let (op, precedence) = match (token, keyword(token)) {
         (Token::Minus, _) => (Some(UnaryOperator::Minus), SIGN),
         (Token::Plus, _) => (Some(UnaryOperator::Plus), SIGN),
@@ -255,7 +254,8 @@ fn row(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     parser.advance_token();
     parser.expect_token(&Token::LParen)?;
     let values = parser.parse_comma_separated(Parser::parse_expr)?;
-    parser.expect_token(&Token::RParen).map(|_| Expr::Tuple(values))
+    parser.expect_token(&Token::RParen)?;
+    Ok(Expr::Tuple(values))
 }
 
 /// Parses `TRIM([side] [characters] FROM string)` and `TRIM([side] [FROM] string [, characters])`.
@@ -268,28 +268,25 @@ fn trim(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     let mut trim_what = None;
 
     if !has_from && parser.parse_keyword(K::FROM) {
-        trim_what = Some(std::mem::replace(&mut expr, Box::new(parser.parse_expr()?)));
+        trim_what = Some(expr);
+        expr = Box::new(parser.parse_expr()?);
     } else if parser.consume_token(&Token::Comma) {
         trim_what = Some(Box::new(parser.parse_expr()?));
     }
 
-    parser.expect_token(&Token::RParen).map(|_| Expr::Trim {
-        expr,
-        trim_where,
-        trim_what,
-        trim_characters: None,
-    })
+    parser.expect_token(&Token::RParen)?;
+    Ok(Expr::Trim { expr, trim_where, trim_what, trim_characters: None })
 }
 
 /// Returns the number of tokens in a leading constant or parameter with an optional cast, such as `-1` or
 /// `$1::TIMESTAMP WITH TIME ZONE`. Drivers generate long lists of these.
 pub(crate) fn constant_length(tokens: &[TokenWithSpan]) -> usize {
-    let token = |at: usize| tokens.get(at).map_or(&Token::EOF, |token| &token.token);
+    let token = |index: usize| tokens.get(index).map_or(&Token::EOF, |token| &token.token);
     let start = usize::from(*token(0) == Token::Minus);
     let is_constant =
         is_literal(token(start)) || matches!(keyword(token(start)), K::TRUE | K::FALSE | K::NULL);
-    let continues_type = |at: &usize| {
-        matches!(keyword(token(*at)), K::WITH | K::WITHOUT | K::TIME | K::ZONE | K::PRECISION | K::VARYING)
+    let continues_type = |index: &usize| {
+        matches!(keyword(token(*index)), K::WITH | K::WITHOUT | K::TIME | K::ZONE | K::PRECISION | K::VARYING)
     };
 
     match (token(start + 1), token(start + 2)) {

@@ -57,7 +57,7 @@ impl State {
                 State::Moments(moments)
             }
             (Variance { .. }, None, value) => State::Welford(value.float(), 0.0),
-            (Variance { .. }, _, value) => State::PowerSums(Box::new(PowerSums::of(value.numeric())?)),
+            (Variance { .. }, _, value) => State::PowerSums(Box::new(PowerSums::new(value.numeric())?)),
             (.., value) => State::Datum(value.clone()),
         })
     }
@@ -81,7 +81,9 @@ impl Accumulator {
     #[inline(always)]
     pub(super) fn add_values(&mut self, aggregate: &Aggregate, values: &[Datum]) -> Result<usize> {
         self.count += 1;
-        if let (State::Integers(sum), [Datum::Integer(number)]) = (&mut self.state, values) {
+        if let State::Integers(sum) = &mut self.state
+            && let [Datum::Integer(number)] = values
+        {
             *sum += i128::from(*number);
             return Ok(0);
         }
@@ -99,7 +101,7 @@ impl Accumulator {
                 *squares += distance * (value.float() - *mean);
             }
             State::Moments(moments) => moments.add(values)?,
-            State::PowerSums(sums) => sums.merge(&PowerSums::of(value.numeric())?)?,
+            State::PowerSums(sums) => sums.merge(&PowerSums::new(value.numeric())?)?,
             state => *state = State::new(aggregate, values)?,
         }
 
@@ -178,7 +180,8 @@ impl Accumulator {
             (State::Rows(cells), _) => {
                 let value = aggregate.finish_buffered(cells, budget)?;
                 budget.spend(cells.len() + value.steps())?;
-                budget.track(&value).map(|()| value)
+                budget.track(&value)?;
+                Ok(value)
             }
             (_, Count | Regression(Statistic::Count)) => Ok(self.count.into()),
             (State::Integers(sum), kind) => match aggregate.postgres_type {
@@ -289,6 +292,7 @@ impl Aggregate {
         let order = sort::order(cells, self.width(), &self.order, budget)?;
         let rows: Vec<&[Datum]> =
             order.iter().map(|number| &cells[*number as usize * self.width() + self.order.len()..]).collect();
+
         match self.kind {
             AggregateKind::Percentile { interpolates } => match self.postgres_type {
                 Some(_) => percentile::percentiles(&rows, interpolates, budget),
@@ -297,8 +301,9 @@ impl Aggregate {
             AggregateKind::Mode => Ok(percentile::mode(&rows)),
             _ if self.rounds() => {
                 let mut sorted = Accumulator::default();
-                rows.iter()
-                    .try_for_each(|row| sorted.add_values(self, &row[..self.arguments.len()]).map(drop))?;
+                for row in &rows {
+                    sorted.add_values(self, &row[..self.arguments.len()])?;
+                }
                 sorted.result(self, budget)
             }
             AggregateKind::Json(json) => json.finish(&rows, budget),

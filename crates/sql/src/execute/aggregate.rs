@@ -24,7 +24,13 @@ impl DistinctValues {
     /// Inserts a value and returns the bytes added, or 0 for a duplicate.
     fn insert(&mut self, group: usize, value: &Datum) -> usize {
         match value {
-            Datum::Integer(number) => usize::from(self.integers.insert((group as u32, *number))) * 24,
+            Datum::Integer(number) => {
+                if self.integers.insert((group as u32, *number)) {
+                    24
+                } else {
+                    0
+                }
+            }
             _ => self.others.insert(&[Datum::Integer(group as i64), value.clone()]).1,
         }
     }
@@ -145,19 +151,27 @@ pub(super) fn group(
         groups.accumulators.resize_with(groups.keys.len() * aggregates.len(), Accumulator::default);
     }
 
-    let mut add = |keys: &[(Slot, Expr)], context: &mut Context<'_>| match groups.add(keys, context)? {
-        0 => Ok(Flow::Continue),
-        bytes => context.reserve(&mut reservation, bytes).map(|()| Flow::Continue),
+    let mut add = |keys: &[(Slot, Expr)], context: &mut Context<'_>| -> Result<Flow> {
+        let bytes = groups.add(keys, context)?;
+        if bytes > 0 {
+            context.reserve(&mut reservation, bytes)?;
+        }
+        Ok(Flow::Continue)
     };
 
     if sets.is_empty() {
         input.run(context, &mut |context| add(keys, context))?;
     } else {
-        input
-            .run(context, &mut |context| sets.iter().try_fold(Flow::Continue, |_, set| add(set, context)))?;
+        input.run(context, &mut |context| {
+            for set in sets {
+                add(set, context)?;
+            }
+            Ok(Flow::Continue)
+        })?;
     }
 
-    let mut order: Vec<usize> = (0..groups.keys.len().max(keys.is_empty().into())).collect();
+    let count = if keys.is_empty() { 1 } else { groups.keys.len() };
+    let mut order: Vec<usize> = (0..count).collect();
     if order.len() <= SORTED_GROUPS_MAX {
         context.budget.sort(&mut order, |group| groups.keys.row(*group), <[Datum]>::cmp)?;
     }

@@ -23,7 +23,7 @@ const FOLDING_BYTES_MAX: usize = 4 << 20;
 /// Evaluates an expression that reads no slot and no table. Returns `None` if it fails or is expensive.
 pub(crate) fn constant(expr: &Expr, budget: &PlanBudget) -> Result<Option<Datum>> {
     let mut steps = 0;
-    let watch = &mut |usage: Usage| {
+    let mut watch = |usage: Usage| {
         steps += usage.rows * STEPS_PER_ROW;
         if steps > FOLDING_STEPS_MAX { Err(SqlError::value("too expensive to fold")) } else { Ok(()) }
     };
@@ -34,17 +34,23 @@ pub(crate) fn constant(expr: &Expr, budget: &PlanBudget) -> Result<Option<Datum>
         clock: None,
         ring: None,
         memory_bytes: FOLDING_BYTES_MAX,
-        watch,
+        watch: &mut watch,
     };
 
     let value = {
-        let context = &mut Context::new(Frame::default(), Partitions::Snapshots(&[]), &mut environment);
-        expr.value(context).and_then(|value| context.budget.report().map(|()| value)).ok()
+        let mut context = Context::new(Frame::default(), Partitions::Snapshots(&[]), &mut environment);
+        match expr.value(&mut context) {
+            Ok(value) if context.budget.report().is_ok() => Some(value),
+            _ => None,
+        }
     };
 
     // A function call that fails does not report the work it has done, so charge the maximum.
-    let has_failed_call = value.is_none() && matches!(expr, Expr::Call(..));
-    budget.spend(steps.max(if has_failed_call { FOLDING_STEPS_MAX } else { 0 })).map(|()| value)
+    if value.is_none() && matches!(expr, Expr::Call(..)) {
+        steps = steps.max(FOLDING_STEPS_MAX);
+    }
+    budget.spend(steps)?;
+    Ok(value)
 }
 
 impl Expr {
@@ -178,10 +184,13 @@ fn with_operands<R>(
     context: &mut Context<'_>,
     apply: impl FnOnce(&Datum, &Datum) -> R,
 ) -> Result<R> {
-    if let (Some(left), Some(right)) = (sides[0].as_datum(context), sides[1].as_datum(context)) {
+    if let Some(left) = sides[0].as_datum(context)
+        && let Some(right) = sides[1].as_datum(context)
+    {
         let steps = left.steps().max(right.steps());
         let outcome = apply(left, right);
-        return context.budget.spend(steps).map(|()| outcome);
+        context.budget.spend(steps)?;
+        return Ok(outcome);
     }
     Ok(apply(&sides[0].value(context)?, &sides[1].value(context)?))
 }
@@ -192,7 +201,7 @@ fn holds(op: CompareOp, left: &Datum, right: &Datum) -> Option<bool> {
 }
 
 fn any(op: CompareOp, value: &Datum, array: &Datum) -> Option<bool> {
-    let mut outcome = (!array.is_null()).then_some(false);
+    let mut outcome = if array.is_null() { None } else { Some(false) };
     for element in array.elements() {
         match holds(op, value, element) {
             Some(true) => return Some(true),
@@ -272,13 +281,16 @@ impl Subquery {
         let mut reservation = Reservation::default();
         self.node.run(context, &mut |context| {
             let (bytes, flow) = consume(self.column.map_or(Datum::Null, |slot| context.slots[slot].clone()))?;
-            context.reserve(&mut reservation, bytes).map(|()| flow)
+            context.reserve(&mut reservation, bytes)?;
+            Ok(flow)
         })?;
         Ok((self.outer.iter().map(|slot| context.slots[*slot].clone()).collect(), reservation))
     }
 
     fn evaluate(&self, usage: SubqueryUse, context: &mut Context<'_>) -> Result<Datum> {
-        if let (true, Cache::Datum(_, result)) = (self.is_cached(context)?, &context.caches[self.cache]) {
+        if self.is_cached(context)?
+            && let Cache::Datum(_, result) = &context.caches[self.cache]
+        {
             return Ok(result.clone());
         }
 

@@ -42,6 +42,7 @@ impl Batch {
         self.rows.insert(row.to_vec(), 1);
         self.bytes += bytes_of(row) + ENTRY_BYTES;
         context.reserve(&mut self.reservation, held_bytes(row) + ENTRY_BYTES)?;
+
         while self.bytes > bytes_max
             && self.rows.len() > 1
             && let Some((last, _)) = self.rows.pop_last()

@@ -250,16 +250,12 @@ impl Node {
                 left.run(context, &mut |context| outer_join_row(*kind, right, nulled, context, sink))
             }
             Node::HashLookup { input, keys, probes, carried, cache } => {
-                sets::HashTable::get_or_build(input, keys, carried, *cache, context)?
-                    .look_up(probes, carried, context, sink)
+                let table = sets::HashTable::get_or_build(input, keys, carried, *cache, context)?;
+                table.look_up(probes, carried, context, sink)
             }
             Node::Materialize { input, slots, cache } => {
-                sets::HashTable::get_or_build(input, &[], slots, *cache, context)?.look_up(
-                    &[],
-                    slots,
-                    context,
-                    sink,
-                )
+                let table = sets::HashTable::get_or_build(input, &[], slots, *cache, context)?;
+                table.look_up(&[], slots, context, sink)
             }
             Node::Partitionwise { input, caches } => {
                 partitions::run_partitionwise(input, caches, context, sink)
@@ -280,7 +276,7 @@ impl Node {
                 Ok(Flow::Continue)
             }
             Node::Intersection { inputs, is_except, is_all, slots } => {
-                sets::intersection(inputs, (*is_except, *is_all), slots, context, sink)
+                sets::intersection(inputs, *is_except, *is_all, slots, context, sink)
             }
             Node::Recursion { inputs, is_all, slots, round } => {
                 sets::recursion(inputs, *is_all, slots, *round, context, sink)
@@ -336,7 +332,7 @@ fn outer_join_row(
     }
 
     context.budget.spend(nulled.len())?;
-    for slot in nulled.iter() {
+    for slot in nulled {
         context.slots[*slot] = Datum::Null;
     }
 

@@ -71,8 +71,9 @@ impl<'a> Partitions<'a> {
 fn tables(node: &Node, is_replicated: bool) -> BTreeSet<TableId> {
     let mut tables = BTreeSet::new();
     visit_scans(node, &mut |scan| {
-        tables
-            .extend((matches!(scan.placement, Placement::Replicated) == is_replicated).then_some(scan.table));
+        if matches!(scan.placement, Placement::Replicated) == is_replicated {
+            tables.insert(scan.table);
+        }
     });
     tables
 }
@@ -94,7 +95,9 @@ impl Context<'_> {
     /// `Partitions::Sequential`.
     pub(crate) fn snapshot_replicated(&mut self, query: &Node) -> Result<()> {
         let tables = tables(query, true);
-        if let (Partitions::Sequential(source), false) = (self.partitions, tables.is_empty()) {
+        if let Partitions::Sequential(source) = self.partitions
+            && !tables.is_empty()
+        {
             let mut snapshot = source.freeze(0)?;
             snapshot.narrow(&tables);
             self.partition_cursor.replicated = Some(Rc::new(snapshot));
@@ -120,7 +123,7 @@ impl Context<'_> {
         let first_slice =
             |table: &TableId| Some((*table, snapshot.first_slice(*table, source.slice_rows())?));
         self.partition_cursor.first_slices =
-            tables.iter().filter(|_| !has_outer_join).filter_map(first_slice).collect();
+            if has_outer_join { BTreeMap::new() } else { tables.iter().filter_map(first_slice).collect() };
         tables.retain(|table| !self.partition_cursor.first_slices.contains_key(table));
         snapshot.narrow(&tables);
         self.partition_cursor.snapshot = Some(Rc::new(snapshot));

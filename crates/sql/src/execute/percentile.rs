@@ -16,14 +16,14 @@ pub(super) fn percentiles(rows: &[&[Datum]], interpolates: bool, budget: &mut Bu
         return Err(SqlError::coded("42803", "the fraction of a percentile must be constant within a group"));
     }
 
-    let one = |fraction: &Datum| match fraction {
+    let evaluate = |fraction: &Datum| match fraction {
         Datum::Null => Ok(Datum::Null),
         _ => percentile(rows, fraction.float(), interpolates),
     };
 
     match fractions {
-        Datum::Array(all) => all.iter().map(one).collect::<Result<_>>().map(Datum::Array),
-        fraction => one(fraction),
+        Datum::Array(all) => all.iter().map(evaluate).collect::<Result<_>>().map(Datum::Array),
+        fraction => evaluate(fraction),
     }
 }
 

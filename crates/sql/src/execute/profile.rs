@@ -32,8 +32,9 @@ impl Profile {
         };
 
         let average = |sum: u64| sum as f64 / totals.loops as f64;
-        let [first, total] = [totals.first_row_ns, totals.total_ns].map(|ns| average(ns) / 1e6);
-        let time = self.clock.map_or(String::new(), |_| format!("time={first:.3}..{total:.3} "));
+        let first = average(totals.first_row_ns) / 1e6;
+        let total = average(totals.total_ns) / 1e6;
+        let time = if self.clock.is_some() { format!("time={first:.3}..{total:.3} ") } else { String::new() };
         let rows = (average(totals.rows) * 100.0).round() / 100.0;
         format!("(actual {time}rows={rows} loops={})", totals.loops)
     }
@@ -48,9 +49,10 @@ pub(super) fn run(node: &Node, context: &mut Context<'_>, sink: Sink<'_>) -> Res
     let mut first_row_ns = None;
     let mut total_ns = 0;
     let mut resumed = now();
+
     let flow = node.run_operator(context, &mut |context| {
-        rows = rows + 1;
-        total_ns = total_ns + now() - resumed;
+        rows += 1;
+        total_ns += now() - resumed;
         first_row_ns.get_or_insert(total_ns);
 
         let flow = sink(context);

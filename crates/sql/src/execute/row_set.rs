@@ -19,7 +19,7 @@ const ENTRY_BYTES: usize = 24;
 #[inline]
 fn hash(row: &[Datum]) -> u64 {
     let mut hasher = FxHasher::default();
-    for datum in row.iter() {
+    for datum in row {
         datum.hash(&mut hasher);
     }
     hasher.finish()
@@ -69,8 +69,12 @@ impl RowSet {
 
         let hash_of = |other: &u32| hash(&cells[*other as usize * *width..][..*width]);
         match row {
-            [Datum::Integer(key)] => _ = integers.insert(*key, number as u32),
-            _ => _ = others.insert_unique(hash(row), number as u32, hash_of),
+            [Datum::Integer(key)] => {
+                integers.insert(*key, number as u32);
+            }
+            _ => {
+                others.insert_unique(hash(row), number as u32, hash_of);
+            }
         }
 
         (number, held_bytes(row) + ENTRY_BYTES)

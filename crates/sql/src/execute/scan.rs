@@ -79,7 +79,9 @@ impl Load {
     fn integer(&self, row: RowRef<'_>) -> Option<i64> {
         let row::Slot::Fixed { offset } = self.location else { return None };
         let read_width = |width: usize| {
-            Some(row.integer(offset as usize, width)).filter(|number| *number != i64::MIN >> (64 - 8 * width))
+            let number = row.integer(offset as usize, width);
+            let null = i64::MIN >> (64 - 8 * width);
+            (number != null).then_some(number)
         };
 
         match self.column_type {
@@ -198,7 +200,9 @@ impl Access {
 pub(super) fn index_bounds(key: &[u8], bounds: &Bounds) -> Option<[Bound<Vec<u8>>; 2]> {
     let [from, to] = bounds.each_ref().map(|bound| {
         let mut key = key.to_vec();
-        bound.iter().for_each(|(value, column_type)| _ = push_key(value, *column_type, &mut key));
+        if let Some((value, column_type)) = bound {
+            push_key(value, *column_type, &mut key);
+        }
         key
     });
 
@@ -236,10 +240,8 @@ impl Scan {
             let mut flow = Flow::Continue;
             for row in self.merge_parts(partitions, &mut reservation, context)? {
                 context.spend(1)?;
-                if self.load_and_filter(context, filter, |load, slot| {
-                    *slot = row[load.slot - self.first].clone()
-                })? && visit(context, None)? == Flow::Stop
-                {
+                let read = |load: &Load, slot: &mut Datum| *slot = row[load.slot - self.first].clone();
+                if self.load_and_filter(context, filter, read)? && visit(context, None)? == Flow::Stop {
                     flow = Flow::Stop;
                     break;
                 }
@@ -339,8 +341,12 @@ impl Scan {
     fn partitions(&self, context: &mut Context<'_>) -> Result<Range<usize>> {
         let count = context.partitions.len();
         Ok(match (&self.placement, context.ring) {
-            (Placement::Key(key), Some(ring)) if count > 1 => partition_of(&key.value(context)?, ring)
-                .map_or(0..0, |owner| owner.into()..usize::from(owner) + 1),
+            (Placement::Key(key), Some(ring)) if count > 1 => {
+                match partition_of(&key.value(context)?, ring) {
+                    Some(owner) => usize::from(owner)..usize::from(owner) + 1,
+                    None => 0..0,
+                }
+            }
             (Placement::Replicated, _) => 0..1,
             _ => context.partition_cursor.partition.map_or(0..count, |partition| partition..partition + 1),
         })
@@ -371,8 +377,14 @@ impl Scan {
         context.budget.sort(&mut values, |value| std::slice::from_ref(*value), <[Datum]>::cmp)?;
         values.dedup();
 
-        let mut flows = values.iter().map(|value| self.look_up(value, partitions.clone(), context, visit));
-        let flow = flows.find(|flow| !matches!(flow, Ok(Flow::Continue))).unwrap_or(Ok(Flow::Continue));
+        let mut flow = Ok(Flow::Continue);
+        for value in values {
+            flow = self.look_up(value, partitions.clone(), context, visit);
+            if !matches!(flow, Ok(Flow::Continue)) {
+                break;
+            }
+        }
+
         context.release(&mut reservation);
         flow
     }
@@ -384,17 +396,15 @@ impl Scan {
         visit: &mut impl Visitor,
     ) -> Result<Flow> {
         let is_replicated = matches!(self.placement, Placement::Replicated);
-        let current_snapshot = if is_replicated {
-            &context.partition_cursor.replicated
-        } else {
-            &context.partition_cursor.snapshot
-        }
-        .clone();
+        let cursor = &context.partition_cursor;
+        let current_snapshot =
+            if is_replicated { cursor.replicated.clone() } else { cursor.snapshot.clone() };
 
         let is_table = matches!(context.partitions.catalog().table(self.table).kind, TableKind::Table(_));
         let mut visit = |context: &mut Context<'_>, row: RowRef<'_>| {
             visit(context, StoredRow { partition, row, id: None })
         };
+
         let view = match context.partitions {
             Partitions::Stores(stores) if is_table => {
                 let pages = stores[partition].reader(self.table);
@@ -420,7 +430,9 @@ impl Scan {
             }
         };
 
-        if let Some(access) = self.disk_access.as_ref().filter(|_| is_table && view.has_disk_rows(self.table))
+        if let Some(access) = &self.disk_access
+            && is_table
+            && view.has_disk_rows(self.table)
         {
             let rows = disk::rows(view.reader(self.table), access, context)?;
             self.scan_pages(|consume| visit_batches(rows, consume), context, &mut visit)
@@ -492,12 +504,17 @@ impl Scan {
 
         context.spend(1)?;
         // Most keys are one integer, which needs no encoding.
-        if let (Path::PrimaryKey, [(key, column_type)], None) =
-            (self.access.path, &self.access.keys[..], self.access.list)
+        if self.access.path == Path::PrimaryKey
+            && self.access.list.is_none()
+            && let [(key, column_type)] = &self.access.keys[..]
             && column_type.is_integer()
         {
             let Datum::Integer(key) = key.value(context)? else { return Ok(Flow::Continue) };
-            for partition in partitions.filter(|_| column_type.can_hold(key)) {
+            if !column_type.can_hold(key) {
+                return Ok(Flow::Continue);
+            }
+
+            for partition in partitions {
                 if let Some(id) = stores[partition].find_int(self.table, key) {
                     try_flow!(visit(
                         context,
@@ -596,7 +613,10 @@ impl Scan {
         let mut rows = Vec::<Vec<Datum>>::new();
         self.find(partitions, context, &mut |context: &mut Context<'_>, stored: StoredRow<'_>| {
             let part: Vec<Datum> = self.columns.iter().map(|load| load.read(stored.row)).collect();
-            part.iter().try_for_each(|datum| context.budget.track(datum))?;
+            for datum in &part {
+                context.budget.track(datum)?;
+            }
+
             let (number, bytes) = keys.insert(&part[..groups]);
             match rows.get_mut(number) {
                 Some(merged) => {
@@ -612,7 +632,8 @@ impl Scan {
                 }
             }
 
-            context.spend(1).map(|()| Flow::Continue)
+            context.spend(1)?;
+            Ok(Flow::Continue)
         })?;
         rows.sort_unstable();
 
@@ -665,11 +686,11 @@ fn scan_rows<'r>(
     Ok(Flow::Continue)
 }
 
-fn merge_aggregate(aggregate: Aggregate, a: &Datum, b: &Datum) -> Result<Datum> {
+fn merge_aggregate(aggregate: Aggregate, left: &Datum, right: &Datum) -> Result<Datum> {
     Ok(match aggregate {
-        _ if a.is_null() || b.is_null() => a.max(b).clone(),
-        Aggregate::Min(_) => a.min(b).clone(),
-        Aggregate::Max(_) => a.max(b).clone(),
-        _ => arithmetic(ArithmeticOp::Add, a, b)?,
+        _ if left.is_null() || right.is_null() => left.max(right).clone(),
+        Aggregate::Min(_) => left.min(right).clone(),
+        Aggregate::Max(_) => left.max(right).clone(),
+        _ => arithmetic(ArithmeticOp::Add, left, right)?,
     })
 }

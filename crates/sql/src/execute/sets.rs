@@ -67,7 +67,10 @@ impl HashTable {
             let start = table.cells.len();
             let (number, bytes) = table.keys.insert(&key);
             match table.ends.get_mut(number) {
-                Some((_, last)) => table.next[std::mem::replace(last, row) as usize] = row,
+                Some((_, last)) => {
+                    table.next[*last as usize] = row;
+                    *last = row;
+                }
                 None => table.ends.push((row, row)),
             }
 
@@ -75,7 +78,8 @@ impl HashTable {
             context.save(carried, &mut table.cells);
             let bytes = bytes + held_bytes(&table.cells[start..]) + 12;
             table.bytes += bytes;
-            context.budget.hold(bytes).map(|()| Flow::Continue)
+            context.budget.hold(bytes)?;
+            Ok(Flow::Continue)
         })?;
 
         Ok(table)
@@ -106,7 +110,7 @@ impl HashTable {
         while let Some(row) = next {
             context.restore(carried, &self.cells[row * carried.len()..])?;
             try_flow!(sink(context));
-            next = (!is_unique).then(|| self.next[row] as usize).filter(|next| *next > 0);
+            next = if is_unique || self.next[row] == 0 { None } else { Some(self.next[row] as usize) };
         }
 
         Ok(Flow::Continue)
@@ -125,10 +129,13 @@ pub(super) fn distinct(
     let flow = input.run(context, &mut |context| {
         key.clear();
         context.compute(keys, &mut key)?;
-        match seen.insert(&key) {
-            (_, 0) => Ok(Flow::Continue),
-            (_, bytes) => context.reserve(&mut reservation, bytes).and_then(|()| sink(context)),
+        let (_, bytes) = seen.insert(&key);
+        if bytes == 0 {
+            return Ok(Flow::Continue);
         }
+
+        context.reserve(&mut reservation, bytes)?;
+        sink(context)
     });
 
     context.release(&mut reservation);
@@ -137,7 +144,8 @@ pub(super) fn distinct(
 
 pub(super) fn intersection(
     [left, right]: &[Node; 2],
-    (is_except, is_all): (bool, bool),
+    is_except: bool,
+    is_all: bool,
     slots: &[Slot],
     context: &mut Context<'_>,
     sink: Sink<'_>,
@@ -145,12 +153,13 @@ pub(super) fn intersection(
     let mut seen = RowSet::new(slots.len());
     let mut row = Vec::new();
     let mut reservation = Reservation::default();
-    let mut row_index = |context: &mut Context<'_>, counts: &mut Vec<u64>| {
+    let mut row_index = |context: &mut Context<'_>, counts: &mut Vec<u64>| -> Result<usize> {
         row.clear();
         context.save(slots, &mut row);
         let (number, bytes) = seen.insert(&row);
         counts.resize(seen.len(), 0);
-        context.reserve(&mut reservation, bytes).map(|()| number)
+        context.reserve(&mut reservation, bytes)?;
+        Ok(number)
     };
 
     // For each distinct row, the number of occurrences on the right side that are not yet matched.

@@ -52,8 +52,10 @@ impl Queue {
     fn advance(&mut self, rows: Range<usize>, input: Input<'_>, context: &mut Context<'_>) -> Result<()> {
         if let Some(older) = self.newer_rows.start.checked_sub(rows.start) {
             self.older.truncate(older);
-            let added = std::mem::replace(&mut self.newer_rows.end, rows.end)..rows.end;
-            return input.add(added, &mut self.newer, context).map(drop);
+            let added = self.newer_rows.end..rows.end;
+            self.newer_rows.end = rows.end;
+            input.add(added, &mut self.newer, context)?;
+            return Ok(());
         }
 
         self.newer = Accumulator::default();
@@ -93,7 +95,9 @@ impl SlidingAggregate {
         input: Input<'_>,
         context: &mut Context<'_>,
     ) -> Result<Datum> {
-        if let Some((_, value)) = self.previous.as_ref().filter(|(previous, _)| *previous == frame) {
+        if let Some((previous, value)) = &self.previous
+            && *previous == frame
+        {
             return Ok(value.clone());
         }
 
@@ -107,14 +111,18 @@ impl SlidingAggregate {
             let parts = frame.iter().zip(&mut self.queues);
             for (rows, queue) in parts.filter(|(rows, _)| !rows.is_empty() && !aggregate.buffers_rows()) {
                 queue.advance(rows.clone(), input, context)?;
-                let mut halves = queue.older.last().into_iter().chain([&queue.newer]);
-                halves.try_for_each(|half| state.merge(aggregate, half))?;
+                if let Some(older) = queue.older.last() {
+                    state.merge(aggregate, older)?;
+                }
+                state.merge(aggregate, &queue.newer)?;
             }
 
             let is_small = frame.iter().map(Range::len).sum::<usize>() <= ORDERED_ROWS_MAX;
             if aggregate.buffers_rows() || is_small && state.is_order_sensitive() {
                 state = Accumulator::default();
-                frame.iter().try_for_each(|rows| input.add(rows.clone(), &mut state, context).map(drop))?;
+                for rows in &frame {
+                    input.add(rows.clone(), &mut state, context)?;
+                }
             }
 
             &state

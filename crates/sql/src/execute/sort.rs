@@ -31,9 +31,13 @@ pub(crate) fn compare(keys: &[SortKey], left: &[Datum], right: &[Datum]) -> Orde
 
 /// Evaluates a LIMIT or OFFSET expression. Returns `None` for NULL.
 pub(crate) fn count(expr: &Expr, context: &mut Context<'_>) -> Result<Option<usize>> {
-    let count = Some(expr.value(context)?).filter(|count| !count.is_null());
-    let count = count.map(|count| usize::try_from(count.integer()));
-    count.transpose().map_err(|_| SqlError::value("LIMIT and OFFSET must not be negative"))
+    let count = expr.value(context)?;
+    if count.is_null() {
+        return Ok(None);
+    }
+    usize::try_from(count.integer())
+        .map(Some)
+        .map_err(|_| SqlError::value("LIMIT and OFFSET must not be negative"))
 }
 
 /// Returns the range of row positions selected by OFFSET and LIMIT.
@@ -53,7 +57,7 @@ pub(super) fn order(
     budget.sort(
         &mut numbers,
         |number| &cells[*number as usize * width..][..keys.len()],
-        |a, b| compare(keys, a, b),
+        |left, right| compare(keys, left, right),
     )?;
     Ok(numbers)
 }

@@ -67,10 +67,11 @@ impl GroupIndex {
     fn reserve(&mut self, keys: usize) {
         if 2 * keys >= self.buckets.len() {
             let larger = vec![(0, FREE); (2 * keys + 2).next_power_of_two()];
-            let old_buckets = std::mem::replace(&mut self.buckets, larger).into_iter();
-            old_buckets
-                .filter(|(_, number)| *number != FREE)
-                .for_each(|(key, number)| *self.number(key) = number);
+            for (key, number) in std::mem::replace(&mut self.buckets, larger) {
+                if number != FREE {
+                    *self.number(key) = number;
+                }
+            }
         }
     }
 }
@@ -96,20 +97,16 @@ pub(super) struct PartialGroups<'p> {
 
 impl<'p> PartialGroups<'p> {
     pub(super) fn new(summary: &'p Summary) -> PartialGroups<'p> {
-        let (strings, first_row_lengths, first_row_bytes, column, keys, row_groups) = Default::default();
-        let index = GroupIndex { buckets: Vec::new() };
-        let partials = vec![Vec::new(); summary.subtotals.len()];
-
         PartialGroups {
             summary,
-            index,
-            strings,
-            first_row_lengths,
-            first_row_bytes,
-            partials,
-            column,
-            keys,
-            row_groups,
+            index: GroupIndex { buckets: Vec::new() },
+            strings: FxHashMap::default(),
+            first_row_lengths: Vec::new(),
+            first_row_bytes: Vec::new(),
+            partials: vec![Vec::new(); summary.subtotals.len()],
+            column: Vec::new(),
+            keys: Vec::new(),
+            row_groups: Vec::new(),
         }
     }
 
@@ -124,7 +121,7 @@ impl<'p> PartialGroups<'p> {
                     prefetch_line(&raw const partials[*group as usize]);
                 }
             }
-            accumulate(subtotal, rows, (&self.row_groups, &mut self.column), partials);
+            accumulate(subtotal, rows, &self.row_groups, &mut self.column, partials);
         }
     }
 
@@ -144,7 +141,9 @@ impl<'p> PartialGroups<'p> {
                 read_column(load, rows, &mut self.column);
             }
 
-            if let (Some(period), Some(since_us)) = (period, since_us) {
+            if let Some(period) = period
+                && let Some(since_us) = since_us
+            {
                 // Each earlier row creates a group, so counting from the number of groups gives unused keys.
                 let earlier = self.column.iter_mut().filter(|time| (i64::MIN + 1..*since_us).contains(*time));
                 for (time, number) in earlier.zip(self.first_row_lengths.len() as i64..) {
@@ -168,9 +167,9 @@ impl<'p> PartialGroups<'p> {
 
     fn assign_groups(&mut self, rows: &[RowRef<'_>]) {
         self.index.reserve(self.first_row_lengths.len() + rows.len());
-        self.keys
-            .iter()
-            .for_each(|key| prefetch_line(&raw const self.index.buckets[self.index.home_bucket(*key)]));
+        for key in &self.keys {
+            prefetch_line(&raw const self.index.buckets[self.index.home_bucket(*key)]);
+        }
         self.row_groups.resize(rows.len(), 0);
 
         for ((key, row), group) in self.keys.iter().zip(rows).zip(&mut self.row_groups) {
@@ -199,9 +198,9 @@ impl<'p> PartialGroups<'p> {
         mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
     ) -> Result<Flow> {
         let mut rest = &self.first_row_bytes[..];
-        for (group, lengths) in self.first_row_lengths.iter().enumerate() {
-            let [fixed, tail] = <[u32; 2]>::from(*lengths)
-                .map(|length| rest.split_off(..length as usize).expect("the row was copied"));
+        for (group, &(fixed_bytes, tail_bytes)) in self.first_row_lengths.iter().enumerate() {
+            let fixed = rest.split_off(..fixed_bytes as usize).expect("the row was copied");
+            let tail = rest.split_off(..tail_bytes as usize).expect("the row was copied");
             for (subtotal, partials) in self.summary.subtotals.iter().zip(&self.partials) {
                 context.caches[subtotal.cache] = Cache::Partial(partials[group]);
             }
@@ -212,7 +211,9 @@ impl<'p> PartialGroups<'p> {
         self.first_row_bytes.clear();
         self.index.buckets.clear();
         self.strings.clear();
-        self.partials.iter_mut().for_each(Vec::clear);
+        for partials in &mut self.partials {
+            partials.clear();
+        }
         Ok(Flow::Continue)
     }
 }
@@ -229,11 +230,15 @@ fn to_period_indexes<const LENGTH_US: i64>(times: &mut [i64]) {
 fn accumulate(
     subtotal: &Subtotal,
     rows: &[RowRef<'_>],
-    (row_groups, column): (&[u32], &mut Vec<i64>),
+    row_groups: &[u32],
+    column: &mut Vec<i64>,
     partials: &mut [PartialAggregate],
 ) {
     let Some(load) = &subtotal.column else {
-        return row_groups.iter().for_each(|group| partials[*group as usize].count += 1);
+        for group in row_groups {
+            partials[*group as usize].count += 1;
+        }
+        return;
     };
 
     let null = read_column(load, rows, column);

@@ -65,6 +65,7 @@ impl Window {
             _ => self.arguments.len(),
         };
         let start_of_carried = self.order.len() + arguments;
+
         let mut reservation = Reservation::default();
         let width = start_of_carried + carried.len();
         let mut keys = RowSet::new(self.partition.len());
@@ -91,14 +92,13 @@ impl Window {
             }
 
             context.save(carried, &mut cells);
-            context
-                .reserve(&mut reservation, bytes + held_bytes(&cells[start..]) + 32)
-                .map(|()| Flow::Continue)
+            context.reserve(&mut reservation, bytes + held_bytes(&cells[start..]) + 32)?;
+            Ok(Flow::Continue)
         })?;
         numbers.sort_unstable();
 
         let mut emit = |context: &mut Context<'_>| {
-            for numbers in numbers.chunk_by(|a, b| a.0 == b.0) {
+            for numbers in numbers.chunk_by(|left, right| left.0 == right.0) {
                 let rows = numbers.iter().map(|(_, row)| &cells[*row as usize * width..][..width]).collect();
                 let mut partition = Partition::new(self, rows, &offsets, &mut context.budget)?;
                 let flow = partition.emit(carried, context, sink);
@@ -123,11 +123,17 @@ impl<'p> Partition<'p> {
         budget: &mut Budget<'_>,
     ) -> Result<Partition<'p>> {
         let order = &window.order;
-        budget.sort(&mut rows, |&row| &row[..order.len()], |a, b| sort::compare(order, a, b))?;
+        budget.sort(
+            &mut rows,
+            |&row| &row[..order.len()],
+            |left, right| sort::compare(order, left, right),
+        )?;
         let mut peer_groups = vec![0];
         for (pair, next) in rows.windows(2).zip(1..) {
             budget.spend(steps_of(&pair[0][..order.len()]))?;
-            peer_groups.extend(sort::compare(order, pair[0], pair[1]).is_ne().then_some(next));
+            if sort::compare(order, pair[0], pair[1]).is_ne() {
+                peer_groups.push(next);
+            }
         }
 
         peer_groups.push(rows.len());
@@ -136,10 +142,12 @@ impl<'p> Partition<'p> {
     }
 
     fn emit(&mut self, carried: &[Slot], context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
-        for at in 0..self.rows.len() {
-            self.group += usize::from(at == self.peers().end);
-            context.slots[self.window.slot] = self.value(at, context)?;
-            context.restore(carried, &self.rows[at][self.rows[at].len() - carried.len()..])?;
+        for index in 0..self.rows.len() {
+            if index == self.peers().end {
+                self.group += 1;
+            }
+            context.slots[self.window.slot] = self.value(index, context)?;
+            context.restore(carried, &self.rows[index][self.rows[index].len() - carried.len()..])?;
             try_flow!(sink(context));
         }
         Ok(Flow::Continue)
@@ -150,19 +158,20 @@ impl<'p> Partition<'p> {
         self.peer_groups[self.group]..self.peer_groups[self.group + 1]
     }
 
-    fn arguments(&self, at: usize) -> &'p [Datum] {
-        &self.rows[at][self.window.order.len()..]
+    fn arguments(&self, index: usize) -> &'p [Datum] {
+        &self.rows[index][self.window.order.len()..]
     }
 
-    /// Evaluates the function for row `at`. Must be called for each row in order.
-    fn value(&mut self, at: usize, context: &mut Context<'_>) -> Result<Datum> {
+    /// Evaluates the function for row `index`. Must be called for each row in order.
+    fn value(&mut self, index: usize, context: &mut Context<'_>) -> Result<Datum> {
         let window = self.window;
         let count = self.rows.len();
         let peers = self.peers();
-        let arguments = &self.arguments(at)[..window.arguments.len()];
+        let arguments = &self.arguments(index)[..window.arguments.len()];
         let distance = arguments.get(1).map_or(1, Datum::integer) as isize;
+
         let row = match &window.function {
-            WindowFunction::RowNumber => return Ok(Datum::Integer(at as i64 + 1)),
+            WindowFunction::RowNumber => return Ok(Datum::Integer(index as i64 + 1)),
             WindowFunction::Rank => return Ok(Datum::Integer(peers.start as i64 + 1)),
             WindowFunction::DenseRank => return Ok(Datum::Integer(self.group as i64 + 1)),
             WindowFunction::PercentRank => {
@@ -170,38 +179,38 @@ impl<'p> Partition<'p> {
             }
             WindowFunction::CumeDist => return Ok(Datum::Float(peers.end as f64 / count as f64)),
             WindowFunction::Ntile if self.arguments(0)[0].is_null() => None,
-            WindowFunction::Ntile => return tile(at, count, self.arguments(0)[0].integer()),
+            WindowFunction::Ntile => return tile(index, count, self.arguments(0)[0].integer()),
             WindowFunction::Aggregate(aggregate) => {
-                let frame = self.frame(at)?;
+                let frame = self.frame(index)?;
                 let input = Input { aggregate, rows: &self.rows, flag: window.order.len() };
                 return self.aggregate.value(frame, input, context);
             }
             _ if arguments.get(1).is_some_and(Datum::is_null) => return Ok(Datum::Null),
-            WindowFunction::Lag => at.checked_add_signed(distance.saturating_neg()),
-            WindowFunction::Lead => at.checked_add_signed(distance),
+            WindowFunction::Lag => index.checked_add_signed(distance.saturating_neg()),
+            WindowFunction::Lead => index.checked_add_signed(distance),
             WindowFunction::NthValue if distance < 1 => {
                 return Err(SqlError::coded("22016", "the position in NTH_VALUE must be at least 1"));
             }
             WindowFunction::NthValue => {
-                let [before, current, after] = self.frame(at)?;
+                let [before, current, after] = self.frame(index)?;
                 before.chain(current).chain(after).nth(distance as usize - 1)
             }
-            WindowFunction::LastValue => self.frame(at)?.into_iter().flatten().next_back(),
+            WindowFunction::LastValue => self.frame(index)?.into_iter().flatten().next_back(),
         };
 
         let value = row.filter(|row| *row < count).map(|row| &self.arguments(row)[0]);
         Ok(value.or(arguments.get(2)).cloned().unwrap_or_default())
     }
 
-    fn frame(&mut self, at: usize) -> Result<Frame> {
-        self.bounds = [self.bound(at, 0)?, self.bound(at, 1)?];
+    fn frame(&mut self, index: usize) -> Result<Frame> {
+        self.bounds = [self.bound(index, 0)?, self.bound(index, 1)?];
         let start = self.bounds[0];
         let end = self.bounds[1].max(self.bounds[0]);
         let (excluded, retained) = match self.window.frame.exclusion {
             Exclusion::NoOthers => (end..end, 0..0),
-            Exclusion::CurrentRow => (at..at + 1, 0..0),
+            Exclusion::CurrentRow => (index..index + 1, 0..0),
             Exclusion::Group => (self.peers(), 0..0),
-            Exclusion::Ties => (self.peers(), at..at + 1),
+            Exclusion::Ties => (self.peers(), index..index + 1),
         };
 
         let parts = [start..excluded.start, retained, excluded.end..end];
@@ -209,7 +218,7 @@ impl<'p> Partition<'p> {
     }
 
     /// Returns the start of the frame for `side` 0, and its exclusive end for `side` 1.
-    fn bound(&self, at: usize, side: usize) -> Result<usize> {
+    fn bound(&self, index: usize, side: usize) -> Result<usize> {
         let Window { frame, order, .. } = self.window;
         let count = self.rows.len();
         let offset = &self.offsets[side];
@@ -218,19 +227,20 @@ impl<'p> Partition<'p> {
             let distance = offset.integer() as isize;
             (from + side).saturating_add_signed(if is_before { -distance } else { distance }).min(last)
         };
+
         let zone = match (&frame.bounds[side], &frame.unit) {
             (FrameBound::Unbounded, _) => return Ok(side * count),
-            (_, FrameUnit::Rows) => return Ok(moved(at, count)),
+            (_, FrameUnit::Rows) => return Ok(moved(index, count)),
             (_, FrameUnit::Groups) => {
                 return Ok(self.peer_groups[moved(self.group, self.peer_groups.len() - 1)]);
             }
-            (bound, FrameUnit::Range(zone)) if bound.offset().is_some() && !self.rows[at][0].is_null() => {
+            (bound, FrameUnit::Range(zone)) if bound.offset().is_some() && !self.rows[index][0].is_null() => {
                 zone
             }
             _ => return Ok(self.peer_groups[self.group + side]),
         };
 
-        let key = &self.rows[at][..1];
+        let key = &self.rows[index][..1];
         let edge = shifted(&key[0], offset, is_before != order[0].is_descending, zone.as_ref())?;
         let is_passed = |row: &&&[Datum]| {
             let position = match &edge {
@@ -269,13 +279,13 @@ fn shifted(key: &Datum, offset: &Datum, subtracts: bool, zone: Option<&TimeZone>
     })
 }
 
-/// Returns the one-based NTILE bucket of row `at`. If the rows do not divide evenly, the first buckets get
+/// Returns the one-based NTILE bucket of row `index`. If the rows do not divide evenly, the first buckets get
 /// one extra row.
-fn tile(at: usize, count: usize, tiles: i64) -> Result<Datum> {
+fn tile(index: usize, count: usize, tiles: i64) -> Result<Datum> {
     let tiles = usize::try_from(tiles).ok().filter(|tiles| *tiles > 0);
     let tiles = tiles.ok_or_else(|| SqlError::value("argument of NTILE must be greater than zero"))?;
     let size = count / tiles;
     let larger = count % tiles;
-    let tile = if at < larger * (size + 1) { at / (size + 1) } else { (at - larger) / size };
+    let tile = if index < larger * (size + 1) { index / (size + 1) } else { (index - larger) / size };
     Ok(Datum::Integer(tile as i64 + 1))
 }

@@ -7,9 +7,9 @@
 mod disjunction;
 mod partitionwise;
 mod summary;
+mod time;
 
 pub(crate) use disjunction::with_common_conjuncts;
-mod time;
 
 use crate::{
     Datum,
@@ -62,19 +62,19 @@ impl Optimizer<'_> {
             _ if runs == Runs::Repeatedly && node.is_volatile() && node.outer(self.parameters).is_empty() => {
                 self.materialize(node, conditions)
             }
-            Node::Filter { input, conditions: mut own } => {
-                own.append(&mut conditions);
-                self.optimize(*input, own, runs)
+            Node::Filter { input, conditions: mut filters } => {
+                filters.append(&mut conditions);
+                self.optimize(*input, filters, runs)
             }
             Node::Join { kind: JoinKind::Inner, .. } => self.inner_joins(node, conditions, runs),
-            Node::Join { kind, left, right, conditions: mut own, .. } => {
-                own.splice(..0, self.implied_filters(&own, &right.written()));
+            Node::Join { kind, left, right, conditions: mut filters, .. } => {
+                filters.splice(..0, self.implied_filters(&filters, &right.written()));
                 let (left_conditions, after) = split_independent(conditions, &right.written());
                 let left = self.optimize(*left, left_conditions, runs);
                 let right = if kind == JoinKind::Dependent {
                     *right
                 } else {
-                    self.optimize(*right, own, Runs::Repeatedly)
+                    self.optimize(*right, filters, Runs::Repeatedly)
                 };
 
                 left.join(kind, right, Vec::new()).filter(after)
@@ -99,24 +99,28 @@ impl Optimizer<'_> {
     /// whole groups or window partitions.
     fn optimize_inputs(&mut self, mut node: Node, conditions: Vec<Expr>, runs: Runs) -> Node {
         let slot_of = |expr: &Expr| if let Expr::Slot(slot) = expr { Some(*slot) } else { None };
-        let mut own = node.written();
+        let mut local = node.written();
         match &node {
             Node::Group { keys, sets, .. } if !keys.is_empty() && sets.is_empty() => {
-                keys.iter()
-                    .filter(|(slot, key)| slot_of(key) == Some(*slot))
-                    .for_each(|(slot, _)| _ = own.remove(slot));
+                for (slot, key) in keys {
+                    if slot_of(key) == Some(*slot) {
+                        local.remove(slot);
+                    }
+                }
             }
             Node::Window { window, .. } => {
-                window.partition.iter().filter_map(slot_of).for_each(|slot| _ = own.remove(&slot))
+                for slot in window.partition.iter().filter_map(slot_of) {
+                    local.remove(&slot);
+                }
             }
-            Node::Project { computed, .. } => own = computed.iter().map(|(slot, _)| *slot).collect(),
+            Node::Project { computed, .. } => local = computed.iter().map(|(slot, _)| *slot).collect(),
             Node::Sort { offset: Expr::Literal(Datum::Null), limit: Expr::Literal(Datum::Null), .. } => {
-                own.clear()
+                local.clear()
             }
             _ => return self.optimize_below(node, Vec::new(), runs).filter(conditions),
         }
 
-        let (before, after) = split_independent(conditions, &own);
+        let (before, after) = split_independent(conditions, &local);
         node = self.optimize_below(node, before, runs);
         node.filter(after)
     }
@@ -143,13 +147,13 @@ impl Optimizer<'_> {
         expr.slots().range(self.parameters..).all(|slot| slots.contains(slot))
     }
 
-    /// Matches an equijoin condition and returns `(key, probe)`, where `key` reads the slots in `own` and
+    /// Matches an equijoin condition and returns `(key, probe)`, where `key` reads the slots in `local` and
     /// `probe` reads other slots.
-    fn join_key<'e>(&self, condition: &'e Expr, own: &Slots) -> Option<(&'e Expr, &'e Expr)> {
+    fn join_key<'e>(&self, condition: &'e Expr, local: &Slots) -> Option<(&'e Expr, &'e Expr)> {
         let Expr::Compare(CompareOp::Equal, sides) = condition else { return None };
         let [left, right] = &**sides;
         [(left, right), (right, left)].into_iter().find(|(key, probe)| {
-            self.reads_only(key, own) && probe.slots().is_disjoint(own) && !self.reads_only(probe, own)
+            self.reads_only(key, local) && probe.slots().is_disjoint(local) && !self.reads_only(probe, local)
         })
     }
 
@@ -167,25 +171,25 @@ impl Optimizer<'_> {
 
     /// Materializes `node` in a hash table, keyed by the equijoin conditions.
     fn materialize(&mut self, node: Node, conditions: Vec<Expr>) -> Node {
-        let own = node.written();
+        let local = node.written();
         let mut before = Vec::new();
         let mut after = Vec::new();
         let mut keys = Vec::new();
         let mut probes = Vec::new();
 
         for condition in conditions {
-            match self.join_key(&condition, &own) {
+            match self.join_key(&condition, &local) {
                 Some((key, probe)) => {
                     keys.push(key.clone());
                     probes.push(probe.clone());
                 }
-                None if self.reads_only(&condition, &own) => before.push(condition),
+                None if self.reads_only(&condition, &local) => before.push(condition),
                 None => after.push(condition),
             }
         }
 
         if keys.is_empty()
-            && let Some(pairs) = after.iter().find_map(|it| self.alternative_keys(it, &own))
+            && let Some(pairs) = after.iter().find_map(|condition| self.alternative_keys(condition, &local))
         {
             return self.look_up_any(node, before, &pairs).filter(after);
         }
@@ -225,22 +229,23 @@ impl Optimizer<'_> {
 
         while !inputs.is_empty() {
             let unwritten: Slots = inputs.iter().flat_map(|(written, ..)| written).copied().collect();
-            let is_ready = |read: &Slots, own: &Slots| {
-                read.iter().all(|slot| own.contains(slot) || !unwritten.contains(slot))
+            let is_ready = |read: &Slots, local: &Slots| {
+                read.iter().all(|slot| local.contains(slot) || !unwritten.contains(slot))
             };
-            let cost = |(own, _, node): &(Slots, Slots, Node)| {
+            let cost = |(local, _, node): &(Slots, Slots, Node)| {
                 let ready =
-                    conditions.iter().filter(|(read, _)| is_ready(read, own) && !read.is_disjoint(own));
-                self.cost(node, own, &ready.map(|(_, expr)| expr.clone()).collect::<Vec<_>>())
+                    conditions.iter().filter(|(read, _)| is_ready(read, local) && !read.is_disjoint(local));
+                self.cost(node, local, &ready.map(|(_, expr)| expr.clone()).collect::<Vec<_>>())
             };
 
             // A lateral input must follow the inputs that it references. The first remaining input always
             // qualifies.
-            let candidates = inputs.iter().enumerate().filter(|(_, (own, outer, _))| is_ready(outer, own));
-            let (own, _, next) =
-                inputs.remove(candidates.min_by_key(|(_, input)| cost(input)).map_or(0, |(at, _)| at));
+            let candidates =
+                inputs.iter().enumerate().filter(|(_, (local, outer, _))| is_ready(outer, local));
+            let cheapest = candidates.min_by_key(|(_, input)| cost(input)).map_or(0, |(index, _)| index);
+            let (local, _, next) = inputs.remove(cheapest);
             let ready =
-                conditions.extract_if(.., |(read, _)| is_ready(read, &own)).map(|(_, expr)| expr).collect();
+                conditions.extract_if(.., |(read, _)| is_ready(read, &local)).map(|(_, expr)| expr).collect();
             let next = self.optimize(next, ready, runs);
 
             joined = Some(match joined {
@@ -255,7 +260,7 @@ impl Optimizer<'_> {
 
     /// Ranks an input for join ordering, lowest first. Among equal access methods, the input that is probably
     /// largest comes first, so that the smaller ones go into hash tables.
-    fn cost(&self, node: &Node, own: &Slots, conditions: &[Expr]) -> (u8, u8) {
+    fn cost(&self, node: &Node, local: &Slots, conditions: &[Expr]) -> (u8, u8) {
         let mut size_rank = u8::MAX;
         node.visit(&mut |node| {
             let Node::Scan(scan) = node else { return };
@@ -274,8 +279,8 @@ impl Optimizer<'_> {
             Path::PrimaryKey | Path::Group => 0,
             Path::History => 1,
             Path::Index(_) if !access.keys.is_empty() => 2,
-            _ if conditions.iter().any(|condition| self.join_key(condition, own).is_some()) => 3,
-            _ if conditions.iter().any(|condition| self.alternative_keys(condition, own).is_some()) => 4,
+            _ if conditions.iter().any(|condition| self.join_key(condition, local).is_some()) => 3,
+            _ if conditions.iter().any(|condition| self.alternative_keys(condition, local).is_some()) => 4,
             _ => 5,
         };
 
@@ -291,7 +296,7 @@ impl Optimizer<'_> {
             for (left, right) in [(&sides[0], &sides[1]), (&sides[1], &sides[0])] {
                 match (left, right) {
                     (Expr::Slot(slot), _) if *slot < self.parameters => {}
-                    (Expr::Slot(a), Expr::Slot(b)) if *b >= self.parameters => pairs.push((*a, *b)),
+                    (Expr::Slot(from), Expr::Slot(to)) if *to >= self.parameters => pairs.push((*from, *to)),
                     (Expr::Slot(slot), Expr::Slot(_) | Expr::Literal(_)) => {
                         constants.push((*slot, right.clone()))
                     }
@@ -303,7 +308,7 @@ impl Optimizer<'_> {
         let mut next = 0;
         let mut known: Slots = constants.iter().map(|(slot, _)| *slot).collect();
         while let Some((slot, constant)) = constants.get(next).cloned() {
-            for (_, other) in pairs.iter().filter(|(one, _)| *one == slot) {
+            for (_, other) in pairs.iter().filter(|(from, _)| *from == slot) {
                 if known.insert(*other) {
                     constants.push((*other, constant.clone()));
                     conditions.push(Expr::compare(CompareOp::Equal, Expr::Slot(*other), constant.clone()));
@@ -366,15 +371,19 @@ fn view_access(scan: &Scan, conditions: &[Expr]) -> Option<ViewScan> {
     let definition = view.definition();
     let restrictions = restrictions(scan, conditions);
     let name = |found: &Restriction<'_>| definition.columns[found.column].0;
+
     let key = restrictions
         .iter()
         .find(|found| definition.keys.contains(&name(found)) && matches!(found.op, None | Some(Equal)))
         .map(|found| (found.column, found.other.clone().into_owned()));
-    let [from, to] = [[Equal, Greater, GreaterOrEqual], [Equal, Less, LessOrEqual]].map(|ops| {
+
+    let time_bounds = |ops: [CompareOp; 3]| {
         let on_time = restrictions.iter().filter(|found| definition.time == Some(name(found)));
         let bounds = on_time.filter(|found| found.op.is_some_and(|op| ops.contains(&op)));
         Vec::from_iter(bounds.map(|found| found.other.clone().into_owned()))
-    });
+    };
+    let from = time_bounds([Equal, Greater, GreaterOrEqual]);
+    let to = time_bounds([Equal, Less, LessOrEqual]);
 
     Some(ViewScan { view, key, from, to })
 }
@@ -419,10 +428,10 @@ fn split_independent(conditions: Vec<Expr>, slots: &Slots) -> (Vec<Expr>, Vec<Ex
 
 fn flatten(node: Node, inputs: &mut Vec<Node>, conditions: &mut Vec<Expr>) {
     match node {
-        Node::Join { kind: JoinKind::Inner, left, right, conditions: own, .. } => {
+        Node::Join { kind: JoinKind::Inner, left, right, conditions: filters, .. } => {
             flatten(*left, inputs, conditions);
             flatten(*right, inputs, conditions);
-            conditions.extend(own);
+            conditions.extend(filters);
         }
         other => inputs.push(other),
     }
@@ -431,12 +440,12 @@ fn flatten(node: Node, inputs: &mut Vec<Node>, conditions: &mut Vec<Expr>) {
 /// Extracts the single-column restrictions from `conditions`. Masked columns are excluded, because a lookup
 /// would reveal their real values.
 fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>> {
-    let own = scan.first..scan.first + scan.columns.len();
+    let local = scan.first..scan.first + scan.columns.len();
     let mut found = Vec::new();
     for (condition, expr) in conditions.iter().enumerate() {
         let mut add = |column: &Expr, op, other: Cow<'e, Expr>| {
             let Expr::Slot(slot) = column else { return };
-            if own.contains(slot) && other.slots().range(own.clone()).next().is_none() {
+            if local.contains(slot) && other.slots().range(local.clone()).next().is_none() {
                 found.push(Restriction { condition, column: slot - scan.first, op, other });
             }
         };

@@ -64,9 +64,14 @@ impl Optimizer<'_> {
 
         let right = self.locality(input)?;
         let is_among = |expr: &Expr, slots: &Slots| matches!(expr, Expr::Slot(slot) if slots.contains(slot));
-        keys.iter()
+        if !keys
+            .iter()
             .zip(probes)
-            .find(|(key, probe)| is_among(key, &right.keys) && is_among(probe, &left.keys))?;
+            .any(|(key, probe)| is_among(key, &right.keys) && is_among(probe, &left.keys))
+        {
+            return None;
+        }
+
         left.keys.extend(right.keys);
         left.scans += right.scans;
         left.caches.extend(right.caches.into_iter().chain([cache]));

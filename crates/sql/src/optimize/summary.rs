@@ -103,7 +103,8 @@ fn key(load: Load, readers: &[&Expr], zone: &TimeZone) -> Option<SummaryKey> {
             let bits = i64::BITS - (period as i64).ilog2();
             return Some(SummaryKey { load, period: Some(period), since_us, bits });
         }
-        (_, number) => 8 * number.fixed_width().filter(|_| number.is_integer())? as u32,
+        (_, number) if number.is_integer() => 8 * number.fixed_width()? as u32,
+        _ => return None,
     };
 
     Some(SummaryKey { load, period: None, since_us: None, bits })
@@ -140,10 +141,8 @@ fn subtotal(aggregate: &Aggregate, scan: &Scan, cache: usize) -> Option<Subtotal
     let load = scan.columns[column];
     let is_number = load.column_type.is_integer() || load.column_type == Type::Timestamp && !is_decimal;
 
-    (is_number && !is_masked(scan, column)).then_some(Subtotal {
-        kind,
-        column: Some(load),
-        is_decimal,
-        cache,
-    })
+    if !is_number || is_masked(scan, column) {
+        return None;
+    }
+    Some(Subtotal { kind, column: Some(load), is_decimal, cache })
 }

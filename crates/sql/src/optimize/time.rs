@@ -80,7 +80,9 @@ impl Analysis {
                 name @ ("date_trunc" | "extract" | "date_part"),
                 [Literal(Datum::Text(unit)), source, zone @ ..],
             ) => {
-                zone.iter().try_for_each(|zone| self.add_zone(zone))?;
+                for zone in zone {
+                    self.add_zone(zone)?;
+                }
                 match Unit::named(unit).ok()? {
                     Unit::Second if name == "date_trunc" => (source, Period::Second),
                     Unit::Minute => (source, Period::Minute),
@@ -103,8 +105,11 @@ impl Analysis {
                     _ => return None,
                 };
 
-                let length_us =
-                    (1..=1_000_000).contains(&seconds).then(|| seconds * Period::Second as i64)?;
+                if !(1..=1_000_000).contains(&seconds) {
+                    return None;
+                }
+
+                let length_us = seconds * Period::Second as i64;
                 (epoch_source(epoch)?, longest(|length| length_us % length == 0)?)
             }
             _ => return None,
@@ -126,7 +131,10 @@ impl Analysis {
         let Expr::Literal(Datum::Text(name)) = name else { return None };
         let zone = find_zone(name).ok()?.into_owned();
         if !self.zones.contains(&zone) {
-            (self.zones.len() < ZONES_MAX).then(|| self.zones.push(zone))?;
+            if self.zones.len() >= ZONES_MAX {
+                return None;
+            }
+            self.zones.push(zone);
         }
 
         Some(())
@@ -157,9 +165,8 @@ pub(super) fn local_bounds<'e>(
 ) -> Vec<(&'e Expr, CompareOp, Expr)> {
     use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
 
-    let (Expr::Call(function, _), ("::timestamptz", [column])) = (cast, as_call(cast)) else {
-        return Vec::new();
-    };
+    let Expr::Call(function, _) = cast else { return Vec::new() };
+    let ("::timestamptz", [column]) = as_call(cast) else { return Vec::new() };
 
     let is_local = matches!(function.parameter(0), Pattern::Type(from) if from.is_datetime());
     let sides = [(Greater, GreaterOrEqual, -OFFSET_MAX_US), (Less, LessOrEqual, OFFSET_MAX_US)].into_iter();

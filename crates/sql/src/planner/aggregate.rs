@@ -64,9 +64,10 @@ impl<'a> Planner<'a> {
             return Err(SqlError::syntax("a function call can have only one argument list"));
         }
 
-        let (Some(list), true) = (list, call.over.is_some() || aggregate_kind(name).is_some()) else {
+        let Some(list) = list else { return Ok(None) };
+        if call.over.is_none() && aggregate_kind(name).is_none() {
             return Ok(None);
-        };
+        }
 
         // Taking the lists out of the scope forbids nesting. An aggregate cannot contain an aggregate or a
         // window function, and window functions cannot contain each other.
@@ -92,14 +93,14 @@ impl<'a> Planner<'a> {
                 return Err(SqlError::unsupported("an aggregate of only an outer query's columns"));
             }
 
-            let slot = known
-                .iter()
-                .find(|(_, other)| other.is_identical(&aggregate))
-                .map(|(slot, _)| *slot)
-                .unwrap_or_else(|| {
-                    known.push((self.slot(), aggregate));
-                    known[known.len() - 1].0
-                });
+            let slot = match known.iter().find(|(_, other)| other.is_identical(&aggregate)) {
+                Some((slot, _)) => *slot,
+                None => {
+                    let slot = self.slot();
+                    known.push((slot, aggregate));
+                    slot
+                }
+            };
 
             self.scope().aggregates = Some(known);
             self.scope().windows = windows;
@@ -124,7 +125,8 @@ impl<'a> Planner<'a> {
             name == "count" && list.args == [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)];
         let is_distinct = list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct)
             || name == "approx_count_distinct";
-        let mut given = match &mut kind {
+
+        let mut operands = match &mut kind {
             _ if is_star => Vec::new(),
             // There is no row type, but an array with mixed elements has the same equality.
             AggregateKind::Count
@@ -146,17 +148,17 @@ impl<'a> Planner<'a> {
             _ => return Err(SqlError::unsupported(format_args!("this form of {display_name}"))),
         };
 
-        match (kind, &call.within_group[..], given.first()) {
+        match (kind, &call.within_group[..], operands.first()) {
             (_, [], Some(value)) if name == "median" => {
                 order = vec![SortKey {
                     expr: self.copy(value)?.expr,
                     is_descending: false,
                     has_nulls_first: true,
                 }];
-                given.push(Typed::literal(Datum::Float(0.5)));
+                operands.push(Typed::literal(Datum::Float(0.5)));
             }
-            (AggregateKind::Percentile { .. }, [key], _) => given.insert(0, self.expr(&key.expr)?),
-            (AggregateKind::Mode, [key], None) => given.push(self.expr(&key.expr)?),
+            (AggregateKind::Percentile { .. }, [key], _) => operands.insert(0, self.expr(&key.expr)?),
+            (AggregateKind::Mode, [key], None) => operands.push(self.expr(&key.expr)?),
             (AggregateKind::Mode, ..) => {
                 return Err(SqlError::syntax("expected MODE() WITHIN GROUP (ORDER BY value)"));
             }
@@ -168,23 +170,27 @@ impl<'a> Planner<'a> {
             _ => {}
         }
 
-        let first = given.first().map_or(SqlType::Unknown, |value| value.sql_type);
+        let first = operands.first().map_or(SqlType::Unknown, |value| value.sql_type);
         let is_min_or_max = matches!(kind, AggregateKind::Min | AggregateKind::Max);
-        let exact = if self.is_postgresql() { aggregate_types::signature(name, kind, &given)? } else { None };
-        let (types, sql_type) = exact.map_or_else(|| self.signature(kind, first, &display_name), Ok)?;
+        let exact =
+            if self.is_postgresql() { aggregate_types::signature(name, kind, &operands)? } else { None };
+        let (types, sql_type) = match exact {
+            Some(signature) => signature,
+            None => self.signature(kind, first, &display_name)?,
+        };
 
-        if given.len() != types.len() && (!is_star || is_distinct) {
-            return Err(SqlError::syntax(format!(
-                "{display_name} requires {}",
-                ["one argument", "two arguments"][types.len() - 1]
-            )));
+        if operands.len() != types.len() && (!is_star || is_distinct) {
+            let expected = if types.len() == 1 { "one argument" } else { "two arguments" };
+            return Err(SqlError::syntax(format!("{display_name} requires {expected}")));
         }
 
-        let declared =
-            given.first().and_then(|value| value.declared).filter(|_| is_min_or_max && !self.is_postgresql());
+        let declared = match operands.first() {
+            Some(value) if is_min_or_max && !self.is_postgresql() => value.declared,
+            _ => None,
+        };
         let is_integral =
-            (is_min_or_max || kind == AggregateKind::Sum) && given.iter().all(Typed::has_only_integers);
-        let arguments = given
+            (is_min_or_max || kind == AggregateKind::Sum) && operands.iter().all(Typed::has_only_integers);
+        let arguments = operands
             .into_iter()
             .zip(types)
             .map(|(argument, to)| self.convert(argument, to))
@@ -232,24 +238,24 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns an aggregate's parameter types and result type, given the type of its first argument.
-    fn signature(&self, kind: AggregateKind, given: SqlType, name: &str) -> Result<(Vec<SqlType>, SqlType)> {
+    fn signature(&self, kind: AggregateKind, first: SqlType, name: &str) -> Result<(Vec<SqlType>, SqlType)> {
         use SqlType::{BigInt, Float, Interval, Text, Unknown};
 
-        let is_number = given.is_number() || given == Unknown;
+        let is_number = first.is_number() || first == Unknown;
         let same = |sql_type| (vec![sql_type], sql_type);
         Ok(match kind {
             AggregateKind::Count => (vec![Unknown], BigInt),
-            AggregateKind::Min | AggregateKind::Max => same(resolve_unknown(given)),
-            AggregateKind::Sum | AggregateKind::Average if given == Interval => same(Interval),
-            AggregateKind::Sum if is_number => same(given.max(BigInt)),
-            AggregateKind::Average if is_number => same(if given == Unknown { BigInt } else { given }),
+            AggregateKind::Min | AggregateKind::Max => same(resolve_unknown(first)),
+            AggregateKind::Sum | AggregateKind::Average if first == Interval => same(Interval),
+            AggregateKind::Sum if is_number => same(first.max(BigInt)),
+            AggregateKind::Average if is_number => same(if first == Unknown { BigInt } else { first }),
             AggregateKind::Variance { .. } if is_number => same(Float),
             AggregateKind::Percentile { interpolates: true } if is_number => (vec![Float, Float], Float),
             AggregateKind::Percentile { interpolates: false } => {
-                (vec![resolve_unknown(given), Float], resolve_unknown(given))
+                (vec![resolve_unknown(first), Float], resolve_unknown(first))
             }
-            AggregateKind::Array if given.element().is_none() => {
-                (vec![resolve_unknown(given)], resolve_unknown(given).array())
+            AggregateKind::Array if first.element().is_none() => {
+                (vec![resolve_unknown(first)], resolve_unknown(first).array())
             }
             AggregateKind::Text => (vec![Text, Text], Text),
             AggregateKind::Mode
@@ -259,7 +265,7 @@ impl<'a> Planner<'a> {
             | AggregateKind::Regression(_) => {
                 return Err(SqlError::coded("42883", format!("{name} requires PostgreSQL conventions")));
             }
-            _ => return Err(type_error(format!("{name} cannot be applied to type {given}"))),
+            _ => return Err(type_error(format!("{name} cannot be applied to type {first}"))),
         })
     }
 

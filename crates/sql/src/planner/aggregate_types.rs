@@ -14,16 +14,17 @@ use crate::{
 pub(super) fn signature(
     name: &str,
     kind: AggregateKind,
-    given: &[Typed],
+    arguments: &[Typed],
 ) -> Result<Option<(Vec<SqlType>, SqlType)>> {
     use AggregateKind::*;
     use SqlType::{BigInt, Boolean, Decimal, Float, Integer, Interval, Json, Real, SmallInt, Time, Unknown};
 
-    let [first, second] =
-        [0, 1].map(|position| match given.get(position).map_or(Unknown, |it| it.sql_type) {
-            SqlType::TinyInt => SmallInt,
-            other => other,
-        });
+    let type_at = |position: usize| match arguments.get(position).map_or(Unknown, |value| value.sql_type) {
+        SqlType::TinyInt => SmallInt,
+        other => other,
+    };
+    let first = type_at(0);
+    let second = type_at(1);
 
     let is_number = |sql_type: SqlType| sql_type.is_number() || sql_type == Unknown;
     let same = |sql_type| Some((vec![sql_type], sql_type));
@@ -35,7 +36,11 @@ pub(super) fn signature(
 
     let signature = match (kind, first) {
         (Min | Max, _) if !matches!(name, "min" | "max") => {
-            same(Boolean).filter(|_| matches!(first, Boolean | Unknown))
+            if matches!(first, Boolean | Unknown) {
+                same(Boolean)
+            } else {
+                None
+            }
         }
         (Min | Max | Mode | Percentile { .. }, Json) => None,
         (Min | Max, _) if first.is_string() => same(SqlType::Text),
@@ -53,7 +58,8 @@ pub(super) fn signature(
         }
         (Percentile { interpolates: false }, _) => percentile(resolve_unknown(first)),
         (Percentile { .. }, Interval | Time) => percentile(Interval),
-        (Percentile { .. }, _) => percentile(Float).filter(|_| is_number(first)),
+        (Percentile { .. }, _) if is_number(first) => percentile(Float),
+        (Percentile { .. }, _) => None,
         (Sum | Average | Variance { .. } | BitAnd | BitOr | BitXor | Regression(_), _) => None,
         (AggregateKind::Json(json), _) => Some((vec![first, second], json.result())),
         (Array, SqlType::Array(_)) => return Err(SqlError::unsupported("an array of arrays")),
@@ -66,7 +72,7 @@ pub(super) fn signature(
     };
 
     signature.map(Some).ok_or_else(|| {
-        let types: Vec<_> = given.iter().map(|argument| argument.sql_type.postgres_name()).collect();
+        let types: Vec<_> = arguments.iter().map(|argument| argument.sql_type.postgres_name()).collect();
         SqlError::coded("42883", format!("function {name}({}) does not exist; add a cast", types.join(", ")))
     })
 }

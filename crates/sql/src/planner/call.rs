@@ -24,9 +24,8 @@ impl<'a> Planner<'a> {
                 return self.subquery_value(SubqueryUse::Array, query);
             }
             ast::FunctionArguments::Subquery(query) => {
-                return self
-                    .subquery_value(SubqueryUse::Value, query)
-                    .and_then(|value| self.named_call(&name, vec![value]));
+                let value = self.subquery_value(SubqueryUse::Value, query)?;
+                return self.named_call(&name, vec![value]);
             }
             ast::FunctionArguments::List(list) => Some(list),
             ast::FunctionArguments::None => None,
@@ -39,7 +38,10 @@ impl<'a> Planner<'a> {
         if !is_plain || call.filter.is_some() || !call.within_group.is_empty() {
             return Err(SqlError::syntax(format!("{} is not an aggregate function", name.to_uppercase())));
         }
-        if let Some(list) = list.filter(|_| name == "make_interval" && self.is_postgresql()) {
+        if name == "make_interval"
+            && self.is_postgresql()
+            && let Some(list) = list
+        {
             return self.make_interval(&list.args);
         }
 
@@ -85,7 +87,7 @@ impl<'a> Planner<'a> {
     pub(super) fn bare_function(&mut self, word: &str) -> Result<Option<Typed>> {
         let is_function = matches!(word, "now" | "pi")
             || self.candidates(word).iter().any(|function| function.arity.1 == 0);
-        is_function.then(|| self.named_call(word, Vec::new())).transpose()
+        if is_function { self.named_call(word, Vec::new()).map(Some) } else { Ok(None) }
     }
 
     /// Plans a call by name. Special forms, which short-circuit or depend on more than their arguments, take
@@ -127,9 +129,8 @@ impl<'a> Planner<'a> {
                 let is_greatest = name == "greatest";
                 let extreme = Function::metered(name, "any... => any", move |all, _| {
                     let values = all.iter().filter(|datum| !datum.is_null());
-                    Ok(if is_greatest { values.rev().max() } else { values.min() }
-                        .cloned()
-                        .unwrap_or_default())
+                    let found = if is_greatest { values.rev().max() } else { values.min() };
+                    Ok(found.cloned().unwrap_or_default())
                 });
 
                 Ok(Typed::new(Expr::Call(Arc::new(extreme), all), sql_type))
@@ -137,11 +138,16 @@ impl<'a> Planner<'a> {
             ("date_part", 2) if !self.is_postgresql() => self.extract(arguments),
             _ => match self.table_function(name, &mut arguments, false)? {
                 Some(Relation { node, fields }) => {
-                    let functions = self.scope().table_functions.as_mut().filter(|_| fields.len() == 1);
-                    functions
-                        .ok_or_else(|| SqlError::syntax(format!("set-returning function {name} is not allowed here; move it to the FROM clause")))?
-                        .push(node);
-                    Ok(fields[0].typed())
+                    if fields.len() == 1
+                        && let Some(functions) = &mut self.scope().table_functions
+                    {
+                        functions.push(node);
+                        return Ok(fields[0].typed());
+                    }
+
+                    Err(SqlError::syntax(format!(
+                        "set-returning function {name} is not allowed here; move it to the FROM clause"
+                    )))
                 }
                 None => self.apply(name, arguments),
             },
@@ -214,13 +220,13 @@ impl<'a> Planner<'a> {
             }
             // VoltDB trims a substring, whereas PostgreSQL trims a set of characters.
             E::Trim { expr, trim_where, trim_what, .. } => {
-                let names = match trim_where {
-                    Some(ast::TrimWhereField::Leading) => ["ltrim", "_trim_leading"],
-                    Some(ast::TrimWhereField::Trailing) => ["rtrim", "_trim_trailing"],
-                    _ => ["btrim", "_trim_both"],
+                let (spaces, substring) = match trim_where {
+                    Some(ast::TrimWhereField::Leading) => ("ltrim", "_trim_leading"),
+                    Some(ast::TrimWhereField::Trailing) => ("rtrim", "_trim_trailing"),
+                    _ => ("btrim", "_trim_both"),
                 };
 
-                let name = names[usize::from(trim_what.is_some())];
+                let name = if trim_what.is_some() { substring } else { spaces };
                 (name, [expr].into_iter().chain(trim_what).map(|expr| &**expr).collect())
             }
             E::Position { expr, r#in } => ("position", vec![r#in, expr]),
@@ -297,13 +303,14 @@ impl<'a> Planner<'a> {
             };
             arguments.iter().enumerate().filter(needs_coercion).count()
         };
+
         let Some(function) = candidates.iter().filter(accepts).min_by_key(coercion_count) else {
-            let given: Vec<String> = arguments.iter().map(|argument| argument.sql_type.to_string()).collect();
+            let found: Vec<String> = arguments.iter().map(|argument| argument.sql_type.to_string()).collect();
             let known: Vec<String> = candidates
                 .iter()
                 .map(|function| format!("{function:?}").trim_start_matches('_').to_string())
                 .collect();
-            return Err(type_error(format!("expected {}, found ({})", known.join(" or "), given.join(", "))));
+            return Err(type_error(format!("expected {}, found ({})", known.join(" or "), found.join(", "))));
         };
 
         Ok(function.clone())
@@ -319,7 +326,7 @@ impl<'a> Planner<'a> {
                     continue;
                 }
                 // VoltDB's functions take microseconds for a timestamp under both conventions.
-                (Pattern::Type(SqlType::Timestamp), given) if given.is_integer() && self.is_postgresql() => {
+                (Pattern::Type(SqlType::Timestamp), from) if from.is_integer() && self.is_postgresql() => {
                     exprs.push(Expr::Cast(Box::new(argument.expr), SqlType::Timestamp));
                     continue;
                 }
@@ -331,7 +338,9 @@ impl<'a> Planner<'a> {
                 (Pattern::Any, any) => resolve_unknown(any),
             };
 
-            first = if position == 0 { to } else { first };
+            if position == 0 {
+                first = to;
+            }
             exprs.push(self.convert(argument, to)?);
         }
 
@@ -348,8 +357,9 @@ impl<'a> Planner<'a> {
             return Ok(Expr::Literal(Datum::Integer(unit_of(&word)? as i64)));
         }
 
-        let find = |word: &[Datum]| Ok(Datum::Integer(time::find_unit(word[0].as_str())? as i64));
-        let find = Function::metered("unit", "text -> bigint", move |word, _| find(word));
+        let find = Function::metered("unit", "text -> bigint", |word, _| {
+            Ok(Datum::Integer(time::find_unit(word[0].as_str())? as i64))
+        });
         Ok(Expr::Call(Arc::new(find), vec![self.convert(word, SqlType::Text)?]))
     }
 
@@ -389,6 +399,7 @@ impl<'a> Planner<'a> {
         let converted =
             arguments.drain(..).zip(&function.parameters).map(|(argument, to)| self.convert(argument, *to));
         let arguments = converted.collect::<Result<_>>()?;
+
         let columns = function.columns.iter().map(|column| (column.name.as_str(), column.sql_type));
         let columns = columns.chain(with_ordinality.then_some(("ordinality", SqlType::BigInt)));
         let fields: Vec<Field> =
@@ -413,14 +424,14 @@ fn accepts_count(function: &Function, count: usize) -> bool {
     (function.arity.0..=function.arity.1).contains(&count)
 }
 
-fn accepts(pattern: Pattern, given: SqlType) -> bool {
+fn accepts(pattern: Pattern, actual: SqlType) -> bool {
     match pattern {
-        _ if given == SqlType::Unknown => true,
+        _ if actual == SqlType::Unknown => true,
         Pattern::Type(wanted) => {
-            given.common(wanted) == Some(wanted) || given.is_integer() && wanted.is_integer()
+            actual.common(wanted) == Some(wanted) || actual.is_integer() && wanted.is_integer()
         }
-        Pattern::Number => given.is_number(),
-        Pattern::Unit => given == SqlType::Text,
+        Pattern::Number => actual.is_number(),
+        Pattern::Unit => actual == SqlType::Text,
         Pattern::Any | Pattern::Printable | Pattern::Same => true,
     }
 }

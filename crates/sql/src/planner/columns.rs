@@ -30,16 +30,19 @@ impl Planner<'_> {
             let storage = column.column_type;
 
             // With VoltDB's conventions, JSON is an ordinary string.
-            let refinement =
-                column.refinement.filter(|_| self.is_postgresql() || !column.declared_type().is_json());
+            let is_plain_string = !self.is_postgresql() && column.declared_type().is_json();
+            let refinement = if is_plain_string { None } else { column.refinement };
             loads.push(Load { slot, location, column_type: storage, refinement });
+            if column.hidden {
+                continue;
+            }
 
             let name = if self.is_postgresql() { column.postgres_name() } else { column.name.clone() };
-            fields.extend((!column.hidden).then(|| Field {
+            fields.push(Field {
                 table: self.fold_case(&table.name),
                 declared: Some(DeclaredType { storage, refinement }),
                 ..Field::new(name, slot, self.column_type(column))
-            }));
+            });
         }
 
         (loads, fields)
@@ -108,19 +111,19 @@ impl Planner<'_> {
 
     /// Applies the assignment cast to a column's type. PostgreSQL's includes the length, precision and scale.
     pub(super) fn cast_to_column(&mut self, typed: Typed, column: &ColumnDef) -> Result<Expr> {
-        let modifier = Modifier::of_column(column.declared_type());
-        self.assign_cast(typed, self.column_type(column), modifier.filter(|_| self.is_postgresql()))
+        let modifier = if self.is_postgresql() { Modifier::of_column(column.declared_type()) } else { None };
+        self.assign_cast(typed, self.column_type(column), modifier)
     }
 
     /// Returns a column's default, as a value of its type.
     pub(super) fn default_of(&mut self, column: &ColumnDef) -> Result<Expr> {
-        match column.default_now {
+        if !column.default_now {
+            Ok(Expr::Literal(Datum::from_column(&column.default, column.column_type)))
+        } else if self.is_postgresql() {
             // The current date and local time depend on the session's time zone.
-            true if self.is_postgresql() => {
-                self.cast_to_column(Typed::new(Expr::Now, SqlType::Timestamp), column)
-            }
-            true => Ok(Expr::Now),
-            false => Ok(Expr::Literal(Datum::from_column(&column.default, column.column_type))),
+            self.cast_to_column(Typed::new(Expr::Now, SqlType::Timestamp), column)
+        } else {
+            Ok(Expr::Now)
         }
     }
 }
@@ -164,10 +167,13 @@ pub(crate) fn plan_check(table: &TableDef, sql: &str, budget: &PlanBudget) -> Re
         _ if expr.subquery().is_some() => feature = Some("a subquery"),
         _ => {}
     });
+    if let Some(feature) = feature {
+        return not_allowed(feature);
+    }
 
     let slots = condition.slots();
     loads.retain(|load| slots.contains(&load.slot));
-    feature.map_or(Ok(CheckPlan { condition, loads, frame: planner.state.frame }), not_allowed)
+    Ok(CheckPlan { condition, loads, frame: planner.state.frame })
 }
 
 fn only_value(script: &Script) -> Option<&ast::Expr> {

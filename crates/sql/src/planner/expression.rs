@@ -78,12 +78,14 @@ impl<'a> Planner<'a> {
         let datum = match value {
             V::Null => Datum::Null,
             V::Boolean(flag) => Datum::Boolean(*flag),
-            V::Number(digits, _) => self.spend(digits.len()).and_then(|()| parse_number(digits))?,
+            V::Number(digits, _) => {
+                self.spend(digits.len())?;
+                parse_number(digits)?
+            }
             V::SingleQuotedString(text)
             | V::EscapedStringLiteral(text)
             | V::NationalStringLiteral(text)
             | V::UnicodeStringLiteral(text) => Datum::text(text),
-
             V::HexStringLiteral(digits) => {
                 let bytes = decode_hex(digits).ok_or_else(|| {
                     SqlError::syntax("invalid hexadecimal literal; expected two digits per byte")
@@ -94,7 +96,8 @@ impl<'a> Planner<'a> {
             _ => return Err(SqlError::unsupported("this kind of literal")),
         };
 
-        self.state.budget.hold(datum.bytes()).map(|()| Typed::literal(datum))
+        self.state.budget.hold(datum.bytes())?;
+        Ok(Typed::literal(datum))
     }
 
     fn parameter(&mut self, name: &str) -> Result<Typed> {
@@ -108,10 +111,11 @@ impl<'a> Planner<'a> {
         let typed = match self.context.values {
             // The elements of an untyped array may differ in type, as in the JSON array `[1, 2.5]`.
             Some(values)
-                if let (SqlType::Unknown, array @ Datum::Array(_)) = (sql_type, &values[slot])
+                if sql_type == SqlType::Unknown
+                    && let array @ Datum::Array(_) = &values[slot]
                     && self.is_postgresql() =>
             {
-                Typed::literal(self.cast_literal(array.clone(), SqlType::of(array))?)
+                Typed::literal(self.cast_literal(array.clone(), SqlType::from_datum(array))?)
             }
             Some(values) if sql_type == SqlType::Unknown => self.constant(values[slot].clone()),
             // The caller has decoded the value, unless it is a string that was passed without a type.
@@ -127,6 +131,7 @@ impl<'a> Planner<'a> {
             }
             None => Typed::new(Expr::Slot(slot), sql_type),
         };
+
         Ok(Typed { is_untyped_parameter: sql_type == SqlType::Unknown && self.is_postgresql(), ..typed })
     }
 
@@ -159,7 +164,8 @@ impl<'a> Planner<'a> {
             }
         }
 
-        if let (None, [field]) = (table, &self.fields_of(name)[..])
+        if table.is_none()
+            && let [field] = &self.fields_of(name)[..]
             && field.whole_row == super::postgres::WholeRow::Scalar
         {
             return Ok(field.typed());
@@ -181,6 +187,7 @@ impl<'a> Planner<'a> {
             .filter(|field| table.is_none_or(|table| field.table.eq_ignore_ascii_case(&table.value)))
             .collect();
         let hint = did_you_mean(&name.value, fields.iter().map(|field| field.name.as_str()));
+
         let message = match (table, fields.first()) {
             (Some(table), None) => {
                 return SqlError::new(
@@ -217,16 +224,17 @@ impl<'a> Planner<'a> {
 
     /// Returns the type of an expression, after giving it the type `wanted` if it is an untyped parameter.
     pub(super) fn infer_parameter(&mut self, typed: &Typed, wanted: SqlType) -> SqlType {
-        let (Expr::Slot(slot), SqlType::Unknown) = (&typed.expr, typed.sql_type) else {
-            return typed.sql_type;
-        };
-
-        let Some(parameter) = self.state.parameters.get_mut(*slot) else { return typed.sql_type };
-        if parameter.sql_type == SqlType::Unknown {
-            parameter.sql_type = resolve_unknown(wanted);
+        if typed.sql_type == SqlType::Unknown
+            && let Expr::Slot(slot) = typed.expr
+            && let Some(parameter) = self.state.parameters.get_mut(slot)
+        {
+            if parameter.sql_type == SqlType::Unknown {
+                parameter.sql_type = resolve_unknown(wanted);
+            }
+            return parameter.sql_type;
         }
 
-        parameter.sql_type
+        typed.sql_type
     }
 
     /// Returns the type to which all `types` can be converted. `verb` names the operation in error messages.
@@ -255,7 +263,8 @@ impl<'a> Planner<'a> {
     fn cast_literal(&self, datum: Datum, to: SqlType) -> Result<Datum> {
         self.spend(datum.bytes())?;
         let datum = crate::cast(datum, to)?;
-        self.state.budget.hold(datum.bytes()).map(|()| datum)
+        self.state.budget.hold(datum.bytes())?;
+        Ok(datum)
     }
 
     /// Coerces the expressions to a common type and returns them with that type. `verb` names the operation
@@ -364,19 +373,18 @@ fn parse_number(digits: &str) -> Result<Datum> {
 /// expression may never be evaluated.
 pub(super) fn fold_constants(typed: Typed, budget: &PlanBudget) -> Result<Typed> {
     let is_small = |datum: &Datum| datum.bytes() <= FOLDED_BYTES_MAX;
-    let is_constant = matches!(
+    let is_foldable = matches!(
         typed.expr,
         Expr::Arithmetic(..) | Expr::Integer(..) | Expr::Cast(..) | Expr::Call(..) | Expr::Array(_)
-    ) && typed
-        .expr
-        .operands()
-        .iter()
-        .all(|operand| matches!(operand, Expr::Literal(datum) if is_small(datum)));
-
-    match is_constant.then(|| constant(&typed.expr, budget)).transpose()?.flatten().filter(is_small) {
-        Some(datum) => budget.hold(datum.bytes()).map(|()| Typed { expr: Expr::Literal(datum), ..typed }),
-        None => Ok(typed),
+    );
+    let is_constant = |operand: &Expr| matches!(operand, Expr::Literal(datum) if is_small(datum));
+    if !is_foldable || !typed.expr.operands().iter().all(is_constant) {
+        return Ok(typed);
     }
+
+    let Some(datum) = constant(&typed.expr, budget)?.filter(is_small) else { return Ok(typed) };
+    budget.hold(datum.bytes())?;
+    Ok(Typed { expr: Expr::Literal(datum), ..typed })
 }
 
 /// Returns the start position of an expression, if known. Avoids the parser's `span()`, which recurses over

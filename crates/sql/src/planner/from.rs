@@ -92,14 +92,15 @@ impl<'a> Planner<'a> {
         self.spend((left.fields.len() + right.fields.len()) * (64 + searches))?;
         let tables: BTreeSet<_> = left.fields.iter().map(|field| &field.table).collect();
         let is_repeated = |field: &&Field| !field.table.is_empty() && tables.contains(&field.table);
-        if let Some(Field { table, .. }) =
-            right.fields.iter().find(is_repeated).filter(|_| self.is_postgresql())
+        if self.is_postgresql()
+            && let Some(Field { table, .. }) = right.fields.iter().find(is_repeated)
         {
             return Err(SqlError::coded("42712", format!("FROM has two tables named {table}; add an alias")));
         }
 
         if outer == Outer::Both {
-            (left, right) = (self.repeatable(left)?, self.repeatable(right)?);
+            left = self.repeatable(left)?;
+            right = self.repeatable(right)?;
         }
 
         let is_in = |field: &Field, others: &[Field]| {
@@ -121,17 +122,20 @@ impl<'a> Planner<'a> {
         let mut conditions = Vec::new();
         let mut computed = Vec::new();
         for name in &shared {
-            let [left_field, right_field] =
-                [replace_field(&mut left.fields, name)?, replace_field(&mut right.fields, name)?];
+            let left_field = replace_field(&mut left.fields, name)?;
+            let right_field = replace_field(&mut right.fields, name)?;
             conditions.push(Expr::Compare(
                 CompareOp::Equal,
                 self.comparison_operands(left_field.typed(), right_field.typed())?,
             ));
-            fields.push(self.merged_field([left_field, right_field], outer, &mut computed)?);
+            fields.push(self.merged_field(left_field, right_field, outer, &mut computed)?);
         }
 
         for (side, nulled_by) in [(&mut left, Outer::Right), (&mut right, Outer::Left)] {
-            for field in side.fields.iter_mut().filter(|_| outer == nulled_by || outer == Outer::Both) {
+            if outer != nulled_by && outer != Outer::Both {
+                continue;
+            }
+            for field in &mut side.fields {
                 field.whole_row = field.whole_row.max(WholeRow::Nullable);
             }
         }
@@ -148,7 +152,8 @@ impl<'a> Planner<'a> {
     /// Returns the column that replaces the two columns of a USING join.
     fn merged_field(
         &mut self,
-        [left, right]: [Field; 2],
+        left: Field,
+        right: Field,
         outer: Outer,
         computed: &mut Vec<(Slot, Expr)>,
     ) -> Result<Field> {
@@ -162,7 +167,9 @@ impl<'a> Planner<'a> {
         };
 
         let slot = if let Expr::Slot(slot) = expr { slot } else { self.slot() };
-        computed.extend((expr != Expr::Slot(slot)).then_some((slot, expr)));
+        if expr != Expr::Slot(slot) {
+            computed.push((slot, expr));
+        }
         Ok(Field::new(field.name, slot, sql_type))
     }
 
@@ -206,36 +213,19 @@ impl<'a> Planner<'a> {
                 let table = self.table(name)?;
                 (self.sampled(table, sample.as_ref())?, alias)
             }
-            TableFactor::Table { name, alias, args: Some(list), with_ordinality, sample: None, .. } => (
-                self.function(
-                    &split_name(name)?.1.value,
-                    arguments(&list.args)?,
-                    *with_ordinality,
-                    alias.as_ref(),
-                    preceding,
-                )?,
-                alias,
-            ),
-            TableFactor::Function { name, args, alias, .. } => (
-                self.function(
-                    &split_name(name)?.1.value,
-                    arguments(args)?,
-                    false,
-                    alias.as_ref(),
-                    preceding,
-                )?,
-                alias,
-            ),
-            TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => (
-                self.function(
-                    "unnest",
-                    array_exprs.iter().collect(),
-                    *with_ordinality,
-                    alias.as_ref(),
-                    preceding,
-                )?,
-                alias,
-            ),
+            TableFactor::Table { name, alias, args: Some(list), with_ordinality, sample: None, .. } => {
+                let name = &split_name(name)?.1.value;
+                let arguments = arguments(&list.args)?;
+                (self.function(name, arguments, *with_ordinality, alias.as_ref(), preceding)?, alias)
+            }
+            TableFactor::Function { name, args, alias, .. } => {
+                let name = &split_name(name)?.1.value;
+                (self.function(name, arguments(args)?, false, alias.as_ref(), preceding)?, alias)
+            }
+            TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, .. } => {
+                let arrays = array_exprs.iter().collect();
+                (self.function("unnest", arrays, *with_ordinality, alias.as_ref(), preceding)?, alias)
+            }
             TableFactor::Derived { lateral, subquery, alias } => {
                 let visible = if *lateral { preceding.to_vec() } else { Vec::new() };
                 (self.with_scope(visible, |planner| planner.query(subquery))?, alias)
@@ -248,7 +238,8 @@ impl<'a> Planner<'a> {
 
         let relation = self.aliased(relation, alias.as_ref())?;
         let bytes = |field: &Field| size_of::<Field>() + field.table.len() + field.name.len();
-        self.state.budget.hold(relation.fields.iter().map(bytes).sum()).map(|()| relation)
+        self.state.budget.hold(relation.fields.iter().map(bytes).sum())?;
+        Ok(relation)
     }
 
     pub(super) fn aliased(
@@ -302,6 +293,7 @@ impl<'a> Planner<'a> {
             2.. if name == "unnest" => self.unnest_all(&arguments, with_ordinality)?,
             _ => self.table_function(&name, &mut arguments, with_ordinality)?,
         };
+
         let mut relation = match rows {
             Some(relation) => relation,
             None if with_ordinality => {
@@ -316,15 +308,18 @@ impl<'a> Planner<'a> {
             }
         };
 
-        for field in relation.fields.iter_mut() {
+        for field in &mut relation.fields {
             field.table = name.clone();
         }
 
-        if let ([field], true) = (&mut relation.fields[..], self.is_postgresql()) {
+        if self.is_postgresql()
+            && let [field] = &mut relation.fields[..]
+        {
             field.whole_row = WholeRow::Scalar;
         }
 
-        if let Some(alias) = alias.filter(|_| relation.fields.len() == 1 + usize::from(with_ordinality))
+        if let Some(alias) = alias
+            && relation.fields.len() == 1 + usize::from(with_ordinality)
             && relation.fields[0].name.eq_ignore_ascii_case(&name)
         {
             relation.fields[0].name = self.name_of(&alias.name)?;
@@ -368,11 +363,11 @@ impl<'a> Planner<'a> {
             return Ok(relation);
         }
 
-        let view = catalog
-            .query_view(&last.value)
-            .filter(|_| schema.as_ref().is_none_or(|schema| schema == "public"));
+        let is_public = schema.as_ref().is_none_or(|schema| schema == "public");
+        let view = if is_public { catalog.query_view(&last.value) } else { None };
         let extension_table =
             || self.context.extension?.table(schema.as_deref(), &last.value.to_ascii_lowercase());
+
         let mut relation = match (self.find_table(name), view) {
             (Ok(table), _) => self.stored_relation(table)?,
             (Err(_), Some(view)) => {
@@ -392,7 +387,7 @@ impl<'a> Planner<'a> {
             }
         };
 
-        for field in relation.fields.iter_mut() {
+        for field in &mut relation.fields {
             field.table = self.fold_case(&last.value);
         }
 
@@ -448,28 +443,20 @@ impl<'a> Planner<'a> {
         let (schema, last) = split_name(name)?;
         let catalog = self.context.catalog;
         let is_public = schema.is_none_or(|schema| schema.value.eq_ignore_ascii_case("public"));
+        if is_public
+            && let Some(table) = catalog.find(&last.value)
+            && !catalog.table(table).is_internal()
+        {
+            return Ok(table);
+        }
 
-        catalog
-            .find(&last.value)
-            .filter(|table| is_public && !catalog.table(*table).is_internal())
-            .ok_or_else(|| {
-                if let Some(message) = self.system_view_hint(schema, &last.value) {
-                    return SqlError::new(ErrorKind::UnknownTable, message).at(last.span);
-                }
-
-                let tables = catalog
-                    .tables
-                    .iter()
-                    .filter(|table| !table.is_internal())
-                    .map(|table| table.name.as_str());
-
-                let hint = did_you_mean(
-                    &last.value,
-                    tables.chain(catalog.query_views.iter().map(|view| view.name.as_str())),
-                );
-                SqlError::new(ErrorKind::UnknownTable, format!("table {name} does not exist{hint}"))
-                    .at(last.span)
-            })
+        let message = self.system_view_hint(schema, &last.value).unwrap_or_else(|| {
+            let tables = catalog.tables.iter().filter(|table| !table.is_internal());
+            let views = catalog.query_views.iter().map(|view| view.name.as_str());
+            let hint = did_you_mean(&last.value, tables.map(|table| table.name.as_str()).chain(views));
+            format!("table {name} does not exist{hint}")
+        });
+        Err(SqlError::new(ErrorKind::UnknownTable, message).at(last.span))
     }
 
     /// Returns a full scan of a table, and the fields for its non-hidden columns.
@@ -484,27 +471,26 @@ impl<'a> Planner<'a> {
             _ => Placement::All,
         };
 
-        let mask = self.context.masks_personal.then(|| Mask::for_table(catalog, id)).flatten().map(Arc::new);
-        let (ranges, conditions, early, late) = Default::default();
-        (
-            Scan {
-                table: id,
-                first,
-                columns: columns.into(),
-                mask,
-                hides_order: self.context.masks_personal && has_personal_order(catalog, id),
-                placement,
-                access: Access::FULL_SCAN,
-                disk_access: None,
-                ranges,
-                conditions,
-                summary: None,
-                view: None,
-                early,
-                late,
-            },
-            fields,
-        )
+        let mask =
+            if self.context.masks_personal { Mask::for_table(catalog, id).map(Arc::new) } else { None };
+        let scan = Scan {
+            table: id,
+            first,
+            columns: columns.into(),
+            mask,
+            hides_order: self.context.masks_personal && has_personal_order(catalog, id),
+            placement,
+            access: Access::FULL_SCAN,
+            disk_access: None,
+            ranges: Vec::new(),
+            conditions: Vec::new(),
+            summary: None,
+            view: None,
+            early: Vec::new(),
+            late: Vec::new(),
+        };
+
+        (scan, fields)
     }
 
     /// Expands a non-materialized view. Its query cannot reference the enclosing statement.
@@ -566,9 +552,10 @@ fn replace_field(fields: &mut [Field], name: &ast::Ident) -> Result<Field> {
         .map_err(|error| error.at(name.span))?
         .clone();
 
-    fields
-        .iter_mut()
-        .filter(|field| field.slot == found.slot && field.name == found.name)
-        .for_each(|field| field.is_replaced = true);
+    for field in fields {
+        if field.slot == found.slot && field.name == found.name {
+            field.is_replaced = true;
+        }
+    }
     Ok(Field { table: String::new(), ..found })
 }

@@ -42,11 +42,13 @@ impl<'a> Planner<'a> {
             _ => return Err(SqlError::unsupported("this form of GROUP BY")),
         };
         let Some(first) = items.first() else { return Ok(GroupBy::default()) };
+
         let is_distinct = construct(first).is_some_and(|(name, _)| name == DISTINCT_SETS);
         let mut keys = Vec::new();
         let mut sets = vec![Set::new()];
+        let items = if is_distinct { &items[1..] } else { &items[..] };
 
-        for item in &items[usize::from(is_distinct)..] {
+        for item in items {
             let factor = self.grouping_sets(item, &mut keys)?;
             sets = self.product(sets, &factor)?;
         }
@@ -125,7 +127,9 @@ impl<'a> Planner<'a> {
         let keys: Vec<_> = self.exprs(arguments.iter().copied())?.into_iter().map(|key| key.expr).collect();
         let known = self.scope().groupings.iter().find(|(_, other)| *other == keys).map(|(slot, _)| *slot);
         let slot = known.unwrap_or_else(|| self.slot());
-        self.scope().groupings.extend(known.is_none().then_some((slot, keys)));
+        if known.is_none() {
+            self.scope().groupings.push((slot, keys));
+        }
         Ok(Typed::new(Expr::Slot(slot), SqlType::Integer))
     }
 
@@ -140,10 +144,10 @@ impl<'a> Planner<'a> {
         }
 
         let mut results: Slots =
-            aggregates.iter().map(|it| it.0).chain(calls.iter().map(|it| it.0)).collect();
+            aggregates.iter().map(|(slot, _)| *slot).chain(calls.iter().map(|(slot, _)| *slot)).collect();
         results.extend(self.scope().windows.iter().flatten().map(|window| window.slot));
 
-        let inputs = group_by.keys.iter().chain(aggregates.iter().flat_map(|it| it.1.expressions()));
+        let inputs = group_by.keys.iter().chain(aggregates.iter().flat_map(|(_, call)| call.expressions()));
         if inputs.flat_map(Expr::slots).chain(node.outer(0)).any(|slot| results.contains(&slot)) {
             return Err(grouping_error(
                 "aggregate and window functions are not allowed in GROUP BY or inside an aggregate",
@@ -171,15 +175,19 @@ impl<'a> Planner<'a> {
             replace(expr, &keys, &budget)?;
             for slot in expr.slots().into_iter().filter(|slot| ungrouped.remove(slot)) {
                 if !dependent.contains(&slot) {
-                    let name =
-                        fields.iter().find(|field| field.slot == slot).map_or("a column", |it| &it.name);
+                    let name = fields
+                        .iter()
+                        .find(|field| field.slot == slot)
+                        .map_or("a column", |field| &field.name);
                     return Err(grouping_error(format!(
                         "{name} must appear in the GROUP BY clause or be used in an aggregate function"
                     )));
                 }
 
                 budget.hold(group_by.sets.len() * size_of::<Set>())?;
-                group_by.sets.iter_mut().for_each(|set| _ = set.insert(keys.len()));
+                for set in &mut group_by.sets {
+                    set.insert(keys.len());
+                }
                 keys.push((slot, Expr::Slot(slot)));
             }
         }
@@ -194,10 +202,11 @@ impl<'a> Planner<'a> {
             }
 
             sets = self.keys_per_set(&group_by, &keys, &calls)?;
-            let own = keys.iter().map(|(slot, _)| (*slot, Expr::Slot(*slot)));
-            let all = sets[0].iter().take(1 + calls.len()).cloned().chain(own).collect();
+            let projected = keys.iter().map(|(slot, _)| (*slot, Expr::Slot(*slot)));
+            let all = sets[0].iter().take(1 + calls.len()).cloned().chain(projected).collect();
             keys.retain(|(slot, key)| *key != Expr::Slot(*slot));
-            node = node.project(std::mem::replace(&mut keys, all));
+            node = node.project(keys);
+            keys = all;
         }
 
         let node = Node::Group { input: Box::new(node), keys, sets, aggregates };
@@ -224,15 +233,15 @@ impl<'a> Planner<'a> {
             let indexes =
                 indexes.ok_or_else(|| grouping_error("the arguments of GROUPING must appear in GROUP BY"))?;
 
-            for (own, set) in all.iter_mut().zip(&group_by.sets) {
+            for (set_keys, set) in all.iter_mut().zip(&group_by.sets) {
                 let mask = indexes.iter().fold(0, |mask, index| 2 * mask + i64::from(!set.contains(index)));
-                own.push((*slot, Expr::Literal(mask.into())));
+                set_keys.push((*slot, Expr::Literal(mask.into())));
             }
         }
 
-        for (own, set) in all.iter_mut().zip(&group_by.sets) {
+        for (set_keys, set) in all.iter_mut().zip(&group_by.sets) {
             let value = |index, slot| if set.contains(&index) { Expr::Slot(slot) } else { Expr::NULL };
-            own.extend(keys.iter().enumerate().map(|(index, (slot, _))| (*slot, value(index, *slot))));
+            set_keys.extend(keys.iter().enumerate().map(|(index, (slot, _))| (*slot, value(index, *slot))));
         }
 
         Ok(all)

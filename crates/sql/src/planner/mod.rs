@@ -19,7 +19,6 @@ mod window;
 mod write;
 
 pub(crate) use columns::{CheckPlan, plan_check};
-
 pub(crate) use variables::plan_embedded;
 
 use crate::{
@@ -69,12 +68,11 @@ pub struct PlanContext<'a> {
 impl<'a> PlanContext<'a> {
     /// Creates a context for live stores, with VoltDB conventions and unbound parameters.
     pub fn new(catalog: &'a Catalog) -> PlanContext<'a> {
-        let conventions = Conventions::VoltDb;
         PlanContext {
             catalog,
             has_indexes: true,
             masks_personal: false,
-            conventions,
+            conventions: Conventions::VoltDb,
             time_zone: &crate::postgres::UTC,
             extension: None,
             system_views: &[],
@@ -133,16 +131,11 @@ pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
     let mut size = 0;
     for syntax in &script.statements {
         let frame = Frame { slots: parameters.len(), caches: 0 };
-        let mut planner = Planner::new(
-            context,
-            State { parameters, frame, size, budget: script.budget.clone(), ..State::default() },
-        );
+        let state = State { parameters, frame, size, budget: script.budget.clone(), ..State::default() };
+        let mut planner = Planner::new(context, state);
 
-        statements.push(
-            script
-                .with_stack(|| planner.nested(0, |planner| planner.statement(syntax)))
-                .map_err(|error| error.at(syntax.span))?,
-        );
+        let planned = script.with_stack(|| planner.nested(0, |planner| planner.statement(syntax)));
+        statements.push(planned.map_err(|error| error.at(syntax.span))?);
         parameters = planner.state.parameters;
         size = planner.state.size;
     }
@@ -158,14 +151,16 @@ pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
 fn declared_parameters(script: &Script, context: &PlanContext<'_>) -> Result<Vec<Parameter>> {
     if let Some(values) = context.values.filter(|values| values.len() != script.parameters) {
         let expected = script.parameters;
-        let given = values.len();
+        let actual = values.len();
         return Err(SqlError::syntax(format!(
-            "wrong number of parameters: expected {expected}, got {given}"
+            "wrong number of parameters: expected {expected}, got {actual}"
         )));
     }
 
-    let parameter =
-        |at: usize| Parameter { sql_type: context.types.get(at).copied().unwrap_or_default(), column: None };
+    let parameter = |index: usize| Parameter {
+        sql_type: context.types.get(index).copied().unwrap_or_default(),
+        column: None,
+    };
     Ok((0..script.parameters).map(parameter).collect())
 }
 
@@ -255,7 +250,6 @@ struct Field {
 
 impl Field {
     fn new(name: String, slot: Slot, sql_type: SqlType) -> Field {
-        let whole_row = postgres::WholeRow::Record;
         Field {
             table: String::new(),
             name,
@@ -264,7 +258,7 @@ impl Field {
             declared: None,
             is_integral: false,
             is_replaced: false,
-            whole_row,
+            whole_row: postgres::WholeRow::Record,
         }
     }
 
@@ -320,7 +314,7 @@ impl Typed {
 
     fn literal(datum: impl Into<Datum>) -> Typed {
         let datum = datum.into();
-        Typed::new(Expr::Literal(datum.clone()), SqlType::of(&datum))
+        Typed::new(Expr::Literal(datum.clone()), SqlType::from_datum(&datum))
     }
 
     fn boolean(expr: Expr) -> Typed {

@@ -112,14 +112,14 @@ impl<'a> Planner<'a> {
             }
 
             let conditions = operands.map(|operand| self.condition(operand)).collect::<Result<_>>()?;
-            return Ok(Typed::boolean(if *op == Op::And {
-                Expr::And(conditions)
-            } else {
-                Expr::Or(conditions)
-            }));
+            let combined = if *op == Op::And { Expr::And(conditions) } else { Expr::Or(conditions) };
+            return Ok(Typed::boolean(combined));
         }
 
-        if let (E::Tuple(left), E::Tuple(right), Ok(op)) = (&**left, &**right, comparison(op)) {
+        if let E::Tuple(left) = &**left
+            && let E::Tuple(right) = &**right
+            && let Ok(op) = comparison(op)
+        {
             let left = self.exprs(left)?;
             let right = self.exprs(right)?;
             return self.compare_rows(op, left, right).map(Typed::boolean);
@@ -199,11 +199,8 @@ impl<'a> Planner<'a> {
             )));
         }
 
-        self.grow(
-            left.len().saturating_mul(
-                left.iter().chain(&right).map(|typed| super::size_of_expr(&typed.expr)).sum(),
-            ),
-        )?;
+        let size: usize = left.iter().chain(&right).map(|typed| super::size_of_expr(&typed.expr)).sum();
+        self.grow(left.len().saturating_mul(size))?;
 
         let pairs = left
             .into_iter()
@@ -219,9 +216,10 @@ impl<'a> Planner<'a> {
             _ => return Ok(Expr::And(equal(pairs.len()).collect()).negated_if(op == CompareOp::NotEqual)),
         };
 
-        let decided_at = |(at, pair): (usize, &[Expr; 2])| {
-            let last = Expr::Compare(if at + 1 == pairs.len() { op } else { strict }, Box::new(pair.clone()));
-            Expr::And(equal(at).chain([last]).collect())
+        let decided_at = |(index, pair): (usize, &[Expr; 2])| {
+            let last =
+                Expr::Compare(if index + 1 == pairs.len() { op } else { strict }, Box::new(pair.clone()));
+            Expr::And(equal(index).chain([last]).collect())
         };
         Ok(Expr::Or(pairs.iter().map(|pair| &**pair).enumerate().map(decided_at).collect()))
     }
@@ -230,10 +228,10 @@ impl<'a> Planner<'a> {
         use ArithmeticOp::{Add, Divide, Multiply, Subtract};
         use SqlType::{BigInt, Date, Interval as Length, Timestamp, Unknown};
 
-        let infer_type = |own: &Typed, other: SqlType| match (own.sql_type, other) {
+        let infer_type = |operand: &Typed, other: SqlType| match (operand.sql_type, other) {
             (Unknown, Length) if matches!(op, Add | Subtract) => Timestamp,
             (Unknown, Length) => SqlType::Float,
-            (Unknown, Date | Timestamp) => match &own.expr {
+            (Unknown, Date | Timestamp) => match &operand.expr {
                 Expr::Literal(text) if crate::cast(text.clone(), Timestamp).is_ok() => Timestamp,
                 _ => Length,
             },
@@ -242,9 +240,11 @@ impl<'a> Planner<'a> {
             (known, _) => known,
         };
 
-        let types = (infer_type(&left, right.sql_type), infer_type(&right, left.sql_type));
-        let mut sides = Box::new([self.convert(left, types.0)?, self.convert(right, types.1)?]);
-        let result = match (types.0, op, types.1) {
+        let left_type = infer_type(&left, right.sql_type);
+        let right_type = infer_type(&right, left.sql_type);
+        let mut sides = Box::new([self.convert(left, left_type)?, self.convert(right, right_type)?]);
+
+        let result = match (left_type, op, right_type) {
             (left, _, right) if left.is_number() && right.is_number() => left.max(right).max(BigInt),
             (Date, Add | Subtract, days) if days.is_integer() => {
                 let day = Expr::Literal(Datum::Interval(Interval::from_micros(MICROS_PER_DAY)));
@@ -273,13 +273,11 @@ impl<'a> Planner<'a> {
         let value = self.expr(value)?;
         let low = self.expr(low)?;
         let high = self.expr(high)?;
+
         let value_copy = self.copy(&value)?;
         let from = Expr::Compare(CompareOp::GreaterOrEqual, self.comparison_operands(value, low)?);
-
-        Ok(Expr::And(vec![
-            from,
-            Expr::Compare(CompareOp::LessOrEqual, self.comparison_operands(value_copy, high)?),
-        ]))
+        let to = Expr::Compare(CompareOp::LessOrEqual, self.comparison_operands(value_copy, high)?);
+        Ok(Expr::And(vec![from, to]))
     }
 
     fn in_list(&mut self, value: &'a E, list: &'a [E]) -> Result<Expr> {
@@ -344,15 +342,13 @@ impl<'a> Planner<'a> {
         self.grow(size_of_node(&node) + super::size_of_expr(&equal))?;
 
         let possible_match = Expr::Coalesce(vec![equal.clone(), Expr::Literal(true.into())]);
-        let [definite_match, possible_match] = [equal.conjuncts(), vec![possible_match]].map(|conditions| {
-            self.subquery(node.clone().filter(conditions), None)
-                .map(|subquery| Expr::Subquery(SubqueryUse::Exists, subquery))
-        });
+        let definite_match = self.subquery(node.clone().filter(equal.conjuncts()), None)?;
+        let possible_match = self.subquery(node.filter(vec![possible_match]), None)?;
 
         Ok(Expr::Case(vec![
-            definite_match?,
+            Expr::Subquery(SubqueryUse::Exists, definite_match),
             Expr::Literal(true.into()),
-            possible_match?,
+            Expr::Subquery(SubqueryUse::Exists, possible_match),
             Expr::NULL,
             Expr::Literal(false.into()),
         ]))
@@ -367,10 +363,12 @@ impl<'a> Planner<'a> {
 
         let value = self.expr(value)?;
         let array = self.adopt_type(array, value.sql_type.array())?;
-        let element =
-            array.sql_type.element().or((array.sql_type == SqlType::Unknown).then_some(SqlType::Unknown));
-        let element =
-            element.ok_or_else(|| type_error(format!("expected an array, found {}", array.sql_type)))?;
+        let element = match array.sql_type {
+            SqlType::Unknown => SqlType::Unknown,
+            other => {
+                other.element().ok_or_else(|| type_error(format!("expected an array, found {other}")))?
+            }
+        };
         let value = self.adopt_type(value, element)?;
         let common = self.comparison_type(value.sql_type, element)?;
 
@@ -426,6 +424,7 @@ impl<'a> Planner<'a> {
         values.rotate_right(rotation);
         let (mut values, sql_type) = self.unify(values, "combine")?;
         values.rotate_left(rotation);
+
         let mut values = values.into_iter();
         let mut parts: Vec<Expr> =
             conditions.into_iter().zip(&mut values).flat_map(<[Expr; 2]>::from).collect();
@@ -449,19 +448,20 @@ impl<'a> Planner<'a> {
         let to = SqlType::named(&name).ok_or_else(|| type_error(format!("type {name} does not exist")))?;
         let from = operand.sql_type;
         operand = Typed::new(self.convert(operand, to)?, to);
-        operand =
-            match (from, to, sizes.split_once(',').and_then(|(_, places)| places.trim().parse::<i64>().ok()))
-            {
-                (_, SqlType::Decimal, Some(places)) => {
-                    self.apply("round", vec![operand, Typed::literal(places)])?
-                }
-                (SqlType::Date, SqlType::Text, _) => self.apply("left", vec![operand, Typed::literal(10)])?,
-                _ => operand,
-            };
+
+        let places = sizes.split_once(',').and_then(|(_, places)| places.trim().parse::<i64>().ok());
+        operand = match (from, to, places) {
+            (_, SqlType::Decimal, Some(places)) => {
+                self.apply("round", vec![operand, Typed::literal(places)])?
+            }
+            (SqlType::Date, SqlType::Text, _) => self.apply("left", vec![operand, Typed::literal(10)])?,
+            _ => operand,
+        };
 
         let Some(sized) = sized_type(to, sizes) else { return Ok(operand) };
-        let check =
-            Function::metered(&sized.to_string(), "any -> same", move |a, _| cast_to_column(&a[0], sized));
+        let check = Function::metered(&sized.to_string(), "any -> same", move |args, _| {
+            cast_to_column(&args[0], sized)
+        });
         self.invoke(check, vec![operand])
     }
 

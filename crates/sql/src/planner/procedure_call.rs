@@ -63,13 +63,14 @@ impl<'s> ProcedureCall<'s> {
         let budget = self.script.budget.clone();
         let mut planner =
             Planner::new(context, State { parameters: placeholders, frame, budget, ..State::default() });
+
         let mut computed = Vec::new();
         let mut columns = Vec::new();
-
         for (position, argument) in positions.iter().zip(arguments) {
             let CallParameter { name, sql_type, .. } = &parameters[*position];
-            let expr =
-                self.script.with_stack(|| planner.nested(0, |it| it.call_argument(argument, *sql_type)));
+            let expr = self
+                .script
+                .with_stack(|| planner.nested(0, |planner| planner.call_argument(argument, *sql_type)));
             let expr = expr.map_err(|error| SqlError {
                 message: format!("argument {name}: {}", error.message),
                 ..error
@@ -102,6 +103,7 @@ impl<'s> ProcedureCall<'s> {
             let names = Vec::from_iter(names.clone()).join(", ");
             SqlError::coded("42883", format!("procedure {}({names}): {problem}", self.name()))
         };
+
         let mut arguments = Vec::new();
         let mut has_named = false;
         let mut is_given = vec![false; parameters.len()];
@@ -118,7 +120,6 @@ impl<'s> ProcedureCall<'s> {
                             did_you_mean(&name.value, names.clone())
                         ))
                     };
-
                     (position.ok_or_else(unknown)?, expr)
                 }
                 _ => return Err(malformed()),
@@ -132,11 +133,8 @@ impl<'s> ProcedureCall<'s> {
             arguments.push((position, expr));
         }
 
-        match parameters
-            .iter()
-            .zip(is_given)
-            .find(|(parameter, is_given)| !is_given && !parameter.is_optional)
-        {
+        let mut omitted = parameters.iter().zip(is_given).filter(|(_, is_given)| !is_given);
+        match omitted.find(|(parameter, _)| !parameter.is_optional) {
             Some((missing, _)) => Err(mismatch(format!("{} is missing", missing.name))),
             None => Ok(arguments),
         }

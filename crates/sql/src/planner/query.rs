@@ -42,15 +42,21 @@ impl Default for OrderAndLimit<'_> {
 impl OrderAndLimit<'_> {
     pub(super) fn sort(self, node: Node, keys: Vec<SortKey>) -> Node {
         if let Some(slot) = self.rank {
-            let (arguments, partition, carried) = Default::default();
-            let function = WindowFunction::Rank;
-            let frame = WindowFrame::default();
-            let window = Box::new(Window { slot, function, arguments, partition, order: keys, frame });
+            let window = Box::new(Window {
+                slot,
+                function: WindowFunction::Rank,
+                arguments: Vec::new(),
+                partition: Vec::new(),
+                order: keys,
+                frame: WindowFrame::default(),
+            });
+
             let skipped = Expr::Coalesce(vec![self.offset.clone(), Expr::Literal(0.into())]);
             let rank = Expr::Arithmetic(ArithmeticOp::Subtract, Box::new([Expr::Slot(slot), skipped]));
             let is_within_limit = |row| Expr::compare(CompareOp::LessOrEqual, row, self.limit.clone());
             let conditions = [Expr::Literal(1.into()), rank].map(is_within_limit);
-            let node = Node::Window { input: Box::new(node), window, carried }.filter(conditions.into());
+            let node =
+                Node::Window { input: Box::new(node), window, carried: Vec::new() }.filter(conditions.into());
             return OrderAndLimit { offset: self.offset, ..OrderAndLimit::default() }.sort(node, Vec::new());
         }
 
@@ -75,17 +81,19 @@ impl<'a> Planner<'a> {
 
     /// Brings the queries of a WITH clause into scope.
     pub(super) fn add_named_queries(&mut self, with: Option<&'a ast::With>) -> Result<()> {
-        let (Some(with), scopes) = (with, self.scopes.len()) else { return Ok(()) };
+        let Some(with) = with else { return Ok(()) };
         self.check_named_queries(with)?;
-        let named = |definition| NamedQuery {
-            definition,
-            may_recurse: with.recursive,
-            scopes,
-            work_table: None,
-            cache: None,
-        };
 
-        self.named_queries.extend(with.cte_tables.iter().map(named));
+        for definition in &with.cte_tables {
+            self.named_queries.push(NamedQuery {
+                definition,
+                may_recurse: with.recursive,
+                scopes: self.scopes.len(),
+                work_table: None,
+                cache: None,
+            });
+        }
+
         Ok(())
     }
 
@@ -140,9 +148,12 @@ impl<'a> Planner<'a> {
     }
 
     fn order_and_limit(&mut self, query: &'a ast::Query) -> Result<OrderAndLimit<'a>> {
-        let has_unsupported_clause =
-            !query.locks.is_empty() || query.for_clause.is_some() || query.settings.is_some();
-        if has_unsupported_clause || query.format_clause.is_some() || !query.pipe_operators.is_empty() {
+        let has_unsupported_clause = !query.locks.is_empty()
+            || query.for_clause.is_some()
+            || query.settings.is_some()
+            || query.format_clause.is_some()
+            || !query.pipe_operators.is_empty();
+        if has_unsupported_clause {
             return Err(SqlError::unsupported("a query with FOR, SETTINGS, FORMAT or a pipe"));
         }
         if query.order_by.as_ref().is_some_and(|order| order.interpolate.is_some()) {
@@ -225,17 +236,21 @@ impl<'a> Planner<'a> {
                 // Flatten a chain of unions into one node to avoid deep recursion.
                 let mut first = &**left;
                 let mut operands = vec![&**right];
-                while let SetExpr::SetOperation { op: SetOperator::Union, set_quantifier: next, left, right } = first
-                    && (op, set_quantifier) == (&SetOperator::Union, next)
+                while let SetExpr::SetOperation { op: next_op, set_quantifier: next, left, right } = first
+                    && *op == SetOperator::Union
+                    && next_op == op
+                    && next == set_quantifier
                 {
                     operands.push(right);
                     first = left;
                 }
-
                 operands.push(first);
-                let operands = operands.into_iter().rev().map(|operand| planner.body(operand)).collect::<Result<_>>()?;
+
+                let operands = operands.into_iter().rev().map(|operand| planner.body(operand));
+                let operands = operands.collect::<Result<_>>()?;
                 planner.set_operation(*op, is_all(*set_quantifier)?, operands)
             }
+
             _ => Err(SqlError::unsupported("a data-modifying statement inside a query")),
         })
     }
@@ -301,20 +316,21 @@ impl<'a> Planner<'a> {
     /// Projects a relation onto the slots and types of `fields`.
     fn aligned(&mut self, relation: Relation, fields: &[Field]) -> Result<Node> {
         if relation.fields.len() != fields.len() {
-            let one = fields.len();
+            let first = fields.len();
             let other = relation.fields.len();
             return Err(SqlError::syntax(format!(
-                "queries in a set operation must have the same number of columns, found {one} and {other}"
+                "queries in a set operation must have the same number of columns, found {first} and {other}"
             )));
         }
 
         let computed = fields.iter().zip(&relation.fields).map(|(to, from)| {
             let mut value = from.typed();
             // An untyped literal or parameter takes its type from the other queries.
-            if let (Node::Project { computed, .. }, SqlType::Unknown) = (&relation.node, from.sql_type)
+            if let Node::Project { computed, .. } = &relation.node
+                && from.sql_type == SqlType::Unknown
                 && self.is_postgresql()
-                && let Ok(at) = computed.binary_search_by_key(&from.slot, |(slot, _)| *slot)
-                && let constant @ (Expr::Literal(_) | Expr::Slot(_)) = &computed[at].1
+                && let Ok(index) = computed.binary_search_by_key(&from.slot, |(slot, _)| *slot)
+                && let constant @ (Expr::Literal(_) | Expr::Slot(_)) = &computed[index].1
             {
                 value.expr = constant.clone();
             }
@@ -337,22 +353,20 @@ impl<'a> Planner<'a> {
             *is_read = true;
             let round = *round;
             let mut fields = fields.clone();
-            for field in fields.iter_mut() {
+            for field in &mut fields {
                 field.slot = self.slot();
             }
 
             Relation { node: Node::WorkTableScan { slots: slots_of(&fields), round }, fields }
         } else {
             // Temporarily hide the CTEs and scopes that were introduced after this CTE's definition.
-            let later = (
-                self.named_queries.split_off(position + usize::from(may_recurse)),
-                self.scopes.split_off(scopes),
-            );
+            let later_queries = self.named_queries.split_off(position + usize::from(may_recurse));
+            let later_scopes = self.scopes.split_off(scopes);
             let volatile_calls = self.state.volatile_calls;
             let relation = self.query_as(&definition.query, may_recurse.then_some(position));
+            self.named_queries.extend(later_queries);
+            self.scopes.extend(later_scopes);
 
-            self.named_queries.extend(later.0);
-            self.scopes.extend(later.1);
             let mut relation = relation?;
             if self.state.volatile_calls > volatile_calls {
                 let shared = cache.unwrap_or_else(|| self.cache());

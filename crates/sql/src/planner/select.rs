@@ -73,7 +73,6 @@ impl<'a> Planner<'a> {
             let node = node.filter(planner.conditions(select.selection.as_ref())?);
             let clauses = planner.clauses(select, &target_types, order_and_limit.order)?;
             let is_distinct = select.distinct == Some(ast::Distinct::Distinct);
-
             planner
                 .assemble(node, clauses, is_distinct, order_and_limit)
                 .map_err(|error| error.at(select.select_token.0.span))
@@ -120,7 +119,9 @@ impl<'a> Planner<'a> {
             _ => None,
         };
 
-        if let Some(keys) = distinct.as_ref().filter(|_| self.is_postgresql()) {
+        if let Some(keys) = &distinct
+            && self.is_postgresql()
+        {
             self.spend(order.len() * keys.iter().map(size_of_expr).sum::<usize>())?;
             let leading = order.iter().take_while(|key| keys.contains(&key.expr)).count();
             let is_leading = |key: &Expr| order[..leading].iter().any(|other| other.expr == *key);
@@ -137,7 +138,9 @@ impl<'a> Planner<'a> {
 
         // HAVING can refer to an output column, but not to one that is computed after it.
         let mut later: Slots = functions.iter().flat_map(Node::written).collect();
-        group_by.keys.iter().flat_map(Expr::slots).for_each(|slot| _ = later.remove(&slot));
+        for slot in group_by.keys.iter().flat_map(Expr::slots) {
+            later.remove(&slot);
+        }
         later.extend(windows.iter().flatten().map(|window| window.slot));
         if having.iter().any(|condition| !condition.slots().is_disjoint(&later)) {
             return Err(SqlError::syntax("window and set-returning functions are not allowed in HAVING"));
@@ -195,16 +198,12 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the name of an output column that has no alias.
-    fn default_name(&mut self, mut expr: &ast::Expr, typed: &Typed, position: usize) -> String {
+    fn default_name(&mut self, expr: &ast::Expr, typed: &Typed, position: usize) -> String {
         if self.is_postgresql() {
             return super::postgres::column_name(expr);
         }
 
-        while let ast::Expr::Nested(inner) = expr {
-            expr = inner;
-        }
-
-        let name = match expr {
+        let name = match without_parentheses(expr) {
             ast::Expr::Identifier(name) => Some(name),
             ast::Expr::CompoundIdentifier(names) => names.last(),
             _ => None,
@@ -221,8 +220,10 @@ impl<'a> Planner<'a> {
     /// Resolves a positional reference such as `ORDER BY 2`. Returns `None` if `expr` is not a number.
     fn position(&mut self, expr: &ast::Expr) -> Result<Option<Expr>> {
         let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) = expr else {
-            let is_constant =
-                matches!(expr, ast::Expr::Value(it) if !matches!(it.value, ast::Value::Placeholder(_)));
+            let is_constant = match expr {
+                ast::Expr::Value(literal) => !matches!(literal.value, ast::Value::Placeholder(_)),
+                _ => false,
+            };
             if is_constant && self.is_postgresql() {
                 return Err(SqlError::syntax("expected a column or its position, found a constant")
                     .at(start_of(expr)));
@@ -267,14 +268,15 @@ impl<'a> Planner<'a> {
             let is_match =
                 |alias: &str| alias == wanted || !is_postgresql && alias.eq_ignore_ascii_case(&wanted);
             let mut found = self.scope().aliases.iter().filter(|(alias, _)| is_match(alias));
-
             if let Some((_, typed)) = found.next().cloned() {
-                let mut compared = 0;
-                if found.inspect(|_| compared += 1).any(|(_, other)| other.expr != typed.expr) {
-                    return Err(SqlError::syntax(format!("column {name} is ambiguous in the select list"))
-                        .at(start_of(expr)));
+                for (_, other) in found.clone() {
+                    if other.expr != typed.expr {
+                        let message = format!("column {name} is ambiguous in the select list");
+                        return Err(SqlError::syntax(message).at(start_of(expr)));
+                    }
                 }
 
+                let compared = found.count();
                 self.spend(compared * size_of_expr(&typed.expr))?;
                 return Ok(self.copy(&typed)?.expr);
             }
@@ -286,7 +288,8 @@ impl<'a> Planner<'a> {
 
         // A key that repeats an output column shares its subqueries and its volatile and set-returning calls.
         let scope = self.scope();
-        match scope.items.iter().find(|(item, _)| *item == expr).map(|(_, at)| scope.aliases[*at].1.clone()) {
+        let item = scope.items.iter().find(|(item, _)| *item == expr);
+        match item.map(|(_, index)| scope.aliases[*index].1.clone()) {
             Some(column) => Ok(self.copy(&column)?.expr),
             None => Ok(self.expr(expr)?.expr),
         }
@@ -308,11 +311,11 @@ impl<'a> Planner<'a> {
 
         let Clauses { columns, mut distinct, mut order, functions, .. } = clauses;
         node = join_table_functions(node, functions);
+
         let written = node.written();
         let mut computed = Vec::new();
         let mut fields = Vec::new();
         let mut selected = Slots::new();
-
         for (name, Typed { expr, sql_type, declared, is_integral, .. }) in columns {
             // Slots of an enclosing query must be copied, because an outer join may overwrite output slots
             // with NULL. So must a repeated column, because a grouping set may omit one of the two.
@@ -323,8 +326,9 @@ impl<'a> Planner<'a> {
                     slot
                 }
                 _ => {
-                    computed.push((self.slot(), expr));
-                    computed[computed.len() - 1].0
+                    let slot = self.slot();
+                    computed.push((slot, expr));
+                    slot
                 }
             };
             fields.push(Field { declared, is_integral, ..Field::new(name, slot, sql_type) });
@@ -374,15 +378,16 @@ pub(super) fn join_table_functions(input: Node, functions: Vec<Node>) -> Node {
     let mut levels: Vec<Node> = Vec::new();
     for next in functions {
         let read = next.outer(0);
-        let level = levels.iter().rposition(|node| !node.written().is_disjoint(&read)).map_or(0, |at| at + 1);
+        let level =
+            levels.iter().rposition(|node| !node.written().is_disjoint(&read)).map_or(0, |level| level + 1);
         match (levels.get_mut(level), next) {
             (
                 Some(Node::Function { function, arguments, slots }),
-                Node::Function { function: other, arguments: more, slots: own },
+                Node::Function { function: other, arguments: more, slots: more_slots },
             ) => {
                 *function = function.clone().zip(other);
                 arguments.extend(more);
-                slots.extend(own);
+                slots.extend(more_slots);
             }
             (_, next) => levels.push(next),
         }
@@ -396,7 +401,11 @@ pub(super) fn replace(expr: &mut Expr, computed: &[(Slot, Expr)], budget: &PlanB
     budget.spend(computed.len() * size_of_expr(expr))?;
     match computed.iter().find(|(_, known)| known.is_identical(expr) && !matches!(known, Expr::Literal(_))) {
         Some((slot, _)) => *expr = Expr::Slot(*slot),
-        None => expr.operands_mut().iter_mut().try_for_each(|operand| replace(operand, computed, budget))?,
+        None => {
+            for operand in expr.operands_mut() {
+                replace(operand, computed, budget)?;
+            }
+        }
     }
     Ok(())
 }

@@ -23,7 +23,8 @@ pub(crate) fn plan_embedded(
         return Err(SqlError::syntax("? is not a parameter in PL/pgSQL; use the parameter's name"));
     }
 
-    let parameters = variables.iter().map(|it| Parameter { sql_type: it.sql_type, column: None }).collect();
+    let parameters =
+        variables.iter().map(|variable| Parameter { sql_type: variable.sql_type, column: None }).collect();
     let frame = Frame { slots: variables.len(), caches: 0 };
     let context = PlanContext { conventions, ..PlanContext::new(catalog) };
     let syntax = &script.statements[0];

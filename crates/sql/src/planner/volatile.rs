@@ -62,6 +62,7 @@ impl<'a> Planner<'a> {
         if !relation.node.is_volatile() {
             return Ok(relation);
         }
+
         let cache = self.cache();
         self.materialized(relation, cache)
     }
@@ -71,6 +72,7 @@ impl<'a> Planner<'a> {
         if !node.outer(self.state.parameters.len()).is_empty() {
             return Err(SqlError::unsupported("reading a correlated query with a volatile function twice"));
         }
+
         let slots = fields.iter().map(|field| field.slot).collect();
         Ok(Relation { node: Node::Materialize { input: Box::new(node), slots, cache }, fields })
     }
@@ -124,7 +126,7 @@ fn bind(expr: &mut Expr, site: Option<usize>, cache: usize) {
         *expr = Expr::Volatile(Volatile::Bound, cache, Vec::new());
     }
 
-    for operand in expr.operands_mut().iter_mut() {
+    for operand in expr.operands_mut() {
         bind(operand, site, cache);
     }
 }

@@ -33,8 +33,8 @@ impl<'a> Planner<'a> {
             }
             (WindowFunction::Aggregate(aggregate), Vec::new(), Typed { declared: None, ..result })
         } else if is_plain && call.filter.is_none() && call.within_group.is_empty() {
-            let given = self.exprs(arguments(&list.args)?)?;
-            let (function, arguments, sql_type) = self.window_function(name, given)?;
+            let operands = self.exprs(arguments(&list.args)?)?;
+            let (function, arguments, sql_type) = self.window_function(name, operands)?;
             (function, arguments, Typed::new(Expr::NULL, sql_type))
         } else {
             return Err(SqlError::unsupported(format_args!("this form of {}", name.to_uppercase())));
@@ -51,6 +51,7 @@ impl<'a> Planner<'a> {
             Some((spec, frame)) => self.frame(frame, window_options(spec).1, order_by)?,
             None => WindowFrame::default(),
         };
+
         let slot = self.slot();
 
         Ok((Window { slot, function, arguments, partition, order, frame }, result))
@@ -59,11 +60,11 @@ impl<'a> Planner<'a> {
     fn window_function(
         &mut self,
         name: &str,
-        mut given: Vec<Typed>,
+        mut operands: Vec<Typed>,
     ) -> Result<(WindowFunction, Vec<Expr>, SqlType)> {
         use SqlType::{BigInt, Float, Integer};
 
-        let function = match (name, given.len()) {
+        let function = match (name, operands.len()) {
             ("row_number", 0) => return Ok((WindowFunction::RowNumber, Vec::new(), BigInt)),
             ("rank", 0) => return Ok((WindowFunction::Rank, Vec::new(), BigInt)),
             ("dense_rank", 0) => return Ok((WindowFunction::DenseRank, Vec::new(), BigInt)),
@@ -71,7 +72,7 @@ impl<'a> Planner<'a> {
             ("cume_dist", 0) => return Ok((WindowFunction::CumeDist, Vec::new(), Float)),
             ("ntile", 1) => {
                 let sql_type = if self.is_postgresql() { Integer } else { BigInt };
-                return Ok((WindowFunction::Ntile, vec![self.window_count(given.remove(0))?], sql_type));
+                return Ok((WindowFunction::Ntile, vec![self.window_count(operands.remove(0))?], sql_type));
             }
             ("lag", 1..=3) => WindowFunction::Lag,
             ("lead", 1..=3) => WindowFunction::Lead,
@@ -85,8 +86,8 @@ impl<'a> Planner<'a> {
             }
         };
 
-        let distance = (given.len() > 1).then(|| self.window_count(given.remove(1))).transpose()?;
-        let (mut arguments, sql_type) = self.unify(given, "combine")?;
+        let distance = if operands.len() > 1 { Some(self.window_count(operands.remove(1))?) } else { None };
+        let (mut arguments, sql_type) = self.unify(operands, "combine")?;
         arguments.splice(1..1, distance);
         Ok((function, arguments, sql_type))
     }
@@ -111,7 +112,8 @@ impl<'a> Planner<'a> {
         // A window can only reference windows defined before it.
         let mut known = self.scope().named_windows.iter().rev();
         while let Some((wanted, span)) = name {
-            name = match known.find(|it| it.0.value.eq_ignore_ascii_case(wanted)).map(|window| &window.1) {
+            let definition = known.find(|window| window.0.value.eq_ignore_ascii_case(wanted));
+            name = match definition.map(|window| &window.1) {
                 Some(ast::NamedWindowExpr::NamedWindow(other)) => Some((&other.value, other.span)),
                 Some(ast::NamedWindowExpr::WindowSpec(spec)) => {
                     specs.push(spec);
@@ -125,7 +127,6 @@ impl<'a> Planner<'a> {
             || specs
                 .windows(2)
                 .any(|pair| !pair[0].partition_by.is_empty() || pair[1].window_frame.is_some());
-
         if overrides && self.is_postgresql() {
             return Err(windowing_error(
                 "a window can only add a missing ORDER BY or frame to a named window",
@@ -194,11 +195,8 @@ impl<'a> Planner<'a> {
             key => {
                 let message = "RANGE with an offset requires exactly one ORDER BY column of a numeric or \
                                timestamp type";
-                return Err(SqlError::syntax(message).with_state(if key == Unknown {
-                    "42P20"
-                } else {
-                    "0A000"
-                }));
+                let state = if key == Unknown { "42P20" } else { "0A000" };
+                return Err(SqlError::syntax(message).with_state(state));
             }
         };
 

@@ -54,11 +54,13 @@ impl<'a> Planner<'a> {
                     Some(ast::UpdateTableFromKind::AfterSet(others)) => &others[..],
                     _ => &[],
                 };
-                let selection = selection.as_ref();
-                let returning = returning.as_deref();
-                let syntax =
-                    ChangeSyntax { assignments, others, selection, returning, ..ChangeSyntax::default() };
-
+                let syntax = ChangeSyntax {
+                    assignments,
+                    others,
+                    selection: selection.as_ref(),
+                    returning: returning.as_deref(),
+                    ..ChangeSyntax::default()
+                };
                 self.change(Verb::Update, target(table)?, &syntax)
             }
             ast::Statement::Update { .. } => {
@@ -179,7 +181,9 @@ impl<'a> Planner<'a> {
         let (node, values) = match source.as_deref().map(|query| (query, plain_values(query))) {
             None => (Node::unit(), Vec::new()),
             Some((_, Some(rows))) => {
-                targets.truncate(rows.first().filter(|_| may_omit).map_or(usize::MAX, Vec::len));
+                if may_omit && let Some(row) = rows.first() {
+                    targets.truncate(row.len());
+                }
                 self.inserted_values(rows, table, &targets)?
             }
             Some((query, None)) => self.inserted_query(query, table, &targets, may_omit)?,
@@ -209,15 +213,16 @@ impl<'a> Planner<'a> {
     ) -> Result<(Vec<Expr>, Vec<usize>)> {
         let omitted: Vec<usize> =
             (0..table.visible().len()).filter(|column| !targets.contains(column)).collect();
-        let key = table.primary_key.iter().flat_map(|key| &key.columns);
-        if let Some(column) = key.filter(|_| is_upsert).find(|column| omitted.contains(column)) {
+        let mut key = table.primary_key.iter().flat_map(|key| &key.columns);
+        if is_upsert && let Some(column) = key.find(|column| omitted.contains(column)) {
             return Err(SqlError::syntax(format!(
                 "UPSERT must specify a value for primary key \"{}\"",
                 table.columns[*column].name
             )));
         }
 
-        let cells = table.visible().iter().map(|it| self.default_of(it)).collect::<Result<Vec<Expr>>>()?;
+        let cells =
+            table.visible().iter().map(|column| self.default_of(column)).collect::<Result<Vec<Expr>>>()?;
         let default_bytes = |cell: &Expr| if let Expr::Literal(datum) = cell { datum.bytes() } else { 0 };
         self.state.budget.hold(cells.iter().map(default_bytes).sum())?;
 
@@ -243,7 +248,6 @@ impl<'a> Planner<'a> {
             check_count(table, targets, row.len())
                 .map_err(|error| row.iter().fold(error, |error, cell| error.at(start_of(cell))))?;
             let cells = row.iter().zip(targets).map(|(cell, column)| (cell, &table.columns[*column]));
-
             rows.push(self.with_scope(Vec::new(), |planner| {
                 cells.map(|(cell, column)| planner.cell(cell, table, column)).collect()
             })?);
@@ -299,7 +303,9 @@ impl<'a> Planner<'a> {
         let is_cast = self.is_postgresql()
             || from == SqlType::Unknown
             || from > SqlType::BigInt && from.is_number() && !matches!(typed.expr, Expr::Literal(_));
-        match if is_cast { self.cast_to_column(typed, column).map_err(in_column)? } else { typed.expr } {
+        let expr = if is_cast { self.cast_to_column(typed, column).map_err(in_column)? } else { typed.expr };
+
+        match expr {
             Expr::Literal(Datum::Null) if !column.nullable => Err(not_null(table, column)),
             Expr::Literal(datum) => {
                 self.state.budget.hold(datum.bytes() - size_of::<Datum>())?;
@@ -325,7 +331,9 @@ impl<'a> Planner<'a> {
             let message = format!("table name {} is specified more than once; add an alias", field.table);
             return Err(SqlError::coded("42712", message));
         }
-        if let (Some(key), None) = (syntax.order.first(), syntax.limit) {
+        if let Some(key) = syntax.order.first()
+            && syntax.limit.is_none()
+        {
             return Err(expected("LIMIT after ORDER BY; without LIMIT, all matching rows would be deleted")
                 .at(start_of(&key.expr)));
         }
@@ -336,14 +344,15 @@ impl<'a> Planner<'a> {
             Ok((assignments, planner.conditions(syntax.selection)?, planner.sort_keys(syntax.order)?))
         })?;
         let returning = self.returning(syntax.returning, target, &others.fields)?;
+
         let computed = assignments.iter().map(|(_, value)| value).chain(order.iter().map(|key| &key.expr));
         let mut needed = slots_of(computed.chain(returning.iter().flat_map(|returning| &returning.values)));
-        let mut joined = None;
-
-        match syntax.others {
-            [] => self.optimizer().plan_scan(&mut scan, conditions),
-            _ => joined = Some(self.join_target(&mut scan, others.node, conditions, &mut needed)?),
-        }
+        let joined = if syntax.others.is_empty() {
+            self.optimizer().plan_scan(&mut scan, conditions);
+            None
+        } else {
+            Some(self.join_target(&mut scan, others.node, conditions, &mut needed)?)
+        };
 
         scan.choose_columns(&needed);
         let limit = self.count(syntax.limit)?;
@@ -352,6 +361,7 @@ impl<'a> Planner<'a> {
         change.is_in_place = change.joined.is_none() && change.sets_numbers_by_key(table);
 
         let action = Action::Change(Box::new(change));
+
         Ok(Write { table: id, verb, action, returning, frame: self.state.frame })
     }
 }

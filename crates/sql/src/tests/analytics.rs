@@ -22,13 +22,15 @@ fn measure(database: &Database, text: &str) -> (String, usize) {
 
     let snapshot = database.stores[0].freeze();
     let mut rows = 0;
-    let watch = &mut |usage: Usage| {
+    let mut watch = |usage: Usage| {
         rows += usage.rows;
         Ok(())
     };
-    let result =
-        query.execute(Partitions::Snapshots(&[&snapshot]), &mut environment(&database.ring, watch), 1_000);
-
+    let result = query.execute(
+        Partitions::Snapshots(&[&snapshot]),
+        &mut environment(&database.ring, &mut watch),
+        1_000,
+    );
     (result.unwrap().rows.iter().flatten().map(Datum::to_string).collect::<Vec<_>>().join("\n"), rows)
 }
 

@@ -28,20 +28,21 @@ fn long_and_deep_statements_run_or_hit_a_limit() {
     let doubling = |count: usize| {
         (1..count).map(|n| format!(", q{n} AS (SELECT a.x FROM q{0} a, q{0} b)", n - 1)).collect::<String>()
     };
+
     let shapes: [(&dyn Fn(usize) -> String, usize); 13] = [
-        (&|n| format!("SELECT id FROM t WHERE {}", chain("id = 4", " OR ", n)), 900),
-        (&|n| format!("SELECT {} FROM t", chain("id", "+", n)), 80),
-        (&|n| format!("SELECT {} FROM t", chain("name", "||", n)), 900),
-        (&|n| format!("SELECT id{} FROM t", "::int".repeat(n)), 80),
-        (&|n| format!("SELECT {}", nested("(", "1", ")", n)), 20),
-        (&|n| format!("SELECT {} FROM t", nested("(SELECT ", "id", ")", n)), 12),
-        (&|n| format!("SELECT {} FROM t", nested("NULLIF(", "id", ", 7)", n)), 10),
-        (&|n| format!("SELECT {} FROM t", nested("ABS(", "id", ")", n)), 20),
-        (&|n| format!("SELECT * FROM {}", nested("(SELECT * FROM ", "t", ") s", n)), 12),
-        (&|n| chain("SELECT id FROM t", " UNION ", n), 200),
-        (&|n| chain("SELECT id FROM t", " EXCEPT ", n), 30),
-        (&|n| format!("SELECT t.id FROM t{}", joins(n)), 99),
-        (&|n| format!("WITH q0 AS (SELECT 1 x){} SELECT * FROM q{}", doubling(n), n - 1), 5),
+        (&|count| format!("SELECT id FROM t WHERE {}", chain("id = 4", " OR ", count)), 900),
+        (&|count| format!("SELECT {} FROM t", chain("id", "+", count)), 80),
+        (&|count| format!("SELECT {} FROM t", chain("name", "||", count)), 900),
+        (&|count| format!("SELECT id{} FROM t", "::int".repeat(count)), 80),
+        (&|count| format!("SELECT {}", nested("(", "1", ")", count)), 20),
+        (&|count| format!("SELECT {} FROM t", nested("(SELECT ", "id", ")", count)), 12),
+        (&|count| format!("SELECT {} FROM t", nested("NULLIF(", "id", ", 7)", count)), 10),
+        (&|count| format!("SELECT {} FROM t", nested("ABS(", "id", ")", count)), 20),
+        (&|count| format!("SELECT * FROM {}", nested("(SELECT * FROM ", "t", ") s", count)), 12),
+        (&|count| chain("SELECT id FROM t", " UNION ", count), 200),
+        (&|count| chain("SELECT id FROM t", " EXCEPT ", count), 30),
+        (&|count| format!("SELECT t.id FROM t{}", joins(count)), 99),
+        (&|count| format!("WITH q0 AS (SELECT 1 x){} SELECT * FROM q{}", doubling(count), count - 1), 5),
     ];
 
     for (shape, fits) in shapes {
@@ -79,7 +80,6 @@ fn planned(text: &str, catalog: &Catalog) -> (Result<(), SqlError>, usize) {
     });
     let plans =
         Script::parse(text, &budget).and_then(|script| plan(&script.unwrap(), &PlanContext::new(catalog)));
-
     (plans.map(drop), rows.get())
 }
 
@@ -118,7 +118,6 @@ fn deep_trees_do_not_overflow_a_small_stack() {
             "(SELECT DISTINCT x + 1 x FROM ".repeat(3),
             " GROUP BY x LIMIT 1) s".repeat(3)
         );
-
         database
             .run(&format!("WITH q AS (SELECT x FROM {deep}) SELECT 1 FROM {}", list("q", 90)), &[])
             .unwrap();
@@ -211,7 +210,6 @@ fn random_input_does_not_panic() {
             .choose(&mut random)
             .unwrap()
             .to_string();
-
         for _ in 0..random.random_range(0..8) {
             text += &format!("{} ", words.choose(&mut random).unwrap());
         }

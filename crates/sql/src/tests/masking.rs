@@ -42,16 +42,17 @@ fn database(layout: &str, secret: usize) -> Database {
 #[test]
 fn row_order_does_not_depend_on_masked_values() {
     for layout in LAYOUTS {
-        let [mut one, mut other] = [7, 40].map(|secret| database(layout, secret));
+        let mut first = database(layout, 7);
+        let mut second = database(layout, 40);
         for query in QUERIES {
-            let outcome = one.run(query, &[]);
+            let outcome = first.run(query, &[]);
             assert_eq!(outcome.is_err(), query.contains("CAST"), "{query}: {outcome:?}");
-            assert_eq!(outcome, other.run(query, &[]), "{layout} {query}");
+            assert_eq!(outcome, second.run(query, &[]), "{layout} {query}");
         }
 
         for (query, expected) in [("sum(id)", "1830"), ("count(card)", "60"), ("count(*)", "60")] {
             assert_eq!(
-                one.run(&format!("SELECT {query} FROM t WHERE branch = 1"), &[]).unwrap()[1],
+                first.run(&format!("SELECT {query} FROM t WHERE branch = 1"), &[]).unwrap()[1],
                 expected
             );
         }

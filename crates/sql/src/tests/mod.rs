@@ -62,10 +62,9 @@ impl Database {
         let catalog = Arc::new(ddl::parse(schema).unwrap());
         let ring = Arc::new(Ring::new(partitions));
         let mut stores: Vec<Store> = (0..partitions).map(|_| Store::new(catalog.clone())).collect();
-        stores
-            .iter_mut()
-            .zip(0..)
-            .for_each(|(store, partition)| store.set_partition(ring.clone(), partition));
+        for (store, partition) in stores.iter_mut().zip(0..) {
+            store.set_partition(ring.clone(), partition);
+        }
 
         Database { catalog, ring, stores, conventions: Conventions::VoltDb, masks_personal: false }
     }
@@ -75,10 +74,13 @@ impl Database {
         let script = Script::parse_as(text, self.conventions, &Default::default())?
             .ok_or_else(|| SqlError::value("DDL"))?;
         let catalog = self.catalog.clone();
-        let conventions = self.conventions;
-        let masks_personal = self.masks_personal;
-        let context =
-            PlanContext { conventions, masks_personal, values: Some(values), ..PlanContext::new(&catalog) };
+        let context = PlanContext {
+            conventions: self.conventions,
+            masks_personal: self.masks_personal,
+            values: Some(values),
+            ..PlanContext::new(&catalog)
+        };
+
         let without_indexes = plan(&script, &PlanContext { has_indexes: false, ..context })?.statements;
         let mut lines = Vec::new();
 
@@ -143,8 +145,7 @@ impl Database {
         };
         let mut stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
         let marks: Vec<_> = stores.iter().map(|store| store.mark()).collect();
-
-        for store in stores.iter_mut() {
+        for store in &mut stores {
             store.guard(scope);
         }
 
@@ -198,11 +199,10 @@ fn work_limit() -> impl FnMut(Usage) -> Result<(), SqlError> {
 /// Returns whether `text` has a top-level ORDER BY.
 fn is_ordered(text: &str) -> bool {
     text.match_indices("ORDER BY")
-        .any(|(at, _)| text[..at].matches('(').count() == text[..at].matches(')').count())
+        .any(|(offset, _)| text[..offset].matches('(').count() == text[..offset].matches(')').count())
 }
 
-fn render(ResultSet { columns, rows }: ResultSet, is_ordered: bool) -> Vec<String> {
-    let mut rows = rows;
+fn render(ResultSet { columns, mut rows }: ResultSet, is_ordered: bool) -> Vec<String> {
     if !is_ordered {
         rows.sort();
     }
@@ -239,10 +239,20 @@ fn run_script(script: &str) -> String {
         writeln!(output, "{line}").unwrap();
         match line.strip_prefix("-- ") {
             Some("as PostgreSQL") => {
-                databases.iter_mut().for_each(|database| database.conventions = Conventions::PostgreSql)
+                for database in &mut databases {
+                    database.conventions = Conventions::PostgreSql;
+                }
             }
-            Some("on disk") => databases.iter_mut().flat_map(|database| &mut database.stores).for_each(flush),
-            Some("masked") => databases.iter_mut().for_each(|database| database.masks_personal = true),
+            Some("on disk") => {
+                for store in databases.iter_mut().flat_map(|database| &mut database.stores) {
+                    flush(store);
+                }
+            }
+            Some("masked") => {
+                for database in &mut databases {
+                    database.masks_personal = true;
+                }
+            }
             Some(comment) if comment.starts_with("with ") => values = literals(&comment["with ".len()..]),
             None if !line.is_empty() => writeln!(text, "{line}").unwrap(),
             _ => {}
@@ -256,8 +266,8 @@ fn run_script(script: &str) -> String {
                 writeln!(output, "{}", format!("> {line}").trim_end()).unwrap();
             }
 
-            text = String::new();
-            values = Vec::new();
+            text.clear();
+            values.clear();
         }
     }
 
@@ -312,7 +322,6 @@ fn parameter_types_and_names_are_inferred() {
     check("UPDATE t SET worth = worth - ?, name = ? WHERE id IN ?", "- DECIMAL, NAME VARCHAR, - INTEGER[]");
     check("SELECT DATE_TRUNC($1, at) FROM t", "- VARCHAR");
     check("INSERT INTO t (at, id) VALUES ($2, $1); DELETE FROM t WHERE id = $1", "ID INTEGER, AT TIMESTAMP");
-
     check(
         "INSERT INTO t (id, worth) SELECT ?, CAST(? AS FLOAT) FROM t WHERE name LIKE ?",
         "- INTEGER, - FLOAT, - VARCHAR",
@@ -331,6 +340,7 @@ fn eligible_scans_are_partitionwise_and_pre_aggregated() {
         let mut lines = query.explanation().unwrap().rows.iter();
         (query.is_partitionwise(), lines.any(|line| line[0].as_str().ends_with("with pre-aggregation")))
     };
+
     assert_eq!(
         optimizations("SELECT gate, kind, AVG(cents) FROM taps WHERE at > '2020-01-01' GROUP BY 1, 2"),
         (true, true)
@@ -342,6 +352,7 @@ fn eligible_scans_are_partitionwise_and_pre_aggregated() {
         (true, true)
     );
     assert_eq!(optimizations("SELECT SUM(friend) FROM taps JOIN cards USING (card)"), (true, false));
+
     assert_eq!(optimizations("SELECT TRUNCATE(HOUR, at), COUNT(*) FROM taps GROUP BY 1"), (true, true));
     assert_eq!(
         optimizations("SELECT FLOOR(EXTRACT(EPOCH FROM at) / 90) * 90, COUNT(*) FROM taps GROUP BY 1"),
@@ -351,6 +362,7 @@ fn eligible_scans_are_partitionwise_and_pre_aggregated() {
         optimizations("SELECT TRUNCATE(HOUR, at), COUNT(DISTINCT at) FROM taps GROUP BY 1"),
         (true, false)
     );
+
     assert_eq!(optimizations("SELECT COUNT(*) FROM taps JOIN cards ON friend = taps.card"), (false, true));
     assert_eq!(
         optimizations("SELECT COUNT(*) FROM taps WHERE card IN (SELECT friend FROM cards)"),
@@ -363,7 +375,8 @@ fn eligible_scans_are_partitionwise_and_pre_aggregated() {
 fn view_group_deletion_rolls_back_and_replicates() {
     let schema = "CREATE STREAM moves PARTITION ON COLUMN who (who VARCHAR(9) NOT NULL, cents INTEGER);
         CREATE VIEW sums AS SELECT who, COUNT(*) AS n, SUM(cents) AS cents, MIN(cents) AS least FROM moves GROUP BY who";
-    let [mut leader, mut replica] = [(); 2].map(|()| Database::new(schema, 1));
+    let mut leader = Database::new(schema, 1);
+    let mut replica = Database::new(schema, 1);
     let sums = |database: &mut Database| database.run("SELECT * FROM sums", &[]).unwrap()[1..].join(", ");
     leader.run("INSERT INTO moves VALUES ('ann', 5), ('bob', 7), ('ann', 3)", &[]).unwrap();
 

@@ -10,10 +10,10 @@ fn explain(text: &str, zone: &str, has_indexes: bool) -> String {
     let conventions = Conventions::PostgreSql;
     let time_zone = &session_zone(zone).unwrap().0;
     let context = PlanContext { conventions, time_zone, has_indexes, ..PlanContext::new(&catalog) };
+
     let script = Script::parse_as(&format!("EXPLAIN {text}"), conventions, &Default::default());
     let mut plans = plan(&script.unwrap().unwrap(), &context).unwrap();
     let Statement::Query(query) = plans.statements.remove(0) else { panic!("{text}") };
-
     query.explanation().unwrap().rows.iter().map(|line| line[0].as_str()).collect()
 }
 

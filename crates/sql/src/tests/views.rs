@@ -41,12 +41,13 @@ fn check(domains: &[Domain], expressions: &str) {
         rows.into_iter().flat_map(extend).collect()
     });
 
-    for e in expressions.split(';') {
-        let schema = format!("{table}; CREATE VIEW v (k, n) AS SELECT {e}, COUNT(*) FROM t GROUP BY {e}");
+    for expr in expressions.split(';') {
+        let schema =
+            format!("{table}; CREATE VIEW v (k, n) AS SELECT {expr}, COUNT(*) FROM t GROUP BY {expr}");
         let view = results(&schema, "SELECT k FROM v", &rows);
-        let query = results(&table, &format!("SELECT {e} FROM t"), &rows);
+        let query = results(&table, &format!("SELECT {expr} FROM t"), &rows);
         for ((row, view), query) in rows.iter().zip(view).zip(query) {
-            assert_eq!(view, query, "view and query differ: {e} for {row:?} in {table}");
+            assert_eq!(view, query, "view and query differ: {expr} for {row:?} in {table}");
         }
     }
 }
@@ -66,9 +67,9 @@ fn results(schema: &str, text: &str, rows: &[Vec<Value>]) -> Vec<Option<String>>
         let is_inserted = dynamic::insert(&mut database.stores[0], 0, row, 0).is_ok();
         assert!(is_inserted || schema.contains("VIEW"), "{row:?} does not fit {schema}");
 
-        let output = database.run_query(&query, false).ok().filter(|_| is_inserted);
+        let output = database.run_query(&query, false).ok();
         database.stores[0].rollback_to(mark);
-        output.map(|output| format!("{:?}", output.rows))
+        if is_inserted { output.map(|output| format!("{:?}", output.rows)) } else { None }
     };
 
     rows.iter().map(result).collect()
@@ -79,7 +80,9 @@ fn casts_agree() {
     let types = "TINYINT,SMALLINT,INT,BIGINT,FLOAT,REAL,DOUBLE,DECIMAL,NUMERIC(5),TIMESTAMP,VARCHAR,TEXT,
         STRING,CHAR,CHAR(3),CHAR(3 BYTES),CHAR VARYING,VARCHAR(3),VARCHAR(3 BYTES),VARBINARY,VARBINARY(1)";
     for domain in NUMBERS.into_iter().chain([TEXT, BINARY, TIME]) {
-        types.split(',').for_each(|to| check(&[domain], &format!("CAST(a AS {to})")));
+        for to in types.split(',') {
+            check(&[domain], &format!("CAST(a AS {to})"));
+        }
     }
 }
 
@@ -103,7 +106,9 @@ fn conditions_agree() {
     let numbers = NUMBERS.into_iter().flat_map(|left| NUMBERS.map(|right| [left, right]));
     for pair in numbers.chain([[TEXT; 2], [BINARY; 2], [TIME; 2]]) {
         let conditions = "a = b; a <> b; a < b; a >= b OR b IS NULL; a IN (b, NULL); a NOT BETWEEN b AND a";
-        conditions.split(';').for_each(|condition| check(&pair, &truth(condition)));
+        for condition in conditions.split(';') {
+            check(&pair, &truth(condition));
+        }
         check(&pair, "DECODE(a, b, 1, NULL, 2, 3); CASE a WHEN b THEN a ELSE b END; NVL(NULL, a, b)");
     }
 

@@ -84,8 +84,7 @@ impl Fixture {
         if transaction.needs_prescan() {
             let stores = transaction
                 .single_partition()
-                .map_or(&self.stores[..], |p| &self.stores[usize::from(p)..][..1]);
-
+                .map_or(&self.stores[..], |partition| &self.stores[usize::from(partition)..][..1]);
             transaction
                 .prescan(
                     stores.iter().map(Store::freeze).collect(),
@@ -101,8 +100,7 @@ impl Fixture {
             None => (0..self.stores.len(), Scope::All),
         };
         let mut stores: Vec<&mut Store> = self.stores[home].iter_mut().collect();
-
-        for store in stores.iter_mut() {
+        for store in &mut stores {
             store.guard(scope);
         }
 
@@ -125,19 +123,28 @@ impl Fixture {
         let (text, update): (String, ModelUpdate) = match random.random_range(0..14) {
             0 => (
                 format!("UPDATE {table} SET cents = (cents + {id}) % 10 WHERE id % 7 = {cents}"),
-                update_each(move |r| r[0] % 7 == cents, move |r| Some([r[0], r[1], (r[2] + id) % 10, r[3]])),
+                update_each(
+                    move |row| row[0] % 7 == cents,
+                    move |row| Some([row[0], row[1], (row[2] + id) % 10, row[3]]),
+                ),
             ),
             1 => (
                 format!(
                     "UPDATE {table} SET at = {id}, cents = 3, id = id WHERE id = {id} AND cents <> {cents}"
                 ),
-                update_each(move |r| r[0] == id && r[2] != cents, move |r| Some([r[0], id, 3, r[3]])),
+                update_each(
+                    move |row| row[0] == id && row[2] != cents,
+                    move |row| Some([row[0], id, 3, row[3]]),
+                ),
             ),
             2 => (
                 format!("DELETE FROM {table} WHERE cents = {cents} AND nr % 3 = 0"),
-                update_each(move |r| r[2] == cents && r[3] % 3 == 0, |_| None),
+                update_each(move |row| row[2] == cents && row[3] % 3 == 0, |_| None),
             ),
-            3 => (format!("DELETE FROM {table} WHERE id = {id}"), update_each(move |r| r[0] == id, |_| None)),
+            3 => (
+                format!("DELETE FROM {table} WHERE id = {id}"),
+                update_each(move |row| row[0] == id, |_| None),
+            ),
             4 => (
                 format!("DELETE FROM {table} WHERE id > 5 ORDER BY cents DESC, nr LIMIT {cents}"),
                 Box::new(move |rows: &mut Vec<Row>| {
@@ -150,7 +157,7 @@ impl Fixture {
             // Values may collide during the statement, but are unique again when it ends.
             5 => (
                 format!("UPDATE {table} SET nr = nr + 1"),
-                update_each(|_| true, |r| Some([r[0], r[1], r[2], r[3] + 1])),
+                update_each(|_| true, |row| Some([row[0], row[1], row[2], row[3] + 1])),
             ),
             6 if random.random_ratio(1, 4) => {
                 (format!("TRUNCATE TABLE {table}"), update_each(|_| true, |_| None))
@@ -158,14 +165,14 @@ impl Fixture {
             _ => {
                 self.last_nr += 100;
                 let nr = self.last_nr;
-                let keys = ["KEYED", "REPLICATED"].contains(&table);
-                let verb = if keys { "UPSERT" } else { "INSERT" };
+                let has_key = ["KEYED", "REPLICATED"].contains(&table);
+                let verb = if has_key { "UPSERT" } else { "INSERT" };
                 let row = [id, cents, cents, nr];
 
                 (
                     format!("{verb} INTO {table} VALUES ({id}, {cents}, {cents}, {nr})"),
                     Box::new(move |rows: &mut Vec<Row>| {
-                        rows.retain(|row| !keys || row[0] != id);
+                        rows.retain(|row| !has_key || row[0] != id);
                         rows.push(row);
                         1
                     }),
@@ -185,11 +192,14 @@ impl Fixture {
 
         for _ in 0..random.random_range(0..3) {
             if depth == 0 && random.random_ratio(1, 10) {
-                self.stores.iter_mut().for_each(flush);
+                for store in &mut self.stores {
+                    flush(store);
+                }
             }
 
             self.prescan(&mut transaction);
-            for _ in 0..if depth == 0 { random.random_range(0..3) } else { 0 } {
+            let interleaved = if depth == 0 { random.random_range(0..3) } else { 0 };
+            for _ in 0..interleaved {
                 self.step(random, depth + 1);
             }
         }
@@ -212,9 +222,10 @@ impl Fixture {
             other => other.as_integer().expect("a number"),
         };
         let row = |values: Vec<Value>| std::array::from_fn(|column| number(&values[column]));
-        let mut rows: Vec<Row> =
-            store.scan(table).map(|r| row(decode_row(self.catalog.table(table), r.row()))).collect();
-
+        let mut rows: Vec<Row> = store
+            .scan(table)
+            .map(|stored| row(decode_row(self.catalog.table(table), stored.row())))
+            .collect();
         rows.sort_unstable();
         rows
     }
@@ -315,11 +326,14 @@ fn statements_do_not_retain_the_rows_that_they_read_from_disk() {
     let table = catalog.find("KEYED").unwrap();
     let watch = &mut |_| Ok(());
     let environment = &mut environment(&ring, watch);
+
     let insert = "INSERT INTO keyed VALUES (1, 1) ON CONFLICT DO NOTHING";
     let select = "SELECT nr FROM keyed WHERE id = 1";
     let prepare = |text| Prepared::new(text, Vec::new(), &[], &catalog, &Default::default()).unwrap();
+
     transaction(insert, &catalog, &ring).run(&mut [&mut store], environment).unwrap();
     flush(&mut store);
+
     // The ID of a row on disk depends on the number of rows that are already pinned.
     let next_id = |store: &mut Store| store.find_int(table, 1).inspect(|_| store.release_pins());
     let first = store.find_int(table, 1);
@@ -328,8 +342,10 @@ fn statements_do_not_retain_the_rows_that_they_read_from_disk() {
     let write = prepare(insert).statement;
     write.as_write().unwrap().run(&mut [&mut store], environment, &mut Default::default()).unwrap();
     assert_eq!(next_id(&mut store), first, "ON CONFLICT");
+
     transaction(select, &catalog, &ring).run(&mut [&mut store], environment).unwrap();
     assert_eq!(next_id(&mut store), first, "batch");
+
     let mut variables = Variables::new(0, environment);
     variables.run(&prepare(select), (&mut [&mut store], None), 1, &mut Vec::new()).unwrap();
     assert_eq!(next_id(&mut store), first, "procedure");

@@ -46,20 +46,22 @@ impl Write {
         catalog: &Catalog,
         environment: &mut Environment<'_>,
     ) -> Result<Write> {
-        let (
-            Action::Insert(super::Insert { source: Node::Values { rows: casts, slots }, cells, .. }),
-            Some(ring),
-        ) = (&self.action, environment.ring)
+        let unsupported = || SqlError::unsupported("a bulk load with this statement");
+        let ring = environment.ring.ok_or_else(unsupported)?;
+        let Action::Insert(super::Insert { source: Node::Values { rows: casts, slots }, cells, .. }) =
+            &self.action
         else {
-            return Err(SqlError::unsupported("a bulk load with this statement"));
+            return Err(unsupported());
         };
 
         let source = |cell| slots.iter().position(|slot| cell == &crate::expression::Expr::Slot(*slot));
-        let cells: Vec<_> = cells.iter().map(|cell| source(cell).map_or(cell, |at| &casts[0][at])).collect();
+        let cells: Vec<_> =
+            cells.iter().map(|cell| source(cell).map_or(cell, |index| &casts[0][index])).collect();
         let table = catalog.table(self.table);
         let now_us = environment.now_us;
         let copies = if catalog.is_replicated(self.table) { usize::from(ring.partitions()) } else { 1 };
-        let context = &mut Context::new(self.frame, Partitions::Snapshots(&[]), environment);
+
+        let mut context = Context::new(self.frame, Partitions::Snapshots(&[]), environment);
         let mut bulk = BulkRows::default();
         let mut values = Vec::new();
         let mut row = RowBuf::default();
@@ -74,13 +76,17 @@ impl Write {
                 let in_column = |error: SqlError| {
                     error.within(format_args!("line {line}, column {}", column.name.to_lowercase()))
                 };
-                values.push(cell.value(context).map_err(in_column)?.to_value());
+                values.push(cell.value(&mut context).map_err(in_column)?.to_value());
             }
 
             encode_row(table, &values, now_us, &mut row.fixed, &mut row.tail)
                 .map_err(|error| at_line(row_error(&error)))?;
-            let partition = table.partition_column.map(|at| partition_of_row(&values[at], table, at, ring));
-            let partition = partition.unwrap_or(Ok(0)).map_err(at_line)? as u16;
+            let partition = match table.partition_column {
+                Some(column) => {
+                    partition_of_row(&values[column], table, column, ring).map_err(at_line)? as u16
+                }
+                None => 0,
+            };
             let bytes = row.fixed.len() + row.tail.len();
 
             bulk.stored_bytes += bytes.max(ROW_BYTES_MIN) * copies;
@@ -135,9 +141,9 @@ impl BulkRows {
                 } else {
                     store.insert(table, row)
                 };
-
-                stored
-                    .map_err(|it| storage_error(it.into(), &catalog).within(format_args!("line {line}")))?;
+                stored.map_err(|error| {
+                    storage_error(error.into(), &catalog).within(format_args!("line {line}"))
+                })?;
             }
 
             tails = rest;

@@ -74,13 +74,14 @@ impl Write {
         size: &mut ChangeSize,
         returned: &mut Vec<Vec<Datum>>,
     ) -> Result<u64> {
-        let ring = environment.ring.filter(|_| stores.len() > 1);
+        let ring = if stores.len() > 1 { environment.ring } else { None };
         let now_us = environment.now_us;
         let catalog = stores[0].catalog();
         let mut values = Vec::with_capacity(insert.cells.len());
         let table = catalog.table(self.table);
         let is_replicated = catalog.is_replicated(self.table);
         let copies = if is_replicated { stores.len() } else { 1 };
+
         let mut row_partitions = SmallVec::<[usize; 4]>::new();
         let mut buffered = 0;
         let mut resolution = Resolution::default();
@@ -111,13 +112,15 @@ impl Write {
                 if let Some(clause) = &insert.on_conflict
                     && let Some(proposed) = row
                 {
-                    row = clause.resolve((position, proposed), store, &mut resolution, context)?;
+                    row = clause.resolve(position, proposed, store, &mut resolution, context)?;
                 }
 
                 if let Some(Some(change)) = resolution.conflicts.get(&position) {
                     bytes += super::change_bytes(change);
                 }
-                if let (Some(returning), Some(row)) = (&self.returning, row) {
+                if let Some(returning) = &self.returning
+                    && let Some(row) = row
+                {
                     returned.push(returning.evaluate(row.as_ref(), context)?);
                 }
             }
@@ -125,10 +128,12 @@ impl Write {
             let held = size_of_val(&values[start..]) + bytes - table.layout.fixed_width;
             buffered += held;
             context.budget.hold(held)?;
+
             row_partitions.push(partition);
-            size.rows = size.rows + 1;
-            size.bytes = size.bytes + bytes * copies;
-            self.check(*size, table).map(|()| Flow::Continue)
+            size.rows += 1;
+            size.bytes += bytes * copies;
+            self.check(*size, table)?;
+            Ok(Flow::Continue)
         })?;
         context.budget.finish()?;
         drop(context);
@@ -156,7 +161,8 @@ impl Write {
             }
         }
 
-        Ok((row_partitions.len() - resolution.conflicts.values().filter(|it| it.is_none()).count()) as u64)
+        let skipped = resolution.conflicts.values().filter(|update| update.is_none()).count();
+        Ok((row_partitions.len() - skipped) as u64)
     }
 }
 
@@ -216,7 +222,8 @@ impl OnConflict {
     /// Decides what to do with a proposed row. Returns the row that will be stored, if any.
     fn resolve(
         &self,
-        (position, proposed): (usize, RowBuf),
+        position: usize,
+        proposed: RowBuf,
         store: &Store,
         resolution: &mut Resolution,
         context: &mut Context<'_>,
@@ -226,7 +233,6 @@ impl OnConflict {
             Some(is_taken) => is_taken.then_some(None),
             None => self.find(store, &key).map(Some),
         });
-
         if conflict.is_some() {
             store
                 .validate(self.existing.table, proposed.as_ref())

@@ -49,12 +49,13 @@ impl<'a> Planner<'a> {
     /// Plans NULLIF, whose result has the type of the left operand of the `=` operator. Within a family of
     /// types, PostgreSQL has operators that convert neither operand.
     fn null_if(&mut self, value: Typed, other: Typed) -> Result<Typed> {
-        let own = value.sql_type;
+        let original = value.sql_type;
         let compared = self.comparison_type(value.sql_type, other.sql_type)?;
-        let keeps_type = own.is_datetime()
-            || own.is_integer() && compared.is_integer() && compared != SqlType::Oid
-            || matches!(own, SqlType::Real | SqlType::Name);
-        let sql_type = if keeps_type { own } else { compared };
+        let keeps_type = original.is_datetime()
+            || original.is_integer() && compared.is_integer() && compared != SqlType::Oid
+            || matches!(original, SqlType::Real | SqlType::Name);
+        let sql_type = if keeps_type { original } else { compared };
+
         let value = Typed::new(self.convert(value, sql_type)?, sql_type);
         let copy = self.copy(&value)?;
         let is_equal = Expr::Compare(CompareOp::Equal, self.comparison_operands(copy, other)?);
@@ -95,12 +96,16 @@ impl<'a> Planner<'a> {
 
     /// Plans a call to a resolved function or operator. Integer arithmetic is evaluated without a call.
     fn invoke_operator(&mut self, name: &str, function: Function, arguments: Vec<Typed>) -> Result<Typed> {
-        let is_integer = |pattern: &Pattern| matches!(pattern, Pattern::Type(own) if own.is_integer());
-        let op = arithmetic_op(name).filter(|_| function.parameters.iter().all(is_integer));
+        let is_integer =
+            |pattern: &Pattern| matches!(pattern, Pattern::Type(sql_type) if sql_type.is_integer());
+        let takes_integers = function.parameters.iter().all(is_integer);
         let is_integral = returns_integers(name, &arguments);
 
         let mut typed = Typed { is_integral, ..self.invoke(function, arguments)? };
-        if let (Some(op), [left, right]) = (op, typed.expr.operands_mut()) {
+        if takes_integers
+            && let Some(op) = arithmetic_op(name)
+            && let [left, right] = typed.expr.operands_mut()
+        {
             let sides = [left, right].map(|side| std::mem::replace(side, Expr::NULL));
             typed.expr = Expr::Integer(op, typed.sql_type, Box::new(sides));
         }
@@ -219,7 +224,7 @@ pub(super) fn keyword_function(expr: &E) -> Option<&'static str> {
 /// Makes a VoltDB function take and return local time if that is what it is given. Such a function calculates
 /// in UTC, so converting its arguments from the session time zone would shift their fields.
 fn with_local_timestamps(mut function: Function, types: &[SqlType]) -> Function {
-    if types.iter().any(|given| given.is_datetime()) && !types.contains(&SqlType::Timestamp) {
+    if types.iter().any(|sql_type| sql_type.is_datetime()) && !types.contains(&SqlType::Timestamp) {
         let patterns = function.parameters.iter_mut().chain([&mut function.result]);
         for pattern in patterns.filter(|pattern| **pattern == Pattern::Type(SqlType::Timestamp)) {
             *pattern = Pattern::Type(SqlType::LocalTimestamp);

@@ -31,7 +31,10 @@ impl<'a> Planner<'a> {
         if let Expr::Literal(datum) = &typed.expr {
             self.spend(datum.bytes())?;
             match postgres::cast(datum.clone(), from, to, context, zone) {
-                Ok(datum) => return self.state.budget.hold(datum.bytes()).map(|()| Expr::Literal(datum)),
+                Ok(datum) => {
+                    self.state.budget.hold(datum.bytes())?;
+                    return Ok(Expr::Literal(datum));
+                }
                 Err(error) if from == SqlType::Unknown => return Err(error),
                 // Unlike a malformed literal, a failing cast is an error only if it is evaluated.
                 Err(_) => {}
@@ -60,7 +63,8 @@ impl<'a> Planner<'a> {
         let expr = self.coerce(typed, to, context)?;
         let Some(modifier) = modifier else { return Ok(Typed::new(expr, to)) };
         let name = format!("{modifier:?}");
-        let function = Function::typed(&name, &[to], to, move |a, _| modifier.apply(&a[0], to, context));
+        let function =
+            Function::typed(&name, &[to], to, move |args, _| modifier.apply(&args[0], to, context));
         fold_constants(Typed::new(Expr::Call(Arc::new(function), vec![expr]), to), &self.state.budget)
     }
 

@@ -7,7 +7,7 @@ use sqlparser::ast::{self, AccessExpr, Expr as E, SelectItem, SetExpr};
 /// Returns the name of the column or function that `expr` ends in, or else a name for its outermost
 /// construct.
 pub(in crate::planner) fn column_name(expr: &E) -> String {
-    own_name(expr).unwrap_or_else(|| match expr {
+    intrinsic_name(expr).unwrap_or_else(|| match expr {
         E::Nested(inner) => column_name(inner),
         E::Cast { data_type, .. } | E::TypedString(ast::TypedString { data_type, .. }) => {
             let written = data_type.to_string().to_ascii_lowercase();
@@ -22,10 +22,10 @@ pub(in crate::planner) fn column_name(expr: &E) -> String {
 }
 
 /// Returns the name that an expression keeps inside a cast.
-fn own_name(expr: &E) -> Option<String> {
+fn intrinsic_name(expr: &E) -> Option<String> {
     match expr {
         E::Nested(inner) | E::Cast { expr: inner, .. } | E::Case { else_result: Some(inner), .. } => {
-            own_name(inner)
+            intrinsic_name(inner)
         }
         E::Identifier(name) => Some(folded(name)),
         E::CompoundIdentifier(names) => names.last().map(folded),
@@ -35,7 +35,7 @@ fn own_name(expr: &E) -> Option<String> {
                 AccessExpr::Dot(field) => Some(field),
                 AccessExpr::Subscript(_) => None,
             });
-            own_name(field.unwrap_or(root))
+            intrinsic_name(field.unwrap_or(root))
         }
         E::Subquery(query) => first_column(&query.body),
         E::Exists { .. } => Some("exists".to_string()),

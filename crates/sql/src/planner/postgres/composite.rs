@@ -26,9 +26,9 @@ pub(in crate::planner) enum WholeRow {
 impl<'a> Planner<'a> {
     /// Returns the fields of the innermost table with this name.
     pub(in crate::planner) fn fields_of(&self, table: &ast::Ident) -> Vec<&Field> {
-        let is_own = |field: &&Field| field.table.eq_ignore_ascii_case(&table.value);
+        let is_in_table = |field: &&Field| field.table.eq_ignore_ascii_case(&table.value);
         let mut tables =
-            self.scopes.iter().rev().map(|scope| scope.fields.iter().filter(is_own).collect::<Vec<_>>());
+            self.scopes.iter().rev().map(|scope| scope.fields.iter().filter(is_in_table).collect::<Vec<_>>());
         tables.find(|fields| !fields.is_empty()).unwrap_or_default()
     }
 
@@ -69,10 +69,10 @@ impl<'a> Planner<'a> {
         name: &str,
         arguments: &[&E],
     ) -> Result<Option<Typed>> {
-        let ("row_to_json" | "to_json" | "to_jsonb", [row], true) = (name, arguments, self.is_postgresql())
-        else {
+        if !self.is_postgresql() || !matches!(name, "row_to_json" | "to_json" | "to_jsonb") {
             return Ok(None);
-        };
+        }
+        let [row] = arguments else { return Ok(None) };
 
         match self.row_to_json(row)? {
             Some(json) if name == "to_jsonb" => self.apply(name, vec![json]).map(Some),
@@ -107,7 +107,10 @@ impl<'a> Planner<'a> {
 
         let row = self.row_to_json(value)?;
         let is_row = row.is_some();
-        let value = row.map_or_else(|| self.expr(value), Ok)?;
+        let value = match row {
+            Some(row) => row,
+            None => self.expr(value)?,
+        };
         aggregate.is_multiline = is_row || value.sql_type.element().is_some();
 
         let key = match key {

@@ -35,8 +35,10 @@ impl<'a> Planner<'a> {
             ));
         }
 
-        let precision =
-            interval.fractional_seconds_precision.or(interval.leading_precision).map_or(6, |it| it.min(6));
+        let precision = interval
+            .fractional_seconds_precision
+            .or(interval.leading_precision)
+            .map_or(6, |digits| digits.min(6));
         let value = Datum::Interval(parse_interval(&text, [first, last])?);
         Ok(Typed::literal(apply_modifier(&value, SqlType::Interval, precision as i32)?))
     }

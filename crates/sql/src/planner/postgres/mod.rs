@@ -83,8 +83,11 @@ impl<'a> Planner<'a> {
             }
         }
 
-        let mut aliases =
-            self.scopes.last().filter(|_| table.is_none()).into_iter().flat_map(|scope| &scope.aliases);
+        if table.is_some() {
+            return Ok(None);
+        }
+
+        let mut aliases = self.scopes.last().into_iter().flat_map(|scope| &scope.aliases);
         let found = aliases.find(|(alias, _)| *alias == name).cloned();
         found.map(|(_, typed)| self.copy(&typed)).transpose()
     }
@@ -104,9 +107,12 @@ impl<'a> Planner<'a> {
 fn signed_number(mut expr: &E) -> Option<String> {
     let mut is_negative = false;
     loop {
-        (expr, is_negative) = match expr {
-            E::Nested(inner) => (&**inner, is_negative),
-            E::UnaryOp { op: UnaryOperator::Minus, expr: inner } => (&**inner, !is_negative),
+        expr = match expr {
+            E::Nested(inner) => &**inner,
+            E::UnaryOp { op: UnaryOperator::Minus, expr: inner } => {
+                is_negative = !is_negative;
+                &**inner
+            }
             E::Value(ast::ValueWithSpan { value: Value::Number(digits, _), .. }) => {
                 return Some(if is_negative { format!("-{digits}") } else { digits.clone() });
             }

@@ -33,8 +33,8 @@ impl<'a> Planner<'a> {
         } else if let "distinct" | "identical" = &*symbol {
             self.identical(row_of(left), row_of(right))
                 .map(|all| Typed::boolean(all.negated_if(symbol == "distinct")))
-        } else if let (Op::Overlaps, [a, b], [c, d]) = (op, row_of(left), row_of(right)) {
-            self.call_with("overlaps", [a, b, c, d])
+        } else if *op == Op::Overlaps && row_of(left).len() == 2 && row_of(right).len() == 2 {
+            self.call_with("overlaps", row_of(left).iter().chain(row_of(right)))
         } else {
             let (name, is_negated) = positive(&symbol);
             self.call_with(name, [left, right])
@@ -131,7 +131,9 @@ impl<'a> Planner<'a> {
         escape: Option<&ast::Value>,
     ) -> Result<Expr> {
         let mut arguments = self.exprs(operands)?;
-        arguments.extend(escape.map(|escape| self.literal(escape)).transpose()?);
+        if let Some(escape) = escape {
+            arguments.push(self.literal(escape)?);
+        }
         Ok(self.apply(name, arguments)?.expr)
     }
 
@@ -147,17 +149,19 @@ impl<'a> Planner<'a> {
         let parameters = self.state.parameters.len();
         let is_constant = |item: &Typed| item.expr.slots().last().is_none_or(|slot| *slot < parameters);
         let constants = || items.iter().filter(|item| is_constant(item));
-        let common = postgres::common_type([&value].into_iter().chain(constants()).map(|it| it.sql_type));
-        let common = common.ok().filter(|_| constants().count() > 1);
+        let common = postgres::common_type([&value].into_iter().chain(constants()).map(|item| item.sql_type));
+        let common = if constants().count() > 1 { common.ok() } else { None };
+
         let mut groups = BTreeMap::<SqlType, Vec<Typed>>::new();
         for item in items {
-            let item = match common.filter(|_| is_constant(&item)) {
-                Some(common) => Typed::new(self.convert(item, common)?, common),
-                None => item,
+            let item = match common {
+                Some(common) if is_constant(&item) => Typed::new(self.convert(item, common)?, common),
+                _ => item,
             };
             let compared = self.comparison_type(value.sql_type, item.sql_type)?;
             groups.entry(compared).or_default().push(Typed::new(self.convert(item, compared)?, compared));
         }
+
         let tests = groups.into_values().map(|mut all| {
             all.insert(0, self.copy(&value)?);
             self.membership(all)
@@ -187,13 +191,13 @@ impl<'a> Planner<'a> {
 
         let name = format!("{symbol} {}", if is_any { "ANY" } else { "ALL" });
         let types = [SqlType::Text, SqlType::Text.array()];
-        let function = Function::typed(&name, &types, SqlType::Boolean, move |a, budget| {
-            let mut outcome = (!a[1].is_null()).then_some(!is_any);
-            for pattern in a[1].elements() {
-                budget.spend(a[0].steps())?;
-                if a[0].is_null() || pattern.is_null() {
+        let function = Function::typed(&name, &types, SqlType::Boolean, move |args, budget| {
+            let mut outcome = (!args[1].is_null()).then_some(!is_any);
+            for pattern in args[1].elements() {
+                budget.spend(args[0].steps())?;
+                if args[0].is_null() || pattern.is_null() {
                     outcome = None;
-                } else if (matches.code)(&[a[0].clone(), pattern.clone()], budget)?
+                } else if (matches.code)(&[args[0].clone(), pattern.clone()], budget)?
                     == Datum::Boolean(is_any != is_negated)
                 {
                     return Ok(is_any.into());

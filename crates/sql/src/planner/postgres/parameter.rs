@@ -52,6 +52,8 @@ fn decode(value: &Datum, to: SqlType) -> Result<Datum> {
             Err(SqlError::value(format!("{micros} is not a date; expected the microseconds of a midnight")))
         }
         Datum::Integer(_) if to != SqlType::Real => crate::cast(value.clone(), SqlType::Timestamp),
-        _ => postgres::cast(value.clone(), SqlType::of(value), to, Coercion::Explicit, &postgres::UTC),
+        _ => {
+            postgres::cast(value.clone(), SqlType::from_datum(value), to, Coercion::Explicit, &postgres::UTC)
+        }
     }
 }

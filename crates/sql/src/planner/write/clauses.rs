@@ -36,7 +36,7 @@ impl<'a> Planner<'a> {
         self.grow(fields.len())?;
         if let Some(alias) = target.alias {
             let name = self.name_of(alias)?;
-            for field in fields.iter_mut() {
+            for field in &mut fields {
                 field.table = name.clone();
             }
         }
@@ -72,7 +72,9 @@ impl<'a> Planner<'a> {
 
         let names = pairs.iter().map(|(name, _)| Ok(split_name(name)?.1)).collect::<Result<Vec<_>>>()?;
         let columns = columns_of(table, names, "assigned")?.into_iter().zip(pairs);
-        columns.map(|(at, (_, value))| Ok((at, self.cell(value, table, &table.columns[at])?))).collect()
+        columns
+            .map(|(index, (_, value))| Ok((index, self.cell(value, table, &table.columns[index])?)))
+            .collect()
     }
 
     /// Plans a RETURNING clause. `others` are the fields of FROM or USING.
@@ -86,15 +88,17 @@ impl<'a> Planner<'a> {
         let (mut row, fields) = self.target_row(target)?;
         let mut outputs = Vec::new();
         self.with_scope([&fields, others].concat(), |planner| {
-            items.iter().try_for_each(|item| {
-                planner.add_item(item, &mut outputs).and_then(|()| check_width(outputs.len()))
-            })
+            for item in items {
+                planner.add_item(item, &mut outputs)?;
+                check_width(outputs.len())?;
+            }
+            Ok(())
         })?;
 
         let mut columns = Vec::new();
         let mut values = Vec::new();
         for (name, typed) in outputs {
-            let typed = match self.context.extension.and_then(|it| it.output(typed.sql_type)) {
+            let typed = match self.context.extension.and_then(|extension| extension.output(typed.sql_type)) {
                 Some(function) => self.invoke(function, vec![typed])?,
                 None => typed,
             };
@@ -117,7 +121,6 @@ impl<'a> Planner<'a> {
         let (mut excluded, proposed) =
             self.target_row(Target { alias: Some(&ast::Ident::new("excluded")), ..target })?;
         let mut assignments = Vec::new();
-
         if let ast::OnConflictAction::DoUpdate(update) = action {
             if conflict_target.is_none() {
                 return Err(SqlError::syntax(
@@ -147,16 +150,18 @@ impl<'a> Planner<'a> {
         conditions: Vec<Expr>,
         needed: &mut Slots,
     ) -> Result<Joined> {
-        let own = Slots::from_iter(scan.columns.iter().map(|it| it.slot));
+        let local = Slots::from_iter(scan.columns.iter().map(|column| column.slot));
         let foreign = others.written();
         let mut lookup = scan.clone();
         self.optimizer().plan_scan(&mut lookup, conditions.clone());
 
         let is_outer = !slots_of(lookup.access.keys.iter().map(|(key, _)| key)).is_disjoint(&foreign);
         // The inner side evaluates the conditions that read both sides.
-        let (of_target, of_others): (Vec<_>, _) = conditions.into_iter().partition(|it| {
-            if is_outer { !it.slots().is_disjoint(&own) } else { it.slots().is_disjoint(&foreign) }
+        let (of_target, of_others): (Vec<_>, _) = conditions.into_iter().partition(|condition| {
+            let slots = condition.slots();
+            if is_outer { !slots.is_disjoint(&local) } else { slots.is_disjoint(&foreign) }
         });
+
         needed.extend(slots_of(of_target.iter().chain(&of_others)));
         self.optimizer().plan_scan(scan, of_target);
 
@@ -171,8 +176,8 @@ fn arbiters(table: &TableDef, target: Option<&ast::ConflictTarget>) -> Result<Ve
     let indexes = table.indexes.iter().zip(0..).filter(|(index, _)| index.unique);
     let uniques = table.uniques.iter().zip(table.indexes.len()..);
     let mut keys = primary
-        .chain(indexes.map(|(index, at)| (&index.name, Some(at), &index.columns)))
-        .chain(uniques.map(|(key, at)| (&key.name, Some(at), &key.columns)));
+        .chain(indexes.map(|(index, position)| (&index.name, Some(position), &index.columns)))
+        .chain(uniques.map(|(key, position)| (&key.name, Some(position), &key.columns)));
     let selected = match target {
         None if table.has_unique_expressions() => {
             return Err(expected(

@@ -28,40 +28,40 @@ impl Generator {
         }
 
         let part = |this: &mut Self, kind| this.value(scope, kind, depth - 1);
-        let one = part(self, kind);
+        let first = part(self, kind);
         match (self.below(12), kind) {
-            (0, _) => format!("COALESCE({one}, {})", part(self, kind)),
-            (1, _) => format!("NULLIF({one}, {})", part(self, kind)),
+            (0, _) => format!("COALESCE({first}, {})", part(self, kind)),
+            (1, _) => format!("NULLIF({first}, {})", part(self, kind)),
             (2, _) => {
                 let otherwise =
                     if self.one_in(3) { String::new() } else { format!(" ELSE {}", part(self, kind)) };
-                format!("CASE WHEN {} THEN {one}{otherwise} END", self.condition(scope, depth - 1))
+                format!("CASE WHEN {} THEN {first}{otherwise} END", self.condition(scope, depth - 1))
             }
             (3, _) => {
                 let subject = part(self, Kind::Integer);
                 let case = part(self, Kind::Integer);
                 format!(
-                    "CASE {subject} WHEN {case} THEN {one} WHEN 1 THEN NULL ELSE {} END",
+                    "CASE {subject} WHEN {case} THEN {first} WHEN 1 THEN NULL ELSE {} END",
                     part(self, kind)
                 )
             }
             (4 | 5, _) if self.reads_left > 0 => format!("({})", self.scalar_query(scope, kind)),
             (6, Kind::Integer) => {
-                format!("({one} {} NULLIF({}, 0))", self.pick(&["/", "%"]), part(self, kind))
+                format!("({first} {} NULLIF({}, 0))", self.pick(&["/", "%"]), part(self, kind))
             }
             (7, Kind::Integer) => format!("{}({})", either("CHAR_LENGTH", "LENGTH"), part(self, Kind::Text)),
-            (8, Kind::Integer | Kind::Fraction) => format!("{}({one})", self.pick(&["ABS", "-"])),
-            (_, Kind::Integer) => format!("({one} {} {})", self.pick(&["+", "-", "*"]), part(self, kind)),
+            (8, Kind::Integer | Kind::Fraction) => format!("{}({first})", self.pick(&["ABS", "-"])),
+            (_, Kind::Integer) => format!("({first} {} {})", self.pick(&["+", "-", "*"]), part(self, kind)),
             (6 | 7, Kind::Fraction) => {
-                format!("({one} {} {})", self.pick(&["+", "*"]), part(self, Kind::Integer))
+                format!("({first} {} {})", self.pick(&["+", "*"]), part(self, Kind::Integer))
             }
-            (_, Kind::Fraction) => format!("({one} {} {})", self.pick(&["+", "-"]), part(self, kind)),
+            (_, Kind::Fraction) => format!("({first} {} {})", self.pick(&["+", "-"]), part(self, kind)),
             (6, Kind::Text) => format!("CAST({} AS VARCHAR)", part(self, Kind::Integer)),
-            (7, Kind::Text) => format!("SUBSTRING({one}, {}, {})", 1 + self.below(2), self.below(3)),
-            (8, Kind::Text) => format!("REPLACE({one}, 'a', {})", part(self, kind)),
-            (9, Kind::Text) => format!("TRIM({one})"),
-            (_, Kind::Text) => format!("({one} || {})", part(self, kind)),
-            (_, Kind::Time) => format!("({one} + {})", either("INTERVAL '1 second'", "1000000")),
+            (7, Kind::Text) => format!("SUBSTRING({first}, {}, {})", 1 + self.below(2), self.below(3)),
+            (8, Kind::Text) => format!("REPLACE({first}, 'a', {})", part(self, kind)),
+            (9, Kind::Text) => format!("TRIM({first})"),
+            (_, Kind::Text) => format!("({first} || {})", part(self, kind)),
+            (_, Kind::Time) => format!("({first} + {})", either("INTERVAL '1 second'", "1000000")),
         }
     }
 
@@ -97,9 +97,9 @@ impl Generator {
 
         match self.below(16) {
             0..3 if depth > 0 => {
-                let one = self.condition(scope, inner);
-                let other = self.condition(scope, inner);
-                format!("{not}({one} {} {other})", self.pick(&["AND", "OR", "OR"]))
+                let left = self.condition(scope, inner);
+                let right = self.condition(scope, inner);
+                format!("{not}({left} {} {right})", self.pick(&["AND", "OR", "OR"]))
             }
             3 if depth > 0 => {
                 format!(
@@ -115,7 +115,6 @@ impl Generator {
                 let value = part(self);
                 let list = self.list(3, part);
                 let end = self.pick(&["", "", ", NULL"]);
-
                 format!(
                     "{value} {not}IN ({list}{})",
                     if list.starts_with("(SELECT") { ", NULL" } else { end }

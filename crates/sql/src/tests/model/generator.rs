@@ -106,8 +106,11 @@ pub(super) fn dialects(text: &str) -> [String; 2] {
             ('«', _) => only = Some(0),
             ('¦', _) => only = Some(1),
             ('»', _) => only = None,
-            (_, Some(one)) => texts[one].push(character),
-            (_, None) => texts.iter_mut().for_each(|text| text.push(character)),
+            (_, Some(index)) => texts[index].push(character),
+            (_, None) => {
+                texts[0].push(character);
+                texts[1].push(character);
+            }
         }
     }
 

@@ -61,14 +61,14 @@ enum Outcome {
 impl Outcome {
     fn sorted(mut self) -> Outcome {
         if let Outcome::Rows(rows) = &mut self {
-            rows.sort_by(|one, other| {
-                one.partial_cmp(other).expect("generated expressions never produce NaN")
+            rows.sort_by(|left, right| {
+                left.partial_cmp(right).expect("generated expressions never produce NaN")
             });
         }
         self
     }
 
-    fn of(rows: Result<Vec<Vec<Datum>>, SqlError>) -> Outcome {
+    fn from_result(rows: Result<Vec<Vec<Datum>>, SqlError>) -> Outcome {
         let cell = |datum: &Datum| match datum {
             Datum::Null => Cell::Null,
             Datum::Text(text) => Cell::Text(text.to_string()),
@@ -109,8 +109,12 @@ impl Pair<'_> {
         let [ours, theirs] = dialects(text);
         let comparable = |result: Outcome| if is_ordered { result } else { result.sorted() };
         let expected = comparable(self.theirs.run(&theirs));
-        for &has_indexes in index_modes.iter().filter(|_| expected != Outcome::LimitExceeded) {
-            match comparable(Outcome::of(self.run_ours(&ours, has_indexes))) {
+        if expected == Outcome::LimitExceeded {
+            return Ok(expected);
+        }
+
+        for &has_indexes in index_modes {
+            match comparable(Outcome::from_result(self.run_ours(&ours, has_indexes))) {
                 result if result == expected => {}
                 Outcome::LimitExceeded => return Ok(Outcome::LimitExceeded),
                 result => {
@@ -153,39 +157,48 @@ fn run(seed: u64, sqlite: &mut Sqlite, stats: &mut Stats) {
     let partitions = generator.pick(&[1, 2, 3, 5]);
     let ddl = schema.ours.join(";\n");
     sqlite.reset();
-
-    for statement in schema.theirs.iter() {
-        drop(sqlite.run(statement));
+    for statement in &schema.theirs {
+        sqlite.run(statement);
     }
 
     let mut pair = Pair { ours: Database::new(&ddl, partitions), theirs: sqlite };
     let mut rows = [0; 3];
     for number in 0..STATEMENTS_PER_SEED {
         if seed % 2 == 1 && number % 16 == 15 {
-            pair.ours.stores.iter_mut().for_each(super::flush);
+            for store in &mut pair.ours.stores {
+                super::flush(store);
+            }
         }
 
         let is_change = number < INITIAL_WRITES || generator.one_in(5);
-        let outcome = if is_change {
-            let at = generator.below(rows.len());
-            let table = generator.tables[at].clone();
+        let difference = if is_change {
+            let index = generator.below(rows.len());
+            let table = generator.tables[index].clone();
             stats.changes += 1;
-            pair.change(&generator.change(&table, rows[at]), &table.name).map(|count| rows[at] = count)
+
+            let result = pair.change(&generator.change(&table, rows[index]), &table.name);
+            if let Ok(count) = result {
+                rows[index] = count;
+            }
+            result.err()
         } else {
             let (text, is_ordered) = generator.top_level_query();
             stats.queries += 1;
-            let result = pair.compare(&text, is_ordered, &[true, false]);
 
-            result.map(|result| match result {
-                Outcome::Rows(rows) => stats.queries_with_rows += usize::from(!rows.is_empty()),
-                _ => stats.over_limit += 1,
-            })
+            let result = pair.compare(&text, is_ordered, &[true, false]);
+            match &result {
+                Ok(Outcome::Rows(rows)) => stats.queries_with_rows += usize::from(!rows.is_empty()),
+                Ok(_) => stats.over_limit += 1,
+                Err(_) => {}
+            }
+            result.err()
         };
 
-        let Err(difference) = outcome else { continue };
+        let Some(difference) = difference else { continue };
         let tables = ["ta", "tb", "tc"].map(|name| pair.ours.run(&format!("SELECT * FROM {name}"), &[]));
         let tables = tables.map(|lines| lines.unwrap_or_default().join("\n")).join("\n");
         let context = format!("seed {seed}, statement {number}, {partitions} partitions:\n{ddl};\n{tables}");
+
         println!("seed {seed}, statement {number} differs");
         stats.differences.push((difference, context));
         if is_change {

@@ -26,12 +26,9 @@ impl Sqlite {
 
     pub(super) fn run(&mut self, statement: &str) -> Outcome {
         let mut line = format!("{}\n", Json::from(statement));
-        self.process
-            .stdin
-            .as_mut()
-            .expect("stdin is piped")
-            .write_all(line.as_bytes())
-            .expect("the SQLite process accepts input");
+        let stdin = self.process.stdin.as_mut().expect("stdin is piped");
+        stdin.write_all(line.as_bytes()).expect("the SQLite process accepts input");
+
         line.clear();
         self.responses.read_line(&mut line).expect("the SQLite process responds");
 

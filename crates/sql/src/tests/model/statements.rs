@@ -43,7 +43,7 @@ impl Generator {
 
     fn order(&mut self, columns: usize) -> String {
         let first = self.below(columns);
-        let keys = (0..columns).map(|at| format!("{}{}", (first + at) % columns + 1, self.direction()));
+        let keys = (0..columns).map(|index| format!("{}{}", (first + index) % columns + 1, self.direction()));
         format!(" ORDER BY {}", keys.collect::<Vec<_>>().join(", "))
     }
 
@@ -69,8 +69,9 @@ impl Generator {
         if self.one_in(3) {
             return format!("{}{} LIMIT 1", self.select(outer, &[kind]), self.order(1));
         }
-        let (source, own, _) = self.source(outer);
-        format!("SELECT {} FROM {source}", self.aggregate(&own, kind, ""))
+
+        let (source, local, _) = self.source(outer);
+        format!("SELECT {} FROM {source}", self.aggregate(&local, kind, ""))
     }
 
     fn set_operation(&mut self, outer: &[Term], kinds: &[Kind]) -> String {
@@ -81,7 +82,6 @@ impl Generator {
         self.reads_left -= 1;
         let left = self.select(outer, kinds);
         self.reads_left += 1;
-
         let right = self.select(outer, kinds);
         let operator =
             self.pick(&["UNION", "UNION ALL", "INTERSECT", "EXCEPT", "INTERSECT ALL", "EXCEPT ALL"]);
@@ -98,30 +98,30 @@ impl Generator {
     }
 
     fn select(&mut self, outer: &[Term], kinds: &[Kind]) -> String {
-        let (source, mut own, mut scope) = self.source(outer);
+        let (source, mut local, mut scope) = self.source(outer);
         let mut groups = String::new();
         if self.one_in(4) {
-            (groups, own) = self.groups(&own, kinds);
-            scope = own.clone();
+            (groups, local) = self.groups(&local, kinds);
+            scope = local.clone();
         }
 
         let has_windows = self.one_in(6);
         let mut columns = Vec::new();
-        for (at, &kind) in kinds.iter().enumerate() {
+        for (index, &kind) in kinds.iter().enumerate() {
             let value = match self.below(10) {
-                _ if has_windows && (at == 0 || self.one_in(3)) => self.window(&own, kind, at == 0),
+                _ if has_windows && (index == 0 || self.one_in(3)) => self.window(&local, kind, index == 0),
                 0 if kind == Kind::Integer => {
                     let condition = self.condition(&scope, 1);
                     format!("CASE WHEN {condition} THEN 1 WHEN NOT ({condition}) THEN 0 END")
                 }
                 _ => self.value(&scope, kind, 2),
             };
-            columns.push(format!("{value} AS c{at}"));
+            columns.push(format!("{value} AS c{index}"));
         }
 
         // HAVING without GROUP BY needs an aggregate in the select list.
         if groups.starts_with(" HAVING") {
-            columns[0] = format!("{} AS c0", own[0].text);
+            columns[0] = format!("{} AS c0", local[0].text);
         }
 
         let distinct = if self.one_in(8) { "DISTINCT " } else { "" };
@@ -130,12 +130,12 @@ impl Generator {
 
     /// Returns the GROUP BY and HAVING clauses and the terms available after grouping. The terms start with
     /// one aggregate per element of `kinds`.
-    fn groups(&mut self, own: &[Term], kinds: &[Kind]) -> (String, Vec<Term>) {
-        let aggregate = |&kind: &Kind| Term { text: self.aggregate(own, kind, ""), kind, is_column: false };
+    fn groups(&mut self, local: &[Term], kinds: &[Kind]) -> (String, Vec<Term>) {
+        let aggregate = |&kind: &Kind| Term { text: self.aggregate(local, kind, ""), kind, is_column: false };
         let mut terms: Vec<Term> = kinds.iter().map(aggregate).collect();
         let mut keys = Vec::new();
         for _ in 0..self.below(3) {
-            let mut key = self.pick(own);
+            let mut key = self.pick(local);
             if key.kind == Kind::Integer && self.one_in(4) {
                 key.text = format!("({} % 2)", key.text);
                 key.is_column = false;
@@ -158,47 +158,48 @@ impl Generator {
     /// outer columns.
     fn source(&mut self, outer: &[Term]) -> (String, Vec<Term>, Vec<Term>) {
         let outer: Vec<Term> = outer.iter().filter(|term| term.is_column).cloned().collect();
-        let (mut text, mut own) = self.joins(&outer);
-        let scope = [&own[..], &outer].concat();
-        let mut conditions = self.conditions(&own, &scope);
+        let (mut text, mut local) = self.joins(&outer);
+        let scope = [&local[..], &outer].concat();
+        let mut conditions = self.conditions(&local, &scope);
         if !outer.is_empty() && !self.one_in(4) {
-            conditions.push(self.plain_condition(&own, &outer));
+            conditions.push(self.plain_condition(&local, &outer));
         }
 
         if self.reads_left > 0 && self.one_in(8) {
             let (other, terms) = self.relation(&outer);
             text = format!("{text}, {other}");
-            conditions.push(self.plain_condition(&terms, &own));
-            own.extend(terms);
+            conditions.push(self.plain_condition(&terms, &local));
+            local.extend(terms);
         }
 
-        let scope = [&own[..], &outer].concat();
-        (text + &where_clause(&conditions), own, scope)
+        let scope = [&local[..], &outer].concat();
+        (text + &where_clause(&conditions), local, scope)
     }
 
-    fn conditions(&mut self, own: &[Term], scope: &[Term]) -> Vec<String> {
+    fn conditions(&mut self, local: &[Term], scope: &[Term]) -> Vec<String> {
         let count = self.pick(&[0, 0, 1, 1, 1, 2]);
-        let one = |_| if self.one_in(2) { self.plain_condition(own, &[]) } else { self.condition(scope, 2) };
-        (0..count).map(one).collect()
+        let condition =
+            |_| if self.one_in(2) { self.plain_condition(local, &[]) } else { self.condition(scope, 2) };
+        (0..count).map(condition).collect()
     }
 
     fn joins(&mut self, outer: &[Term]) -> (String, Vec<Term>) {
-        let (mut text, mut own) = self.relation(outer);
+        let (mut text, mut local) = self.relation(outer);
         while self.reads_left > 0 && self.one_in(2) {
             let (right, terms) = if self.reads_left > 1 && self.one_in(6) {
-                let (one, left) = self.relation(outer);
-                let (other, right) = self.relation(outer);
+                let (left, left_terms) = self.relation(outer);
+                let (right, right_terms) = self.relation(outer);
                 let kind = self.pick(&["JOIN", "LEFT JOIN"]);
-                let on = self.plain_condition(&right, &left);
-                (format!("({one} {kind} {other} ON {on})"), [left, right].concat())
+                let on = self.plain_condition(&right_terms, &left_terms);
+                (format!("({left} {kind} {right} ON {on})"), [left_terms, right_terms].concat())
             } else {
                 self.relation(outer)
             };
 
-            let mut on = vec![self.plain_condition(&terms, &own)];
-            own.extend(terms);
+            let mut on = vec![self.plain_condition(&terms, &local)];
+            local.extend(terms);
             if self.one_in(3) {
-                on.extend(self.conditions(&own, &own));
+                on.extend(self.conditions(&local, &local));
                 // In SQLite 3.40, a constant false or NULL conjunct wrongly empties a later RIGHT JOIN.
                 let all = on.join(" AND ");
                 on = vec![either(&all, &format!("({all}) IS TRUE"))];
@@ -210,7 +211,7 @@ impl Generator {
             };
         }
 
-        (text, own)
+        (text, local)
     }
 
     fn relation(&mut self, outer: &[Term]) -> (String, Vec<Term>) {
@@ -221,8 +222,10 @@ impl Generator {
         } else {
             self.reads_left = self.reads_left.saturating_sub(1);
             let number = self.pick(&[0, 0, 0, 1, 1, 1, 2, 2, 2, 3, 4]);
-            let named = self.named_queries.first().cloned().filter(|_| !self.one_in(3));
-            named.unwrap_or_else(|| self.tables[number].clone())
+            match self.named_queries.first().cloned() {
+                Some(named) if !self.one_in(3) => named,
+                _ => self.tables[number].clone(),
+            }
         };
 
         let alias = self.alias();
@@ -235,7 +238,7 @@ impl Generator {
         self.begin_statement();
         self.reads_left = self.reads_left.min(3);
         let name = &table.name;
-        let own = table.terms(&table.name);
+        let local = table.terms(&table.name);
 
         // In SQLite, subqueries see their own statement's writes, so SQLite writes to a copy of the table.
         let target = either(name, &format!("next.{name} AS {name}"));
@@ -243,27 +246,26 @@ impl Generator {
         match self.below(3) {
             0 if rows > 3 => {
                 let column = self.pick(&table.columns[table.key_columns.max(1)..]);
-                let mut set = self.assignment(&column, &own);
+                let mut set = self.assignment(&column, &local);
                 let other = self.pick(&table.columns[2..]);
                 if other.name != column.name {
-                    set = format!("{set}, {}", self.assignment(&other, &own));
+                    set = format!("{set}, {}", self.assignment(&other, &local));
                 }
 
-                format!("UPDATE {target} SET {set}{}", where_clause(&self.conditions(&own, &own)))
+                format!("UPDATE {target} SET {set}{}", where_clause(&self.conditions(&local, &local)))
             }
             _ if rows > goal => {
-                let conditions = [self.conditions(&own, &own), vec![self.condition(&own, 1)]].concat();
+                let conditions = [self.conditions(&local, &local), vec![self.condition(&local, 1)]].concat();
                 format!("DELETE FROM {target}{}", where_clause(&conditions))
             }
             1 => {
                 let kinds: Vec<Kind> = table.columns.iter().map(|column| column.kind).collect();
                 let query = self.query(&[], &kinds);
-                let value = |(at, column)| storable(column, &format!("c{at}"));
+                let value = |(index, column)| storable(column, &format!("c{index}"));
                 let values: Vec<String> = table.columns.iter().enumerate().map(value).collect();
                 let values = values.join(", ");
                 let order = self.order(kinds.len());
                 let limit = 1 + self.below(3);
-
                 format!("INSERT INTO {target} SELECT {values} FROM ({query}) q{order} LIMIT {limit}")
             }
             _ => {
@@ -274,10 +276,10 @@ impl Generator {
         }
     }
 
-    fn assignment(&mut self, column: &Column, own: &[Term]) -> String {
-        let mut value = self.value(own, column.kind, 2);
+    fn assignment(&mut self, column: &Column, local: &[Term]) -> String {
+        let mut value = self.value(local, column.kind, 2);
         if !column.is_nullable {
-            value = format!("COALESCE({value}, {})", self.term(own, column.kind));
+            value = format!("COALESCE({value}, {})", self.term(local, column.kind));
         }
         format!("{} = {}", column.name, storable(column, &value))
     }

@@ -22,7 +22,7 @@ pub(super) struct Column {
 impl Table {
     /// Describes a query result with the columns `c0`, `c1` and so on.
     pub(super) fn of_query(name: String, kinds: &[Kind]) -> Table {
-        let column = |(at, &kind)| Column { name: format!("c{at}"), kind, is_nullable: true };
+        let column = |(index, &kind)| Column { name: format!("c{index}"), kind, is_nullable: true };
         Table { name, columns: kinds.iter().enumerate().map(column).collect(), key_columns: 0 }
     }
 
@@ -112,7 +112,7 @@ impl Generator {
         let source = self.tables[number].clone();
         let groups = self.pick(&[&[0][..], &[2], &[5], &[0, 1], &[0, 3], &[3, 5]]).iter();
         let (groups, mut kinds): (Vec<&str>, Vec<Kind>) =
-            groups.map(|&at| (source.columns[at].name.as_str(), source.columns[at].kind)).unzip();
+            groups.map(|&index| (source.columns[index].name.as_str(), source.columns[index].kind)).unzip();
         let aggregates = [
             ("SUM(i)", Kind::Integer),
             ("COUNT(j)", Kind::Integer),
