@@ -20,9 +20,12 @@ pub struct Diagnostic {
 impl Diagnostic {
     /// Creates a diagnostic without the optional fields.
     pub fn new(severity: &str, sqlstate: &str, message: impl Into<String>) -> Diagnostic {
-        let severity = severity.to_string();
-        let sqlstate = sqlstate.to_string();
-        Diagnostic { severity, sqlstate, message: message.into(), ..Diagnostic::default() }
+        Diagnostic {
+            severity: severity.into(),
+            sqlstate: sqlstate.into(),
+            message: message.into(),
+            ..Diagnostic::default()
+        }
     }
 }
 
@@ -32,7 +35,9 @@ impl fmt::Display for Diagnostic {
         write!(f, "{} (SQLSTATE {}", self.message, self.sqlstate)?;
         for (label, text) in [(" in ", &self.context), ("; detail: ", &self.detail), ("; hint: ", &self.hint)]
         {
-            text.iter().try_for_each(|text| write!(f, "{label}{text}"))?;
+            if let Some(text) = text {
+                write!(f, "{label}{text}")?;
+            }
         }
         f.write_str(")")
     }

@@ -65,8 +65,7 @@ impl Program {
     /// Returns an exception that no handler caught. The caller must then roll back the transaction.
     pub fn run(&self, variables: &mut Variables<'_>, omitted: u128, host: &mut impl Host) -> Result<()> {
         let cells = Vec::with_capacity(16);
-        let caught = Vec::new();
-        let mut machine = Machine { program: self, variables, host, steps: 0, cells, caught };
+        let mut machine = Machine { program: self, variables, host, steps: 0, cells, caught: Vec::new() };
         machine.set_row_count(0)?;
 
         for (target, default) in self.defaults.iter().filter(|(target, _)| omitted >> target.slot & 1 == 1) {
@@ -79,7 +78,12 @@ impl Program {
             return Ok(());
         }
 
-        let output = self.signature.parameters.iter().zip(0..).filter(|(it, _)| it.mode != ParameterMode::In);
+        let output = self
+            .signature
+            .parameters
+            .iter()
+            .zip(0..)
+            .filter(|(parameter, _)| parameter.mode != ParameterMode::In);
         machine.cells.clear();
         machine.cells.extend(output.map(|(_, slot)| machine.variables.get(slot).clone()));
         machine.host.return_rows(self.signature.result_sets.len(), &machine.cells)
@@ -137,16 +141,23 @@ impl<H: Host> Machine<'_, '_, H> {
         self.spend(1)?;
         match &statement.action {
             Action::Clear(slots) => {
-                slots.clone().try_for_each(|slot| self.variables.set(slot, Datum::Null))?
+                for slot in slots.clone() {
+                    self.variables.set(slot, Datum::Null)?;
+                }
             }
             Action::Assign(target, value) => {
-                self.value(value).and_then(|datum| self.assign(target, datum))?
+                let datum = self.value(value)?;
+                self.assign(target, datum)?;
             }
             Action::AssignElement { array, index, value } => self.assign_element(array, index, value)?,
-            Action::AssignRow(row, sql) => self.execute(sql, 1).and_then(|_| self.assign_first_row(row))?,
+            Action::AssignRow(row, sql) => {
+                self.execute(sql, 1)?;
+                self.assign_first_row(row)?;
+            }
             Action::Sql(sql, destination) => self.sql(sql, destination)?,
             Action::Call { routine, arguments, results } => {
-                let arguments = arguments.iter().map(|it| self.value(it)).collect::<Result<Vec<_>>>()?;
+                let arguments =
+                    arguments.iter().map(|argument| self.value(argument)).collect::<Result<Vec<_>>>()?;
                 for (slot, datum) in (*results..).zip(self.host.call(*routine, &arguments)?) {
                     self.variables.set(slot, datum)?;
                 }
@@ -192,6 +203,7 @@ impl<H: Host> Machine<'_, '_, H> {
             Err(exception) if exception.cause != Cause::Fatal => exception,
             outcome => return outcome,
         };
+
         let Diagnostic { sqlstate, message, detail, hint, context, .. } = &exception.error;
         let catches = |condition: &Option<String>| conditions::catches(condition.as_deref(), sqlstate);
         let handler = block.handlers.iter().find(|handler| handler.conditions.iter().any(catches));
@@ -265,8 +277,11 @@ impl<H: Host> Machine<'_, '_, H> {
         let found = Datum::Boolean(items.peek().is_some());
         self.variables.budget().hold(bytes)?;
 
-        let flow = self
-            .repeat(body, |machine| items.next().map_or(Ok(false), |it| assign(machine, it).map(|()| true)));
+        let flow = self.repeat(body, |machine| {
+            let Some(item) = items.next() else { return Ok(false) };
+            assign(machine, item)?;
+            Ok(true)
+        });
         self.variables.budget().release(bytes);
 
         let flow = flow?;
@@ -294,7 +309,8 @@ impl<H: Host> Machine<'_, '_, H> {
 
     fn sql(&mut self, sql: &Sql, destination: &Destination) -> Result<()> {
         let rows_max = match destination {
-            Destination::Into { is_strict, .. } => 1 + u64::from(*is_strict),
+            Destination::Into { is_strict: true, .. } => 2,
+            Destination::Into { .. } => 1,
             _ => u64::MAX,
         };
         let count = self.execute(sql, rows_max)?;
@@ -363,7 +379,8 @@ impl<H: Host> Machine<'_, '_, H> {
             Source::Query(_) => self.cells.pop().unwrap_or_default(),
         };
 
-        self.cast(&value.casts, &mut datum).map(|()| datum)
+        self.cast(&value.casts, &mut datum)?;
+        Ok(datum)
     }
 
     #[inline]
@@ -380,7 +397,9 @@ impl<H: Host> Machine<'_, '_, H> {
     #[inline]
     fn convert(&mut self, target: &Target, datum: &mut Datum) -> Result<()> {
         self.cast(&target.casts, datum)?;
-        if let Some((modifier, sql_type)) = target.modifier.filter(|_| !datum.is_null()) {
+        if let Some((modifier, sql_type)) = target.modifier
+            && !datum.is_null()
+        {
             *datum = modifier.apply(datum, sql_type, Coercion::Assignment)?;
         }
         Ok(())
@@ -389,7 +408,9 @@ impl<H: Host> Machine<'_, '_, H> {
     #[inline]
     fn assign(&mut self, target: &Target, mut datum: Datum) -> Result<()> {
         self.convert(target, &mut datum)?;
-        if let (Some(name), Datum::Null) = (&target.not_null, &datum) {
+        if let Some(name) = &target.not_null
+            && datum.is_null()
+        {
             return fail("22004", format!("cannot assign NULL to variable {name}, which is NOT NULL"));
         }
         Ok(self.variables.set(target.slot, datum)?)
@@ -406,7 +427,9 @@ impl<H: Host> Machine<'_, '_, H> {
 
     fn assign_first_row(&mut self, row: &Row) -> Result<()> {
         let mut cells = std::mem::take(&mut self.cells);
-        self.assign_row(row, &mut cells).map(|()| self.cells = cells)
+        self.assign_row(row, &mut cells)?;
+        self.cells = cells;
+        Ok(())
     }
 
     fn assign_element(&mut self, array: &Target, index: &Value, value: &Value) -> Result<()> {
@@ -450,14 +473,16 @@ impl<H: Host> Machine<'_, '_, H> {
             formatted.truncate(formatted.floor_char_boundary(TEXT_BYTES_MAX));
         }
 
-        let mut option = |position: usize| match raise.options[position].as_ref().map(|it| self.text(it)) {
-            Some(Ok(None)) => fail("22004", "an option of RAISE cannot be null"),
-            text => text.unwrap_or(Ok(None)),
-        };
+        let mut option =
+            |position: usize| match raise.options[position].as_ref().map(|value| self.text(value)) {
+                Some(Ok(None)) => fail("22004", "an option of RAISE cannot be null"),
+                text => text.unwrap_or(Ok(None)),
+            };
         let condition = option(0)?;
         let message = option(1)?;
         let detail = option(2)?;
         let hint = option(3)?;
+
         let condition =
             condition.as_deref().filter(|code| *code != "00000").unwrap_or(match raise.severity {
                 "ERROR" => "P0001",

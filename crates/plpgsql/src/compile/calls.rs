@@ -15,7 +15,8 @@ fn routine_name(cursor: &mut Cursor<'_>) -> Result<String> {
     while cursor.accept(".") {
         parts.push(take_name(cursor, "a policy name")?);
     }
-    cursor.expect("(").map(|()| parts.join("."))
+    cursor.expect("(")?;
+    Ok(parts.join("."))
 }
 
 impl Compiler<'_> {
@@ -45,21 +46,26 @@ impl Compiler<'_> {
         &mut self,
         tokens: &[Token<'_>],
     ) -> Result<std::result::Result<Sql, Option<String>>> {
-        let from = top_level(tokens).find(|at| tokens[*at].is("FROM") && !tokens[at - 1].is("DISTINCT"));
+        let from =
+            top_level(tokens).find(|index| tokens[*index].is("FROM") && !tokens[index - 1].is("DISTINCT"));
         let (list, source) = match from {
-            Some(at) if tokens[0].is_any(&["SELECT", "PERFORM"]) => (&tokens[1..at], &tokens[at + 1..]),
+            Some(index) if tokens[0].is_any(&["SELECT", "PERFORM"]) => {
+                (&tokens[1..index], &tokens[index + 1..])
+            }
             None if tokens[0].is("PERFORM") => (&[][..], &tokens[1..]),
             _ => return Ok(Err(None)),
         };
 
-        let cursor = &mut Cursor::new(source);
-        let Ok(name) = routine_name(cursor) else { return Ok(Err(None)) };
+        let mut cursor = Cursor::new(source);
+        let Ok(name) = routine_name(&mut cursor) else { return Ok(Err(None)) };
         let results = match (self.resolver)(&name) {
-            Ok(routine) => self.invoke(cursor, source[0], &routine)?,
+            Ok(routine) => self.invoke(&mut cursor, source[0], &routine)?,
             // With any other qualifier, the name cannot be a built-in function.
             Err(error)
                 if name.contains('.')
-                    && !["pg_catalog.", "information_schema."].iter().any(|it| name.starts_with(it)) =>
+                    && !["pg_catalog.", "information_schema."]
+                        .iter()
+                        .any(|schema| name.starts_with(schema)) =>
             {
                 return Err(error_at(source[0], error.message));
             }
@@ -68,7 +74,7 @@ impl Compiler<'_> {
 
         let has_alias = cursor.accept("AS") || cursor.rest.len() == 1;
         let label = if has_alias {
-            Some(take_name(cursor, "an alias")?)
+            Some(take_name(&mut cursor, "an alias")?)
         } else {
             name.rsplit('.').next().map(String::from)
         };
@@ -78,6 +84,7 @@ impl Compiler<'_> {
 
         let names = results.iter().map(|slot| (self.scalars[*slot].name.clone(), Binding::Scalar(*slot)));
         self.scopes.push(Scope { label, is_loop: false, names: names.collect() });
+
         let mut text = Text::new(tokens[0], "SELECT");
         if list.len() <= 1 && list.iter().all(|token| token.is("*")) {
             self.write_fields(&mut text, &results, ",")?
@@ -92,7 +99,7 @@ impl Compiler<'_> {
     /// Compiles positional and named arguments through the closing parenthesis, and emits the call.
     fn invoke(&mut self, cursor: &mut Cursor<'_>, first: Token<'_>, routine: &Routine) -> Result<Vec<Slot>> {
         let names = routine.parameters.iter().map(|parameter| parameter.name.as_str());
-        let mut given = Vec::from_iter(names.clone().map(|_| None));
+        let mut values = Vec::from_iter(names.clone().map(|_| None));
         let mut count = 0;
         let mut has_names = false;
 
@@ -103,7 +110,8 @@ impl Compiler<'_> {
 
             let start = cursor.peek();
             let position = if cursor.peek_second().is_any(&["=>", ":="]) {
-                let (name, _) = (take_name(cursor, "a parameter name")?, cursor.take());
+                let name = take_name(cursor, "a parameter name")?;
+                cursor.take();
                 has_names = true;
                 names.clone().position(|known| known.eq_ignore_ascii_case(&name)).ok_or_else(|| {
                     error_at(
@@ -113,14 +121,14 @@ impl Compiler<'_> {
                 })?
             } else if has_names {
                 return Err(error_at(start, "a positional argument cannot follow a named one"));
-            } else if count == given.len() {
+            } else if count == values.len() {
                 return Err(error_at(start, format!("too many arguments: the policy takes {count}")));
             } else {
                 count
             };
 
             let parameter = &routine.parameters[position];
-            if given[position].replace(self.value_as(cursor, &[","], parameter.sql_type)?).is_some() {
+            if values[position].replace(self.value_as(cursor, &[","], parameter.sql_type)?).is_some() {
                 return Err(error_at(
                     start,
                     format!("parameter {} is specified more than once", parameter.name),
@@ -130,7 +138,7 @@ impl Compiler<'_> {
             count += 1;
         }
 
-        let arguments = given.into_iter().zip(&routine.parameters).map(|(value, parameter)| match value {
+        let arguments = values.into_iter().zip(&routine.parameters).map(|(value, parameter)| match value {
             Some(value) => Ok(value),
             None if parameter.has_default => {
                 Ok(Value::new(Expression::literal(Datum::Null), parameter.sql_type))

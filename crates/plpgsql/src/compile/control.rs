@@ -56,13 +56,14 @@ impl Compiler<'_> {
         self.nesting += 1;
         while !cursor.peek().is_any(&["END", "ELSE", "ELSIF", "ELSEIF", "WHEN", "EXCEPTION", ""]) {
             self.budget.hold(size_of::<Statement>())?;
-            match cursor.peek() {
-                first if first.is_any(&["IF", "CASE"]) => self.conditional(cursor),
-                first if first.is_any(&["<<", "DECLARE", "BEGIN", "LOOP", "WHILE", "FOR", "FOREACH"]) => {
-                    self.labeled(cursor)
-                }
-                _ => self.simple_statement(cursor),
-            }?;
+            let first = cursor.peek();
+            if first.is_any(&["IF", "CASE"]) {
+                self.conditional(cursor)?;
+            } else if first.is_any(&["<<", "DECLARE", "BEGIN", "LOOP", "WHILE", "FOR", "FOREACH"]) {
+                self.labeled(cursor)?;
+            } else {
+                self.simple_statement(cursor)?;
+            }
             cursor.expect(";")?;
         }
 
@@ -102,10 +103,9 @@ impl Compiler<'_> {
             self.raise(cursor)?
         } else if cursor.accept("ASSERT") {
             let condition = self.condition(cursor, &[","])?;
-            Action::Assert(
-                condition,
-                cursor.accept(",").then(|| self.value(cursor, &[], SqlType::Text)).transpose()?,
-            )
+            let message =
+                if cursor.accept(",") { Some(self.value(cursor, &[], SqlType::Text)?) } else { None };
+            Action::Assert(condition, message)
         } else if cursor.accept("GET") {
             return self.diagnostics(cursor);
         } else if cursor.accept("CALL") {
@@ -113,7 +113,8 @@ impl Compiler<'_> {
         } else if cursor.accept("NULL") {
             return Ok(());
         } else {
-            return reject_unsupported(first).and(Err(cursor.expected("a statement")));
+            reject_unsupported(first)?;
+            return Err(cursor.expected("a statement"));
         };
 
         self.emit(first, action);
@@ -124,9 +125,11 @@ impl Compiler<'_> {
     fn jump(&mut self, cursor: &mut Cursor<'_>) -> Result<Action> {
         let first = cursor.take();
         let label =
-            (!cursor.peek().is_any(&[";", "WHEN"])).then(|| take_name(cursor, "a label")).transpose()?;
-        let depth =
-            self.scopes.iter().rposition(|it| if label.is_some() { it.label == label } else { it.is_loop });
+            if cursor.peek().is_any(&[";", "WHEN"]) { None } else { Some(take_name(cursor, "a label")?) };
+        let depth = self
+            .scopes
+            .iter()
+            .rposition(|scope| if label.is_some() { scope.label == label } else { scope.is_loop });
         let flow = match (depth, label) {
             (Some(depth), _) if first.is("EXIT") => Flow::Exit(depth),
             (Some(depth), _) if self.scopes[depth].is_loop => Flow::Continue(depth),
@@ -138,7 +141,8 @@ impl Compiler<'_> {
             }
         };
 
-        Ok(Action::Jump(flow, cursor.accept("WHEN").then(|| self.condition(cursor, &[])).transpose()?))
+        let condition = if cursor.accept("WHEN") { Some(self.condition(cursor, &[])?) } else { None };
+        Ok(Action::Jump(flow, condition))
     }
 
     /// Compiles IF or CASE.
@@ -146,7 +150,7 @@ impl Compiler<'_> {
         let first = cursor.take();
         let mut branches = Vec::new();
         let is_case = first.is("CASE");
-        let subject = (is_case && !cursor.accept("WHEN")).then(|| self.case_subject(cursor)).transpose()?;
+        let subject = if is_case && !cursor.accept("WHEN") { Some(self.case_subject(cursor)?) } else { None };
 
         while branches.is_empty()
             || cursor.choose(if is_case { &["WHEN"] } else { &["ELSIF", "ELSEIF"] }).is_some()
@@ -167,7 +171,8 @@ impl Compiler<'_> {
         let slot = self.allocate("", value.sql_type, None)?;
         let target = self.target(first, Binding::Scalar(slot), value.sql_type)?;
         self.emit(first, Action::Assign(target, value));
-        cursor.expect("WHEN").map(|()| slot)
+        cursor.expect("WHEN")?;
+        Ok(slot)
     }
 
     fn branch_condition(&mut self, cursor: &mut Cursor<'_>, subject: Option<Slot>) -> Result<Value> {
@@ -186,13 +191,17 @@ impl Compiler<'_> {
 
     /// Compiles a block or a loop, with its optional labels.
     fn labeled(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
-        let label = cursor.accept("<<").then(|| take_name(cursor, "a label")).transpose()?;
-        label.iter().try_for_each(|_| cursor.expect(">>"))?;
+        let mut label = None;
+        if cursor.accept("<<") {
+            label = Some(take_name(cursor, "a label")?);
+            cursor.expect(">>")?;
+        }
+
         let first = cursor.peek();
         let depth = self.scopes.len();
         let is_loop = !first.is_any(&["DECLARE", "BEGIN"]);
-
         self.scopes.push(Scope { label: label.clone(), is_loop, names: Vec::new() });
+
         let action = if is_loop {
             let iteration = Box::new(self.iteration(cursor)?);
             cursor.expect("LOOP")?;
@@ -201,7 +210,8 @@ impl Compiler<'_> {
             // The declarations are emitted before the block, so its handlers do not catch their errors.
             while !cursor.accept("BEGIN") {
                 if !cursor.accept("DECLARE") {
-                    self.declaration(cursor).and_then(|()| cursor.expect(";"))?;
+                    self.declaration(cursor)?;
+                    cursor.expect(";")?;
                 }
             }
 

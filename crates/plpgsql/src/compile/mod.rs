@@ -61,8 +61,10 @@ pub fn compile(
         caught: None,
     };
 
-    source.parameters.iter().try_for_each(|parameter| compiler.parameter(parameter))?;
     // The defaults are compiled first, because they cannot refer to parameters.
+    for parameter in &source.parameters {
+        compiler.parameter(parameter)?;
+    }
     for (slot, parameter) in source.parameters.iter().enumerate() {
         compiler.bind(parameter.name.clone(), Binding::Scalar(slot));
         compiler.bind(format!("${}", slot + 1), Binding::Scalar(slot));
@@ -73,10 +75,10 @@ pub fn compile(
     let tokens = tokenize(&source.body)?;
     budget.hold(size_of_val(&tokens[..]))?;
 
-    let cursor = &mut Cursor::new(&tokens);
+    let mut cursor = Cursor::new(&tokens);
     compiler
-        .body(cursor)
-        .map_err(|it| SqlError { position: it.position.or(Some(cursor.peek().at)), ..it })?;
+        .body(&mut cursor)
+        .map_err(|error| SqlError { position: error.position.or(Some(cursor.peek().at)), ..error })?;
 
     let Compiler { program, scalars, statements, .. } = compiler;
     let is_argument = |slot: &Slot| *slot < source.parameters.len() && !scalars[*slot].is_assigned;
@@ -114,8 +116,8 @@ impl Compiler<'_> {
         let slot = self.allocate(name, sql_type, None)?;
         if let Some(default) = default {
             let tokens = tokenize(default)?;
-            let cursor = &mut Cursor::new(&tokens);
-            let value = self.value_as(cursor, &[], sql_type)?;
+            let mut cursor = Cursor::new(&tokens);
+            let value = self.value_as(&mut cursor, &[], sql_type)?;
             cursor.expect_end()?;
             self.program.defaults.push((self.scalars[slot].target(slot, Vec::new()), value));
         }

@@ -47,28 +47,34 @@ impl Compiler<'_> {
 
         let first = cursor.take();
         if cursor.peek().is(";") {
-            let error =
-                || error_at(first, "RAISE without a message can be used only in an exception handler");
-            return self.caught.map(|_| Action::Reraise).ok_or_else(error);
+            if self.caught.is_none() {
+                return Err(error_at(
+                    first,
+                    "RAISE without a message can be used only in an exception handler",
+                ));
+            }
+            return Ok(Action::Reraise);
         }
 
         let severity =
             cursor.choose(&LEVELS).filter(|level| *level > 0).map_or("ERROR", |level| LEVELS[level]);
         let mut raise = Box::new(Raise { severity, ..Raise::default() });
         if cursor.peek().kind == Kind::String {
-            let parts =
-                std::iter::from_fn(|| (cursor.peek().kind == Kind::String).then(|| cursor.take().value()));
-            raise.format = split_format(&String::from_iter(parts));
+            let mut format = String::new();
+            while cursor.peek().kind == Kind::String {
+                format += &cursor.take().value();
+            }
+            raise.format = split_format(&format);
             while cursor.accept(",") {
                 raise.arguments.push(self.value(cursor, &[",", "USING"], SqlType::Text)?);
             }
 
             let wanted = raise.format.len() - 1;
-            let given = raise.arguments.len();
-            if wanted != given {
+            let actual = raise.arguments.len();
+            if wanted != actual {
                 return Err(error_at(
                     first,
-                    format!("RAISE needs one argument per %: expected {wanted}, got {given}"),
+                    format!("RAISE needs one argument per %: expected {wanted}, got {actual}"),
                 ));
             }
         } else if !cursor.peek().is("USING") {
@@ -77,12 +83,12 @@ impl Compiler<'_> {
         }
 
         let mut separator = "USING";
-        while cursor.accept(std::mem::replace(&mut separator, ",")) {
+        while cursor.accept(separator) {
+            separator = ",";
             let name = cursor.peek();
             let option =
                 cursor.choose(&RAISE_OPTIONS).ok_or_else(|| cursor.expected(&RAISE_OPTIONS.join(" or ")))?;
             expect_assignment(cursor)?;
-
             if name.is("ERRCODE")
                 && cursor.peek().kind == Kind::String
                 && cursor.peek_second().is_any(&[",", ";"])
@@ -132,9 +138,11 @@ impl Compiler<'_> {
 
     /// Compiles `[CURRENT | STACKED] DIAGNOSTICS variable = item, …` after GET.
     pub(super) fn diagnostics(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
-        let (items, first_slot) = match (cursor.peek(), cursor.choose(&["STACKED", "CURRENT"]), self.caught) {
-            (_, Some(0), Some(slot)) => (&ERROR_FIELDS[..], slot),
-            (word, Some(0), None) => {
+        let word = cursor.peek();
+        let is_stacked = cursor.choose(&["STACKED", "CURRENT"]) == Some(0);
+        let (items, first_slot) = match self.caught {
+            Some(slot) if is_stacked => (&ERROR_FIELDS[..], slot),
+            None if is_stacked => {
                 return Err(error_at(word, "STACKED can be used only in an exception handler"));
             }
             _ => (&["ROW_COUNT"][..], self.program.row_count),

@@ -52,7 +52,7 @@ impl Text {
     pub(super) fn copy(&mut self, tokens: &[Token<'_>]) -> &mut Text {
         for token in tokens {
             if self.end.replace(token.end()) != Some(token.start) {
-                let is_same_line = self.positions.last().is_some_and(|(_, at)| at.line == token.at.line);
+                let is_same_line = self.positions.last().is_some_and(|(_, last)| last.line == token.at.line);
                 self.sql.push(if is_same_line { ' ' } else { '\n' });
             }
 
@@ -80,7 +80,9 @@ impl Compiler<'_> {
 
     /// Appends a variable as a numbered parameter.
     pub(super) fn write_slot(&self, text: &mut Text, slot: Slot) -> Result<()> {
-        self.expose(text, slot, None, String::new()).map(|number| _ = text.push(&format!("${number}")))
+        let number = self.expose(text, slot, None, String::new())?;
+        text.push(&format!("${number}"));
+        Ok(())
     }
 
     /// Appends variables under their own names, each with a qualifier that no table has.
@@ -98,7 +100,7 @@ impl Compiler<'_> {
 
     /// Appends source tokens, and exposes the variables that they name.
     pub(super) fn write(&self, text: &mut Text, tokens: &[Token<'_>]) -> Result<()> {
-        let cursor = &mut Cursor::new(tokens);
+        let mut cursor = Cursor::new(tokens);
         while let all @ [first, ..] = cursor.rest {
             // The transaction holds its partitions exclusively, so its rows are already locked.
             if cursor.choose(&["FOR UPDATE", "FOR NO KEY UPDATE", "FOR SHARE", "FOR KEY SHARE"]).is_some() {
@@ -106,26 +108,25 @@ impl Compiler<'_> {
                 continue;
             }
 
-            let binding = if text.sql.ends_with('.') { None } else { self.reference(cursor)? };
+            let binding = if text.sql.ends_with('.') { None } else { self.reference(&mut cursor)? };
             let name = &all[..all.len() - cursor.rest.len()];
             match (binding, name) {
                 (None, _) if first.kind == Kind::Parameter && first.text.starts_with('$') => {
                     return Err(error_at(*first, format!("there is no parameter {:.40}", first.text)));
                 }
-                (None, _) => _ = text.copy(&[cursor.take()]),
+                (None, _) => {
+                    text.copy(&[cursor.take()]);
+                }
                 (Some(Binding::Scalar(slot)), _) if first.kind == Kind::Parameter => {
                     self.write_slot(text, slot)?
                 }
                 (Some(Binding::Scalar(slot)), [last] | [_, _, last]) => {
-                    self.expose(
-                        text.copy(name),
-                        slot,
-                        (name.len() > 1).then(|| name_of(*first)),
-                        name_of(*last),
-                    )?;
+                    text.copy(name);
+                    let qualifier = (name.len() > 1).then(|| name_of(*first));
+                    self.expose(text, slot, qualifier, name_of(*last))?;
                 }
                 (Some(Binding::Scalar(slot)), _) => self.write_fields(text, &[slot], "")?,
-                (Some(Binding::Record(record)), _) => self.write_record(text, record, name, cursor)?,
+                (Some(Binding::Record(record)), _) => self.write_record(text, record, name, &mut cursor)?,
             }
         }
 
@@ -163,9 +164,11 @@ impl Compiler<'_> {
         let prepared =
             Prepared::new(&sql, variables, targets, self.catalog, self.budget).map_err(|error| {
                 let mut locator = Locator::new(&sql);
-                let before =
-                    positions.iter().take_while(|(at, _)| Some(locator.position(*at)) <= error.position);
+                let before = positions
+                    .iter()
+                    .take_while(|(offset, _)| Some(locator.position(*offset)) <= error.position);
                 let (offset, position) = *before.last().unwrap_or(&positions[0]);
+
                 let word =
                     tollgate_schema::lexer::Lexer::new(&sql[offset..]).next().map(|token| token.value());
                 let message = match self.records.iter().find(|record| Some(&record.name) == word.as_ref()) {
@@ -206,8 +209,9 @@ impl Compiler<'_> {
     ) -> Result<Value> {
         let tokens = take_until(cursor, ends, "an expression")?;
         // Without parentheses, the word after a missing semicolon would be read as a column alias.
-        let is_query =
-            top_level(tokens).any(|at| at > 0 && tokens[at].is("FROM") && !tokens[at - 1].is("DISTINCT"));
+        let is_query = top_level(tokens)
+            .any(|index| index > 0 && tokens[index].is("FROM") && !tokens[index - 1].is("DISTINCT"));
+
         let mut text = Text::new(tokens[0], if is_query { "SELECT" } else { "SELECT (" });
         self.write(&mut text, tokens)?;
         text.push(if is_query { "" } else { ")" });
@@ -235,13 +239,13 @@ impl Compiler<'_> {
     }
 
     pub(super) fn condition(&mut self, cursor: &mut Cursor<'_>, ends: &[&str]) -> Result<Value> {
-        match (cursor.peek(), self.value(cursor, ends, SqlType::Boolean)?) {
-            (_, value) if value.sql_type == SqlType::Boolean => Ok(value),
-            (first, value) => Err(error_at(
-                first,
-                format!("expected a condition, found {}", value.sql_type.postgres_name()),
-            )),
+        let first = cursor.peek();
+        let value = self.value(cursor, ends, SqlType::Boolean)?;
+        if value.sql_type != SqlType::Boolean {
+            let message = format!("expected a condition, found {}", value.sql_type.postgres_name());
+            return Err(error_at(first, message));
         }
+        Ok(value)
     }
 
     /// Consumes a SQL statement that ends before one of `ends`.
@@ -260,13 +264,14 @@ impl Compiler<'_> {
             Ok(sql) => return Ok(sql),
             Err(reason) => reason,
         };
+
         let is_perform = tokens[0].is("PERFORM");
         let mut text = Text::new(tokens[0], if is_perform { "SELECT" } else { "" });
         if Cursor::new(tokens).accept("PERFORM FROM") {
             text.push("NULL");
         }
 
-        self.write(&mut text, &tokens[usize::from(is_perform)..])?;
+        self.write(&mut text, if is_perform { &tokens[1..] } else { tokens })?;
         self.prepare(text, &[]).map_err(|error| match unresolved {
             Some(reason) if matches!(error.sqlstate(), "42883" | "0A000" | "3F000") => {
                 SqlError { message: format!("{}; {reason}", error.message), ..error }
@@ -277,8 +282,9 @@ impl Compiler<'_> {
 
     /// Compiles a SQL statement. Its rows go to the variables after INTO, or else to the caller.
     pub(super) fn sql_statement(&mut self, tokens: &[Token<'_>]) -> Result<Action> {
-        let is_into = |at: &usize| tokens[*at].is("INTO") && !tokens[at - 1].is_any(&["INSERT", "UPSERT"]);
-        let Some(at) = top_level(tokens).find(is_into) else {
+        let is_into =
+            |index: &usize| tokens[*index].is("INTO") && !tokens[index - 1].is_any(&["INSERT", "UPSERT"]);
+        let Some(into) = top_level(tokens).find(is_into) else {
             let sql = self.query(tokens)?;
             if sql.prepared.columns().is_empty() {
                 return Ok(Action::Sql(sql, Destination::Discard));
@@ -289,11 +295,12 @@ impl Compiler<'_> {
             return Ok(Action::Sql(sql, Destination::Caller(result_sets.len() - 1)));
         };
 
-        let cursor = &mut Cursor::new(&tokens[at..]);
+        let mut cursor = Cursor::new(&tokens[into..]);
         let is_strict = cursor.choose(&["INTO STRICT", "INTO"]) == Some(0);
         let first = cursor.peek();
-        let bindings = self.variables(cursor)?;
-        let sql = self.query(&[&tokens[..at], cursor.rest].concat())?;
+        let bindings = self.variables(&mut cursor)?;
+
+        let sql = self.query(&[&tokens[..into], cursor.rest].concat())?;
         let row = self.row(first, &bindings, sql.prepared.columns())?;
         Ok(Action::Sql(sql, Destination::Into { row, is_strict }))
     }

@@ -54,12 +54,12 @@ pub(super) fn tokenize(Fragment { text, at: origin }: &Fragment) -> Result<Vec<T
 pub(super) fn top_level<'t>(tokens: &'t [Token<'_>]) -> impl Iterator<Item = usize> + 't {
     let mut brackets = 0;
     let mut cases = 0;
-    let is_outside = move |at: &usize| {
-        match &tokens[*at] {
+    let is_outside = move |index: &usize| {
+        match &tokens[*index] {
             token if token.is_any(&["(", "["]) => brackets += 1,
             token if token.is_any(&[")", "]"]) && brackets > 0 => brackets -= 1,
             token if token.is(";") => return true,
-            _ if brackets > 0 || tokens[..*at].last().is_some_and(|last| last.is_any(&[".", "AS"])) => {}
+            _ if brackets > 0 || tokens[..*index].last().is_some_and(|last| last.is_any(&[".", "AS"])) => {}
             token if token.is("CASE") => cases += 1,
             token if token.is("END") && cases > 0 => cases -= 1,
             _ => return cases == 0,
@@ -68,7 +68,7 @@ pub(super) fn top_level<'t>(tokens: &'t [Token<'_>]) -> impl Iterator<Item = usi
         false
     };
 
-    (0..tokens.len()).take_while(|at| *at == 0 || !tokens[at - 1].is(";")).filter(is_outside)
+    (0..tokens.len()).take_while(|index| *index == 0 || !tokens[index - 1].is(";")).filter(is_outside)
 }
 
 pub(super) fn expect_assignment(cursor: &mut Cursor<'_>) -> Result<()> {
@@ -88,7 +88,7 @@ pub(super) fn take_until<'a>(
     description: &str,
 ) -> Result<&'a [Token<'a>]> {
     let tokens = cursor.rest;
-    let is_end = |at: &usize| tokens[*at].is_any(ends) || tokens[*at].is_any(&[";", "", "END", ")"]);
+    let is_end = |index: &usize| tokens[*index].is_any(ends) || tokens[*index].is_any(&[";", "", "END", ")"]);
     let (taken, rest) = tokens.split_at(top_level(tokens).find(is_end).unwrap_or(tokens.len()));
     cursor.rest = rest;
     if taken.is_empty() { Err(cursor.expected(description)) } else { Ok(taken) }

@@ -102,17 +102,13 @@ impl Compiler<'_> {
             return Err(SqlError::coded("54000", message));
         }
 
-        let name = name.to_string();
-        let is_constant = false;
-        let is_not_null = false;
-        let is_assigned = false;
         self.scalars.push(Scalar {
-            name,
+            name: name.to_string(),
             sql_type,
             modifier,
-            is_constant,
-            is_not_null,
-            is_assigned,
+            is_constant: false,
+            is_not_null: false,
+            is_assigned: false,
             guard: None,
         });
 
@@ -124,8 +120,9 @@ impl Compiler<'_> {
     }
 
     pub(super) fn declare_scalar(&mut self, name: &str, sql_type: SqlType) -> Result<Slot> {
-        self.allocate(name, sql_type, None)
-            .inspect(|slot| self.bind(name.to_string(), Binding::Scalar(*slot)))
+        let slot = self.allocate(name, sql_type, None)?;
+        self.bind(name.to_string(), Binding::Scalar(slot));
+        Ok(slot)
     }
 
     /// Finds the innermost variable with this name, optionally in a scope with a given label.
@@ -148,22 +145,29 @@ impl Compiler<'_> {
         if !matches!(binding, Some(Binding::Record(_))) && ahead.accept(".") {
             binding = self.find(Some(&name_of(first)), &name_of(ahead.take()))?;
         }
-        if let (Some(Binding::Record(record)), true) = (binding, has_member(&ahead)) {
+        if let Some(Binding::Record(record)) = binding
+            && has_member(&ahead)
+        {
             ahead.take();
             binding = Some(Binding::Scalar(self.field(record, ahead.take())?));
         }
 
-        Ok(binding.inspect(|_| *cursor = ahead))
+        if binding.is_some() {
+            *cursor = ahead;
+        }
+        Ok(binding)
     }
 
     /// Returns the current fields of a record. Fails if no assignment has determined them.
-    pub(super) fn fields(&self, record: usize, at: Token<'_>) -> Result<&[Slot]> {
+    pub(super) fn fields(&self, record: usize, token: Token<'_>) -> Result<&[Slot]> {
         let Record { name, fields, known, .. } = &self.records[record];
         if fields.is_empty() {
             let remedy = "assign it earlier in the text, or declare it with %ROWTYPE";
-            return Err(error_at(at, format!("record {name} is not assigned yet; {remedy}")));
+            return Err(error_at(token, format!("record {name} is not assigned yet; {remedy}")));
         }
-        self.budget.spend(fields.len() + known.len()).map(|()| &fields[..])
+
+        self.budget.spend(fields.len() + known.len())?;
+        Ok(fields)
     }
 
     fn field(&self, record: usize, token: Token<'_>) -> Result<Slot> {
@@ -220,8 +224,8 @@ impl Compiler<'_> {
                     }
                     (Ok(Binding::Record(_)), _) => Err(error_at(*word, "%TYPE of a record is not supported")),
                     (Err(_), [table @ .., dot, column]) if dot.is(".") && column.is_name() => {
-                        columns(&[*column], table)
-                            .map(|it| DataType::Scalar(it[0].sql_type, modifier(&it[0])))
+                        let selected = columns(&[*column], table)?;
+                        Ok(DataType::Scalar(selected[0].sql_type, modifier(&selected[0])))
                     }
                     (Err(error), _) => Err(error),
                 }
@@ -251,13 +255,16 @@ impl Compiler<'_> {
             return Err(error_at(first, format!("variable {name} is declared more than once")));
         }
         if cursor.accept("ALIAS FOR") {
-            return self.variable(cursor).map(|binding| self.bind(name, binding));
+            let binding = self.variable(cursor)?;
+            self.bind(name, binding);
+            return Ok(());
         }
 
         let is_constant = cursor.accept("CONSTANT");
         let data_type =
             self.data_type(take_until(cursor, &["NOT", "DEFAULT", ":=", "=", "BEGIN"], "a type")?)?;
         let is_not_null = cursor.accept("NOT NULL");
+
         let binding = match data_type {
             DataType::Scalar(sql_type, modifier) => {
                 Binding::Scalar(self.allocate(&name, sql_type, modifier)?)
@@ -285,7 +292,7 @@ impl Compiler<'_> {
 
     /// Creates a record with fixed columns, or a RECORD if there are none.
     fn record(&mut self, name: &str, columns: &[Column]) -> Result<Binding> {
-        let shape = columns.is_empty().then(|| self.allocate("", SqlType::Integer, None)).transpose()?;
+        let shape = if columns.is_empty() { Some(self.allocate("", SqlType::Integer, None)?) } else { None };
         let fields =
             columns.iter().map(|column| self.allocate(&column.name, column.sql_type, modifier(column)));
         let fields = fields.collect::<Result<_>>()?;
@@ -302,8 +309,10 @@ impl Compiler<'_> {
             && cursor.accept("[")
         {
             let index = self.value_as(cursor, &["]"], SqlType::Integer)?;
-            cursor.expect("]").and_then(|()| expect_assignment(cursor))?;
+            cursor.expect("]")?;
+            expect_assignment(cursor)?;
             let value = self.value_as(cursor, &[], element)?;
+
             let mut array = self.target(first, binding, self.scalars[slot].sql_type)?;
             array.modifier = array.modifier.map(|(modifier, _)| (modifier, element));
             self.emit(first, Action::AssignElement { array, index, value });
@@ -343,41 +352,48 @@ impl Compiler<'_> {
     }
 
     /// Copies the variables in `slots` as a row.
-    pub(super) fn assign_slots(&mut self, at: Token<'_>, bindings: &[Binding], slots: &[Slot]) -> Result<()> {
-        let mut text = Text::new(at, "SELECT");
+    pub(super) fn assign_slots(
+        &mut self,
+        token: Token<'_>,
+        bindings: &[Binding],
+        slots: &[Slot],
+    ) -> Result<()> {
+        let mut text = Text::new(token, "SELECT");
         self.write_fields(&mut text, slots, ",")?;
         let sql = self.plan(text, &[])?;
-        let row = self.row(at, bindings, sql.prepared.columns())?;
-        self.emit(at, Action::AssignRow(row, sql));
+        let row = self.row(token, bindings, sql.prepared.columns())?;
+        self.emit(token, Action::AssignRow(row, sql));
         Ok(())
     }
 
     /// Copies the variable in `slot`.
-    pub(super) fn assign_slot(&mut self, at: Token<'_>, binding: Binding, slot: Slot) -> Result<()> {
+    pub(super) fn assign_slot(&mut self, token: Token<'_>, binding: Binding, slot: Slot) -> Result<()> {
         let value = Value::new(Expression::variable(slot), self.scalars[slot].sql_type);
-        self.target(at, binding, value.sql_type).map(|target| self.emit(at, Action::Assign(target, value)))
+        let target = self.target(token, binding, value.sql_type)?;
+        self.emit(token, Action::Assign(target, value));
+        Ok(())
     }
 
     /// Checks that a value of type `from` can be assigned to a variable.
-    pub(super) fn target(&mut self, at: Token<'_>, binding: Binding, from: SqlType) -> Result<Target> {
+    pub(super) fn target(&mut self, token: Token<'_>, binding: Binding, from: SqlType) -> Result<Target> {
         let Binding::Scalar(slot) = binding else {
-            return Err(error_at(at, "expected a variable, found a record"));
+            return Err(error_at(token, "expected a variable, found a record"));
         };
 
         let scalar = &mut self.scalars[slot];
         if scalar.is_constant {
-            return Err(error_at(at, format!("variable {} is declared CONSTANT", scalar.name)));
+            return Err(error_at(token, format!("variable {} is declared CONSTANT", scalar.name)));
         }
 
         scalar.is_assigned = true;
         let casts = casts(from, scalar.sql_type);
-        Ok(scalar.target(slot, casts.map_err(|error| error_at(at, format!("{}: {error}", scalar.name)))?))
+        Ok(scalar.target(slot, casts.map_err(|error| error_at(token, format!("{}: {error}", scalar.name)))?))
     }
 
     /// Checks that a row can be assigned to a record or a list of variables.
-    pub(super) fn row(&mut self, at: Token<'_>, bindings: &[Binding], columns: &[Column]) -> Result<Row> {
+    pub(super) fn row(&mut self, token: Token<'_>, bindings: &[Binding], columns: &[Column]) -> Result<Row> {
         if columns.is_empty() {
-            return Err(error_at(at, "the statement returns no rows; add RETURNING"));
+            return Err(error_at(token, "the statement returns no rows; add RETURNING"));
         }
 
         self.budget.hold(columns.len() * size_of::<Target>())?;
@@ -395,16 +411,16 @@ impl Compiler<'_> {
             let columns = columns.len();
             let targets = bindings.len();
             return Err(error_at(
-                at,
+                token,
                 format!("the number of columns ({columns}) and of targets ({targets}) differ"),
             ));
         }
 
         let targets = bindings.into_iter().zip(columns).map(|(binding, column)| {
-            let target = self.target(at, binding, column.sql_type)?;
+            let target = self.target(token, binding, column.sql_type)?;
             // A value that comes from a column of the same type already fits.
             Ok(Target {
-                modifier: target.modifier.filter(|(own, _)| Some(*own) != modifier(column)),
+                modifier: target.modifier.filter(|(declared, _)| Some(*declared) != modifier(column)),
                 ..target
             })
         });
@@ -418,7 +434,7 @@ impl Compiler<'_> {
         let mut fields = Vec::new();
         self.budget.spend(unused.len() * columns.len())?;
         for column in columns {
-            let is_same = |it: &Scalar| it.name == column.name && it.sql_type == column.sql_type;
+            let is_same = |scalar: &Scalar| scalar.name == column.name && scalar.sql_type == column.sql_type;
             let field = match unused.iter().position(|slot| is_same(&self.scalars[*slot])) {
                 Some(position) => unused.remove(position),
                 None => {
