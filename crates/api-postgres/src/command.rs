@@ -104,9 +104,9 @@ pub fn read_all(text: &str) -> Result<Vec<(Range<usize>, Command)>> {
         return Err(Error::new(code::LIMIT_EXCEEDED, message));
     }
 
-    let read = |at: Range<usize>| match read(&text[at.clone()]) {
-        Ok(command) => Ok((at, command)),
-        Err(error) => Err(error.offset_by(text[..at.start].chars().count())),
+    let read = |range: Range<usize>| match read(&text[range.clone()]) {
+        Ok(command) => Ok((range, command)),
+        Err(error) => Err(error.offset_by(text[..range.start].chars().count())),
     };
     ranges.into_iter().map(read).collect()
 }
@@ -115,8 +115,8 @@ fn unsupported(message: &str) -> Error {
     Error::new(code::NOT_SUPPORTED, message)
 }
 
-fn sql_at(text: &str, at: Range<usize>) -> Sql {
-    Sql { offset: text[..at.start].chars().count(), text: text[at].to_string() }
+fn sql_at(text: &str, range: Range<usize>) -> Sql {
+    Sql { offset: text[..range.start].chars().count(), text: text[range].to_string() }
 }
 
 fn read(text: &str) -> Result<Command> {
@@ -124,6 +124,7 @@ fn read(text: &str) -> Result<Command> {
     let Some(first) = tokens.rest.next() else { return Ok(Command::Empty) };
     let verb = main_keyword(text).unwrap_or(first).text.to_ascii_uppercase();
     let tokens = &mut tokens;
+
     let command = match verb.as_str() {
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
             Command::Transaction(control(&verb, tokens)?)
@@ -155,12 +156,14 @@ fn read(text: &str) -> Result<Command> {
         }
         _ if is_query(text) => return Ok(Command::Query(sql_at(text, 0..text.len()))),
         _ => {
-            let object = tokens
-                .rest
-                .find(|token| !token.is_any(&["unique", "or", "replace"]))
-                .filter(|token| token.kind == Kind::Word);
-            let object = object.filter(|_| ["CREATE", "ALTER", "DROP"].contains(&verb.as_str()));
-            let tag = object.map_or(verb.clone(), |object| format!("{verb} {}", object.text.to_uppercase()));
+            let object = tokens.rest.find(|token| !token.is_any(&["unique", "or", "replace"]));
+            let is_ddl = ["CREATE", "ALTER", "DROP"].contains(&verb.as_str());
+            let tag = match object {
+                Some(object) if is_ddl && object.kind == Kind::Word => {
+                    format!("{verb} {}", object.text.to_uppercase())
+                }
+                _ => verb,
+            };
             return Ok(Command::Change { sql: sql_at(text, 0..text.len()), tag });
         }
     };
@@ -273,9 +276,10 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
     }
 
     if tokens.accept("transaction") {
-        return Ok(
-            modes(tokens)?.map_or(Command::NoOp("SET"), |it| Command::Transaction(Control::SetReadOnly(it)))
-        );
+        return Ok(match modes(tokens)? {
+            Some(is_read_only) => Command::Transaction(Control::SetReadOnly(is_read_only)),
+            None => Command::NoOp("SET"),
+        });
     }
 
     let is_local = tokens.accept("local");
@@ -306,7 +310,9 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
         // Schema names in `search_path` keep their quotes, because SHOW returns them quoted.
         let keeps_quotes = token.kind == Kind::QuotedName && name == "search_path";
         value += &if keeps_quotes { token.text.to_string() } else { token.value() };
-        value += if token.is(",") { " " } else { "" };
+        if token.is(",") {
+            value.push(' ');
+        }
     }
 
     Ok(Command::Set { name, value: Some(value), is_local })
@@ -321,6 +327,7 @@ fn declare(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
     if tokens.accept("scroll") {
         return Err(unsupported(FORWARD_ONLY));
     }
+
     tokens.expect("cursor")?;
     let is_held = tokens.accept("with hold");
     tokens.accept("without hold");
@@ -374,5 +381,6 @@ fn copy(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
             "COPY supports only FROM STDIN and TO STDOUT; use psql's \\copy to read or write a file",
         ));
     }
+
     Ok(Command::Copy { query, options: CopyOptions::parse(tokens, false)? })
 }

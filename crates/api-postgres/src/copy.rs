@@ -62,11 +62,14 @@ impl CopyOptions {
     pub(crate) fn write_row(&self, out: &mut Vec<u8>, row: &[Datum], columns: &[Column], zone: &TimeZone) {
         let cells = row.iter().zip(columns.iter().map(|column| column.sql_type));
         if self.format != CopyFormat::Binary {
-            return self.write_line(out, cells, zone);
+            self.write_line(out, cells, zone);
+            return;
         }
 
         out.extend((row.len() as u16).to_be_bytes());
-        cells.for_each(|(datum, sql_type)| value::write(out, datum, sql_type, Format::Binary, zone));
+        for (datum, sql_type) in cells {
+            value::write(out, datum, sql_type, Format::Binary, zone);
+        }
     }
 
     fn write_line<'a>(
@@ -81,7 +84,10 @@ impl CopyOptions {
         let mut text = Vec::new();
 
         for (position, (datum, sql_type)) in cells.enumerate() {
-            out.extend((position > 0).then_some(delimiter));
+            if position > 0 {
+                out.push(delimiter);
+            }
+
             text.clear();
             value::write_text(&mut text, datum, sql_type, zone);
             if datum.is_null() {
@@ -103,15 +109,17 @@ impl CopyOptions {
 
         // `\.` must be quoted, because COPY FROM treats it as the end-of-data marker.
         if !self.quotes_all && text != null && text != b"\\." && !text.iter().any(is_special) {
-            return out.extend(text);
+            out.extend(text);
+            return;
         }
 
         out.push(quote);
         for &byte in text {
-            out.extend((byte == quote || byte == escape).then_some(escape));
+            if byte == quote || byte == escape {
+                out.push(escape);
+            }
             out.push(byte);
         }
-
         out.push(quote);
     }
 }

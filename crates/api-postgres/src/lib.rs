@@ -107,9 +107,8 @@ async fn connection(
 
     let mut link = Link::new(client.stream);
     let memory = context.memory_pool.unauthenticated_reservation();
-    match with_login_timeout(login::log_in(&mut link, &context.security, &startup, &client.identity, memory))
-        .await?
-    {
+    let login = login::log_in(&mut link, &context.security, &startup, &client.identity, memory);
+    match with_login_timeout(login).await? {
         Ok(caller) => {
             client.slot.record_login();
             let stop = async move { while service.changed().await.is_ok() {} };

@@ -78,15 +78,16 @@ impl Link {
         }
 
         let length = self.stream.read_u32().await?.to_be_bytes();
-        let bytes =
-            match message::body_bytes(length, if kind == *b"d" { i32::MAX as usize } else { bytes_max }) {
-                Ok(bytes) if kind == *b"d" => {
-                    self.copy_bytes_left = bytes;
-                    return self.receive_copy_data().await;
-                }
-                Ok(bytes) => bytes,
-                Err(error) => return Err(self.reject(error).await),
-            };
+        let is_copy_data = kind == *b"d";
+        let limit = if is_copy_data { i32::MAX as usize } else { bytes_max };
+        let bytes = match message::body_bytes(length, limit) {
+            Ok(bytes) => bytes,
+            Err(error) => return Err(self.reject(error).await),
+        };
+        if is_copy_data {
+            self.copy_bytes_left = bytes;
+            return self.receive_copy_data().await;
+        }
 
         // Read the start of the body first, so that a client cannot reserve memory just by sending a length.
         let mut body = Vec::new();
@@ -94,10 +95,12 @@ impl Link {
         if (&mut self.stream).take(first as u64).read_to_end(&mut body).await? < first {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         if let Err(error) = memory.resize(3 * bytes).await {
             self.drain_and_close(error.into()).await;
             return Err(error.into());
         }
+
         if first < bytes {
             body = read_large_frame(&mut self.stream, &body, bytes).await?.into();
         }

@@ -51,7 +51,7 @@ pub enum Format {
 pub struct Formats(pub(crate) Vec<Format>);
 
 impl Formats {
-    pub(crate) fn of(&self, position: usize) -> Format {
+    pub(crate) fn get(&self, position: usize) -> Format {
         self.0.get(position).or(self.0.first()).copied().unwrap_or(Format::Text)
     }
 

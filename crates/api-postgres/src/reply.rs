@@ -79,7 +79,7 @@ impl Replies {
         self.message(b'v', |out| {
             out.extend((3_i32 << 16).to_be_bytes());
             out.extend((options.len() as i32).to_be_bytes());
-            for option in options.iter() {
+            for option in options {
                 text(out, option);
             }
         });
@@ -90,7 +90,10 @@ impl Replies {
     }
 
     pub(crate) fn setting(&mut self, name: &str, value: &str) {
-        self.message(b'S', |out| [name, value].iter().for_each(|part| text(out, part)));
+        self.message(b'S', |out| {
+            text(out, name);
+            text(out, value);
+        });
     }
 
     pub(crate) fn ready(&mut self, transaction_status: u8) {
@@ -118,7 +121,7 @@ impl Replies {
                 out.extend(field.type_oid.to_be_bytes());
                 out.extend(field.type_bytes.to_be_bytes());
                 out.extend(field.type_modifier.to_be_bytes());
-                out.extend((formats.of(position) as i16).to_be_bytes());
+                out.extend((formats.get(position) as i16).to_be_bytes());
             }
         });
     }
@@ -154,7 +157,7 @@ impl Replies {
             fields.into_iter().chain(error.fields.iter().map(|(field, text)| (*field, text.as_str())));
 
         self.message(kind, |out| {
-            for (field, value) in fields.chain(position.as_deref().map(|at| (b'P', at))) {
+            for (field, value) in fields.chain(position.as_deref().map(|digits| (b'P', digits))) {
                 out.push(field);
                 text(out, value);
             }

@@ -85,9 +85,9 @@ impl Registration {
             return;
         }
 
-        let Some(own) = entries.remove(&self.key.process) else { return };
+        let Some(mirror) = entries.remove(&self.key.process) else { return };
         let entry =
-            entries.entry(key.process).or_insert(Entry { secret: key.secret, registrations: 0, ..own });
+            entries.entry(key.process).or_insert(Entry { secret: key.secret, registrations: 0, ..mirror });
         entry.registrations += 1;
         self.key = key;
         self.cancellation = entry.cancellation.clone();

@@ -219,7 +219,11 @@ impl Settings {
 
     /// Returns the timeout that the client has set, if any.
     pub(crate) fn statement_timeout(&self) -> Option<Duration> {
-        let value = Some(self.get("statement_timeout")).filter(|value| *value != DEFAULT_TIMEOUT)?;
+        let value = self.get("statement_timeout");
+        if value == DEFAULT_TIMEOUT {
+            return None;
+        }
+
         let ms = parse_duration(value).filter(|ms| *ms > 0.0);
         Some(ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms as u64)))
     }
@@ -245,6 +249,7 @@ impl Settings {
         let name = setting.name;
         let reject = |code, reason: &str| Err(Error::new(code, format!("{name}: {reason}")));
         let initial = self.initial.get(name).map_or(setting.default, String::as_str);
+
         let value = match (value, setting.rule) {
             (None, _) => initial,
             (Some(value), _) if value.len() > limits::POSTGRES_NAME_BYTES_MAX => {
@@ -277,7 +282,8 @@ impl Settings {
 
         let value = value.to_string();
         self.local.remove(name);
-        if is_local { &mut self.local } else { &mut self.session }.insert(name, value);
+        let layer = if is_local { &mut self.local } else { &mut self.session };
+        layer.insert(name, value);
         Ok(None)
     }
 

@@ -128,9 +128,9 @@ impl Transaction {
                 "RELEASE"
             }
             Control::RollbackTo(name) => {
-                let at = self.find(name)?;
-                self.marks.truncate(at + 1);
-                *settings = self.marks[at].settings.clone();
+                let index = self.find(name)?;
+                self.marks.truncate(index + 1);
+                *settings = self.marks[index].settings.clone();
                 self.has_failed = false;
                 "ROLLBACK"
             }
@@ -140,7 +140,7 @@ impl Transaction {
     }
 
     fn find(&self, name: &str) -> Result<usize> {
-        let at = self.marks.iter().rposition(|mark| mark.savepoint.as_deref() == Some(name));
-        at.ok_or_else(|| Error::new(code::UNKNOWN_SAVEPOINT, format!("savepoint {name} does not exist")))
+        let index = self.marks.iter().rposition(|mark| mark.savepoint.as_deref() == Some(name));
+        index.ok_or_else(|| Error::new(code::UNKNOWN_SAVEPOINT, format!("savepoint {name} does not exist")))
     }
 }

@@ -72,14 +72,19 @@ fn write_binary(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
         (Datum::Binary(bytes), _) => out.extend(bytes.iter()),
         (Datum::Array(elements), _) => {
             let element_type = sql_type.element().unwrap_or_default();
-            let [dimensions, has_nulls] =
-                [!elements.is_empty(), elements.iter().any(Datum::is_null)].map(u32::from);
-            let header = [dimensions, has_nulls, types::oid_of(element_type), elements.len() as u32, 1];
-            out.extend(header[..3 + 2 * dimensions as usize].iter().flat_map(|number| number.to_be_bytes()));
+            let dimensions = u32::from(!elements.is_empty());
+            let has_nulls = u32::from(elements.iter().any(Datum::is_null));
+            out.extend(
+                [dimensions, has_nulls, types::oid_of(element_type)].map(u32::to_be_bytes).as_flattened(),
+            );
+            if dimensions > 0 {
+                // The length and lower bound of the only dimension.
+                out.extend([elements.len() as u32, 1].map(u32::to_be_bytes).as_flattened());
+            }
 
-            elements
-                .iter()
-                .for_each(|element| write(out, element, element_type, Format::Binary, &postgres::UTC));
+            for element in elements.iter() {
+                write(out, element, element_type, Format::Binary, &postgres::UTC);
+            }
         }
     }
 }
@@ -88,13 +93,16 @@ fn write_binary(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
 fn write_numeric(out: &mut Vec<u8>, number: &Numeric) {
     let text = number.abs().to_string();
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
-    let [before, after] = [whole, fraction].map(|part| part.len().next_multiple_of(4));
+    let before = whole.len().next_multiple_of(4);
+    let after = fraction.len().next_multiple_of(4);
     let padded = format!("{whole:0>before$}{fraction:0<after$}");
-    let to_digit = |group: &[u8]| group.iter().fold(0, |sum, byte| sum * 10 + i16::from(byte - b'0'));
-    let mut digits: Vec<i16> = padded.as_bytes().chunks(4).map(to_digit).skip_while(|it| *it == 0).collect();
-    let weight = if digits.is_empty() { 0 } else { digits.len() as i16 - 1 - after as i16 / 4 };
 
+    let to_digit = |group: &[u8]| group.iter().fold(0, |sum, byte| sum * 10 + i16::from(byte - b'0'));
+    let mut digits: Vec<i16> =
+        padded.as_bytes().chunks(4).map(to_digit).skip_while(|digit| *digit == 0).collect();
+    let weight = if digits.is_empty() { 0 } else { digits.len() as i16 - 1 - after as i16 / 4 };
     while digits.pop_if(|digit| *digit == 0).is_some() {}
+
     let sign = if number.signum() < 0 { NEGATIVE } else { 0 };
     let header = [digits.len() as i16, weight, sign, number.scale() as i16];
     out.extend(header.iter().chain(&digits).flat_map(|number| number.to_be_bytes()));
@@ -178,6 +186,7 @@ fn read_numeric(reader: &mut Reader<'_>) -> Result<Numeric> {
     let weight = field()?;
     let sign = field()?;
     let scale = field()?;
+
     let invalid = || Error::new(code::INVALID_BINARY, "invalid binary value for type numeric");
     let mut text = String::from(match sign {
         _ if count < 0 || scale < 0 => return Err(invalid()),
@@ -223,9 +232,9 @@ fn read_array(bytes: &[u8], element: &PgType) -> Result<Datum> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     const UUID: &str = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
-    use proptest::prelude::*;
 
     fn encode(datum: &Datum, sql_type: SqlType, format: Format) -> Vec<u8> {
         let mut out = Vec::new();

@@ -28,20 +28,22 @@ const SESSION: &[Entry] = &[
     ("current_database current_catalog", "-> name", |cx, _| Ok(cx.database().into())),
     ("current_user session_user current_role user", "-> name", |cx, _| Ok(cx.user().into())),
     ("current_schema", "-> name", |_, _| Ok(PUBLIC.name.into())),
-    ("current_schemas", "boolean -> name[]", |_, a| {
-        Ok(array((a[0] == true.into()).then_some(PG_CATALOG.name).into_iter().chain([PUBLIC.name])))
+    ("current_schemas", "boolean -> name[]", |_, args| {
+        let includes_implicit = args[0] == true.into();
+        Ok(if includes_implicit { array([PG_CATALOG.name, PUBLIC.name]) } else { array([PUBLIC.name]) })
     }),
-    ("current_setting", "text, boolean? -> text", |cx, a| match settings::find(a[0].as_str()) {
+    ("current_setting", "text, boolean? -> text", |cx, args| match settings::find(args[0].as_str()) {
         Ok(setting) => Ok(cx.viewer.settings.value(setting).into()),
-        Err(_) if a.get(1) == Some(&true.into()) => Ok(Datum::Null),
+        Err(_) if args.get(1) == Some(&true.into()) => Ok(Datum::Null),
         Err(error) => Err(SqlError::value(error.message)),
     }),
     // A query cannot modify its session, so `set_config` only accepts the current value.
-    ("set_config", "text, text, boolean -> text", |cx, a| {
-        let name = a[0].as_str();
+    ("set_config", "text, text, boolean -> text", |cx, args| {
+        let name = args[0].as_str();
         let mut settings = cx.viewer.settings.clone();
-        let warning =
-            settings.set(name, Some(a[1].as_str()), false).map_err(|error| SqlError::value(error.message))?;
+        let warning = settings
+            .set(name, Some(args[1].as_str()), false)
+            .map_err(|error| SqlError::value(error.message))?;
         if warning.is_some() || settings.get(name) != cx.viewer.settings.get(name) {
             return Err(SqlError::value(format!("set_config cannot change {name}: use SET")));
         }
@@ -56,25 +58,25 @@ const SESSION: &[Entry] = &[
     ("pg_is_in_recovery pg_is_wal_replay_paused", "-> boolean", |_, _| Ok(false.into())),
     ("pg_my_temp_schema", "-> oid", |_, _| Ok(0.into())),
     ("pg_advisory_unlock_all", "-> text", |_, _| Ok("".into())),
-    (
-        "pg_encoding_to_char",
-        "bigint -> text",
-        |_, a| Ok(if a[0].integer() == 6 { "UTF8" } else { "" }.into()),
-    ),
+    ("pg_encoding_to_char", "bigint -> text", |_, args| {
+        Ok(if args[0].integer() == 6 { "UTF8" } else { "" }.into())
+    }),
     ("pg_client_encoding getdatabaseencoding", "-> text", |_, _| Ok("UTF8".into())),
 ];
 
 const NAMES: &[Entry] = &[
-    ("format_type", "oid, bigint => text", |_, a| {
-        let modifier = if a[1].is_null() { -1 } else { a[1].integer() };
-        let name = u32::try_from(a[0].integer()).ok().and_then(|oid| types::format(oid, modifier));
-        Ok((!a[0].is_null()).then(|| name.unwrap_or("???".to_string())).into())
+    ("format_type", "oid, bigint => text", |_, args| {
+        let modifier = if args[1].is_null() { -1 } else { args[1].integer() };
+        let name = u32::try_from(args[0].integer()).ok().and_then(|oid| types::format(oid, modifier));
+        Ok((!args[0].is_null()).then(|| name.unwrap_or("???".to_string())).into())
     }),
-    ("pg_get_userbyid", "oid -> name", |cx, a| {
-        let role = cx.roles().into_iter().find(|role| role.oid == a[0].integer());
-        Ok(role.map_or_else(|| format!("unknown (OID={})", a[0]), |role| role.name).into())
+    ("pg_get_userbyid", "oid -> name", |cx, args| {
+        let role = cx.roles().into_iter().find(|role| role.oid == args[0].integer());
+        Ok(role.map_or_else(|| format!("unknown (OID={})", args[0]), |role| role.name).into())
     }),
-    ("pg_table_is_visible", "oid -> boolean", |cx, a| Ok(relation(cx, a).map(Relation::is_visible).into())),
+    ("pg_table_is_visible", "oid -> boolean", |cx, args| {
+        Ok(relation(cx, args).map(Relation::is_visible).into())
+    }),
     (
         "pg_type_is_visible pg_function_is_visible pg_collation_is_visible pg_opclass_is_visible \
          pg_statistics_obj_is_visible",
@@ -82,51 +84,51 @@ const NAMES: &[Entry] = &[
         |_, _| Ok(true.into()),
     ),
     // Field accessors for the result of `_pg_expandarray`.
-    (".x", "bigint[] -> bigint", |_, a| Ok(a[0].elements().first().cloned().into())),
-    (".n", "bigint[] -> integer", |_, a| Ok(a[0].elements().get(1).cloned().into())),
+    (".x", "bigint[] -> bigint", |_, args| Ok(args[0].elements().first().cloned().into())),
+    (".n", "bigint[] -> integer", |_, args| Ok(args[0].elements().get(1).cloned().into())),
 ];
 
 const DEFINITIONS: &[Entry] = &[
     // Expressions are already stored as SQL text.
-    ("pg_get_expr", "text, oid, boolean? -> text", |_, a| Ok(a[0].clone())),
-    ("pg_get_indexdef", "oid, bigint?, boolean? -> text", |cx, a| {
+    ("pg_get_expr", "text, oid, boolean? -> text", |_, args| Ok(args[0].clone())),
+    ("pg_get_indexdef", "oid, bigint?, boolean? -> text", |cx, args| {
         let definition =
-            relation(cx, a).and_then(|index| match a.get(1).filter(|column| column.integer() != 0) {
+            relation(cx, args).and_then(|index| match args.get(1).filter(|column| column.integer() != 0) {
                 Some(column) => index.attribute(column).map(|attribute| quote_name(&attribute.name)),
-                None => index.index_definition(a.get(2) == Some(&true.into())),
+                None => index.index_definition(args.get(2) == Some(&true.into())),
             });
         Ok(definition.into())
     }),
-    ("pg_get_constraintdef", "oid, boolean? -> text", |cx, a| {
-        if let Some(check) = cx.check(a[0].integer()) {
+    ("pg_get_constraintdef", "oid, boolean? -> text", |cx, args| {
+        if let Some(check) = cx.check(args[0].integer()) {
             let sql = &check.definition.sql;
-            let is_pretty = a.get(1) == Some(&Datum::Boolean(true));
+            let is_pretty = args.get(1) == Some(&Datum::Boolean(true));
             return Ok(if is_pretty { format!("CHECK ({sql})") } else { format!("CHECK (({sql}))") }.into());
         }
 
-        let index = cx.relation(a[0].integer().saturating_sub(CONSTRAINT_OFFSET));
+        let index = cx.relation(args[0].integer().saturating_sub(CONSTRAINT_OFFSET));
         let text = |index: &Relation| {
             let key = index.index()?;
             Some(format!("{}{} ({})", key.constraint?.keyword(), key.nulls_clause(), index.column_list()))
         };
         Ok(index.and_then(text).into())
     }),
-    ("pg_get_viewdef", "any, any? -> text", |cx, a| match named_relation(cx, &a[0])? {
+    ("pg_get_viewdef", "any, any? -> text", |cx, args| match named_relation(cx, &args[0])? {
         Some(Relation { kind: Kind::View(query), .. }) => Ok(query.as_deref().into()),
         _ => Ok(Datum::Null),
     }),
-    ("pg_get_function_arguments pg_get_function_identity_arguments", "oid -> text", |cx, a| {
-        Ok(cx.routine(a[0].integer()).map(|routine| routine.parameter_list()).into())
+    ("pg_get_function_arguments pg_get_function_identity_arguments", "oid -> text", |cx, args| {
+        Ok(cx.routine(args[0].integer()).map(|routine| routine.parameter_list()).into())
     }),
-    ("pg_get_functiondef", "oid -> text", |cx, a| {
-        let routine = cx.routine(a[0].integer());
+    ("pg_get_functiondef", "oid -> text", |cx, args| {
+        let routine = cx.routine(args[0].integer());
         Ok(routine.and_then(|routine| cx.definition(routine)).into())
     }),
-    ("obj_description", "oid, text? -> text", |cx, a| {
-        Ok(relation(cx, a).and_then(|relation| relation.description.as_deref()).into())
+    ("obj_description", "oid, text? -> text", |cx, args| {
+        Ok(relation(cx, args).and_then(|relation| relation.description.as_deref()).into())
     }),
-    ("col_description", "oid, bigint -> text", |cx, a| {
-        Ok(relation(cx, a).and_then(|relation| relation.attribute(&a[1])?.description).into())
+    ("col_description", "oid, bigint -> text", |cx, args| {
+        Ok(relation(cx, args).and_then(|relation| relation.attribute(&args[1])?.description).into())
     }),
     // Tollgate has no objects of these kinds.
     (
@@ -141,11 +143,11 @@ const DEFINITIONS: &[Entry] = &[
 ];
 
 const SIZES: &[Entry] = &[
-    ("pg_relation_size pg_table_size", "any, text? -> bigint", |cx, a| {
-        bytes(cx, a, |usage| usage.row_bytes + usage.tail_bytes)
+    ("pg_relation_size pg_table_size", "any, text? -> bigint", |cx, args| {
+        bytes(cx, args, |usage| usage.row_bytes + usage.tail_bytes)
     }),
-    ("pg_indexes_size", "any -> bigint", |cx, a| bytes(cx, a, |usage| usage.index_bytes)),
-    ("pg_total_relation_size", "any -> bigint", |cx, a| bytes(cx, a, total_bytes)),
+    ("pg_indexes_size", "any -> bigint", |cx, args| bytes(cx, args, |usage| usage.index_bytes)),
+    ("pg_total_relation_size", "any -> bigint", |cx, args| bytes(cx, args, total_bytes)),
     ("pg_database_size", "any -> bigint", |cx, _| {
         let usages = cx.relations().iter().filter_map(|relation| cx.usage(relation));
         Ok((usages.map(total_bytes).sum::<u64>() as i64).into())
@@ -153,17 +155,17 @@ const SIZES: &[Entry] = &[
 ];
 
 const PRIVILEGES: &[Entry] = &[
-    ("has_table_privilege has_any_column_privilege", "any, any, text? -> boolean", |cx, a| {
-        table_privilege(cx, strip_user_argument(cx, a, 2)?)
+    ("has_table_privilege has_any_column_privilege", "any, any, text? -> boolean", |cx, args| {
+        table_privilege(cx, strip_user_argument(cx, args, 2)?)
     }),
-    ("has_column_privilege", "any, any, any, text? -> boolean", |cx, a| {
-        table_privilege(cx, strip_user_argument(cx, a, 3)?)
+    ("has_column_privilege", "any, any, any, text? -> boolean", |cx, args| {
+        table_privilege(cx, strip_user_argument(cx, args, 3)?)
     }),
     (
         "has_schema_privilege has_database_privilege has_tablespace_privilege has_type_privilege",
         "any, any, text? -> boolean",
-        |cx, a| {
-            let requested = strip_user_argument(cx, a, 2)?;
+        |cx, args| {
+            let requested = strip_user_argument(cx, args, 2)?;
             let may_create = cx.has_permission(Permission::Admin) && requests_privilege(requested, "CREATE");
             Ok((may_create
                 || requests_privilege(requested, "USAGE")
@@ -171,11 +173,10 @@ const PRIVILEGES: &[Entry] = &[
             .into())
         },
     ),
-    ("has_function_privilege", "any, any, text? -> boolean", |cx, a| {
-        Ok(cx
-            .routine(references::resolve(cx, "regproc", &strip_user_argument(cx, a, 2)?[0])?)
-            .is_some()
-            .into())
+    ("has_function_privilege", "any, any, text? -> boolean", |cx, args| {
+        let function = &strip_user_argument(cx, args, 2)?[0];
+        let oid = references::resolve(cx, "regproc", function)?;
+        Ok(cx.routine(oid).is_some().into())
     }),
 ];
 

@@ -49,7 +49,11 @@ pub(super) const TABLES: &[Table] = &[
          int4?, interval_type, character_set_name, collation_name, domain_schema, domain_name, udt_catalog, \
          udt_schema=pg_catalog, udt_name, is_identity=NO, identity_generation, is_generated=NEVER, \
          generation_expression, is_updatable",
-        |cx| rows_per_table(cx, |table| table.numbered().map(|it| column(cx, table, it)).collect()),
+        |cx| {
+            rows_per_table(cx, |table| {
+                table.numbered().map(|attribute| column(cx, table, attribute)).collect()
+            })
+        },
     ),
     table(
         "table_privileges",
@@ -154,7 +158,7 @@ fn rows_per_table(cx: &CatalogContext, rows: impl Fn(&Relation) -> Vec<Row>) -> 
 fn column(cx: &CatalogContext, table: &Relation, (number, attribute): (i64, &Attribute)) -> Row {
     let (known, is_array) = types::find(attribute.type_oid).expect("every column type is listed in TYPES");
     let sql_type = types::sql_type_of(attribute.type_oid);
-    let size = Some(attribute.modifier - 4).filter(|size| *size > 0);
+    let size = (attribute.modifier > 4).then(|| attribute.modifier - 4);
     let time_precision = match sql_type {
         SqlType::Date => Some(0),
         SqlType::Time | SqlType::LocalTimestamp | SqlType::Timestamp | SqlType::Interval => {
@@ -177,7 +181,7 @@ fn column(cx: &CatalogContext, table: &Relation, (number, attribute): (i64, &Att
         column_default: attribute.default.as_deref(),
         is_nullable: yes_or_no(attribute.is_nullable),
         data_type: if is_array { "ARRAY" } else { known.long_name },
-        character_maximum_length: size.filter(|_| sql_type.is_string()),
+        character_maximum_length: if sql_type.is_string() { size } else { None },
         numeric_precision: precision,
         numeric_precision_radix: radix,
         numeric_scale: scale,

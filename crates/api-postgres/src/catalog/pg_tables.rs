@@ -240,7 +240,7 @@ fn constraints(cx: &CatalogContext) -> Vec<Row> {
             contype: "c",
             conrelid: check.relation.oid,
             connoinherit: false,
-            conkey: array(check.definition.columns(check.table).into_iter().map(|at| at as i64 + 1)),
+            conkey: array(check.definition.columns(check.table).into_iter().map(|index| index as i64 + 1)),
             conbin: format!("({})", check.definition.sql),
         }
     });

@@ -125,7 +125,9 @@ pub(super) fn resolve(cx: &CatalogContext, type_name: &str, datum: &Datum) -> Re
 /// Returns the cast to an OID alias type, or from a catalog-only type to `text`.
 pub(super) fn cast(cx: &Arc<CatalogContext>, from: SqlType, to: &str) -> Option<Function> {
     let cx = cx.clone();
-    if let Some(to_text) = to_text(from).filter(|_| SqlType::named(to) == Some(SqlType::Text)) {
+    if let Some(to_text) = to_text(from)
+        && SqlType::named(to) == Some(SqlType::Text)
+    {
         return Some(Function::new(to, "any -> text", move |arguments| Ok(to_text(&cx, &arguments[0]))));
     }
 

@@ -194,8 +194,9 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
     let table = catalog.table(id);
     let oid = (i64::from(id) + 1) * OIDS_PER_TABLE;
     let name = table.postgres_name();
-    let attribute = |(at, column)| Attribute::stored(column, catalog.postgres_type(table, at));
+    let attribute = |(index, column)| Attribute::stored(column, catalog.postgres_type(table, index));
     let attributes: Vec<Attribute> = table.visible().iter().enumerate().map(attribute).collect();
+
     let primary = table.primary_key.iter().map(|key| (key, Constraint::PrimaryKey));
     let keys = primary.chain(table.uniques.iter().map(|key| (key, Constraint::Unique)));
     let keys =
@@ -206,6 +207,7 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
         .map(|index| (&index.name, &index.columns, index.unique, index.nulls_distinct, None));
     let indexes = keys.filter(|_| !table.is_view()).chain(others);
     let indexes = indexes.filter(|(_, columns, ..)| columns.iter().all(|column| *column < attributes.len()));
+
     let indexes = (oid + 1..).zip(indexes).map(
         |(index_oid, (index_name, columns, is_unique, nulls_distinct, constraint))| {
             let is_nullable = columns.iter().any(|column| attributes[*column].is_nullable);
@@ -240,7 +242,6 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
         || ddl::table_text(catalog, table).split_once(" AS ").map(|(_, query)| query.trim().to_string());
     let kind = if table.is_view() { Kind::View(query()) } else { Kind::Table };
     let description = Some(description(table));
-
     relations
         .insert(0, Relation { oid, name, namespace: PUBLIC, kind, attributes, table: Some(id), description });
     relations

@@ -29,9 +29,9 @@ impl Routine {
     /// Formats the parameters as in PostgreSQL's CREATE PROCEDURE.
     pub(super) fn parameter_list(&self) -> String {
         if let Some(signature) = &self.signature {
-            let parameter = |it: &SqlParameter| {
-                let mode = format!("{:?}", it.mode).to_ascii_uppercase();
-                format!("{mode} {} {}", quote_name(&it.name), it.sql_type.postgres_name())
+            let parameter = |parameter: &SqlParameter| {
+                let mode = format!("{:?}", parameter.mode).to_ascii_uppercase();
+                format!("{mode} {} {}", quote_name(&parameter.name), parameter.sql_type.postgres_name())
             };
             return signature.parameters.iter().map(parameter).collect::<Vec<_>>().join(", ");
         }
@@ -74,7 +74,6 @@ impl CatalogContext {
             return None;
         }
 
-        let parameters = procedure.parameters.iter();
         let declaration =
             catalog.procedures.iter().find(|known| known.name.eq_ignore_ascii_case(&procedure.name));
 
@@ -82,16 +81,21 @@ impl CatalogContext {
             oid: PROCEDURE_OIDS + i64::from(registered.id),
             name: procedure.name.to_lowercase(),
             parameters: match &procedure.signature {
-                Some(signature) => {
-                    signature.inputs().map(|it| (it.name.clone(), types::oid_of(it.sql_type))).collect()
-                }
-                None => parameters
-                    .map(|it| (it.name.to_lowercase(), types::of_column(it.column_type).0))
+                Some(signature) => signature
+                    .inputs()
+                    .map(|input| (input.name.clone(), types::oid_of(input.sql_type)))
+                    .collect(),
+                None => procedure
+                    .parameters
+                    .iter()
+                    .map(|input| (input.name.to_lowercase(), types::of_column(input.column_type).0))
                     .collect(),
             },
             signature: procedure.signature.clone(),
             sql: declaration
-                .and_then(|it| it.plpgsql.as_ref().map(|it| &it.body.text).or(it.sql.as_ref()))
+                .and_then(|declared| {
+                    declared.plpgsql.as_ref().map(|source| &source.body.text).or(declared.sql.as_ref())
+                })
                 .cloned(),
         })
     }
@@ -101,9 +105,8 @@ impl CatalogContext {
     }
 
     pub(super) fn routine(&self, oid: i64) -> Option<Routine> {
-        self.as_routine(
-            self.registry.procedures().get(usize::try_from(oid.checked_sub(PROCEDURE_OIDS)?).ok()?)?,
-        )
+        let index = usize::try_from(oid.checked_sub(PROCEDURE_OIDS)?).ok()?;
+        self.as_routine(self.registry.procedures().get(index)?)
     }
 
     /// Returns the CREATE PROCEDURE statement of a routine that has a body.
@@ -113,7 +116,8 @@ impl CatalogContext {
         }
 
         let catalog = self.registry.catalog();
-        let declaration = catalog.procedures.iter().find(|it| it.name.eq_ignore_ascii_case(&routine.name))?;
+        let declaration =
+            catalog.procedures.iter().find(|declared| declared.name.eq_ignore_ascii_case(&routine.name))?;
         let text = tollgate_schema::ddl::render::procedure_text(catalog, declaration);
         Some(text.trim_end_matches(";\n").replacen("CREATE", "CREATE OR REPLACE", 1) + "\n")
     }
@@ -146,7 +150,8 @@ impl CatalogContext {
             all.push(user(name, &other.roles, is_admin, !other.disabled));
         }
 
-        for name in accounts.role_names().filter(|name| sees_all || own_roles.iter().any(|own| own == name)) {
+        for name in accounts.role_names().filter(|name| sees_all || own_roles.iter().any(|role| role == name))
+        {
             all.push(Role {
                 oid: role_oid(name, false),
                 ..user(name, &[], is_admin(&accounts, name), false)

@@ -38,8 +38,10 @@ pub(super) fn array<T: Into<Datum>>(elements: impl IntoIterator<Item = T>) -> Da
 }
 
 fn column(text: &str) -> (Column, Datum) {
-    let (text, default) =
-        text.trim().split_once('=').map_or((text.trim(), None), |(text, given)| (text, Some(given)));
+    let (text, default) = match text.trim().split_once('=') {
+        Some((text, default)) => (text, Some(default)),
+        None => (text.trim(), None),
+    };
     let (name, type_name) = text.split_once(' ').unwrap_or((text, "text"));
     let plain_name = type_name.trim_end_matches('?');
 
@@ -47,6 +49,7 @@ fn column(text: &str) -> (Column, Datum) {
     let named = if plain_name == "timestamp" { SqlType::named } else { SqlType::postgres_named };
     let sql_type = references::type_named(plain_name).or_else(|| named(plain_name));
     let sql_type = sql_type.unwrap_or_else(|| panic!("unknown type {type_name}"));
+
     let has_zero = plain_name == type_name && (sql_type.is_number() || sql_type == SqlType::Boolean);
     let default = default.or(has_zero.then_some("0"));
 

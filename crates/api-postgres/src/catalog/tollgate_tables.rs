@@ -13,18 +13,22 @@ pub(super) const TABLES: &[Table] = &[
 ];
 
 fn partitions(cx: &CatalogContext) -> Vec<Row> {
+    if !cx.has_permission(Permission::Monitor) {
+        return Vec::new();
+    }
+
     let mut rows = Vec::new();
-    for partition in cx.storage().partitions.iter().filter(|_| cx.has_permission(Permission::Monitor)) {
+    for partition in &cx.storage().partitions {
         for usage in &partition.tables {
             let relation = cx.relations().iter().find(|relation| relation.table == Some(usage.id));
-            rows.extend(relation.map(|relation| {
-                row! {
+            if let Some(relation) = relation {
+                rows.push(row! {
                     partition_id: i64::from(partition.partition),
                     table_name: relation.name.as_str(),
                     row_count: usage.rows as i64,
                     bytes: (usage.row_bytes + usage.tail_bytes + usage.index_bytes) as i64,
-                }
-            }));
+                });
+            }
         }
     }
 
@@ -32,8 +36,11 @@ fn partitions(cx: &CatalogContext) -> Vec<Row> {
 }
 
 fn rules(cx: &CatalogContext) -> Vec<Row> {
-    let policies = cx.registry.policies().iter().filter(|_| cx.has_permission(Permission::Decisions));
-    let rows = policies.flat_map(|policy| {
+    if !cx.has_permission(Permission::Decisions) {
+        return Vec::new();
+    }
+
+    let rows = cx.registry.policies().iter().flat_map(|policy| {
         policy.logic.rules.iter().map(|rule| {
             row! {
                 pack: policy.id.pack.as_str(),

@@ -34,8 +34,10 @@ pub(crate) struct Decoder {
 struct Field {
     name: String,
     oid: u32,
-    /// Whether the NULL string means NULL if it is unquoted, and if it is quoted.
-    is_null: [bool; 2],
+    /// Whether the NULL string means NULL even if it is quoted.
+    force_null: bool,
+    /// Whether the NULL string is ordinary text even if it is unquoted.
+    force_not_null: bool,
 }
 
 fn malformed(message: impl Into<String>) -> Error {
@@ -49,17 +51,22 @@ impl Decoder {
             .map(|column| Field {
                 name: column.name.clone(),
                 oid: types::field(column).type_oid,
-                is_null: [true, false],
+                force_null: false,
+                force_not_null: false,
             })
             .collect();
 
-        for (names, is_quoted) in [(&options.force_not_null, false), (&options.force_null, true)] {
-            for name in names {
-                let field = fields.iter_mut().find(|field| field.name.eq_ignore_ascii_case(name));
-                let unknown =
-                    || Error::new(code::UNKNOWN_COLUMN, format!("COPY does not load column {name:.80}"));
-                field.ok_or_else(unknown)?.is_null[usize::from(is_quoted)] = is_quoted;
-            }
+        let position = |name: &str| {
+            let position = columns.iter().position(|column| column.name.eq_ignore_ascii_case(name));
+            position.ok_or_else(|| {
+                Error::new(code::UNKNOWN_COLUMN, format!("COPY does not load column {name:.80}"))
+            })
+        };
+        for name in &options.force_not_null {
+            fields[position(name)?].force_not_null = true;
+        }
+        for name in &options.force_null {
+            fields[position(name)?].force_null = true;
         }
 
         let expects_header = options.has_header || options.format == CopyFormat::Binary;
@@ -94,11 +101,12 @@ impl Decoder {
                 CopyFormat::Csv => self.csv_length(is_last),
             };
             let Some(length) = length.filter(|_| !self.has_ended) else {
-                return self.check_incomplete(is_last).map(|()| None);
+                self.check_incomplete(is_last)?;
+                return Ok(None);
             };
 
             let record = &self.buffer[self.start..][..length];
-            self.start = self.start + length;
+            self.start += length;
             self.scanned = 0;
 
             let row = if is_binary {
@@ -145,10 +153,13 @@ impl Decoder {
         let values = if self.expects_header {
             usize::from(BINARY_HEADER.starts_with(reader.bytes(SIGNATURE_BYTES, "").ok()?))
         } else {
-            Some(reader.int16("").ok()? as usize).filter(|it| *it == self.fields.len()).unwrap_or(0)
+            let count = reader.int16("").ok()? as usize;
+            if count == self.fields.len() { count } else { 0 }
         };
 
-        (0..values).try_for_each(|_| reader.value("").map(drop)).ok()?;
+        for _ in 0..values {
+            reader.value("").ok()?;
+        }
         Some(data.len() - reader.0.len())
     }
 
@@ -225,7 +236,7 @@ impl Decoder {
     fn text_row(&self, line: &[u8]) -> Result<Vec<Datum>> {
         // A skipped header is parsed too. If lines end with only a carriage return, it would hide all rows.
         let skips_header = self.expects_header && !self.options.matches_header;
-        let mut rest = Some(line).filter(|_| !self.has_ended);
+        let mut rest = if self.has_ended { None } else { Some(line) };
         let mut row = Vec::new();
         let mut fields = self.fields.iter();
         let mut csv = csv_decoder(&self.options);
@@ -255,7 +266,8 @@ impl Decoder {
                 }
                 Some(field) if !self.expects_header => {
                     let written = if is_quoted { &*text } else { &data[..length] };
-                    let is_null = written == self.options.null() && field.is_null[usize::from(is_quoted)];
+                    let may_be_null = if is_quoted { field.force_null } else { !field.force_not_null };
+                    let is_null = may_be_null && written == self.options.null();
                     row.push(self.value((!is_null).then_some(&*text), field, Format::Text));
                     continue;
                 }
@@ -270,6 +282,7 @@ impl Decoder {
             };
             return Err(self.locate(malformed(problem), None));
         }
+
         row.into_iter().collect()
     }
 }
@@ -303,6 +316,7 @@ fn text_field<'a>(rest: &mut &'a [u8], delimiter: u8) -> Result<CsvField<'a>> {
             Some(byte) => text.to_mut().push(*byte),
         }
     };
+
     Ok(CsvField { text, is_quoted: false, end })
 }
 
@@ -313,7 +327,9 @@ fn backslash_sequence(rest: &mut &[u8]) -> Option<u8> {
         [b'x', digit, ..] if digit.is_ascii_hexdigit() => (1, 16, 2),
         _ => {
             let byte = *rest.split_off_first()?;
-            return Some(b"btnvfr".iter().position(|letter| *letter == byte).map_or(byte, |at| at as u8 + 8));
+            return Some(
+                b"btnvfr".iter().position(|letter| *letter == byte).map_or(byte, |index| index as u8 + 8),
+            );
         }
     };
 
@@ -362,7 +378,9 @@ mod tests {
             for text in OPTIONS {
                 let (options, columns) = setup(text);
                 let mut data = if text == "BINARY" { BINARY_HEADER.to_vec() } else { Vec::new() };
-                rows.iter().for_each(|row| options.write_row(&mut data, row, &columns, &TimeZone::UTC));
+                for row in &rows {
+                    options.write_row(&mut data, row, &columns, &TimeZone::UTC);
+                }
                 prop_assert_eq!(decode(text, &data, piece), Ok(rows.clone()), "{}", text);
             }
         }

@@ -90,7 +90,8 @@ impl CopyOptions {
             }
         }
 
-        options.check().map(|()| options)
+        options.check()?;
+        Ok(options)
     }
 
     /// Rejects options that do not apply to the format or that make the data ambiguous.
@@ -103,6 +104,7 @@ impl CopyOptions {
         let is_special =
             |byte: &u8| [delimiter, b'\r', b'\n'].contains(byte) || is_csv && *byte == self.quote();
         let limit = limits::POSTGRES_NAME_BYTES_MAX;
+
         let (code, problem) = if !is_csv && (is_forced || self.quote.or(self.escape).is_some()) {
             (code::NOT_SUPPORTED, "QUOTE, ESCAPE and the FORCE options require FORMAT csv")
         } else if self.format == CopyFormat::Binary && has_text_option {

@@ -119,9 +119,11 @@ impl Session {
         statement: &Statement,
         values: &[Datum],
     ) -> Result<Option<Vec<StatementResult>>> {
-        let call =
-            as_call(&statement.command).filter(|_| self.batch.is_none() && self.check_writable().is_err());
-        let Some(call) = call else { return Ok(None) };
+        let Some(call) = as_call(&statement.command) else { return Ok(None) };
+        if self.batch.is_some() || self.check_writable().is_ok() {
+            return Ok(None);
+        }
+
         let sql = Sql { text: call.text.clone(), offset: statement.offset };
         let arguments =
             Arguments { values: values.to_vec(), types: statement.sql_types.clone(), ..Arguments::default() };
@@ -134,18 +136,20 @@ impl Session {
     pub(super) fn record(&mut self, execution: Execution, values: &[Datum]) -> Result<PortalState> {
         self.transaction.check_usable()?;
         self.transaction.check_read_write(&self.settings)?;
+        if self.has_committed {
+            return Err(not_atomic());
+        }
+
         let statement = &execution.statement;
-        let (kind, _) = kind_of(&statement.command).filter(|_| !self.has_committed).ok_or_else(not_atomic)?;
+        let (kind, _) = kind_of(&statement.command).ok_or_else(not_atomic)?;
         let batch = self.batch.get_or_insert_with(|| {
-            let entries = Entries::new(self.context.memory_pool.reservation());
-            let (statements, indexes, unanswered, acknowledged_statements) = Default::default();
             Box::new(PendingBatch {
                 kind,
-                statements,
-                indexes,
-                entries,
-                unanswered,
-                acknowledged_statements,
+                statements: Vec::new(),
+                indexes: FxHashMap::default(),
+                entries: Entries::new(self.context.memory_pool.reservation()),
+                unanswered: Vec::new(),
+                acknowledged_statements: None,
                 is_flush_requested: false,
                 trial: None,
                 tried: 0,
@@ -163,7 +167,8 @@ impl Session {
 
         batch.entries.push(index, values)?;
         batch.unanswered.push(execution);
-        batch.reserve(bytes).map(|()| PortalState::Recorded(batch.entries.count - 1))
+        batch.reserve(bytes)?;
+        Ok(PortalState::Recorded(batch.entries.count - 1))
     }
 
     pub(super) fn is_holding_replies(&self) -> bool {
@@ -206,9 +211,11 @@ impl Session {
     pub(super) async fn hold_replies(&mut self, start: usize) -> Outcome {
         let Some(batch) = &mut self.batch else { return Ok(()) };
         let Some(last) = batch.unanswered.last_mut() else { return Ok(()) };
+
         let bytes = self.link.replies.0.len() - start;
         last.held_replies.extend(self.link.replies.0.drain(start..));
         batch.reserve(2 * bytes)?;
+
         if !batch.is_flush_requested || self.link.has_message() {
             return Ok(());
         }
@@ -286,8 +293,9 @@ impl Session {
         let mut result = ResultSet { columns: call.columns.clone().unwrap_or_default(), rows: Vec::new() };
         let mut memory = self.context.memory_pool.reservation();
         let mut omitted = 0;
-        let shape =
-            |set: &ResultSet| set.columns.iter().map(|it| (it.name.clone(), it.sql_type)).collect::<Vec<_>>();
+        let shape = |set: &ResultSet| {
+            set.columns.iter().map(|column| (column.name.clone(), column.sql_type)).collect::<Vec<_>>()
+        };
 
         for next in results {
             let StatementResult::Rows { rows, memory: reserved, .. } = next else { continue };
@@ -304,7 +312,7 @@ impl Session {
         }
 
         let result = StatementResult::Rows { rows: result, age: Duration::ZERO, is_write: true, memory };
-        Vec::from_iter(call.columns.is_some().then_some(result))
+        if call.columns.is_some() { vec![result] } else { Vec::new() }
     }
 
     async fn run_pending(
@@ -325,7 +333,8 @@ impl Session {
         let first = &batch.statements[0];
         let is_single = batch.entries.count == 1;
         if batch.kind != Kind::Data || is_single && batch.trial.is_none() && first.columns.is_none() {
-            let texts: Vec<_> = batch.statements.iter().map(|it| PendingBatch::text_of(it)).collect();
+            let texts: Vec<_> =
+                batch.statements.iter().map(|statement| PendingBatch::text_of(statement)).collect();
             let arguments = Arguments {
                 values: batch.entries.first(),
                 types: first.sql_types.clone(),
@@ -341,7 +350,9 @@ impl Session {
         });
 
         let results = self.run_batch(batch.entries.batch(mode, statements.collect(), batch.trial)).await?;
-        if let Some(trial) = batch.trial.as_mut().filter(|_| mode == BatchMode::Trial) {
+        if mode == BatchMode::Trial
+            && let Some(trial) = &mut batch.trial
+        {
             offload::run(async { trial.record(&results) }).await;
         }
 

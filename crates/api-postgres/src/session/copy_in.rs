@@ -71,11 +71,13 @@ impl Session {
         options: &CopyOptions,
     ) -> Outcome {
         self.check_writable()?;
+
         let unlocated = |error| Error { position: None, ..error };
         let list = if names.is_empty() { "*".to_string() } else { quoted(names.iter()) };
         let select = Sql { text: format!("SELECT {list} FROM {table}"), offset: 0 };
         let columns =
             self.describe_sql(&select, Vec::new()).await.map_err(unlocated)?.columns.unwrap_or_default();
+
         let list = quoted(columns.iter().map(|column| &column.name));
         let parameters =
             (1..=columns.len()).map(|number| format!("${number}")).collect::<Vec<_>>().join(", ");
@@ -92,6 +94,7 @@ impl Session {
         };
 
         self.load(&mut copy).await?;
+
         let format = if options.format == CopyFormat::Binary { Format::Binary } else { Format::Text };
         self.link.replies.copy_response(b'G', format, columns.len());
         self.copy_in = Some(Box::new(copy));
@@ -126,6 +129,7 @@ impl Session {
         let buffered = copy.decoder.push(data.unwrap_or_default());
         // The buffer grows by doubling, and a row is copied twice while it is decoded.
         copy.decoder_memory.try_resize(copy.decoder_memory.bytes().max(4 * buffered))?;
+
         let decode = async {
             while let Some(row) = copy.decoder.next_row(data.is_none())? {
                 copy.rows.push(copy.decoder.line, &row)?;
@@ -135,8 +139,8 @@ impl Session {
             }
             Ok::<_, Error>(())
         };
-
         offload::if_large(buffered, pin!(decode)).await?;
+
         let limit = limits::POSTGRES_BATCH_BYTES_MAX;
         match data {
             _ if copy.rows.memory.bytes() > limit => {

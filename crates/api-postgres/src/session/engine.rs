@@ -47,9 +47,11 @@ impl Session {
     /// error if the user may no longer log in.
     pub(super) fn check_caller(&mut self) -> Result<()> {
         if self.caller.is_revoked() {
-            let open =
-                self.portals.values_mut().filter(|portal| matches!(portal.state, PortalState::Open(_)));
-            open.for_each(|portal| portal.state = PortalState::Revoked);
+            for portal in self.portals.values_mut() {
+                if matches!(portal.state, PortalState::Open(_)) {
+                    portal.state = PortalState::Revoked;
+                }
+            }
         }
 
         self.caller.refresh();
@@ -80,10 +82,8 @@ impl Session {
     }
 
     pub(super) async fn describe_sql(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
-        Ok(self
-            .run_on_leader(Mode::Describe, sql, Arguments { types, ..Arguments::default() })
-            .await?
-            .description)
+        let arguments = Arguments { types, ..Arguments::default() };
+        Ok(self.run_on_leader(Mode::Describe, sql, arguments).await?.description)
     }
 
     pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
@@ -178,8 +178,10 @@ impl Session {
         let request = self.request(sql, arguments);
         let cancellation = request.cancellation.clone();
         let cancel_request = self.registration.cancellation.notified();
-        self.registration
-            .update(|activity| (activity.state, activity.statement_us) = ("active", Some(clock::wall_us())));
+        self.registration.update(|activity| {
+            activity.state = "active";
+            activity.statement_us = Some(clock::wall_us());
+        });
 
         let disconnect = self.link.disconnect();
         let cancel_request = async {

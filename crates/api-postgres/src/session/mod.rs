@@ -155,13 +155,11 @@ impl Session {
         };
         let user = caller.name().map_or_else(|| name("user"), str::to_string);
         let settings = Settings::new(&user, caller.privileges().has(Permission::Admin));
-        let address = slot.peer;
-        let started_us = clock::wall_us();
         let activity = Activity {
             user,
             application: String::new(),
-            address,
-            started_us,
+            address: slot.peer,
+            started_us: clock::wall_us(),
             statement_us: None,
             state: "idle",
         };
@@ -198,6 +196,7 @@ impl Session {
 
         self.link.replies.cancel_key(self.registration.key);
         self.ready().await?;
+
         let mut stop = pin!(stop);
         while let Some((kind, body)) = self.next_message(&mut stop).await? {
             let _in_flight = self.slot.begin_request();
@@ -284,8 +283,12 @@ impl Session {
             Message::Execute { portal, rows_max } => self.execute(portal, rows_max).await?,
             Message::Close(target) => {
                 match target {
-                    Target::Statement(name) => drop(self.statements.remove(name)),
-                    Target::Portal(name) => drop(self.portals.remove(name)),
+                    Target::Statement(name) => {
+                        self.statements.remove(name);
+                    }
+                    Target::Portal(name) => {
+                        self.portals.remove(name);
+                    }
                 }
                 self.link.replies.signal(Signal::CloseComplete);
             }
@@ -366,7 +369,7 @@ impl Session {
         }
 
         let mut commands = command::read_all(text)?;
-        let (at, command) = commands.pop().unwrap_or((0..0, Command::Empty));
+        let (range, command) = commands.pop().unwrap_or((0..0, Command::Empty));
         if !commands.is_empty() {
             return Err(Error::new(
                 code::SYNTAX,
@@ -374,7 +377,7 @@ impl Session {
             ));
         }
 
-        let offset = text[..at.start].chars().count();
+        let offset = text[..range.start].chars().count();
         let mut description = Description::default();
         if let Command::Query(sql)
         | Command::Change { sql, .. }
@@ -384,8 +387,8 @@ impl Session {
             self.transaction.check_usable()?;
             // Pending DDL has not run, so the statement could be described wrongly.
             self.is_batched(&command)?;
-            let given = parameter_types.iter().map(|oid| types::sql_type_of(*oid)).collect();
-            description = self.describe_sql(sql, given).await.map_err(|error| error.offset_by(offset))?;
+            let declared = parameter_types.iter().map(|oid| types::sql_type_of(*oid)).collect();
+            description = self.describe_sql(sql, declared).await.map_err(|error| error.offset_by(offset))?;
         }
 
         let Description { parameters: sql_types, columns, .. } = description;
@@ -396,12 +399,12 @@ impl Session {
             }
         }
 
-        let columns = columns.filter(|_| matches!(command, Command::Query(_) | Command::Change { .. }));
+        let columns =
+            if matches!(command, Command::Query(_) | Command::Change { .. }) { columns } else { None };
         let column_bytes: usize =
             columns.iter().flatten().map(|column| size_of::<Column>() + column.name.len()).sum();
         let bytes =
             text.len() + size_of_val(&parameter_types[..]) + size_of_val(&sql_types[..]) + column_bytes;
-
         self.reserve_state(
             "prepared statements",
             self.statements.len(),
@@ -418,17 +421,16 @@ impl Session {
     fn bind(&mut self, bind: Bind<'_>) -> Result<()> {
         let statement =
             self.statements.get(bind.statement).ok_or_else(|| unknown_statement(bind.statement))?.clone();
-        let given = bind.values.len();
+        let supplied = bind.values.len();
         let needed = statement.parameter_types.len();
-
-        if given != needed {
+        if supplied != needed {
             let message = format!(
-                "Bind message supplies {given} parameters, but the prepared statement requires {needed}"
+                "Bind message supplies {supplied} parameters, but the prepared statement requires {needed}"
             );
             return Err(Error::new(code::PROTOCOL_VIOLATION, message));
         }
 
-        bind.formats.check(given, "values")?;
+        bind.formats.check(supplied, "values")?;
         if let Some(columns) = &statement.columns {
             bind.result_formats.check(columns.len(), "columns")?;
         }
@@ -442,8 +444,10 @@ impl Session {
                 self.message_memory.try_grow(bytes.map_or(0, <[u8]>::len) * size_of::<Datum>())?;
             }
 
-            let datum = bytes
-                .map_or(Ok(Datum::Null), |bytes| value::read(bytes, *oid, bind.formats.of(position), &zone));
+            let datum = match bytes {
+                Some(bytes) => value::read(bytes, *oid, bind.formats.get(position), &zone),
+                None => Ok(Datum::Null),
+            };
             let named = |error: Error| Error { message: format!("${}: {error}", position + 1), ..error };
             values.push(datum.map_err(named)?);
             value_bytes += values[position].bytes();
@@ -457,6 +461,7 @@ impl Session {
 
         let bytes = statement.bytes + bind.result_formats.0.len() + value_bytes;
         self.reserve_portal(bind.portal, bytes)?;
+
         let state = PortalState::Ready { statement, values };
         let portal = Portal { state, formats: bind.result_formats, bytes, is_held: false };
         self.portals.insert(bind.portal.to_string(), portal);
@@ -503,14 +508,17 @@ impl Session {
                 values.truncate(statement.sql_types.len());
                 let called = self.call_unbatched(&statement, &values).await?;
                 if called.is_none() && self.is_batched(&statement.command)? {
-                    let portal = name.to_string();
-                    let held_replies = Vec::new();
-                    let state = self.record(
-                        batch::Execution { statement, portal, formats, rows_max, held_replies },
-                        &values,
-                    )?;
-
-                    self.portals.entry(name.to_string()).and_modify(|portal| portal.state = state);
+                    let execution = batch::Execution {
+                        statement,
+                        portal: name.to_string(),
+                        formats,
+                        rows_max,
+                        held_replies: Vec::new(),
+                    };
+                    let state = self.record(execution, &values)?;
+                    if let Some(portal) = self.portals.get_mut(name) {
+                        portal.state = state;
+                    }
                     return Ok(());
                 }
 
@@ -531,7 +539,9 @@ impl Session {
                     return Ok(());
                 };
 
-                statement.columns.as_ref().map_or(Ok(()), |described| cursor.check_columns(described))?;
+                if let Some(described) = &statement.columns {
+                    cursor.check_columns(described)?;
+                }
                 cursor
             }
             PortalState::Open(_) | PortalState::Recorded(_) if self.is_holding_replies() => {
@@ -539,7 +549,10 @@ impl Session {
                     format!("cannot resume portal \"{name}\" behind a pending write; read its results first");
                 return Err(Error::new(code::NOT_SUPPORTED, message).into());
             }
-            PortalState::Open(cursor) => self.transaction.check_usable().map(|()| cursor)?,
+            PortalState::Open(cursor) => {
+                self.transaction.check_usable()?;
+                cursor
+            }
             PortalState::Revoked => return Err(revoked_portal(name).into()),
             PortalState::Done | PortalState::Recorded(_) => {
                 return Err(Error::new(

@@ -86,7 +86,8 @@ impl BatchHeader {
     async fn receive(
         self,
         link: &mut Link,
-        [memory, buffer]: [&mut Reservation; 2],
+        memory: &mut Reservation,
+        buffer: &mut Reservation,
     ) -> io::Result<Result<Arc<Batch>>> {
         let mut chunks = Ok(Vec::new());
         for _ in 0..self.chunks {
@@ -226,14 +227,11 @@ impl Session {
                 description: Description { parameters, columns, ..Description::default() },
                 results: Vec::new(),
             }),
-            Reply::Answers(headers) => self
-                .receive_results(
-                    link,
-                    headers,
-                    statement.batch.as_ref().is_some_and(|it| it.mode == BatchMode::Trial),
-                )
-                .await?
-                .map(|results| Output { results, ..Output::default() }),
+            Reply::Answers(headers) => {
+                let is_trial = statement.batch.as_ref().is_some_and(|batch| batch.mode == BatchMode::Trial);
+                let results = self.receive_results(link, headers, is_trial).await?;
+                results.map(|results| Output { results, ..Output::default() })
+            }
         }))
     }
 
@@ -306,6 +304,7 @@ impl Session {
         let Client { stream, slot, identity, .. } = client;
         let security = &context.security;
         let origin = Origin::new("postgres", identity.address.ip());
+
         let caller = identity
             .user
             .as_deref()
@@ -315,9 +314,10 @@ impl Session {
 
         slot.record_login();
         let mut session = Session::new(context, sessions, Link::new(stream), slot, caller, &startup);
+
         loop {
-            let [mut text_memory, mut values_memory] =
-                [(); 2].map(|()| session.context.memory_pool.reservation());
+            let mut text_memory = session.context.memory_pool.reservation();
+            let mut values_memory = session.context.memory_pool.reservation();
             let statement: Statement =
                 serde_json::from_slice(&receive(&mut session.link, JSON, &mut text_memory).await?)?;
             let _in_flight = session.slot.begin_request();
@@ -331,13 +331,13 @@ impl Session {
                 settings,
                 is_in_transaction,
                 batch,
-                ..
+                is_read_only,
             } = statement;
 
             let values = receive_values(&mut session.link, &mut values_memory).await?;
             let batch = match batch {
                 Some(batch) => {
-                    Some(batch.receive(&mut session.link, [&mut text_memory, &mut values_memory]).await?)
+                    Some(batch.receive(&mut session.link, &mut text_memory, &mut values_memory).await?)
                 }
                 None => None,
             };
@@ -352,7 +352,6 @@ impl Session {
                 let work = async {
                     session.check_caller().and(restored)?;
                     let batch = batch.transpose()?;
-                    let is_read_only = statement.is_read_only;
                     session.run_locally(mode, &sql, Arguments { values, types, batch, is_read_only }).await
                 };
 
@@ -362,8 +361,8 @@ impl Session {
             }
 
             session.publish_idle(is_in_transaction);
-            send_reply(&mut session.link, mode, outcome.filter(|it| it.is_ok() || cluster.is_open(&channel)))
-                .await?;
+            let outcome = outcome.filter(|result| result.is_ok() || cluster.is_open(&channel));
+            send_reply(&mut session.link, mode, outcome).await?;
         }
     }
 }

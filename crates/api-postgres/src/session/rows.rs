@@ -112,7 +112,7 @@ impl Cursor {
             let encode = |out: &mut Vec<u8>| {
                 out.extend((row.len() as u16).to_be_bytes());
                 for (position, (datum, column)) in row.iter().zip(&self.columns).enumerate() {
-                    value::write(out, datum, column.sql_type, formats.of(position), zone);
+                    value::write(out, datum, column.sql_type, formats.get(position), zone);
                 }
             };
 

@@ -37,11 +37,13 @@ impl Session {
     /// Checks that a statement may commit immediately.
     pub(super) fn check_writable(&self) -> Result<()> {
         self.transaction.check_read_write(&self.settings)?;
-        match self.transaction.is_open() {
-            true => Err(interactive_write()),
-            false if self.has_committed => Err(not_atomic()),
-            false => Ok(()),
+        if self.transaction.is_open() {
+            return Err(interactive_write());
         }
+        if self.has_committed {
+            return Err(not_atomic());
+        }
+        Ok(())
     }
 
     pub(super) async fn query(&mut self, text: &str) -> Outcome {
@@ -59,6 +61,7 @@ impl Session {
         if script.is_empty() {
             self.link.replies.signal(Signal::EmptyQuery);
         }
+
         let is_alone = script.len() == 1;
         let calls_may_write = match &script[..] {
             [(_, Command::Transaction(Control::Begin { is_read_only })), rest @ ..] => {
@@ -76,19 +79,21 @@ impl Session {
         if script.iter().any(|(_, command)| writes(command)) {
             return self.run_write_batch(text, &script).await;
         }
-        for (at, command) in &script {
+
+        for (range, command) in &script {
             let result = match as_call(command) {
                 Some(sql) => self.send_read_only_call(command, sql).await.map(|()| None),
                 None => self.run_command(command, Arguments::default()).await,
             };
 
             if let Some(cursor) =
-                result.map_err(|failure| failure.offset_by(text[..at.start].chars().count()))?
+                result.map_err(|failure| failure.offset_by(text[..range.start].chars().count()))?
             {
                 self.send_all(cursor).await?;
             }
         }
-        for copy in self.copy_in.iter_mut() {
+
+        if let Some(copy) = &mut self.copy_in {
             copy.is_simple = true;
         }
         Ok(())
@@ -180,13 +185,13 @@ impl Session {
         let rows = match result {
             Some(StatementResult::Rows { rows, memory, .. }) => {
                 let tags = ["INSERT 0", "UPDATE", "DELETE", "CALL"];
-                let is_own =
-                    |own: &&str| matches!(command, Command::Change { tag, .. } if own.starts_with(tag));
-                return Some(Cursor::new(rows, memory, tags.into_iter().find(is_own).unwrap_or("SELECT")));
+                let is_match =
+                    |known: &&str| matches!(command, Command::Change { tag, .. } if known.starts_with(tag));
+                return Some(Cursor::new(rows, memory, tags.into_iter().find(is_match).unwrap_or("SELECT")));
             }
             Some(StatementResult::Change { rows, .. }) => rows,
             Some(StatementResult::SchemaChange { warnings }) => {
-                for warning in warnings.iter() {
+                for warning in &warnings {
                     self.link.replies.warning(code::WARNING, warning);
                 }
                 0
@@ -205,7 +210,6 @@ impl Session {
             _ => 0,
         });
         let limit = limits::POSTGRES_UNREAD_ROWS_MAX;
-
         if unread.sum::<usize>() > limit {
             let message = format!(
                 "open cursors on this connection hold more than {limit} unread rows; fetch or close them"
@@ -305,7 +309,10 @@ impl Session {
                 self.statements.retain(|name, _| name.is_empty());
                 "DEALLOCATE ALL"
             }
-            Command::Reset(Some(name)) => self.settings.set(name, None, false).map(|_| "RESET")?,
+            Command::Reset(Some(name)) => {
+                self.settings.set(name, None, false)?;
+                "RESET"
+            }
             Command::Reset(None) => {
                 self.settings.reset_all();
                 "RESET"
@@ -328,7 +335,7 @@ impl Session {
                     self.portals.retain(|_, portal| portal.is_held);
                 }
 
-                for (code, text) in outcome.warning {
+                if let Some((code, text)) = outcome.warning {
                     self.link.replies.warning(code, text);
                 }
 
