@@ -81,10 +81,9 @@ async fn fire_timers(service: &RulesService) {
             match system::call(&service.router, None, pace.next_call()).await {
                 Ok(report) => {
                     pace.record_success();
-                    report
-                        .failures
-                        .iter()
-                        .for_each(|failure| tracing::error!("cannot write a finding: {failure}"));
+                    for failure in &report.failures {
+                        tracing::error!("cannot write a finding: {failure}");
+                    }
                     next_us = report.next_us;
                     seen = counts;
                 }
@@ -194,7 +193,9 @@ async fn run_schedules(service: &Arc<RulesService>) {
 
             let registry = service.router.registry();
             match run_if_due(service, PolicyName::from(&*policy), period_us).await {
-                Ok(()) => _ = done.insert(policy.id.full_name.clone(), run),
+                Ok(()) => {
+                    done.insert(policy.id.full_name.clone(), run);
+                }
                 // A deployment interrupted the run, which resumes at the next tick.
                 Err(_) if !Arc::ptr_eq(&registry, &service.router.registry()) => {}
                 Err(error) => {

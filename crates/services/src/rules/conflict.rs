@@ -34,7 +34,8 @@ impl WorkingCopy {
         self,
         service: &RulesService,
         history: &[Deployment],
-        (ruleset, active): (Ruleset, PackDef),
+        ruleset: Ruleset,
+        active: PackDef,
         candidate: PackDef,
     ) -> Result<Option<String>, SchemaRejection> {
         let base = deployments::common_base(history, ruleset, &self.bases);
@@ -50,6 +51,7 @@ impl WorkingCopy {
             None => diff::between(&active, &candidate),
         };
         let lost = run_in_background(compare).await?;
+
         let deployed = history.iter().rev().filter(|line| line.activates_ruleset());
         let unseen: Vec<_> = deployed.take_while(|line| Some(Ruleset(line.ruleset)) != base).collect();
 
@@ -58,7 +60,7 @@ impl WorkingCopy {
         let is_by_other =
             unseen.first().is_some_and(|line| line.author.is_some() && line.author != self.author);
         let was_changed = unseen.len() > 1;
-        let removes = lost.iter().any(|it| it.after.is_none());
+        let removes = lost.iter().any(|difference| difference.after.is_none());
         let is_conflict = base.is_some() || is_by_other || was_changed && removes;
         if lost.is_empty() || !(is_conflict || was_changed || removes) {
             return Ok(None);
@@ -101,6 +103,7 @@ fn describe_deployment(line: &Deployment) -> String {
 }
 
 fn describe_difference(Difference { file, key, before, after }: &Difference) -> String {
-    let [before, after] = [before, after].map(|text| text.as_deref().unwrap_or("(absent)"));
+    let before = before.as_deref().unwrap_or("(absent)");
+    let after = after.as_deref().unwrap_or("(absent)");
     format!("{file} {key}: {before:.60} -> {after:.60}")
 }

@@ -139,7 +139,10 @@ fn ruleset_of(registry: &Registry, pack: &str) -> String {
 
 impl DeployRequest {
     fn check(&self, registry: &Registry, pack: &str) -> Result<(), SchemaRejection> {
-        self.caller.iter().try_for_each(Caller::check_revoked)?;
+        if let Some(caller) = &self.caller {
+            caller.check_revoked()?;
+        }
+
         let now = ruleset_of(registry, pack);
         match self.expected_ruleset.clone().filter(|expected| *expected != now) {
             Some(expected) => Err(SchemaRejection::RulesetChanged { pack: pack.to_string(), now, expected }),
@@ -152,18 +155,21 @@ impl DeployRequest {
     fn check_schema(&self, before: &Catalog, after: &Catalog, pack: &str) -> Result<(), SchemaRejection> {
         let Catalog { tables, topics, procedures, query_views, tasks, roles, packs: _ } = before;
         // Derived tables come and go with the rules.
-        let [tables, next_tables] =
-            [tables, &after.tables].map(|all| all.iter().enumerate().filter(|(_, it)| !it.is_internal()));
-        let is_same = tables.eq(next_tables)
-            && (topics, procedures) == (&after.topics, &after.procedures)
-            && (query_views, tasks, roles) == (&after.query_views, &after.tasks, &after.roles);
-        let Some(caller) = self.caller.as_ref().filter(|_| !is_same) else { return Ok(()) };
-        let allowed = caller.require(
-            Permission::Admin,
-            format_args!("change tables, views, topics or procedures through the schema.sql of {pack}"),
-        );
+        let tables = tables.iter().enumerate().filter(|(_, table)| !table.is_internal());
+        let is_same = tables.eq(after.tables.iter().enumerate().filter(|(_, table)| !table.is_internal()))
+            && *topics == after.topics
+            && *procedures == after.procedures
+            && *query_views == after.query_views
+            && *tasks == after.tasks
+            && *roles == after.roles;
 
-        Ok(allowed?)
+        if !is_same && let Some(caller) = &self.caller {
+            caller.require(
+                Permission::Admin,
+                format_args!("change tables, views, topics or procedures through the schema.sql of {pack}"),
+            )?;
+        }
+        Ok(())
     }
 
     fn history_entry(&self, pack: &PackDef, kind: DeploymentKind) -> Deployment {
@@ -214,6 +220,7 @@ impl DeployRequest {
         let to = to.or(before).ok_or_else(|| {
             SchemaRejection::Unknown(format!("pack {pack} has no earlier ruleset to roll back to"))
         })?;
+
         let stored =
             system::call(&service.router, Some(0), RulesetFind { pack: pack.to_string(), ruleset: to.0 })
                 .await?;
@@ -252,11 +259,13 @@ impl DeployRequest {
         }
 
         self.run_tests(service, &pack).await?;
+
         let mismatched_nodes =
             service.cluster.as_ref().map(|cluster| cluster.token_key_mismatches()).unwrap_or_default();
         let has_older_files = service.change_control.has_older_files();
         let record = self.caller.as_ref().map(|caller| caller.begin_change(format!("deploy {}", pack.name)));
         let planned = record.clone();
+
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
@@ -277,7 +286,9 @@ impl DeployRequest {
             warnings.extend(ddl::change_warnings(registry.catalog(), change.after()));
             warnings.extend(tollgate_rules::rollback_warnings(change.after(), &pack.name));
             warnings.extend(change_warnings::find(registry.policies(), &policies));
-            warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));
+            if has_older_files {
+                warnings.push(NEWER_FILES.to_string());
+            }
 
             if !mismatched_nodes.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens())
             {
@@ -332,8 +343,7 @@ impl DeployRequest {
         self.check(&registry, &pack.name)?;
 
         let Ok(active) = active_pack(&registry, &pack.name) else { return Ok(None) };
-        let active = (active_ruleset(&registry, active), active.clone());
-        copy.check(service, &history, active, pack.clone()).await
+        copy.check(service, &history, active_ruleset(&registry, active), active.clone(), pack.clone()).await
     }
 
     /// Runs the pack's test cases, or records in the note that they were skipped. Rollbacks are not tested.
@@ -393,7 +403,7 @@ impl DeployRequest {
     ) -> Vec<String> {
         let request = self.terms.guard.as_ref();
         let (granted, mut warnings) =
-            request.map(|it| it.grant(pack, [before, after], now_us)).unwrap_or_default();
+            request.map(|request| request.grant(pack, [before, after], now_us)).unwrap_or_default();
         guards.extend(granted);
 
         for (policy, rules) in guards::inherited(pack, [before, after], now_us) {
@@ -430,6 +440,7 @@ impl DeployRequest {
         let proposals = deployments::proposals_of_others(&history, &sha256, &author, |proposer| {
             service.security.permits(serde_json::from_value(proposer).ok().as_ref(), Permission::Rules)
         });
+
         let may_approve = |other: &str| self.caller.as_ref().is_none_or(|caller| caller.may_approve(other));
         let mut eligible = proposals.iter().filter(|(other, _)| may_approve(other));
         if let Some(terms) = eligible.find_map(|(_, terms)| self.terms.merge(terms)) {
@@ -469,6 +480,7 @@ impl DeployRequest {
         let _models = models::load(&service.router, &candidate).await?;
         let (ruleset, candidate) = with_ruleset(candidate).await?;
         let before = service.router.registry();
+
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &candidate.name)?;
             let pack = active_pack(registry, &candidate.name)?;

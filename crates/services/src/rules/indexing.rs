@@ -39,7 +39,9 @@ pub(super) async fn run(service: &RulesService) {
         let started = clock::now();
         if !Arc::ptr_eq(&current, &registry) {
             // Recompiled policies count from zero.
-            due = delay(&registry).map(|_| started).or(due);
+            if delay(&registry).is_some() {
+                due = Some(started);
+            }
             registry = current;
             seen = 0;
         }
@@ -56,7 +58,7 @@ pub(super) async fn run(service: &RulesService) {
             // Under load, a round waits behind many calls, so it must take on more than they add.
             steps += arrived.checked_div(BATCH * behind.len() as u64).unwrap_or(0);
             behind = all.clone();
-            seen = seen + arrived;
+            seen += arrived;
             due = None;
         }
 
@@ -84,7 +86,8 @@ fn changes(registry: &Registry) -> u64 {
 /// Returns how long a decision may wait without expiring uncounted, or `None` if no policy stores decisions.
 fn delay(registry: &Registry) -> Option<Duration> {
     let storing = registry.policies().iter().filter(|policy| policy.stores_decisions());
-    let ttl_us = storing.map(|it| it.event.ttl.as_ref().map_or(i64::MAX, |ttl| ttl.period_us)).min()?;
+    let ttl_us =
+        storing.map(|policy| policy.event.ttl.as_ref().map_or(i64::MAX, |ttl| ttl.period_us)).min()?;
     Some(DELAY_MAX.min(Duration::from_micros(ttl_us.unsigned_abs() / 4)))
 }
 
@@ -100,7 +103,9 @@ async fn round(service: &RulesService, partitions: &[u16], steps: u64) -> Result
     let mut results = calls.submit(RunOn::Owner).await?.results().await?;
     let mut behind = Vec::new();
     for (partition, handle) in partitions.iter().zip(last) {
-        behind.extend(results.take(handle)?.then_some(*partition));
+        if results.take(handle)? {
+            behind.push(*partition);
+        }
     }
 
     Ok(behind)

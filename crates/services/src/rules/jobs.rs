@@ -215,21 +215,17 @@ impl Job {
     }
 
     fn check_revoked(&self) -> Result<(), Abort> {
-        self.caller
-            .iter()
-            .try_for_each(Caller::check_revoked)
-            .map_err(|denial| Abort::user(denial.to_string()))
+        let Some(caller) = &self.caller else { return Ok(()) };
+        caller.check_revoked().map_err(|denial| Abort::user(denial.to_string()))
     }
 
     /// Sends a progress event. Fails if the receiver was dropped or the caller's permissions were revoked.
     fn report_progress(&mut self) -> Result<(), Abort> {
         self.last_report = clock::now();
         self.check_revoked()?;
-        if !(self.send_progress)(JobProgress {
-            progress: self.phase.to_string(),
-            done: self.done,
-            of: self.total,
-        }) {
+
+        let progress = JobProgress { progress: self.phase.to_string(), done: self.done, of: self.total };
+        if !(self.send_progress)(progress) {
             return Err(Abort::user("job canceled because the client disconnected"));
         }
 
@@ -285,31 +281,24 @@ impl Job {
     ) -> Result<(BacktestResult, Option<ChangeLog>)> {
         let _models = self.runtime.block_on(models::load(&self.service.router, candidate))?;
         let (views, registry) = self.snapshot()?;
-        let change = (!candidate.files.is_empty())
-            .then(|| SchemaChange::by_pack(&registry, candidate, 0))
-            .transpose()?;
+        let change = if candidate.files.is_empty() {
+            None
+        } else {
+            Some(SchemaChange::by_pack(&registry, candidate, 0)?)
+        };
         let pack = &candidate.name;
         let candidate = change.as_ref().map(|(change, _)| change.after());
 
-        Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking }.compare(
-            &HistorySnapshot::new(&views, self.scratch()),
-            self,
-            baseline,
-            stores_changes,
-        )?)
+        let backtest = Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking };
+        let history = HistorySnapshot::new(&views, self.scratch());
+        Ok(backtest.compare(&history, self, baseline, stores_changes)?)
     }
 
     /// Builds the report of a pack's decisions during `period`.
     pub fn report(&mut self, pack: &str, period: &Period, ranking: &RankingOptions) -> Result<PackReport> {
         let (views, registry) = self.snapshot()?;
-        Ok(report::run(
-            &HistorySnapshot::new(&views, self.scratch()),
-            registry.policies(),
-            pack,
-            period,
-            ranking,
-            self,
-        )?)
+        let history = HistorySnapshot::new(&views, self.scratch());
+        Ok(report::run(&history, registry.policies(), pack, period, ranking, self)?)
     }
 
     /// Evaluates a scheduled policy for all of its entities. `is_due` is `true` for an automatic run and
@@ -331,7 +320,9 @@ impl Job {
         for keys in schedules::steps(policy, keys, BATCH_SIZE)? {
             let count = keys.len();
             changed += self.call(ScheduleStep { policy: name.clone(), period_us, keys, is_due })?;
-            (0..count).try_for_each(|_| self.step())?;
+            for _ in 0..count {
+                self.step()?;
+            }
         }
 
         Ok(ScheduledRunResult { policy: name.policy.clone(), entities, changed })

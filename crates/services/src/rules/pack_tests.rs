@@ -77,6 +77,7 @@ fn run(job: &mut Job, registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOut
     let mut steps = 0;
     let time_max = Duration::from_millis(limits::PACK_TESTS_MAX_MS);
     let steps_max = limits::PACK_TEST_STEPS_MAX;
+
     let outcomes = pack_tests::run_interruptibly(registry, pack, &mut || {
         steps += 1;
         if steps > steps_max || clock::thread_time() - started > time_max {
@@ -119,6 +120,7 @@ pub async fn stored(
     let stored = system::call(&service.router, Some(0), call).await?;
     let config = service.config.clone();
     let pack = pack.to_owned();
+
     let read = move || {
         if let Some(tests) = stored.and_then(|stored| stored.pack(&pack)) {
             return Ok(tests.files);

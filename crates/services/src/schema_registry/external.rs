@@ -18,7 +18,7 @@ impl External {
     /// Creates a client, or returns `None` if no external registry is configured.
     pub(super) fn new(config: &SchemaRegistryConfig) -> anyhow::Result<Option<External>> {
         let Some(location) = config.location()? else { return Ok(None) };
-        let ca_file = Some(config.ca.as_path()).filter(|file| !file.as_os_str().is_empty());
+        let ca_file = if config.ca.as_os_str().is_empty() { None } else { Some(config.ca.as_path()) };
         let client = Client::new(ca_file).context("[schema_registry]")?;
         let authorization = config.password.as_ref().map(|password| {
             let pair = format!("{}:{}", config.user, password.reveal());
@@ -65,8 +65,8 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let at = listener.local_addr().unwrap();
-            let config = toml::from_str(&format!("url = 'http://{at}/base/'\n{keys}")).unwrap();
+            let address = listener.local_addr().unwrap();
+            let config = toml::from_str(&format!("url = 'http://{address}/base/'\n{keys}")).unwrap();
             let external = External::new(&config).unwrap().expect("a URL is configured");
             let serve = async {
                 let mut stream = listener.accept().await.unwrap().0;
@@ -79,12 +79,14 @@ mod tests {
                 String::from_utf8(request).unwrap()
             };
 
-            let method = "POST".into();
-            let path = "/subjects/a%2Fb".into();
-            let query = "x=1".into();
-            let request = Request { method, path, query, body: b"body".to_vec() };
+            let request = Request {
+                method: "POST".into(),
+                path: "/subjects/a%2Fb".into(),
+                query: "x=1".into(),
+                body: b"body".to_vec(),
+            };
             let (response, sent) = tokio::join!(external.handle(request), serve);
-            (response, sent, at.to_string())
+            (response, sent, address.to_string())
         })
     }
 
@@ -98,8 +100,8 @@ mod tests {
 
     #[test]
     fn malformed_response_error_names_the_registry() {
-        let (failed, _, at) = exchange("", b"nonsense\r\n\r\n");
+        let (failed, _, address) = exchange("", b"nonsense\r\n\r\n");
         let text = failed.unwrap_err().to_string();
-        assert!(text.contains("invalid HTTP version") && text.contains(&at), "{text}");
+        assert!(text.contains("invalid HTTP version") && text.contains(&address), "{text}");
     }
 }

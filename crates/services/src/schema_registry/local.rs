@@ -50,8 +50,8 @@ impl LocalRegistry {
             let decided = offload::run(async move { registry.decide(method, path, query, body) }).await;
             let response = RegistryResponse { status: decided.status, body: decided.body.into_bytes() };
             let Some(change) = decided.change else { return Ok(response) };
-            let call = SchemaAppend { number, change: change.to_bytes().into() };
 
+            let call = SchemaAppend { number, change: change.to_bytes().into() };
             match system::call(&self.router, Some(0), call).await {
                 Ok(()) => {
                     offload::run(async { self.apply(number, &[change]) }).await?;

@@ -136,9 +136,7 @@ impl Schemas {
         match response.status {
             200 => response.read::<Registered>().map(|registered| registered.id),
             409 | 422 => {
-                let subject = subject.to_string();
-                let reason = response.message();
-                Err(SchemasError::Refused { subject, reason })
+                Err(SchemasError::Refused { subject: subject.to_string(), reason: response.message() })
             }
             _ => Err(response.to_error()),
         }

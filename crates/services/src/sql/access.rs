@@ -26,7 +26,7 @@ pub(super) fn check_query(caller: &Caller, catalog: &Catalog, query: &Query) -> 
 /// Returns the system views that the caller may read.
 pub fn readable_views(caller: &Caller) -> impl Iterator<Item = &'static ViewDefinition> {
     system_views::definitions().filter(|view| {
-        [Permission::SqlRead, view_permission(view.table)].iter().all(|it| caller.privileges().has(*it))
+        caller.privileges().has(Permission::SqlRead) && caller.privileges().has(view_permission(view.table))
     })
 }
 
@@ -64,7 +64,9 @@ fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), 
     caller.require(Permission::Sql, "modify rows with SQL")?;
     let tables = write.tables();
     check_reads(caller, catalog, &tables)?;
-    check_reads(caller, catalog, &BTreeSet::from_iter(write.columns().map(|_| write.table())))?;
+    if write.columns().is_some() {
+        check_reads(caller, catalog, &BTreeSet::from([write.table()]))?;
+    }
 
     // Writes that involve personal columns require PERSONAL. If they ran on masked data instead, they would
     // store masked values, and their conditions would match unexpected rows.
@@ -123,7 +125,9 @@ pub(super) fn audit_writes(
             }
         }
 
-        tables.extend(write.columns().map(|_| write.table()));
+        if write.columns().is_some() {
+            tables.insert(write.table());
+        }
         audit_reads(caller, catalog, tables);
     }
 

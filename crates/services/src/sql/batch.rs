@@ -74,7 +74,7 @@ pub struct Trial {
 impl Trial {
     /// Fixes the time and the random numbers for all runs of a batch.
     pub fn start() -> Trial {
-        let seed = [(); 2].map(|()| clock::entropy());
+        let seed = [clock::entropy(), clock::entropy()];
         Trial { now_us: clock::wall_us(), seed, results: 0, digest: 0 }
     }
 
@@ -146,21 +146,24 @@ impl Batch {
 
             let plans = plan(script, &PlanContext { types: parameter_types, values, ..context })?;
             let [statement] = <[Statement; 1]>::try_from(plans.statements).map_err(|_| unsupported())?;
-            if !statement.columns().unwrap_or_default().iter().map(|it| &it.sql_type).eq(column_types) {
+            if !statement.columns().unwrap_or_default().iter().map(|column| &column.sql_type).eq(column_types)
+            {
                 let message =
                     "the result columns have changed since the statement was prepared; prepare it again";
                 return Err(SqlError::new(ErrorKind::Unsupported, message));
             }
 
             write::check_no_system_view(&statement, context.catalog)?;
-            budget.hold(STATEMENT_BYTES).map(|()| statement)
+            budget.hold(STATEMENT_BYTES)?;
+            Ok(statement)
         };
+
         if self.mode == BatchMode::Load {
             return Ok(vec![plan_entry(0, None)?]);
         }
 
         let planned = self.entries().map(|(index, values)| plan_entry(index, Some(&values)));
-        planned.zip(0..).map(|(planned, at)| planned.map_err(|error| self.locate(error, at))).collect()
+        planned.zip(0..).map(|(planned, index)| planned.map_err(|error| self.locate(error, index))).collect()
     }
 }
 
@@ -172,13 +175,16 @@ pub(super) async fn attempt(
     batch: Arc<Batch>,
 ) -> Result<Vec<StatementResult>, Reason> {
     let scope = Scope::new(service, caller);
-    let planning = (request.clone(), batch.clone(), caller.clone());
     let catalog = scope.catalog.clone();
     let watch = Watch::new(service, &request, caller.clone());
-    let planned = plan_within_budget(service, watch.clone(), move |budget| {
-        let (request, batch, caller) = planning;
-        let statements = batch.plan(request.plan_context(&scope), budget)?;
-        Ok(access::check_transaction(&caller, &scope.catalog, &statements).map(|()| statements))
+    let planned = plan_within_budget(service, watch.clone(), {
+        let request = request.clone();
+        let batch = batch.clone();
+        let caller = caller.clone();
+        move |budget| {
+            let statements = batch.plan(request.plan_context(&scope), budget)?;
+            Ok(access::check_transaction(&caller, &scope.catalog, &statements).map(|()| statements))
+        }
     });
 
     let (statements, _plan_memory) = planned.await?;
@@ -197,8 +203,9 @@ pub(super) async fn attempt(
         return write::run(job, statements, request).await;
     }
 
-    let Some(Statement::Write(insert)) = statements.pop().filter(|_| !batch.chunks.is_empty()) else {
-        return Ok(vec![StatementResult::Change { rows: 0 }]);
+    let insert = match statements.pop() {
+        Some(Statement::Write(insert)) if !batch.chunks.is_empty() => insert,
+        _ => return Ok(vec![StatementResult::Change { rows: 0 }]),
     };
 
     job.watch.exclude_wait(Duration::from_millis(limits::BULK_LOAD_EXTRA_MS));

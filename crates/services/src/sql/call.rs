@@ -52,10 +52,14 @@ pub(super) async fn describe(
                 signature.result_sets.last().cloned().unwrap_or_default()
             }
             Some(signature) => signature.output.clone(),
-            None => procedure.result_columns.iter().map(|(name, it)| column(procedure, name, *it)).collect(),
+            None => procedure
+                .result_columns
+                .iter()
+                .map(|(name, declared)| column(procedure, name, *declared))
+                .collect(),
         };
 
-        let columns = Some(columns).filter(|columns| !columns.is_empty());
+        let columns = if columns.is_empty() { None } else { Some(columns) };
         Ok(Description { parameters: plan.placeholders, columns, ..Description::default() })
     })
     .await
@@ -71,7 +75,7 @@ pub(super) async fn run(
     let watch = Watch::new(service, &request, caller.clone());
     let mut monitor = watch.monitor(service.memory_pool.reservation());
     let bind = move |id, procedure: &Arc<Procedure>, plan: CallPlan| {
-        let environment = &mut Environment {
+        let mut environment = Environment {
             parameters: &[],
             now_us: clock::wall_us(),
             random: super::random(),
@@ -81,12 +85,13 @@ pub(super) async fn run(
             watch: &mut monitor,
         };
 
-        let row = plan.arguments.execute(Partitions::Stores(&[]), environment, 1)?.rows.remove(0);
+        let row = plan.arguments.execute(Partitions::Stores(&[]), &mut environment, 1)?.rows.remove(0);
         Ok((id, procedure.clone(), encode(procedure, plan.positions, row)?))
     };
 
     let (id, procedure, parameters) = with_plan(service, caller, request.clone(), true, bind).await?;
     watch.check()?;
+
     let call = SingleCall { procedure: id, parameters, destination: None, identity: None };
     let pending = call.submit(&service.router, &service.latency).await.map_err(rejection)?;
     let reply = pending.reply().await;
@@ -118,6 +123,7 @@ async fn with_plan<T: Send + 'static>(
     let watch = Watch::new(service, &request, caller.clone());
     let router = service.router.clone();
     let caller = caller.clone();
+
     let plan = move |budget: &PlanBudget| -> Result<T, Reason> {
         let script = Script::parse_as(&request.text, request.conventions, budget)?.expect("CALL is not DDL");
         let call = ProcedureCall::new(&script)?;
@@ -178,12 +184,18 @@ fn parameters(procedure: &Procedure) -> Vec<CallParameter> {
         Some(signature) => signature
             .parameters
             .iter()
-            .map(|it| parameter(&it.name, it.sql_type, it.has_default || it.mode == ParameterMode::Out))
+            .map(|formal| {
+                parameter(
+                    &formal.name,
+                    formal.sql_type,
+                    formal.has_default || formal.mode == ParameterMode::Out,
+                )
+            })
             .collect::<Vec<_>>(),
         None => procedure
             .parameters
             .iter()
-            .map(|it| parameter(&it.name, it.column_type.into(), it.omittable))
+            .map(|formal| parameter(&formal.name, formal.column_type.into(), formal.omittable))
             .collect(),
     }
 }
@@ -200,8 +212,10 @@ fn encode(procedure: &Procedure, positions: Vec<usize>, values: Vec<Datum>) -> R
     }
 
     if let Some(signature) = &procedure.signature {
-        let inputs =
-            arguments.into_iter().zip(&signature.parameters).filter(|(_, it)| it.mode != ParameterMode::Out);
+        let inputs = arguments
+            .into_iter()
+            .zip(&signature.parameters)
+            .filter(|(_, formal)| formal.mode != ParameterMode::Out);
         return plpgsql::encode_call(signature, &Vec::from_iter(inputs.map(|(argument, _)| argument)));
     }
 
@@ -238,6 +252,7 @@ fn results(
 ) -> anyhow::Result<Vec<StatementResult>> {
     let response = Response::from_frame(frame)?;
     anyhow::ensure!(response.status == Status::Success, "the reply was too large to keep for a retry");
+
     let cells = response.tables.iter().flatten().map(|table| table.row_count() * (table.column_count() + 1));
     let mut memory = service.memory_pool.reservation();
     memory.try_resize(frame.len() + cells.sum::<usize>() * size_of::<Datum>())?;
@@ -264,22 +279,24 @@ fn decode_tables(procedure: &Procedure, response: &Response<'_>) -> Result<Vec<R
         let table = table?;
         // The table has only physical types, which do not include BOOLEAN and UUID.
         let declared = procedure.result_types.get(sets.len()).cloned();
-        let declared = declared.unwrap_or_else(|| procedure.result_columns.iter().map(|it| it.1).collect());
+        let declared =
+            declared.unwrap_or_else(|| procedure.result_columns.iter().map(|column| column.1).collect());
         let mut columns = Vec::new();
         let mut types = Vec::new();
 
         for (position, (name, physical)) in table.columns().enumerate() {
-            let declared = declared.get(position).copied().filter(|it| code::from_type(*it) == physical);
+            let declared =
+                declared.get(position).copied().filter(|logical| code::from_type(*logical) == physical);
             types.push(declared.or(code::to_type(physical)).expect("procedures return column types"));
             columns.push(column(procedure, name, types[position]));
         }
 
         let rows = table.rows().map(|row| {
-            Ok(row?
-                .to_values()?
+            let values = row?.to_values()?;
+            Ok(values
                 .iter()
                 .zip(&types)
-                .map(|(value, it)| Datum::from_column(value, *it))
+                .map(|(value, logical)| Datum::from_column(value, *logical))
                 .collect())
         });
         sets.push(ResultSet { columns, rows: rows.collect::<Result<_, CodecError>>()? });

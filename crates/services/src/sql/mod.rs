@@ -135,13 +135,11 @@ impl Request {
 
     /// Returns the planning context, with unbound parameters.
     fn plan_context<'a>(&'a self, scope: &'a Scope) -> PlanContext<'a> {
-        let conventions = self.conventions;
-        let extension = self.extension.as_deref();
         PlanContext {
             masks_personal: scope.masks_personal,
             system_views: &scope.system_views,
-            conventions,
-            extension,
+            conventions: self.conventions,
+            extension: self.extension.as_deref(),
             time_zone: &self.time_zone,
             types: &self.types,
             ..PlanContext::new(&scope.catalog)
@@ -205,7 +203,9 @@ impl Group {
     fn authorize(&self, caller: &Caller, catalog: &Catalog) -> Result<(), Reason> {
         match self {
             Group::Read(queries) => {
-                queries.iter().try_for_each(|plans| access::check_query(caller, catalog, &plans.indexed))?
+                for plans in queries {
+                    access::check_query(caller, catalog, &plans.indexed)?;
+                }
             }
             Group::Write(writes) => access::check_transaction(caller, catalog, writes)?,
         }
@@ -283,17 +283,20 @@ async fn attempt(
 
     let scope = Scope::new(service, caller);
     let catalog = scope.catalog.clone();
-    let planning = (request.clone(), service.clone());
     let watch = Watch::new(service, &request, caller.clone());
-    let planned = plan_within_budget(service, watch.clone(), move |budget| {
-        let (request, service) = planning;
-        plan_groups(&request, &scope, &service, budget)
+    let planned = plan_within_budget(service, watch.clone(), {
+        let request = request.clone();
+        let service = service.clone();
+        move |budget| plan_groups(&request, &scope, &service, budget)
     });
     let (groups, _plan_memory) = planned.await?;
 
     caller.check_revoked()?;
-    let reads_no_rows = |groups: &Vec<Group>| groups.iter().all(|group| group.reads_no_rows(service));
-    let uses_only_catalog = groups.as_ref().map_or(true, |groups| groups.as_ref().is_some_and(reads_no_rows));
+    let uses_only_catalog = match &groups {
+        Ok(Some(groups)) => groups.iter().all(|group| group.reads_no_rows(service)),
+        Ok(None) => false,
+        Err(_) => true,
+    };
     if uses_only_catalog && request.copy.is_none() {
         prove_leadership(service).await?;
     }
@@ -316,11 +319,13 @@ async fn attempt(
         return Ok(vec![StatementResult::SchemaChange { warnings }]);
     };
 
-    groups.iter().try_for_each(|group| group.authorize(caller, &catalog))?;
+    for group in &groups {
+        group.authorize(caller, &catalog)?;
+    }
     write::check_resumable(&groups)?;
+
     let mut results = Vec::new();
     let mut has_written = false;
-
     for group in groups {
         let job = Job {
             service: service.clone(),
@@ -337,9 +342,9 @@ async fn attempt(
         let writes = matches!(group, Group::Write(_));
         let outcome = match group {
             Group::Read(queries) => {
-                queries
-                    .iter()
-                    .for_each(|plans| access::audit_reads(caller, &catalog, plans.indexed.tables()));
+                for plans in &queries {
+                    access::audit_reads(caller, &catalog, plans.indexed.tables());
+                }
                 read::run(job, queries, request.clone()).await
             }
             Group::Write(writes) => write::run(job, writes, request.clone()).await,
@@ -374,7 +379,12 @@ async fn plan_within_budget<T: Send + 'static>(
         watch.exclude_wait(queued.elapsed());
         let budget = PlanBudget::new(watch.monitor(pool.reservation()));
         let mut memory = pool.reservation();
-        (plan(&budget).inspect(|_| memory.force_resize(budget.bytes())), memory)
+
+        let outcome = plan(&budget);
+        if outcome.is_ok() {
+            memory.force_resize(budget.bytes());
+        }
+        (outcome, memory)
     };
 
     Ok(deadline.within_timeout(service.plan_slots.clone().run(work)).await??)
@@ -401,17 +411,18 @@ pub async fn describe(
             let Plans { statements, parameters } =
                 tollgate_sql::plan(&script, &request.plan_context(&scope))?;
             let columns = statements.last().and_then(Statement::columns).map(<[Column]>::to_vec);
-            let query = |statement| if let Statement::Query(query) = statement { Some(query) } else { None };
-            let queries: Vec<_> = statements.into_iter().map(query).collect();
+            let explanations = statements
+                .iter()
+                .filter_map(|statement| match statement {
+                    Statement::Query(query) => query.explanation().cloned(),
+                    Statement::Write(_) => None,
+                })
+                .collect();
 
             Ok::<_, SqlError>(Description {
                 parameters: parameters.into_iter().map(|parameter| parameter.sql_type).collect(),
                 columns,
-                explanations: queries
-                    .iter()
-                    .flatten()
-                    .filter_map(|query| query.explanation().cloned())
-                    .collect(),
+                explanations,
             })
         });
 
@@ -433,7 +444,11 @@ fn plan_groups(
     let Some(script) = Script::parse_as(&request.text, request.conventions, budget)? else { return Ok(None) };
     let plan_context = PlanContext { values: Some(&request.values), ..request.plan_context(scope) };
     let statements = tollgate_sql::plan(&script, &plan_context)?.statements;
-    let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.partition_scope(service.router.ring()) != PartitionScope::None);
+
+    let reads_tables = |statement: &Statement| match statement {
+        Statement::Query(query) => query.partition_scope(service.router.ring()) != PartitionScope::None,
+        Statement::Write(_) => false,
+    };
     let mut without_indexes = if statements.iter().any(reads_tables) {
         tollgate_sql::plan(&script, &PlanContext { has_indexes: false, ..plan_context })?
             .statements
@@ -524,6 +539,7 @@ async fn change_schema(
         Conventions::PostgreSql => ddl::Dialect::PostgreSql,
         Conventions::VoltDb => ddl::Dialect::VoltDb,
     };
+
     let catalog = service.router.registry().catalog().clone();
     let ddl_text = text.to_string();
     let difference = service
@@ -532,7 +548,8 @@ async fn change_schema(
         .run(move || ddl::difference(&catalog, ddl::Input { text: &ddl_text, dialect }))
         .await?;
     let Some(difference) = difference? else {
-        return Ok(service.schema_changes.confirm().await.map(|()| Vec::new())?);
+        service.schema_changes.confirm().await?;
+        return Ok(Vec::new());
     };
 
     service.change_control.require_upgrade_complete()?;
@@ -566,7 +583,7 @@ async fn change_schema(
                 warnings.push(warning.to_owned());
             }
 
-            for warning in warnings.iter() {
+            for warning in &warnings {
                 tracing::warn!("schema change: {warning}");
             }
 

@@ -40,7 +40,10 @@ impl Plans {
     /// Returns the plan to run on read snapshots. For `EXPLAIN`, returns the plan that would be tried first.
     fn without_indexes(&self) -> &Query {
         let is_lookup_explained = self.indexed.explanation().is_some() && !self.indexed.has_full_scan();
-        self.scanning.as_ref().filter(|_| !is_lookup_explained).unwrap_or(&self.indexed)
+        match &self.scanning {
+            Some(scanning) if !is_lookup_explained => scanning,
+            _ => &self.indexed,
+        }
     }
 }
 
@@ -92,13 +95,15 @@ async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<O
     let job = job.clone();
     let queries = queries.clone();
     let work = move || {
-        let watch = &mut budget(limits::TABLELESS_QUERY_ROWS_MAX, job.monitor());
+        let mut watch = budget(limits::TABLELESS_QUERY_ROWS_MAX, job.monitor());
         let queries = queries.iter().map(Plans::without_indexes);
         execute_all(
             queries,
             Partitions::Snapshots(&[]),
             &job,
-            (watch, limits::LOOKUP_BYTES_MAX, CLOCK),
+            &mut watch,
+            limits::LOOKUP_BYTES_MAX,
+            CLOCK,
             rows_max,
         )
     };
@@ -117,29 +122,27 @@ fn scan(
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
     let tables: Vec<_> = queries.iter().flat_map(|query| query.tables()).collect();
     let board = &job.service.board;
-    job.watch
-        .allow_disk_scan(board.sum_tables(|it| if tables.contains(&it.table) { it.disk_bytes } else { 0 }));
+    let disk_bytes =
+        board.sum_tables(|usage| if tables.contains(&usage.table) { usage.disk_bytes } else { 0 });
+    job.watch.allow_disk_scan(disk_bytes);
 
     let execute = |partitions: Partitions<'_>| {
         let mut throttle = board.throttle();
         let mut monitor = job.monitor();
-        let watch = &mut |usage| {
+        let mut watch = |usage| {
             job.watch.exclude_wait(throttle.pause_if_busy());
             monitor(usage)
         };
 
+        let clock =
+            Clock { sleep: Some(|seconds| std::thread::sleep(Duration::from_secs_f64(seconds))), ..CLOCK };
         execute_all(
             queries.iter().copied(),
             partitions,
             job,
-            (
-                watch,
-                limits::QUERY_BYTES_MAX,
-                Clock {
-                    sleep: Some(|seconds| std::thread::sleep(Duration::from_secs_f64(seconds))),
-                    ..CLOCK
-                },
-            ),
+            &mut watch,
+            limits::QUERY_BYTES_MAX,
+            clock,
             request.rows_max,
         )
     };
@@ -168,7 +171,10 @@ fn scan(
 
     let (views, age) = freeze(job, scope, request)?;
     let views: Vec<&ReadSnapshot> = views.iter().map(|view| &view.rows).collect();
-    views.iter().try_for_each(|view| job.check_catalog(view.catalog()))?;
+    for view in &views {
+        job.check_catalog(view.catalog())?;
+    }
+
     Ok(to_results(run_at_low_priority(|| execute(Partitions::Snapshots(&views)))??, age))
 }
 
@@ -200,7 +206,9 @@ impl SnapshotSource for SequentialSnapshots<'_> {
     fn freeze(&self, partition: usize) -> Result<ReadSnapshot, SqlError> {
         let Job { service, watch, .. } = self.job;
         let requested_at = clock::now();
-        self.turn.take().into_iter().for_each(MutexGuard::unlock_fair);
+        if let Some(turn) = self.turn.take() {
+            MutexGuard::unlock_fair(turn);
+        }
 
         let wait_max = watch.remaining().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
         self.turn.set(service.views.turn.try_lock_for(wait_max));
@@ -210,7 +218,8 @@ impl SnapshotSource for SequentialSnapshots<'_> {
         let view = view.map_err(|error| self.failure(&error))?;
 
         // A scan can take seconds, so tolerate schema changes to tables that it does not read.
-        let [planned, current] = [&self.job.catalog, view.rows.catalog()].map(|catalog| &catalog.tables);
+        let planned = &self.job.catalog.tables;
+        let current = &view.rows.catalog().tables;
         if self.query.tables().into_iter().map(usize::from).any(|id| planned.get(id) != current.get(id)) {
             self.job.check_catalog(view.rows.catalog())?;
         }
@@ -227,9 +236,11 @@ impl SnapshotSource for SequentialSnapshots<'_> {
         let requested_at = clock::now();
         let slice = service.executors.freeze_slice(partition as PartitionId, cursor, watch.remaining());
         let slice = slice.and_then(|slice| slice.context("rows moved during the scan"));
+        let slice = slice.map_err(|error| self.failure(&error))?;
 
         // Time spent waiting for earlier calls to commit does not count against the query.
-        slice.map_err(|error| self.failure(&error)).inspect(|_| watch.exclude_wait(requested_at.elapsed()))
+        watch.exclude_wait(requested_at.elapsed());
+        Ok(slice)
     }
 }
 
@@ -245,14 +256,21 @@ fn execute_all<'q>(
     queries: impl Iterator<Item = &'q Query>,
     partitions: Partitions<'_>,
     job: &Job,
-    (watch, memory_bytes, clock): (Monitor<'_>, usize, Clock),
+    watch: Monitor<'_>,
+    memory_bytes: usize,
+    clock: Clock,
     rows_max: usize,
 ) -> Outcome {
-    let ring = Some(job.service.router.ring());
-    let random = random();
-    let clock = Some(&clock);
-    let mut environment =
-        Environment { parameters: &[], now_us: job.now_us, random, clock, ring, memory_bytes, watch };
+    let mut environment = Environment {
+        parameters: &[],
+        now_us: job.now_us,
+        random: random(),
+        clock: Some(&clock),
+        ring: Some(job.service.router.ring()),
+        memory_bytes,
+        watch,
+    };
+
     let execute = |query: &Query| {
         let result = DiskError::catch(|| query.execute(partitions, &mut environment, rows_max))??;
         let bytes: usize = result.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
@@ -277,14 +295,16 @@ fn freeze(job: &Job, scope: PartitionScope, request: &Request) -> Result<(Snapsh
         let views = partitions.map(|partition| executors.freeze_copy(partition, copy, remaining));
         Ok((Arc::new(views.collect::<anyhow::Result<_>>()?), copy.age))
     };
-    let one = |partition| match request.copy {
+
+    let single = |partition| match request.copy {
         Some(copy) => from_replica(copy, partition..partition + 1),
         None => executors.freeze_one(partition, remaining).map(|view| fresh(vec![view])),
     };
+
     let views = match (scope, request.copy) {
         (PartitionScope::None, _) => Ok(fresh(Vec::new())),
-        (PartitionScope::Any, _) => one(0),
-        (PartitionScope::One(partition), _) => one(partition),
+        (PartitionScope::Any, _) => single(0),
+        (PartitionScope::One(partition), _) => single(partition),
         (PartitionScope::All, Some(copy)) => from_replica(copy, 0..executors.partitions()),
         (PartitionScope::All, None) if request.may_be_stale => {
             job.service.views.recent(&job.catalog, || executors.freeze_all(remaining))
@@ -314,12 +334,14 @@ impl Task for Lookup {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         let queries = self.queries.iter().map(|plans| &plans.indexed);
         *self.outcome.lock() = self.job.check_catalog(stores[0].catalog()).and_then(|()| {
-            let watch = &mut budget(limits::STATEMENT_SCAN_ROWS_MAX, self.job.monitor());
+            let mut watch = budget(limits::STATEMENT_SCAN_ROWS_MAX, self.job.monitor());
             execute_all(
                 queries,
                 Partitions::Stores(stores),
                 &self.job,
-                (watch, limits::LOOKUP_BYTES_MAX, CLOCK),
+                &mut watch,
+                limits::LOOKUP_BYTES_MAX,
+                CLOCK,
                 self.rows_max,
             )
         });

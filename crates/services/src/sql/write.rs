@@ -171,7 +171,10 @@ impl Job {
 
 impl WriteTask {
     fn locate(&self, error: SqlError) -> SqlError {
-        self.request.batch.iter().fold(error, |error, batch| batch.locate(error, self.transaction.position()))
+        match &self.request.batch {
+            Some(batch) => batch.locate(error, self.transaction.position()),
+            None => error,
+        }
     }
 
     /// Runs the statements. The limits on results are enforced here, while a rollback is still possible.
@@ -191,10 +194,13 @@ impl WriteTask {
 
         let trial = self.request.batch.as_ref().and_then(|batch| batch.trial);
         let mut environment = self.job.environment(&mut watch);
-        environment.random = trial.map_or(environment.random, super::Trial::random);
+        if let Some(trial) = trial {
+            environment.random = trial.random();
+        }
 
         let outcomes = self.transaction.run(stores, &mut environment);
         drop(watch);
+
         let to_result = |Outcome { count, rows }| {
             let Some(rows) = rows else { return Ok(StatementResult::Change { rows: count }) };
             if rows.rows.len() > self.request.rows_max {
@@ -215,7 +221,10 @@ impl WriteTask {
             .into_iter()
             .map(to_result)
             .collect::<TaskOutcome>()?;
-        trial.map_or(Ok(()), |trial| trial.verify(&results)).map(|()| results)
+        if let Some(trial) = trial {
+            trial.verify(&results)?;
+        }
+        Ok(results)
     }
 
     fn search(&mut self) -> Result<(), Reason> {
@@ -231,7 +240,9 @@ impl WriteTask {
 
             job.watch.check()?;
             let views = views.map_err(|error| Reason::Unavailable(format!("{error:#}")))?;
-            views.iter().try_for_each(|view| job.check_catalog(view.rows.catalog()))?;
+            for view in &views {
+                job.check_catalog(view.rows.catalog())?;
+            }
 
             let views = views.into_iter().map(|view| view.rows).collect();
             let prescan = || self.transaction.prescan(views, &mut job.environment(&mut job.monitor()));

@@ -79,14 +79,17 @@ impl CallStats {
     pub fn record_rollback(&self, procedure: ProcedureId, aborted: bool) {
         let mut inner = self.0.lock();
         let calls = inner.entry(procedure);
-        calls.aborts += u64::from(aborted);
-        calls.failures += u64::from(!aborted);
+        if aborted {
+            calls.aborts += 1;
+        } else {
+            calls.failures += 1;
+        }
     }
 
     /// Records the latency of a batch of replies.
     pub fn record_replies(&self, arrivals: &[Arrival], now_us: u64) {
-        let inner = &mut *self.0.lock();
-        for arrival in arrivals.iter() {
+        let mut inner = self.0.lock();
+        for arrival in arrivals {
             inner.record_reply(*arrival, now_us);
         }
     }

@@ -232,17 +232,17 @@ fn buckets(histogram: &Histogram<u64>) -> Vec<LatencyBucket> {
 impl RecentLatency {
     pub fn gather(latency: &Latency, now_ms: i64) -> RecentLatency {
         let Interval { end_ms, length_ms, histogram } = latency.last_interval(now_ms);
-        let at = |percent| histogram.value_at_percentile(percent);
+        let percentile = |percent| histogram.value_at_percentile(percent);
         RecentLatency {
             end_ms,
             length_ms,
             calls: histogram.len(),
-            p50_us: at(50.0),
-            p95_us: at(95.0),
-            p99_us: at(99.0),
-            p99_9_us: at(99.9),
-            p99_99_us: at(99.99),
-            p99_999_us: at(99.999),
+            p50_us: percentile(50.0),
+            p95_us: percentile(95.0),
+            p99_us: percentile(99.0),
+            p99_9_us: percentile(99.9),
+            p99_99_us: percentile(99.99),
+            p99_999_us: percentile(99.999),
             max_us: histogram.max(),
         }
     }

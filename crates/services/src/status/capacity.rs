@@ -64,11 +64,16 @@ impl Trend {
     /// Returns the median slope between samples that are half the window apart (Theil's incomplete method).
     /// It ignores outliers, such as a sample taken during a flush.
     fn bytes_per_s(&self) -> Option<f64> {
+        if self.0.len() < SAMPLES_MIN {
+            return None;
+        }
+
         let pairs = self.0.iter().zip(self.0.iter().skip(self.0.len() / 2));
         let mut slopes =
             Vec::from_iter(pairs.map(|(old, new)| (new.1 - old.1) * 1e3 / (new.0 - old.0) as f64));
         let middle = slopes.len() / 2;
-        (self.0.len() >= SAMPLES_MIN).then(|| *slopes.select_nth_unstable_by(middle, f64::total_cmp).1)
+        let (_, median, _) = slopes.select_nth_unstable_by(middle, f64::total_cmp);
+        Some(*median)
     }
 }
 
@@ -95,14 +100,16 @@ pub struct Growth {
 impl Growth {
     fn record(&mut self, now_ms: u64, sizes: &Sizes) {
         let has_disk_rows = sizes.disk_rows > 0 && sizes.file_bytes > 0;
-        if std::mem::replace(&mut self.has_disk_rows, has_disk_rows) != has_disk_rows {
+        if self.has_disk_rows != has_disk_rows {
+            self.has_disk_rows = has_disk_rows;
             self.disk = Trend::default();
         }
 
-        let tiered_bytes = match has_disk_rows {
-            true => sizes.file_bytes as f64 / sizes.disk_rows as f64 * sizes.tiered_rows as f64,
+        let tiered_bytes = if has_disk_rows {
+            sizes.file_bytes as f64 / sizes.disk_rows as f64 * sizes.tiered_rows as f64
+        } else {
             // The compression ratio is unknown until the first flush.
-            false => sizes.unflushed_bytes as f64,
+            sizes.unflushed_bytes as f64
         };
 
         self.memory.push(now_ms, sizes.memory_only_bytes as f64);
@@ -181,8 +188,8 @@ mod tests {
 
                 growth.record(1_000 * second, &sizes);
                 if second % 250 == 100 {
-                    let [memory, disk] = [&growth.memory, &growth.disk]
-                        .map(|trend| Projection::new(1_000_000, trend).full_in_s);
+                    let memory = Projection::new(1_000_000, &growth.memory).full_in_s;
+                    let disk = Projection::new(1_000_000, &growth.disk).full_in_s;
                     assert_eq!(memory, 1_000_000u64.checked_div(memory_bytes_per_s));
                     assert_eq!(disk, Some(1_000_000 / (1_000 + 2 * memory_bytes_per_s)));
                 }
@@ -199,6 +206,7 @@ mod tests {
             }
             Projection::new(1_000, &trend).full_in_s
         };
+
         assert_eq!([0, 5, 6].map(|samples| full_in_s(samples, |second| second)), [None, None, Some(1_000)]);
         assert_eq!(full_in_s(100, |second| 100.0 - second), None);
         assert_eq!(full_in_s(9_000, |second| second.min(7_000.0)), None);

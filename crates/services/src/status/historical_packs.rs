@@ -95,6 +95,7 @@ impl HistoricalExposures {
             Err(LoadError::Call(error)) => return Err(error),
             outcome => outcome.unwrap_or_default(),
         };
+
         let mut all = self.0.lock();
         if all.len() >= RULESETS_MAX {
             all.clear();

@@ -243,10 +243,10 @@ impl LogStatus {
 impl PortsStatus {
     pub fn gather(ports: &Ports) -> PortsStatus {
         PortsStatus {
-            volt: PortStatus::of(&ports.volt),
-            http: PortStatus::of(&ports.http),
-            kafka: PortStatus::of(&ports.kafka),
-            postgres: PortStatus::of(&ports.postgres),
+            volt: PortStatus::new(&ports.volt),
+            http: PortStatus::new(&ports.http),
+            kafka: PortStatus::new(&ports.kafka),
+            postgres: PortStatus::new(&ports.postgres),
         }
     }
 
@@ -256,7 +256,7 @@ impl PortsStatus {
 }
 
 impl PortStatus {
-    fn of(port: &Port) -> PortStatus {
+    fn new(port: &Port) -> PortStatus {
         let refused = Reason::ALL.map(|reason| RefusedConnections {
             reason: reason.label().to_string(),
             connections: port.refused(reason),

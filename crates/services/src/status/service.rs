@@ -73,12 +73,15 @@ impl ServiceStatus {
         let refused = monitor.router.writes_refused();
         let is_paused = monitor.router.is_paused();
         let cluster = monitor.cluster.as_deref();
+
         let (outage, progress_problem) =
             monitor.replication.read(|now| (now.outage(), now.progress_problem()));
         let is_leader = monitor.replication.leadership().leader_epoch.is_some();
-        let outage = outage
-            .or((is_leader && refused.is_some()).then_some(Outage::WritesRejected))
-            .or(is_paused.then_some(Outage::Paused));
+        let outage = match outage {
+            None if is_leader && refused.is_some() => Some(Outage::WritesRejected),
+            None if is_paused => Some(Outage::Paused),
+            outage => outage,
+        };
 
         // A node that only rejects writes stays ready, so that it still receives reads and the commands that
         // resume writes.
@@ -86,19 +89,23 @@ impl ServiceStatus {
             && cluster.is_none_or(Cluster::is_ready);
         let long_calls = monitor.watchdog.long_calls();
         let clock = monitor.clock.status();
-        let state = match is_ready {
-            _ if monitor.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) => {
-                ServiceState::Stopping
-            }
-            false if uptime_s < STARTING_MAX_S && progress_problem.is_none() => ServiceState::Starting,
-            false => ServiceState::Degraded,
-            true if refused.is_some() || clock.warning().is_some() => ServiceState::Degraded,
-            true if long_calls.iter().any(|call| call.cannot_be_ended) => ServiceState::Degraded,
-            true if progress_problem.is_some() || outage == Some(Outage::WritesRejected) => {
-                ServiceState::Degraded
-            }
-            true if is_paused => ServiceState::Paused,
-            true => ServiceState::Ok,
+
+        let state = if monitor.router.is_stopping() || cluster.is_some_and(Cluster::is_drained) {
+            ServiceState::Stopping
+        } else if !is_ready && uptime_s < STARTING_MAX_S && progress_problem.is_none() {
+            ServiceState::Starting
+        } else if !is_ready
+            || refused.is_some()
+            || clock.warning().is_some()
+            || long_calls.iter().any(|call| call.cannot_be_ended)
+            || progress_problem.is_some()
+            || outage == Some(Outage::WritesRejected)
+        {
+            ServiceState::Degraded
+        } else if is_paused {
+            ServiceState::Paused
+        } else {
+            ServiceState::Ok
         };
 
         let writes_refused = refused.or_else(|| is_paused.then(|| "paused by an operator".to_string()));

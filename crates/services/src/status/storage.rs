@@ -72,12 +72,12 @@ impl StorageStatus {
     pub fn gather(board: &StatusBoard, router: &CallRouter) -> StorageStatus {
         let partitions = board.partitions();
         // Read the catalog last, so that it includes every table in the metrics.
-        StorageStatus::of(router.registry().catalog(), &partitions)
+        StorageStatus::new(router.registry().catalog(), &partitions)
     }
 
-    fn of(catalog: &Catalog, partitions: &[PartitionMetrics]) -> StorageStatus {
+    fn new(catalog: &Catalog, partitions: &[PartitionMetrics]) -> StorageStatus {
         let partitions: Vec<_> =
-            partitions.iter().map(|metrics| PartitionStorage::of(catalog, metrics)).collect();
+            partitions.iter().map(|metrics| PartitionStorage::new(catalog, metrics)).collect();
         let mut tables: Vec<_> =
             (0..).zip(&catalog.tables).map(|(id, def)| TableStatus::new(id, &def.name)).collect();
 
@@ -94,7 +94,7 @@ impl StorageStatus {
 }
 
 impl PartitionStorage {
-    fn of(catalog: &Catalog, metrics: &PartitionMetrics) -> PartitionStorage {
+    fn new(catalog: &Catalog, metrics: &PartitionMetrics) -> PartitionStorage {
         let name = |table: TableId| &catalog.table(table).name;
         let table = |(table, _)| {
             // A table created after the last measurement is reported as empty.
@@ -109,7 +109,7 @@ impl PartitionStorage {
                 row_bytes: measured.row_bytes,
                 tail_bytes: measured.tail_bytes,
                 index_bytes: measured.index_bytes,
-                expiry: expired.map(ExpiryStatus::of),
+                expiry: expired.map(ExpiryStatus::new),
                 ..TableStatus::new(measured.table, name(measured.table))
             }
         };
@@ -135,8 +135,10 @@ impl TableStatus {
 
     /// Adds the statistics of the same table in another partition.
     fn add(&mut self, other: &TableStatus, has_own_rows: bool, has_own_expiry: bool) {
-        self.rows += if has_own_rows { other.rows } else { 0 };
-        self.disk_rows += if has_own_rows { other.disk_rows } else { 0 };
+        if has_own_rows {
+            self.rows += other.rows;
+            self.disk_rows += other.disk_rows;
+        }
         self.disk_bytes += other.disk_bytes;
         self.row_bytes += other.row_bytes;
         self.tail_bytes += other.tail_bytes;
@@ -154,7 +156,7 @@ impl TableStatus {
 }
 
 impl ExpiryStatus {
-    fn of(expired: &ExpiryCounts) -> ExpiryStatus {
+    fn new(expired: &ExpiryCounts) -> ExpiryStatus {
         ExpiryStatus { rows: expired.rows, last_rows: expired.last_rows, last_us: expired.last_us }
     }
 }
@@ -180,20 +182,20 @@ mod tests {
             ..PartitionMetrics::default()
         };
 
-        let status = StorageStatus::of(&catalog, &[metrics(0), metrics(1)]);
+        let status = StorageStatus::new(&catalog, &[metrics(0), metrics(1)]);
         let summary = |table: &TableStatus| {
             (table.name.clone(), table.rows, table.row_bytes, table.expiry.expect("a TTL").rows)
         };
         let tables: Vec<_> = status.tables.iter().map(summary).collect();
         assert_eq!(tables, [("STATIONS".to_string(), 17, 200, 3), ("CARDS".to_string(), 2_000, 200, 10)]);
 
-        let unmeasured = StorageStatus::of(&catalog, &[PartitionMetrics::default()]);
+        let unmeasured = StorageStatus::new(&catalog, &[PartitionMetrics::default()]);
         assert_eq!(
             unmeasured.partitions[0].tables,
             [TableStatus::new(0, "STATIONS"), TableStatus::new(1, "CARDS")]
         );
 
-        let empty = StorageStatus::of(&catalog, &[]);
+        let empty = StorageStatus::new(&catalog, &[]);
         assert_eq!((empty.tables.len(), empty.tables[0].rows, empty.tables[0].expiry), (2, 0, None));
     }
 }

@@ -11,7 +11,7 @@ use tollgate_analysis::{
     erasure::{self, Erase, EraseFromStreams, ErasureMatches, Exporter},
 };
 use tollgate_cluster::consensus::Consensus;
-use tollgate_node::{peers::cluster::Cluster, settings};
+use tollgate_node::settings;
 use utoipa::ToSchema;
 
 /// Maximum number of search passes. An entity that remains active creates new rows between passes.
@@ -69,7 +69,9 @@ impl Job {
                 self.begin("deleting", Some(rows.len() as u64));
                 for batch in rows.chunks(BATCH_SIZE) {
                     self.call(Erase { fingerprint, matches: batch.to_vec() })?;
-                    batch.iter().try_for_each(|_| self.step())?;
+                    for _ in batch {
+                        self.step()?;
+                    }
                 }
 
                 for (table, rows) in in_tables {
@@ -80,7 +82,7 @@ impl Job {
                 trimmed =
                     Some(self.call(EraseFromStreams { fingerprint, matches: stream_ends, exporters })?);
             } else {
-                let left_on_nodes = (!request.keep_files).then(|| self.scrub()).transpose()?;
+                let left_on_nodes = if request.keep_files { None } else { Some(self.scrub()?) };
                 return Ok(ErasureResult {
                     deleted,
                     trimmed_from_streams: trimmed.unwrap_or(0),
@@ -98,21 +100,15 @@ impl Job {
     fn search(&mut self, pack: &str, Erasure { entity, key, .. }: &Erasure) -> Result<ErasureMatches> {
         let (views, registry) = self.snapshot()?;
         let pack = active_pack(&registry, pack)?;
-        Ok(erasure::search(
-            &HistorySnapshot::new(&views, self.scratch()),
-            registry.policies(),
-            pack,
-            (entity, key),
-            self,
-        )?)
+        let history = HistorySnapshot::new(&views, self.scratch());
+        Ok(erasure::search(&history, registry.policies(), pack, (entity, key), self)?)
     }
 
     fn exporters(&self) -> Vec<Exporter> {
-        let retention = self
-            .service
-            .cluster
-            .as_deref()
-            .map_or_else(|| settings::retention(&self.service.config), Cluster::retention);
+        let retention = match &self.service.cluster {
+            Some(cluster) => cluster.retention(),
+            None => settings::retention(&self.service.config),
+        };
 
         retention
             .exports

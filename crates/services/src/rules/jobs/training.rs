@@ -34,9 +34,11 @@ impl Job {
 
         let policies = catalog.policies();
         let set = &TrainingSet::new(select_policy(&policies, &candidate.name, policy)?)?;
-        let fields: Vec<_> = set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)).collect();
+        let fields: Vec<_> =
+            set.columns.iter().map(|&(name, column_type)| Field::new(name, column_type)).collect();
         let mut writer = DatasetWriter::new(&fields, out)?;
         let mut group = RowGroup::new(&fields);
+
         let export =
             HistoryExport { set, active: registry.policies(), catalog, period, now_us: clock::wall_us() };
         let warnings = export.run(&HistorySnapshot::new(&views, self.scratch()), self, &mut |row| {

@@ -32,6 +32,7 @@ pub(super) fn request(bytes: &[u8]) -> Result<(), String> {
     let method = words.next().unwrap_or_default();
     let path = words.next().unwrap_or_default();
     let query = words.next().unwrap_or_default();
+
     let response = registry.handle(method, path, query, body.get(1..).unwrap_or_default());
     let response = response.expect("a change returned by `decide` can be applied");
     assert!((200..500).contains(&response.status));

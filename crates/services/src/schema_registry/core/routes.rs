@@ -67,13 +67,10 @@ impl Registry {
 
         match segments {
             [] => self.list_schemas(query),
-            ["types"] => respond(
-                SchemaType::ALL
-                    .iter()
-                    .filter(|it| it.check_available().is_ok())
-                    .map(|it| it.name())
-                    .collect(),
-            ),
+            ["types"] => {
+                let available = SchemaType::ALL.iter().filter(|kind| kind.check_available().is_ok());
+                respond(available.map(|kind| kind.name()).collect())
+            }
             ["ids", id] => self.schema_of_id(id, query),
             ["ids", id, "schema"] => self.text_of_id(id, query),
             ["ids", id, "subjects"] => self.subjects_of_id(id, query),

@@ -36,7 +36,9 @@ impl Registry {
     }
 
     pub(super) fn set_level(&self, subject: Option<&str>, bytes: &[u8]) -> Outcome {
-        subject.map_or(Ok(()), check_subject)?;
+        if let Some(name) = subject {
+            check_subject(name)?;
+        }
         if let Some(name) = subject
             && !self.levels.contains_key(name)
             && self.levels.len() >= LEVELS_MAX
@@ -46,9 +48,9 @@ impl Registry {
             )));
         }
 
-        let given: LevelBody = body(bytes)?;
+        let request: LevelBody = body(bytes)?;
         let level =
-            given.compatibility.as_deref().and_then(Level::from_name).ok_or(Rejection::InvalidLevel)?;
+            request.compatibility.as_deref().and_then(Level::from_name).ok_or(Rejection::InvalidLevel)?;
         let change = Change::SetLevel { subject: subject.map(str::to_owned), level: Some(level) };
         Ok((json!({ "compatibility": level.name() }), Some(change)))
     }
@@ -79,8 +81,8 @@ impl Registry {
             }
             ("GET", _) => respond(json!({ "mode": MODE })),
             ("PUT", _) => {
-                let given: ModeBody = body(bytes)?;
-                match given.mode {
+                let request: ModeBody = body(bytes)?;
+                match request.mode {
                     Some(mode) if mode.eq_ignore_ascii_case(MODE) => respond(json!({ "mode": MODE })),
                     _ => Err(Rejection::InvalidMode),
                 }

@@ -137,16 +137,20 @@ impl Registry {
                 self.remove_unused_schemas();
             }
             Change::DeleteSubject { subject, permanent: false } => {
-                let versions =
-                    self.subjects.get_mut(subject).into_iter().flat_map(|s| s.versions.values_mut());
-                versions.for_each(|version| version.is_deleted = true);
+                if let Some(known) = self.subjects.get_mut(subject) {
+                    for version in known.versions.values_mut() {
+                        version.is_deleted = true;
+                    }
+                }
                 self.levels.remove(subject);
             }
             Change::SetLevel { subject: None, level } => self.level = *level,
             Change::SetLevel { subject: Some(subject), level: Some(level) } => {
                 self.levels.insert(subject.clone(), *level);
             }
-            Change::SetLevel { subject: Some(subject), level: None } => drop(self.levels.remove(subject)),
+            Change::SetLevel { subject: Some(subject), level: None } => {
+                self.levels.remove(subject);
+            }
         }
 
         self.changes += 1;
@@ -162,10 +166,14 @@ impl Registry {
         identity: Option<Identity>,
     ) -> Result<(), ChangeError> {
         let invalid = |reason| ChangeError::Schema { subject: subject.to_owned(), id, reason };
-        let source = |definition: &Definition| SchemaSource::new(definition.schema_type, &definition.text);
-        let identity = identity
-            .map_or_else(|| identify(&source(definition), &definition.references), Ok)
-            .map_err(|error| invalid(error.to_string()))?;
+        let identity = match identity {
+            Some(identity) => identity,
+            None => {
+                let source = SchemaSource::new(definition.schema_type, &definition.text);
+                identify(&source, &definition.references).map_err(|error| invalid(error.to_string()))?
+            }
+        };
+
         if self.schemas.get(&id).is_some_and(|stored| stored.identity != identity) {
             return Err(invalid("the ID belongs to another schema".to_owned()));
         }

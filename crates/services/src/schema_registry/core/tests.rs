@@ -165,6 +165,7 @@ fn compatibility() {
     let mut server = Server::default();
     server.check("GET", "/config", "", json!({ "compatibilityLevel": "BACKWARD" }));
     server.register("s", A);
+
     let (status, response) = server.register("s", A_AND_B);
     assert_eq!((status, &response["error_code"]), (409, &json!(409)));
     let message = response["message"].as_str().unwrap();
@@ -173,11 +174,13 @@ fn compatibility() {
             .starts_with("Schema being registered is incompatible with an earlier schema for subject \"s\"")
     );
     assert!(message.contains("READER_FIELD_MISSING_DEFAULT_VALUE") && message.contains("'b'"), "{message}");
+
     let path = "/compatibility/subjects/s/versions/latest";
     server.check("POST", path, &schema_body(A_WITH_B), json!({ "is_compatible": true }));
     server.check("POST", path, &schema_body(A_AND_B), json!({ "is_compatible": false }));
     let verbose = server.request("POST", &format!("{path}?verbose=true"), &schema_body(A_AND_B)).1;
     assert_eq!(verbose["messages"].as_array().map(Vec::len), Some(1));
+
     server.check(
         "POST",
         "/compatibility/subjects/new/versions",
@@ -198,6 +201,7 @@ fn compatibility() {
     server.check("PUT", "/config/s", r#"{"compatibility":"forward"}"#, json!({ "compatibility": "FORWARD" }));
     server.check("GET", "/config/s", "", json!({ "compatibilityLevel": "FORWARD" }));
     assert_eq!(server.register("s", A_AND_B).0, 200, "adding a field is forward compatible");
+
     // `A_WITH_B` can read both versions, but the latest version cannot read its nullable field.
     server.check(
         "PUT",
@@ -207,12 +211,15 @@ fn compatibility() {
     );
     server.check("DELETE", "/config/s", "", json!({ "compatibilityLevel": "FORWARD" }));
     assert_eq!(server.register("s", A_WITH_B).0, 409);
+
     server.check("DELETE", "/config", "", json!({ "compatibilityLevel": "FULL_TRANSITIVE" }));
     assert_eq!(server.register("s", A_WITH_B).0, 200);
     server.check("PUT", "/config/s", r#"{"compatibility":"NONE"}"#, json!({ "compatibility": "NONE" }));
     assert_eq!(server.register("s", "\"int\"").0, 200);
+
     let (status, response) = server.request("PUT", "/config", r#"{"compatibility":"SOME"}"#);
     assert_eq!((status, &response["error_code"]), (422, &json!(42203)));
+
     server.check("GET", "/mode", "", json!({ "mode": "READWRITE" }));
     assert_eq!(server.request("PUT", "/mode", r#"{"mode":"READONLY"}"#).0, 422);
 }
@@ -274,24 +281,21 @@ fn replaying_changes_restores_the_registry() {
                     assert!(status == 200 || status == 409, "{response}");
 
                     if status == 200 {
-                        let given = response["id"].to_string();
-                        model.retain(|(id, _)| *id != given);
-                        model.push((given, schema));
+                        let assigned = response["id"].to_string();
+                        model.retain(|(id, _)| *id != assigned);
+                        model.push((assigned, schema));
                     }
                 }
-                "version" => drop(server.request(
-                    "DELETE",
-                    &format!("/subjects/{path}/versions/{version}{permanent}"),
-                    "",
-                )),
-                "subject" => drop(server.request("DELETE", &format!("/subjects/{path}{permanent}"), "")),
+                "version" => {
+                    server.request("DELETE", &format!("/subjects/{path}/versions/{version}{permanent}"), "");
+                }
+                "subject" => {
+                    server.request("DELETE", &format!("/subjects/{path}{permanent}"), "");
+                }
                 _ => {
                     let level = pick(&["NONE", "FULL", "BACKWARD_TRANSITIVE", "FORWARD"]);
-                    drop(server.request(
-                        "PUT",
-                        &format!("/config/{path}"),
-                        &json!({ "compatibility": level }).to_string(),
-                    ));
+                    let body = json!({ "compatibility": level }).to_string();
+                    server.request("PUT", &format!("/config/{path}"), &body);
                 }
             }
         }
@@ -366,8 +370,8 @@ fn mutated_input_does_not_panic() {
         };
 
         for _ in 0..random.random_range(0..4) {
-            let at = random.random_range(0..bytes.len());
-            bytes[at] = random.random();
+            let index = random.random_range(0..bytes.len());
+            bytes[index] = random.random();
         }
 
         let _ = fuzz::request(&bytes);
@@ -381,6 +385,7 @@ fn referenced_versions_cannot_be_deleted() {
     server.register("inner", A);
     let outer = |version: i32| json!({ "schema": r#"["null","r"]"#, "references": [{ "name": "r", "subject": "inner", "version": version }] });
     server.check("POST", "/subjects/outer/versions", &outer(-1).to_string(), json!({ "id": 2 }));
+
     let mut server = Server::replay(server.stored.iter().map(|bytes| Change::from_bytes(bytes).unwrap()));
     server.check("POST", "/subjects/outer/versions", &outer(1).to_string(), json!({ "id": 2 }));
     server.check("GET", "/schemas/ids/2", "", outer(1));

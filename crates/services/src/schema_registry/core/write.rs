@@ -47,18 +47,21 @@ fn invalid(reason: impl ToString) -> Rejection {
 fn compact(text: &str) -> String {
     let mut in_string = false;
     let mut is_escaped = false;
-    text.chars()
-        .filter(|c| {
-            if in_string {
-                in_string = is_escaped || *c != '"';
-                is_escaped = !is_escaped && *c == '\\';
-                return true;
-            }
+    let mut compacted = String::new();
 
-            in_string = *c == '"';
-            !c.is_ascii_whitespace()
-        })
-        .collect()
+    for character in text.chars() {
+        if in_string {
+            in_string = is_escaped || character != '"';
+            is_escaped = !is_escaped && character == '\\';
+        } else if character.is_ascii_whitespace() {
+            continue;
+        } else {
+            in_string = character == '"';
+        }
+        compacted.push(character);
+    }
+
+    compacted
 }
 
 impl Registry {
@@ -87,7 +90,7 @@ impl Registry {
         }
 
         // Escaping would make these six times larger.
-        if text.chars().any(|c| c < ' ' && !c.is_ascii_whitespace()) {
+        if text.chars().any(|character| character < ' ' && !character.is_ascii_whitespace()) {
             return Err(invalid("the schema contains a control character"));
         }
 
