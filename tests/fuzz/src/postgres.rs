@@ -83,7 +83,7 @@ pub(super) const VALUE: Decoder = Decoder {
                 value::write(
                     &mut Vec::new(),
                     datum,
-                    SqlType::of(datum),
+                    SqlType::from_datum(datum),
                     format,
                     &tollgate_sql::postgres::UTC,
                 );
