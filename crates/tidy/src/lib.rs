@@ -8,6 +8,7 @@ mod book;
 mod dependencies;
 mod documents;
 mod errors;
+mod features;
 mod text;
 
 use std::{
