@@ -272,7 +272,7 @@ mod tests {
         let from_call = result.ok().and_then(|()| first_value(&set));
 
         set.clear();
-        let inputs = [Input::parse("field").unwrap()];
+        let inputs = [Input::named("field")];
         let result = json_event::read(
             object.as_bytes(),
             &inputs,
