@@ -54,6 +54,46 @@ fn loads_tables_from_configured_schema_file() {
     assert!(log.contains("shop.sql") && log.contains("INTEGERS"), "{log}");
 }
 
+const FLOAT_VIEWS: &str = "CREATE TABLE t (id INTEGER NOT NULL, a FLOAT, lim DECIMAL);
+CREATE STREAM s PARTITION ON COLUMN id (id INTEGER NOT NULL, a FLOAT, lim DECIMAL);
+CREATE VIEW over_t AS SELECT id, COUNT(*) AS n FROM t WHERE a >= lim GROUP BY id;
+CREATE VIEW over_s AS SELECT id, COUNT(*) AS n FROM s WHERE a >= lim GROUP BY id;";
+
+#[test]
+fn views_that_compare_floats_count_the_same_on_every_interface() {
+    let keys = "schema = [\"views.sql\"]\n";
+    let mut server = Server::prepare(&Settings { keys, ..Settings::default() });
+    fs::write(server.data_directory().with_file_name("views.sql"), FLOAT_VIEWS).unwrap();
+    server.restart();
+
+    let mut connection = server.connect();
+    let mut check_and_drop = |interface: &str| {
+        for source in ["t", "s"] {
+            for amount in ["19.98", "19.99", "20"] {
+                ad_hoc::rows(&mut connection, &format!("INSERT INTO {source} VALUES (1, {amount}, 19.99)"));
+            }
+            let counts = ad_hoc::rows(&mut connection, &format!("SELECT n FROM over_{source}"));
+            assert_eq!(counts, [[Value::BigInt(2)]], "{interface}: {source}");
+        }
+        assert!(
+            ad_hoc::response(&mut connection, "DROP TABLE t CASCADE; DROP STREAM s CASCADE").is_success()
+        );
+    };
+    check_and_drop("schema file");
+
+    assert!(ad_hoc::response(&mut server.connect(), FLOAT_VIEWS).is_success());
+    check_and_drop("@AdHoc");
+
+    let reply = server.http_sql(FLOAT_VIEWS);
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    check_and_drop("HTTP");
+
+    let output =
+        server.command(&["sql", "--server", &server.volt.to_string(), FLOAT_VIEWS]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    check_and_drop("shell");
+}
+
 const TILLS: &str = "LOAD CLASSES tills.jar;
 file -inlinebatch END_OF_TABLES
 CREATE TABLE tills (nr INTEGER NOT NULL, shop INTEGER, cents INTEGER, PRIMARY KEY (nr));

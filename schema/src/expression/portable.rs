@@ -55,6 +55,15 @@ impl Expression {
         }
     }
 
+    /// Returns whether the expression is a double-precision column.
+    fn is_float_column(&self, table: &TableDef) -> bool {
+        let Expression::Column(column) = self else { return false };
+        matches!(
+            table.columns[*column].declared_type(),
+            DeclaredType { storage: Type::Float, refinement: None }
+        )
+    }
+
     /// Returns whether the expression has the same value in PostgreSQL, given that it is not compared.
     pub(crate) fn is_portable(&self, table: &TableDef) -> bool {
         match self {
@@ -68,7 +77,12 @@ impl Condition {
     pub(crate) fn is_portable(&self, table: &TableDef) -> bool {
         match self {
             Condition::Compare { left, right, .. } => {
-                left.portable_type(table).and(right.portable_type(table)).is_some()
+                // Both dialects convert a number to FLOAT to compare it with a FLOAT column.
+                let has_float_column = left.is_float_column(table) || right.is_float_column(table);
+                [left, right].into_iter().all(|operand| match operand {
+                    Expression::Literal(Value::Float(number)) => has_float_column && number.is_finite(),
+                    _ => operand.is_float_column(table) || operand.portable_type(table).is_some(),
+                })
             }
             Condition::IsNull(of) => of.is_portable(table),
             Condition::Not(of) => of.is_portable(table),
