@@ -7,7 +7,6 @@ use crate::{
     error::Result,
     execute::{Context, Flow, Frame, scan::partition_of},
     expression::{Expr, Slot},
-    functions::Pattern,
     plan::{Node, Placement, Scan, visit_scans},
     planner::plan_embedded,
     write::Action,
@@ -174,12 +173,10 @@ fn inserted_keys<'e>(source: &'e Node, cell: &'e Expr) -> Vec<&'e Expr> {
 
 /// Skips the casts that only check the range or length of a key.
 fn without_checks(key: &Expr) -> &Expr {
-    let Expr::Call(function, operands) = key else { return key };
-    let is_integer = |pattern: &Pattern| matches!(pattern, Pattern::Type(sql_type) if sql_type.is_integer());
-    let is_check = function.name.starts_with("Length(")
-        || function.name.starts_with("::")
-            && function.parameters.iter().chain([&function.result]).all(is_integer);
-    if is_check { without_checks(&operands[0]) } else { key }
+    match key {
+        Expr::Call(function, operands) if function.is_check => without_checks(&operands[0]),
+        _ => key,
+    }
 }
 
 /// The values of a running procedure's variables, and the budget that they share with its statements.
@@ -327,5 +324,25 @@ impl<'a> Variables<'a> {
         *random = environment.random;
         budget.release(held);
         count
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partition_key_skips_length_checks_but_not_truncation() {
+        let schema = "CREATE TABLE t (k VARCHAR(9) NOT NULL); PARTITION TABLE t ON COLUMN k";
+        let catalog = tollgate_schema::ddl::parse(schema).unwrap();
+
+        for (key, slot) in [("$1", Some(0)), ("$1::varchar(3)", None)] {
+            let variable =
+                Variable { qualifier: None, name: String::new(), sql_type: SqlType::Text, slot: 0 };
+            let text = format!("INSERT INTO t VALUES ({key})");
+            let prepared =
+                Prepared::new(&text, vec![variable], &[], &catalog, &PlanBudget::default()).unwrap();
+            assert_eq!(prepared.keys[0].as_ref().unwrap().as_variable(), slot, "{key}");
+        }
     }
 }

@@ -42,6 +42,8 @@ pub struct Function {
     pub arity: (usize, usize),
     pub result: Pattern,
     pub takes_nulls: bool,
+    /// Whether this is a cast that only checks the range or length of its argument.
+    pub is_check: bool,
     pub code: Arc<Code>,
 }
 
@@ -110,6 +112,7 @@ impl Function {
             arity: (min, max),
             result: pattern(output.trim()),
             takes_nulls,
+            is_check: false,
             code: Arc::new(code),
         }
     }
@@ -127,6 +130,7 @@ impl Function {
             arity: (parameters.len(), parameters.len()),
             result: Pattern::Type(result),
             takes_nulls: false,
+            is_check: false,
             code: Arc::new(code),
         }
     }

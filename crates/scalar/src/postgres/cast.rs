@@ -122,7 +122,7 @@ pub fn cast_function(
         Function::typed(&format!("::{}", to.catalog_name()), &[from], to, move |arguments, budget| {
             method.run(&arguments[0], (from, to), &zone, budget)
         });
-    Ok(Some(function))
+    Ok(Some(Function { is_check: from.is_integer() && to.is_integer(), ..function }))
 }
 
 /// Casts one value. The caller charges its budget for the size of the value.

@@ -65,6 +65,10 @@ impl<'a> Planner<'a> {
         let name = format!("{modifier:?}");
         let function =
             Function::typed(&name, &[to], to, move |args, _| modifier.apply(&args[0], to, context));
+
+        // An explicit cast truncates a long string instead of rejecting it.
+        let is_check = matches!(modifier, Modifier::Length(_)) && context != Coercion::Explicit;
+        let function = Function { is_check, ..function };
         fold_constants(Typed::new(Expr::Call(Arc::new(function), vec![expr]), to), &self.state.budget)
     }
 
