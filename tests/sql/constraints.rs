@@ -103,3 +103,11 @@ fn invalid_check_in_a_schema_is_an_error() {
         assert!(error.starts_with("schema second: "), "{error}");
     }
 }
+
+#[test]
+fn expensive_index_in_a_schema_is_an_error() {
+    let literal = "x".repeat(200_000);
+    let text = format!("CREATE TABLE t (s VARCHAR(9)); CREATE UNIQUE INDEX i ON t (s || '{literal}')");
+    let error = Registry::new().schema("costly", &text, []).map(drop).unwrap_err().to_string();
+    assert!(error.starts_with("schema costly: ") && error.contains("bytes per row"), "{error}");
+}

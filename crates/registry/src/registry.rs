@@ -39,6 +39,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
     ddl::{self, DdlError},
+    expression::{RowCostError, check_row_cost},
     suggest::did_you_mean,
 };
 use tollgate_storage::{Store, TokenColumns};
@@ -54,6 +55,8 @@ pub enum RegistryError {
     /// A CHECK constraint or a default is invalid.
     #[error("schema {schema}: {reason}")]
     Constraint { schema: String, reason: String },
+    #[error("schema {schema}: {error}")]
+    RowCost { schema: String, error: RowCostError },
     #[error("procedure {procedure} references unknown table {table}")]
     UnknownTable { procedure: String, table: String },
     #[error("duplicate procedure name {0}")]
@@ -329,6 +332,8 @@ impl Registry {
         {
             return Err(RegistryError::Constraint { schema: name.to_string(), reason: reason.message });
         }
+        check_row_cost(&catalog)
+            .map_err(|error| RegistryError::RowCost { schema: name.to_string(), error })?;
 
         let mut tables = catalog.tables[usize::from(first)..].iter();
         if let Some(table) = tables.find(|table| table.is_internal()) {

@@ -221,9 +221,8 @@ impl SchemaChange {
             return Err(RegistryError::Sql(error).into());
         }
 
+        check_row_cost(&after).map_err(|error| SchemaChangeError::Declaration(error.to_string()))?;
         if declared.is_none() {
-            check_row_cost(&before, &after)
-                .map_err(|error| SchemaChangeError::Declaration(error.to_string()))?;
             registry.check_sql(&before, &after)?;
         }
 

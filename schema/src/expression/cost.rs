@@ -29,17 +29,15 @@ const ROW_BYTES_MAX: [u64; 2] = [256 << 10, 32 << 20];
 /// The cost of a value apart from its string content.
 const VALUE_BYTES: u64 = 32;
 
-/// Checks that a schema change does not make rows too expensive to write. A table that is already over the
-/// limit is accepted as long as its cost does not grow.
+/// Checks that no table's rows are too expensive to write.
 ///
 /// # Errors
 /// Returns a message that names the table.
-pub fn check_row_cost(before: &Catalog, after: &Catalog) -> Result<(), RowCostError> {
+pub fn check_row_cost(catalog: &Catalog) -> Result<(), RowCostError> {
     for (is_widest, limit) in [false, true].into_iter().zip(ROW_BYTES_MAX) {
-        let earlier = row_costs(before, is_widest);
-        for (id, bytes) in row_costs(after, is_widest).into_iter().enumerate() {
-            if bytes > limit.max(earlier.get(id).copied().unwrap_or(0)) {
-                return Err(RowCostError { table: after.tables[id].name.clone(), bytes, limit });
+        for (id, bytes) in row_costs(catalog, is_widest).into_iter().enumerate() {
+            if bytes > limit {
+                return Err(RowCostError { table: catalog.tables[id].name.clone(), bytes, limit });
             }
         }
     }
@@ -132,7 +130,7 @@ mod tests {
     use crate::ddl;
 
     #[test]
-    fn rejects_new_expensive_views_and_indexes() {
+    fn rejects_expensive_views_and_indexes() {
         let schema =
             |more: &str| ddl::parse(&format!("CREATE TABLE t (s VARCHAR(1000000 BYTES)); {more}")).unwrap();
         let literal = format!("UPPER(LOWER('{}'))", "x".repeat(100_000));
@@ -142,8 +140,7 @@ mod tests {
                 format!("CREATE VIEW v AS SELECT COUNT(*) FROM t WHERE {expression} = s"),
             ] {
                 let after = schema(&statement);
-                assert_eq!(check_row_cost(&schema(""), &after).is_ok(), fits, "{statement:.80}");
-                assert_eq!(check_row_cost(&after, &after), Ok(()));
+                assert_eq!(check_row_cost(&after).is_ok(), fits, "{statement:.80}");
             }
         }
     }

@@ -95,7 +95,7 @@ pub(super) const DDL: Decoder = Decoder {
     target: |bytes| match ddl::parse(&text(bytes)) {
         Ok(catalog) => {
             let rendered = ddl::render(&catalog);
-            drop(expression::check_row_cost(&Catalog::default(), &catalog));
+            drop(expression::check_row_cost(&catalog));
             Store::new(Arc::new(catalog));
             if let Err(error) = ddl::parse(&rendered) {
                 panic!("{error} in {rendered}");
