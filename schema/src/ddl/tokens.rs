@@ -24,7 +24,7 @@ pub(super) struct Tokens<'a> {
     /// Whether the DDL was sent to a running server, rather than read from a schema file or a stored catalog.
     pub(super) is_live: bool,
     pub(super) dialect: Dialect,
-    /// The last construct that a materialized view would evaluate differently from a query.
+    /// The last construct that a materialized view or unique index would evaluate differently from a query.
     pub(super) query_mismatch: Option<DdlError>,
 }
 

@@ -214,7 +214,7 @@ fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
         ExprKind::Literal(LiteralKind::Number(digits)) if !digits.starts_with('-') => {
             if digits.parse::<u64>() == Ok(i64::MIN.unsigned_abs()) {
                 let message =
-                    format!("a materialized view treats -{digits} as a BIGINT: append .0 for a DECIMAL");
+                    format!("a view or index would treat -{digits} as a BIGINT: append .0 for a DECIMAL");
                 tokens.query_mismatch = Some(DdlError::at(at, message));
             }
             Expr::new(ExprKind::Literal(LiteralKind::Number(format!("-{digits}"))), at)
@@ -253,7 +253,7 @@ fn literal(tokens: &mut Tokens<'_>) -> Result<ExprKind, DdlError> {
         && !fraction.contains(['e', 'E'])
         && fraction.trim_end_matches('0').len() > DECIMAL_SCALE as usize
     {
-        let message = format!("a materialized view rounds {digits:.40} to 12 places: append e0 for a FLOAT");
+        let message = format!("a view or index would round {digits:.40} to 12 places: append e0 for a FLOAT");
         tokens.query_mismatch = Some(DdlError::at(at, message));
     }
 
@@ -468,10 +468,10 @@ fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         );
     if rounds {
         tokens.query_mismatch =
-            Some(DdlError::at(at, "a materialized view ignores the scale in a CAST to DECIMAL"));
+            Some(DdlError::at(at, "a view or index would ignore the scale in a CAST to DECIMAL"));
     }
     if tokens.peek_second().is("VARYING") && tokens.statement().nth(2).is_some_and(|token| token.is("(")) {
-        let message = "a materialized view ignores the length after VARYING: write VARCHAR(n)";
+        let message = "a view or index would ignore the length after VARYING: write VARCHAR(n)";
         tokens.query_mismatch = Some(DdlError::at(at, message));
     }
 

@@ -74,6 +74,7 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
     {
         // Expressions are evaluated only for unique indexes, so only those need to be fully parsed.
         tokens.rewind(start);
+        tokens.query_mismatch = None;
         expressions.parts = tokens.parenthesized_list(|tokens| {
             let part = expression(tokens)?;
             skip_direction(tokens);
@@ -83,6 +84,10 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         tokens.rewind(filter_start);
         if tokens.accept("WHERE") {
             expressions.filter = Some(expression(tokens)?);
+        }
+
+        if let Some(mismatch) = tokens.query_mismatch.take() {
+            return Err(mismatch);
         }
     }
 

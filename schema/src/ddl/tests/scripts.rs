@@ -353,3 +353,12 @@ fn schema_files_reject_unsupported_routines() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn unique_index_rejects_expressions_that_differ_from_queries() {
+    for part in ["CAST(a AS DECIMAL(9, 2))", "CAST(a AS CHARACTER VARYING(3))", "a + 0.0000000000001"] {
+        let text = format!("CREATE TABLE t (a DECIMAL); CREATE UNIQUE INDEX i ON t ({part})");
+        let error = crate::ddl::parse(&text).unwrap_err();
+        assert!(error.message.starts_with("a view or index would"), "{error}");
+    }
+}
