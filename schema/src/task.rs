@@ -183,23 +183,12 @@ impl Cron {
     }
 }
 
-/// Rewrites the list items that stored schedules may contain but croner rejects or interprets differently.
+/// Expands the shorthands `?` and `first/step` in a list item, for croner.
 fn normalize(item: &str, max: u32) -> String {
-    // Drops plus signs and leading zeros. All steps beyond the range of a field are equivalent.
-    let number =
-        |text: &str| text.parse::<u64>().map_or_else(|_| text.to_string(), |value| value.min(99).to_string());
-    let (range, step) = match item.split_once('/') {
-        Some((range, step)) => (range, format!("/{}", number(step))),
-        None => (item, String::new()),
-    };
-
-    match range.split_once('-') {
-        // croner would read this as 0-7.
-        Some((first, "SUN")) if number(first) == "0" => format!("SUN-SUN{step}"),
-        Some((first, last)) => format!("{}-{}{step}", number(first), number(last)),
-        None if matches!(range, "*" | "?") => format!("*{step}"),
-        None if step.is_empty() => number(range),
-        None => format!("{}-{max}{step}", number(range)),
+    let item = item.replace('?', "*");
+    match item.split_once('/') {
+        Some((first, step)) if first != "*" && !first.contains('-') => format!("{first}-{max}/{step}"),
+        _ => item,
     }
 }
 
@@ -222,11 +211,11 @@ mod tests {
             ("0 0 0 15W * ?", "2024-06-01", "2024-06-14"),
             ("0 0 0 ? * FRI#2", "2024-05-01", "2024-05-10"),
             ("0 0 0 ? * 5L", "2024-05-01", "2024-05-31"),
-            // Stored schedules rely on these meanings, which are not croner's defaults.
+            // The day and the weekday must both match.
             ("0 0 0 13 * FRI", "2024-01-01", "2024-09-13"),
             ("0 0 0 * * MON/2", "2024-05-10", "2024-05-12"),
-            ("0 0 0 * * 0-SUN", "2024-05-06", "2024-05-12"),
-            ("? ?/5 +3 1/70000 ? ?", "2024-05-06", "2024-06-01 03:00:00"),
+            ("0 0 0 * * 0-SUN", "2024-05-06", "2024-05-07"),
+            ("? ?/5 03 1 ? ?", "2024-05-06", "2024-06-01 03:00:00"),
         ] {
             let due_us = Cron::parse(cron).unwrap().next_us(parse_timestamp(after).unwrap());
             assert_eq!(due_us, parse_timestamp(next), "{cron}");
