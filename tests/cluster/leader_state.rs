@@ -17,6 +17,7 @@ use serde_json::json;
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 use tollgate_protocol::kafka::messages::{
     Request, Response,
+    describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
     list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
 };
 use tollgate_schema::value::Value;
@@ -283,4 +284,26 @@ fn pause_persists_across_failovers() {
     cluster.fail_over();
     let leader = cluster.leader();
     assert_eq!(recharge(&cluster.nodes[leader]).status, 200);
+}
+
+#[test]
+fn every_advertised_broker_can_be_described() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let mut client = KafkaClient::connect(&cluster.nodes[leader]);
+    let Response::Metadata(metadata) = client.request(4, &Request::Metadata(Default::default())) else {
+        panic!("expected metadata");
+    };
+
+    const UNKNOWN_ID: i32 = 99;
+    for id in metadata.brokers.iter().map(|broker| broker.node_id).chain([UNKNOWN_ID]) {
+        let resource =
+            DescribeConfigsResource { resource_type: 4, resource_name: id.to_string(), ..Default::default() };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let Response::DescribeConfigs(response) = client.request(1, &Request::DescribeConfigs(request))
+        else {
+            panic!("expected settings");
+        };
+        assert_eq!(response.results[0].error.is_error(), id == UNKNOWN_ID, "broker {id}");
+    }
 }

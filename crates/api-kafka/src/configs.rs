@@ -85,8 +85,10 @@ fn describe_one(broker: &KafkaBroker, requested: &DescribeConfigsResource) -> De
                 result.error_message = Some("This server does not host this topic-partition.".to_string());
             }
         },
-        resource::BROKER if ["", "1"].contains(&requested.resource_name.as_str()) => {
-            let selected = broker_settings(broker).into_iter().filter(|(name, _)| is_requested(name));
+        resource::BROKER if is_known_broker(broker, &requested.resource_name) => {
+            let selected = broker_settings(broker, &requested.resource_name)
+                .into_iter()
+                .filter(|(name, _)| is_requested(name));
             result.configs = selected
                 .map(|(name, value)| DescribeConfigsResourceResult {
                     name: name.to_string(),
@@ -101,19 +103,26 @@ fn describe_one(broker: &KafkaBroker, requested: &DescribeConfigsResource) -> De
         _ => {
             result.error = ErrorCode::InvalidRequest;
             result.error_message =
-                Some("unsupported resource; only topics and this broker can be described".to_string());
+                Some("unsupported resource; only topics and known brokers can be described".to_string());
         }
     }
 
     result
 }
 
+/// Returns whether `id` is the ID of any node, because followers forward their requests to the leader. An
+/// empty ID stands for the defaults of all brokers.
+fn is_known_broker(broker: &KafkaBroker, id: &str) -> bool {
+    let mut nodes = broker.context.cluster.iter().flat_map(|cluster| cluster.advertised_nodes());
+    id.is_empty() || id == broker.node_id().to_string() || nodes.any(|node| node.member.to_string() == id)
+}
+
 /// Returns the broker settings that common tools read.
-fn broker_settings(broker: &KafkaBroker) -> Vec<(&'static str, String)> {
+fn broker_settings(broker: &KafkaBroker, id: &str) -> Vec<(&'static str, String)> {
     let kafka = &broker.context.config.kafka;
     vec![
         ("auto.create.topics.enable", kafka.auto_create_topics.to_string()),
-        ("broker.id", broker.node_id().to_string()),
+        ("broker.id", id.parse().unwrap_or(broker.node_id()).to_string()),
         ("default.replication.factor", "1".to_string()),
         ("delete.topic.enable", "true".to_string()),
         ("group.initial.rebalance.delay.ms", kafka.group_initial_rebalance_delay_ms.to_string()),
