@@ -13,6 +13,7 @@ use tollgate_protocol::kafka::{
         ErrorCode, Request, Response,
         api_versions::ApiVersionsRequest,
         consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
+        create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
         create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest},
         delete_topics::DeleteTopicsRequest,
         describe_log_dirs::DescribeLogDirsRequest,
@@ -379,4 +380,29 @@ fn topics_follow_recreated_streams_and_added_columns() {
     let call = http::post_json(server.http, "/api/v1/procedures/T.insert", r#"{"parameters": [3]}"#);
     assert_eq!(call.unwrap().status, 200);
     assert_eq!(server.volt_sql("SELECT SUM(n) FROM t"), Some(Value::BigInt(38)));
+}
+
+#[test]
+fn concurrent_requests_add_the_same_partition_only_once() {
+    let server = Server::start();
+    let mut clients = [(); 4].map(|()| KafkaClient::connect(&server));
+    create_topic(&mut clients[0], "growing", &[]);
+
+    let threads = clients.map(|mut client| {
+        std::thread::spawn(move || {
+            let is_added = |count: &i32| {
+                let topic = CreatePartitionsTopic {
+                    name: "growing".to_string(),
+                    count: *count,
+                    ..Default::default()
+                };
+                let request = CreatePartitionsRequest { topics: vec![topic], ..Default::default() };
+                send!(client, 1, CreatePartitions, request).results[0].error == ErrorCode::None
+            };
+            (2..12).filter(is_added).count()
+        })
+    });
+
+    let added: usize = threads.into_iter().map(|thread| thread.join().unwrap()).sum();
+    assert_eq!(added, 10);
 }

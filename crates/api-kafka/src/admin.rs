@@ -268,6 +268,7 @@ async fn add_partitions(
     count: i32,
     validate_only: bool,
 ) -> Result<(), AdminError> {
+    let _changing = broker.admin_lock.lock().await;
     let topic = find_topic(broker, name)?;
     check_mutable(&topic)?;
     if count <= topic.partitions || count > PARTITIONS_MAX {
@@ -286,7 +287,8 @@ async fn add_partitions(
     alter_topic(broker, &topic, count, settings).await
 }
 
-/// Sets the partition count and settings of a client-created topic.
+/// Sets the partition count and settings of a client-created topic. The caller must take `admin_lock` before
+/// it looks up `topic`, or this could undo a concurrent change.
 pub(crate) async fn alter_topic(
     broker: &Arc<KafkaBroker>,
     topic: &Arc<Topic>,
@@ -294,7 +296,6 @@ pub(crate) async fn alter_topic(
     settings: Settings,
 ) -> Result<(), AdminError> {
     check_mutable(topic)?;
-    let _changing = broker.admin_lock.lock().await;
     let call = TopicChange { name: topic.name.clone(), partitions, configs: settings.to_json() };
     system::call(&broker.context.router, Some(0), call).await.map_err(|error| call_error(&error))?;
     if partitions == topic.partitions {

@@ -167,6 +167,7 @@ async fn alter_one(
         (ErrorCode::UnknownTopicOrPartition, format!("topic '{name}' does not exist{hint}"))
     };
 
+    let _changing = broker.admin_lock.lock().await;
     let topic = broker.topics.named(name).ok_or_else(unknown)?;
     let mut settings = if from_default { Settings::default() } else { topic.settings.read().clone() };
     for change in changes {
