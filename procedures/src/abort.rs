@@ -10,6 +10,9 @@ pub enum Abort {
     /// The procedure aborted deliberately, with a message for the caller.
     #[error("{0}")]
     User(String),
+    /// Like `User`, with a code that lets the client of a job react to the cause.
+    #[error("{message}")]
+    Coded { code: &'static str, message: Box<str> },
     /// The call's parameters are invalid.
     #[error(transparent)]
     Parameter(#[from] ParameterError),
@@ -43,6 +46,11 @@ impl Abort {
     /// Creates an abort with a message for the caller.
     pub fn user(text: impl Into<String>) -> Abort {
         Abort::User(text.into())
+    }
+
+    /// Creates an abort with a code and a message for the client of a job.
+    pub fn coded(code: &'static str, message: String) -> Abort {
+        Abort::Coded { code, message: message.into() }
     }
 }
 

@@ -164,6 +164,9 @@ fn offline_and_server_exports_equal_live_features() {
         let offline = "--events e.csv --label-time known";
 
         workspace.rules(&format!("export shop --output t.parquet {online}"), 1, "nothing to evaluate for");
+        let reply = server.post("/api/v1/packs/shop/backtest", "{}");
+        assert!(reply.body.contains(r#""code":"no_events""#), "{}", reply.body);
+
         let (responses, file) = decide_live(&server, &mut SmallRng::seed_from_u64(seed));
         workspace.write("e.csv", &file);
 

@@ -35,10 +35,11 @@ impl Gaps {
                 _ => format!("none of its events ({stored}) is in the period"),
             };
 
-            return Err(Abort::user(format!(
+            let message = format!(
                 "nothing to evaluate for pack {pack}: {problem}; add past events with `tollgate rules import \
                  {pack} FILE`, or read them from a file with --events"
-            )));
+            );
+            return Err(Abort::coded("no_events", message));
         }
 
         let mut warnings = Vec::new();

@@ -267,10 +267,11 @@ fn policies_with_decisions<'p>(
         .collect();
 
     if found.is_empty() {
-        return Err(Abort::user(format!(
+        let message = format!(
             "pack {pack} has no policy that stores decisions; policies called by custom procedures do not \
              store them"
-        )));
+        );
+        return Err(Abort::coded("decisions_not_stored", message));
     }
     Ok(found)
 }

@@ -33,6 +33,7 @@ use tollgate_analysis::{
 };
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::security::Caller;
+use tollgate_procedures::abort::Abort;
 use tollgate_rules::{PolicyName, masking};
 use tollgate_services::rules::jobs::{
     Erasure, ErasureResult, Job, JobEvent, JobProgress, ScheduledRunResult,
@@ -317,7 +318,7 @@ struct JobFailure {
 /// An error that occurred after the response had started.
 #[derive(Serialize, ToSchema)]
 struct JobError {
-    /// Always `job_failed`.
+    /// `no_events`, `decisions_not_stored` or `job_failed`.
     code: &'static str,
     message: String,
 }
@@ -344,11 +345,18 @@ fn start_job<T: Send + 'static>(
     job.map_err(|error| ApiError::internal(format!("cannot start the job thread: {error}")))
 }
 
+fn error_code(error: &anyhow::Error) -> &'static str {
+    match error.downcast_ref::<Abort>() {
+        Some(Abort::Coded { code, .. }) => code,
+        _ => "job_failed",
+    }
+}
+
 fn job_failed(error: &anyhow::Error) -> ApiError {
     if tollgate_services::rules::jobs::is_disk_error(error) {
         ApiError::unavailable("unavailable", format!("{error:#}"))
     } else {
-        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}"))
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error_code(error), format!("{error:#}"))
     }
 }
 
@@ -397,7 +405,7 @@ fn line<T: Serialize>(event: JobEvent<T>, format: JobFormat) -> String {
         JobEvent::Progress(progress) => JobLine::Progress(progress),
         JobEvent::End(Ok(result)) => JobLine::Result(result),
         JobEvent::End(Err(error)) => JobLine::Failure(JobFailure {
-            error: JobError { code: "job_failed", message: format!("{error:#}") },
+            error: JobError { code: error_code(&error), message: format!("{error:#}") },
         }),
     };
 

@@ -71,6 +71,7 @@ impl Failure {
     pub fn from_abort(abort: Abort, catalog: &Catalog) -> Failure {
         match abort {
             Abort::User(text) => Failure::new(FailureKind::Aborted, text),
+            Abort::Coded { message, .. } => Failure::new(FailureKind::Aborted, message),
             Abort::Parameter(ParameterError::Value { name, position, reason }) => Failure {
                 kind: FailureKind::Parameter,
                 parameter: Some(InvalidParameter { name, position }),

@@ -28,7 +28,7 @@ const BASELINES = [
 /** With fewer events in the default period, the full history is used. Imported events are often old. */
 const RECENT_EVENTS_MIN = 1000;
 
-const hasNoEvents = (failure) => /^nothing to evaluate|no policy that stores/.test(failure?.message);
+const hasNoEvents = (failure) => failure?.code === "no_events";
 
 /** Backtests `files`, unless they are null. `isChange` is whether they can decide differently than now. */
 export function useBacktest(pack, files, { reinstate, isChange, isAutomatic = isChange, period = "-30d" }) {
@@ -62,7 +62,7 @@ export function BacktestSummary({
   compact,
 }) {
   if (isRunning) return html`<${Progress} ...${progress} />`;
-  if (error?.message.includes("no policy that stores")) {
+  if (error?.code === "decisions_not_stored") {
     return html`<${Notice}>This pack stores no decisions, so its impact cannot be measured.<//>`;
   }
   if (hasNoEvents(error)) {
