@@ -49,6 +49,10 @@ fn repeated_import_stores_each_row_once_and_decides_nothing() {
     let rejects = fs::read_to_string(directory.path().join("past.csv.rejects.csv")).unwrap();
     assert!(rejects.contains("malformed") && rejects.contains("yesterday,a@x,d"), "{rejects}");
 
+    let body = r#"{"columns": ["customer", "at", "email"], "rows": [["1", "yesterday", "a@x"]]}"#;
+    let result = server.post_ok("/api/v1/packs/shop/policies/sales/import", body);
+    assert_eq!(result["rejected"][0]["column"], 1, "{result}");
+
     let after = &run("backtest shop", true)["policies"][0]["after"];
     assert!(after["decisions"] == 3 && after["declined"]["hits"] == 2, "{after}");
 

@@ -84,8 +84,19 @@ pub struct HeaderError(String);
 
 /// A row that is not a valid event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct RowError(String);
+#[error("{message}")]
+pub struct RowError {
+    /// The index of the column with the invalid value, if known.
+    pub column: Option<usize>,
+    message: String,
+}
+
+impl RowError {
+    /// Creates an error about the row as a whole.
+    pub fn new(message: String) -> RowError {
+        RowError { column: None, message }
+    }
+}
 
 fn check_sizes(headers: &[String], options: &ImportDefaults) -> Result<(), HeaderError> {
     if headers.len() > COLUMNS_MAX {
@@ -325,7 +336,8 @@ impl ColumnMapping {
     ) -> Result<PastEvent<'r>, RowError> {
         let event = &policy.event;
         let invalid = |column: usize, reason: String| {
-            RowError(tokens::masked(event, format!("{}: {reason}", self.headers[column])))
+            let message = tokens::masked(event, format!("{}: {reason}", self.headers[column]));
+            RowError { column: Some(column), message }
         };
         let text_in =
             |column: usize| Some((column, cell(column)?.trim())).filter(|(_, text)| !text.is_empty());
@@ -359,9 +371,9 @@ impl ColumnMapping {
             _ => time_in(self.time_column)?.unwrap_or(NO_TIME_US),
         };
         let (values, at_us) =
-            prepare::values(event, key, buffer, now_us).map_err(|error| RowError(error.to_string()))?;
+            prepare::values(event, key, buffer, now_us).map_err(|error| RowError::new(error.to_string()))?;
         if at_us == NO_TIME_US {
-            return Err(RowError(format!("{}: the event time is missing", event.names[event.time])));
+            return Err(RowError::new(format!("{}: the event time is missing", event.names[event.time])));
         }
 
         let mut label = None;
@@ -375,11 +387,8 @@ impl ColumnMapping {
         }
 
         if let Some(known_us) = label_known_us.filter(|known_us| *known_us < at_us) {
-            return Err(RowError(format!(
-                "the label time {} is before the event time {}",
-                iso(known_us),
-                iso(at_us)
-            )));
+            let message = format!("the label time {} is before the event time {}", iso(known_us), iso(at_us));
+            return Err(RowError { column: self.label_time, message });
         }
 
         let action = self.action.and_then(text_in).map(|(_, text)| text);

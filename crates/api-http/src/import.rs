@@ -17,7 +17,7 @@ use std::{
 };
 use tollgate_analysis::{
     import::{self, ImportEvents, ImportedEvent, RowResult, RowStatus},
-    mapping::ColumnMapping,
+    mapping::{ColumnMapping, RowError},
 };
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_rules::{
@@ -110,6 +110,8 @@ pub struct ImportResult {
 pub struct RejectedRow {
     /// The index in the request's `rows`.
     pub row: usize,
+    /// The index in the request's `columns` of the invalid value, if known.
+    pub column: Option<usize>,
     pub error: String,
 }
 
@@ -125,7 +127,7 @@ impl ImportResult {
 
         self.labeled += u64::from(is_labeled);
         if let Some(error) = error {
-            self.rejected.push(RejectedRow { row, error });
+            self.rejected.push(RejectedRow { row, column: None, error });
         }
     }
 }
@@ -149,20 +151,20 @@ impl ImportRequest {
         mapping: &ColumnMapping,
         key: Option<&TokenKey>,
         warnings: &mut BTreeSet<String>,
-    ) -> Result<ImportedEvent, String> {
+    ) -> Result<ImportedEvent, RowError> {
         let cells = &self.rows[row];
         let number = u64::from(self.first_row.unwrap_or(1)) + row as u64;
         if cells.len() != self.columns.len() {
-            return Err(format!("{} fields, {} expected", cells.len(), self.columns.len()));
+            return Err(RowError::new(format!("{} fields, {} expected", cells.len(), self.columns.len())));
         }
 
-        let event = mapping.read(policy, key, number, |column| Some(&*cells[column].as_ref()?.0), Vec::new());
-        let event = event.map_err(|error| error.to_string())?;
+        let event =
+            mapping.read(policy, key, number, |column| Some(&*cells[column].as_ref()?.0), Vec::new())?;
         if warnings.len() < WARNINGS_MAX {
             warnings.extend(import::event_warnings(policy, &event));
         }
 
-        ImportedEvent::new(policy, event).map_err(|error| error.to_string())
+        ImportedEvent::new(policy, event).map_err(|error| RowError::new(error.to_string()))
     }
 }
 
@@ -235,7 +237,11 @@ async fn handle(
                         break;
                     }
                 }
-                Err(error) => result.rejected.push(RejectedRow { row, error: format!("{error:.500}") }),
+                Err(error) => result.rejected.push(RejectedRow {
+                    row,
+                    column: error.column,
+                    error: format!("{error:.500}"),
+                }),
             }
         }
 

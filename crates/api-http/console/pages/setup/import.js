@@ -38,8 +38,9 @@ function* batches(rows) {
   }
 }
 
-function reject(totals, { line, source }, error) {
-  const kind = error.replaceAll(/'.*'|".*"|\b\d[\w.:-]*/g, "");
+/** Counts a rejected row. Errors are grouped by column, and those without a column only if they are equal. */
+function reject(totals, { line, source }, error, column) {
+  const kind = column ?? error;
   const isListed = totals.reasons.has(kind) || totals.reasons.size < REASONS_MAX;
   const [key, example] = isListed ? [kind, error] : ["", "other problems"];
   if (!totals.reasons.has(key)) totals.reasons.set(key, { example, line, rows: 0 });
@@ -68,7 +69,8 @@ export async function importFile({ pack, policy, file }, signal, onProgress) {
       totals.imported += result.imported + result.adopted;
       totals.duplicates += result.duplicates;
       totals.labeled += result.labeled;
-      for (const { row, error } of result.rejected) reject(totals, batch[row], batch[row].error || error);
+      for (const { row, column, error } of result.rejected)
+        reject(totals, batch[row], batch[row].error || error, column);
       for (const text of result.warnings) if (totals.warnings.size < REASONS_MAX) totals.warnings.add(text);
       onProgress({ ...totals });
     }
