@@ -73,8 +73,11 @@ pub fn file_bytes(file: &str, text: &str) -> Result<Vec<u8>, ModelError> {
 
 /// Returns the reference to a model file, whether `text` is already a reference or the inline model.
 pub fn as_reference(file: &str, text: &str) -> String {
-    let of_inline = || hash(&file_bytes(file, text).unwrap_or_else(|_| text.into()));
-    format!("{PREFIX}{}", referenced_hash(text).map_or_else(of_inline, String::from))
+    let content_hash = match referenced_hash(text) {
+        Some(referenced) => referenced.to_string(),
+        None => hash(&file_bytes(file, text).unwrap_or_else(|_| text.into())),
+    };
+    format!("{PREFIX}{content_hash}")
 }
 
 /// Returns `pack` with each reference replaced by the inline file of `other` that has the same content.
@@ -114,6 +117,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl ModelFile {
     fn intern(file: &str, hash: &str) -> Arc<ModelFile> {
+        debug_assert!(is_hash(hash), "model files are interned by their SHA-256 hash");
+
         let key = (hash.to_string(), extension(file).to_string());
         let mut interned = lock(&INTERNED);
         if let Some(known) = interned.get(&key).and_then(Weak::upgrade) {
@@ -169,6 +174,7 @@ pub(crate) fn resolve(file: &str, text: &str) -> Result<Arc<Model>, ModelError> 
         return tollgate_models::read(file, &file_bytes(file, text)?).map(Arc::new);
     };
 
+    // Local files are parsed on first use. They were hashed when added, so they need no verification.
     let file = ModelFile::intern(file, hash);
     if let Some(bytes) = local(hash) {
         file.parse(&bytes);

@@ -148,6 +148,8 @@ pub(crate) fn misspelled_keyword(action: &str) -> Option<&'static str> {
 /// `None` unless the policy has the action or its name is unmistakable.
 pub fn past_action<'a>(logic: &'a RuleLogic, action: &'a str) -> (&'a str, Outcome) {
     let similar = logic.actions.iter().filter(|(known, _)| known.eq_ignore_ascii_case(action));
+
+    // Actions can differ in case alone, so prefer an exact match.
     if let Some((known, outcome)) = similar.max_by_key(|(known, _)| known == action) {
         return (known, *outcome);
     }

@@ -11,6 +11,7 @@ const AMOUNT_MAX: i64 = 9_000_000_000_000;
 
 /// Applies default bounds to the parameters that any policy of the pack sums or multiplies.
 pub(super) fn apply_default_bounds(catalog: &Catalog, policies: &mut [Policy]) {
+    // One policy can sum a column that another writes, so collect all columns before bounding any.
     let mut columns = FxHashSet::default();
     for policy in &*policies {
         for policy in policy.with_follow_ups() {

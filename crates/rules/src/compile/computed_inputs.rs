@@ -71,6 +71,8 @@ impl PolicyCompiler<'_> {
                 self.diagnostics.mistake(offset, message);
             }
 
+            // An assignment is redundant if it reads only stored values. The retry check compares those
+            // values instead of its result.
             let is_stored = |read: &usize| {
                 !source_slots.contains(read) && pending.iter().all(|later| later.slot != *read)
             };
@@ -143,9 +145,10 @@ impl PolicyCompiler<'_> {
                         self.diagnostics.error(input.span().start, message);
                     }
 
-                    let named: Vec<_> =
+                    // The result also depends on the files that the expression names.
+                    let named_files: Vec<_> =
                         files.iter().filter(|(file, _)| text.contains(file.as_str())).collect();
-                    let fingerprint = FxBuildHasher.hash_one((text, named));
+                    let fingerprint = FxBuildHasher.hash_one((text, named_files));
                     assignments.push(Assignment { slot, formula, fingerprint, is_redundant: false });
                 }
                 Err(error) => self.diagnostics.error_in_text(input.span(), error),
@@ -162,10 +165,12 @@ impl PolicyCompiler<'_> {
         for (slot, Slot { field: Parameter { name, .. }, .. }) in slots.iter().enumerate() {
             let mapping =
                 definition.mappings().enumerate().find(|(_, (mapped, _))| mapped.eq_ignore_ascii_case(name));
-            if assignments
+
+            // Callers send a computed column only if its expression reads the column itself.
+            let is_sent = assignments
                 .iter()
-                .all(|assignment| assignment.slot != slot || assignment.formula.variables.contains(&slot))
-            {
+                .all(|assignment| assignment.slot != slot || assignment.formula.variables.contains(&slot));
+            if is_sent {
                 sent.push((mapping.map_or(usize::MAX, |(order, _)| order), slot));
             } else if let Some((_, (_, input))) = mapping {
                 let message = format!(
@@ -204,6 +209,7 @@ fn slots(table: &TableDef, event: &EventTable, sources: &[ColumnDef]) -> Vec<Slo
 fn field(slots: &[Slot], slot: usize, assignments: &[Assignment]) -> Parameter {
     let mut field = slots[slot].field.clone();
     if let Some(Assignment { formula, .. }) = assignments.iter().find(|assignment| assignment.slot == slot) {
+        // The field is optional if the expression may produce a value without it.
         field.nullable |= formula.variables != [slot]
             || formula.evaluate(&vec![Value::Null; slots.len()]) != Some(Value::Null);
         field.omittable = field.nullable;
@@ -240,6 +246,8 @@ fn check_result(formula: &Formula, Parameter { name, column_type, .. }: &Paramet
 
 /// Checks that the first of the `pending` assignments reads only values that exist when it runs.
 fn check_order(pending: &[Assignment], slots: &[Slot]) -> Result<(), String> {
+    debug_assert!(!pending.is_empty(), "there is no assignment to check");
+
     let name = &slots[pending[0].slot].field.name;
     if pending[1..].iter().any(|later| later.slot == pending[0].slot) {
         return Err(format!("{name} is computed more than once; combine the expressions"));
@@ -247,6 +255,8 @@ fn check_order(pending: &[Assignment], slots: &[Slot]) -> Result<(), String> {
 
     for &read in &pending[0].formula.variables {
         let Slot { field, origin, .. } = &slots[read];
+
+        // A column that is rewritten from itself already has the caller's value. Its token does not.
         let is_sent =
             |assignment: &Assignment| *origin == read && assignment.formula.variables.contains(&read);
         if pending.iter().any(|assignment| assignment.slot == *origin && !is_sent(assignment)) {

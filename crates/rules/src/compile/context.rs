@@ -51,6 +51,7 @@ impl<'a> CompileContext<'a> {
         let ledgers = definitions.clone().flat_map(|policy| ledgers_of(policy, pack, &system_tables));
         let ledgers: Vec<Ledger> = ledgers.filter_map(|(_, ledger)| ledger.ok()).collect();
 
+        // An invalid ledger is reported at its declaration, and not again in each rule that reads it.
         let declared =
             definitions.clone().flat_map(|policy| [&policy.penalties, &policy.rewards, &policy.tags]);
         let declared =
@@ -200,6 +201,8 @@ impl<'a> PolicyCompiler<'a> {
     /// Returns the names that are in scope for expressions.
     pub(super) fn names(&self, event: &EventColumns, entities: &[EntityColumns]) -> Names<'a> {
         let mut variables = event.variables();
+
+        // Delayed rules can read the original action, which the timer appends to the event's values.
         if self.delay_us.is_some() {
             variables.push(Variable {
                 name: "decided".to_string(),
@@ -269,6 +272,7 @@ impl<'a> PolicyCompiler<'a> {
                     );
                 }
 
+                // The program refers to histories by index, so one without a path needs a placeholder.
                 let path = path.unwrap_or(HistoryPath { table: history.table, ..HistoryPath::default() });
                 let is_ordered = program.history_use((position, number)).depends_on_order;
                 histories.push(HistoryPath { is_ordered, ..path });
@@ -318,13 +322,13 @@ impl<'a> PolicyCompiler<'a> {
 
 impl ListUse {
     pub(super) fn new(name: &str, list: &Spanned<Shorthand<ListDefinition>>) -> ListUse {
-        let ListDefinition { of, first, matching } = &list.get_ref().0;
-        let first = first.iter().filter_map(|entry| matching.entry(entry).ok()).collect();
+        let ListDefinition { column, first, matching } = &list.get_ref().0;
+        let initial_entries = first.iter().filter_map(|entry| matching.entry(entry).ok()).collect();
         ListUse {
             name: name.to_string(),
-            initial_entries: first,
+            initial_entries,
             matching: *matching,
-            column: of.clone(),
+            column: column.clone(),
             number_type: None,
             is_provisional: false,
         }

@@ -257,6 +257,7 @@ fn condition(subject: &str, cell: &str, is_text: bool) -> String {
         return format!("{subject} {cell}");
     }
 
+    // For a string column, a cell such as the postal code 01067 must not be read as a number.
     let is_literal = cell.parse::<f64>().is_ok() || matches!(cell, "true" | "false");
     if cell.starts_with(['"', '\'']) || is_literal && !is_text {
         return format!("{subject} == {cell}");

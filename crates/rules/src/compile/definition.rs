@@ -193,7 +193,8 @@ pub(crate) struct PublishDefinition {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListDefinition {
     /// The event column whose values the list holds.
-    pub(crate) of: String,
+    #[serde(rename = "of")]
+    pub(crate) column: String,
     /// The initial entries, used only when the list is created.
     #[serde(default)]
     pub(crate) first: Vec<String>,
@@ -206,7 +207,8 @@ pub(crate) struct ListDefinition {
 #[serde(deny_unknown_fields)]
 pub(crate) struct LedgerDefinition {
     /// The entity that holds the ledger's entries.
-    pub(crate) of: String,
+    #[serde(rename = "of")]
+    pub(crate) entity: String,
     pub(crate) lasts: String,
     #[serde(default)]
     pub(crate) decays: bool,
@@ -265,7 +267,8 @@ pub(crate) struct RuleDefinition {
     pub(crate) reason: Option<Spanned<String>>,
     /// The customer-facing message template.
     pub(crate) customer: Option<Spanned<String>>,
-    pub(crate) advise: Option<String>,
+    #[serde(rename = "advise")]
+    pub(crate) advice: Option<String>,
     #[serde(default)]
     pub(crate) precedence: Precedence,
     /// The delay between the decision and the evaluation of this rule.
@@ -274,8 +277,8 @@ pub(crate) struct RuleDefinition {
     #[serde(default)]
     pub(crate) set: Members<Spanned<toml::Value>>,
     /// Points for penalties and rewards.
-    #[serde(default)]
-    pub(crate) give: Members<Spanned<i64>>,
+    #[serde(default, rename = "give")]
+    pub(crate) ledger_points: Members<Spanned<i64>>,
     #[serde(default)]
     pub(crate) tag: Vec<Spanned<String>>,
     /// The lists to add the event's value to, each with the entry's lifetime.
@@ -388,8 +391,8 @@ impl From<String> for InputDefinition {
 }
 
 impl From<String> for ListDefinition {
-    fn from(of: String) -> ListDefinition {
-        ListDefinition { of, ..ListDefinition::default() }
+    fn from(column: String) -> ListDefinition {
+        ListDefinition { column, ..ListDefinition::default() }
     }
 }
 

@@ -123,6 +123,7 @@ impl<'a> Diagnostics<'a> {
 
     /// Reports an error in the expression whose quoted TOML string spans `text`.
     pub(crate) fn error_in_text(&mut self, text: Range<usize>, error: ExpressionError) {
+        // The error's offset is relative to the expression, which starts after the opening quotes.
         let quoted = self.text.get(text.clone()).unwrap_or_default();
         let is_multiline = quoted.starts_with("'''") || quoted.starts_with("\"\"\"");
         let quotes = if is_multiline { 3 } else { usize::from(quoted.starts_with(['\'', '"'])) };

@@ -130,6 +130,7 @@ impl PolicyCompiler<'_> {
         self.is_incomplete = true;
         self.invalid_names.push(table.name.to_ascii_lowercase());
 
+        // These lookups run only for their diagnostics.
         let optional = [&definition.id, &definition.label, &definition.money].into_iter().flatten();
         for name in [&definition.time].into_iter().chain(optional).chain(&definition.later) {
             self.column(table, name);
@@ -144,6 +145,8 @@ impl PolicyCompiler<'_> {
         }
 
         self.decision_columns(table, &definition.columns);
+
+        // A column that is named like a definition is probably its output. As an input, it would conflict.
         let defined =
             policy.lets.0.iter().chain(&policy.features.0).filter(|(name, text)| name != text.get_ref());
         let defined = defined.map(|(name, _)| name).chain(policy.models.0.iter().map(|(name, _)| name));
@@ -199,6 +202,7 @@ impl PolicyCompiler<'_> {
             return;
         };
 
+        // All listed labels must spell the same truth value.
         let mut truths =
             definition.fraud.iter().flatten().map(|text| tollgate_schema::value::parse_boolean(text));
         let first = truths.next().unwrap_or(Some(true));
@@ -359,6 +363,8 @@ impl PolicyCompiler<'_> {
                 .map(|(_, output)| ColumnSource::Output(*output));
             let value = event.table.names.iter().position(|name| name.eq_ignore_ascii_case(&column.name));
             let by_name = || IMPLICIT_OUTPUTS.into_iter().find(|(name, _)| *name == column.name);
+
+            // An explicit mapping wins over the caller's value, which wins over a match by name.
             let source = explicit.or(value.map(ColumnSource::Value)).or_else(|| {
                 self.field_by_name(table, position, by_name().map(|(_, output)| output))
                     .map(ColumnSource::Output)
@@ -378,6 +384,7 @@ impl PolicyCompiler<'_> {
             column_sources.push(source.unwrap_or(ColumnSource::Default));
         }
 
+        debug_assert_eq!(column_sources.len(), table.visible().len(), "sources are indexed by column");
         column_sources
     }
 
@@ -451,6 +458,9 @@ impl PolicyCompiler<'_> {
     pub(super) fn apply_bounds(&mut self, event: &mut EventColumns) {
         let definition = self.definition;
         let EventTable { parameters, bounds, inputs, .. } = &mut event.table;
+        debug_assert_eq!(parameters.len(), bounds.len(), "each parameter has bounds");
+
+        // The slots of source fields follow those of the parameters.
         let mut fields: Vec<_> = parameters.iter().zip(bounds).collect();
         if let Some(inputs) = inputs {
             for (slot, source) in (parameters.len()..).zip(&mut inputs.sources) {
@@ -470,6 +480,7 @@ impl PolicyCompiler<'_> {
                     continue;
                 }
 
+                // If several sections set the same bound, the first one wins.
                 *bounds = InputBounds {
                     above: bounds.above.or(*above),
                     at_least: bounds.at_least.or(*at_least),

@@ -82,6 +82,8 @@ impl PolicyCompiler<'_> {
     pub(super) fn outputs(&mut self, event: &EventColumns) -> Outputs {
         let response = self.response(event, self.definition.score.is_some() && self.is_synchronous());
         let publish = self.publish(event, self.definition.publish.as_ref());
+
+        // Resolving an output queues its expressions, so those after this index belong to the alerts.
         let first_of_alerts = self.pending.len();
         let alerts = self.alerts(event);
         let alerts_if_late = self.alerts_if_late(event);
@@ -179,6 +181,7 @@ impl PolicyCompiler<'_> {
             return field;
         }
 
+        // A response field gets its real type in `computed_outputs`, once its expression is compiled.
         let field = OutputField::Computed(output_key(&destination), column_type.unwrap_or(VARCHAR_DEFAULT));
         let hint = did_you_mean(source, fields.map(|(name, _)| name));
         let problem = if source.starts_with("decision.") || source.starts_with("reply.") {

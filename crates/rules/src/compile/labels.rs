@@ -21,6 +21,7 @@ impl PolicyCompiler<'_> {
 
         // Any policy of any pack can declare the labels of a table.
         let events = LazyCell::new(|| {
+            // The catalog may hold another version of the pack that is being compiled.
             let packs = catalog.packs.iter().filter(|other| other.name != pack.name).chain([pack]);
             packs.flat_map(definitions_of).filter_map(|(_, _, policy)| policy.event).collect::<Vec<_>>()
         });
@@ -33,6 +34,8 @@ impl PolicyCompiler<'_> {
         for (source, path) in sources.filter(|(source, _)| program.reads_history(source.0, source.1)) {
             let table = catalog.table(path.table);
             let writes = |event: &&EventDefinition| catalog.find(event.table.get_ref()) == Some(path.table);
+
+            // If this policy declares the label itself, the other packs need not be parsed.
             let writers = match self.definition.event.as_ref().filter(writes) {
                 Some(event) if event.label.is_some() => vec![event],
                 _ => events.iter().filter(writes).collect(),

@@ -189,8 +189,8 @@ impl PolicyCompiler<'_> {
     fn check_tokenized_lists(&mut self, event: &EventColumns) {
         for (name, list) in &self.definition.lists.0 {
             let offset = list.span().start;
-            let ListDefinition { of, first, matching } = &list.get_ref().0;
-            if !event.table.is_token(of) {
+            let ListDefinition { column, first, matching } = &list.get_ref().0;
+            if !event.table.is_token(column) {
                 continue;
             }
 
@@ -202,7 +202,7 @@ impl PolicyCompiler<'_> {
                 _ => "prefixes and networks never match; store part of the number in a separate column",
             };
             self.diagnostics
-                .mistake(offset, format!("list {name} holds the tokenized column {of}, so {advice}"));
+                .mistake(offset, format!("list {name} holds the tokenized column {column}, so {advice}"));
         }
     }
 
@@ -210,8 +210,8 @@ impl PolicyCompiler<'_> {
         for (_, list) in &self.definition.lists.0 {
             let offset = list.span().start;
             let list = &list.get_ref().0;
-            let number_type = event.table.number_type(&list.of);
-            let normalizer = event.table.normalizer(&list.of);
+            let number_type = event.table.number_type(&list.column);
+            let normalizer = event.table.normalizer(&list.column);
 
             for entry in &list.first {
                 let normalized = normalizer.apply(entry);
@@ -219,6 +219,7 @@ impl PolicyCompiler<'_> {
                     continue;
                 }
 
+                // Initial entries are stored without normalization, but lookups use the normalized value.
                 match list.matching.typed_entry(&normalized, number_type) {
                     Ok(canonical) if list.matching.entry(entry).as_ref() == Ok(&canonical) => {}
                     Ok(canonical) => self

@@ -159,6 +159,8 @@ fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: 
     debug_assert_eq!(inputs.len(), event.fields().len(), "each field has one input");
 
     let input = &inputs[position];
+
+    // `given` and `bin` reveal only part of a field, so they may read one that is tokenized.
     let is_whole = !matches!(input.conversion, Conversion::Given | Conversion::Bin);
     let is_tokenized_field =
         (0..inputs.len()).any(|other| event.is_secret_field(other) && inputs[other].path == input.path);

@@ -116,6 +116,7 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
     let mut definitions = Vec::new();
     let mut invalid_names = Vec::new();
 
+    // Parse all policies before compiling any, because each can read the histories and ledgers of the others.
     for (file, text) in pack.files.iter().filter(|(name, _)| is_policy(name)) {
         let parsed = recovery::parse::<PolicyDefinition>(file, text, &mut found);
         if let Some(policy) = parsed.value {
@@ -279,6 +280,7 @@ impl PolicyCompiler<'_> {
 
     /// Compiles the policy. Returns `None` after reporting an error that prevents further checks.
     fn compile(&mut self, ruleset: Ruleset) -> Option<Policy> {
+        // This runs once per delay, and a run that failed early may have left outputs behind.
         self.pending.clear();
         let mut event = match &self.definition.event {
             Some(event) => self.event(event).or_else(|| self.substitute_event(event))?,
@@ -288,6 +290,7 @@ impl PolicyCompiler<'_> {
         self.check_ledgers();
         self.check_lists();
 
+        // Outputs come before named expressions, because they determine which definitions are used.
         let entities = self.entities(&event);
         let mut outputs = self.outputs(&event);
 
@@ -297,6 +300,7 @@ impl PolicyCompiler<'_> {
         let mut rules = self.rules(&mut compiler, &groups);
         let scoring = self.scoring(&mut compiler, &rules, &groups);
         let computed = self.computed_outputs(&mut compiler, &mut outputs);
+        debug_assert!(self.pending.is_empty(), "an output was queued but never compiled");
 
         // All expressions have been checked. The remaining steps need a complete definition.
         if self.is_incomplete {
@@ -307,6 +311,7 @@ impl PolicyCompiler<'_> {
         let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
         self.apply_bounds(&mut event);
 
+        // Only the finished program knows which histories are read, and therefore need an index.
         let entities = self.paths(&event, entities, &program)?;
         let otherwise_side_effects = self.side_effects(&event, &entities, &mut rules);
         let mut effects = rules.iter().flat_map(|rule| &rule.side_effects).chain(&otherwise_side_effects);
@@ -383,6 +388,8 @@ impl PolicyCompiler<'_> {
 
         let models = self.definition.models.0.iter().map(|(name, model)| {
             let file = self.context.pack.files.iter().find(|(file, _)| file == model.file.get_ref());
+
+            // Hashing the reference makes an inline model equal to the same model in the store.
             let file = file.map(|(file, text)| crate::model_store::as_reference(file, text));
             let inputs: Vec<&str> =
                 self.model_inputs(model).iter().map(|input| input.get_ref().as_str()).collect();

@@ -162,6 +162,7 @@ impl PolicyCompiler<'_> {
         };
 
         if let Some((name, text)) = samples_file {
+            // Charge before each step, so that an oversized file is rejected without doing the work.
             cache.charge(text.len(), 0)?;
             let samples = Samples::parse(text, &model).map_err(|error| format!("{name}: {error}"))?;
             cache.charge(0, samples.operations(&model))?;

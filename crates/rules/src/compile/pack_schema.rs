@@ -30,6 +30,8 @@ pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> 
     let diagnostic =
         |error: DdlError| Diagnostic::error_at(SCHEMA_FILE, error.line, error.column, error.message);
     let mut declared = Catalog::default();
+
+    // `extend` returns only one error, so a failed schema is checked again to report all of them.
     let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(|_| {
         invalid(ddl::errors(&declared, schema_of(pack)).into_iter().map(diagnostic).collect())
     })?;
@@ -149,6 +151,8 @@ pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
 
     let rolled_back = declarations_of(rolled_back);
     let present = ddl::declarations(data);
+
+    // A table that has since been altered back to its declaration needs no warning.
     let is_changed = |(key, declared): &(String, String)| {
         key.starts_with("table ")
             && [&rolled_back, &present]

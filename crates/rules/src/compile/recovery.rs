@@ -68,6 +68,8 @@ fn report_syntax_errors(text: &str, mut errors: Vec<toml::de::Error>, diagnostic
 
     for error in &errors {
         diagnostics.error(start(error), toml_error_message(text, error));
+
+        // After a broken or unclosed bracket, further errors are probably consequences of this one.
         let (before, rest) = text.split_at(line_start(error));
         let count = |brackets: [char; 2]| before.matches(brackets).count();
         let line = rest.lines().next().unwrap_or_default();
@@ -247,6 +249,8 @@ pub(super) fn likely_history(catalog: &Catalog, event: &EventDefinition) -> Opti
 /// Removes the errors that only refer to an invalid definition.
 pub(super) fn remove_consequences(found: &mut Vec<Diagnostic>) {
     let is_cause = |found: &Diagnostic| !found.is_consequence;
+
+    // At least one error must remain to explain why the pack was rejected.
     if found.iter().any(|found| found.is_error && is_cause(found)) {
         found.retain(is_cause);
     }

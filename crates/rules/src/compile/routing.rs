@@ -34,6 +34,8 @@ pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
 
     for policy in policies.iter_mut().filter(|policy| policy.stores_decisions()) {
         let decision_ids = policy.event.id.and(catalog.decision_ids_of(policy.event.table));
+
+        // Even local rules need other partitions if inserting the event also writes a derived table.
         let mut routing = Routing {
             is_single_partition: policy.trigger.is_local && !sources.contains(&policy.event.table),
             needs_all: policy.checks_ids_globally() && decision_ids.is_none(),
@@ -46,12 +48,15 @@ pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
             add_reads(catalog, rules, &mut routing);
         }
 
+        debug_assert!(routing.keys.contains(&policy.event.home), "a decision locks its event's partition");
         policy.trigger.routing = routing;
     }
 }
 
 fn add_writes(catalog: &Catalog, policy: &Policy, routing: &mut Routing) {
     routing.keys.insert(policy.event.home);
+
+    // Each copy of the event's row is written in the partition of that copy's key (invariant 35).
     for key in catalog.copies_of(policy.event.table).filter_map(|copy| catalog.table(copy).partition_column) {
         if let Some(&ColumnSource::Value(value)) = policy.event.column_sources.get(key) {
             routing.keys.insert(value);
@@ -79,6 +84,8 @@ fn add_reads(catalog: &Catalog, rules: &Policy, routing: &mut Routing) {
 
             routing.needs_all |= path.is_scattered && path.copy.is_none();
             let reach_us = program.history_use((number, history)).reach_us;
+
+            // Only a copy or a table that is clustered by the entity can be prefetched by key.
             if let Some(table) = path.copy.or(path.index.is_none().then_some(path.table)) {
                 routing.histories.insert(HistoryRead { table, key: entity.value, reach_us });
             }

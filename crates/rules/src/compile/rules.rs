@@ -34,6 +34,8 @@ impl PolicyCompiler<'_> {
 
     pub(super) fn rules(&mut self, compiler: &mut Compiler<'_>, groups: &[(String, i64)]) -> Vec<Rule> {
         let mut rules: Vec<Rule> = Vec::new();
+
+        // Decision tables cannot be delayed.
         let tables = if self.delay_us.is_none() { &self.definition.tables[..] } else { &[] };
         for (position, table) in tables.iter().enumerate() {
             self.table(compiler, groups, position, table, &mut rules);
@@ -54,6 +56,8 @@ impl PolicyCompiler<'_> {
             let offset = self.definition.policy.span().start;
             self.diagnostics
                 .error(offset, format!("too many rules: {} (the limit is {RULES_MAX})", rules.len()));
+
+            // Compilation continues after the error, and relies on rule indexes fitting in 16 bits.
             rules.truncate(RULES_MAX);
         }
 
@@ -82,7 +86,7 @@ impl PolicyCompiler<'_> {
             when: when.get_ref().clone(),
             points: definition.points,
             action: definition.action.clone(),
-            advice: definition.advise.clone(),
+            advice: definition.advice.clone(),
             condition: condition?,
             reason,
             customer,
@@ -113,7 +117,10 @@ impl PolicyCompiler<'_> {
 
     /// Rejects a rule that has no effect or uses keys that its policy does not support.
     fn validate_rule(&mut self, rule: &RuleDefinition) {
-        let writes = rule.set.0.len() + rule.give.0.len() + rule.tag.len() + rule.list.0.len() > 0;
+        let writes = !rule.set.0.is_empty()
+            || !rule.ledger_points.0.is_empty()
+            || !rule.tag.is_empty()
+            || !rule.list.0.is_empty();
         let overrides = rule.precedence != Precedence::Plain;
         let policy = self.definition;
         let problem = if policy.asked_by.is_some() && (writes || overrides || rule.after.is_some()) {
@@ -180,6 +187,8 @@ impl PolicyCompiler<'_> {
 
         self.find_table_mistakes(table, &rows);
         let group = table.group.as_ref().and_then(|name| self.group(groups, name, table.name.span().start));
+
+        // Errors in rows are located in the CSV file rather than in the policy.
         let mut diagnostics = Diagnostics::new(file, text, self.diagnostics.all());
         for row in rows {
             let name = format!("{}_{}", table.name.get_ref(), row.number);

@@ -72,6 +72,7 @@ impl<'a> PolicyCompiler<'a> {
         let formula = self.formula(compiler, rules);
         let levels = self.levels(offset);
 
+        // These bounds ignore which rules can match together, so some totals may be unreachable.
         let sum = |sign: i64| {
             let points = rules.iter().map(|rule| rule.points).filter(|points| points.signum() == sign);
             points.fold(0i64, i64::saturating_add)
@@ -110,6 +111,8 @@ impl<'a> PolicyCompiler<'a> {
 
             scores.push(score as i16);
         }
+
+        debug_assert!((points_min..=points_max).contains(&0), "an event without hits needs a score");
 
         let coverage_min = score.coverage.as_ref().map_or(1, |coverage| *coverage.get_ref());
         Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels: levels?, formula })

@@ -18,6 +18,8 @@ pub fn pack_of(pack: &PackDef) -> Option<PackDef> {
     let files = pack.files.iter().filter_map(|(name, text)| {
         Some((name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.to_string(), text.clone()))
     });
+
+    // Without attachments, a shadow cannot have its own shadow, which bounds the recursion in `attach`.
     let files: Vec<_> = files.filter(|(name, _)| !is_attachment(name)).collect();
     (!files.is_empty()).then(|| PackDef { name: pack.name.clone(), files })
 }
@@ -51,6 +53,7 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
             continue;
         };
 
+        // The shadow reads the active policy's decoded event by position.
         if policy.event.table != shadow.event.table || policy.event.names != shadow.event.names {
             return error(format!(
                 "shadow policy {} has different event columns than the active policy; deploy that change \
@@ -69,6 +72,8 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
 
         // The shadow runs in the transaction of the active policy, which must therefore cover its reads.
         policy.trigger.is_local &= !reads_other_partitions(&shadow.sources.entities, &shadow.logic.program);
+
+        // A list that only the shadow declares is not stored, so lookups fall back to its initial entries.
         for list in shadow.sources.lists.iter_mut() {
             list.is_provisional = true;
         }

@@ -24,12 +24,13 @@ pub(super) fn ledgers_of(
     tables: &SystemTables,
 ) -> Vec<Located<Ledger>> {
     let ledger = |kind, name: &String, definition: &LedgerDefinition| {
-        let LedgerDefinition { of, lasts, decays, most, most_a_day, counterpart } = definition;
+        let LedgerDefinition { entity, lasts, decays, most, most_a_day, counterpart } = definition;
         let entities = || policy.entities.0.iter().map(|(name, _)| name.as_str());
         if !is_name(name) {
             return Err(format!("invalid ledger name '{name}': {NAME_RULE}"));
-        } else if !entities().any(|entity| entity == of) {
-            return Err(format!("entity {of} is not declared in [entities]{}", did_you_mean(of, entities())));
+        } else if !entities().any(|declared| declared == entity) {
+            let hint = did_you_mean(entity, entities());
+            return Err(format!("entity {entity} is not declared in [entities]{hint}"));
         } else if most.iter().chain(most_a_day).any(|most| !(1..=POINTS_MAX).contains(most)) {
             return Err(format!("`most` and `most_a_day` must be between 1 and {POINTS_MAX}"));
         } else if kind == LedgerKind::Tag && (*decays || most.or(*most_a_day).is_some()) {
@@ -42,7 +43,7 @@ pub(super) fn ledgers_of(
             table: tables.table_id(TollgateLedgers::ID),
             name: name.clone(),
             full_name: format!("{}.{name}", pack.name),
-            entity: of.clone(),
+            entity: entity.clone(),
             kind,
             duration_us: duration::parse_us(lasts).map_err(|error| error.to_string())?,
             decays: *decays,
@@ -107,11 +108,13 @@ impl PolicyCompiler<'_> {
         let definitions: FxHashMap<_, _> =
             self.current_rules().map(|rule| (rule.name.get_ref(), rule)).collect();
         for rule in rules {
+            // The rows of decision tables have no definition, and no side effects.
             let Some(definition) = definitions.get(&rule.name) else { continue };
             let mut effects = self.sets(event, entities, &definition.set);
 
+            // An invalid ledger has already been reported at its declaration.
             let is_valid = |name: &String| !self.context.invalid_names.contains(name);
-            for (name, points) in definition.give.0.iter().filter(|(name, _)| is_valid(name)) {
+            for (name, points) in definition.ledger_points.0.iter().filter(|(name, _)| is_valid(name)) {
                 effects.push((
                     points.span().start,
                     self.ledger_effect(event, entities, name, Some(*points.get_ref())),
@@ -198,7 +201,7 @@ impl PolicyCompiler<'_> {
             )
         })?;
 
-        let column = &lists[list].1.get_ref().0.of;
+        let column = &lists[list].1.get_ref().0.column;
         let value = event
             .value(column)
             .ok_or(format!("list {name} holds values of {column}, which is not a column of the event"))?;
@@ -242,6 +245,8 @@ impl PolicyCompiler<'_> {
             "{name} is not a column of an entity's `row`; use a quoted key such as \"account.risk_level\""
         ))?;
         let key = table.primary_key.as_ref().expect("an entity's row has a key").columns[0];
+
+        // The write goes to the partition of the key, and must not fail a decision by violating a constraint.
         let is_unique = !table.uniques.is_empty()
             || table.has_unique_expressions()
             || table.indexes.iter().any(|index| index.unique);

@@ -27,6 +27,8 @@ impl<'a> PolicyCompiler<'a> {
     /// Compiles the policy, plus a separate policy for each delay, so that decisions do not pay for the reads
     /// of delayed rules.
     pub(super) fn compile_with_follow_ups(mut self, ruleset: Ruleset) -> Option<Policy> {
+        debug_assert!(self.delay_us.is_none(), "the immediate rules are compiled first");
+
         let mut policy = self.compile(ruleset);
         let mut delays = BTreeSet::new();
         for rule in self.definition.enabled_rules() {
@@ -48,10 +50,13 @@ impl<'a> PolicyCompiler<'a> {
                         event.map_or("", |event| &event.table_name)
                     )
                 }
-                Ok(delay_us) if delays.insert(delay_us) && delays.len() > DELAYS_MAX => {
+                Ok(delay_us) => {
+                    let is_new = delays.insert(delay_us);
+                    if !is_new || delays.len() <= DELAYS_MAX {
+                        continue;
+                    }
                     format!("a policy can have at most {DELAYS_MAX} different delays")
                 }
-                Ok(_) => continue,
             };
 
             self.diagnostics.error(after.span().start, problem);
@@ -59,7 +64,12 @@ impl<'a> PolicyCompiler<'a> {
 
         for delay_us in delays.into_iter().take(DELAYS_MAX) {
             self.delay_us = Some(delay_us);
-            if let (Some(rules), Some(policy)) = (self.compile(ruleset), &mut policy) {
+
+            // Compile the delayed rules even if the policy failed, to report their errors too.
+            let rules = self.compile(ruleset);
+            if let Some(rules) = rules
+                && let Some(policy) = &mut policy
+            {
                 policy.follow_ups.push(FollowUp { delay_us, rules });
             }
         }
@@ -102,6 +112,8 @@ impl<'a> PolicyCompiler<'a> {
         let texts = outputs.chain(texts.flatten()).map(Spanned::get_ref);
         let texts = texts.chain(tables.map(|(_, text)| text));
         let mut referenced_names: BTreeSet<&str> = texts.flat_map(|text| words(text)).collect();
+
+        // Features are outputs of the decision, so they count as used even if no rule reads them.
         if self.is_synchronous() {
             referenced_names.extend(self.definition.features.0.iter().flat_map(|(name, _)| words(name)));
         }
@@ -189,6 +201,7 @@ impl<'a> PolicyCompiler<'a> {
         })?;
         let offset_us = match &policy.at {
             Some(time) => self.read(time, "time of day such as 03:00", |text| {
+                // On the first day of the epoch, a timestamp equals its offset from midnight.
                 parse_iso8601(&format!("1970-01-01 {text}:00"))
             })?,
             None => 0,

@@ -23,6 +23,8 @@ type Stream<'a> = (&'a PublishDefinition, &'a (TableId, Vec<ColumnSource>));
 
 impl PolicyCompiler<'_> {
     pub(super) fn validate(&mut self, policy: &Policy, types: &ValueTypes) {
+        debug_assert_eq!(types.len(), policy.event.names.len(), "each event value has a type");
+
         let definition = self.definition;
         for entity in 0..policy.sources.entities.len() {
             self.check_entity(policy, entity);
@@ -36,6 +38,7 @@ impl PolicyCompiler<'_> {
             self.check_alert_actions(policy, alerts);
         }
 
+        // Only synchronous rules write the event's row and the published stream.
         let Some(event) = &definition.event else { return };
         if !self.is_synchronous() {
             return;
@@ -215,19 +218,16 @@ impl PolicyCompiler<'_> {
         let rule_actions =
             policy.logic.rules.iter().map(|rule| rule.action.as_ref().unwrap_or(&policy.logic.otherwise));
         let mut actions = BTreeSet::from_iter(rule_actions);
+
+        // A late-event alert carries a revised decision, which can have any action of the policy.
         if self.is_synchronous() {
             actions.extend(policy.logic.actions.iter().map(|(action, _)| action));
         }
 
-        for (column, _) in stream
-            .columns
-            .iter()
-            .zip(column_sources)
-            .filter(|(_, source)| **source == ColumnSource::Output(OutputField::Action))
-        {
-            if let Some(action) = actions
-                .iter()
-                .find(|action| convert(&Value::from(action.as_str()), column.column_type).is_err())
+        for (column, source) in stream.columns.iter().zip(column_sources) {
+            let fits = |action: &str| convert(&Value::from(action), column.column_type).is_ok();
+            if *source == ColumnSource::Output(OutputField::Action)
+                && let Some(action) = actions.iter().find(|action| !fits(action))
             {
                 let message = format!(
                     "action {action} does not fit in {}.{}; use a wider VARCHAR",
@@ -250,12 +250,11 @@ impl PolicyCompiler<'_> {
         let table = self.context.catalog.table(table);
         // After any error, skip columns without a source, because that error may already have reported them.
         let has_errors = self.diagnostics.all().iter().any(|found| found.is_error);
-        for (column, source) in table
-            .columns
-            .iter()
-            .zip(column_sources)
-            .filter(|(_, source)| !has_errors || **source != ColumnSource::Default)
-        {
+        for (column, source) in table.columns.iter().zip(column_sources) {
+            if has_errors && *source == ColumnSource::Default {
+                continue;
+            }
+
             let (source_type, may_be_null) = source_requirements(policy, types, column, *source);
             let name = format!("{}.{}", table.name, column.name);
             if may_be_null

@@ -54,7 +54,9 @@ pub fn untokenized_columns(policies: &Policies, others: &Policies) -> BTreeSet<S
         events.flat_map(qualified_names).collect()
     };
 
-    &columns(policies, true) & &columns(others, false)
+    let tokenized = columns(policies, true);
+    let plaintext = columns(others, false);
+    tokenized.intersection(&plaintext).cloned().collect()
 }
 
 /// Returns a warning for each policy that changes from single-partition to multi-partition.
@@ -108,6 +110,8 @@ fn renamed_actions(policies: &Policies, after: &Policies) -> Vec<String> {
                 policy.logic.actions.iter().map(|(action, _)| (policy.event.table, &**action)),
             )
         });
+
+        // A rename shows as a new action that rules test for, and a removed one that they no longer do.
         if new.difference(&old).any(|action| compared_after.contains(action)) {
             let removed = old
                 .difference(&new)

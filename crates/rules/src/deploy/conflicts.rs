@@ -142,6 +142,8 @@ fn check_unchanged_packs(before: &Arc<Catalog>, after: &CompiledCatalog) -> Resu
                 .packs()
                 .filter(|(known, _)| known.name == pack.name)
                 .flat_map(|(_, old)| mistakes(old));
+
+            // Compare locations, because a message can quote a column type that has changed.
             known.all(|known| known.file != mistake.file || known.line != mistake.line)
         };
 
@@ -374,6 +376,8 @@ fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'
                 }
                 (ColumnSource::Output(OutputField::Level), Some(scoring)) => {
                     let levels = scoring.levels.iter().map(|level| &*level.level);
+
+                    // A decision below the minimum coverage gets a placeholder level, which must fit too.
                     levels.chain((scoring.coverage_min > 0).then_some(NO_LEVEL)).collect()
                 }
                 _ => continue,

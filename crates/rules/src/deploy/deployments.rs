@@ -61,6 +61,7 @@ const KINDS: [(DeploymentKind, &str); 6] = [
 impl DeploymentKind {
     /// Returns the name used in rows, responses and the server log.
     pub fn name(self) -> &'static str {
+        debug_assert!(KINDS[self as usize].0 == self, "KINDS must be in declaration order");
         KINDS[self as usize].1
     }
 
@@ -316,9 +317,12 @@ pub fn proposals_of_others<'h>(
 
     for entry in open {
         has_later_demotion |= entry.kind == DeploymentKind::Demotion;
-        if entry
+
+        // Compare the full hash, because an attacker could find other files with the same short ID.
+        let is_endorsed = entry
             .endorsement()
-            .is_some_and(|endorsement| endorsement.sha256 == sha256 && is_authorized(endorsement.proposer))
+            .is_some_and(|endorsement| endorsement.sha256 == sha256 && is_authorized(endorsement.proposer));
+        if is_endorsed
             && let Some((other, terms)) = entry.author.as_deref().zip(entry.terms())
             && authors.insert(other.to_lowercase())
             && !(terms.reinstates && has_later_demotion)

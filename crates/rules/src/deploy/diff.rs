@@ -29,6 +29,8 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
     let mut found = Vec::new();
     for file in names.into_iter().filter(|name| !name.ends_with(TEST_SUFFIX) && !is_attachment(name)) {
         let texts = [before, after].map(|pack| pack.text(file).unwrap_or_default());
+
+        // Reduce both versions to maps. A file other than a policy has one entry, under the empty key.
         let [mut before, mut after] = match texts.map(str::parse::<toml::Table>) {
             [Ok(before), Ok(after)] if file.ends_with(".toml") => [before, after].map(|table| {
                 let mut keys = BTreeMap::new();
@@ -71,6 +73,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
     let mut lost = between(active, candidate);
     lost.retain(|local| match remote.get(&(&*local.file, &*local.key)) {
         None => false,
+        // Without keys, a change is lost if a line that it added is removed, or the reverse.
         Some(remote) if local.key.is_empty() => {
             share_line(&remote.after, &local.before) || share_line(&remote.before, &local.after)
         }
@@ -122,6 +125,7 @@ fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) 
         toml::Value::Array(items) if items.iter().any(toml::Value::is_table) => {
             let mut order = Vec::new();
             for (position, mut item) in items.iter().cloned().enumerate() {
+                // Key items by name where possible, so that inserting a rule does not change those after it.
                 let name = item.as_table_mut().and_then(|table| table.remove("name"));
                 let name = name
                     .and_then(|name| Some(name.as_str()?.to_string()))

@@ -135,6 +135,8 @@ fn rule_locations<'a>(
 ) -> Vec<SourceLocation<'a>> {
     let rows = definition.tables.iter().flat_map(|table| {
         let (file, text) = find_file(&pack.files, table.file.get_ref()).expect("the pack was compiled");
+
+        // Only the offsets are needed. Treating every column as a string skips the checks of numbers.
         let rows = decision_table::rules(table, text, |_| true).expect("the pack was compiled");
         rows.into_iter().map(move |row| (file, text, row.offset))
     });
@@ -210,6 +212,8 @@ fn lint_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<(
 fn lint_points(policy: &Policy) -> Option<String> {
     let scoring = policy.logic.scoring.as_ref().filter(|scoring| scoring.formula.is_none())?;
     let actions: Vec<_> = scoring.scores.iter().map(|score| &scoring.level((*score).into()).action).collect();
+
+    // Rejecting and blocking count as equally strict.
     let strictness = |action: &str| (policy.logic.outcome(action) as u8).min(Outcome::Reject as u8);
     let [fewer, more] = actions.array_windows().find(|[fewer, more]| strictness(more) < strictness(fewer))?;
 
@@ -327,7 +331,7 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
         found.push((label.span().start, message));
     }
 
-    for (name, points) in definition.enabled_rules().flat_map(|rule| &rule.give.0) {
+    for (name, points) in definition.enabled_rules().flat_map(|rule| &rule.ledger_points.0) {
         let mut ledgers = policy.sources.entities.iter().flat_map(|entity| &entity.ledgers);
         let ledger = ledgers.find(|ledger| ledger.name == *name);
         let cap = ledger
@@ -367,6 +371,7 @@ fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> Vec<S
         format!("a unique key of {} allows only one event with the same {columns}", table.name)
     });
 
+    // Decision IDs derive from the table and the event ID, so policies on one table share them.
     let has_ids = |policy: &Policy| policy.stores_decisions() && policy.event.id.is_some();
     let mut earlier = all.iter().take_while(|other| other.id.name != policy.id.name);
     let id_warning = earlier
@@ -388,6 +393,8 @@ fn lint_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, S
     for window in policy.logic.program.windows() {
         let history = policy.sources.entities[window.entity].histories[window.history];
         let table = catalog.table(history.table);
+
+        // A TTL on another column says nothing about how far back the history reaches.
         let time = Slot::Fixed { offset: history.time_offset as u32 };
         let ttl = table.ttl.as_ref().filter(|ttl| table.layout.slots[ttl.column] == time);
 

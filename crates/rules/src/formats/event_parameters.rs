@@ -35,6 +35,7 @@ fn take_as_declared(reader: &mut ParamReader<'_>, column_type: Type, value: &mut
             *value = Value::Timestamp(micros);
         }
         (Type::Varchar { max, .. }, Value::Varchar(buffer)) => {
+            // Read from a copy, so that the slow path can start at the same parameter.
             let mut rest = *reader;
             let Some(text) = rest.take_str() else { return false };
             // Bulk loaders send NULL as `\N`, which the slow path handles.
@@ -89,11 +90,8 @@ pub(crate) fn read_event(
     let mut reader = ParamReader::new(parameters)?;
 
     // Trailing optional parameters may be omitted.
-    if !table
-        .parameters
-        .get(reader.total()..)
-        .is_some_and(|rest| rest.iter().all(|parameter| parameter.omittable))
-    {
+    let omitted = table.parameters.get(reader.total()..);
+    if !omitted.is_some_and(|omitted| omitted.iter().all(|parameter| parameter.omittable)) {
         let expected = table.parameters.len();
         return Err(ParameterError::count(&trigger.procedure, expected, reader.total()));
     }

@@ -73,7 +73,10 @@ fn check_namespaces(document: Element<'_>, root: Element<'_>) -> Result<(), Mess
                 "has a different namespace than the document",
             ));
         }
-        pending.extend(element.children().filter(|child| child.is_element() && tag.name() != "Envlp"));
+
+        if tag.name() != "Envlp" {
+            pending.extend(element.children().filter(Node::is_element));
+        }
     }
 
     Ok(())
@@ -122,10 +125,8 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
 }
 
 fn reference(element: Element<'_>, path: &[&str]) -> Result<Option<String>, MessageError> {
-    match find(element, path)
-        .map_err(|reason| member_error(path.join("."), reason))?
-        .filter(|text| !text.is_empty())
-    {
+    let text = find(element, path).map_err(|reason| member_error(path.join("."), reason))?;
+    match text.filter(|text| !text.is_empty()) {
         Some(text) if text.chars().count() > REFERENCE_CHARS_MAX => {
             Err(member_error(path.join("."), format!("has more than {REFERENCE_CHARS_MAX} characters")))
         }
@@ -139,6 +140,8 @@ fn required(element: Element<'_>, path: &[&str]) -> Result<String, MessageError>
 
 fn parse(bytes: &[u8]) -> Result<Document<'_>, String> {
     let text = str::from_utf8(bytes).map_err(|_| "must be UTF-8 encoded XML")?;
+
+    // Counting characters overestimates the tags and attributes, but bounds the work before parsing.
     if text.matches(['<', '=']).count() > TAGS_MAX {
         return Err("has too many elements; split the transactions across several messages".to_string());
     }
@@ -237,6 +240,7 @@ pub(super) fn read(
         groups.push(group);
     }
 
+    debug_assert!((1..=TRANSACTIONS_MAX).contains(&events.len()), "the transaction count was checked");
     Ok((events, References { kind, definition: definition.to_string(), message, groups }))
 }
 
@@ -275,6 +279,7 @@ fn amount(kind: Kind, transaction: Element<'_>, within: &[&str]) -> Result<Optio
         Kind::Status => &[&["OrgnlTxRef", "IntrBkSttlmAmt"]],
     };
 
+    // Collect every candidate instead of the first, because a bank might pay a different one.
     let all_at = |path: &&[&str]| {
         let step = |parents: Vec<_>, name: &&str| {
             parents.into_iter().flat_map(|parent| children(parent, name)).collect()
@@ -334,6 +339,7 @@ impl References {
         let original = leaf("OrgnlMsgId", &self.message) + &leaf("OrgnlMsgNmId", &self.definition);
         report += &element("OrgnlGrpInfAndSts", &original);
 
+        // The results are in message order, so each group consumes as many as it has transactions.
         let mut results = results.iter();
         for Group { id, transactions } in &self.groups {
             let statuses = transactions.iter().zip(&mut results);
@@ -382,6 +388,7 @@ fn element(name: &str, xml: &str) -> String {
 }
 
 fn leaf(name: &str, text: &str) -> String {
+    // XML cannot represent most control characters, even as escapes.
     let text =
         text.replace(|character: char| character < ' ' || matches!(character, '\u{fffe}' | '\u{ffff}'), " ");
     element(name, &text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"))

@@ -40,6 +40,7 @@ impl Layout {
             _ => return None,
         };
 
+        // Each dot stands for one digit of the length prefix.
         let length = rest.trim_start_matches('.');
         let prefix = rest.len() - length.len();
         let length_max = length.parse().ok()?;
@@ -90,6 +91,8 @@ impl Dialect {
     /// Decodes a message. Errors name the offending field.
     pub fn read<'a>(&self, bytes: &'a [u8]) -> Result<Request<'a>, MessageError> {
         let mut reader = Reader { encoding: self.encoding, rest: bytes };
+
+        // The lowest bit marks a repeat: 0101 is a retransmitted 0100.
         let mti = reader.number(4).map_err(|reason| member_error("mti", reason))? as u16 & !1;
         if ![100, 120, 200, 220, 400, 420].contains(&mti) {
             return Err(member_error(
@@ -184,6 +187,7 @@ impl Reader<'_> {
     }
 
     fn number(&mut self, count: usize) -> Result<usize, String> {
+        debug_assert!(count <= 4, "an MTI or length prefix has at most four digits");
         Ok(self.digits(count, true)?.bytes().fold(0, |number, digit| number * 10 + usize::from(digit - b'0')))
     }
 
@@ -278,6 +282,7 @@ impl Request<'_> {
                 Some(format!("{:04}{trace}{time}{acquirer:0>11}", self.mti))
             }
             "original" => {
+                // The first 31 digits are the MTI (4), trace number (6), time (10) and acquirer (11).
                 let (mti, rest) = self.text(90)?.get(..31)?.split_at_checked(4)?;
                 Some(format!("{:04}{rest}", mti.parse::<u16>().ok()? & !1))
             }
@@ -286,6 +291,8 @@ impl Request<'_> {
     }
 
     pub(super) fn encode_response(&self, result: &EventResult<'_>) -> Vec<u8> {
+        debug_assert!(self.mti.is_multiple_of(20), "only requests and advices have a response");
+
         let code = match (self.mti, result.code, result.outcome) {
             // Advices and reversals report completed actions. The sender retries until they are acknowledged.
             (120 | 220 | 400 | 420, ..) => "00",
@@ -304,12 +311,15 @@ impl Request<'_> {
         // The secondary bitmap is sent only if a field above 64 is present.
         let bitmap: u128 = fields.iter().map(|(number, _)| bit(*number)).sum();
         let (bitmap, length) = if bitmap as u64 == 0 { (bitmap, 8) } else { (bitmap | bit(1), 16) };
+
+        // The third digit of the MTI is the message function: the response to 0100 is 0110.
         let mti = format!("{:04}", self.mti + 10).into_bytes();
         let bitmap = &bitmap.to_be_bytes()[..length];
         let mut out = match self.encoding {
             Encoding::Ascii => [&mti, hexadecimal(bitmap).as_bytes()].concat(),
             Encoding::Binary => [&mti, bitmap].concat(),
             Encoding::Bcd => {
+                // The low nibble of an ASCII digit is its value.
                 [&[0, 2].map(|index| (mti[index] << 4) | (mti[index + 1] & 15)), bitmap].concat()
             }
         };

@@ -51,6 +51,7 @@ pub fn read(
     let mut warning = None;
     let inner = objects.inner.iter().map(|(path, object)| (*path, object));
     for (path, object) in [(&[][..], &objects.root)].into_iter().chain(inner) {
+        // With over 64 members, bits are shared. That can only cause an unnecessary check.
         let has_unused = (object.used.get().count_ones() as usize) < object.members.len();
         if has_unused && (object.lacks_member.get() || unknown == UnknownFields::Reject) {
             let names = object.members.iter().map(|(name, _)| &**name);
@@ -77,6 +78,8 @@ pub fn convert<'a>(
     for ((input, parameter), found) in inputs.iter().zip(parameters).zip(members) {
         let member_error = |reason| MessageError::Member { member: input.member(), reason };
         let found = found?;
+
+        // Plain strings are copied without allocating a value.
         if input.conversion == Conversion::Value
             && let Some(text) = found.and_then(|raw| json::plain_text(raw, parameter.column_type))
         {
@@ -184,6 +187,7 @@ impl<'a, 'p> Objects<'a, 'p> {
             &self.inner.push_mut((outer, Object::new(members))).1
         };
 
+        // Parsers disagree on which duplicate wins, so the rules could see another value than the sender.
         let mut found = object.members.iter().enumerate().filter(|(_, (known, _))| known == name);
         match (found.next(), found.next()) {
             (_, Some(_)) => Err(member_error(path, "is specified more than once")),

@@ -90,23 +90,25 @@ impl Message<'_> {
         key: Option<&TokenKey>,
         now_us: i64,
     ) -> Result<Vec<Vec<u8>>, ParameterError> {
+        debug_assert!(!self.events.is_empty(), "a message has at least one event");
+
         let prepared = |(event, number): (&Vec<u8>, usize)| {
-            let event = prepare::parameters(&policy.event, &policy.trigger, key, event);
             if self.events.len() == 1 {
-                return event;
+                return prepare::parameters(&policy.event, &policy.trigger, key, event);
             }
 
-            event
-                .and_then(|event| {
-                    event_parameters::check_event(&policy.event, &policy.trigger, &event, now_us)
-                        .map(|()| event)
-                })
-                .map_err(|mut error| {
-                    if let ParameterError::Value { reason, .. } = &mut error {
-                        *reason = format!("{reason}, in transaction {number}");
-                    }
-                    error
-                })
+            let with_number = |mut error: ParameterError| {
+                if let ParameterError::Value { reason, .. } = &mut error {
+                    *reason = format!("{reason}, in transaction {number}");
+                }
+                error
+            };
+
+            let event =
+                prepare::parameters(&policy.event, &policy.trigger, key, event).map_err(with_number)?;
+            event_parameters::check_event(&policy.event, &policy.trigger, &event, now_us)
+                .map_err(with_number)?;
+            Ok(event)
         };
 
         self.events.iter().zip(1..).map(prepared).collect()
@@ -186,6 +188,7 @@ pub fn field_value(
             Ok(Value::from(text == "true"))
         }
         (_, Some(text)) => {
+            // Quoting the text gives all formats the conversions and errors of JSON.
             json_event::value_of(&serde_json::Value::from(text).to_string(), conversion, parameter)
         }
     }

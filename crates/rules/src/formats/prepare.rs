@@ -108,6 +108,8 @@ fn token(
     slot: usize,
     slots: &[Value],
 ) -> Result<Value, ParameterError> {
+    debug_assert!(table.tokens.contains(&slot), "the column is not tokenized");
+
     let Value::Varchar(number) = &slots[slot] else { return Ok(Value::Null) };
     let token = key.ok_or(NO_KEY).and_then(|key| key.token(number).ok_or(INVALID_NUMBER));
     token.map(Value::Varchar).map_err(|reason| column_error(table, slot, reason.to_string()))
@@ -123,6 +125,7 @@ fn compute(
 ) -> Result<Vec<Value>, ParameterError> {
     debug_assert_eq!(fields.len(), inputs.slots.len(), "each field has a slot");
 
+    // The slots hold the columns, then the source fields, then one token per tokenized column.
     let columns = table.parameters.len();
     let token_slots = || table.tokens.iter().copied().zip(columns + inputs.sources.len()..);
     let mut slots = vec![Value::Null; columns + inputs.sources.len() + table.tokens.len()];
@@ -133,6 +136,7 @@ fn compute(
         slots[slot] = match (value, source) {
             (Value::Null, _) if !inputs.fields[position].nullable => return Err(invalid(ValueError::Null)),
             (Value::Null, Some(source)) => source.default.clone(),
+            // A computed column gets its default after evaluation, so that its expression sees NULL.
             (Value::Null, None) if table.assignment(slot).is_none() => default_of(table, slot),
             (value, _) => value,
         };
@@ -146,6 +150,7 @@ fn compute(
         slots[token_slot] = token(table, key, slot, &slots)?;
     }
 
+    // The slot outlives the closure, so that an exhausted budget can be blamed on its column.
     let mut slot = 0;
     let assigned = budget::limit(INPUT_STEPS, || -> Result<(), ParameterError> {
         for assignment in &inputs.assignments {
@@ -212,6 +217,8 @@ fn evaluate(
         fit(&mut value, column.column_type).map_err(unfit)?;
     }
 
+    // Only a tokenized column has tokens left here. Hashing a value derived from a token would produce a key
+    // that differs from the number's.
     if sent_tokens.next().is_some() && !holds_token(&value) {
         return Err("cannot be computed from a token; send the number".to_string());
     }

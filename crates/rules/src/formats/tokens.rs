@@ -91,6 +91,7 @@ impl TokenKey {
 
     /// Returns a hash that identifies the key without revealing it.
     pub fn fingerprint(&self) -> String {
+        // The empty string is not a valid number, so the fingerprint is not the digest of any token.
         self.digest("")
     }
 
@@ -193,7 +194,10 @@ pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumn
 
         for (table, column_sources) in streams.chain([(event.table, &event.column_sources)]) {
             let table = catalog.table(table);
-            let is_token = |source: &ColumnSource| matches!(source, ColumnSource::Value(value) if event.tokens.contains(value));
+            let is_token = |source: &ColumnSource| match source {
+                ColumnSource::Value(value) => event.tokens.contains(value),
+                _ => false,
+            };
             let columns = table.columns.iter().zip(column_sources).filter(|(_, source)| is_token(source));
             names.extend(columns.map(|(column, _)| (table.name.clone(), column.name.clone())));
         }

@@ -28,6 +28,7 @@ impl Outline {
     }
 
     fn resembles(self, other: Outline) -> bool {
+        // One edit changes the length by at most one, and the character set by at most two.
         let edits = 1 + self.length / 8;
         self.length.abs_diff(other.length) <= edits
             && (self.characters ^ other.characters).count_ones() <= 2 * edits

@@ -31,6 +31,8 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     let decision_outputs = event
         .into_iter()
         .chain(policy.outputs.publish.iter().map(|(stream, column_sources)| (*stream, column_sources)));
+
+    // The rules that decide an event write alerts only when a late event makes them run again.
     let alerting = policy.with_follow_ups().filter(|rules| {
         let decides = std::ptr::eq(*rules, policy) && policy.trigger.schedule.is_none();
         !decides || policy.outputs.alerts_if_late
@@ -162,6 +164,7 @@ pub fn shows_personal(MaskContext { catalog, .. }: MaskContext<'_>, reader: &dyn
 
 /// Returns the inactive rulesets that a response refers to, with their pack names, in order of appearance.
 pub fn historical_rulesets(context: MaskContext<'_>, response: &Json) -> Vec<(String, Ruleset)> {
+    // Masking a copy without any exposures visits exactly the rulesets that `mask` will need.
     let mut masker = Masker::new(context, &[]);
     masker.value(&mut response.clone(), &Rc::default());
     masker.unknown_rulesets

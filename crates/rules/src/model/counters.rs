@@ -32,6 +32,8 @@ impl DecisionCounters {
     /// Records a decision. `hits` holds the indexes of the rules that matched.
     #[inline]
     pub fn add(&self, outcome: Outcome, hits: &[u16]) {
+        debug_assert!(hits.iter().all(|hit| usize::from(*hit) < self.rules), "a hit is not of this policy");
+
         let local = self.threads.get_or(|| (0..OUTCOMES + self.rules).map(|_| AtomicU64::new(0)).collect());
         // Only this thread writes these counters, so a separate load and store cannot lose an update.
         let add = |count: &AtomicU64| count.store(load(count).wrapping_add(1), Ordering::Relaxed);
@@ -106,6 +108,8 @@ impl Declines {
         let mut counts: Vec<_> = self.counts().iter().map(|(customer, count)| (*count, *customer)).collect();
         counts.sort_unstable();
         let total = counts.iter().map(|(count, _)| count).sum();
+
+        // Without entities, all declines share one entry, which must not be ignored as a heavy customer.
         let heaviest = counts.iter().rev().filter_map(|(count, customer)| customer.and(Some(count)));
         (total, total - heaviest.take(HEAVIEST_CUSTOMERS).sum::<u64>())
     }

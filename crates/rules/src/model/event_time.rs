@@ -66,6 +66,7 @@ impl TimeBounds {
 
         let is_old = now_us.saturating_sub(at_us) > self.max_age_us;
         match self.mode {
+            // A wrong unit is rejected even in replay mode, which otherwise accepts any age.
             _ if is_old && YEAR_1970_US.contains(&at_us) => {
                 Err(ValueError::Invalid(format!("{} is not a plausible event time; {UNIT_HINT}", iso(at_us))))
             }

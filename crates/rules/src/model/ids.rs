@@ -36,6 +36,7 @@ pub type DecisionId = [u8; 16];
 
 /// Derives a decision ID from a table name and an event ID.
 pub fn decision_id(table: &str, event: &str) -> DecisionId {
+    // The length prefix keeps ("AB", "C") and ("A", "BC") apart.
     let mut hash = digest::Context::new(&SHA256);
     hash.update(&(table.len() as u64).to_le_bytes());
     hash.update(table.as_bytes());
@@ -69,6 +70,8 @@ pub(crate) fn push_hex(id: &DecisionId, out: &mut String) {
         let bits = (bits << 16 | bits) & 0x0000_FFFF_0000_FFFF;
         let bits = (bits << 8 | bits) & 0x00FF_00FF_00FF_00FF;
         let bits = (bits << 4 | bits) & (ONES * 0x0F);
+
+        // Adding 6 carries into the high nibble exactly for the values above 9.
         let letters = (bits + ONES * 6) >> 4 & ONES;
         *eight = (bits + ONES * u64::from(b'0') + letters * u64::from(b'a' - b'9' - 1)).to_be_bytes();
     }

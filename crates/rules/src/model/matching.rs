@@ -92,6 +92,7 @@ impl Matching {
     /// Returns whether `contains` is true for any entry that would match `value`.
     #[inline]
     pub fn any_entry(self, value: &str, mut contains: impl FnMut(&str) -> bool) -> bool {
+        // Looking up each possible prefix of the value avoids scanning the list.
         match self {
             Matching::Exact => value != LIST_MARKER && contains(value),
             Matching::Prefix => {
@@ -112,6 +113,8 @@ fn address_of(text: &str) -> Option<(IpAddr, u32)> {
 }
 
 fn network_of(address: IpAddr, bits: u32) -> String {
+    debug_assert!(bits <= if address.is_ipv4() { 32 } else { 128 }, "the prefix is longer than the address");
+
     let first: IpAddr = match address {
         IpAddr::V4(address) => (address & Ipv4Addr::from_bits(!u32::MAX.unbounded_shr(bits))).into(),
         IpAddr::V6(address) => (address & Ipv6Addr::from_bits(!u128::MAX.unbounded_shr(bits))).into(),

@@ -104,6 +104,8 @@ impl Scoring {
     }
 
     pub fn level(&self, score: i64) -> &Level {
+        debug_assert!(self.levels.is_sorted_by(|high, low| high.from >= low.from), "levels must descend");
+
         let reached = self.levels.iter().find(|level| score >= level.from);
         reached.or(self.levels.last()).expect("a score has levels")
     }

@@ -101,6 +101,11 @@ impl Texts {
 
         let Some(end) = self.ends.pop() else { return false };
 
+        // `fill` checks the size after each string, so the excess lies within the last one.
+        debug_assert!(
+            end as usize - self.start_of(self.ends.len()) >= excess,
+            "an earlier string is too long"
+        );
         self.buffer.truncate(self.buffer.floor_char_boundary(end as usize - excess));
         if self.buffer.len() > self.start_of(self.ends.len()) {
             self.end_text();

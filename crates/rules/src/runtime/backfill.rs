@@ -54,6 +54,9 @@ pub fn schedule(stores: &mut [&mut Store], before: &Catalog) -> Result<(), Abort
         } else if !was_derived && table.derived_from().is_some() {
             let decisions = || SystemTables::new(&catalog).table_id(TollgateDecisions::ID);
             let source = table.copy_source().unwrap_or_else(decisions);
+
+            // With an empty source, the table is already complete. Otherwise, every partition gets a cursor,
+            // even an empty one, because readers check only one partition (invariant 35).
             if stores.iter().any(|store| store.count(source) > 0) {
                 for store in stores.iter_mut() {
                     set_cursor(store, backfills, target, Some(Vec::new()))?;
@@ -96,6 +99,7 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, call: BackfillStep
     });
     let target = target as TableId;
     let Some((partition, from)) = unfinished else {
+        // Removing all cursors in one transaction makes the table readable everywhere at once.
         remove(stores, backfills, target)?;
         return Ok(true);
     };
@@ -144,6 +148,7 @@ fn record_ids(
         }
         last_us = Some(row.at());
 
+        // The policy or its pack may have been renamed since the decision.
         let header = DecisionHeader::read(row.decision())?;
         let by_name =
             writers.iter().find(|policy| policy.id.name == header.policy && policy.id.pack == header.pack);

@@ -33,6 +33,7 @@ impl Buffers {
     /// Calls `work` with this thread's buffers.
     #[inline]
     pub fn with<T>(work: impl FnOnce(&mut Buffers) -> T) -> T {
+        // The buffers are taken rather than borrowed, so a nested call gets fresh ones.
         let mut buffers = BUFFERS.take().unwrap_or_default();
         let result = work(&mut buffers);
         BUFFERS.set(Some(buffers));

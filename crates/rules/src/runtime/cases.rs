@@ -225,6 +225,8 @@ impl Case {
 
         // The bits of a nonnegative float are ordered like its value.
         let rank = |amount: Decimal| -(amount.0.signum() as i64) * amount.to_f64().abs().to_bits() as i64;
+
+        // Ranks are negated so that ascending order puts the highest first, and missing values last.
         tx.tollgate_cases().upsert(TollgateCases {
             id: &self.id,
             policy: &self.policy,
@@ -279,6 +281,8 @@ pub(super) fn add_review(
 
     let customer = text_of(&decision.event[event.home]).unwrap_or_default();
     let currency = event.currency_column().and_then(|_| event.currency_of(&decision.event));
+
+    // The two zeros select the cases that are neither closed nor full.
     let key = IndexKey::new(&policy.id.full_name).text(clip(&customer)).state(0).state(0);
     let key = key.text(currency.as_deref().unwrap_or_default());
 
@@ -308,6 +312,7 @@ pub(super) fn add_review(
         is_pending: true,
     });
 
+    // The rule names are only a summary, so those that do not fit are omitted.
     for rule in &decision.evaluation.rules {
         if case.rules.len() + rule.len() < 1024 && case.rules.lines().all(|known| known != rule) {
             case.rules.extend([&**rule, "\n"]);

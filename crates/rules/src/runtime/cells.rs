@@ -81,6 +81,7 @@ impl Cell<'_> {
             (Cell::Text(text), Type::Varchar { max, in_bytes })
                 if field.is_list() || matches!(field, OutputField::Customer | OutputField::Severity) =>
             {
+                // A string has no more characters than bytes, so a short one needs no counting.
                 let end = if in_bytes || text.len() <= max as usize {
                     text.floor_char_boundary(max as usize)
                 } else {
@@ -115,6 +116,7 @@ impl ListFormat {
 /// Returns whether a string needs no JSON escaping. Checks 16 bytes at a time.
 #[inline]
 fn is_plain(text: &str) -> bool {
+    // `|` does not short-circuit, which lets the compiler vectorize the loop.
     let needs_escape = |bytes: &[u8]| {
         bytes.iter().fold(false, |found, byte| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\'))
     };
@@ -122,6 +124,7 @@ fn is_plain(text: &str) -> bool {
     let bytes = text.as_bytes();
     match bytes.last_chunk::<16>() {
         Some(last) => {
+            // The last 16 bytes cover the remainder that `as_chunks` leaves out.
             !needs_escape(last) && !bytes.as_chunks::<16>().0.iter().any(|chunk| needs_escape(chunk))
         }
         None => !needs_escape(bytes),

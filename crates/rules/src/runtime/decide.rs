@@ -155,6 +155,8 @@ fn decide_single_partition(
     let id = id_for(&policy.sources, tx, &event);
     let now_us = tx.now_us();
     let mut hits = Positions::new();
+
+    // Evaluate before writing, so that the event does not appear in its own history.
     let mut decided = IdentifiedDecision {
         id,
         decision: assess(policy, Stores::from_transaction(tx), event, &mut hits, buffers)?,
@@ -254,6 +256,7 @@ pub(super) fn check_retry_everywhere(
     let has_decision =
         |partition: &usize| policy.sources.system_tables.has_decision(partitions.store(*partition), &id);
 
+    // A retry has the same key, so it is found at home without involving another partition.
     let mut found = has_decision(&home).then_some(home);
     if found.is_none() && policy.checks_ids_globally() {
         let others = partitions.require(decision_ids::locate(policy, &partitions, &id));
@@ -306,6 +309,7 @@ fn previous_decision(
         ));
     }
 
+    // Response fields refer to the event's values by their position in the current layout.
     stored.event = values;
     Ok(Some(Box::new(IdentifiedDecision { id, decision: stored })))
 }
@@ -343,6 +347,8 @@ pub(super) fn assess<'p>(
     counted: &mut Positions,
     buffers: &mut Buffers,
 ) -> Result<StoredDecision<'p>, Abort> {
+    debug_assert!(counted.is_empty(), "the hits of an earlier event would be overwritten");
+
     let inputs = StoreInputs::new(&policy.sources, stores, &event.values);
     let Stores { home, now_us, .. } = stores;
     let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, now_us);
@@ -361,6 +367,7 @@ pub(super) fn assess<'p>(
             .map(|shadow| evaluate_shadow(shadow, stores, &event.values, event.at_us)),
     };
 
+    // Storing the observations lets the decision be explained after the data has changed.
     buffers.observation_bytes.clear();
     buffers.observations.encode(&mut buffers.observation_bytes);
     *counted = hits.counted;
@@ -377,6 +384,7 @@ pub fn evaluate_in_background(
     at_us: i64,
     outcome: Outcome,
 ) -> Result<bool, Abort> {
+    // One transaction evaluates many timers or entities, and each must see the writes of the earlier ones.
     partitions.deliver_copies()?;
     let home = partitions.index_of(&values[policy.event.home]);
     let held = partitions.held_stores();
@@ -387,6 +395,7 @@ pub fn evaluate_in_background(
         assess(policy, partitions.stores_for(home, &held), event, &mut hits, &mut Buffers::default())?;
     drop(held);
 
+    // The caller's outcome, not that of these rules, determines whether rewards are granted.
     decision.evaluation.outcome = outcome;
     let decided = IdentifiedDecision { id, decision };
     let has_changed = side_effects::apply(policy, partitions, &decided, &hits)?;
@@ -403,6 +412,7 @@ pub fn evaluate_in_background(
     Ok(has_changed)
 }
 
+/// Captures the columns of entity rows that the rules read. See [`DecisionExtras::row_values`].
 fn row_values(sources: &DataSources, store: &Store, inputs: &impl RuleInputs) -> Vec<(i64, Option<Value>)> {
     let mut values = Vec::new();
     for (position, entity) in sources.entities.iter().enumerate() {
@@ -430,6 +440,8 @@ fn persist(
 ) -> Result<(), Abort> {
     let IdentifiedDecision { id, decision } = decided;
     let home = partitions.index_of(&decision.event[policy.event.home]);
+
+    // Newer decisions are reevaluated before and after the insert, to isolate the effect of this event.
     let later_decisions = late_events::later_decisions(policy, partitions, home, decision)?;
 
     let mut tx = partitions.at(home);
@@ -445,6 +457,7 @@ fn persist(
         retention::expiry_us(policy, decision),
     )?;
 
+    // Timers commit with the decision, so a crash cannot lose a delayed rule (invariant 30).
     output_rows::set_timers(policy, &mut tx, id)?;
     output_rows::queue_review(policy, &mut tx, home, decided)?;
     decision_ids::record(policy, partitions, home, id, decision)?;
@@ -486,6 +499,8 @@ impl IdentifiedDecision<'_> {
     /// are not muted.
     #[inline(always)]
     fn for_counters(&self, hits: &[u16]) -> Decision {
+        debug_assert!(hits.is_sorted_by(|left, right| left < right), "each rule matches once, in order");
+
         let evaluation = &self.decision.evaluation;
         Decision {
             outcome: evaluation.outcome,

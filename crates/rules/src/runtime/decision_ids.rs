@@ -28,6 +28,7 @@ pub fn footprint(
     ring: &Ring,
     ids: impl IntoIterator<Item = DecisionId>,
 ) -> Option<Footprint> {
+    // Without an ID table, any partition may hold the decisions.
     policy.trigger.routing.decision_ids?;
 
     let mut footprint = Footprint::default();
@@ -44,6 +45,8 @@ pub fn locate(policy: &Policy, partitions: &Partitions<'_, '_>, id: &DecisionId)
     };
 
     let store = partitions.store(ring.partition_of_bytes(id).into());
+
+    // Until the backfill finishes, a missing row does not prove that the ID is unused (invariant 35).
     if backfill::is_pending(&policy.sources, store, table) {
         return partitions.every();
     }
@@ -65,6 +68,7 @@ pub fn record(
         return Ok(());
     };
 
+    // A token that does not lead to `home` would hide the decision. NULL makes lookups search everywhere.
     let mut token = slot_token(&decision.event[policy.event.home])
         .filter(|token| usize::from(ring.partition_of_token(*token)) == home)
         .map(i64::from);
@@ -75,7 +79,6 @@ pub fn record(
         .ttl
         .as_ref()
         .map(|ttl| retention::expiry_us(policy, decision).saturating_sub(ttl.period_us));
-
     let mut at_us = decision.decided_us.max(base_us.unwrap_or(i64::MIN));
 
     let now_us = partitions.now_us;

@@ -106,6 +106,8 @@ fn respond(
 fn details(policy: &Policy, decision: &StoredDecision<'_>) -> Option<[Json; 2]> {
     let logic = &policy.logic;
     let StoredDecision { event, at_us, .. } = decision;
+
+    // Observations can be decoded only by the program that recorded them.
     if policy.id.ruleset != decision.ruleset || *policy.id.name != *decision.policy {
         return None;
     }

@@ -56,16 +56,21 @@ fn evaluate_rules<'p>(
         let rule = &logic.rules[position];
         let first_hit_table = rule.first_hit_table;
         // In a first-hit decision table, the rows after the first match are ignored.
-        if first_hit_table.is_none() || first_hit_table != decided_table {
-            if is_muted(rule) && logic.may_mute(rule) {
-                hits.muted.push(position as u16)
-            } else {
-                hits.counted.push(position as u16)
-            }
-            decided_table = first_hit_table.or(decided_table);
+        if first_hit_table.is_some() && first_hit_table == decided_table {
+            continue;
         }
+
+        if is_muted(rule) && logic.may_mute(rule) {
+            hits.muted.push(position as u16);
+        } else {
+            hits.counted.push(position as u16);
+        }
+
+        // A muted row also ends its table. Rows are adjacent, so only the latest table matters.
+        decided_table = first_hit_table.or(decided_table);
     }
 
+    // Ignored rows must not lower the coverage.
     let unknown = match evaluated.unknown().len() {
         1.. if decided_table.is_some() => overflow::count_relevant_unknown(logic, &evaluated),
         count => count,
@@ -123,7 +128,7 @@ fn describe_missing(
     logic: &RuleLogic,
     observed: &ObservedEvent<'_>,
     hits: &[u16],
-    of_formula: Option<Missing>,
+    missing_in_formula: Option<Missing>,
 ) -> String {
     const NAMED_MAX: usize = 5;
 
@@ -140,7 +145,9 @@ fn describe_missing(
     });
 
     let mut missing: Vec<&str> = missing.iter().collect();
-    if let Some(Missing { expression }) = &of_formula {
+
+    // List the formula's value first, so that truncation cannot drop it.
+    if let Some(Missing { expression }) = &missing_in_formula {
         missing.retain(|other| other != expression);
         missing.insert(0, expression);
     }
@@ -166,6 +173,7 @@ fn build_result<'p>(
     let observed = &ObservedEvent { event, at_us, observations };
     let evaluated = logic.rules.len() - unknown;
     let mut coverage = match logic.rules.len() {
+        // A policy that only computes values is complete without any rules.
         0 if logic.features.is_empty() && logic.computed.is_empty() => 0,
         0 => 100,
         rules => (evaluated * 100 / rules) as i8,
@@ -249,6 +257,7 @@ fn build_result<'p>(
         (value != Value::Null).then(|| value.to_string().into())
     });
 
+    debug_assert!((0..=100).contains(&coverage), "coverage is a percentage");
     Evaluation {
         outcome,
         action: action.into(),

@@ -40,6 +40,8 @@ impl GuardRequest {
         for (policy, rules) in &mut agreed.per_million {
             for (rule, rate) in rules {
                 let theirs = *other.per_million.get(policy)?.get(rule)?;
+
+                // The approvers ran separate backtests, so allow a factor of two or one percentage point.
                 let is_similar = theirs.abs_diff(*rate) <= theirs.min(*rate).max(ONE_PERCENT);
                 if !is_similar {
                     return None;
@@ -48,6 +50,7 @@ impl GuardRequest {
             }
         }
 
+        // The loop found each of our rules in `other`, so equal counts mean equal sets.
         (self.lasts_us == other.lasts_us && count(self) == count(other)).then_some(agreed)
     }
 
@@ -143,6 +146,8 @@ pub fn inherited(pack: &str, [before, after]: [&Policies; 2], now_us: i64) -> By
     for old in before.of_pack(pack) {
         let Some(new) = after.get(pack, &old.id.name) else { continue };
         let guarded = old.logic.rules.iter().filter_map(|rule| Some((rule, rule.guard?)));
+
+        // A demotion outlasts its guard's period.
         for (rule, guard) in guarded.filter(|(_, guard)| guard.is_demoted || now_us < guard.until_us) {
             if position_of_same(&new.logic, old, rule).is_some() {
                 guards.entry(old.id.name.clone()).or_default().insert(rule.name.clone(), guard);

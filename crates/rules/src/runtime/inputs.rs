@@ -78,9 +78,13 @@ impl<'a> StoreInputs<'a> {
             let Value::Timestamp(at_us) = self.event[history.time] else { continue };
             let at_us = at_us.saturating_add(history.delay_us);
             let horizon = logs.horizon(history);
+
+            // Live events are usually past the horizon, and skip the scan.
             if at_us < horizon.known_us {
                 let rows = self.stored_rows(history.source.0, history.source.1);
                 let store_of = |store, row: RowRef<'_>| self.source_store(store, history.path.table, row);
+
+                // No label takes longer than the horizon's delay, so those of older rows were all known.
                 let since_us = at_us.saturating_sub(horizon.delay_us);
                 let earlier = EarlierRows::find(history, rows, store_of, logs, since_us, at_us);
                 self.earlier.extend(earlier);
@@ -108,6 +112,8 @@ impl<'a> StoreInputs<'a> {
         if rows.table == table || !is_ordered {
             rows.visit(until_us, visit);
         } else if let Some(until_us) = rows.visit_copy(until_us, &mut visit) {
+            // The copy could not establish the order of the remaining rows, so read them from the source
+            // table (invariant 35).
             Timeline { stores: self.everywhere(), table, index, ..rows }.visit(until_us, visit);
         }
     }
@@ -305,8 +311,14 @@ impl RuleInputs for StoreInputs<'_> {
         self.checkpoint.check_canceled();
         let path = &self.sources.entities[entity];
         let HistoryPath { table, index, copy, is_ordered, .. } = path.histories[history];
-        let table =
-            if index.is_none() { table } else { copy.filter(|copy| !is_ordered && self.can_read(*copy))? };
+
+        // Rows that are reached through an index are contiguous only in an entity copy.
+        let table = match index {
+            None => table,
+            Some(_) => copy.filter(|copy| !is_ordered && self.can_read(*copy))?,
+        };
+
+        // Rows with hidden labels must be substituted one at a time.
         if self.earlier_rows(entity, history).is_some() {
             return None;
         }
@@ -350,6 +362,8 @@ impl RuleInputs for StoreInputs<'_> {
 
         with_text_of(key, |holder| {
             let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.now_us);
+
+            // Entries from before a change of the key's type can be in a second partition.
             let former = match self.home.placement() {
                 Some((ring, _)) if !is_local => former_partition(ring, key),
                 _ => None,

@@ -31,6 +31,7 @@ use tollgate_storage::{Store, Timeline, key};
 /// Among labels with a time, the latest known one applies, regardless of the order of arrival. A label
 /// without a time supersedes everything that was recorded before it.
 pub fn label_at<'l>(log: impl Iterator<Item = &'l LabelRecord<'l>>, at_us: i64) -> Option<&'l str> {
+    // `None` sorts first, so a record without a time is always visible and loses to any with a time.
     let known = current(log).into_iter().filter(|record| record.visible_us() <= Some(at_us));
     known.max_by_key(|record| record.known_us)?.label.as_deref()
 }
@@ -119,8 +120,13 @@ impl LabelLogs for StoredLogs<'_> {
             Some(TollgateCountersRef::from(self.home.row(table, row)).next_number())
         };
 
-        let stored = || Some(Horizon { known_us: read(time)?, delay_us: read(delay)? });
-        if self.home.count(table) == 0 { Horizon::NONE } else { stored().unwrap_or(Horizon::NONE) }
+        if self.home.count(table) == 0 {
+            return Horizon::NONE;
+        }
+
+        let Some(known_us) = read(time) else { return Horizon::NONE };
+        let Some(delay_us) = read(delay) else { return Horizon::NONE };
+        Horizon { known_us, delay_us }
     }
 
     fn log<'a>(&'a self, store: &'a Store, id: &DecisionId, _: RowRef<'_>) -> Vec<LabelRecord<'a>> {
@@ -152,6 +158,8 @@ impl EarlierRows {
         at_us: i64,
     ) -> Option<EarlierRows> {
         let mut rows = FxHashMap::<_, Vec<_>>::default();
+
+        // Visit one store at a time, because a merged scan would not reveal where each row came from.
         for stores in timeline.stores.chunks(1) {
             Timeline { stores, ..timeline }.visit(i64::MAX, |row| {
                 let log_of = |id: &DecisionId| logs.log(store_of(stores[0], row), id, row);
@@ -196,6 +204,7 @@ fn earlier_row<'l>(
     for &column in &history.columns {
         let log = log.iter().filter(|record| record.is_for(&table.columns[column].name));
         if log.clone().any(|record| record.visible_us() > Some(at_us)) {
+            // Build on the previous column's result, so that the copy has all labels of that time.
             let row = earlier.as_ref().map_or(row, RowBuf::as_ref);
             let with_label = |label| labels::with_label(table, row, column, label, at_us).ok();
             // An old label may no longer fit its column.

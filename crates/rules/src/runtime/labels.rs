@@ -151,6 +151,8 @@ pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: Label) -> Option
     }
 
     let ids = call.labels.iter().map(|label| policy.event.decision_id_of_text(&label.id));
+
+    // Without an ID table, only keys can narrow the search.
     let all_have_keys = call.labels.iter().all(|label| label.key.is_some());
     let mut footprint =
         decision_ids::footprint(policy, ring, ids).or(all_have_keys.then(Footprint::default))?;
@@ -359,6 +361,7 @@ fn label_event(
         if policy.event.label == Some(column) { policy.event.canonical_label(label) } else { label }
     });
 
+    // Rewards are revoked in this transaction, so the revocation cannot wait for a future label time.
     let is_fraud = policy.event.label == Some(column) && policy.event.is_fraud(label);
     let mut ledgers = policy.sources.entities.iter().flat_map(|entity| &entity.ledgers);
     if is_fraud && known_us > Some(at) && ledgers.any(|ledger| ledger.kind == LedgerKind::Reward) {
@@ -374,10 +377,14 @@ fn label_event(
         relabel(policy, partitions, (home, known), column, label)?
     };
 
-    if has_changed != Some(true) {
-        return Ok(has_changed.is_some());
+    match has_changed {
+        None => return Ok(false),
+        // A repeated label must not revoke the rewards earned since it first arrived.
+        Some(false) => return Ok(true),
+        Some(true) => {}
     }
 
+    // Backtests need the time of the change (invariant 29). A logged label already carries it.
     if !is_logged {
         let id = &known.id;
         let expires = retention::expiry_us(policy, &known.decision);
@@ -434,6 +441,8 @@ pub fn log_label(
         .iter()
         .any(|old| old.known_us == record.known_us && old.label == record.label);
     let has_times = label_times::current(log).iter().any(|old| old.visible_us().is_some());
+
+    // A repeated label without a time still has an effect if it supersedes timed labels or changes the row.
     if is_repeated && (record.visible_us().is_some() || !has_times && labeled == row) {
         return Ok(Some(false));
     }
@@ -462,6 +471,7 @@ pub fn log_label(
     horizon.include(decision.at_us, &record);
     log.push(record);
 
+    // Labels can arrive out of order, so the new record is not necessarily the latest.
     let latest = label_times::label_at(log.iter().filter(|old| old.is_for(name)), i64::MAX);
     relabel(policy, partitions, (home, known), column, latest)?;
 
@@ -590,6 +600,8 @@ pub fn find_row(
         let has_time = time
             .is_none_or(|(time, at_us)| record::column_value(table, row, time) == Value::Timestamp(at_us));
         found = (has_time && is_wanted(row)).then(|| row.to_buf());
+
+        // A scan that starts at the event's time can stop at the first older row.
         found.is_none() && (has_time || until_us.is_none())
     });
 
@@ -617,21 +629,26 @@ impl RowPath {
             Some(&ColumnSource::Value(value)) => Some(value),
             _ => None,
         };
+
+        // The primary key is usable only if the event supplies all of its columns.
         let primary_key = table
             .primary_key
             .as_ref()
             .and_then(|key| key.columns.iter().map(|column| value_of(*column)).collect());
 
-        primary_key.map(RowPath::PrimaryKey).or_else(|| {
-            let column = table.partition_column?;
-            let key = value_of(column)?;
-            let path = event
-                .column_of(event.time)
-                .and_then(|time| HistoryPath::find(table, event.table, column, time));
-            let is_history = matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
+        if let Some(values) = primary_key {
+            return Some(RowPath::PrimaryKey(values));
+        }
 
-            path.map(|path| RowPath::Timeline { key, path })
-                .or(is_history.then_some(RowPath::History { key }))
-        })
+        let column = table.partition_column?;
+        let key = value_of(column)?;
+        if let Some(time) = event.column_of(event.time)
+            && let Some(path) = HistoryPath::find(table, event.table, column, time)
+        {
+            return Some(RowPath::Timeline { key, path });
+        }
+
+        let is_history = matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
+        is_history.then_some(RowPath::History { key })
     }
 }

@@ -59,16 +59,12 @@ pub(crate) fn later_decisions(
     let mut found = Vec::new();
     for (index, &row) in newer.iter().enumerate() {
         let id = value(row, policy.event.id.expect("late-event alerts require an ID column"));
-        let Some(decided) = system_tables::decision_in(
-            &policy.event,
-            &policy.sources,
-            store,
-            &policy.event.decision_id(&text_of(&id).unwrap_or_default()),
-        )?
-        else {
+        let id = policy.event.decision_id(&text_of(&id).unwrap_or_default());
+        let Some(decided) = system_tables::decision_in(&policy.event, &policy.sources, store, &id)? else {
             continue;
         };
 
+        // No rules evaluated an imported event, so it has no decision to revise.
         if decided.decision.extras.import.is_some() {
             continue;
         }
@@ -94,6 +90,8 @@ pub(crate) fn alert_on_changes(
     candidates: Vec<LaterDecision>,
     late: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
+    debug_assert!(candidates.len() <= DECISIONS_MAX, "reevaluation must be bounded");
+
     for later in candidates {
         // The rules may read the late event's row through an entity copy.
         partitions.deliver_copies()?;
@@ -125,11 +123,15 @@ fn reevaluate<'p>(
     home: usize,
     later: &LaterDecision,
 ) -> Result<(Evaluation<'p>, Observations), Abort> {
+    debug_assert!(!later.unseen.is_empty(), "an event must not see its own row");
+
     let stores = partitions.held_stores();
     let decision = &later.decided.decision;
     let inputs = StoreInputs::new(sources, partitions.stores_for(home, &stores), &decision.event);
     let inputs = WithoutRows { inputs, rows: &later.unseen };
     let mut buffers = Buffers::default();
+
+    // Mute the rules that were muted originally, so that an expired suppression cannot cause an alert.
     let (evaluation, _) = evaluation::evaluate(
         logic,
         &decision.event,

@@ -211,6 +211,8 @@ pub fn set_state(
     reason: Option<&str>,
     author: Option<&str>,
 ) -> Result<(), Abort> {
+    debug_assert!(state != EntryState::Given, "an entry cannot return to its initial state");
+
     let now_us = tx.now_us();
     tx.tollgate_ledgers().update(id, |entry| {
         entry.set_state(state as i8);
@@ -248,6 +250,7 @@ impl Ledger {
             return entry.points();
         }
 
+        // Points times microseconds can exceed 64 bits.
         let remaining_us = (entry.until() - now_us).max(1) as u128;
         let lifetime_us = (entry.until() - entry.at()).max(1) as u128;
         (entry.points() as u128 * remaining_us).div_ceil(lifetime_us) as i64
@@ -270,16 +273,17 @@ impl Ledger {
 
         let headroom = match self.kind {
             // Renew a tag only after 1% of its lifetime, so that a flood of events cannot fill the ledger.
-            LedgerKind::Tag => i64::from(
-                !expiring_after(now_us + new.duration_us / 100 * 99).any(|entry| is_active(&entry, now_us)),
-            ),
+            LedgerKind::Tag => {
+                let mut fresh = expiring_after(now_us + new.duration_us / 100 * 99);
+                let is_tagged = fresh.any(|entry| is_active(&entry, now_us));
+                i64::from(!is_tagged)
+            }
             // Entries that expire soon do not count toward the cap. If they did, a new offense by a holder at
             // the cap would go unrecorded, and the balance would soon drop to zero despite that offense.
             LedgerKind::Penalty => {
-                self.max_points
-                    - expiring_after(now_us + new.duration_us / 2)
-                        .map(|entry| self.current_points(&entry, now_us))
-                        .sum::<i64>()
+                let lasting = expiring_after(now_us + new.duration_us / 2);
+                let points: i64 = lasting.map(|entry| self.current_points(&entry, now_us)).sum();
+                self.max_points - points
             }
             LedgerKind::Reward => self.max_points - self.balance(store, new.holder, now_us),
         };
@@ -297,6 +301,8 @@ impl Ledger {
         });
 
         new.points = new.points.min(headroom).min(headroom_today);
+
+        // Rules derive an entry's ID from its cause, so an existing ID means that it was already applied.
         if is_farmed || new.points <= 0 || tx.read().tollgate_ledgers().find(&new.id).is_some() {
             return Ok(false);
         }
@@ -430,6 +436,8 @@ impl Holding {
         work: impl FnOnce(&mut Tx<'_>, &Ledger, &str) -> Result<(), Abort>,
     ) -> Result<HolderStatement, Abort> {
         let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
+
+        // Parsing the key gives it the spelling under which rules store entries.
         let key = entity.key(&self.holder)?;
         let holder = key.to_string();
 
@@ -454,6 +462,8 @@ pub(crate) fn appeals(
 ) -> Result<PendingAppeals, Abort> {
     let (_, ledger) = find(policies, &call.pack, &call.ledger)?;
     let now_us = tx.now_us();
+
+    // Each partition returns its oldest first, so the oldest overall are among these prefixes.
     let waiting = tx.stores().iter().flat_map(|store| {
         entries_in_state(store, ledger.table, &ledger.full_name, EntryState::Appealed).take(SHOWN_MAX)
     });
@@ -532,6 +542,7 @@ pub(crate) fn dispute(
     call.holding.change(policies, tx, |tx, ledger, holder| {
         let is_selected = |entry: &TollgateLedgersRef<'_>| match &call.entry {
             Some(id) => parse_id(id) == Some(id_of(entry.id())),
+            // An appeal still needs a ruling after its entry has expired.
             None => is_active(entry, tx.now_us()) || entry.state() == Appealed as i8,
         };
         let mut selected =

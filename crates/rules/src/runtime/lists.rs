@@ -67,11 +67,12 @@ pub(crate) fn add_for_decision(
 fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> Result<(), Abort> {
     let read = tx.read();
     let ended_at = tx.now_us();
-    let Some(row) =
-        read.tollgate_lists().get(list, entry).filter(|row| entry != LIST_MARKER && row.at() != ended_at)
-    else {
+    let Some(row) = read.tollgate_lists().get(list, entry) else { return Ok(()) };
+
+    // An entry with this timestamp was written by this transaction (invariant 5), so it has no past.
+    if entry == LIST_MARKER || row.at() == ended_at {
         return Ok(());
-    };
+    }
 
     let at = row.at();
     let until = row.until();
@@ -237,6 +238,7 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
         archive_entry(&mut tx.partition(0), &list, entry, true)?;
     }
 
+    // The marker records that the list exists, so callers can neither remove nor overwrite it.
     let mut tx = tx.partition(0);
     let mut removed = 0;
     for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {
@@ -273,6 +275,7 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
         bytes
     };
 
+    // The upper bound is a key prefix, which includes every entry of the list.
     let from = encode_key(Some(&after));
     let to = encode_key(None);
     let table = tx.tables()[usize::from(TollgateLists::ID)];
@@ -315,6 +318,7 @@ pub fn entry_normalizer<'k>(
         Vec::from_iter(uses.map(|(policy, list_use)| policy.event.normalizer(&list_use.column)));
 
     move |entry| {
+        // Policies can normalize the column differently. The first one that changes the entry wins.
         let normalized =
             normalizers.iter().map(|normalizer| normalizer.apply(entry)).find(|text| text != entry);
         let entry = normalized.as_deref().unwrap_or(entry);

@@ -74,6 +74,8 @@ pub(crate) fn publish_finding(
     let rules = Value::Varchar(finding.rules.join(","));
     let details =
         [kind.into(), cell(finding.severity.as_deref()), rules, cell(Some(finding.reasons.joined()))];
+
+    // A scheduled run stores no decision that the ID could refer to.
     let id = policy.trigger.schedule.is_none().then_some(id);
     append(policy, &mut partitions.at(partition), FINDINGS_STREAM, (partition, id), Some(decision), details)
 }
@@ -91,12 +93,16 @@ fn append(
     decision: Option<&StoredDecision<'_>>,
     details: [Value; 4],
 ) -> Result<(), Abort> {
+    debug_assert!([VERDICTS_STREAM, FINDINGS_STREAM].contains(&stream), "not a built-in stream");
+
     let catalog = tx.store().catalog();
     let event = &policy.event;
     let now_us = tx.now_us();
     let Some(table) = catalog.find(stream) else { return Ok(()) };
 
     let id = id.map(hex);
+
+    // The partition and offset distinguish the messages of one transaction.
     let offset = tx.store().stream_bounds(table).1;
     let message = decision_id(stream, &format!("{partition} {offset} {now_us} {id:?}"));
     let value =

@@ -30,6 +30,8 @@ pub(crate) fn overflow_hits(
 
     let strictest = strictest_action(logic, &hits, &overflows, is_muted);
     let max_points = max_points_per_table(hits.iter().chain(&overflows).copied());
+
+    // A rule with an action competes by strictness, and a table row without one by points.
     overflows.retain(|rule| match rule.first_hit_table {
         _ if rule.action.is_some() => strictness(logic, rule) >= strictest,
         Some(table) => max_points[&table] == rule.points,

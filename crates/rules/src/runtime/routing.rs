@@ -29,6 +29,7 @@ impl Policy {
             return None;
         }
 
+        // The footprint depends only on keys, so any time will do.
         self.with_event(ring, parameters, 0, |event, home| {
             for key in routing.keys.iter() {
                 footprint.add(ring, &event.values[*key]);
@@ -36,6 +37,8 @@ impl Policy {
 
             let former = routing.holders.iter().filter_map(|key| former_partition(ring, &event.values[*key]));
             footprint.partitions = footprint.partitions.union(former.collect());
+
+            // The ID is looked up in its own partition if there is an ID table, and otherwise at home.
             match (event.id, routing.decision_ids) {
                 (Some(id), Some(_)) => footprint.add_bytes(ring, &id),
                 (Some(id), None) => footprint.add_in(home, id),

@@ -81,14 +81,15 @@ pub fn steps(policy: &Policy, keys: Vec<String>, size: usize) -> Result<Vec<Vec<
     let mut turns: Vec<_> = keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)).collect();
     turns.sort_unstable_by_key(|(turn_us, _)| *turn_us);
 
+    // Progress is recorded as a turn. If a turn were split, its second batch would be skipped as done.
     let mut steps = Vec::<Vec<String>>::new();
     let mut last_us = None;
     for (turn_us, key) in turns {
-        let is_same_turn = last_us.replace(turn_us) == Some(turn_us);
-        match steps.last_mut().filter(|step| step.len() < size || is_same_turn) {
-            Some(step) => step.push(key),
-            None => steps.push(vec![key]),
+        match steps.last_mut() {
+            Some(step) if step.len() < size || last_us == Some(turn_us) => step.push(key),
+            _ => steps.push(vec![key]),
         }
+        last_us = Some(turn_us);
     }
 
     Ok(steps)
@@ -136,6 +137,7 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
     let now_us = tx.now_us();
     let mut changed = 0;
     for key in &call.keys {
+        // Ledger entry IDs derive from this ID, so repeating a period does not add its points twice.
         let id =
             decision_id(&policy.id.full_name, &format!("{} {} {key}", schedule.description, call.period_us));
 
@@ -156,6 +158,8 @@ pub(crate) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRe
     let policy = policies.find(&call.policy)?;
     let mut tx = tx.partition(0);
     let schedule = require_schedule(policy)?;
+
+    // The name includes the schedule. After a change it has no row, so the current period is marked as done.
     let name = &format!("{} {}", policy.id.full_name, schedule.description);
     let last_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
     if !call.is_done && last_us.is_some() {

@@ -24,6 +24,7 @@ pub fn publish(stores: &mut [&mut Store]) {
 pub(super) fn find<'s>(store: &'s Store, table: TableId, key: &[u8]) -> Option<RowRef<'s>> {
     match (store.shared_rows(), store.placement()) {
         (Some(rows), _) => rows.get(key),
+        // Only partition 0 has the rows. Elsewhere, a local lookup would miss every entry.
         (None, Some((ring, 1..))) => restart_with(PartitionSet::all(ring.partitions())),
         (None, _) => store.find(table, key).map(|id| store.row(table, id)),
     }

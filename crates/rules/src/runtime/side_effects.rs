@@ -68,6 +68,7 @@ fn select_effects<'p>(
     let mut columns = Vec::new();
 
     from_rules.chain(otherwise).filter(move |(_, effect)| match **effect {
+        // Penalties and tags apply to any outcome, but only an accepted event earns rewards.
         SideEffect::AddPoints { .. } => outcome == Outcome::Accept || !effect.is_reward(),
         SideEffect::List { .. } => true,
         SideEffect::Set { entity, column, .. } => {
@@ -142,6 +143,7 @@ fn apply_one(
                 return Ok(false);
             }
 
+            // A NULL counterpart becomes blank, which earns nothing. `None` would skip that check.
             let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
             let entry = NewEntry {
                 id: entry_id(policy, partitions, decided, name, entity, ledger)?,
@@ -203,6 +205,8 @@ fn entry_id(
         .get(&entry)
         .map(|row| row.at());
     let Some(existing_us) = existing_us else { return Ok(entry) };
+
+    // The ID of a scheduled run includes its period, so the existing entry has the same cause.
     if policy.trigger.schedule.is_some() {
         return Ok(entry);
     }

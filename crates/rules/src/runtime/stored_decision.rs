@@ -210,6 +210,7 @@ impl StoredDecision<'_> {
         writer.put_i8(VERSION).put_str(&self.pack).put_str(&self.policy);
         writer.put_i64(self.ruleset.0).put_i64(self.decided_us).put_i64(self.at_us);
 
+        // The extras are the last event value, and a reserved hash at the end of the columns marks them.
         let has_extras = !self.extras.is_empty();
         writer.put_i16(self.event.len() as i16 + i16::from(has_extras));
         for value in &self.event {
@@ -315,6 +316,7 @@ impl<'a> DecisionHeader<'a> {
     /// Returns the event value at `position` in the current layout of `table`, without type conversion.
     /// Returns NULL if the stored event lacks the column.
     pub fn value_at(&self, table: &EventTable, position: usize) -> Result<Value, DecisionDecodeError> {
+        // The column hashes follow the values, so skip those first and then return to the wanted one.
         let columns = self
             .values_from(self.count)
             .and_then(|mut rest| rest.0.take_bytes())
@@ -347,6 +349,8 @@ impl<'a> DecisionHeader<'a> {
         let DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
 
         let mut event = (0..count).map(|_| Value::Null).collect::<Vec<_>>();
+
+        // The last value may be the extras, which borrow from the input, so keep its original bytes.
         let mut last = None;
         for value in &mut event {
             last = rest.0.take_bytes();
@@ -415,6 +419,7 @@ impl<'a> DecisionHeader<'a> {
     fn values_from(&self, index: usize) -> Option<Values<'a>> {
         let mut values = self.rest.0;
         for _ in 0..index {
+            // Try the fast paths for common types before the general decoder.
             if values.take_integer().is_none() && values.take_timestamp().is_none() {
                 values.next_param().ok()??;
             }

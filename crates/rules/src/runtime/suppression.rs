@@ -152,6 +152,7 @@ pub(crate) fn suppress(
     let reason = call.reason.as_deref();
     let author = call.author.as_deref();
 
+    // Find the suppressions that end now, before the revocation makes all of them inactive.
     let stays_suppressed = |rule: Option<&str>| {
         lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
     };
@@ -166,7 +167,8 @@ pub(crate) fn suppress(
 
     // An entry without a rule name suppresses all rules.
     let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
-    for rule in named.chain(call.rules.is_empty().then_some(None)) {
+    let suppressed: Vec<_> = if call.rules.is_empty() { vec![None] } else { named.collect() };
+    for rule in suppressed {
         NewEntry {
             id: random_id(&mut tx),
             holder,

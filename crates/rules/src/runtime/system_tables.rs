@@ -259,6 +259,7 @@ impl IndexKey {
         index: usize,
         after: i64,
     ) -> impl Iterator<Item = RowRef<'_>> {
+        // Both bounds share one buffer: the upper bound is the prefix without `after`.
         let length = self.0.len();
         key::push_integer(after, Type::BigInt, &mut self.0);
         store.index_range(table, index, Bound::Excluded(&self.0), Bound::Included(&self.0[..length]))

@@ -109,6 +109,7 @@ pub(crate) fn fire(
         TimerReport { next_us: timers.get(due).map(|(due_us, ..)| *due_us), failures: Vec::new() };
 
     for &(_, partition, id, delay_us) in &timers[..due] {
+        // Delete the timer outside the savepoint, so that it is gone even if its rules fail (invariant 30).
         tx.partition(partition).tollgate_timers().delete(&id, delay_us)?;
 
         // The event may have been erased, or the rules removed, since the timer was set.
@@ -119,6 +120,8 @@ pub(crate) fn fire(
             continue;
         };
 
+        // The original action becomes the variable `decided`. The rules run as of the event time plus the
+        // delay, however late the timer fires.
         let mut values = decision.event_for(&rules.event);
         let evaluation = &decision.evaluation;
         values.push(Value::from(&*evaluation.action));
