@@ -41,7 +41,7 @@ pub enum Expression {
         otherwise: Option<Box<Expression>>,
     },
     Cast {
-        of: Box<Expression>,
+        operand: Box<Expression>,
         to: Type,
     },
 }

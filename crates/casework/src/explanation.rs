@@ -375,7 +375,7 @@ fn explain_rule(
         action: rule.action.clone(),
         reason: rule.reason.map(text),
         customer: rule.customer.map(text),
-        advise: rule.advice.clone(),
+        advice: rule.advice.clone(),
         when: rule.when.clone(),
         parts: parts.collect(),
         overruled: is_hit && resolution.is_overridden(rule),

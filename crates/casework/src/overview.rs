@@ -40,7 +40,8 @@ pub struct LedgerDeclaration {
     pub ledger: String,
     pub kind: LedgerKind,
     /// The entity that holds the entries.
-    pub of: String,
+    #[serde(rename = "of")]
+    pub entity: String,
     /// The default lifetime of an entry, in seconds.
     pub lasts_s: i64,
     /// Whether an entry's points decay linearly to zero over its lifetime.
@@ -54,7 +55,8 @@ pub struct LedgerDeclaration {
 pub struct ListDeclaration {
     pub list: String,
     /// The event column whose values the list holds.
-    pub of: String,
+    #[serde(rename = "of")]
+    pub column: String,
     #[serde(rename = "match")]
     pub matching: Matching,
     pub pack: String,
@@ -86,7 +88,7 @@ impl CaseworkOverview {
                     pack: id.pack.clone(),
                     ledger: ledger.name.clone(),
                     kind: ledger.kind,
-                    of: ledger.entity.clone(),
+                    entity: ledger.entity.clone(),
                     lasts_s: ledger.duration_us / 1_000_000,
                     decays: ledger.decays,
                     most: ledger.max_points,
@@ -98,7 +100,7 @@ impl CaseworkOverview {
 
             lists.extend(policy.sources.lists.iter().map(|list| ListDeclaration {
                 list: list.name.clone(),
-                of: list.column.clone(),
+                column: list.column.clone(),
                 matching: list.matching,
                 pack: id.pack.clone(),
                 policy: id.name.clone(),

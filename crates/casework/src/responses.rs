@@ -174,7 +174,8 @@ pub struct RuleExplanation {
     pub reason: Option<String>,
     /// The customer-facing message.
     pub customer: Option<String>,
-    pub advise: Option<String>,
+    #[serde(rename = "advise")]
+    pub advice: Option<String>,
     /// The source text of the condition.
     pub when: String,
     pub parts: Vec<ConditionExplanation>,

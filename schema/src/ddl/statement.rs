@@ -302,10 +302,10 @@ pub(super) struct Expr {
 pub(super) enum ExprKind {
     Column(ColumnRef),
     Literal(LiteralKind),
-    /// An aggregate call. `of` is the argument, or `None` for `COUNT(*)`.
+    /// An aggregate call. The operand is `None` for `COUNT(*)`.
     Aggregate {
         function: AggregateFunction,
-        of: Option<Box<Expr>>,
+        operand: Option<Box<Expr>>,
     },
     Negate(Box<Expr>),
     Arithmetic {
@@ -321,7 +321,7 @@ pub(super) enum ExprKind {
         otherwise: Option<Box<Expr>>,
     },
     Cast {
-        of: Box<Expr>,
+        operand: Box<Expr>,
         to: Type,
     },
     Compare {
@@ -338,12 +338,14 @@ impl ExprKind {
     /// Returns the direct subexpressions.
     pub(super) fn parts(&self) -> Vec<&Expr> {
         match self {
-            ExprKind::Column(_) | ExprKind::Literal(_) | ExprKind::Aggregate { of: None, .. } => Vec::new(),
-            ExprKind::Aggregate { of: Some(of), .. }
-            | ExprKind::Negate(of)
-            | ExprKind::Cast { of, .. }
-            | ExprKind::IsNull(of)
-            | ExprKind::Not(of) => vec![of],
+            ExprKind::Column(_) | ExprKind::Literal(_) | ExprKind::Aggregate { operand: None, .. } => {
+                Vec::new()
+            }
+            ExprKind::Aggregate { operand: Some(operand), .. }
+            | ExprKind::Negate(operand)
+            | ExprKind::Cast { operand, .. }
+            | ExprKind::IsNull(operand)
+            | ExprKind::Not(operand) => vec![operand],
             ExprKind::Arithmetic { operands, .. } | ExprKind::Compare { operands, .. } => {
                 operands.iter().collect()
             }

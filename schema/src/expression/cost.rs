@@ -86,7 +86,7 @@ impl Cost<'_> {
             Expression::Literal(Value::Varchar(text)) => text.len() as u64,
             Expression::Literal(Value::Varbinary(bytes)) => bytes.len() as u64,
             Expression::Literal(_) => 0,
-            Expression::Negate(of) | Expression::Cast { of, .. } => self.add(of),
+            Expression::Negate(operand) | Expression::Cast { operand, .. } => self.add(operand),
             Expression::Arithmetic { left, right, .. } => self.add(left).max(self.add(right)),
             Expression::Call { function, arguments } => {
                 let lengths = arguments.iter().map(|argument| self.add(argument));

@@ -31,8 +31,8 @@ impl Expression {
         match self {
             Expression::Column(column) => Ok(row(*column)),
             Expression::Literal(value) => Ok(value.clone()),
-            Expression::Negate(of) => {
-                Ok(arithmetic(ArithmeticOp::Subtract, &Value::BigInt(0), &of.value(row)?)?)
+            Expression::Negate(operand) => {
+                Ok(arithmetic(ArithmeticOp::Subtract, &Value::BigInt(0), &operand.value(row)?)?)
             }
             Expression::Arithmetic { op, left, right } => {
                 Ok(arithmetic(*op, &left.value(row)?, &right.value(row)?)?)
@@ -46,8 +46,8 @@ impl Expression {
                 }
                 otherwise.as_ref().map_or(Ok(Value::Null), |otherwise| otherwise.value(row))
             }
-            Expression::Cast { of, to } => {
-                scalar::cast(&of.value(row)?, *to).map_err(|_| ExpressionError::Cast(*to))
+            Expression::Cast { operand, to } => {
+                scalar::cast(&operand.value(row)?, *to).map_err(|_| ExpressionError::Cast(*to))
             }
         }
     }
@@ -63,8 +63,8 @@ impl Condition {
                 let is_known = left != Value::Null && right != Value::Null;
                 is_known.then(|| op.holds(scalar::compare(&left, &right)))
             }
-            Condition::IsNull(of) => Some(of.value(row)? == Value::Null),
-            Condition::Not(of) => of.holds(row)?.map(|holds| !holds),
+            Condition::IsNull(operand) => Some(operand.value(row)? == Value::Null),
+            Condition::Not(operand) => operand.holds(row)?.map(|holds| !holds),
             Condition::And(all) => short_circuit(all, false, row)?,
             Condition::Or(any) => short_circuit(any, true, row)?,
         })

@@ -39,7 +39,7 @@ impl Expression {
             Expression::Arithmetic { left, right, .. } => {
                 widest(vec![left, right]).filter(|found| *found == Type::BigInt)
             }
-            Expression::Negate(of) => widest(vec![of]),
+            Expression::Negate(operand) => widest(vec![operand]),
             Expression::Call { function: Function::Coalesce | Function::Abs, arguments } => {
                 widest(arguments.iter().collect())
             }
@@ -84,8 +84,8 @@ impl Condition {
                     _ => operand.is_float_column(table) || operand.portable_type(table).is_some(),
                 })
             }
-            Condition::IsNull(of) => of.is_portable(table),
-            Condition::Not(of) => of.is_portable(table),
+            Condition::IsNull(operand) => operand.is_portable(table),
+            Condition::Not(operand) => operand.is_portable(table),
             Condition::And(all) | Condition::Or(all) => {
                 all.iter().all(|condition| condition.is_portable(table))
             }
@@ -106,8 +106,8 @@ impl ViewDef {
 
         match self.aggregates[position - self.groups.len()] {
             CountAll => None,
-            aggregate @ (Count(of) | CountDistinct(of) | Sum(of) | Min(of) | Max(of)) => {
-                Some((of, Some(aggregate)))
+            aggregate @ (Count(column) | CountDistinct(column) | Sum(column) | Min(column) | Max(column)) => {
+                Some((column, Some(aggregate)))
             }
         }
     }

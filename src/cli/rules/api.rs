@@ -109,7 +109,7 @@ impl Api {
                 continue;
             }
 
-            let Ok(JobProgress { progress: phase, done, of: total }) = serde_json::from_str(&line) else {
+            let Ok(JobProgress { progress: phase, done, total }) = serde_json::from_str(&line) else {
                 return parse_response(line.as_bytes());
             };
 

@@ -73,7 +73,8 @@ pub struct JobProgress {
     /// The number of completed steps in this phase.
     pub done: u64,
     /// The total number of steps in this phase, if known.
-    pub of: Option<u64>,
+    #[serde(rename = "of")]
+    pub total: Option<u64>,
 }
 
 /// The result of running a scheduled policy.
@@ -224,7 +225,7 @@ impl Job {
         self.last_report = clock::now();
         self.check_revoked()?;
 
-        let progress = JobProgress { progress: self.phase.to_string(), done: self.done, of: self.total };
+        let progress = JobProgress { progress: self.phase.to_string(), done: self.done, total: self.total };
         if !(self.send_progress)(progress) {
             return Err(Abort::user("job canceled because the client disconnected"));
         }

@@ -23,10 +23,13 @@ fn long_and_deep_statements_run_or_hit_a_limit() {
     let nested = |open: &str, inner: &str, close: &str, count: usize| {
         format!("{}{inner}{}", open.repeat(count), close.repeat(count))
     };
-    let joins =
-        |count: usize| (0..count).map(|n| format!(" LEFT JOIN t t{n} ON t{n}.id = t.id")).collect::<String>();
+    let joins = |count: usize| {
+        (0..count).map(|index| format!(" LEFT JOIN t t{index} ON t{index}.id = t.id")).collect::<String>()
+    };
     let doubling = |count: usize| {
-        (1..count).map(|n| format!(", q{n} AS (SELECT a.x FROM q{0} a, q{0} b)", n - 1)).collect::<String>()
+        (1..count)
+            .map(|index| format!(", q{index} AS (SELECT a.x FROM q{0} a, q{0} b)", index - 1))
+            .collect::<String>()
     };
 
     let shapes: [(&dyn Fn(usize) -> String, usize); 13] = [

@@ -90,16 +90,25 @@ impl Source<'_> {
             }
             ExprKind::Call { function, arguments } => self.call(*function, arguments, expr.at),
             ExprKind::Case { branches, otherwise } => self.case(branches, otherwise.as_deref(), expr.at),
-            ExprKind::Cast { of, to } => {
-                let mut of = self.value(of)?;
-                if of.value_type == Some(Type::Boolean) && matches!(to, Type::Varchar { .. }) {
-                    let arguments =
-                        vec![of.expression, literal(true), literal("true"), literal(false), literal("false")];
-                    of.expression = Expression::Call { function: Function::Decode, arguments };
-                    of.nullable = true;
+            ExprKind::Cast { operand, to } => {
+                let mut operand = self.value(operand)?;
+                if operand.value_type == Some(Type::Boolean) && matches!(to, Type::Varchar { .. }) {
+                    let arguments = vec![
+                        operand.expression,
+                        literal(true),
+                        literal("true"),
+                        literal(false),
+                        literal("false"),
+                    ];
+                    operand.expression = Expression::Call { function: Function::Decode, arguments };
+                    operand.nullable = true;
                 }
 
-                typed(Expression::Cast { of: Box::new(of.expression), to: *to }, Some(*to), of.nullable)
+                typed(
+                    Expression::Cast { operand: Box::new(operand.expression), to: *to },
+                    Some(*to),
+                    operand.nullable,
+                )
             }
             ExprKind::Aggregate { .. } => Err(DdlError::at(
                 expr.at,
@@ -370,8 +379,8 @@ fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
                 && wanted != Some(Type::BigInt)
                 || value.value_type == Some(Type::Decimal) && wanted == Some(Type::Float);
             if needs_cast && let Some(to) = wanted {
-                let of = std::mem::replace(&mut value.expression, Expression::Literal(Value::Null));
-                value.expression = Expression::Cast { of: Box::new(of), to };
+                let operand = std::mem::replace(&mut value.expression, Expression::Literal(Value::Null));
+                value.expression = Expression::Cast { operand: Box::new(operand), to };
             }
         }
 

@@ -173,12 +173,13 @@ impl<'a> Scope<'a> {
                 let column = self.column_of(&arguments[0], Some(TIME))?;
                 Resolved::Group(GroupExpr::TimeWindow { unit: *unit, count: *count, column, end: *end })
             }
-            ExprKind::Aggregate { function, of: None } => {
+            ExprKind::Aggregate { function, operand: None } => {
                 debug_assert_eq!(*function, AggregateFunction::Count);
                 Resolved::Aggregate(Aggregate::CountAll)
             }
-            ExprKind::Aggregate { function, of: Some(of) } => {
-                let column = self.column_of(of, (*function == AggregateFunction::Sum).then_some(NUMBER))?;
+            ExprKind::Aggregate { function, operand: Some(operand) } => {
+                let column =
+                    self.column_of(operand, (*function == AggregateFunction::Sum).then_some(NUMBER))?;
                 Resolved::Aggregate(match function {
                     AggregateFunction::Count => Aggregate::Count(column),
                     AggregateFunction::CountDistinct => Aggregate::CountDistinct(column),
@@ -259,8 +260,12 @@ impl<'a> Scope<'a> {
         // The view and the query agree if the converted literal is the only value of its type that converts
         // back to this FLOAT. Checking its two neighbors is enough.
         let neighbors = match self.literal(operands) {
-            Ok(Some(Value::BigInt(n))) => [n.saturating_sub(1), n, n.saturating_add(1)].map(|n| n as f64),
-            Ok(Some(Value::Decimal(Decimal(n)))) => [n - 1, n, n + 1].map(|n| Decimal(n).to_f64()),
+            Ok(Some(Value::BigInt(bound))) => {
+                [bound.saturating_sub(1), bound, bound.saturating_add(1)].map(|bound| bound as f64)
+            }
+            Ok(Some(Value::Decimal(Decimal(bound)))) => {
+                [bound - 1, bound, bound + 1].map(|bound| Decimal(bound).to_f64())
+            }
             _ => return false,
         };
         neighbors.map(|neighbor| neighbor == float) != [false, true, false]

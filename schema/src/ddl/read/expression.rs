@@ -351,12 +351,12 @@ fn aggregate(
     depth: usize,
 ) -> Result<ExprKind, DdlError> {
     if function == AggregateFunction::Count && tokens.accept("*") {
-        return Ok(ExprKind::Aggregate { function, of: None });
+        return Ok(ExprKind::Aggregate { function, operand: None });
     }
 
     let is_distinct = function == AggregateFunction::Count && tokens.accept("DISTINCT");
     let function = if is_distinct { AggregateFunction::CountDistinct } else { function };
-    Ok(ExprKind::Aggregate { function, of: Some(Box::new(subexpression(tokens, 0, depth + 1)?)) })
+    Ok(ExprKind::Aggregate { function, operand: Some(Box::new(subexpression(tokens, 0, depth + 1)?)) })
 }
 
 fn unary_call(tokens: &mut Tokens<'_>, function: Function, depth: usize) -> Result<ExprKind, DdlError> {
@@ -409,9 +409,9 @@ fn function(
             Ok(ExprKind::Arithmetic { op: ArithmeticOp::Remainder, operands })
         }
         "CAST" => {
-            let of = Box::new(subexpression(tokens, 0, depth + 1)?);
+            let operand = Box::new(subexpression(tokens, 0, depth + 1)?);
             tokens.expect("AS")?;
-            Ok(ExprKind::Cast { of, to: cast_type(tokens)? })
+            Ok(ExprKind::Cast { operand, to: cast_type(tokens)? })
         }
         "TRUNCATE" | "DATE_TRUNC" => {
             let unit = time_unit(tokens)?;

@@ -53,9 +53,9 @@ pub(super) fn write_expression(out: &mut String, expression: &Expression, source
 
             out.write_str(" END")
         }
-        Expression::Cast { of, to } => {
+        Expression::Cast { operand, to } => {
             out.write_str("CAST(")?;
-            write_expression(out, of, source)?;
+            write_expression(out, operand, source)?;
             write!(out, " AS {to})")
         }
     }
