@@ -156,6 +156,7 @@ impl Pipeline {
         if partitions.intersects(self.written) {
             self.open.replies.append(replies);
         } else if !replies.is_empty() {
+            // It can have seen only proposed rounds, so it need not wait for the open one.
             let indexes = partitions.iter().map(|id| self.proposed[usize::from(id)].index);
             self.open_reads.index = indexes.fold(self.open_reads.index, u64::max);
             self.open_reads.replies.append(replies);
@@ -169,6 +170,8 @@ impl Pipeline {
             self.propose(log, epoch)?;
         }
 
+        // A commit proves that this node still leads. Reads log nothing, so they need a separate
+        // confirmation (invariant 20).
         let has_reads = !self.open_reads.replies.is_empty();
         let needs_latest =
             self.open_captures.iter().any(|(_, capture)| capture.freshness == Freshness::Latest);
@@ -189,6 +192,7 @@ impl Pipeline {
         }
 
         for (id, capture) in self.open_captures.drain(..) {
+            // The snapshot contains the partition's last proposed block, and no later entry changes it.
             let position = later(self.proposed[usize::from(id)], self.committed);
             let ticket = if capture.freshness == Freshness::Latest { ticket } else { None };
             self.captures.push(PendingCapture { capture, position, ticket });
@@ -199,8 +203,10 @@ impl Pipeline {
     }
 
     fn propose(&mut self, log: &mut dyn ReplicatedLog, epoch: LeaderEpoch) -> Option<()> {
+        /// An allowance for the headers of one block, used only to size the buffer.
         const HEADERS_BYTES: usize = 32;
 
+        debug_assert!(!self.written.is_empty(), "a round needs a block");
         let written = take(&mut self.written);
         let receipts = take(&mut self.receipts);
         let bytes = take(&mut self.open_bytes) + HEADERS_BYTES * written.len();
@@ -224,6 +230,7 @@ impl Pipeline {
             }
         }
 
+        // On failure, the replies stay in the open round, where `step_down` fails them.
         self.open.position = log.propose(epoch, writer.finish())?;
         for id in written.iter() {
             self.proposed[usize::from(id)] = self.open.position;
@@ -273,6 +280,7 @@ impl Pipeline {
 
         self.committed = later(self.committed, position);
         let round = self.pending.pop_front_if(|round| round.position == position)?;
+        // Publish before replying, so that a client can read the rows that were acknowledged to it.
         if leads && let Some(watermarks) = &self.watermarks {
             for (id, advance) in &round.advances {
                 watermarks.publish(*id, advance);
@@ -306,6 +314,7 @@ impl Pipeline {
         self.open_captures.clear();
         self.captures.clear();
 
+        // These calls never reached the log, so "not applied" is certain (invariant 20).
         let open = [take(&mut self.open_reads).replies, take(&mut self.open).replies];
         for replies in self.reads.drain(..).map(|(_, reads)| reads.replies).chain(open) {
             self.batcher.add(replies.not_applied(DEPOSED));

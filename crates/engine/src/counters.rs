@@ -60,6 +60,7 @@ impl SampledStats {
     }
 
     fn add(&mut self, other: &SampledStats) {
+        // Without samples, the minimum is a placeholder of 0 that must not be merged.
         if self.calls == 0 {
             *self = *other;
         } else if other.calls > 0 {
@@ -133,8 +134,9 @@ impl Counters {
 
                 let mut hits = decision.hits;
                 while hits != 0 {
-                    counters.rules.get_or_insert_default()[hits.trailing_zeros() as usize] += 1;
-                    hits &= hits - 1;
+                    let rule = hits.trailing_zeros() as usize;
+                    counters.rules.get_or_insert_default()[rule] += 1;
+                    hits &= !(1 << rule);
                 }
             }
         }

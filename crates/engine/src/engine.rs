@@ -155,6 +155,7 @@ impl Engine {
             LogEvent::EpochStart(leader_epoch) => {
                 assert!(self.pipeline.is_settled(), "uncommitted writes at the start of a leader epoch");
                 self.leader_epoch = Some(*leader_epoch);
+                // The node reports that it serves only once every partition has applied its backlog.
                 self.unready = self.all_partitions();
                 self.lagging = self.all_partitions();
             }
@@ -214,6 +215,7 @@ impl Engine {
     fn step_down(&mut self) {
         if self.leader_epoch.take().is_some() {
             self.pipeline.step_down();
+            // Jobs may hold some partitions, so each one rolls back before its next use.
             for id in self.all_partitions().iter() {
                 self.notify(id, PartitionEvent::RollBack);
             }
@@ -229,6 +231,7 @@ impl Engine {
             && let Some(leader_epoch) = self.leader_epoch
             && pipeline.cut(log, leader_epoch).is_none()
         {
+            // The log can lose leadership before its `EpochEnd` event arrives here.
             self.step_down();
         }
 

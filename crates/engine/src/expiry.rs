@@ -61,6 +61,7 @@ impl Retention {
         let def = store.catalog().table(stream);
         let first = next.saturating_sub(self.stream_rows);
         if def.is_notification_stream() {
+            // Wait for the slowest webhook, but do not let a dead one grow the stream without bound.
             let undelivered = exports::slowest_webhook(store, &def.name).unwrap_or(next);
             first.min(undelivered).max(next.saturating_sub(notifications::ROWS_MAX))
         } else if def.name == builtin::audit::STREAM {
@@ -280,10 +281,12 @@ impl TtlTable {
 
     /// Deletes expired rows until the current run has reached the batch size.
     fn expire_batch(&mut self, store: &mut Store, registry: &Registry, now_us: i64, is_first: bool) {
+        debug_assert!(self.expired.last_rows <= u64::from(self.ttl.batch_size), "the run exceeded its batch");
+
         let def = store.catalog().table(self.table).clone();
         let batch = self.ttl.batch_size as usize - self.expired.last_rows as usize;
 
-        // A row has expired if `column * unit < now - period`.
+        // A row has expired if `column * unit < now - period`. Rounding up keeps that exact in column units.
         let cutoff_us = now_us.saturating_sub(self.ttl.period_us);
         let cutoff =
             cutoff_us.div_euclid(self.ttl.unit_us) + i64::from(cutoff_us.rem_euclid(self.ttl.unit_us) > 0);
@@ -330,7 +333,9 @@ impl TtlTable {
             }
         }
 
-        self.is_failing &= deleted == 0;
+        if deleted > 0 {
+            self.is_failing = false;
+        }
         self.expired.rows += deleted;
         self.expired.last_rows += deleted;
         self.expired.last_us = now_us;
@@ -361,9 +366,12 @@ impl TtlTable {
                 expired.len() < batch
             });
 
+            // At the end of the table, the run ends and the next one starts from the beginning.
             self.cursor = next.unwrap_or_default();
             self.pages_left =
                 if next.is_none() || expired.len() == batch { 0 } else { self.pages_left - pages };
+
+            // A scan blocks calls, so continue within this tick only while it finds rows.
             if expired.len() == found_before {
                 break;
             }
@@ -400,6 +408,7 @@ fn find_by_index(
 /// Returns the exclusive index bounds of the expired rows: NULL, which sorts first, and `cutoff`. Returns
 /// `None` if no value of the type is below `cutoff`.
 fn bounds(column_type: Type, cutoff: i64) -> Option<(Vec<u8>, Vec<u8>)> {
+    // The arithmetic shifts yield the extremes of a narrower integer. Its minimum represents NULL.
     let bits = 8 * column_type.fixed_width().expect("TTL columns have a fixed width");
     let null = i64::MIN >> (64 - bits);
     let max = i64::MAX >> (64 - bits);

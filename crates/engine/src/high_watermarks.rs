@@ -55,6 +55,7 @@ impl HighWatermarks {
             return existing.clone();
         }
 
+        // Another thread may have created them since the read lock was released.
         let new = || {
             let ends = (0..self.partitions).map(|_| AtomicU64::new(0)).collect();
             Arc::new(StreamWatermarks { ends, changed: Notify::new() })

@@ -133,6 +133,7 @@ fn delete_before(store: &mut Store, before_us: Option<i64>, rows_max: usize) -> 
         }
     };
 
+    // Collect the keys first, because deleting changes the index that is being scanned.
     let oldest = store.index_range(SESSIONS, BY_TIME, Bound::Unbounded, to).take(rows_max);
     let identities: Vec<Vec<u8>> = oldest.map(|row| encoded(identity_of(row))).collect();
     for identity in &identities {

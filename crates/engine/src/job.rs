@@ -183,6 +183,9 @@ impl Job {
     ///
     /// Fails if a partition cannot apply the committed entries that it has yet to process.
     pub fn run(&mut self, now_us: i64) -> Result<(), FatalError> {
+        debug_assert!(self.progress.is_empty(), "the job has already run");
+
+        // Pending rollbacks and committed blocks must take effect before anything reads the stores.
         for id in self.held.iter() {
             self.partition(id).catch_up()?;
         }
@@ -213,15 +216,17 @@ impl Job {
     }
 
     fn run_calls(&mut self, assignments: &[Assignment], now_us: i64) {
-        let initial = self.registry.get_owned();
-        let mut changed = None::<Arc<Registry>>;
-        self.counters.grow(initial.procedures().len());
+        let initial_registry = self.registry.get_owned();
+        let mut rebound_registry = None::<Arc<Registry>>;
+        self.counters.grow(initial_registry.procedures().len());
 
         let calls = assignments.iter().flat_map(|assignment| assignment.work.remaining());
-        let mut prefetcher = Prefetcher::new(
-            calls.map(|(batch, call)| UpcomingCall::from_call(initial.get(call.procedure), batch, call)),
-        );
+        let mut prefetcher =
+            Prefetcher::new(calls.map(|(batch, call)| {
+                UpcomingCall::from_call(initial_registry.get(call.procedure), batch, call)
+            }));
 
+        // The calls behind a long one are requeued, so that they do not count as long too.
         let calls_max = if self.running.is_isolated() { 1 } else { usize::MAX };
         let mut scope = take(&mut self.scope);
         let mut current_batch = std::ptr::null();
@@ -235,13 +240,14 @@ impl Job {
             let mut done = 0;
             let outcome = work.remaining().take(calls_max).try_for_each(|(batch, call)| {
                 prefetcher.advance(&self.partitions[..]);
+                // Consecutive calls usually share a batch, so look up its sink only when it changes.
                 if !std::ptr::eq(current_batch, batch) {
                     self.running.set_caller(&batch.sink);
                     current_batch = std::ptr::from_ref(batch);
                     forwarded = batch.sink.forwarded();
                 }
 
-                let registry = changed.as_ref().unwrap_or(&initial);
+                let registry = rebound_registry.as_ref().unwrap_or(&initial_registry);
                 let request =
                     Request { registered: registry.get(call.procedure), batch, call, scope: &scope, now_us };
                 self.check_deferral(&request, work)?;
@@ -269,7 +275,7 @@ impl Job {
                 {
                     let rebound = self.registry.get_owned();
                     self.counters.grow(rebound.procedures().len());
-                    changed = Some(rebound);
+                    rebound_registry = Some(rebound);
                 }
 
                 done += 1;
@@ -322,6 +328,7 @@ impl Job {
     #[inline(always)]
     fn run_sampled(&mut self, request: &Request<'_>) -> Result<CallOutcome, Restart> {
         let Request { registered, batch, call, .. } = *request;
+        // The round must still fit in one log record after a call of the maximum size.
         if self.round_bytes > limits::ROUND_EFFECT_BYTES_MAX {
             let text = "nothing was done: too many changes are waiting to be logged; please try again";
             return Ok(reject(batch, call, text));

@@ -246,6 +246,7 @@ impl Partition {
             self.expiry.trim_streams(&mut self.store, retention);
         }
 
+        // An idle partition must not write a block on every tick.
         if self.store.mark() != savepoint {
             self.next_timestamp_us(now_us);
             self.record_transaction();

@@ -183,6 +183,7 @@ impl<T: Default> Queue<T> {
 
     fn unblock(&mut self, id: EntryId) {
         let entry = &mut self.entries[id];
+        debug_assert!(entry.blockers > 0, "the entry is already ready");
         entry.blockers -= 1;
         self.last_ticket += 1;
         entry.ticket = self.last_ticket;
@@ -196,6 +197,7 @@ impl<T: Default> Queue<T> {
 
     fn end_turn(&mut self, lane: usize) {
         let turn = self.lanes[lane].pop_front().expect("the lane is not empty");
+        // The keyed followers arrived before the next exclusive entry, so they get the earlier tickets.
         let next = self.lanes[lane].front().map(|next| next.id);
         for id in turn.followers.into_iter().chain(next) {
             self.unblock(id);
@@ -210,6 +212,7 @@ impl<T: Default> Queue<T> {
             while let Some(&Turn { id, is_multi_partition: true, .. }) = self.lanes[lane].front()
                 && self.entries[id].locks.intersects(self.long)
             {
+                // Leave the lane for good, so that `remove` does not end another entry's turn.
                 let lanes = &mut self.entries[id].order.partitions;
                 *lanes = lanes.difference(PartitionSet::one(partition));
                 self.end_turn(lane);
@@ -237,6 +240,7 @@ impl<T: Default> Queue<T> {
             let is_busy = |candidate: &Candidate| {
                 candidate.locks.intersects(taken) && !candidate.locks.intersects(self.stalled)
             };
+            // Only the oldest keyed entry reserves, so other busy ones can be skipped without loading them.
             if index > 0 && keyed.is_some_and(is_busy) {
                 index += 1;
                 continue;
@@ -254,6 +258,7 @@ impl<T: Default> Queue<T> {
                 // Keep the search window free for entries that can run. `unlock` puts this one back.
                 self.set_aside.extend(self.keyed.remove(index));
             } else if is_stalled || entry.is_long && entry.locks.intersects(taken_for_long) {
+                // Short work may use the partitions meanwhile, but more long work could starve this entry.
                 taken_for_long = taken_for_long.union(entry.locks);
             } else if !entry.locks.intersects(taken) && accept(entry) {
                 return Some(id);
@@ -284,6 +289,7 @@ impl<T: Default> Queue<T> {
             self.stalled = self.stalled.union(locks);
         }
 
+        // A keyed entry that was resumed waits in `ready`, like an exclusive one.
         if !(entry.is_keyed && is_new) {
             let index = self.ready.iter().position(|ready| *ready == id).expect("the entry is ready");
             self.ready.remove(index);
@@ -291,6 +297,7 @@ impl<T: Default> Queue<T> {
             return;
         }
 
+        // This includes the entry itself, which `find` located within the same window.
         let home = entry.home;
         let mut index = 0;
         for _ in 0..self.keyed.len().min(SEARCH_WINDOW) {
@@ -300,6 +307,7 @@ impl<T: Default> Queue<T> {
                 index += 1;
             }
         }
+        debug_assert!(started.contains(&id), "the entry is outside the search window");
 
         if home.is_some() && self.keyed.len() >= GROUPING_BACKLOG_MIN && locks.len() < self.group_locks_max {
             self.start_group(home, locks, started);
@@ -343,6 +351,7 @@ impl<T: Default> Queue<T> {
     pub(crate) fn unlock(&mut self, partitions: PartitionSet) {
         debug_assert!(partitions.is_subset(self.locked), "a partition is not locked");
 
+        // Restore the original order. `find` sets aside again those that are still stalled.
         if self.stalled.intersects(partitions) {
             for candidate in self.set_aside.drain(..).rev() {
                 self.keyed.push_front(candidate);
@@ -357,6 +366,8 @@ impl<T: Default> Queue<T> {
 
     /// Makes a started entry wait for its locks again.
     pub(crate) fn resume(&mut self, id: EntryId) {
+        debug_assert!(self.entries[id].has_started, "the entry has not started");
+
         // Multi-partition entries that have left their lanes rely on this list for their mutual order.
         let entry = &self.entries[id];
         if !entry.is_keyed && entry.locks.len() > 1 {
@@ -372,9 +383,11 @@ impl<T: Default> Queue<T> {
 
         let Footprint { partitions, keys } = std::mem::take(&mut self.entries[id].order);
         for lane in partitions.iter() {
+            debug_assert_eq!(self.lanes[usize::from(lane)][0].id, id, "the entry ran out of turn");
             self.end_turn(lane.into());
         }
 
+        // If a later entry has taken over a key, new entries must still wait for that one.
         for key in keys {
             if self.last_with_key.get(&key) == Some(&id) {
                 self.last_with_key.remove(&key);
@@ -390,6 +403,7 @@ impl<T: Default> Queue<T> {
     }
 
     pub(crate) fn tick(&mut self) {
+        // `unlock` clears these sets, so whatever remains in them has been locked without interruption.
         self.stalled = self.stalled.union(self.locked_at_tick);
         self.locked_at_tick = self.locked;
 

@@ -37,11 +37,19 @@ impl Replies {
         self.parts.is_empty() && self.failed.is_empty()
     }
 
+    /// Returns the size of the frames that have been assigned to a sink.
+    fn closed_bytes(&self) -> usize {
+        self.parts.last().map_or(0, |part| part.end)
+    }
+
     /// Records that a frame for `sink` was appended to `bytes`.
     #[inline]
     pub(crate) fn close_frame(&mut self, sink: &Arc<dyn ReplySink>, received_us: u64) {
         prefetch_past_end(&self.bytes);
         let end = self.bytes.len();
+        debug_assert!(end > self.closed_bytes(), "no frame was appended");
+
+        // Consecutive replies to one batch share a part, which saves cloning the sink for each call.
         match self.parts.last_mut() {
             Some(last) if last.arrival.received_us == received_us && Arc::ptr_eq(&last.sink, sink) => {
                 last.end = end;
@@ -71,6 +79,9 @@ impl Replies {
 
     /// Moves all replies of `other` to the end of these.
     pub(crate) fn append(&mut self, other: &mut Replies) {
+        debug_assert_eq!(other.bytes.len(), other.closed_bytes(), "a frame was left open");
+
+        // Swapping avoids a copy, and leaves `other` an allocated buffer to reuse.
         if self.is_empty() {
             std::mem::swap(self, other);
             return;
@@ -105,6 +116,7 @@ impl Replies {
             });
         }
 
+        // Even a failure, such as a constraint violation, may have depended on the uncommitted state.
         let replace_failure =
             |original: Failed| Failed { call: (original.call.0, failure.clone()), ..original };
         failed.extend(self.failed.into_iter().map(replace_failure));
@@ -215,6 +227,7 @@ pub(crate) fn for_each_handle(mut frames: &[u8], mut visit: impl FnMut(i64)) {
         visit(i64::from_be_bytes(handle.try_into().expect("eight bytes")));
         frames = rest;
     }
+    debug_assert!(frames.is_empty(), "a response frame is incomplete");
 }
 
 #[cfg(test)]

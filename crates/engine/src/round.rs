@@ -67,7 +67,9 @@ impl RoundWriter {
     pub fn add(&mut self, partition: PartitionId, needs_digest: bool, write: impl FnOnce(&mut Vec<u8>)) {
         let bytes = &mut self.0;
         bytes.extend_from_slice(&partition.to_le_bytes());
-        bytes.extend_from_slice(&[u8::from(needs_digest), 0, 0, 0, 0]);
+        bytes.push(u8::from(needs_digest));
+        // The length is filled in once the block has been written.
+        bytes.extend_from_slice(&[0; 4]);
 
         let start = bytes.len();
         write(bytes);
@@ -111,6 +113,7 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
         let flag = rest.get_u8();
         let length = rest.get_u32_le() as usize;
 
+        // Strictly ascending order also rules out two blocks for one partition.
         let first = parts.last().map_or(0, |last| last.partition + 1);
         if !(first..partitions).contains(&partition) || flag > 1 || length > rest.len() {
             return Err(RoundError::Malformed);

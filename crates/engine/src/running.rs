@@ -65,6 +65,8 @@ impl CallTracker {
         // Skip 0 on wraparound, because a packed value of 0 means idle.
         let number = self.last.load(Ordering::Relaxed).wrapping_add(1).max(1);
         self.last.store(number, Ordering::Relaxed);
+
+        // One atomic word lets the watchdog read all three fields consistently without a lock.
         let target = u64::from(partition.unwrap_or(ALL)) << 16 | u64::from(procedure);
         let call = u64::from(number) << 32 | target;
         self.call.store(call, Ordering::Relaxed);
@@ -93,6 +95,7 @@ impl CallTracker {
     /// Requests cancellation of call `number`. This takes effect only if the call is still running and checks
     /// for interrupts.
     pub fn cancel(&self, number: u64, reason: &str) {
+        // Set the reason first, because the call reads it as soon as it sees the interrupt.
         reason.clone_into(&mut self.reason.lock());
         self.interrupt.cancel(number);
     }

@@ -41,6 +41,7 @@ impl Submission {
             let footprint = footprint(&registered.procedure, ring, parameters)?;
             match call.target {
                 Target::Partition(id) => {
+                    // The footprint becomes the call's locks, so it is unusable without the call's partition.
                     footprint.partitions.contains(id).then_some((index, (footprint, Some(id))))
                 }
                 Target::All => {

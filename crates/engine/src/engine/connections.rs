@@ -52,6 +52,7 @@ impl Engine {
     pub(super) fn release_batch(&mut self, batch: &Batch) {
         let address = address(batch);
         let connection = self.connections.get_mut(&address).expect("the connection has a reference");
+        debug_assert!(connection.references > 0, "the batch was released twice");
         connection.references -= 1;
         if connection.references > 0 {
             return;
@@ -66,6 +67,7 @@ impl Engine {
             self.queued_bytes -= waiting_bytes(&submission);
         }
 
+        debug_assert!(connection.references > 0 || connection.waiting.is_empty(), "calls would be lost");
         if connection.references > 0 {
             self.connections.insert(address, connection);
         }

@@ -66,11 +66,12 @@ impl Engine {
         let long = self.long_partitions();
 
         // The partitions whose `Slot::tail` is valid.
-        let mut cached = PartitionSet::EMPTY;
+        let mut with_tail = PartitionSet::EMPTY;
         for (index, call) in batch.calls.iter().enumerate().skip(submission.next) {
             let is_keyed = footprints.front().is_some_and(|(keyed, _)| *keyed == index);
             let phase = is_keyed.then_some(call.procedure);
             if phase != connection.phase && connection.references > 0 {
+                // `release_batch` continues from here once the current phase has run.
                 submission.next = index;
                 return false;
             }
@@ -89,18 +90,19 @@ impl Engine {
                 }
             };
 
+            // This call may wait for a long time, so it is copied instead of pinning the whole batch.
             if partitions.intersects(long) {
                 if self.admit_delayed(batch, call, partitions) {
                     let id = self.entry_for(partitions, footprint, epoch);
                     self.add_call(connection, id, &Arc::new(single_call_batch(batch, call)), 0, true);
                 }
 
-                cached = cached.difference(partitions);
+                with_tail = with_tail.difference(partitions);
                 continue;
             }
 
             let tail = match slot {
-                Some(slot) if cached.intersects(partitions) => self.slots[slot].tail,
+                Some(slot) if with_tail.intersects(partitions) => self.slots[slot].tail,
                 _ => None,
             };
             let id = tail.unwrap_or_else(|| self.entry_for(partitions, footprint, epoch));
@@ -110,9 +112,9 @@ impl Engine {
             match slot {
                 Some(slot) if !is_full => {
                     self.slots[slot].tail = Some(id);
-                    cached = cached.union(partitions);
+                    with_tail = with_tail.union(partitions);
                 }
-                _ => cached = cached.difference(partitions),
+                _ => with_tail = with_tail.difference(partitions),
             }
         }
 
@@ -124,6 +126,7 @@ impl Engine {
     fn admit_delayed(&mut self, batch: &Batch, call: &Call, needed: PartitionSet) -> bool {
         let busy = self.long_partitions().iter().find(|id| needed.contains(*id)).expect("they intersect");
         let delayed_bytes = &mut self.slots[usize::from(busy)].delayed_bytes;
+        // The first call is always admitted, even if it exceeds the limit by itself.
         if *delayed_bytes > 0 && *delayed_bytes + queued_bytes(call) > limits::LONG_CALL_WAITING_BYTES_MAX {
             self.counters.grow(usize::from(call.procedure) + 1);
             self.counters.count(call.procedure, CallOutcome::Failed);
@@ -151,6 +154,7 @@ impl Engine {
             return id;
         }
 
+        // A job checks the epoch per entry, so calls of different epochs cannot share one.
         let has_space = |work: &Work| {
             work.visitor.is_none() && work.leader_epoch == epoch && work.weight < limits::JOB_CALLS_MAX
         };
@@ -171,6 +175,9 @@ impl Engine {
         needs_executor: bool,
     ) -> bool {
         let work = &mut self.queue.entry(id).work;
+        debug_assert!(work.visitor.is_none(), "a visit cannot contain calls");
+        debug_assert_eq!(work.done, 0, "the entry has already started");
+
         let call = &batch.calls[index];
         if !work.batches.last().is_some_and(|last| Arc::ptr_eq(last, batch)) {
             work.batches.push(batch.clone());
@@ -246,6 +253,7 @@ impl Engine {
     /// run the job and pass it to [`Engine::finish`].
     pub fn assign(&mut self, job: &mut Job, is_executor: bool) -> bool {
         debug_assert!(job.assignments.is_empty(), "the previous job was not finished");
+        debug_assert!(job.held.is_empty(), "the job still holds partitions");
 
         // Later writes must not join the round that a read snapshot ends with.
         if !self.pipeline.open_captures.is_empty() {
@@ -263,6 +271,7 @@ impl Engine {
             let entry = self.queue.entry(id);
             weight += entry.work.weight;
             if entry.is_long {
+                // An isolated tracker marks the job as long. `finish` restores the original.
                 job.suspended = Some(std::mem::replace(&mut job.running, Arc::new(CallTracker::isolated())));
             } else if can_share(entry) && weight < JOB_WEIGHT_MIN {
                 next = self
@@ -327,6 +336,7 @@ impl Engine {
             job.running = tracker;
         }
 
+        // Unlock only after the effects have joined the round, so that log order matches lock order.
         self.queue.unlock(held);
 
         assert_eq!(job.assignments.len(), job.progress.len(), "the job has not run");
@@ -347,6 +357,7 @@ impl Engine {
             self.release_batch(&batch);
         }
 
+        // The next entry with this ID inherits the buffers, which saves two allocations.
         if calls.capacity() <= RETAINED_CALLS_MAX {
             calls.clear();
             self.queue.entry(id).work = Work { batches, calls, ..Work::default() };
@@ -367,6 +378,7 @@ impl Engine {
         let work = &mut entry.work;
         match restart {
             Some(Restart::After(reads)) => {
+                // The entry keeps its position, but stays off the ready list until `Engine::resume`.
                 work.was_parked = true;
                 self.counters.parked += 1;
                 self.parked.push(ParkedCall { id, reads });

@@ -108,6 +108,7 @@ impl Pass {
             expiry_us < cutoff
         });
 
+        // Grow the step gradually while there is a backlog, so that expiry can outpace inserts.
         let found_nothing = has_live_rows && rows.is_empty();
         self.catch_up_rows = if has_more && !(self.is_slow && found_nothing) {
             (step + step / 8).min(8 * STEP_ROWS)

@@ -24,11 +24,14 @@ impl Job {
         let bytes_before = self.round_bytes;
         let outcome = self.run_sampled(request)?;
 
+        // A call that changed nothing can safely run again, unless it is a pipelined write that would then
+        // run out of order.
         let has_written = self.round_bytes != bytes_before;
         if !has_written && (registered.procedure.read_only || forwarded.write_failure.is_none()) {
             return Ok(outcome);
         }
 
+        // Transient failures get no receipt, because a resubmission may succeed.
         let mut reply = &self.replies.bytes[reply_start..];
         let mut failure_frame = Vec::new();
         if let Some(failed) = self.replies.failure(failures_before)

@@ -34,6 +34,7 @@ impl Job {
         let owners = if is_multi { &scope.ids[..] } else { &home[..] };
         let share_of = |partition| if is_multi { usize::from(partition) } else { 0 };
 
+        // Check every share before running any record, because one rejection applies to the whole batch.
         let mut shares: Vec<_> = owners.iter().map(|id| self.partition(*id).admit(&header, now_us)).collect();
         let find = |wanted| shares.iter().copied().find(|(admission, _)| *admission == wanted);
         if let Some(rejection) = find(Admission::Fenced).or(find(Admission::OutOfOrder)) {
@@ -46,6 +47,7 @@ impl Job {
             return Err(Abort::Write(WriteError::NoSpace).into());
         }
 
+        // A retry runs only the shares that the earlier attempt did not commit (invariant 25).
         let records = records.filter(|record| shares[share_of(record.partition)].0 == Admission::New);
         let mut prefetcher = Prefetcher::new(records.clone().map(|record| match record.call {
             IngestCall::Parameters(parameters) => UpcomingCall::in_partition(registered, home[0], parameters),
@@ -98,6 +100,7 @@ impl Job {
             attempt = Some(self.try_record(&Request { scope: narrow, ..*request }, parameters));
         }
 
+        // The batch already holds its partitions, so a footprint that was too small needs no real restart.
         let result = match attempt {
             None | Some(Err(Rollback::Restart(Restart::With(_)))) => self.try_record(request, parameters),
             Some(result) => result,

@@ -44,6 +44,9 @@ impl Job {
     #[inline]
     pub(super) fn run_transaction(&mut self, request: &Request<'_>) -> Result<CallOutcome, Restart> {
         let Request { registered, batch, call, scope, .. } = *request;
+        debug_assert!(scope.set.is_subset(self.held), "the job lacks a partition in scope");
+
+        // A read is safe to repeat, and storing its reply would turn it into a write.
         let key = if registered.procedure.read_only { None } else { batch.idempotency_key(call) };
         let session = key.map(|key| (self.session_partition(request), key));
         if let Some((home, key)) = session
@@ -70,7 +73,9 @@ impl Job {
             }
         };
 
+        debug_assert_eq!(self.savepoints.len(), scope.ids.len(), "unbalanced savepoints");
         self.replies.close_frame(&batch.sink, batch.received_us);
+
         // Reads in every partition must wait for a change to the lists to commit, so each gets a block.
         let changed_lists =
             self.publish_lists(scope).as_ref().map(Arc::as_ptr) != lists.as_ref().map(Arc::as_ptr);
@@ -128,6 +133,8 @@ impl Job {
             let savepoint = self.savepoints[index];
             self.partition(id).store_mut().rollback_to(savepoint);
         }
+
+        // The other partitions must not keep seeing list changes that were just undone.
         self.publish_lists(scope);
     }
 
@@ -174,6 +181,7 @@ impl Job {
                 .map_err(|error| Abort::Statement(error.to_string()))?;
         }
 
+        // The session is part of this transaction, so it exists exactly if the effects do (invariant 18).
         if let Some((home, key)) = session
             && !PlantedBug::DuplicateExecution.is_planted()
         {
@@ -195,7 +203,8 @@ impl Job {
     fn next_timestamp_us(&mut self, scope: &Scope, now_us: i64) -> i64 {
         let time_us = scope.ids.iter().fold(now_us, |time_us, id| self.partition(*id).earliest_us(time_us));
         for &id in &scope.ids {
-            self.partition(id).next_timestamp_us(time_us);
+            let assigned_us = self.partition(id).next_timestamp_us(time_us);
+            debug_assert_eq!(assigned_us, time_us, "partition {id} is ahead of the transaction");
         }
         time_us
     }
@@ -245,6 +254,7 @@ impl Job {
             }
             (Code::Multi(code), Target::All) => {
                 let mut stores = stores(&mut self.partitions, scope);
+                // Writing a replicated table in only some partitions would make them diverge (invariant 23).
                 let write_scope = if is_all { WriteScope::All } else { WriteScope::One };
                 for store in &mut stores {
                     guard(store, write_scope);
@@ -279,6 +289,7 @@ impl Job {
             Some(WriteError::NoSpace) => {}
             // Only this error keeps the plaintext out of the dead letter.
             Some(WriteError::NoToken { .. }) if matches!(request.call.payload_kind, PayloadKind::Ingest) => {}
+            // The write is legal, but needs more locks than the footprint predicted.
             Some(WriteError::Replicated { .. }) if request.call.target == Target::All && !is_all => {
                 return Err(self.restart_with(scope, PartitionSet::all(self.ring.partitions())));
             }
@@ -322,6 +333,7 @@ impl Job {
 
     #[cold]
     fn rollback_from_panic(&self, request: &Request<'_>, panic: &(dyn Any + Send)) -> Rollback {
+        // Missing partitions, disk errors and interrupts also unwind, but are not bugs in the procedure.
         if let Some(NeedsPartitions(needed)) = panic.downcast_ref() {
             self.restart_with(request.scope, *needed)
         } else if let Some(error) = panic.downcast_ref::<DiskError>() {

@@ -33,6 +33,8 @@ impl Partition {
     pub(crate) fn drain_into(&mut self, block: &mut OpenBlock) -> WatermarkAdvance {
         debug_assert!(self.has_transactions(), "there is nothing to drain");
 
+        // A replica checks the fingerprint before it applies the block, so a schema change within the block
+        // must not alter it (invariant 22).
         if block.transactions == 0 {
             block.fingerprint = self.block_fingerprint;
         }
@@ -132,6 +134,7 @@ impl Partition {
         let Block { catalog, timestamp_us, effects, .. } =
             block::decode(block).map_err(|error| FatalError::Block { partition, index, error })?;
 
+        // Effects would be misread under any other row layout (invariant 22).
         let expected = self.store.fingerprint();
         if catalog != expected {
             return Err(FatalError::Catalog { partition, index, found: catalog, expected });
@@ -141,6 +144,7 @@ impl Partition {
             .map_err(|error| FatalError::Disk { partition, index, error })?
             .map_err(|error| FatalError::Effects { partition, index, error })?;
 
+        // If this node becomes the leader, its timestamps must follow its predecessor's (invariant 5).
         self.last_timestamp_us = self.last_timestamp_us.max(timestamp_us);
         self.committed = self.store.mark();
         self.drained = self.store.mark();
@@ -198,6 +202,7 @@ impl Partition {
             let publish = Box::new(move |position| publish(PositionedSnapshot { position, ..snapshot }));
             self.captures.push(Capture { freshness, publish });
         } else if freshness == Freshness::Local {
+            // A follower's store contains only committed data.
             publish(self.read_snapshot());
         }
     }
@@ -216,6 +221,7 @@ impl Partition {
         if self.is_serving
             && let Some(publish) = self.digest_publisher.clone()
         {
+            // The request travels in a block, so force one even if nothing was written.
             self.record_transaction();
             self.needs_digest = true;
             self.freeze(Freshness::Local, publish);

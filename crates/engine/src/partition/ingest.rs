@@ -103,6 +103,7 @@ impl Partition {
         let mut tx = Tx::new(&mut self.store, &FIRST_TABLES, timestamp_us, 0);
         let mut base_offset = NO_OFFSET;
 
+        // The records ran as calls and are not stored, but the producer still expects offsets for them.
         if header.home == self.id {
             base_offset = logs::advance(&mut tx, log, header.count, 0)?;
             logs::discard_records(&mut tx, log)?;
