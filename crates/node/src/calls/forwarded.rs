@@ -104,6 +104,7 @@ impl Request {
 
 /// Returns the upper 32 bits of the step IDs for the system procedure `name`.
 fn system_step(name: &str) -> u64 {
+    // Bit 62 separates these IDs from call counters, and the clear top bit from `ONLY_STEP`.
     u64::from(crc32c::crc32c(name.as_bytes()) >> 2 | 1 << 30) << 32
 }
 

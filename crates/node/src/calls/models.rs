@@ -77,6 +77,7 @@ pub async fn load(router: &CallRouter, pack: &PackDef) -> Result<ModelSet, Schem
 /// Starts or resumes an upload.
 pub async fn begin_upload(router: &CallRouter, call: ModelBegin) -> Result<StoredModel, SchemaRejection> {
     let mut model = call_on_executor(router, Some(0), call.clone()).await?;
+    // An abandoned upload with the wrong size would otherwise block this hash.
     if model.bytes != call.bytes && !model.is_verified {
         remove(router, &model).await?;
         model = call_on_executor(router, Some(0), call).await?;
@@ -134,6 +135,7 @@ pub async fn remove(router: &CallRouter, model: &StoredModel) -> Result<(), Call
 pub async fn remove_expired(router: &CallRouter, now_us: i64) -> Result<(), CallError> {
     RECENT.lock().await.clear();
 
+    // Stored decisions must stay reproducible, so their models are retained too (invariant 29).
     let mut oldest = Vec::new();
     for partition in 0..router.ring().partitions() {
         oldest.extend(call_on_executor(router, Some(partition), OldestDecision {}).await?);

@@ -174,6 +174,7 @@ impl CallRouter {
     /// Returns the value of [`Batch::shortage`] for calls that are admitted now.
     #[inline]
     pub fn shortage(&self) -> Option<Arc<str>> {
+        // The flag keeps the lock off the hot path.
         if self.is_refusing() { self.writes_refused.read().as_deref().map(Arc::from) } else { None }
     }
 
@@ -337,6 +338,7 @@ impl CallRouter {
         if self.backpressure.is_active()
             && batch.calls.iter().any(|call| !self.registry.get().get(call.procedure).procedure.read_only)
         {
+            // Boxing keeps this rare wait out of the future of every submission.
             Box::pin(self.backpressure.admit_write()).await;
         }
 

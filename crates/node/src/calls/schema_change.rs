@@ -143,6 +143,7 @@ impl SchemaChanges {
         inspect: impl FnOnce(&Catalog, &Catalog) -> Result<(), SchemaRejection> + Send + 'static,
     ) -> Result<Vec<String>, SchemaRejection> {
         let text = text.to_string();
+        // Holding the models keeps them loaded while the packs are compiled.
         let _models = self.load_models(text.clone(), dialect).await?;
         let plan = move |registry: &Registry, now_us| {
             let input = ddl::Input { text: &text, dialect };
@@ -172,6 +173,7 @@ impl SchemaChanges {
     ) -> Result<Vec<ModelSet>, SchemaRejection> {
         let registry = self.router.registry();
         let mut loaded = Vec::new();
+        // Most DDL references no model, and need not be parsed twice.
         if text.contains("sha256:") {
             let packs = run_in_background(move || {
                 let mut after = (**registry.catalog()).clone();
@@ -205,6 +207,7 @@ impl SchemaChanges {
         self: &Arc<Self>,
         build_change: impl FnOnce(&Registry, i64) -> PlanResult + Send + 'static,
     ) -> Result<Vec<String>, SchemaRejection> {
+        // A separate task survives the caller's cancellation, so a committed change is always announced.
         let changes = self.clone();
         tokio::spawn(forwarded::scope(forwarded::current(), async move {
             changes.change(Box::new(build_change)).await
@@ -248,6 +251,7 @@ impl SchemaChanges {
 
         let deployments = change.deployments().to_vec();
         let planned = clock::now();
+        // Hand over the compiled registry, so that it is not built while all partitions are locked.
         self.router.shared_registry().prepare(next);
         Self::run(SystemCalls::new(&self.router), &registry, hold.measure(change)).await?;
         self.changed.notify_waiters();
@@ -302,14 +306,15 @@ impl SchemaChanges {
         let rounds = move || planner.copy_in_rounds(&mut change, 1, &mut || ()).map(|_| (planner, change));
         let (planner, mut change) = run_in_background(rounds).await??;
 
-        let follows = self.run_steps(hold, |partition| change.track_writes(partition)).await?;
-        let follows_all = follows.iter().all(|result| result[0] == 1);
+        let tracking_results = self.run_steps(hold, |partition| change.track_writes(partition)).await?;
+        let tracks_all_writes = tracking_results.iter().all(|result| result[0] == 1);
 
-        let last_views = move || planner.copy_round(&mut change, &mut || ()).map(|rows| (rows, change));
-        let (rows_by_views, change) = on_thread(last_views).await??;
+        // One more round covers the writes between the previous round and the start of tracking.
+        let last_round = move || planner.copy_round(&mut change, &mut || ()).map(|rows| (rows, change));
+        let (last_round_rows, change) = on_thread(last_round).await??;
         let rows_left = self.copy_pending_rows(&change, hold).await?;
 
-        let untracked_rows = if follows_all { 0 } else { rows_by_views };
+        let untracked_rows = if tracks_all_writes { 0 } else { last_round_rows };
         Ok((rows_left + untracked_rows, change))
     }
 
@@ -320,7 +325,7 @@ impl SchemaChanges {
     async fn copy_pending_rows(&self, change: &SchemaChange, hold: &LongestHold) -> Result<usize, CallError> {
         let mut backlogs = vec![Backlog::default(); usize::from(self.router.ring().partitions())];
         let mut unlisted_steps = vec![0; backlogs.len()];
-        let mut fewest = usize::MAX;
+        let mut fewest_left = usize::MAX;
         let mut stalled_steps = 0;
         let mut has_calls = self.board.watch_calls();
 
@@ -333,6 +338,7 @@ impl SchemaChanges {
             };
 
             let results = self.run_steps(hold, step).await?;
+            debug_assert_eq!(results.len(), backlogs.len(), "expected one result per partition");
             let written: Vec<usize> = results.iter().map(|result| result[0] as usize).collect();
             let unlisted: Vec<usize> = results.iter().map(|result| result[1] as usize).collect();
             for (backlog, &left) in backlogs.iter_mut().zip(&written) {
@@ -340,8 +346,8 @@ impl SchemaChanges {
             }
 
             let left: usize = written.iter().chain(&unlisted).sum();
-            if left < fewest {
-                fewest = left;
+            if left < fewest_left {
+                fewest_left = left;
                 stalled_steps = 0;
             } else {
                 stalled_steps += 1;
@@ -433,8 +439,8 @@ impl SchemaChanges {
 
         if before.packs != catalog.packs {
             let previous = CompiledCatalog::from(before.clone()).policies();
-            let now = self.router.registry();
-            for warning in change_warnings::find(&previous, now.policies()) {
+            let current = self.router.registry();
+            for warning in change_warnings::find(&previous, current.policies()) {
                 tracing::warn!("{warning}");
             }
         }
@@ -545,6 +551,7 @@ impl Planner {
             .map_err(|error| SchemaRejection::User(error.to_string()))?;
 
         let is_prepared = change.begin_preparation(self.partitions);
+        // Other changes stay possible during a shortage, because dropping a table is a remedy for it.
         if is_prepared || next.catalog().tables.len() > self.registry.catalog().tables.len() {
             require_space(&self.router)?;
         }

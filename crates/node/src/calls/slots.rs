@@ -34,7 +34,8 @@ struct Permit(Arc<Slots>);
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.taken.fetch_sub(1, Ordering::AcqRel);
+        let before = self.0.taken.fetch_sub(1, Ordering::AcqRel);
+        debug_assert!(before > 0, "the number of tasks is negative");
     }
 }
 
@@ -54,6 +55,7 @@ impl Slots {
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Result<R, SlotError> {
         let before = self.taken.fetch_add(1, Ordering::AcqRel);
+        // Create the permit before the check, so that a rejection also undoes the increment.
         let taken = Permit(self.clone());
         if before >= limits::QUERIES_WAITING_MAX {
             return Err(SlotError::Busy);
@@ -79,10 +81,8 @@ pub fn run_at_low_priority<R: Send>(work: impl FnOnce() -> R + Send) -> Result<R
             work()
         });
 
-        Ok(thread
-            .map_err(|_| SlotError::Busy)?
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        let thread = thread.map_err(|_| SlotError::Busy)?;
+        Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
 }
 

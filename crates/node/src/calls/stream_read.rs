@@ -41,6 +41,7 @@ pub fn start(executors: &Executors, range: SliceRange, run_on: RunOn) -> Result<
         let store = locked.store();
         let slice = match locked.high_watermarks() {
             Some(ends) if locked.is_serving() && store.catalog().table(stream).is_stream() => {
+                // The leader's store may hold uncommitted rows beyond the high watermark.
                 Some(store.stream_slice(stream, from, ends.end(stream, partition), bytes))
             }
             _ => None,

@@ -142,6 +142,7 @@ impl<'a> SystemCalls<'a> {
         }
 
         let (sender, results) = oneshot::channel();
+        // Without calls, no reply would ever complete the collector.
         if self.calls.is_empty() {
             let _ = sender.send(CallResults(Vec::new()));
             return Ok(Pending { results, waited: Duration::ZERO });
@@ -250,9 +251,9 @@ impl CallResults {
     /// Panics if the result has already been taken.
     pub fn take<A: Message>(&mut self, handle: CallHandle<A>) -> Result<A, CallError> {
         let result = self.0[handle.0].take().expect("each result is taken only once");
-        let too_long = |FailedResponse(text)| Failure::new(FailureKind::Internal, text);
+        let to_failure = |FailedResponse(text)| Failure::new(FailureKind::Internal, text);
         result
-            .and_then(|frame| system_call::decode_response(frame).map_err(too_long))
+            .and_then(|frame| system_call::decode_response(frame).map_err(to_failure))
             .map_err(CallError::Failed)
     }
 }
@@ -270,7 +271,8 @@ struct CollectedReplies {
 impl CollectedReplies {
     fn put(&mut self, handle: i64, result: CallResult) {
         let index = usize::try_from(handle).expect("the handle is an index");
-        assert!(self.results[index].replace(result).is_none(), "duplicate reply to call {index}");
+        let previous = self.results[index].replace(result);
+        assert!(previous.is_none(), "duplicate reply to call {index}");
         self.remaining -= 1;
     }
 }
@@ -296,6 +298,7 @@ impl ReplySink for ReplyCollector {
 
             rest = after;
         }
+        debug_assert!(rest.is_empty(), "a response frame is incomplete");
 
         if let Some(handle) = sole_handle {
             collected.put(handle, Ok(frames));

@@ -50,6 +50,7 @@ impl Admission {
         let mut slots = self.slots.lock();
         slots.entry(address).or_default().insert(number, evict);
         if slots.values().map(BTreeMap::len).sum::<usize>() > limits::PEER_HANDSHAKES_MAX {
+            // Ties go against the address with the oldest connection, so a newcomer is not evicted at once.
             let busiest =
                 slots.values_mut().max_by_key(|held| (held.len(), Reverse(held.keys().next().copied())));
             if let Some(busiest) = busiest {
@@ -76,6 +77,7 @@ impl Slot {
         mut self,
         handshake: impl Future<Output = io::Result<T>> + Send + 'static,
     ) -> io::Result<T> {
+        // Unlike a `JoinHandle`, a `JoinSet` aborts the handshake if the connection is evicted.
         let mut task = JoinSet::new();
         task.spawn_on(handshake, &self.handshakes);
         self.guard(async { task.join_next().await.expect("a task was spawned")? }).await

@@ -155,6 +155,7 @@ impl Cluster {
         }
 
         loop {
+            // Take the guard first, so that a transfer cannot begin unnoticed after the check.
             let admission = self.admission.read().await;
             let vacant_since = match self.replication.leadership() {
                 Leadership { is_serving: true, .. } => return Ok(Route::Here(admission)),
@@ -166,6 +167,7 @@ impl Cluster {
             drop(admission);
             let has_leader =
                 self.replication.wait_for(|state| state.is_serving || state.remote_leader.is_some());
+            // The deadline counts from the loss of the leader, so calls fail fast during a long outage.
             timeout_at((vacant_since + LEADER_WAIT_MAX).into(), has_leader)
                 .await
                 .map_err(|_| NoRoute::NoLeader)?;
@@ -261,6 +263,7 @@ impl Cluster {
         let deadline = since + LEADER_WAIT_MAX;
 
         let connect = async {
+            // Too many concurrent handshakes would evict each other at the leader's peer port.
             let _permit = timeout_at(deadline.into(), self.forwarding.handshakes.acquire()).await?;
             let loopback = (leader == self.profile.member).then_some(self.forwarding.loopback);
             timeout_at(
@@ -339,11 +342,11 @@ impl Cluster {
 
     /// Waits until calls are no longer routed to `leader`.
     pub async fn wait_until_replaced(&self, leader: u64) {
-        self.replication
-            .wait_for(|state| {
-                state.remote_leader.or(state.leader_epoch.map(|_| self.profile.member)) != Some(leader)
-            })
-            .await;
+        let is_replaced = |state: &Leadership| {
+            let local_leader = state.leader_epoch.map(|_| self.profile.member);
+            state.remote_leader.or(local_leader) != Some(leader)
+        };
+        self.replication.wait_for(is_replaced).await;
     }
 
     /// Waits until no more responses can be expected from `leader`. A leader that was deposed but is alive
@@ -372,6 +375,7 @@ impl Cluster {
     /// not cancel safe.
     pub async fn hand_over(&self, target: Option<u64>) -> Result<(), MembershipError> {
         let leader_epoch = self.replication.leadership().leader_epoch.ok_or(MembershipError::NotLeader)?;
+        // Find the successor first, so that an impossible transfer does not interrupt calls.
         let successor = self.replication.read(|consensus| consensus.successor(target))?;
         self.quiesce(leader_epoch).await;
         self.replication.change(|consensus| consensus.hand_over(successor));
@@ -386,6 +390,7 @@ impl Cluster {
     pub async fn restart_leadership(&self, leader_epoch: LeaderEpoch) {
         self.quiesce(leader_epoch).await;
         self.replication.change(|consensus| {
+            // The epoch may have ended during the wait.
             if consensus.leader_epoch() == Some(leader_epoch) {
                 consensus.hand_over(self.profile.member);
             }
@@ -452,9 +457,9 @@ impl Cluster {
 
     /// Returns whether this node is the leader or a caught-up voter, so that it is safe to stop another node.
     pub fn is_ready(&self) -> bool {
-        let Leadership { is_serving, remote_leader: other, .. } = self.replication.leadership();
+        let Leadership { is_serving, remote_leader, .. } = self.replication.leadership();
         let is_caught_up = || self.replication.read(Consensus::view).members[0].is_caught_up;
-        (is_serving || other.is_some() && is_caught_up()) && self.superseded_by.get().is_none()
+        (is_serving || remote_leader.is_some() && is_caught_up()) && self.superseded_by.get().is_none()
     }
 
     /// Waits until the local log contains every entry that a reachable node had committed at the time of the

@@ -66,6 +66,7 @@ pub(super) fn fence(data_dir: &Path, epoch: u64) -> anyhow::Error {
 
 impl Cluster {
     pub(super) fn lineage(&self) -> Lineage {
+        // A superseded node advertises the later epoch, which spreads it to the other members.
         let epoch = self.superseded_by.get().or(self.epoch.get()).copied();
         Lineage { name: self.profile.name.clone(), database_ms: self.start_ms, epoch }
     }

@@ -108,6 +108,7 @@ impl Cluster {
                 since = clock::now();
             }
 
+            // Watch for a crash before any request is sent, because the first one could cause it.
             let open = Command::Open { service, receipts: STANDARD.encode(receipts) };
             if let Some((stream, id)) = self.command::<ChannelId>(leader, identity, open, since).await?
                 && let Some(crash_watch) = self.crash_watch(leader, id.term, since).await?
@@ -121,6 +122,7 @@ impl Cluster {
     /// them, usually because it has no quorum.
     pub async fn resolve(&self, upstream: &Upstream) -> Option<CloseReason> {
         let Upstream { channel: id, crash_watch, .. } = upstream;
+        // Measure this before waiting, so that failover time does not count as the request's running time.
         let silence =
             Duration::from_millis(self.replication.read(|consensus| consensus.silence_ms(upstream.leader)));
         let since = clock::now();
@@ -164,6 +166,7 @@ impl Cluster {
         term: u64,
         since: Instant,
     ) -> Result<Option<Arc<TcpStream>>, NoRoute> {
+        // All channels share one watch. Holding the lock while connecting prevents duplicates.
         let mut watch = self.forwarding.crash_watch.lock().await;
         watch.take_if(|(member, watched_term, socket)| {
             *member != leader || *watched_term != term || crash::has_crashed(socket).is_some()
@@ -222,6 +225,7 @@ impl Cluster {
         let mut link = Link::new(stream);
         match timeout(GREETING_TIMEOUT, link.receive_long_json(limits::PEER_RESPONSE_BYTES_MAX)).await?? {
             Command::Open { service, receipts } => {
+                // Let an election or takeover finish. Then read the epoch and term together, so that they match.
                 self.current_leader().await.map_err(io::Error::other)?;
                 let (leader_epoch, term) =
                     self.replication.read(|consensus| (consensus.leader_epoch(), consensus.term()));
@@ -240,6 +244,7 @@ impl Cluster {
                     channel.close();
                 }
 
+                // Calls that started before the close commit ahead of the barrier (invariant 32).
                 barrier.await?;
                 link.send_json(&self.replication.receipts().position().index).await?;
             }
@@ -250,6 +255,7 @@ impl Cluster {
                 let _registration = crash::register(socket.as_fd()).ok_or(io::ErrorKind::QuotaExceeded)?;
                 let mut link = Link::new(stream);
                 link.send_json(&true).await?;
+                // The follower sends nothing. This holds the registration until it disconnects.
                 link.into_stream()?.read_u8().await?;
             }
         }
@@ -259,6 +265,7 @@ impl Cluster {
 
     fn register(&self, channel: &Arc<Channel>) -> u64 {
         let mut channels = self.forwarding.channels.lock();
+        // With a counter, a late fence could close an unrelated channel after this node restarts.
         let number = clock::entropy();
         channels.retain(|_, channel| channel.strong_count() > 0);
         channels.insert(number, Arc::downgrade(channel));

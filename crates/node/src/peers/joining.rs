@@ -50,6 +50,7 @@ pub fn init_cluster(config: &Config) -> Result<()> {
             )
         };
 
+        // Only a cluster of the same database that has no leader may be superseded.
         ensure!(
             seed.is_leaderless && seed.cluster_start_ms == local.database_ms,
             "seed {name} already belongs to a cluster, which may still be serving. To join it, start this \
@@ -197,6 +198,7 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
         directory::create(&config.data_dir)?;
     }
 
+    // Writing the identity completes the join, so everything else must be durable before it.
     directory::record_compiled_schemas(&config.data_dir, !registry.lacks_compiled_schemas())?;
     let name = config.cluster.name.clone();
     let cluster_start_ms = Some(seed.cluster_start_ms);

@@ -207,12 +207,14 @@ impl Link {
             protocol: u32,
         }
 
+        // Send first, so that a peer with another version can report the mismatch too.
         self.send_json(greeting).await?;
         if matches!(self.stream, Stream::Checksummed(_)) {
             check_framing(self.stream.socket()).await?;
         }
 
         let message = self.receive(limits::PEER_GREETING_BYTES_MAX).await?;
+        // Check the version by itself, because the other fields may not parse in another version.
         let Versioned { protocol } = serde_json::from_slice(&message).map_err(invalid)?;
         check_version(protocol).map_err(invalid)?;
         Ok((self, serde_json::from_slice(&message).map_err(invalid)?))

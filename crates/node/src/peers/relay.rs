@@ -76,6 +76,7 @@ pub(super) async fn open(
     socket.set_nodelay(true)?;
 
     socket.write_all(&RELAY_MAGIC).await?;
+    // Even over loopback, the certificate is verified against the advertised host name.
     let mut link = connector.as_client(socket, &address).await?;
     link.send_json(&Opening { cluster, service, voucher: identity }).await?;
     link.receive_json::<bool>().await?;
@@ -100,11 +101,8 @@ pub(super) async fn accept(
         }
 
         link.send_json(&true).await?;
-        Ok((
-            link.into_stream()?,
-            opening.service,
-            opening.voucher.unwrap_or(ClientIdentity { address, user: None, user_id: None }),
-        ))
+        let identity = opening.voucher.unwrap_or(ClientIdentity { address, user: None, user_id: None });
+        Ok((link.into_stream()?, opening.service, identity))
     };
 
     timeout(GREETING_TIMEOUT, accept).await?

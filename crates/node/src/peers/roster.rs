@@ -37,6 +37,7 @@ impl Roster {
         let is_same = |other: &&Profile| other.settings.has_same_schemas(&local.settings);
         let started_us = local.started_ms.saturating_mul(1000);
         let (edition, given_us) = match self.get(local.member).zip(self.newest()) {
+            // A restart with unchanged files must not make them look newer than another node's.
             Some((before, _)) if is_same(&before) => (before.schemas_edition, before.schemas_given_us),
             Some((_, newest)) => {
                 // Files are rolled out node by node, so use the timestamp of the first node that had them. Do

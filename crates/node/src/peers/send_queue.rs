@@ -72,6 +72,7 @@ impl Drop for Connection<'_> {
 
 impl SendQueue {
     fn queue(&self, frame: Frame) {
+        // Raft tolerates lost frames, so a slow peer loses them instead of blocking the sender.
         if let Some(frames) = &mut *self.frames.lock()
             && frames.len() < limits::PEER_FRAMES_WAITING_MAX
         {
@@ -92,6 +93,7 @@ impl SendQueue {
     /// Writes the queued frames without blocking. Returns whether all were written.
     fn try_write(&self) -> bool {
         let Some(mut guard) = self.writer.try_lock() else { return false };
+        // An unfinished write belongs to `serve`. Polling here would replace its waker with the no-op one.
         let Some(writer) = guard.as_mut().filter(|writer| writer.bytes.is_empty()) else { return false };
         let outcome = self.poll_write(writer, &mut Context::from_waker(Waker::noop()));
         if let Poll::Ready(Err(_)) = outcome {

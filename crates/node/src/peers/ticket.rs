@@ -101,6 +101,7 @@ impl Ticket {
             return Err(outcome_unknown());
         }
         let close_reason = close_reason.ok_or_else(outcome_unknown)?;
+        // An attempt that the leader finished cannot have taken it down.
         let Some(sent) = self.running_since.take() else { return Ok(()) };
 
         let runtime_max = Duration::from_millis(limits::RESUBMITTED_RUNTIME_MAX_MS);

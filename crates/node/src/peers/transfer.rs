@@ -61,6 +61,7 @@ impl Transfers {
             let name = snapshots.newest_name(partition)?;
             let file = snapshots.disk.open(&snapshots.path.join(&name))?;
             let data_files = snapshot::read_header(&*file)?.files;
+            // Data files are opened later, so leases must keep them from being collected.
             let leases: Vec<_> = data_files.iter().map(|file| snapshots.tier.files.lease(file.id)).collect();
             Ok((FileOffer { name, bytes: file.len()? }, file, data_files, leases))
         };
@@ -157,6 +158,7 @@ impl Transfers {
         }
 
         let tier = &self.snapshots.tier;
+        // No local snapshot lists these files yet, so they would otherwise count as garbage.
         tier.expect_files(partition, &listed);
 
         let mut fetched = 0;
@@ -166,6 +168,7 @@ impl Transfers {
             }
         }
 
+        // The files' names must be durable before the snapshot that lists them is adopted (invariant 16).
         let files = tier.files.clone();
         spawn_blocking(move || files.disk.sync_dir(&files.directory)).await??;
         tracing::info!(partition, fetched, reused = listed.len() - fetched, "received data files");
@@ -220,6 +223,7 @@ impl Transfers {
         let adopted =
             self.call_snapshot_thread(|outcome| Request::Adopt { partition, index, file, outcome }).await?;
         if adopted.is_err() {
+            // Otherwise, the next attempt would resume the same bad file.
             let disk = self.snapshots.disk.clone();
             spawn_blocking(move || disk.remove(&path)).await??;
         }

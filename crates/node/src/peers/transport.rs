@@ -190,11 +190,14 @@ impl Transport {
         for profile in roster.all().filter(|profile| profile.member != self.cluster.profile.member) {
             self.cluster.replication.change(|consensus| consensus.add_peer(profile.member, &profile.name));
             self.senders.lock().entry(profile.member).or_insert_with(|| {
-                let send_queues: [Arc<SendQueue>; 2] = Default::default();
-                self.send_queues.0.write().insert(profile.member, send_queues.clone());
-                let send =
-                    |(queue, is_urgent)| self.clone().maintain_connection(profile.member, is_urgent, queue);
-                send_queues.into_iter().zip([true, false]).map(send).collect()
+                let urgent = Arc::new(SendQueue::default());
+                let bulk = Arc::new(SendQueue::default());
+                self.send_queues.0.write().insert(profile.member, [urgent.clone(), bulk.clone()]);
+
+                let mut tasks = JoinSet::new();
+                tasks.spawn(self.clone().maintain_connection(profile.member, true, urgent));
+                tasks.spawn(self.clone().maintain_connection(profile.member, false, bulk));
+                tasks
             });
         }
 
@@ -203,6 +206,7 @@ impl Transport {
 
     /// Processes a greeting. Returns the sender's member ID if it is another node of this cluster.
     fn identify_peer(self: &Arc<Self>, greeting: Greeting) -> Option<u64> {
+        // A later epoch has a different cluster ID, so check it before ignoring other clusters.
         self.cluster.check_epoch(&greeting, &self.config.data_dir);
         let sender = greeting.sender.filter(|sender| Some(&sender.cluster) == self.cluster.id.get())?;
         let member = sender.profile.member;
@@ -238,7 +242,9 @@ impl Transport {
             let next_attempt = clock::now() + REDIAL_AFTER;
             let dialed = self.dial(member, Purpose::Frames).await;
             // Only one of the member's two connections logs its reachability.
-            let has_changed = is_urgent && was_reachable.replace(dialed.is_ok()) != Some(dialed.is_ok());
+            let is_reachable = Some(dialed.is_ok());
+            let has_changed = is_urgent && was_reachable != is_reachable;
+            was_reachable = is_reachable;
 
             match dialed {
                 Ok(link) => {
@@ -252,6 +258,7 @@ impl Transport {
                     if has_changed {
                         tracing::warn!(node, member, %error, "cannot reach peer");
                     }
+                    // Unlike a timeout, these errors indicate that the peer's process is gone.
                     if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) {
                         self.cluster.replication.change(|consensus| consensus.report_peer_down(member));
                     }
@@ -297,6 +304,7 @@ impl Transport {
         let greet =
             async move { cluster.connector.accept(stream, &cluster.greeting(Purpose::Nothing)).await };
         let (link, greeting) = slot.authenticate(greet).await?;
+        // Take the permit only now, so that unauthenticated connections cannot use them up.
         let _connection = self.connections.try_acquire()?;
 
         match (greeting.purpose, self.identify_peer(greeting)) {
@@ -311,6 +319,7 @@ impl Transport {
         // A node that was removed from the roster must reconnect and send a new greeting.
         while self.senders.lock().contains_key(&member) {
             frames.push(Frame::decode(&link.receive(limits::PEER_FRAME_BYTES_MAX).await?)?);
+            // Process everything that has arrived under one acquisition of the consensus lock.
             while let Some(next) = link.buffered(limits::PEER_FRAME_BYTES_MAX)? {
                 frames.push(Frame::decode(&next)?);
             }
@@ -367,6 +376,7 @@ impl Transport {
                 let link = self.dial(offer.member, Purpose::Snapshot(partition)).await?;
                 self.transfers.receive(partition, offer, in_use, link).await
             };
+            // `try_join!` would abandon an adoption that the snapshot thread is still performing.
             let (adopted, next) = tokio::join!(adopt(last), receive);
             adopted?;
             last = Some(next?);
@@ -458,6 +468,7 @@ impl Transport {
     /// Saves `roster`, if given, and checks whether an operator has initialized the cluster.
     fn sync_data_directory(&self, roster: Option<Roster>) -> Result<()> {
         let data_dir = &self.config.data_dir;
+        // Set the epoch first, because a greeting reads it as soon as the ID is set.
         if let Some(identity) = MemberIdentity::read(data_dir)?
             && self.cluster.epoch.set(identity.epoch).is_ok()
             && self.cluster.id.set(identity.cluster).is_ok()

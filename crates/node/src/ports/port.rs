@@ -100,6 +100,7 @@ impl Ports {
 
     /// Sets the runtimes of the network threads. Call it once, before the ports accept connections.
     pub fn serve_on(&self, runtimes: &[Handle]) {
+        // Start each port on a different thread, so that their first connections do not share one.
         for (first, port) in [&self.volt, &self.http, &self.kafka, &self.postgres].into_iter().enumerate() {
             port.balancer.get_or_init(|| Balancer::new(runtimes, first));
         }
@@ -327,6 +328,7 @@ impl Port {
     async fn tls_handshake(&self, socket: TcpStream, peer: SocketAddr, no_tls: Bytes) -> io::Result<Stream> {
         let Some(tls) = &self.tls else { return Ok(Stream::Plain(socket)) };
 
+        // Peeking lets a plaintext client get an error in its own protocol instead of a TLS alert.
         let mut first = [client::HANDSHAKE];
         client::with_handshake_timeout(socket.peek(&mut first)).await?;
 
@@ -354,6 +356,7 @@ impl Port {
     /// Acquires a slot for `peer` and aborts the evicted connection, if any. Returns `None` if `peer` is
     /// rejected.
     fn acquire_slot(self: &Arc<Port>, peer: SocketAddr) -> Option<ConnectionSlot> {
+        // Release the lock before aborting, because the evicted connection takes it to free its slot.
         let grant = self.slots.lock().acquire(peer, self.now_us());
         match grant {
             Ok(SlotGrant { id, activity, is_reserved, evicted }) => {
@@ -506,8 +509,10 @@ pub struct InFlight(Arc<ConnectionSlot>);
 
 impl Drop for InFlight {
     fn drop(&mut self) {
+        // Update the time first, so that a long request's connection never appears to have been idle.
         self.0.record_call();
-        self.0.activity.in_flight.fetch_sub(1, Ordering::Relaxed);
+        let before = self.0.activity.in_flight.fetch_sub(1, Ordering::Relaxed);
+        debug_assert!(before > 0, "the number of requests in flight is negative");
     }
 }
 

@@ -159,6 +159,7 @@ impl SlotTable {
         } else if self.pool_size(Pool::Ordinary) >= limits.capacity {
             evicted = self.evict_one(Pool::Ordinary, limits.idle_us, now_us);
             if evicted.is_none() {
+                // All ordinary slots have active callers, so only a possible operator is admitted.
                 if address.is_some() && !limits.inspects_requests {
                     return Err(Reason::Full);
                 }
@@ -223,7 +224,8 @@ impl SlotTable {
             occupied.rank = current;
             for pool in &occupied.pools {
                 let order = self.pools.get_mut(pool).expect("the slot is in each of its pools");
-                order.remove(&rank);
+                let was_ranked = order.remove(&rank);
+                debug_assert!(was_ranked, "a pool has an outdated rank for slot {id}");
                 order.insert(current);
             }
         }

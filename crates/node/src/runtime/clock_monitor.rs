@@ -70,6 +70,7 @@ impl ClockMonitor {
             let saved = serde_json::from_slice::<Saved>(&bytes);
             saved.inspect_err(|error| tracing::warn!("{FILE} is corrupt and is ignored: {error}")).ok()
         });
+        // The saved offset refers to a monotonic clock, which restarts when the machine boots.
         let guard = match saved {
             Some(Saved { boot_id, guard }) if boot_id.is_some() && boot_id == process::boot_id() => guard,
             saved => ClockGuard::after_boot(saved.map(|saved| saved.guard), data_us, clock::exact_reading()),
@@ -101,6 +102,7 @@ impl ClockMonitor {
         }
 
         replication.change(|consensus| consensus.set_clock_jumped(guard.jump_us != 0));
+        // If a write is in progress, skip this check rather than wait for the disk.
         let is_outdated = self.saved.try_lock().is_some_and(|saved| {
             saved.jump_us != guard.jump_us
                 || saved.offset_us.abs_diff(guard.offset_us) > SAVE_DRIFT_US
@@ -134,6 +136,7 @@ impl ClockMonitor {
         };
 
         let before = std::mem::replace(&mut *self.status.lock(), status);
+        // The lead shrinks every second, so log only when it appears or disappears.
         let problem = |status: ClockStatus| (status.jump_seconds, status.transactions_ahead_seconds > 0);
         if problem(before) != problem(status) {
             match status.warning() {

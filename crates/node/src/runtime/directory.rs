@@ -72,7 +72,7 @@ impl MemberIdentity {
         // Unlike a rename, a hard link fails if the identity already exists.
         let linked = fs::hard_link(&temporary, &path);
         fs::remove_file(&temporary)?;
-        linked.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
+        linked.and_then(|()| sync_directory(directory)).with_context(|| path.display().to_string())
     }
 }
 
@@ -95,7 +95,10 @@ pub const NO_COMPILED_SCHEMAS: &str = "no-compiled-schemas";
 /// joined a cluster.
 pub fn uses_compiled_schemas(directory: &Path) -> Result<Option<bool>> {
     let has_joined = MemberIdentity::read(directory)?.is_some_and(|member| member.cluster_start_ms.is_some());
-    Ok((has_joined || has_served(directory)).then(|| !directory.join(NO_COMPILED_SCHEMAS).exists()))
+    if !has_joined && !has_served(directory) {
+        return Ok(None);
+    }
+    Ok(Some(!directory.join(NO_COMPILED_SCHEMAS).exists()))
 }
 
 /// Durably records whether the database uses the compiled schemas.
@@ -106,7 +109,7 @@ pub fn record_compiled_schemas(directory: &Path, are_enabled: bool) -> Result<()
         (false, false) => File::options().write(true).create_new(true).mode(0o600).open(&path).map(drop),
         _ => return Ok(()),
     };
-    changed.and_then(|()| File::open(directory)?.sync_all()).with_context(|| path.display().to_string())
+    changed.and_then(|()| sync_directory(directory)).with_context(|| path.display().to_string())
 }
 
 /// Marks the directory of a member whose cluster was replaced, and contains the later epoch.
@@ -117,7 +120,7 @@ pub(crate) fn mark_superseded(directory: &Path, epoch: u64) -> Result<()> {
     // Only the file's existence matters, so ignore write errors such as a full disk.
     let mut file = File::create(directory.join(SUPERSEDED))?;
     let _ = write!(file, "{epoch}").and_then(|()| file.sync_all());
-    Ok(File::open(directory)?.sync_all()?)
+    Ok(sync_directory(directory)?)
 }
 
 pub(crate) fn superseded_error(directory: &Path, epoch: &str) -> anyhow::Error {
@@ -278,6 +281,7 @@ impl DataDirectory {
     /// Fails if the directory is missing, in use, incomplete, or inconsistent with the configuration.
     pub fn open(config: &Config) -> Result<DataDirectory> {
         let path = config.data_dir.clone();
+        // This comes first, so that a directory with an unsupported version stays unchanged (invariant 12).
         check_format(&path)?;
 
         if is_unused(&path)? {
@@ -304,6 +308,7 @@ impl DataDirectory {
         check_member(config, member.as_ref(), is_new)?;
 
         if is_new {
+            // The database ID derives from this time, so a joining node must use that of its cluster.
             let joined_start_ms = member.as_ref().and_then(|member| member.cluster_start_ms);
             write_identity(&path, config.partitions, joined_start_ms.unwrap_or(clock::wall_us() / 1000))?;
         }
@@ -346,11 +351,14 @@ impl DataDirectory {
 
     /// Records that the WAL exists. From now on, a missing WAL is an error.
     pub fn mark_log_started(&self) -> Result<()> {
-        match fs::remove_file(self.path.join(NEW)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => File::open(&self.path).and_then(|directory| directory.sync_all()),
+        let context = || self.path.display().to_string();
+        if let Err(error) = fs::remove_file(self.path.join(NEW))
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(error).with_context(context);
         }
-        .with_context(|| format!("{}", self.path.display()))
+
+        sync_directory(&self.path).with_context(context)
     }
 
     pub fn log(&self) -> PathBuf {
@@ -367,9 +375,16 @@ pub(crate) fn write(directory: &Path, path: &Path, text: &str) -> Result<()> {
     let temporary = path.with_extension("tmp");
     let mut file = File::create(&temporary)?;
     file.write_all(text.as_bytes())?;
+
+    // Sync before the rename, or a crash could leave an incomplete file under the final name.
     file.sync_all()?;
     fs::rename(&temporary, path)?;
-    Ok(File::open(directory)?.sync_all()?)
+    Ok(sync_directory(directory)?)
+}
+
+/// Makes the creation, removal and renaming of a directory's files durable.
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }
 
 fn lock(directory: &Path) -> Result<File> {

@@ -256,9 +256,11 @@ impl DiskTier {
         let (mut tables, bytes_min) = selection.unwrap_or_else(|| {
             (tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies()), 0)
         });
+        // The selection may come from a newer catalog than this read snapshot has.
         tables.retain(|&id| usize::from(id) < catalog.tables.len());
 
         let options = FlushOptions { tables: &tables, bytes_min, cache: &self.cache };
+        // Even without a flush, the new snapshot displaces an old one whose files may become garbage.
         self.uncollected.lock().insert(partition.into());
         if !rows.needs_flush(options) {
             self.set_tree(partition, None);
@@ -305,6 +307,7 @@ impl DiskTier {
 
     /// Protects the files of a snapshot that is being fetched, and releases those of earlier attempts.
     pub(crate) fn expect_files(&self, partition: PartitionId, files: &[DataFile]) {
+        // Take the new leases before dropping the old ones, so that files in both sets stay protected.
         let leases = files.iter().map(|file| self.files.lease(file.id)).collect();
         self.incoming.lock().insert(partition, leases);
         self.uncollected.lock().insert(partition.into());

@@ -137,6 +137,7 @@ impl Executors {
         while let Some(mut lease) = next {
             guarded("executor", || lease.job.run(clock::wall_us()));
             jobs += 1;
+            // Even at the limit, one more step is needed to hand in the finished job.
             let takes = if jobs < jobs_max { takes } else { Takes::Nothing };
             next = self.step(self.0.scheduler.lock(), Some(lease), takes);
         }
@@ -148,6 +149,7 @@ impl Executors {
         let (next, needs_executor) = guarded("executor", || scheduler.step(self.mailbox(), finished, takes));
         if scheduler.has_stopped() {
             self.mailbox().close();
+            // Dropping the scheduler closes the channel of the read-ahead threads, which ends them.
             *guard = None;
         }
 
@@ -170,6 +172,7 @@ impl Executors {
         while !mailbox.is_closed() {
             let due = last_tick + if mailbox.is_idle() { tick * IDLE_TICKS } else { tick };
             if let Some(remaining) = due.checked_duration_since(clock::now()) {
+                // The mailbox unparks this thread when the idle state changes, which moves the deadline.
                 std::thread::park_timeout(remaining);
                 continue;
             }

@@ -148,6 +148,7 @@ impl Executors {
             let _ = sender.send(view);
         });
         let freeze = move |partition: &mut Partition| partition.freeze(Freshness::Latest, publish.clone());
+        // One visit locks all partitions together, so no transaction falls between two snapshots.
         let visit = Visit::new(PartitionSet::all(self.partitions()), freeze);
         self.put(Input::Visit(visit), RunOn::Owner).context("the executor has stopped")?;
 
@@ -262,6 +263,7 @@ impl Executors {
     /// Publishes the current statistics, including memory usage. A partition that misses the timeout or is
     /// running a long call keeps its previous values.
     pub fn refresh(&self, timeout: Duration) {
+        // Nothing is ever sent. The wait ends when the last partition drops its sender.
         let (done, published) = crossbeam::channel::bounded(0);
         if self.put(Input::PublishStats(done), RunOn::Owner).is_ok() {
             let _ = published.recv_timeout(timeout);

@@ -17,10 +17,13 @@ pub(super) struct ExpiryThrottle {
 impl ExpiryThrottle {
     /// Returns this tick's permit. Upgrade it for the duration of a batch; that fails during a pause.
     pub(super) fn tick(&mut self) -> Weak<()> {
-        self.pause_ticks = match Arc::strong_count(&self.running) {
-            1 => self.pause_ticks.saturating_sub(1),
-            _ => (self.pause_ticks + 1).min(PAUSE_TICKS_MAX),
+        let is_overrunning = Arc::strong_count(&self.running) > 1;
+        self.pause_ticks = if is_overrunning {
+            (self.pause_ticks + 1).min(PAUSE_TICKS_MAX)
+        } else {
+            self.pause_ticks.saturating_sub(1)
         };
+
         if self.pause_ticks == 0 { Arc::downgrade(&self.running) } else { Weak::new() }
     }
 }

@@ -43,6 +43,7 @@ pub async fn keep_current(data_dir: PathBuf, replication: Replication) {
 /// The file is not synced, because an older or missing value only weakens the check.
 pub fn record(data_dir: &Path, index: u64) -> Result<()> {
     let path = data_dir.join(FILE);
+    // A fixed-width overwrite needs no truncation, which would briefly leave the file empty.
     let file = File::options().write(true).create(true).truncate(false).open(&path);
     let written = file.and_then(|file| file.write_all_at(format!("{index:020}\n").as_bytes(), 0));
     written.with_context(|| path.display().to_string())

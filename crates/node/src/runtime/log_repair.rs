@@ -26,6 +26,7 @@ pub fn open_log(
             };
 
             let plan = plan(&**disk, path, &recovery.snapshots.path, config.database, recovery.partitions);
+            // Without a lossless repair, report the corruption rather than the reason that planning failed.
             let Ok(Some(repair)) = plan else { return Err(error) };
             tracing::warn!(
                 file = %file.display(),

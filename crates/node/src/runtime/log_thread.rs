@@ -137,6 +137,7 @@ fn write_batch(
     let started = clock::now();
     writer.append(batch)?;
     let took_us = started.elapsed().as_micros() as u64;
+    // Replies wait for this, so it precedes taking the lock for the statistics.
     persisted(batch.ready_number());
 
     let mut log_stats = board.log.lock();
@@ -157,6 +158,7 @@ struct SyncSchedule {
 impl SyncSchedule {
     fn appended(&mut self, now: Instant) {
         if let Some(interval) = self.interval {
+            // Later appends must not postpone the sync of an earlier one.
             self.deadline.get_or_insert(now + interval);
         }
     }

@@ -98,6 +98,7 @@ impl Mailbox {
 
     /// Queues an input. Returns `false` if the mailbox is closed.
     pub(super) fn put(&self, input: Input, run_on: RunOn) -> bool {
+        // Push first. Checking first could strand an input, and its sender, in a mailbox that just closed.
         self.inputs.push(input);
         if self.discard_if_closed() {
             return false;
@@ -109,19 +110,25 @@ impl Mailbox {
 
     /// Ensures that a thread will process the queues.
     pub(super) fn wake(&self, run_on: RunOn) {
-        match run_on {
-            RunOn::NextTick if !self.is_idle() => {}
-            RunOn::NetThread if self.wake_helper() => {}
-            RunOn::NextTick | RunOn::NetThread | RunOn::Owner => {
-                let was_signaled = std::mem::replace(&mut *self.is_signaled.lock(), true);
-                if !was_signaled && !self.executors.notify_one() {
-                    self.reserve.notify_one();
-                }
-            }
+        let is_handled = match run_on {
+            // An idle node ticks too rarely to wait for.
+            RunOn::NextTick => !self.is_idle(),
+            RunOn::NetThread => self.wake_helper(),
+            RunOn::Owner => false,
+        };
+        if is_handled {
+            return;
+        }
+
+        // One pending signal is enough, because the executor that takes it wakes another if necessary.
+        let was_signaled = std::mem::replace(&mut *self.is_signaled.lock(), true);
+        if !was_signaled && !self.executors.notify_one() {
+            self.reserve.notify_one();
         }
     }
 
     fn wake_helper(&self) -> bool {
+        // Prefer the current thread, which is already awake.
         let local = HELPER.with_borrow(Weak::upgrade);
         let Some(helper) = local.or_else(|| self.last_helper.lock().upgrade()) else { return false };
         helper.notify_one();
@@ -202,6 +209,7 @@ impl Mailbox {
             return false;
         }
 
+        // Dropping the inputs closes their reply channels, which releases anyone who waits on them.
         while self.inputs.pop().is_some() {}
         true
     }

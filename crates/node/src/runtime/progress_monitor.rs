@@ -28,6 +28,7 @@ impl ProgressMonitor {
                 let mut sources = vec![(Component::Partition, !watchdog.has_canceled_call())];
                 for (probe, runtime) in probes.iter_mut().zip(&network) {
                     let is_responsive = probe.is_finished();
+                    // Keep an unfinished probe, so that tasks do not pile up on a stalled thread.
                     if is_responsive {
                         *probe = runtime.spawn(async {});
                     }

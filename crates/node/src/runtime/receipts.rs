@@ -37,6 +37,7 @@ impl Receipts {
     pub(super) fn new(index: u64, seed: u64) -> Receipts {
         let position = Position { term: 0, index };
         let in_flight = FxHashMap::default();
+        // The shift leaves enough headroom that the counter cannot overflow.
         Receipts(Arc::new(Mutex::new(State { position, last_request: seed >> 2, in_flight })))
     }
 
@@ -57,6 +58,7 @@ impl Receipts {
 
     pub(super) fn observe(&self, entry: &CommittedEntry) {
         let State { position, in_flight, .. } = &mut *self.0.lock();
+        // After skipped entries, a missing receipt no longer proves that a request did not commit.
         if entry.position.index > position.index + 1 {
             for collected in in_flight.values_mut() {
                 collected.has_gap = true;
@@ -84,7 +86,8 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.receipts.0.lock().in_flight.remove(&self.request);
+        let collected = self.receipts.0.lock().in_flight.remove(&self.request);
+        debug_assert!(collected.is_some(), "request {} was not in flight", self.request);
     }
 }
 

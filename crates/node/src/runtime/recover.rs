@@ -111,8 +111,10 @@ impl Recovery<'_> {
         through_index: u64,
         report: &mut ReplayReport,
     ) -> Result<()> {
+        debug_assert!(blocks.is_sorted_by_key(|(index, _)| *index), "the blocks are out of order");
         let blocks = &blocks[blocks.partition_point(|&(index, _)| index <= partition.applied_index())..];
-        // Decode all blocks first, to fail early if one was written by a newer version.
+
+        // Decode all blocks first, to fail early if one has an unsupported version.
         for &(index, ref data) in blocks {
             block::decode(data).map_err(|error| FatalError::Block {
                 partition: partition.id,
@@ -141,6 +143,7 @@ impl Recovery<'_> {
                     if let Err(error) = self.snapshots.tier.spill(partition.id, partition.store_mut()) {
                         tracing::warn!("cannot move rows to disk during recovery: {error:#}");
                     }
+                    // Some rows cannot move, so measure further growth from what remains.
                     resident_bytes = table_bytes(partition.store());
                 }
             }
@@ -183,6 +186,7 @@ pub fn check(log: &RecoveredGroup, blocks: &Blocks, snapshot: Option<&SnapshotHe
     {
         // Replay reports blocks that cannot be decoded.
         let time_us = block::decode(data).map_or(header.state_us, |block| block.timestamp_us);
+        // Timestamps only increase (invariant 5), so time order must agree with log order.
         let is_consistent =
             if index <= header.meta.index { time_us <= header.state_us } else { time_us >= header.state_us };
         ensure!(

@@ -236,6 +236,8 @@ impl Replication {
             other => return other.is_some(),
         };
 
+        // A watch channel retains its last value, so a confirmation that has already arrived is not missed.
+        // `biased` checks the epoch first, because a higher number could belong to a later one.
         let mut confirmations = self.0.read_index_confirmed.subscribe();
         tokio::select! {
             biased;
@@ -255,6 +257,7 @@ impl Replication {
 
     fn publish(&self, change: impl FnOnce(&mut Leadership)) {
         self.0.leadership.send_modify(|current| {
+            // Only a change away from a known leader starts a vacancy. Failed elections do not restart it.
             if current.is_serving || current.remote_leader.is_some() {
                 current.vacant_since = clock::now();
             }

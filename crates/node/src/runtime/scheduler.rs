@@ -118,6 +118,7 @@ impl Scheduler {
         finished: Option<Lease>,
         takes: Takes,
     ) -> Result<(Option<Lease>, bool), FatalError> {
+        // Log events come first, so that the job and new calls are checked against the current epoch.
         self.handle_notifications(mailbox)?;
         if let Some(Lease { index, job }) = finished {
             debug_assert!(self.running[index].is_some(), "the job was not leased");
@@ -171,6 +172,7 @@ impl Scheduler {
         while let Some(notification) = mailbox.notifications.pop() {
             match notification {
                 LogNotification::Log(batch) => {
+                    // Reads change no rows, so they need no maintenance and do not keep the node active.
                     if !matches!(batch.events[..], [LogEvent::ReadIndexConfirmed(_)]) {
                         self.quiet_ticks = 0;
                     }
@@ -197,6 +199,7 @@ impl Scheduler {
             let batches = Arc::new(batches);
             for id in lagging.iter() {
                 let batches = batches.clone();
+                // A partition applies its events before any job, so the visit itself has nothing to do.
                 let visit = Visit::once(id, move |_| drop(batches));
                 self.engine.visit(Visit { is_ordered: false, weight, ..visit });
             }
@@ -245,6 +248,7 @@ impl Scheduler {
 
     fn can_start_job(&self, now_us: u64) -> bool {
         let running = self.running.iter().flatten();
+        // A job that has run for a whole tick may be blocked, and must not keep others from a core.
         let active = running.clone().filter(|job| now_us < job.started_us + limits::EXECUTOR_TICK_MS * 1000);
         active.count() < self.active_max && running.count() < self.context.executors.count()
     }
@@ -280,7 +284,9 @@ impl Scheduler {
         if index == self.running.len() {
             self.running.push(None);
         }
+
         let is_small = job.has_calls() && job.weight() <= QUICK_WEIGHT_MAX;
+        debug_assert!(self.running[index].is_none(), "the lease index is in use");
         self.running[index] = Some(Running { started_us: now_us, is_small });
         Some(Lease { index, job })
     }
@@ -292,11 +298,14 @@ impl Scheduler {
             self.round_weight < JOB_CALLS_MAX.min(self.engine.waiting_weight() / ROUNDS_PER_BACKLOG);
         let delay_us = if is_small { BACKLOG_DELAY_US } else { limits::BATCHING_DELAY_US };
         let is_due = !can_wait || now_us >= opened_us + delay_us;
+        // While the log is busy the round keeps growing, so batch sizes adapt to the commit latency.
         let has_capacity = self.engine.rounds_in_flight() < limits::ROUNDS_IN_FLIGHT_MAX;
 
         self.engine.flush(&mut *self.log, is_due && has_capacity);
-        self.opened_us = self.engine.has_open_round().then_some(opened_us);
-        if self.opened_us.is_none() {
+        if self.engine.has_open_round() {
+            self.opened_us = Some(opened_us);
+        } else {
+            self.opened_us = None;
             self.round_weight = 0;
         }
     }
@@ -306,6 +315,7 @@ impl Scheduler {
     fn needs_executor(&mut self, running: usize, quick: usize) -> bool {
         let waiting = self.engine.waiting_weight();
         let is_worthwhile = match quick {
+            // Work without weight, such as maintenance, can wait for a thread that is already running.
             0 => running == 0 || waiting > 0,
             _ => (waiting / quick).min(self.weight_since_wakeup) >= limits::EXECUTOR_WAKE_CALLS,
         };
@@ -325,6 +335,7 @@ impl Scheduler {
         self.quiet_ticks = if self.engine.needs_ticks() { 0 } else { self.quiet_ticks + 1 };
         self.context.board.publish_counters(&self.engine.counters);
 
+        // Withholding the heartbeat reports a stuck job to the progress monitor (invariant 33).
         let now_us = clock::stopwatch_us();
         if self.running.iter().flatten().all(|job| now_us < job.started_us + PROGRESS_CHECK_MS * 1000) {
             self.context.executors.0.heartbeat.store(true, Relaxed);
@@ -334,9 +345,17 @@ impl Scheduler {
         let permit = self.expiry.tick();
 
         // A busy partition skips ticks, but has room for one more visit that measures its memory.
-        let visits_max = if self.stopping { 0 } else { 1 + usize::from(measures_memory) };
+        // During shutdown, new visits would keep the engine from becoming idle.
+        let visits_max = if self.stopping {
+            0
+        } else if measures_memory {
+            2
+        } else {
+            1
+        };
         for (token, id) in self.maintenance.iter().zip(0..) {
-            if Arc::strong_count(token) <= visits_max {
+            let pending_visits = Arc::strong_count(token) - 1;
+            if pending_visits < visits_max {
                 let context = self.context.clone();
                 let token = token.clone();
                 let permit = permit.clone();

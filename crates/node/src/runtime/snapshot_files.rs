@@ -82,6 +82,7 @@ impl SnapshotDirectory {
                     self.tier.set_tree(partition, tree);
                     return Ok(Some((state, snapshot.head)));
                 }
+                // An older snapshot would fail in the same way, and this one is not corrupt.
                 Err(error) if is_environmental(&error) => {
                     return Err(error.context(format!(
                         "cannot open the data files in {}, which must be writable, have free space and \
@@ -154,10 +155,10 @@ impl SnapshotDirectory {
         view: PositionedSnapshot,
         members: Membership,
         created_us: i64,
-        pace: &mut WriteThrottle<'_>,
+        throttle: &mut WriteThrottle<'_>,
     ) -> Result<Snapshot> {
-        let flush = self.tier.flush(view.partition, &view.rows, pace)?;
-        self.write_flushed(view, flush.as_ref(), members, created_us, pace)
+        let flush = self.tier.flush(view.partition, &view.rows, throttle)?;
+        self.write_flushed(view, flush.as_ref(), members, created_us, throttle)
     }
 
     /// Takes a checkpoint of the partition's tree, and writes the snapshot file that lists it.
@@ -167,15 +168,16 @@ impl SnapshotDirectory {
         flush: Option<&Flush>,
         members: Membership,
         created_us: i64,
-        pace: &mut WriteThrottle<'_>,
+        throttle: &mut WriteThrottle<'_>,
     ) -> Result<Snapshot> {
+        // Data files must be durable before a snapshot lists them (invariant 16).
         let files = match self.tier.tree(view.partition) {
             Some(tree) => tree.checkpoint()?,
             None => Vec::new(),
         };
 
         let Position { index, term } = view.position;
-        let index = index + u64::from(PlantedBug::SnapshotBeyondRows.is_planted());
+        let index = if PlantedBug::SnapshotBeyondRows.is_planted() { index + 1 } else { index };
         let head = SnapshotHeader {
             database: self.database,
             group: u32::from(view.partition),
@@ -186,7 +188,7 @@ impl SnapshotDirectory {
             files,
         };
 
-        let mut writer = SnapshotWriter::create(self.disk.clone(), &self.path, &head, pace)?;
+        let mut writer = SnapshotWriter::create(self.disk.clone(), &self.path, &head, throttle)?;
         let mut sink = |kind, section: &[u8]| writer.section(kind).and_then(|()| writer.write(section));
         match flush {
             Some(flush) => view.rows.write_flushed(flush, &mut sink)?,
@@ -254,15 +256,16 @@ impl SnapshotFiles {
         view: PositionedSnapshot,
         members: Membership,
         created_us: i64,
-        pace: &mut WriteThrottle<'_>,
+        throttle: &mut WriteThrottle<'_>,
         install: impl FnOnce(Flush),
     ) -> Result<u64> {
         if view.position.index <= FOUNDING_INDEX || view.position.index < self.newest_index(view.partition) {
             return Ok(0);
         }
 
-        let flush = self.directory.tier.flush(view.partition, &view.rows, pace)?;
-        let written = self.directory.write_flushed(view, flush.as_ref(), members, created_us, pace);
+        let flush = self.directory.tier.flush(view.partition, &view.rows, throttle)?;
+        let written = self.directory.write_flushed(view, flush.as_ref(), members, created_us, throttle);
+        // The tree has changed even if writing the file failed, and the store must stay in step with it.
         if let Some(flush) = flush {
             install(flush);
         }

@@ -154,6 +154,8 @@ impl SnapshotThread {
     ) -> Result<SnapshotThread> {
         // Remove partial files left by the previous process.
         snapshot::remove_unfinished(&*files.directory.disk, &files.directory.path)?;
+
+        // Consensus learns here which snapshots exist, and whether a scrub was interrupted.
         let scrub = scrub::read(&source.config.data_dir)?;
         source.replication.change(|consensus| {
             files.report(consensus);
@@ -248,6 +250,7 @@ impl Snapshots {
                             next_scrub = clock::now() + SCRUB_RETRY * (1 << scrub_failures.min(6));
                             scrub_failures += 1;
                         } else if self.seal.is_none() {
+                            // One successful step is not enough to reset the backoff. The scrub must have ended.
                             scrub_failures = 0;
                         }
                     }
@@ -358,6 +361,7 @@ impl Snapshots {
     fn adopt(&mut self, partition: PartitionId, index: u64, file: &Path) -> Result<()> {
         self.repeat_purge(file)?;
         let state = Box::new(self.files.adopt(partition, index, file)?);
+        // Queue the state before reporting it, so that it precedes the log entries that follow it.
         self.source.executors.install(partition, state);
         self.source.replication.change(|consensus| self.files.report(consensus));
         Ok(())
@@ -366,20 +370,22 @@ impl Snapshots {
     fn write_one(&mut self, view: PositionedSnapshot) -> Result<u64> {
         let view = self.ensure_new_position(view)?;
         self.sync_log()?;
+
+        // The membership may have changed since the snapshot's position.
         let members =
             self.source.replication.read(|consensus| consensus.members_at(view.position.index).clone());
 
-        let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
+        let mut limiter = RateLimiter::new(&self.source.config.snapshot, &self.stop);
         let source = &self.source;
         let is_urgent = self.memory.is_urgent();
         let partition = view.partition;
-        let mut step = |bytes| {
+        let mut throttle = |bytes| {
             compaction::check_log_reserve(&source.config)?;
             // Delaying a flush under memory pressure would delay writes more than the flush does.
-            pace.spend(if is_urgent || source.backpressure.is_active() { 0 } else { bytes })
+            limiter.spend(if is_urgent || source.backpressure.is_active() { 0 } else { bytes })
         };
 
-        self.files.write(view, members, clock::wall_us(), &mut step, |flush| {
+        self.files.write(view, members, clock::wall_us(), &mut throttle, |flush| {
             if let Err(error) = memory::install(&source.executors, partition, flush) {
                 tracing::debug!(partition, "flushed rows will leave memory later: {error:#}");
             }
@@ -439,6 +445,7 @@ impl<'a> RateLimiter<'a> {
     /// Waits until the rate limit allows `bytes` more bytes. Fails if the node is shutting down.
     fn spend(&mut self, bytes: u64) -> io::Result<()> {
         self.spent += bytes;
+        // A rate of 0 means unlimited. The wait still checks for shutdown.
         let due_us = (self.spent * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
         if self.stop.wait_until(self.started + Duration::from_micros(due_us)) {
             return Err(io::Error::other("the node is shutting down"));

@@ -111,6 +111,7 @@ impl StatusBoard {
     /// Publishes a partition's metrics. Memory use and stream offsets are updated only if `with_memory` is
     /// set.
     pub fn publish(&self, partition: &Partition, with_memory: bool) {
+        // Measure before taking the lock, which all partitions share.
         let measured = with_memory.then(|| (partition.store().memory(), partition.streams()));
         let mut partitions = self.partitions.lock();
         let entry = partitions.entry(partition.id).or_default();

@@ -45,6 +45,7 @@ pub fn spawn(name: &str, work: impl FnOnce() -> Result<()> + Send + 'static) -> 
 /// Waits for a thread until `deadline`. A panic has already been reported and is ignored, so that shutdown
 /// can continue.
 pub fn join(thread: JoinHandle<()>, deadline: Instant) {
+    // `JoinHandle::join` has no timeout.
     while !thread.is_finished() {
         if clock::now() >= deadline {
             let name = thread.thread().name().unwrap_or_default().to_string();

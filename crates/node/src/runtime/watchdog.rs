@@ -153,6 +153,7 @@ impl Watchdog {
 
     /// Signals that calls are about to run.
     pub fn wake(&self) {
+        // This runs for every job, so avoid writing to the shared flag when it is already set.
         if !self.has_work.load(Ordering::Relaxed) {
             self.has_work.store(true, Ordering::Relaxed);
             if let Some(thread) = self.thread.get() {
@@ -200,19 +201,19 @@ impl Watchdog {
         for Watched { running, seen, .. } in watched.iter_mut() {
             // Executors read no clock, so a call's time counts from the first check that sees it.
             let call = running.call();
-            let Some(found) = seen.as_mut().filter(|seen| Some(seen.call) == call) else {
+            let Some(observed) = seen.as_mut().filter(|seen| Some(seen.call) == call) else {
                 *seen = call.map(|call| ObservedCall { call, since: now, escalation: Escalation::Nothing });
                 continue;
             };
 
             let registry = self.registry.get();
-            let procedure = &registry.get(found.call.procedure).procedure;
+            let procedure = &registry.get(observed.call.procedure).procedure;
             let limit = self.limit_of(procedure);
             let preempt_after = (!running.is_isolated()).then(|| preempt_after(procedure));
-            let due = escalation(now.duration_since(found.since), preempt_after, limit);
-            if due > found.escalation {
-                found.escalation = due;
-                self.escalate(due, running, found.call);
+            let due = escalation(now.duration_since(observed.since), preempt_after, limit);
+            if due > observed.escalation {
+                observed.escalation = due;
+                self.escalate(due, running, observed.call);
             }
         }
     }
@@ -234,6 +235,7 @@ impl Watchdog {
             None => {}
         }
 
+        // The call may have finished meanwhile. Its number keeps the next call from being canceled.
         match escalation {
             Escalation::Preempt => running.cancel(call.number, "interrupted to let other calls run"),
             Escalation::Abort => {

@@ -193,6 +193,7 @@ impl Accounts {
             })
         }
 
+        // An unreadable user still exists, so that corruption cannot make the set of users empty.
         let users = of_kind(entries, "user/").map(|(name, user)| (name, Arc::new(user.unwrap_or_default())));
         Accounts {
             version,
@@ -386,7 +387,10 @@ impl Accounts {
             Change::RevokeApiKey(name) => next.revoke_api_key(&name)?,
             Change::BeginSession(key, session) => next.begin_session(key, session),
             Change::ExtendSession { key, idle_end_us } => {
-                next.sessions.entry(key).and_modify(|session| session.idle_end_us = idle_end_us);
+                // A session that has ended meanwhile must not be revived.
+                if let Some(session) = next.sessions.get_mut(&key) {
+                    session.idle_end_us = idle_end_us;
+                }
             }
             Change::EndSession(key) => {
                 next.sessions.remove(&key);
@@ -415,6 +419,7 @@ impl Accounts {
                  administrator first",
             )
         } else {
+            // There was no local administrator before, so the change locks nobody out.
             Ok(next)
         }
     }
@@ -456,6 +461,7 @@ impl Accounts {
         let roles = self.checked_roles(roles.unwrap_or(user.roles))?;
         let disabled = disabled.unwrap_or(user.disabled);
 
+        // Whoever knew the old password must not stay logged in.
         if verifier.is_some() || disabled {
             self.sessions.retain(|_, session| session.identity.name != name);
         }
@@ -521,6 +527,7 @@ impl Accounts {
             });
         }
 
+        // `apply` works on a copy, so an error here also undoes the removal.
         let has_role = |roles: &[String]| roles.iter().any(|role| role == name);
         if let Some((user, _)) = self.users.iter().find(|(_, user)| has_role(&user.roles)) {
             Err(AccountsError::Conflict(format!("user {user} has the role {name}; revoke it first")))

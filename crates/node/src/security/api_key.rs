@@ -1,8 +1,7 @@
 //! API keys: revocable credentials for services.
 //!
 //! A key has the form `tgk_NAME_SECRET` and is the password of the identity `api-key/NAME`. User names cannot
-//! contain a slash, so a key is never mistaken for a user. Keys are a separate kind of account entry, which
-//! versions without API keys ignore and preserve.
+//! contain a slash, so a key is never mistaken for a user.
 
 use super::{
     accounts::{AccountsError, UserId},

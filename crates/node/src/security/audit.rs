@@ -121,6 +121,7 @@ impl Audit {
     /// Queues an event in full, using several rows if necessary. [`Audit::flush`] waits for them.
     pub(super) fn record(&self, mut event: AuditEvent) {
         let parts = subject::split(&std::mem::take(&mut event.subject));
+        // One lock for all parts keeps the continuation rows adjacent.
         let mut backlog = self.backlog.lock();
         for subject in parts {
             backlog.push(AuditEvent { subject, ..event.clone() });
@@ -144,6 +145,7 @@ impl Audit {
 
     /// Returns the number of events that are not yet written.
     pub(super) fn pending(&self) -> u64 {
+        // Read this first. Both values only grow, so the difference cannot be negative.
         let written = *self.written.borrow();
         self.backlog.lock().end() - written
     }

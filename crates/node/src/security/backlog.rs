@@ -87,10 +87,14 @@ impl Backlog {
             |counted: &&Counted| is_shutdown || (now_us - counted.first.at_us).abs() >= DEDUP_WINDOW_US;
         let due = self.counted.iter().take_while(is_due).count();
         for Counted { first, group, key } in self.counted.drain(..due).collect::<Vec<_>>() {
-            if let Some(distinct @ 2..) = self.distinct.remove(&group) {
+            let distinct = self.distinct.remove(&group).unwrap_or(0);
+            debug_assert!(distinct > 0, "a counted event is missing from its group");
+            if distinct > 1 {
                 self.distinct.insert(group, distinct - 1);
             }
-            if let Some(count @ 1..) = self.duplicates.remove(&key) {
+
+            let count = self.duplicates.remove(&key).unwrap_or(0);
+            if count > 0 {
                 let subject = format!("{} ({count} more within a minute)", first.subject);
                 self.push(AuditEvent { at_us: now_us, subject, ..first });
             }

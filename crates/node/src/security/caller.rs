@@ -151,6 +151,7 @@ impl Caller {
 
     /// Returns `false` if a required login is missing, or if the user is disabled or removed.
     pub fn is_admitted(&self) -> bool {
+        // Compare pointers, because an admitted user without roles has empty privileges too.
         !Arc::ptr_eq(&self.privileges, &self.security.no_privileges)
     }
 
@@ -370,6 +371,7 @@ impl Caller {
             return response;
         }
 
+        // Mask even for a privileged caller, to learn whether the read has to be audited.
         let mut masked = response.clone();
         if !mask(&mut masked) || !self.privileges.has(Permission::Personal) {
             return masked;

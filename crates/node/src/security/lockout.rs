@@ -40,6 +40,8 @@ struct Counts {
 impl Counts {
     /// Gives an address its own count and returns its index.
     fn add_known(&mut self, address: IpAddr) -> usize {
+        debug_assert!(self.known_addresses.iter().all(|(known, _)| *known != address), "duplicate address");
+
         if self.known_addresses.len() == limits::LOGIN_ADDRESSES_MAX {
             self.known_addresses.pop_front();
         }
@@ -77,6 +79,7 @@ impl LoginAttempts {
     ) -> AttemptOutcome {
         let Attempt { name, changed_us, address, is_known_address, now_us } = attempt;
         if !self.by_name.contains_key(name) {
+            // Forget only unknown users, so that a flood of names cannot clear a real user's lockout.
             if self.by_name.len() >= limits::LOGIN_NAMES_MAX {
                 self.by_name.retain(|_, counts| counts.changed_us.is_some());
             }

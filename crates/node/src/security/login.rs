@@ -125,6 +125,7 @@ impl Security {
 
     /// Returns the SCRAM keys for `name`, or decoy keys if there is no such user with a password.
     pub(crate) fn scram_keys(&self, hash: Hash, name: &str) -> ScramKeys {
+        // The decoy is computed for real users too, so that both cases do similar work.
         let decoy = ScramKeys::decoy(hash, &self.salt_seed(name));
         let accounts = self.accounts();
         let verifier = accounts.users.get(name).and_then(|user| user.verifier.as_ref());
@@ -172,6 +173,7 @@ impl Security {
             (Some(verifier), PasswordProof::Password(hash)) => self.accepts(name, verifier, &hash),
             (Some(_), PasswordProof::Scram { is_valid }) => is_valid,
         };
+        // The lockout table stores the name, whose length the client controls.
 
         let name = &name[..name.floor_char_boundary(limits::ACCOUNT_NAME_BYTES_MAX)];
         let attempt = Attempt {
@@ -182,6 +184,7 @@ impl Security {
             now_us,
         };
 
+        // The password is checked under the lock, so that parallel guesses cannot exceed the limit.
         let outcome = self.attempts.lock().evaluate(attempt, is_valid);
         let (reason, error) = match outcome {
             AttemptOutcome::Accepted => match self.caller(accounts.identity(name, None), origin) {
@@ -301,6 +304,7 @@ impl Security {
         user_id: Option<UserId>,
         origin: Origin,
     ) -> Result<Caller, LoginError> {
+        // Prefer the ID from the original login, so that it cannot pass to a recreated user (invariant 31).
         let current = self.accounts().identity(name, None);
         match self.caller(Identity { user_id: user_id.or(current.user_id), ..current }, origin) {
             Some(caller) => Ok(self.audit_login(caller, "certificate or cluster peer")),
@@ -367,6 +371,7 @@ impl Security {
         let key = session_key(cookie);
         let config = &self.config.security;
         let created_us = cookie.split('.').next().and_then(|time| time.parse::<i64>().ok()).unwrap_or(0);
+        // The client supplies the creation time, so a future one must not extend the wait.
         let deadline_us = clock::wall_us().min(created_us).saturating_add(SESSION_LAG_MAX_US);
 
         // A session that was just created may not have reached this node yet.

@@ -281,6 +281,7 @@ impl Security {
             );
         }
 
+        // The flag changes under the write lock, so `privileges_of` sees it with the matching generation.
         let has_users =
             !accounts.users.is_empty() || !accounts.api_keys.is_empty() || self.config.has_sign_on();
         self.is_auth_disabled
@@ -340,6 +341,7 @@ impl Security {
         let found = self.executors.read(0, move |store| {
             let version = rows::version(store);
             let roles = &store.catalog().roles;
+            // Declared roles are part of the catalog, and change without a new version of the accounts.
             (version != cached.version || *roles != cached.declared_roles)
                 .then(|| (version, rows::entries(store), roles.clone()))
         });
@@ -437,6 +439,7 @@ impl Security {
     ) -> Result<(), ChangeError> {
         caller.require_user("change users, roles or API keys")?;
         let guard = self.change_lock.lock().await;
+        // The change that held the lock before may have revoked the caller's permission.
         caller.check_revoked()?;
 
         let parts = subject::split(&subject::redact(subject));
@@ -492,6 +495,7 @@ impl Security {
             let call = AccountsChange { version: before.version, put, remove, event: event.clone() };
             // The call changes nothing if the stored accounts have another version.
             if SystemCalls::essential(&self.router).run_with(Some(0), call).await? {
+                // The change must be in effect on this node by the time that it is acknowledged.
                 self.read_changes().await;
                 return Ok(());
             }
@@ -513,6 +517,7 @@ impl Security {
 
         let follow = async {
             loop {
+                // Accounts change only through the log, so an idle node need not poll.
                 self.executors.mailbox().wait_for_activity().await;
                 tokio::time::sleep(REFRESH_EVERY).await;
                 self.refresh().await;

@@ -148,6 +148,7 @@ impl Provider {
         code: &str,
     ) -> Result<OidcUser, SignOnError> {
         let refused = |reason: &str| SignOnError::Refused(format!("{reason}; start the login again"));
+        // This prevents login CSRF, in which a victim's browser completes an attacker's login.
         if state != derived("state", secret) {
             return Err(refused("the login was started in another browser"));
         }
@@ -180,6 +181,7 @@ impl Provider {
             .header("content-type", "application/x-www-form-urlencoded")
             .body(body);
         if let Some(password) = &self.secret {
+            // Both parts are form-encoded before they are joined (RFC 6749, section 2.3.1).
             let escaped = [client_id, password.reveal()]
                 .map(|text| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>());
             request =
@@ -237,6 +239,7 @@ impl Provider {
             return Ok(fresh);
         }
 
+        // Without usable keys, there is nothing to fall back to. Otherwise, requests share one deadline.
         let wait = match &*self.cache.borrow() {
             cache if cache.get(STALE_KEYS_AGE_MAX).is_err() => Duration::MAX,
             Cache { refreshing_since: Some(since), .. } => REFRESH_WAIT_MAX.saturating_sub(since.elapsed()),
@@ -250,6 +253,7 @@ impl Provider {
     /// Refreshes the cache, at most once per `REFRESH_INTERVAL_MIN`. The refresh continues if the caller is
     /// canceled.
     async fn rediscover(self: &Arc<Self>) -> Result<Arc<Discovery>, SignOnError> {
+        // The channel's lock makes the check and the claim atomic, so only one refresh runs at a time.
         self.cache.send_if_modified(|cache| {
             let is_due = cache.refreshing_since.is_none()
                 && cache.get(REFRESH_INTERVAL_MIN).is_err()
@@ -264,10 +268,13 @@ impl Provider {
 
         let _ = self.cache.subscribe().wait_for(|cache| cache.refreshing_since.is_none()).await;
         let cache = self.cache.borrow();
+        // After a failed refresh, a maximum age of zero yields its error instead of the old keys.
         cache.get(if cache.failure.is_some() { Duration::ZERO } else { KEYS_AGE_MAX })
     }
 
     async fn refresh(self: Arc<Self>) {
+        debug_assert!(self.cache.borrow().refreshing_since.is_some(), "the refresh was not claimed");
+
         let outcome = self.fetch_discovery().await;
         self.cache.send_modify(|cache| match outcome {
             Ok(discovery) => {

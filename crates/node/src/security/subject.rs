@@ -15,6 +15,8 @@ pub fn redact(text: String) -> String {
         return text;
     }
 
+    // Hide the digits of identifiers from the search below. The output is copied from `text`, so they
+    // still appear in it.
     let mut units = percent_decode(&text);
     for word in units.split_mut(|unit| !unit.byte.is_ascii_alphanumeric() && unit.byte != b'-') {
         let groups = || word.split(|unit| unit.byte == b'-').map(<[Unit]>::len);
@@ -30,6 +32,7 @@ pub fn redact(text: String) -> String {
 
     let mut redacted = String::new();
     let mut copied = 0;
+    // Only a letter or a comma ends a number. Any other character may be a group separator.
     for run in units.split(|unit| unit.byte.is_ascii_alphabetic() || unit.byte == b',') {
         let digits: Vec<_> = run.iter().filter(|unit| unit.byte.is_ascii_digit()).collect();
         if digits.len() >= CARD_DIGITS_MIN {
@@ -55,6 +58,7 @@ fn percent_decode(text: &str) -> Vec<Unit> {
     while let Some(&first) = text.as_bytes().get(start) {
         let mut byte = first;
         let mut end = start + 1;
+        // Repeat to undo multiple encoding, such as `%2520` for a space.
         while byte == b'%'
             && let Some(Ok(decoded)) = text.get(end..end + 2).map(|hex| u8::from_str_radix(hex, 16))
         {
@@ -131,16 +135,13 @@ pub fn catalog_changes(before: &Catalog, after: &Catalog) -> Vec<String> {
                 changes.push(format!("DROP {kind} {name}; {}", new.ddl))
             }
             Some(old) => {
+                // Unmasking a column gets its own row, because it is easy to miss in the full definitions.
                 if let Some(id) = new.table_id {
                     let table = after.table(id);
                     let is_public =
                         |name: &str| table.column(name).is_some_and(|index| !table.columns[index].personal);
-                    for column in before
-                        .table(id)
-                        .columns
-                        .iter()
-                        .filter(|column| column.personal && is_public(&column.name))
-                    {
+                    let was_personal = before.table(id).columns.iter().filter(|column| column.personal);
+                    for column in was_personal.filter(|column| is_public(&column.name)) {
                         changes.push(format!(
                             "ALTER {kind} {name} ALTER COLUMN {} SET NOT PERSONAL",
                             column.name

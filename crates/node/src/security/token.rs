@@ -121,6 +121,7 @@ pub fn verify(token: &str, keys: &KeySet, expected: ExpectedClaims<'_>) -> Resul
     validation.set_issuer(&[expected.issuer]);
     validation.set_audience(&[expected.audience]);
 
+    // Without a key ID, several keys may qualify. Only a wrong signature is a reason to try the next.
     keys.keys
         .iter()
         .filter(|key| key.algorithms.contains(&header.alg) && (header.kid.is_none() || key.id == header.kid))

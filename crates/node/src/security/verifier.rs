@@ -122,6 +122,7 @@ impl ScramKeys {
     /// Returns the server signature if `proof` is a valid client proof for the `AuthMessage` in `text`.
     pub(crate) fn verify_proof(&self, hash: Hash, text: &[u8], proof: &[u8]) -> Option<Vec<u8>> {
         let pair = self.pairs.iter().find(|pair| {
+            // The proof is the client key XOR the signature, and the stored key is the client key's hash.
             let signature = hash.hmac(&pair.stored, &[text]);
             let client_key: Vec<u8> = signature.iter().zip(proof).map(|(left, right)| left ^ right).collect();
             signature.len() == proof.len() && hash.digest(&client_key).ct_eq(&pair.stored).into()

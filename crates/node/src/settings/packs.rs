@@ -68,6 +68,7 @@ pub fn read(directory: &Path) -> Result<PackDef> {
         pack.files.push((file, reference));
     }
 
+    // Directory order varies, but all nodes must derive the same pack from the same files.
     pack.files.sort_unstable();
     Ok(pack)
 }

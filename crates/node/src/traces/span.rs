@@ -26,6 +26,7 @@ impl Parent {
         let trace_id = number(32)?;
         let span_id = number(16)?;
         let flags = number(2)?;
+        // The specification reserves version `ff` and all-zero IDs as invalid.
         let is_valid = version != 0xff && (version > 0 || fields.next().is_none());
         let parent = Parent { trace_id, span_id: span_id as u64, is_sampled: flags & 1 == 1 };
         (is_valid && trace_id != 0 && span_id != 0).then_some(parent)

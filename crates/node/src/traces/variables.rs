@@ -40,7 +40,13 @@ impl Variables<'_> {
             self.parse("OTEL_SDK_DISABLED", "true or false", |text| text.to_lowercase().parse().ok());
         let is_requested = self.parse("OTEL_TRACES_EXPORTER", "otlp or none", |list| {
             let has = |name| list.split(',').any(|item| item.trim().eq_ignore_ascii_case(name));
-            (has("otlp") || has("none")).then(|| has("otlp"))
+            if has("otlp") {
+                Some(true)
+            } else if has("none") {
+                Some(false)
+            } else {
+                None
+            }
         });
         if is_disabled == Some(true) || is_requested == Some(false) {
             return Ok(None);
@@ -58,6 +64,7 @@ impl Variables<'_> {
 
         Ok(self.parse(&name, "a URL without credentials, such as http://collector:4318", |text| {
             let url: Url = text.parse().ok()?;
+            // By specification, the signal-specific variable is a full URL, and the general one a base URL.
             Some(if name.contains("TRACES") { url } else { url.join("/v1/traces", &url.query) })
         }))
     }

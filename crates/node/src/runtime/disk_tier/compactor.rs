@@ -52,8 +52,10 @@ fn run(tier: &DiskTier, requests: &Receiver<Request>) {
         is_busy = false;
         failed.retain(|_, at| at.elapsed() < RETRY_DELAY);
         for (partition, tree) in tier.trees() {
-            match tree.release().and_then(|()| Ok(!failed.contains_key(&partition) && tier.compact(&*tree)?))
-            {
+            let is_backing_off = failed.contains_key(&partition);
+            let outcome =
+                tree.release().and_then(|()| if is_backing_off { Ok(false) } else { tier.compact(&*tree) });
+            match outcome {
                 Ok(has_compacted) => is_busy |= has_compacted,
                 Err(_) if tier.limits.is_stopping.load(Relaxed) => return,
                 Err(error) => {
@@ -85,6 +87,7 @@ fn run(tier: &DiskTier, requests: &Receiver<Request>) {
 /// Purges the last of `partitions` and removes it from the list. Returns `false` if it must wait for readers.
 fn purge_next(tier: &DiskTier, partitions: &mut Vec<PartitionId>) -> io::Result<bool> {
     if let Some(tree) = partitions.last().and_then(|&partition| tier.tree(partition)) {
+        // The tree is rewritten while its old files still exist.
         require_free(&tier.files.directory, tier.limits.floor_bytes() + tree.size().live_bytes)?;
         if !tree.purge()? {
             return Ok(false);

@@ -22,6 +22,7 @@ impl Scratch {
         if let Some(tree) = &self.tree {
             return Ok(tree.clone());
         }
+        // No partition has this number, so garbage collection ignores the tree's files.
         let tree = self.tier.engine.open(u32::MAX, &[]).map_err(disk_error)?;
         Ok(self.tree.insert(tree).clone())
     }
@@ -34,6 +35,7 @@ impl DiskWriter for Scratch {
 
     fn write(&mut self, fill: Fill<'_>) -> Result<(), DiskError> {
         let tree = self.tree()?;
+        // The compaction thread does not know about temporary trees.
         while self.tier.compact(&*tree).map_err(disk_error)? {}
         ThrottledWriter { tree: &*tree, throttle: &mut |_| self.tier.require_disk_space() }.write(fill)
     }

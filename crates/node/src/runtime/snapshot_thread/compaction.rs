@@ -43,6 +43,7 @@ impl Snapshots {
 
         let (scrub, (committed_index, _)) =
             source.replication.read(|consensus| (consensus.scrub(), consensus.committed_and_last_index()));
+        // Another scrub gains nothing while one is running, or if nothing has committed since the last.
         if self.has_disk_space(0)
             || scrub.done_index < scrub.wanted_index
             || committed_index <= scrub.done_index
@@ -53,6 +54,7 @@ impl Snapshots {
         let files = fs::read_dir(source.config.data_dir.join("log")).into_iter().flatten().flatten();
         let log_bytes: u64 = files.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
         let deleted_bytes = self.peak_row_bytes - row_bytes;
+        // Deleted rows count twice, because both retained snapshots contain them.
         if log_bytes + 2 * deleted_bytes >= GAIN_BYTES_MIN.max(source.board.row_bytes() / 100) {
             tracing::warn!(
                 log_bytes,

@@ -75,6 +75,7 @@ impl Budget {
         let available = limit_bytes.saturating_sub(other_bytes);
         // Each snapshot also rewrites all other tables, so it must free enough to be worthwhile.
         let floor = limit_bytes / 32;
+        // 55% for the cache and 15% for unflushed rows leave 30% for rows that arrive during a flush.
         Budget { cache_bytes: floor.max(available / 20 * 11), flush_bytes: floor.max(available / 20 * 3) }
     }
 }
@@ -96,21 +97,24 @@ impl Snapshots {
             let limit = tier.memory_limit_bytes;
             let usage = usage::usage(&self.source.config.data_dir);
             let used = usage.used_bytes(limit);
-            let other =
+            // Count the block cache at its capacity, because it can grow to that size at any time.
+            let other_bytes =
                 used.saturating_sub(unflushed_bytes + stats.cache_bytes) + tier.block_cache_capacity();
-            let budget = Budget::new(limit, other);
+            let budget = Budget::new(limit, other_bytes);
 
             tier.cache.set_capacity(budget.cache_bytes);
             self.memory.is_short = unflushed_bytes >= budget.flush_bytes;
 
             // Waiting is pointless while snapshots fail.
             if self.retry_at.is_none() {
+                // Measure again when the flush budget could be used up, and stall writes at 85% of the limit.
                 let remaining = budget.flush_bytes.saturating_sub(unflushed_bytes);
                 wake_bytes = usage.live_bytes + remaining.max(budget.flush_bytes / 16).max(1);
                 stall_bytes = usage.live_bytes + (limit / 20 * 17).saturating_sub(used);
             }
         }
 
+        // Small tables normally stay in the snapshot file, but under pressure they move too.
         tier.select(tables, if self.memory.is_short { 0 } else { self.source.config.snapshot.inline_bytes });
         self.source.backpressure.set_thresholds(wake_bytes, stall_bytes);
         let stalled_ms = self.source.backpressure.stalled_ms();
@@ -118,11 +122,14 @@ impl Snapshots {
     }
 
     fn measure_unflushed(&mut self, tables: &BTreeSet<TableId>) -> u64 {
-        let now = Some(self.appended_bytes());
+        let appended_bytes = Some(self.appended_bytes());
         let partitions = self.source.config.partitions;
         let state = &mut self.memory;
-        if state.measured_at != [now; 2] || *state.tables != *tables || self.source.backpressure.is_active() {
-            state.measured_at = [state.measured_at[1], now];
+        if state.measured_at != [appended_bytes; 2]
+            || *state.tables != *tables
+            || self.source.backpressure.is_active()
+        {
+            state.measured_at = [state.measured_at[1], appended_bytes];
             state.tables = Arc::new(tables.clone());
             state.unflushed_bytes.resize(partitions.into(), 0);
 
@@ -166,6 +173,7 @@ impl Snapshots {
         self.memory.has_unbuilt_indexes = Arc::default();
         self.balance_memory();
 
+        // Remember a snapshot that freed nothing, so that a shortage does not trigger them in a loop.
         let is_futile = !has_flushed && self.retry_at.is_none();
         self.memory.futile_bytes = is_futile.then(|| self.memory.unflushed_bytes.iter().sum());
     }

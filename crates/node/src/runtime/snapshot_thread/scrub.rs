@@ -85,6 +85,8 @@ impl Snapshots {
 
         self.seal = Some(seal);
         self.source.spares.remove_discarded()?;
+
+        // The old segments can go only once the older of the two retained snapshots covers them.
         if self.files.cut_index() < Some(seal.last_index) {
             if committed_index >= seal.last_index && self.has_new_entries() {
                 self.take()?;
@@ -92,6 +94,7 @@ impl Snapshots {
         } else if self.source.board.log.lock().stats.first_segment > seal.segment
             && self.purge_data_files()?
         {
+            // A request that arrived after sealing is not covered, and starts another scrub.
             self.save_scrub(Scrub { done_index: seal.wanted_index, ..scrub })?;
             self.seal = None;
             self.purge = None;
@@ -122,6 +125,7 @@ impl Snapshots {
                     return Err(error.into());
                 }
 
+                // The files of an unfinished transfer may contain deleted rows too.
                 tier.incoming.lock().clear();
                 let newest = (0..self.source.config.partitions).map(|id| self.files.newest_index(id));
                 let last_index = newest.max().unwrap_or(0);
@@ -159,6 +163,7 @@ impl Snapshots {
     }
 
     fn seal_log(&self, scrub: Scrub) -> Result<Seal> {
+        // Record the request first, so that the scrub resumes after a crash.
         self.save_scrub(scrub)?;
         let (reply, segment) = crossbeam::channel::bounded(1);
         self.source.replication.send_to_log(log_thread::Request::Seal(reply));

@@ -48,7 +48,7 @@ impl Snapshots {
     ) -> Result<Option<NewSpare>> {
         let preallocator = &self.source.spares;
         let has_written_much = before_bytes > preallocator.segment_bytes() / 2;
-        let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
+        let mut limiter = RateLimiter::new(&self.source.config.snapshot, &self.stop);
 
         // Growth from before this spare was started does not count toward its fill rate.
         let counted_from = if spare.is_some() { before_bytes } else { self.appended_bytes() };
@@ -65,15 +65,15 @@ impl Snapshots {
                 spare = Some(preallocator.begin()?);
             }
 
-            let is_due = is_idle || pace.spent < FILL_RATE_FACTOR * (appended_bytes - counted_from);
-            let is_due = is_due && !self.source.backpressure.is_active();
-            if !is_due || clock::now() >= until {
+            // While writes wait for a flush, this thread and the disk are needed for that flush.
+            let is_due = is_idle || limiter.spent < FILL_RATE_FACTOR * (appended_bytes - counted_from);
+            if !is_due || self.source.backpressure.is_active() || clock::now() >= until {
                 return Ok(spare);
             }
 
             let Some(unfinished) = spare else { return Ok(None) };
             spare = unfinished.fill_step()?;
-            pace.spend(NewSpare::STEP_BYTES)?;
+            limiter.spend(NewSpare::STEP_BYTES)?;
         }
     }
 }

@@ -48,6 +48,7 @@ pub(super) fn check(
 ) -> Result<(String, Vec<u8>), SaslError> {
     let Challenged { hash, user, keys, gs2_header, nonce, client_nonce_bytes, mut auth_message } = challenged;
     let last = message::client_final(text)?;
+    // The header is not signed in the first message, so this is what detects tampering with it.
     if last.channel_binding != gs2_header {
         return Err(SaslError::ChannelBindingChanged);
     }
