@@ -105,7 +105,7 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
     let batch = Batch { sink: collector.clone(), received_us, bytes, calls, shortage };
 
     if !handles.is_empty()
-        && let Err(rejection) = forwarded::scope(request, router.submit(batch, RunOn::Owner)).await
+        && let Err(rejection) = forwarded::scope(request, router.submit(batch, RunOn::Executor)).await
     {
         collector.record(&[], handles.into_iter().map(|row| (row, (&rejection).into())));
     }

@@ -56,7 +56,7 @@ pub(crate) async fn read_calls(
         // Wait for actual data before reserving memory, so that a length prefix alone cannot drain the pool.
         let is_large = complete.bytes == 0 && buffer.len() >= limits::READ_BYTES / 2;
         let (bytes, memory) = if is_large {
-            run_on = RunOn::Owner;
+            run_on = RunOn::Executor;
             let pool = &sink.context.memory_pool;
             read_large_call(&mut socket, &buffer.split(), complete.missing, pool, &sink).await?.unzip()
         } else {
@@ -102,7 +102,7 @@ pub(crate) async fn read_calls(
         }
 
         full_reads = if buffer.len() == buffer.capacity() { full_reads + 1 } else { 0 };
-        run_on = if full_reads > limits::FULL_READS_MAX { RunOn::Owner } else { RunOn::NetThread };
+        run_on = if full_reads > limits::FULL_READS_MAX { RunOn::Executor } else { RunOn::NetThread };
     }
 }
 

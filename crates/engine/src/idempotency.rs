@@ -56,7 +56,7 @@ impl StoredReply {
     }
 }
 
-/// Builds a session's primary key from the procedure name and the idempotency key.
+/// Builds a session's identity from the procedure name and the idempotency key.
 fn identity(procedure: &str, key: &[u8]) -> Vec<u8> {
     [procedure.as_bytes(), &[0], key].concat()
 }
@@ -70,7 +70,7 @@ fn digest(parameters: &[u8]) -> i64 {
 
 /// Looks up the idempotency key of a call.
 pub fn find(store: &Store, procedure: &str, key: &[u8], parameters: &[u8]) -> KeyState {
-    let Some(id) = store.find(SESSIONS, &encoded(&identity(procedure, key))) else {
+    let Some(id) = store.find(SESSIONS, &primary_key(&identity(procedure, key))) else {
         return KeyState::Unused;
     };
 
@@ -135,7 +135,7 @@ fn delete_before(store: &mut Store, before_us: Option<i64>, rows_max: usize) -> 
 
     // Collect the keys first, because deleting changes the index that is being scanned.
     let oldest = store.index_range(SESSIONS, BY_TIME, Bound::Unbounded, to).take(rows_max);
-    let identities: Vec<Vec<u8>> = oldest.map(|row| encoded(identity_of(row))).collect();
+    let identities: Vec<Vec<u8>> = oldest.map(|row| primary_key(identity_of(row))).collect();
     for identity in &identities {
         let id = store.find(SESSIONS, identity).expect("indexed rows exist");
         store.delete(SESSIONS, id)?;
@@ -149,7 +149,7 @@ fn identity_of(row: RowRef<'_>) -> &[u8] {
     row.tail_value(IDENTITY).expect("an identity is not NULL")
 }
 
-fn encoded(identity: &[u8]) -> Vec<u8> {
+fn primary_key(identity: &[u8]) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(identity.len() + 4);
     key::push_text(Some(identity), &mut encoded);
     encoded

@@ -216,15 +216,14 @@ impl Job {
     }
 
     fn run_calls(&mut self, assignments: &[Assignment], now_us: i64) {
-        let initial_registry = self.registry.get_owned();
+        let initial = self.registry.get_owned();
         let mut rebound_registry = None::<Arc<Registry>>;
-        self.counters.grow(initial_registry.procedures().len());
+        self.counters.grow(initial.procedures().len());
 
         let calls = assignments.iter().flat_map(|assignment| assignment.work.remaining());
-        let mut prefetcher =
-            Prefetcher::new(calls.map(|(batch, call)| {
-                UpcomingCall::from_call(initial_registry.get(call.procedure), batch, call)
-            }));
+        let mut prefetcher = Prefetcher::new(
+            calls.map(|(batch, call)| UpcomingCall::from_call(initial.get(call.procedure), batch, call)),
+        );
 
         // The calls behind a long one are requeued, so that they do not count as long too.
         let calls_max = if self.running.is_isolated() { 1 } else { usize::MAX };
@@ -247,7 +246,7 @@ impl Job {
                     forwarded = batch.sink.forwarded();
                 }
 
-                let registry = rebound_registry.as_ref().unwrap_or(&initial_registry);
+                let registry = rebound_registry.as_ref().unwrap_or(&initial);
                 let request =
                     Request { registered: registry.get(call.procedure), batch, call, scope: &scope, now_us };
                 self.check_deferral(&request, work)?;

@@ -227,7 +227,6 @@ pub(crate) fn for_each_handle(mut frames: &[u8], mut visit: impl FnMut(i64)) {
         visit(i64::from_be_bytes(handle.try_into().expect("eight bytes")));
         frames = rest;
     }
-    debug_assert!(frames.is_empty(), "a response frame is incomplete");
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ impl Caller {
     ) -> Result<Pending<C::Answer>, CallError> {
         let mut calls = SystemCalls::essential(&self.node.router);
         let handle = calls.add(Some(partition), call)?;
-        let pending = self.block_on(calls.submit(RunOn::Owner))?;
+        let pending = self.block_on(calls.submit(RunOn::Executor))?;
         Ok(Pending { procedure: C::NAME, partition, pending, handle })
     }
 
@@ -68,7 +68,7 @@ impl Caller {
         Ok(PendingRows {
             stream,
             partition,
-            pending: stream_read::start(&self.node.executors, range, RunOn::Owner)?,
+            pending: stream_read::start(&self.node.executors, range, RunOn::Executor)?,
         })
     }
 

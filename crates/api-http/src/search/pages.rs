@@ -85,7 +85,7 @@ impl Search {
             handles.push((source, handle?));
         }
 
-        let mut results = calls.submit(RunOn::Owner).await?.results().await?;
+        let mut results = calls.submit(RunOn::Executor).await?.results().await?;
         for (source, handle) in handles {
             let matches = results.take(handle)?;
             work += matches.work;

@@ -263,7 +263,7 @@ async fn read_stored(
             handles.push((partition, calls.add(Some(partition), &call)?));
         }
 
-        let mut results = calls.submit(RunOn::Owner).await?.results().await?;
+        let mut results = calls.submit(RunOn::Executor).await?.results().await?;
         for (partition, handle) in handles {
             let part = results.take(handle)?;
             sum.extend(cells::decode(&part.cells).map_err(internal)?);

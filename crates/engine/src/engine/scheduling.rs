@@ -90,7 +90,7 @@ impl Engine {
                 }
             };
 
-            // This call may wait for a long time, so it is copied instead of pinning the whole batch.
+            // A call behind a long call is copied, so that it does not pin its batch while it waits.
             if partitions.intersects(long) {
                 if self.admit_delayed(batch, call, partitions) {
                     let id = self.entry_for(partitions, footprint, epoch);
@@ -336,7 +336,6 @@ impl Engine {
             job.running = tracker;
         }
 
-        // Unlock only after the effects have joined the round, so that log order matches lock order.
         self.queue.unlock(held);
 
         assert_eq!(job.assignments.len(), job.progress.len(), "the job has not run");

@@ -327,7 +327,7 @@ impl SchemaChanges {
         let mut unlisted_steps = vec![0; backlogs.len()];
         let mut fewest_left = usize::MAX;
         let mut stalled_steps = 0;
-        let mut has_calls = self.board.watch_calls();
+        let mut has_calls = self.board.watch_log_writes();
 
         loop {
             let started = clock::now();
@@ -388,7 +388,7 @@ impl SchemaChanges {
         // Steps do not wait for the log, so running them back to back on the network thread would starve the
         // sockets.
         tokio::task::yield_now().await;
-        let mut results = calls.submit(RunOn::Owner).await?.results().await?;
+        let mut results = calls.submit(RunOn::Executor).await?.results().await?;
         steps.into_iter().map(|(handle, _)| results.take(handle)).collect()
     }
 

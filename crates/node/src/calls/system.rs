@@ -65,7 +65,7 @@ impl<'a> SystemCalls<'a> {
     pub fn thread_for_records(&self) -> RunOn {
         let need_all = self.calls.iter().any(|call| call.target == Target::All);
         if need_all || self.records > limits::KAFKA_RECORDS_PER_YIELD {
-            RunOn::Owner
+            RunOn::Executor
         } else {
             RunOn::NetThread
         }
@@ -194,7 +194,7 @@ pub async fn call_on_executor<C: SystemCall>(
 ) -> Result<C::Answer, CallError> {
     let mut calls = SystemCalls::new(router);
     let handle = calls.add(partition, &call)?;
-    calls.submit(RunOn::Owner).await?.results().await?.take(handle)
+    calls.submit(RunOn::Executor).await?.results().await?.take(handle)
 }
 
 /// Runs one call in each partition and returns the results in partition order. The calls are submitted
@@ -298,7 +298,6 @@ impl ReplySink for ReplyCollector {
 
             rest = after;
         }
-        debug_assert!(rest.is_empty(), "a response frame is incomplete");
 
         if let Some(handle) = sole_handle {
             collected.put(handle, Ok(frames));

@@ -225,7 +225,7 @@ impl Cluster {
         let mut link = Link::new(stream);
         match timeout(GREETING_TIMEOUT, link.receive_long_json(limits::PEER_RESPONSE_BYTES_MAX)).await?? {
             Command::Open { service, receipts } => {
-                // Let an election or takeover finish. Then read the epoch and term together, so that they match.
+                // Let an election or takeover finish. Then read the epoch and its term under one lock.
                 self.current_leader().await.map_err(io::Error::other)?;
                 let (leader_epoch, term) =
                     self.replication.read(|consensus| (consensus.leader_epoch(), consensus.term()));

@@ -10,7 +10,7 @@
 use super::{
     executors::Executors,
     mailbox::{Input, Mailbox, RunOn},
-    scheduler::{Lease, Scheduler, Takes},
+    scheduler::{JobFilter, Lease, Scheduler},
     status_board::StatusBoard,
     thread::{guarded, spawn},
     watchdog::Watchdog,
@@ -86,7 +86,7 @@ pub fn start(
             }
 
             while executors.mailbox().wait_as_executor(number >= first_reserve) {
-                executors.run_jobs(executors.0.scheduler.lock(), Takes::Any, usize::MAX);
+                executors.run_jobs(executors.0.scheduler.lock(), JobFilter::Any, usize::MAX);
             }
             Ok(())
         })?);
@@ -98,7 +98,7 @@ pub fn start(
         handles.push(spawn("read-ahead", move || {
             for mut call in parked {
                 call.load();
-                executors.mailbox().put(Input::Resume(call), RunOn::Owner);
+                executors.mailbox().put(Input::Resume(call), RunOn::Executor);
             }
             Ok(())
         })?);
@@ -121,8 +121,8 @@ impl Executors {
         loop {
             self.mailbox().wait_as_helper(&signal).await;
             match self.0.scheduler.try_lock_for(HELPER_LOCK_TIMEOUT) {
-                Some(guard) => self.run_jobs(guard, Takes::Light, HELPER_JOBS_MAX),
-                None => self.mailbox().wake(RunOn::Owner),
+                Some(guard) => self.run_jobs(guard, JobFilter::Light, HELPER_JOBS_MAX),
+                None => self.mailbox().wake(RunOn::Executor),
             }
 
             // Without this, a stream of commits could keep the thread from its sockets.
@@ -131,22 +131,27 @@ impl Executors {
     }
 
     /// Runs jobs until none is available or `jobs_max` have run.
-    fn run_jobs(&self, guard: SchedulerGuard<'_>, takes: Takes, jobs_max: usize) {
-        let mut next = self.step(guard, None, takes);
+    fn run_jobs(&self, guard: SchedulerGuard<'_>, filter: JobFilter, jobs_max: usize) {
+        let mut next = self.step(guard, None, filter);
         let mut jobs = 0;
         while let Some(mut lease) = next {
             guarded("executor", || lease.job.run(clock::wall_us()));
             jobs += 1;
             // Even at the limit, one more step is needed to hand in the finished job.
-            let takes = if jobs < jobs_max { takes } else { Takes::Nothing };
-            next = self.step(self.0.scheduler.lock(), Some(lease), takes);
+            let filter = if jobs < jobs_max { filter } else { JobFilter::Nothing };
+            next = self.step(self.0.scheduler.lock(), Some(lease), filter);
         }
     }
 
-    fn step(&self, mut guard: SchedulerGuard<'_>, finished: Option<Lease>, takes: Takes) -> Option<Lease> {
+    fn step(
+        &self,
+        mut guard: SchedulerGuard<'_>,
+        finished: Option<Lease>,
+        filter: JobFilter,
+    ) -> Option<Lease> {
         let scheduler = guard.as_mut()?;
         // A failure exits with the lock held, so no thread uses the engine while stderr is flushed.
-        let (next, needs_executor) = guarded("executor", || scheduler.step(self.mailbox(), finished, takes));
+        let (next, needs_executor) = guarded("executor", || scheduler.step(self.mailbox(), finished, filter));
         if scheduler.has_stopped() {
             self.mailbox().close();
             // Dropping the scheduler closes the channel of the read-ahead threads, which ends them.
@@ -156,7 +161,7 @@ impl Executors {
         // Unlock first. A woken thread often preempts its waker, and would then block on this lock.
         drop(guard);
         if needs_executor {
-            self.mailbox().wake(RunOn::Owner);
+            self.mailbox().wake(RunOn::Executor);
         }
 
         next
@@ -168,7 +173,7 @@ impl Executors {
         mailbox.ticker.get_or_init(std::thread::current);
 
         let mut last_tick = clock::now();
-        mailbox.wake(RunOn::Owner);
+        mailbox.wake(RunOn::Executor);
         while !mailbox.is_closed() {
             let due = last_tick + if mailbox.is_idle() { tick * IDLE_TICKS } else { tick };
             if let Some(remaining) = due.checked_duration_since(clock::now()) {
@@ -182,8 +187,8 @@ impl Executors {
             if let Some(scheduler) = guard.as_mut() {
                 scheduler.tick();
             }
-            self.step(guard, None, Takes::Nothing);
-            mailbox.wake(RunOn::Owner);
+            self.step(guard, None, JobFilter::Nothing);
+            mailbox.wake(RunOn::Executor);
         }
     }
 }
@@ -228,7 +233,7 @@ pub(super) fn spawn_if_long(context: &Arc<ExecutorContext>, job: Box<Job>) -> Op
 
         let is_short = started.elapsed() <= Duration::from_millis(limits::SHORT_PROCEDURE_MAX_MS);
         context.short_procedures.record(procedure, is_short);
-        context.executors.mailbox().put(Input::LongCallFinished(job), RunOn::Owner);
+        context.executors.mailbox().put(Input::LongCallFinished(job), RunOn::Executor);
         Ok(())
     });
 

@@ -105,7 +105,7 @@ impl Executors {
 
     /// Makes the executors exit once all queued work has committed.
     pub fn stop(&self) {
-        self.mailbox().put(Input::Stop, RunOn::Owner);
+        self.mailbox().put(Input::Stop, RunOn::Executor);
     }
 
     /// Queues an input, regardless of the queue's capacity.
@@ -125,7 +125,7 @@ impl Executors {
         visitor: impl FnOnce(&mut Partition) + Send + 'static,
     ) -> Result<(), ExecutorStopped> {
         assert!(partition < self.partitions(), "partition {partition} does not exist");
-        self.put(Input::Visit(Visit::once(partition, visitor)), RunOn::Owner)
+        self.put(Input::Visit(Visit::once(partition, visitor)), RunOn::Executor)
     }
 
     /// Makes the leader append an empty block for the partition, to advance its log position.
@@ -136,7 +136,7 @@ impl Executors {
     /// Replaces a partition with a snapshot from another node, ahead of any later log events.
     pub fn install(&self, partition: PartitionId, state: Box<PartitionState>) {
         self.mailbox().notifications.push(LogNotification::Snapshot(partition, state));
-        self.mailbox().wake(RunOn::Owner);
+        self.mailbox().wake(RunOn::Executor);
     }
 
     /// Returns a consistent read snapshot of all partitions, in partition order. Blocks until the snapshot's
@@ -150,7 +150,7 @@ impl Executors {
         let freeze = move |partition: &mut Partition| partition.freeze(Freshness::Latest, publish.clone());
         // One visit locks all partitions together, so no transaction falls between two snapshots.
         let visit = Visit::new(PartitionSet::all(self.partitions()), freeze);
-        self.put(Input::Visit(visit), RunOn::Owner).context("the executor has stopped")?;
+        self.put(Input::Visit(visit), RunOn::Executor).context("the executor has stopped")?;
 
         let deadline = clock::now() + timeout;
         let count = usize::from(self.partitions());
@@ -251,7 +251,7 @@ impl Executors {
             let inspect = move |engine: &Engine| {
                 let _ = sender.send(condition(engine));
             };
-            self.put(Input::Inspect(Box::new(inspect)), RunOn::Owner)?;
+            self.put(Input::Inspect(Box::new(inspect)), RunOn::Executor)?;
             if result.await.map_err(|_| ExecutorStopped)? {
                 return Ok(());
             }
@@ -265,7 +265,7 @@ impl Executors {
     pub fn refresh(&self, timeout: Duration) {
         // Nothing is ever sent. The wait ends when the last partition drops its sender.
         let (done, published) = crossbeam::channel::bounded(0);
-        if self.put(Input::PublishStats(done), RunOn::Owner).is_ok() {
+        if self.put(Input::PublishStats(done), RunOn::Executor).is_ok() {
             let _ = published.recv_timeout(timeout);
         }
     }

@@ -30,7 +30,7 @@ pub enum RunOn {
     /// A network thread, after its current task. This avoids a wake-up.
     NetThread,
     /// An executor thread, which keeps the network threads free.
-    Owner,
+    Executor,
     /// An executor thread after the next tick, for work that is not urgent.
     NextTick,
 }
@@ -114,7 +114,7 @@ impl Mailbox {
             // An idle node ticks too rarely to wait for.
             RunOn::NextTick => !self.is_idle(),
             RunOn::NetThread => self.wake_helper(),
-            RunOn::Owner => false,
+            RunOn::Executor => false,
         };
         if is_handled {
             return;
@@ -244,10 +244,11 @@ mod tests {
             }
 
             let produce = |run_on| scope.spawn(move || (0..2000).all(|_| round_trip(run_on)));
-            let results = [RunOn::Owner, RunOn::NetThread].map(produce).map(|thread| thread.join().unwrap());
+            let results =
+                [RunOn::Executor, RunOn::NetThread].map(produce).map(|thread| thread.join().unwrap());
             mailbox.close();
             assert_eq!(results, [true; 2]);
         });
-        assert!(!mailbox.put(Input::Stop, RunOn::Owner));
+        assert!(!mailbox.put(Input::Stop, RunOn::Executor));
     }
 }

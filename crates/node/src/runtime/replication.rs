@@ -186,7 +186,7 @@ impl Replication {
             wake_on = Some(match consensus.leader_epoch() {
                 Some(_) => RunOn::NetThread,
                 None if self.backlog_bytes() < limits::FOLLOWER_WAKE_BYTES => RunOn::NextTick,
-                None => RunOn::Owner,
+                None => RunOn::Executor,
             });
         }
 

@@ -36,7 +36,7 @@ const ROUNDS_PER_BACKLOG: usize = 4;
 
 /// The jobs that a thread is willing to take.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Takes {
+pub(super) enum JobFilter {
     Any,
     /// Jobs that may run on a network thread.
     Light,
@@ -116,7 +116,7 @@ impl Scheduler {
         &mut self,
         mailbox: &Mailbox,
         finished: Option<Lease>,
-        takes: Takes,
+        filter: JobFilter,
     ) -> Result<(Option<Lease>, bool), FatalError> {
         // Log events come first, so that the job and new calls are checked against the current epoch.
         self.handle_notifications(mailbox)?;
@@ -138,7 +138,7 @@ impl Scheduler {
         }
 
         let now_us = clock::stopwatch_us();
-        let lease = self.next_job(takes, now_us);
+        let lease = self.next_job(filter, now_us);
 
         // The thread of a quick job will be back soon, so rounds and waiting calls can be left to it.
         let is_quick = |job: &&Running| job.is_small && now_us < job.started_us + limits::BATCHING_DELAY_US;
@@ -254,10 +254,10 @@ impl Scheduler {
     }
 
     /// Returns a job for the calling thread, and starts any long calls that are ahead of it.
-    fn next_job(&mut self, takes: Takes, now_us: u64) -> Option<Lease> {
+    fn next_job(&mut self, filter: JobFilter, now_us: u64) -> Option<Lease> {
         let index = self.running.iter().position(Option::is_none).unwrap_or(self.running.len());
         let ExecutorContext { watchdog, short_procedures, .. } = &*self.context;
-        if takes == Takes::Nothing || !self.can_start_job(now_us) {
+        if filter == JobFilter::Nothing || !self.can_start_job(now_us) {
             return None;
         }
 
@@ -267,7 +267,7 @@ impl Scheduler {
                 watchdog.watch(job.running());
                 Box::new(job)
             });
-            if !self.engine.assign(&mut job, takes == Takes::Any) {
+            if !self.engine.assign(&mut job, filter == JobFilter::Any) {
                 self.spare_jobs.push(job);
                 return None;
             }

@@ -250,7 +250,7 @@ impl Snapshots {
                             next_scrub = clock::now() + SCRUB_RETRY * (1 << scrub_failures.min(6));
                             scrub_failures += 1;
                         } else if self.seal.is_none() {
-                            // One successful step is not enough to reset the backoff. The scrub must have ended.
+                            // Reset the backoff only once the whole scrub has succeeded.
                             scrub_failures = 0;
                         }
                     }

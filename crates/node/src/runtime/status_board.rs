@@ -92,7 +92,7 @@ pub struct BackupStatus {
 
 impl StatusBoard {
     /// Returns a closure that reports whether the WAL was written since its previous invocation.
-    pub(crate) fn watch_calls(&self) -> impl FnMut() -> bool {
+    pub(crate) fn watch_log_writes(&self) -> impl FnMut() -> bool {
         let syncs = || self.log.lock().syncs;
         let mut previous = syncs();
         move || {

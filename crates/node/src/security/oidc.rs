@@ -93,7 +93,7 @@ pub enum SignOnError {
 
 /// Derives a login parameter from the secret in the browser's cookie. `purpose` is `state`, `nonce`, or empty
 /// for the PKCE challenge.
-fn derived(purpose: &str, secret: &str) -> String {
+fn derive_parameter(purpose: &str, secret: &str) -> String {
     URL_SAFE_NO_PAD.encode(Hash::Sha256.digest(format!("{purpose}{secret}").as_bytes()))
 }
 
@@ -131,9 +131,9 @@ impl Provider {
             ("client_id", &self.config.client_id),
             ("redirect_uri", &self.redirect_uri()),
             ("scope", &self.config.scopes),
-            ("state", &derived("state", secret)),
-            ("nonce", &derived("nonce", secret)),
-            ("code_challenge", &derived("", secret)),
+            ("state", &derive_parameter("state", secret)),
+            ("nonce", &derive_parameter("nonce", secret)),
+            ("code_challenge", &derive_parameter("", secret)),
             ("code_challenge_method", "S256"),
         ]);
 
@@ -149,7 +149,7 @@ impl Provider {
     ) -> Result<OidcUser, SignOnError> {
         let refused = |reason: &str| SignOnError::Refused(format!("{reason}; start the login again"));
         // This prevents login CSRF, in which a victim's browser completes an attacker's login.
-        if state != derived("state", secret) {
+        if state != derive_parameter("state", secret) {
             return Err(refused("the login was started in another browser"));
         }
 
@@ -160,7 +160,7 @@ impl Provider {
             .ok_or_else(|| refused("the provider rejected the authorization code"))?;
 
         let claims = self.verify(id_token).await?;
-        if claims["nonce"] != derived("nonce", secret) {
+        if claims["nonce"] != derive_parameter("nonce", secret) {
             return Err(refused("the token belongs to another login"));
         }
 

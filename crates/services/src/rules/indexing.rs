@@ -100,7 +100,7 @@ async fn round(service: &RulesService, partitions: &[u16], steps: u64) -> Result
         last = partitions.iter().map(add).collect::<Result<_, _>>()?;
     }
 
-    let mut results = calls.submit(RunOn::Owner).await?.results().await?;
+    let mut results = calls.submit(RunOn::Executor).await?.results().await?;
     let mut behind = Vec::new();
     for (partition, handle) in partitions.iter().zip(last) {
         if results.take(handle)? {
