@@ -2,13 +2,12 @@
 //! password verifiers.
 
 use crate::{
-    HttpContext,
+    AppState,
     arguments::{Json, JsonBody, QueryParams, SecretBody},
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::{
     calls::system,
@@ -23,19 +22,18 @@ use utoipa::{IntoParams, ToSchema};
 
 const DEFAULT_AUDIT_LIMIT: u64 = 100;
 
-type AppState = State<Arc<HttpContext>>;
 type CurrentCaller = Extension<Caller>;
 
 pub(crate) fn routes() -> Routes {
     // Changes are declared as `Read` because they write their audit records in their own transactions.
     vec![
-        route!(users, Read(Admin), Leader, Retry),
-        route!(roles, Read(Admin), Leader, Retry),
-        route!(put_user, Read(Admin), Leader, Retry),
+        route!(list_users, Read(Admin), Leader, Retry),
+        route!(list_roles, Read(Admin), Leader, Retry),
+        route!(set_user, Read(Admin), Leader, Retry),
         route!(remove_user, Read(Admin), Leader, Retry),
-        route!(put_role, Read(Admin), Leader, Retry),
+        route!(set_role, Read(Admin), Leader, Retry),
         route!(remove_role, Read(Admin), Leader, Retry),
-        route!(audit_log, Read(Audit), Leader, Retry),
+        route!(read_audit_log, Read(Audit), Leader, Retry),
     ]
 }
 
@@ -99,9 +97,9 @@ pub struct UserList {
 }
 
 /// List users
-#[utoipa::path(get, path = "/api/v1/users", operation_id = "list_users", tag = "accounts",
+#[utoipa::path(get, path = "/api/v1/users", tag = "accounts",
     responses((status = 200, description = "The users", body = UserList)))]
-async fn users(State(context): AppState) -> Json<UserList> {
+async fn list_users(State(context): AppState) -> Json<UserList> {
     let accounts = context.security.accounts();
     Json(UserList { users: accounts.users.keys().filter_map(|name| user(&accounts, name)).collect() })
 }
@@ -114,9 +112,9 @@ pub struct RoleList {
 }
 
 /// List roles and available permissions
-#[utoipa::path(get, path = "/api/v1/roles", operation_id = "list_roles", tag = "accounts",
+#[utoipa::path(get, path = "/api/v1/roles", tag = "accounts",
     responses((status = 200, description = "The roles", body = RoleList)))]
-async fn roles(State(context): AppState) -> Json<RoleList> {
+async fn list_roles(State(context): AppState) -> Json<RoleList> {
     let accounts = context.security.accounts();
     Json(RoleList {
         roles: accounts.role_names().filter_map(|name| role(&accounts, name)).collect(),
@@ -137,16 +135,16 @@ pub struct UserChange {
 }
 
 /// Create or update a user
-#[utoipa::path(post, path = "/api/v1/users/{name}", operation_id = "set_user", tag = "accounts",
+#[utoipa::path(post, path = "/api/v1/users/{name}", tag = "accounts",
     params(("name" = String, Path, description = "The name of the user")),
     request_body = UserChange,
     responses((status = 200, description = "The user after the change", body = UserInfo)))]
-async fn put_user(
+async fn set_user(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
     SecretBody(UserChange { password, roles, disabled }): SecretBody<UserChange>,
-) -> Result<Json<UserInfo>, ApiError> {
+) -> Result<Json<UserInfo>> {
     let verifier = match password {
         Some(password) => Some(security::new_verifier(password).await?),
         None => None,
@@ -167,14 +165,14 @@ async fn put_user(
 }
 
 /// Remove a user
-#[utoipa::path(delete, path = "/api/v1/users/{name}", operation_id = "remove_user", tag = "accounts",
+#[utoipa::path(delete, path = "/api/v1/users/{name}", tag = "accounts",
     params(("name" = String, Path, description = "The name of the user")),
     responses((status = 200, description = "The user was removed", body = RemovedAccount)))]
 async fn remove_user(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
-) -> Result<Json<RemovedAccount>, ApiError> {
+) -> Result<Json<RemovedAccount>> {
     context
         .security
         .administer(&caller, Change::RemoveUser(name.clone()), format!("user {name}: removed"))
@@ -191,16 +189,16 @@ pub struct RoleChange {
 }
 
 /// Create a role or replace its grants
-#[utoipa::path(post, path = "/api/v1/roles/{name}", operation_id = "set_role", tag = "accounts",
+#[utoipa::path(post, path = "/api/v1/roles/{name}", tag = "accounts",
     params(("name" = String, Path, description = "The name of the role")),
     request_body = RoleChange,
     responses((status = 200, description = "The role after the change", body = RoleInfo)))]
-async fn put_role(
+async fn set_role(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
     JsonBody(RoleChange { grants }): JsonBody<RoleChange>,
-) -> Result<Json<RoleInfo>, ApiError> {
+) -> Result<Json<RoleInfo>> {
     let grant_names: Vec<String> = grants.iter().cloned().map(String::from).collect();
     let subject = format!("role {name}: grants [{}]", grant_names.join(", "));
     context.security.administer(&caller, Change::PutRole(name.clone(), grants), subject).await?;
@@ -208,14 +206,14 @@ async fn put_role(
 }
 
 /// Remove a role
-#[utoipa::path(delete, path = "/api/v1/roles/{name}", operation_id = "remove_role", tag = "accounts",
+#[utoipa::path(delete, path = "/api/v1/roles/{name}", tag = "accounts",
     params(("name" = String, Path, description = "The name of the role")),
     responses((status = 200, description = "The role was removed", body = RemovedAccount)))]
 async fn remove_role(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
-) -> Result<Json<RemovedAccount>, ApiError> {
+) -> Result<Json<RemovedAccount>> {
     context
         .security
         .administer(&caller, Change::RemoveRole(name.clone()), format!("role {name}: removed"))
@@ -272,14 +270,14 @@ pub struct AuditLogPage {
 }
 
 /// Read the audit log
-#[utoipa::path(get, path = "/api/v1/audit", operation_id = "read_audit_log", tag = "accounts",
+#[utoipa::path(get, path = "/api/v1/audit", tag = "accounts",
     params(Page),
     responses((status = 200, description = "A page of the audit log", body = AuditLogPage)))]
-async fn audit_log(
+async fn read_audit_log(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Json<AuditLogPage>, ApiError> {
+) -> Result<Json<AuditLogPage>> {
     caller.audit_personal_read(audit::STREAM);
     context.security.audit.flush().await;
 

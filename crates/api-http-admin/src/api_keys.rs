@@ -1,17 +1,17 @@
 //! Handlers for `/api/v1/api-keys`. Only the response that creates a key contains its secret.
 
 use crate::{
-    HttpContext,
+    AppState,
     accounts::RemovedAccount,
     arguments::{DurationArg, Json, JsonBody, TimestampArg},
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use axum::{
     extract::{Extension, Path, State},
     http::{HeaderName, header},
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::security::{
     Caller,
@@ -22,14 +22,12 @@ use tollgate_rules::model::iso;
 use tollgate_sys::clock;
 use utoipa::ToSchema;
 
-type AppState = State<Arc<HttpContext>>;
-
 pub(crate) fn routes() -> Routes {
     // Changes are declared as `Read` because they write their audit records in their own transactions.
     vec![
-        route!(list, Read(Admin), Leader, Retry),
-        route!(create, Read(Admin), Leader, Retry),
-        route!(revoke, Read(Admin), Leader, Retry),
+        route!(list_api_keys, Read(Admin), Leader, Retry),
+        route!(create_api_key, Read(Admin), Leader, Retry),
+        route!(revoke_api_key, Read(Admin), Leader, Retry),
     ]
 }
 
@@ -71,9 +69,9 @@ pub struct ApiKeyList {
 }
 
 /// List API keys
-#[utoipa::path(get, path = "/api/v1/api-keys", operation_id = "list_api_keys", tag = "accounts",
+#[utoipa::path(get, path = "/api/v1/api-keys", tag = "accounts",
     responses((status = 200, description = "The keys, without their secrets", body = ApiKeyList)))]
-async fn list(State(context): AppState) -> Json<ApiKeyList> {
+async fn list_api_keys(State(context): AppState) -> Json<ApiKeyList> {
     let accounts = context.security.accounts();
     Json(ApiKeyList {
         api_keys: accounts.api_keys.iter().map(|(name, key)| ApiKeyInfo::new(name, key)).collect(),
@@ -97,7 +95,7 @@ pub struct ApiKeyRequest {
 }
 
 impl ApiKeyRequest {
-    fn expires_us(&self, now_us: i64) -> Result<Option<i64>, ApiError> {
+    fn expires_us(&self, now_us: i64) -> Result<Option<i64>> {
         let (field, expires_us) = match (&self.expires_in, &self.expires_at) {
             (None, None) => return Ok(None),
             (Some(lifetime), None) => ("expires_in", now_us + lifetime.0),
@@ -127,14 +125,14 @@ pub struct CreatedApiKey {
 }
 
 /// Create an API key
-#[utoipa::path(post, path = "/api/v1/api-keys", operation_id = "create_api_key", tag = "accounts",
+#[utoipa::path(post, path = "/api/v1/api-keys", tag = "accounts",
     request_body = ApiKeyRequest,
     responses((status = 200, description = "The new key, with its secret", body = CreatedApiKey)))]
-async fn create(
+async fn create_api_key(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     JsonBody(request): JsonBody<ApiKeyRequest>,
-) -> Result<([(HeaderName, &'static str); 1], Json<CreatedApiKey>), ApiError> {
+) -> Result<([(HeaderName, &'static str); 1], Json<CreatedApiKey>)> {
     let expires_us = request.expires_us(clock::wall_us())?;
     let (stored, key) =
         context.security.create_api_key(&caller, &request.name, request.roles, expires_us).await?;
@@ -145,14 +143,14 @@ async fn create(
 /// Revoke an API key
 ///
 /// Open connections and requests in flight lose access too.
-#[utoipa::path(delete, path = "/api/v1/api-keys/{name}", operation_id = "revoke_api_key", tag = "accounts",
+#[utoipa::path(delete, path = "/api/v1/api-keys/{name}", tag = "accounts",
     params(("name" = String, Path, description = "The name of the key")),
     responses((status = 200, description = "The key was revoked", body = RemovedAccount)))]
-async fn revoke(
+async fn revoke_api_key(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Result<Json<RemovedAccount>, ApiError> {
+) -> Result<Json<RemovedAccount>> {
     let subject = format!("API key {name}: revoked");
     context.security.administer(&caller, Change::RevokeApiKey(name.clone()), subject).await?;
     Ok(Json(RemovedAccount { name, removed: true }))

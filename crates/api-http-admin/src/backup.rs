@@ -8,7 +8,7 @@ use crate::{
     AdminContext,
     admin::OperationLock,
     arguments::{Binary, JsonBody, QueryParams},
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use axum::{
     Json,
@@ -44,17 +44,19 @@ pub(crate) struct ContinuousBackup {
 
 pub(crate) fn routes() -> Routes<(Arc<AdminContext>, OperationLock)> {
     vec![
-        route!(show, Read(Monitor), AnyNode, Retry, is_for_operators = true),
-        route!(send, Change(Backup), AnyNode, NoRetry, is_for_operators = true),
+        route!(get_backup_status, Read(Monitor), AnyNode, Retry, is_for_operators = true),
+        route!(stream_backup, Change(Backup), AnyNode, NoRetry, is_for_operators = true),
     ]
 }
 
 /// Get the status of the continuous backup
 #[utoipa::path(
-    get, path = "/api/v1/admin/backup", operation_id = "get_backup_status", tag = "admin",
+    get, path = "/api/v1/admin/backup", tag = "admin",
     responses((status = 200, description = "The destination and status", body = ContinuousBackup))
 )]
-async fn show(State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>) -> Json<ContinuousBackup> {
+async fn get_backup_status(
+    State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>,
+) -> Json<ContinuousBackup> {
     let to = context.config.backup.to.as_ref().map(ToString::to_string);
     Json(ContinuousBackup { to, status: context.status.backup() })
 }
@@ -79,16 +81,16 @@ enum Flag {
 
 /// Stream backup files to `tollgate backup`
 #[utoipa::path(
-    post, path = "/api/v1/admin/backup", operation_id = "stream_backup", tag = "admin",
+    post, path = "/api/v1/admin/backup", tag = "admin",
     params(BackupOptions),
     request_body = Request,
     responses((status = 200, description = "The files", content((inline(Binary) = "application/octet-stream"))))
 )]
-async fn send(
+async fn stream_backup(
     State((context, lock)): State<(Arc<AdminContext>, OperationLock)>,
     QueryParams(options): QueryParams<BackupOptions>,
     JsonBody(request): JsonBody<Request>,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     let permit = lock.begin("another backup is in progress")?;
     if let Some(cluster) = &context.cluster
         && !cluster.wait_until_caught_up(options.without_leader != Some(Flag::True)).await

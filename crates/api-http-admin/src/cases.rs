@@ -1,15 +1,15 @@
 //! Case endpoints: the queue, assignment and verdicts.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Author, Json, JsonBody, QueryParams, author_of},
     casework::require_personal,
-    error::ApiError,
+    error::{ApiError, Result},
     masking::masked_for,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::cases::{
     CaseAssign, CaseClose, CaseCursor, CaseDetail, CaseFilter, CaseGet, CasePage, CaseSort, CaseStatus,
@@ -28,15 +28,13 @@ const CASES_MAX: u16 = 200;
 /// The maximum size of a verdict or its note.
 const TEXT_BYTES_MAX: usize = 1024;
 
-type AppState = State<Arc<HttpContext>>;
-
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list, Read(Review), Leader, Retry),
-        route!(get, Read(Review), Leader, Retry),
-        route!(take_next, Change(Review), Leader, Retry),
-        route!(assign, Change(Review), Leader, Retry),
-        route!(close, Change(Review), Leader, Retry),
+        route!(list_cases, Read(Review), Leader, Retry),
+        route!(get_case, Read(Review), Leader, Retry),
+        route!(take_next_case, Change(Review), Leader, Retry),
+        route!(assign_case, Change(Review), Leader, Retry),
+        route!(close_cases, Change(Review), Leader, Retry),
     ]
 }
 
@@ -44,7 +42,7 @@ pub(crate) fn unknown_case(id: &str) -> ApiError {
     ApiError::not_found(format!("no case has the ID {id:.64}; it may have expired or been erased"))
 }
 
-pub(crate) fn required_author(caller: &Caller, author: Option<Author>) -> Result<String, ApiError> {
+pub(crate) fn required_author(caller: &Caller, author: Option<Author>) -> Result<String> {
     author_of(caller, author)
         .ok_or_else(|| ApiError::parameter("author", "required while authentication is disabled"))
 }
@@ -55,7 +53,7 @@ fn authorize(
     caller: &Caller,
     filter: &CaseFilter,
     sort: Option<CaseSort>,
-) -> Result<CaseSort, ApiError> {
+) -> Result<CaseSort> {
     let registry = context.router.registry();
     let selected = queues(registry.policies()).filter(|policy| filter.includes(policy));
     let personal =
@@ -138,16 +136,15 @@ struct CaseQuery {
 #[utoipa::path(
     get,
     path = "/api/v1/cases",
-    operation_id = "list_cases",
     tag = "casework",
     params(CaseQuery),
     responses((status = 200, description = "A page of cases.", body = CasePage)),
 )]
-async fn list(
+async fn list_cases(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(query): QueryParams<CaseQuery>,
-) -> Result<Json<CasePage>, ApiError> {
+) -> Result<Json<CasePage>> {
     let CaseQuery { queue, status, customer, decision, .. } = query;
     let assignee = match (query.assignee, query.unassigned) {
         (Some(_), Some(true)) => {
@@ -177,16 +174,15 @@ async fn list(
 #[utoipa::path(
     get,
     path = "/api/v1/cases/{id}",
-    operation_id = "get_case",
     tag = "casework",
     params(("id" = String, Path, description = "The case ID.")),
     responses((status = 200, description = "The case.", body = CaseDetail)),
 )]
-async fn get(
+async fn get_case(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-) -> Result<Json<CaseDetail>, ApiError> {
+) -> Result<Json<CaseDetail>> {
     let found = system::call_on_executor(&context.router, None, CaseGet { id: id.clone() }).await?;
     let CaseDetail { mut case, reviews } = found.ok_or_else(|| unknown_case(&id))?;
     mask(&context, &caller, [&mut case]);
@@ -219,16 +215,15 @@ struct NextCase {
 #[utoipa::path(
     post,
     path = "/api/v1/cases/next",
-    operation_id = "take_next_case",
     tag = "casework",
     request_body = NextCaseRequest,
     responses((status = 200, description = "The case, if any.", body = NextCase)),
 )]
-async fn take_next(
+async fn take_next_case(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     JsonBody(request): JsonBody<NextCaseRequest>,
-) -> Result<Json<NextCase>, ApiError> {
+) -> Result<Json<NextCase>> {
     let filter = CaseFilter { queue: request.queue, ..CaseFilter::default() };
     let sort = authorize(&context, &caller, &filter, request.sort)?;
     let call = CaseTakeNext { queue: filter.queue, sort, author: required_author(&caller, request.author)? };
@@ -257,18 +252,17 @@ struct CaseAssignment {
 #[utoipa::path(
     post,
     path = "/api/v1/cases/{id}/assignee",
-    operation_id = "assign_case",
     tag = "casework",
     params(("id" = String, Path, description = "The case ID.")),
     request_body = CaseAssignment,
     responses((status = 200, description = "The updated case.", body = CaseSummary)),
 )]
-async fn assign(
+async fn assign_case(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     JsonBody(request): JsonBody<CaseAssignment>,
-) -> Result<Json<CaseSummary>, ApiError> {
+) -> Result<Json<CaseSummary>> {
     let assignee = request.assignee.map(|name| name.0);
     let previous = request.previous.map(|name| name.0);
     let call =
@@ -332,17 +326,16 @@ struct VerdictResult {
 #[utoipa::path(
     post,
     path = "/api/v1/cases/verdicts",
-    operation_id = "close_cases",
     tag = "casework",
     request_body = VerdictRequest,
     responses((status = 200, description = "The result for each case.", body = VerdictResults)),
 )]
-async fn close(
+async fn close_cases(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     record: Option<Extension<ChangeRecord>>,
     JsonBody(request): JsonBody<VerdictRequest>,
-) -> Result<Json<VerdictResults>, ApiError> {
+) -> Result<Json<VerdictResults>> {
     let author = required_author(&caller, request.author)?;
     let verdict = request.verdict.trim().to_string();
     if !(1..=CASES_MAX.into()).contains(&request.cases.len()) {
@@ -386,5 +379,5 @@ async fn close(
         Ok(Json(VerdictResults { failed, results }))
     }));
 
-    task.await.map_err(|error| ApiError::internal(error.to_string()))?
+    task.await.map_err(ApiError::internal)?
 }

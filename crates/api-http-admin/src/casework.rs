@@ -1,10 +1,10 @@
 //! Case management endpoints: ledgers, appeals, suppressions, labels, reviews and linked entities.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Author, DurationArg, Json, JsonBody, QueryParams, TimestampArg, author_of},
     entities::links::{LinkFilter, search},
-    error::ApiError,
+    error::{ApiError, Result},
     masking::{masked_entries, masked_for},
     procedures,
 };
@@ -13,7 +13,7 @@ use axum::{
     http::HeaderMap,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
+use std::{collections::BTreeSet, num::NonZeroU32};
 use tollgate_api_http::{
     route,
     routing::{Routes, Subject},
@@ -44,24 +44,23 @@ use utoipa::{IntoParams, ToSchema};
 /// Maximum number of labels per transaction. The transaction blocks all partitions, so it must be short.
 const LABEL_BATCH_SIZE: usize = 200;
 
-type AppState = State<Arc<HttpContext>>;
 type CurrentCaller = Extension<Caller>;
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(overview, Read(Decisions), Leader, Retry),
-        route!(appeals, Read(Review), Leader, Retry),
-        route!(statement, Read(Decisions), Leader, Retry, subject = Subject::Entity),
-        route!(add_entry, Change(Review), Leader, Retry, subject = Subject::Entity),
-        route!(appeal, Change(Review), Leader, Retry, subject = Subject::Entity),
-        route!(uphold, Change(Review), Leader, Retry, subject = Subject::Entity),
-        route!(revoke, Change(Review), Leader, Retry, subject = Subject::Entity),
-        route!(suppressions, Read(Review), Leader, Retry),
-        route!(suppress, Change(Review), Leader, Retry),
-        route!(label, Change(Review), Leader, Retry),
-        route!(reviews, Read(Review), Leader, Retry),
-        route!(review, Change(Review), Leader, Retry),
-        route!(links, Read(Review), Leader, Retry),
+        route!(get_casework_overview, Read(Decisions), Leader, Retry),
+        route!(list_appeals, Read(Review), Leader, Retry),
+        route!(get_ledger_statement, Read(Decisions), Leader, Retry, subject = Subject::Entity),
+        route!(add_ledger_entry, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(appeal_ledger_entries, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(uphold_ledger_entries, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(revoke_ledger_entries, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(list_suppressions, Read(Review), Leader, Retry),
+        route!(suppress_rules, Change(Review), Leader, Retry),
+        route!(label_events, Change(Review), Leader, Retry),
+        route!(list_reviews, Read(Review), Leader, Retry),
+        route!(update_review, Change(Review), Leader, Retry),
+        route!(find_links, Read(Review), Leader, Retry),
     ]
 }
 
@@ -69,15 +68,14 @@ pub(crate) fn routes() -> Routes {
 #[utoipa::path(
     get,
     path = "/api/v1/casework",
-    operation_id = "get_casework_overview",
     tag = "casework",
     responses((status = 200, description = "The declarations.", body = CaseworkOverview)),
 )]
-async fn overview(State(context): AppState) -> Result<Json<CaseworkOverview>, ApiError> {
+async fn get_casework_overview(State(context): AppState) -> Result<Json<CaseworkOverview>> {
     Ok(Json(CaseworkOverview::collect(context.router.registry().mask_context())))
 }
 
-async fn run_call<C: SystemCall>(State(context): AppState, call: C) -> Result<Json<C::Answer>, ApiError> {
+async fn run_call<C: SystemCall>(State(context): AppState, call: C) -> Result<Json<C::Answer>> {
     Ok(Json(system::call(&context.router, None, call).await?))
 }
 
@@ -85,7 +83,7 @@ async fn run_review_call(
     State(context): AppState,
     caller: &Caller,
     call: impl SystemCall<Answer = ReviewPage>,
-) -> Result<Json<ReviewPage>, ApiError> {
+) -> Result<Json<ReviewPage>> {
     let reviews = system::call(&context.router, None, call).await?;
     masked_for(&context, &context.router.registry(), caller, reviews, "reviews").await.map(Json)
 }
@@ -95,7 +93,7 @@ async fn run_ledger_call<T: Serialize + DeserializeOwned>(
     caller: &Caller,
     pack: &str,
     call: impl SystemCall<Answer = T>,
-) -> Result<Json<T>, ApiError> {
+) -> Result<Json<T>> {
     let entries = system::call(&context.router, None, call).await?;
     let writes = |policy: &Policy| policy.id.pack.eq_ignore_ascii_case(pack);
     masked_entries(&context, caller, writes, entries, "ledger entry reasons").map(Json)
@@ -106,7 +104,7 @@ async fn run_holding_call<C: SystemCall<Answer = HolderStatement>>(
     caller: &Caller,
     holding: Holding,
     call: impl FnOnce(Holding) -> C,
-) -> Result<Json<HolderStatement>, ApiError> {
+) -> Result<Json<HolderStatement>> {
     let pack = holding.pack.clone();
     let ledger = &holding.ledger;
     if masking::has_personal_holders(node.router.registry().mask_context(), &pack, ledger) {
@@ -118,7 +116,7 @@ async fn run_holding_call<C: SystemCall<Answer = HolderStatement>>(
 
 /// Requires the PERSONAL permission and audits the access. Lookups by key need it too, because a caller could
 /// otherwise discover keys by enumeration.
-pub(crate) fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<(), ApiError> {
+pub(crate) fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<()> {
     caller.require(Permission::Personal, format_args!("{verb} {keys} (personal data)"))?;
     caller.audit_personal_read(keys);
     Ok(())
@@ -126,7 +124,7 @@ pub(crate) fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Resul
 
 /// Requires the PERSONAL permission if the pack has personal keys. Callers without it are rejected instead of
 /// getting masked results, because a list of masked keys is useless.
-fn authorize_key_listing(context: &HttpContext, caller: &Caller, pack: &str) -> Result<(), ApiError> {
+fn authorize_key_listing(context: &HttpContext, caller: &Caller, pack: &str) -> Result<()> {
     let registry = context.router.registry();
     let mut policies = registry.policies().iter().filter(|policy| policy.id.pack.eq_ignore_ascii_case(pack));
     if policies.any(|policy| masking::has_personal_keys(policy, registry.catalog())) {
@@ -137,7 +135,7 @@ fn authorize_key_listing(context: &HttpContext, caller: &Caller, pack: &str) -> 
 }
 
 /// Requires the PERSONAL permission if the key of the policy's first entity is personal.
-fn authorize_key_lookup(context: &HttpContext, caller: &Caller, policy: &PolicyName) -> Result<(), ApiError> {
+fn authorize_key_lookup(context: &HttpContext, caller: &Caller, policy: &PolicyName) -> Result<()> {
     let registry = context.router.registry();
     if let Ok(deployed) = registry.policies().find(policy)
         && let Some(entity) = deployed.sources.entities.first()
@@ -153,7 +151,6 @@ fn authorize_key_lookup(context: &HttpContext, caller: &Caller, policy: &PolicyN
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/ledgers/{ledger}",
-    operation_id = "list_appeals",
     tag = "casework",
     params(
         ("pack" = String, Path, description = "The pack name."),
@@ -161,11 +158,11 @@ fn authorize_key_lookup(context: &HttpContext, caller: &Caller, policy: &PolicyN
     ),
     responses((status = 200, description = "The appealed entries.", body = PendingAppeals)),
 )]
-async fn appeals(
+async fn list_appeals(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path((pack, ledger)): Path<(String, String)>,
-) -> Result<Json<PendingAppeals>, ApiError> {
+) -> Result<Json<PendingAppeals>> {
     authorize_key_listing(&node, &caller, &pack)?;
     run_ledger_call(node, &caller, &pack, LedgerAppeals { pack: pack.clone(), ledger }).await
 }
@@ -174,16 +171,15 @@ async fn appeals(
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}",
-    operation_id = "get_ledger_statement",
     tag = "casework",
     params(Holding),
     responses((status = 200, description = "The statement.", body = HolderStatement)),
 )]
-async fn statement(
+async fn get_ledger_statement(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(holding): Path<Holding>,
-) -> Result<Json<HolderStatement>, ApiError> {
+) -> Result<Json<HolderStatement>> {
     run_holding_call(node, &caller, holding, |holding| LedgerStatement { holding }).await
 }
 
@@ -207,7 +203,6 @@ pub struct NewLedgerEntry {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/give",
-    operation_id = "add_ledger_entry",
     tag = "casework",
     params(
         Holding,
@@ -216,13 +211,13 @@ pub struct NewLedgerEntry {
     request_body = NewLedgerEntry,
     responses((status = 200, description = "The updated statement.", body = HolderStatement)),
 )]
-async fn add_entry(
+async fn add_ledger_entry(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(holding): Path<Holding>,
     headers: HeaderMap,
     JsonBody(entry): JsonBody<NewLedgerEntry>,
-) -> Result<Json<HolderStatement>, ApiError> {
+) -> Result<Json<HolderStatement>> {
     let idempotency_key = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
     let points = entry.points.map_or(1, u32::from);
     let duration_us = entry.lasts.map(|lasts| lasts.0);
@@ -249,18 +244,17 @@ pub struct LedgerDisputeRequest {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/appeal",
-    operation_id = "appeal_ledger_entries",
     tag = "casework",
     params(Holding),
     request_body = LedgerDisputeRequest,
     responses((status = 200, description = "The updated statement.", body = HolderStatement)),
 )]
-async fn appeal(
+async fn appeal_ledger_entries(
     node: AppState,
     caller: CurrentCaller,
     holding: Path<Holding>,
     body: JsonBody<LedgerDisputeRequest>,
-) -> Result<Json<HolderStatement>, ApiError> {
+) -> Result<Json<HolderStatement>> {
     dispute(node, caller, holding, body, EntryState::Appealed).await
 }
 
@@ -268,18 +262,17 @@ async fn appeal(
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold",
-    operation_id = "uphold_ledger_entries",
     tag = "casework",
     params(Holding),
     request_body = LedgerDisputeRequest,
     responses((status = 200, description = "The updated statement.", body = HolderStatement)),
 )]
-async fn uphold(
+async fn uphold_ledger_entries(
     node: AppState,
     caller: CurrentCaller,
     holding: Path<Holding>,
     body: JsonBody<LedgerDisputeRequest>,
-) -> Result<Json<HolderStatement>, ApiError> {
+) -> Result<Json<HolderStatement>> {
     dispute(node, caller, holding, body, EntryState::Upheld).await
 }
 
@@ -287,18 +280,17 @@ async fn uphold(
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke",
-    operation_id = "revoke_ledger_entries",
     tag = "casework",
     params(Holding),
     request_body = LedgerDisputeRequest,
     responses((status = 200, description = "The updated statement.", body = HolderStatement)),
 )]
-async fn revoke(
+async fn revoke_ledger_entries(
     node: AppState,
     caller: CurrentCaller,
     holding: Path<Holding>,
     body: JsonBody<LedgerDisputeRequest>,
-) -> Result<Json<HolderStatement>, ApiError> {
+) -> Result<Json<HolderStatement>> {
     dispute(node, caller, holding, body, EntryState::Revoked).await
 }
 
@@ -308,7 +300,7 @@ async fn dispute(
     Path(holding): Path<Holding>,
     JsonBody(dispute): JsonBody<LedgerDisputeRequest>,
     state: EntryState,
-) -> Result<Json<HolderStatement>, ApiError> {
+) -> Result<Json<HolderStatement>> {
     let LedgerDisputeRequest { entry, reason, author } = dispute;
     let call = |holding| LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) };
     run_holding_call(node, &caller, holding, call).await
@@ -345,17 +337,16 @@ struct HolderFilter {
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/policies/{policy}/suppressions",
-    operation_id = "list_suppressions",
     tag = "casework",
     params(PolicyName, HolderFilter),
     responses((status = 200, description = "The active suppressions.", body = SuppressionList)),
 )]
-async fn suppressions(
+async fn list_suppressions(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     QueryParams(HolderFilter { holder }): QueryParams<HolderFilter>,
-) -> Result<Json<SuppressionList>, ApiError> {
+) -> Result<Json<SuppressionList>> {
     authorize_key_listing(&node, &caller, &policy.pack)?;
     run_call(node, SuppressionsList { policy, holder }).await
 }
@@ -364,18 +355,17 @@ async fn suppressions(
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/policies/{policy}/suppress",
-    operation_id = "suppress_rules",
     tag = "casework",
     params(PolicyName),
     request_body = SuppressionRequest,
     responses((status = 200, description = "The new suppressions.", body = SuppressionReceipt)),
 )]
-async fn suppress(
+async fn suppress_rules(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     JsonBody(request): JsonBody<SuppressionRequest>,
-) -> Result<Json<SuppressionReceipt>, ApiError> {
+) -> Result<Json<SuppressionReceipt>> {
     let SuppressionRequest { holder, mut rules, lasts: DurationArg(duration_us), reason, author } = request;
     authorize_key_lookup(&node, &caller, &policy)?;
     rules.sort_unstable();
@@ -430,18 +420,17 @@ pub struct LabelResult {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/policies/{policy}/labels",
-    operation_id = "label_events",
     tag = "casework",
     params(PolicyName),
     request_body = LabelRequest,
     responses((status = 200, description = "The known events were labeled.", body = LabelResult)),
 )]
-async fn label(
+async fn label_events(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     JsonBody(request): JsonBody<LabelRequest>,
-) -> Result<Json<LabelResult>, ApiError> {
+) -> Result<Json<LabelResult>> {
     if request.labels.iter().any(|entry| entry.3.is_some()) {
         authorize_key_lookup(&context, &caller, &policy)?;
     }
@@ -503,17 +492,16 @@ struct Page {
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/policies/{policy}/reviews",
-    operation_id = "list_reviews",
     tag = "casework",
     params(PolicyName, Page),
     responses((status = 200, description = "A page of reviews.", body = ReviewPage)),
 )]
-async fn reviews(
+async fn list_reviews(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Json<ReviewPage>, ApiError> {
+) -> Result<Json<ReviewPage>> {
     let state = page.state.unwrap_or(ReviewState::Open);
     let after_us = page.after.map_or(0, |after| after.0);
     run_review_call(node, &caller, ReviewsList { policy, state, after_us }).await
@@ -538,18 +526,17 @@ pub struct ReviewRequest {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/policies/{policy}/reviews",
-    operation_id = "update_review",
     tag = "casework",
     params(PolicyName),
     request_body = ReviewRequest,
     responses((status = 200, description = "The review, or none if the queue is empty.", body = ReviewPage)),
 )]
-async fn review(
+async fn update_review(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     JsonBody(review): JsonBody<ReviewRequest>,
-) -> Result<Json<ReviewPage>, ApiError> {
+) -> Result<Json<ReviewPage>> {
     let ReviewRequest { id, state, reviewer, verdict, note } = review;
     let reviewer = author_of(&caller, reviewer).ok_or_else(|| {
         ApiError::malformed("missing reviewer; set `reviewer` in the request body, or pass --author NAME")
@@ -576,17 +563,16 @@ struct Links {
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/policies/{policy}/links",
-    operation_id = "find_links",
     tag = "casework",
     params(PolicyName, Links),
     responses((status = 200, description = "The links.", body = EntityLinks)),
 )]
-async fn links(
+async fn find_links(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     QueryParams(request): QueryParams<Links>,
-) -> Result<Json<EntityLinks>, ApiError> {
+) -> Result<Json<EntityLinks>> {
     authorize_key_listing(&node, &caller, &policy.pack)?;
     let Links { entity, key, via, depth } = request;
     if !matches!(depth, None | Some(1 | 2)) || entity == via || via.contains(',') {

@@ -1,7 +1,11 @@
 //! Handlers for `/api/v1/cluster`: status, leadership transfer, node removal and draining. Every change
 //! returns the updated cluster report.
 
-use crate::{AdminContext, arguments::JsonBody, error::ApiError};
+use crate::{
+    AdminContext,
+    arguments::JsonBody,
+    error::{ApiError, Result},
+};
 use axum::{Json, extract::State, http::StatusCode};
 use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
@@ -13,7 +17,7 @@ use tollgate_node::{
 };
 use utoipa::ToSchema;
 
-type ReportResult = Result<Json<ClusterReport>, ApiError>;
+type ReportResult = Result<Json<ClusterReport>>;
 
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -25,13 +29,13 @@ pub struct NodeSelector {
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
     vec![
         route!(show, Read(Monitor), AnyNode, Retry, is_for_operators = true),
-        route!(transfer, Change(Operate), Leader, NoRetry, is_long_running = true),
-        route!(remove, Change(Operate), Leader, NoRetry, is_long_running = true),
-        route!(drain, Change(Operate), AnyNode, NoRetry, is_for_operators = true),
+        route!(transfer_leadership, Change(Operate), Leader, NoRetry, is_long_running = true),
+        route!(remove_node, Change(Operate), Leader, NoRetry, is_long_running = true),
+        route!(drain_node, Change(Operate), AnyNode, NoRetry, is_for_operators = true),
     ]
 }
 
-fn cluster(context: &AdminContext) -> Result<Arc<Cluster>, ApiError> {
+fn cluster(context: &AdminContext) -> Result<Arc<Cluster>> {
     let standalone = || {
         ApiError::new(
             StatusCode::CONFLICT,
@@ -53,11 +57,11 @@ async fn show(context: State<Arc<AdminContext>>) -> ReportResult {
 
 /// Transfer leadership to another node
 #[utoipa::path(
-    post, path = "/api/v1/cluster/transfer", operation_id = "transfer_leadership", tag = "cluster",
+    post, path = "/api/v1/cluster/transfer", tag = "cluster",
     request_body = NodeSelector,
     responses((status = 200, description = "The cluster status", body = ClusterReport))
 )]
-async fn transfer(
+async fn transfer_leadership(
     context: State<Arc<AdminContext>>,
     JsonBody(selector): JsonBody<NodeSelector>,
 ) -> ReportResult {
@@ -75,11 +79,11 @@ async fn transfer(
 
 /// Remove a node from the cluster
 #[utoipa::path(
-    post, path = "/api/v1/cluster/remove", operation_id = "remove_node", tag = "cluster",
+    post, path = "/api/v1/cluster/remove", tag = "cluster",
     request_body = NodeSelector,
     responses((status = 200, description = "The cluster status", body = ClusterReport))
 )]
-async fn remove(
+async fn remove_node(
     context: State<Arc<AdminContext>>,
     JsonBody(selector): JsonBody<NodeSelector>,
 ) -> ReportResult {
@@ -96,17 +100,17 @@ async fn remove(
 
 /// Transfer leadership away from this node and disconnect its clients
 #[utoipa::path(
-    post, path = "/api/v1/admin/drain", operation_id = "drain_node", tag = "cluster",
+    post, path = "/api/v1/admin/drain", tag = "cluster",
     responses((status = 200, description = "The cluster status", body = ClusterReport))
 )]
-async fn drain(context: State<Arc<AdminContext>>) -> ReportResult {
+async fn drain_node(context: State<Arc<AdminContext>>) -> ReportResult {
     let cluster = cluster(&context)?;
     tokio::spawn(async move { cluster.drain().await }).await.map_err(|_| AdmissionError::Stopping)??;
     show(context).await
 }
 
 /// Returns the member ID of the selected node, or `None` if no node is specified.
-fn named_member(cluster: &Cluster, selector: NodeSelector) -> Result<Option<u64>, ApiError> {
+fn named_member(cluster: &Cluster, selector: NodeSelector) -> Result<Option<u64>> {
     let Some(name) = selector.node else { return Ok(None) };
     let nodes = cluster.report().nodes.into_iter().map(|node| node.view);
     let members: Vec<_> = nodes.filter(|node| node.role.is_member()).collect();

@@ -1,15 +1,14 @@
 //! Endpoints for the comment threads of cases and entities.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Author, Json, JsonBody, QueryParams},
     cases::{required_author, unknown_case},
     casework::require_personal,
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use axum::extract::{Extension, Path, State};
 use serde::Deserialize;
-use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::comments::{
     CommentAdd, CommentDelete, CommentThread, CommentsList, Subject, TEXT_BYTES_MAX,
@@ -21,13 +20,11 @@ use tollgate_rules::{Policy, masking, model::clip};
 use tollgate_schema::{mask::STARS, suggest::did_you_mean};
 use utoipa::{IntoParams, ToSchema};
 
-type AppState = State<Arc<HttpContext>>;
-
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list, Read(Decisions), Leader, Retry),
-        route!(add, Change(Review), Leader, Retry),
-        route!(delete, Change(Review), Leader, Retry),
+        route!(list_comments, Read(Decisions), Leader, Retry),
+        route!(add_comment, Change(Review), Leader, Retry),
+        route!(delete_comment, Change(Review), Leader, Retry),
     ]
 }
 
@@ -46,7 +43,7 @@ struct ThreadQuery {
 }
 
 /// Validates and authorizes the subject of a request.
-fn subject_of(context: &HttpContext, caller: &Caller, query: ThreadQuery) -> Result<Subject, ApiError> {
+fn subject_of(context: &HttpContext, caller: &Caller, query: ThreadQuery) -> Result<Subject> {
     let (entity, key) = match (query.case, query.entity, query.key) {
         (Some(id), None, None) => {
             caller.require(Permission::Review, "read the comments of a case")?;
@@ -82,7 +79,7 @@ async fn run<C: SystemCall<Answer = Option<CommentThread>>>(
     caller: &Caller,
     query: ThreadQuery,
     call: impl FnOnce(Subject) -> C,
-) -> Result<Json<CommentThread>, ApiError> {
+) -> Result<Json<CommentThread>> {
     let subject = subject_of(context, caller, query)?;
     let thread = system::call_on_executor(&context.router, None, call(subject.clone())).await?;
     let mut thread = thread.ok_or_else(|| unknown_case(&subject.key))?;
@@ -115,16 +112,15 @@ async fn run<C: SystemCall<Answer = Option<CommentThread>>>(
 #[utoipa::path(
     get,
     path = "/api/v1/comments",
-    operation_id = "list_comments",
     tag = "casework",
     params(ThreadQuery),
     responses((status = 200, description = "The thread.", body = CommentThread)),
 )]
-async fn list(
+async fn list_comments(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(query): QueryParams<ThreadQuery>,
-) -> Result<Json<CommentThread>, ApiError> {
+) -> Result<Json<CommentThread>> {
     run(&context, &caller, query, |subject| CommentsList { subject }).await
 }
 
@@ -145,18 +141,17 @@ struct NewComment {
 #[utoipa::path(
     post,
     path = "/api/v1/comments",
-    operation_id = "add_comment",
     tag = "casework",
     params(ThreadQuery),
     request_body = NewComment,
     responses((status = 200, description = "The updated thread.", body = CommentThread)),
 )]
-async fn add(
+async fn add_comment(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(query): QueryParams<ThreadQuery>,
     JsonBody(comment): JsonBody<NewComment>,
-) -> Result<Json<CommentThread>, ApiError> {
+) -> Result<Json<CommentThread>> {
     let author = required_author(&caller, comment.author)?;
     let text = comment.text.trim().to_string();
     if !(1..=TEXT_BYTES_MAX).contains(&text.len()) {
@@ -173,17 +168,16 @@ async fn add(
 #[utoipa::path(
     delete,
     path = "/api/v1/comments/{id}",
-    operation_id = "delete_comment",
     tag = "casework",
     params(("id" = i64, Path, description = "The comment ID."), ThreadQuery),
     responses((status = 200, description = "The updated thread.", body = CommentThread)),
 )]
-async fn delete(
+async fn delete_comment(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     QueryParams(query): QueryParams<ThreadQuery>,
-) -> Result<Json<CommentThread>, ApiError> {
+) -> Result<Json<CommentThread>> {
     let id = id.parse().ok().filter(|id| *id > 0);
     let id = id.ok_or_else(|| ApiError::parameter("id", "must be the ID of a comment in the thread"))?;
     let author =

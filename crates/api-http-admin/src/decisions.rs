@@ -1,10 +1,10 @@
 //! Handlers for `/api/v1/decisions`: counters per policy, and the explanation of a decision.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Json, QueryParams},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     histories,
     masking::masked_for,
 };
@@ -37,16 +37,14 @@ use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(explain, Read(Decisions), Leader, Retry, subject = Subject::Decision),
-        route!(summary, Read(Decisions), Leader, Retry),
+        route!(explain_decision, Read(Decisions), Leader, Retry, subject = Subject::Decision),
+        route!(get_decision_totals, Read(Decisions), Leader, Retry),
     ]
 }
 
-fn decode(stored: EncodedDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
+fn decode(stored: EncodedDecision) -> Result<(DecisionId, StoredDecision<'static>)> {
     let decision = StoredDecision::read(&stored.decision);
-    decision
-        .map(|decision| (stored.id, decision.into_owned()))
-        .map_err(|error| ApiError::internal(error.to_string()))
+    decision.map(|decision| (stored.id, decision.into_owned())).map_err(ApiError::internal)
 }
 
 /// Returns the active version of the policy that made a decision.
@@ -71,17 +69,16 @@ struct ExplainParams {
 #[utoipa::path(
     get,
     path = "/api/v1/decisions/{id}",
-    operation_id = "explain_decision",
     tag = "decisions",
     params(("id" = String, Path, description = "A decision ID or an event ID."), ExplainParams),
     responses((status = 200, description = "The explanation.", body = DecisionExplanation)),
 )]
-async fn explain(
-    State(context): State<Arc<HttpContext>>,
+async fn explain_decision(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     QueryParams(ExplainParams { number }): QueryParams<ExplainParams>,
-) -> Result<Json<DecisionExplanation>, ApiError> {
+) -> Result<Json<DecisionExplanation>> {
     budget::offload_handler().await;
     let registry = context.router.registry();
     if let Some(explained) = histories::explain(&context, &caller, &id).await? {
@@ -119,7 +116,7 @@ async fn explanation_response(
     registry: &Registry,
     caller: &Caller,
     explained: DecisionExplanation,
-) -> Result<Json<DecisionExplanation>, ApiError> {
+) -> Result<Json<DecisionExplanation>> {
     let versions = crate::versions::read(context, &explained.decision.pack).await?;
     let ruleset = tollgate_rules::model::Ruleset::parse(&explained.version.ruleset);
     let mut masked = masked_for(context, registry, caller, explained, "decision").await?;
@@ -131,7 +128,7 @@ type FoundDecision = (DecisionId, StoredDecision<'static>);
 
 /// Returns the index of the decision to explain. The default is the strictest one, because users usually want
 /// to know why an event was rejected.
-fn choose(found: &[FoundDecision], id: &str, number: Option<usize>) -> Result<usize, ApiError> {
+fn choose(found: &[FoundDecision], id: &str, number: Option<usize>) -> Result<usize> {
     let strictest = (0..found.len()).max_by_key(|index| found[*index].1.evaluation.outcome as u8);
     match (strictest, number) {
         (None, _) => Err(ApiError::not_found(format!(
@@ -148,11 +145,7 @@ fn choose(found: &[FoundDecision], id: &str, number: Option<usize>) -> Result<us
 }
 
 /// Returns all decisions with the given ID, oldest first. Event IDs can repeat across tables and partitions.
-async fn find(
-    context: &HttpContext,
-    registry: &Registry,
-    text: &str,
-) -> Result<Vec<FoundDecision>, ApiError> {
+async fn find(context: &HttpContext, registry: &Registry, text: &str) -> Result<Vec<FoundDecision>> {
     // Search all tables, because a table can outlive the policy that evaluated its events.
     let tables = registry
         .catalog()
@@ -189,7 +182,7 @@ async fn historical_policy(
     context: &HttpContext,
     registry: &Registry,
     decision: StoredDecision<'static>,
-) -> Result<Arc<Policy>, ApiError> {
+) -> Result<Arc<Policy>> {
     let version = (decision.pack.to_string(), decision.ruleset);
     let current_catalog = registry.catalog().clone();
     let policy = historical_packs::compile(&context.router, version, move |pack| {
@@ -197,7 +190,7 @@ async fn historical_policy(
     });
     let policy = policy.await.map_err(|error| match error {
         historical_packs::LoadError::Call(error) => error.into(),
-        other => ApiError::internal(other.to_string()),
+        other => ApiError::internal(other),
     })?;
 
     policy.map(Arc::new).ok_or_else(|| {
@@ -261,11 +254,10 @@ struct RuleTotal {
 #[utoipa::path(
     get,
     path = "/api/v1/decisions/summary",
-    operation_id = "get_decision_totals",
     tag = "decisions",
     responses((status = 200, description = "The totals.", body = DecisionTotals)),
 )]
-async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Json<DecisionTotals>, ApiError> {
+async fn get_decision_totals(State(context): AppState) -> Result<Json<DecisionTotals>> {
     let registry = context.router.registry();
     let policies = registry.named().filter_map(|registered| registered.decision_policy());
     let entries =

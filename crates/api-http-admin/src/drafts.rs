@@ -2,10 +2,10 @@
 //! version, but requests and responses contain all files.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Author, Json, JsonBody, QueryParams, author_of},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     pack_edits::check_size,
     packs::{Files, analyze, candidate, deployed_pack, files_of},
     versions::{self, VersionReference},
@@ -15,7 +15,7 @@ use axum::{
     http::StatusCode,
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_authoring::merge::{Side, merge};
 use tollgate_config::limits;
@@ -33,18 +33,16 @@ use tollgate_schema::catalog::PackDef;
 use tollgate_services::rules::{deployment::version, pack_tests};
 use utoipa::{IntoParams, ToSchema};
 
-type AppState = State<Arc<HttpContext>>;
-
 /// The new text by file name, or `None` for a deleted file.
 type Changes = BTreeMap<String, Option<String>>;
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list, Read(Rules), Leader, Retry),
-        route!(show, Read(Rules), Leader, Retry),
-        route!(save, Change(Rules), Leader, Retry),
-        route!(discard, Change(Rules), Leader, Retry),
-        route!(rebase, Change(Rules), Leader, Retry),
+        route!(list_drafts, Read(Rules), Leader, Retry),
+        route!(get_draft, Read(Rules), Leader, Retry),
+        route!(save_draft, Change(Rules), Leader, Retry),
+        route!(discard_draft, Change(Rules), Leader, Retry),
+        route!(rebase_draft, Change(Rules), Leader, Retry),
     ]
 }
 
@@ -94,7 +92,7 @@ struct Drafts<'a> {
 }
 
 impl<'a> Drafts<'a> {
-    async fn load(context: &'a HttpContext, pack: &str) -> Result<Drafts<'a>, ApiError> {
+    async fn load(context: &'a HttpContext, pack: &str) -> Result<Drafts<'a>> {
         budget::offload_handler().await;
         let pack = deployed_pack(context, pack)?;
         let versions = versions::read(context, &pack.name).await?;
@@ -116,16 +114,16 @@ impl<'a> Drafts<'a> {
         }
     }
 
-    async fn all(&self) -> Result<Vec<Draft>, ApiError> {
+    async fn all(&self) -> Result<Vec<Draft>> {
         Ok(system::call(&self.context.router, Some(0), DraftList { pack: self.pack.name.clone() }).await?)
     }
 
-    async fn list(&self) -> Result<Json<PackDraftList>, ApiError> {
+    async fn list(&self) -> Result<Json<PackDraftList>> {
         let drafts = self.all().await?.into_iter().map(|draft| self.describe(draft, None));
         Ok(Json(PackDraftList { drafts: drafts.collect() }))
     }
 
-    async fn base_files(&self, base: Ruleset) -> Result<Files, ApiError> {
+    async fn base_files(&self, base: Ruleset) -> Result<Files> {
         if base == self.active {
             Ok(files_of(&self.pack))
         } else {
@@ -134,14 +132,13 @@ impl<'a> Drafts<'a> {
     }
 
     /// Returns a draft and all of its files.
-    async fn read(&self, name: &str) -> Result<(Draft, Files), ApiError> {
+    async fn read(&self, name: &str) -> Result<(Draft, Files)> {
         let pack = &self.pack.name;
         let call = DraftRead { pack: pack.clone(), name: checked(name)? };
         let draft = system::call(&self.context.router, Some(0), call).await?;
         let draft =
             draft.ok_or_else(|| ApiError::not_found(format!("pack {pack} has no draft named {name}")))?;
-        let changes: Changes =
-            serde_json::from_str(&draft.changes).map_err(|error| ApiError::internal(error.to_string()))?;
+        let changes: Changes = serde_json::from_str(&draft.changes).map_err(ApiError::internal)?;
 
         let mut files = self.base_files(Ruleset(draft.base)).await?;
         files.retain(|name, _| !changes.contains_key(name));
@@ -156,7 +153,7 @@ impl<'a> Drafts<'a> {
         author: Option<String>,
         base: Ruleset,
         files: Files,
-    ) -> Result<Json<PackDraft>, ApiError> {
+    ) -> Result<Json<PackDraft>> {
         check_size(&files)?;
         let before = self.base_files(base).await?;
         let router = &self.context.router;
@@ -190,14 +187,14 @@ impl<'a> Drafts<'a> {
         Ok(Json(self.describe(draft, Some(files))))
     }
 
-    async fn delete(&self, name: &str, revision: i64) -> Result<bool, ApiError> {
+    async fn delete(&self, name: &str, revision: i64) -> Result<bool> {
         let call =
             DraftDelete { pack: self.pack.name.clone(), name: checked(name)?, revision: revision.max(0) };
         Ok(system::call(&self.context.router, Some(0), call).await?)
     }
 }
 
-fn checked(name: &str) -> Result<String, ApiError> {
+fn checked(name: &str) -> Result<String> {
     if name.len() > 128 || name.contains(char::is_control) {
         return Err(ApiError::parameter("name", "use at most 128 bytes and no control characters"));
     }
@@ -212,7 +209,7 @@ fn draft_changed(name: &str) -> ApiError {
 }
 
 /// Deletes the drafts whose changes are now active.
-pub(crate) async fn remove_deployed(context: &HttpContext, pack: &str) -> Result<(), ApiError> {
+pub(crate) async fn remove_deployed(context: &HttpContext, pack: &str) -> Result<()> {
     let drafts = Drafts::load(context, pack).await?;
     for draft in drafts.all().await? {
         if draft.ruleset != drafts.active.0 {
@@ -235,12 +232,11 @@ pub(crate) async fn remove_deployed(context: &HttpContext, pack: &str) -> Result
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/drafts",
-    operation_id = "list_drafts",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name.")),
     responses((status = 200, description = "The drafts, ordered by name.", body = PackDraftList)),
 )]
-async fn list(State(context): AppState, Path(pack): Path<String>) -> Result<Json<PackDraftList>, ApiError> {
+async fn list_drafts(State(context): AppState, Path(pack): Path<String>) -> Result<Json<PackDraftList>> {
     Drafts::load(&context, &pack).await?.list().await
 }
 
@@ -248,12 +244,11 @@ async fn list(State(context): AppState, Path(pack): Path<String>) -> Result<Json
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/drafts/{name}",
-    operation_id = "get_draft",
     tag = "packs",
     params(DraftPath),
     responses((status = 200, description = "The draft and its files.", body = PackDraft)),
 )]
-async fn show(State(context): AppState, Path(path): Path<DraftPath>) -> Result<Json<PackDraft>, ApiError> {
+async fn get_draft(State(context): AppState, Path(path): Path<DraftPath>) -> Result<Json<PackDraft>> {
     let drafts = Drafts::load(&context, &path.pack).await?;
     let (draft, files) = drafts.read(&path.name).await?;
     Ok(Json(drafts.describe(draft, Some(files))))
@@ -277,18 +272,17 @@ pub struct DraftUpdate {
 #[utoipa::path(
     put,
     path = "/api/v1/packs/{pack}/drafts/{name}",
-    operation_id = "save_draft",
     tag = "packs",
     params(DraftPath),
     request_body = DraftUpdate,
     responses((status = 200, description = "The saved draft.", body = PackDraft)),
 )]
-async fn save(
+async fn save_draft(
     State(context): AppState,
     Path(path): Path<DraftPath>,
     Extension(caller): Extension<Caller>,
     JsonBody(request): JsonBody<DraftUpdate>,
-) -> Result<Json<PackDraft>, ApiError> {
+) -> Result<Json<PackDraft>> {
     let drafts = Drafts::load(&context, &path.pack).await?;
     let base = request.base.resolve(&context, &drafts.pack.name, "base").await?;
     if drafts.versions.number(base).is_none() {
@@ -314,16 +308,15 @@ struct DiscardParams {
 #[utoipa::path(
     delete,
     path = "/api/v1/packs/{pack}/drafts/{name}",
-    operation_id = "discard_draft",
     tag = "packs",
     params(DraftPath, DiscardParams),
     responses((status = 200, description = "The remaining drafts.", body = PackDraftList)),
 )]
-async fn discard(
+async fn discard_draft(
     State(context): AppState,
     Path(path): Path<DraftPath>,
     QueryParams(DiscardParams { revision }): QueryParams<DiscardParams>,
-) -> Result<Json<PackDraftList>, ApiError> {
+) -> Result<Json<PackDraftList>> {
     let drafts = Drafts::load(&context, &path.pack).await?;
     if drafts.delete(&path.name, revision).await? {
         drafts.list().await
@@ -350,18 +343,17 @@ struct DraftRebase {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/drafts/{name}/rebase",
-    operation_id = "rebase_draft",
     tag = "packs",
     params(DraftPath),
     request_body = DraftRebase,
     responses((status = 200, description = "The draft, based on the active version.", body = PackDraft)),
 )]
-async fn rebase(
+async fn rebase_draft(
     State(context): AppState,
     Path(path): Path<DraftPath>,
     Extension(caller): Extension<Caller>,
     JsonBody(DraftRebase { revision, prefer, author }): JsonBody<DraftRebase>,
-) -> Result<Json<PackDraft>, ApiError> {
+) -> Result<Json<PackDraft>> {
     let drafts = Drafts::load(&context, &path.pack).await?;
     let (draft, files) = drafts.read(&path.name).await?;
     let base = drafts.base_files(Ruleset(draft.base)).await?;

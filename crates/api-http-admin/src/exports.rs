@@ -14,14 +14,14 @@ pub struct ExportList {
 }
 
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
-    vec![route!(show, Read(Monitor), Leader, Retry, is_for_operators = true)]
+    vec![route!(list_exports, Read(Monitor), Leader, Retry, is_for_operators = true)]
 }
 
 /// Get the progress of each export
 #[utoipa::path(
-    get, path = "/api/v1/exports", operation_id = "list_exports", tag = "monitoring",
+    get, path = "/api/v1/exports", tag = "monitoring",
     responses((status = 200, description = "One entry per export and partition", body = ExportList))
 )]
-async fn show(State(context): State<Arc<AdminContext>>) -> Json<ExportList> {
+async fn list_exports(State(context): State<Arc<AdminContext>>) -> Json<ExportList> {
     Json(ExportList { exports: context.status.exports.status(&context.status.high_watermarks) })
 }

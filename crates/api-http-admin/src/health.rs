@@ -83,18 +83,18 @@ pub struct Recovery {
 }
 
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
-    vec![route!(show, Public, AnyNode, Retry, is_for_operators = true, is_link_target = true)]
+    vec![route!(get_health, Public, AnyNode, Retry, is_for_operators = true, is_link_target = true)]
 }
 
 /// Check whether this node is ready to serve requests
 #[utoipa::path(
-    get, path = "/api/v1/health", operation_id = "get_health", tag = "monitoring",
+    get, path = "/api/v1/health", tag = "monitoring",
     responses(
         (status = 200, description = "The node is ready", body = Health),
         (status = 503, description = "The node is not ready", body = Health),
     )
 )]
-async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Health>) {
+async fn get_health(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Health>) {
     let service = ServiceStatus::gather(&context.status.health);
     let is_serving = service.is_ready && service.state != ServiceState::Stopping;
     let health = Health {

@@ -5,9 +5,9 @@
 //! `/api/v1/decisions` endpoints.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Json, QueryParams, TimestampArg, parse_outcomes},
-    error::ApiError,
+    error::{ApiError, Result},
     masking::masked_for,
 };
 use axum::extract::{Extension, Path, State};
@@ -34,7 +34,7 @@ use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(show, Read(Decisions), Leader, Retry, subject = Subject::Entity)]
+    vec![route!(get_entity_history, Read(Decisions), Leader, Retry, subject = Subject::Entity)]
 }
 
 /// The histories and events to return.
@@ -83,17 +83,16 @@ struct Page {
 #[utoipa::path(
     get,
     path = "/api/v1/decisions/about/{key}",
-    operation_id = "get_entity_history",
     tag = "decisions",
     params(("key" = String, Path, description = "The entity key."), HistoryFilter),
     responses((status = 200, description = "The histories.", body = EntityHistories)),
 )]
-async fn show(
-    State(context): State<Arc<HttpContext>>,
+async fn get_entity_history(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(key): Path<String>,
     QueryParams(filter): QueryParams<HistoryFilter>,
-) -> Result<Json<EntityHistories>, ApiError> {
+) -> Result<Json<EntityHistories>> {
     let page = Page {
         before_us: filter.before.map_or(i64::MAX, |before| before.0),
         limit: filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX),
@@ -140,7 +139,7 @@ pub(crate) async fn latest(
     policy: &Policy,
     entity: usize,
     key: &str,
-) -> Result<Option<EntityHistory>, ApiError> {
+) -> Result<Option<EntityHistory>> {
     let page = Page { before_us: i64::MAX, limit: 1, outcomes: outcome_bits(Outcome::ALL) };
     read(context, policy, entity, key, page).await
 }
@@ -157,7 +156,7 @@ async fn read(
     entity: usize,
     key: &str,
     Page { before_us, limit, outcomes }: Page,
-) -> Result<Option<EntityHistory>, ApiError> {
+) -> Result<Option<EntityHistory>> {
     let Some(value) = policy.key(entity, key) else { return Ok(None) };
     let path = &policy.sources.entities[entity];
     let limit = limit as u32;
@@ -202,10 +201,7 @@ fn merge(mut merged: EntityHistory, other: EntityHistory) -> EntityHistory {
     }
 }
 
-async fn call_all_partitions<C: SystemCall>(
-    context: &HttpContext,
-    call: &C,
-) -> Result<Vec<C::Answer>, ApiError> {
+async fn call_all_partitions<C: SystemCall>(context: &HttpContext, call: &C) -> Result<Vec<C::Answer>> {
     let mut calls = SystemCalls::new(&context.router);
     let handles = (0..context.router.ring().partitions()).map(|partition| calls.add(Some(partition), call));
     let handles = handles.collect::<Result<Vec<_>, _>>()?;
@@ -233,7 +229,7 @@ pub(crate) async fn explain(
     context: &HttpContext,
     caller: &Caller,
     text: &str,
-) -> Result<Option<DecisionExplanation>, ApiError> {
+) -> Result<Option<DecisionExplanation>> {
     let registry = context.router.registry();
     let Some(EventId { procedure, key, at_us, ordinal }) = EventId::parse(text) else {
         return Ok(None);
@@ -265,7 +261,7 @@ pub(crate) async fn events_up_to(
     policy: &Policy,
     key: &str,
     (at_us, decided_us): (i64, i64),
-) -> Result<Vec<HistoryEvent>, ApiError> {
+) -> Result<Vec<HistoryEvent>> {
     let page = Page { before_us: at_us + 1, limit: DEFAULT_LIMIT, outcomes: outcome_bits(Outcome::ALL) };
     let events = read(context, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events);
     let known = events.iter().filter(|event| {

@@ -10,7 +10,7 @@ use crate::{
     admin::OperationLock,
     arguments::{JsonBody, TimestampArg},
     backup::Chunks,
-    error::ApiError,
+    error::{ApiError, Result},
     packs::{Files, candidate, deployed_pack},
 };
 use axum::{
@@ -63,10 +63,10 @@ impl JobState {
 
 pub(crate) fn routes() -> Routes<JobState> {
     let mut routes = vec![
-        route!(backtest, Read(Rules), Leader, Retry),
-        route!(report, Read(Rules), Leader, Retry),
-        route!(erase, Change(Admin), Leader, NoRetry),
-        route!(run, Change(Rules), Leader, NoRetry),
+        route!(backtest_pack, Read(Rules), Leader, Retry),
+        route!(report_pack, Read(Rules), Leader, Retry),
+        route!(erase_entity, Change(Admin), Leader, NoRetry),
+        route!(run_policy, Change(Rules), Leader, NoRetry),
     ];
 
     routes.extend(training::routes());
@@ -108,7 +108,6 @@ pub struct BacktestRequest {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/backtest",
-    operation_id = "backtest_pack",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name."), JobFormat),
     request_body = BacktestRequest,
@@ -118,13 +117,13 @@ pub struct BacktestRequest {
         content((BacktestLine = "application/json"), (BacktestLine = "application/x-ndjson")),
     )),
 )]
-async fn backtest(
+async fn backtest_pack(
     State(JobState { context, lock, stored }): State<JobState>,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
     JsonBody(request): JsonBody<BacktestRequest>,
-) -> Result<JobStream<BacktestResult>, ApiError> {
+) -> Result<JobStream<BacktestResult>> {
     let pack = candidate(deployed_pack(&context, &pack)?.name, request.files)?;
     // The candidate rules can read any column.
     caller.audit_personal_read(format_args!("a backtest of {}", pack.name));
@@ -167,7 +166,6 @@ pub struct ReportRequest {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/report",
-    operation_id = "report_pack",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name."), JobFormat),
     request_body = ReportRequest,
@@ -177,13 +175,13 @@ pub struct ReportRequest {
         content((ReportLine = "application/json"), (ReportLine = "application/x-ndjson")),
     )),
 )]
-async fn report(
+async fn report_pack(
     State(JobState { context, lock, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
     JsonBody(request): JsonBody<ReportRequest>,
-) -> Result<JobStream<PackReport>, ApiError> {
+) -> Result<JobStream<PackReport>> {
     let pack = deployed_pack(&context, &pack)?.name;
     let registry = context.router.registry();
 
@@ -202,7 +200,6 @@ async fn report(
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/erase",
-    operation_id = "erase_entity",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name."), JobFormat),
     request_body = Erasure,
@@ -212,13 +209,13 @@ async fn report(
         content((ErasureLine = "application/json"), (ErasureLine = "application/x-ndjson")),
     )),
 )]
-async fn erase(
+async fn erase_entity(
     State(JobState { context, lock, stored }): State<JobState>,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
     JsonBody(erasure): JsonBody<Erasure>,
-) -> Result<JobStream<ErasureResult>, ApiError> {
+) -> Result<JobStream<ErasureResult>> {
     stream_job(&context, &lock, caller, format, move |job| {
         stored.clear();
         job.erase(&pack, &erasure)
@@ -230,7 +227,6 @@ async fn erase(
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/policies/{policy}/run",
-    operation_id = "run_policy",
     tag = "packs",
     params(PolicyName, JobFormat),
     responses((
@@ -239,13 +235,13 @@ async fn erase(
         content((RunLine = "application/json"), (RunLine = "application/x-ndjson")),
     )),
 )]
-async fn run(
+async fn run_policy(
     State(JobState { context, lock, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(policy): Path<PolicyName>,
     _: JsonBody<IgnoredAny>,
-) -> Result<JobStream<ScheduledRunResult>, ApiError> {
+) -> Result<JobStream<ScheduledRunResult>> {
     stream_job(&context, &lock, caller, format, move |job| job.run_schedule(&policy, clock::wall_us(), false))
         .await
 }
@@ -336,7 +332,7 @@ fn start_job<T: Send + 'static>(
     lock: &OperationLock,
     caller: Caller,
     work: impl FnOnce(&mut Job) -> anyhow::Result<T> + Send + 'static,
-) -> Result<mpsc::Receiver<JobEvent<T>>, ApiError> {
+) -> Result<mpsc::Receiver<JobEvent<T>>> {
     let permit = lock.begin("another backtest, export, report, run or erasure is in progress")?;
     let job = Job::start(&context.rules, Some(caller), move |job| {
         let _permit = permit;
@@ -366,7 +362,7 @@ async fn stream_job<T: Send + 'static>(
     caller: Caller,
     format: JobFormat,
     work: impl FnOnce(&mut Job) -> anyhow::Result<T> + Send + 'static,
-) -> Result<JobStream<T>, ApiError> {
+) -> Result<JobStream<T>> {
     let mut events = start_job(context, lock, caller, work)?;
     let first = timeout(KEEPALIVE_INTERVAL / 10, events.recv()).await;
     if let Ok(Some(JobEvent::End(Err(error)))) = &first {

@@ -34,7 +34,7 @@ pub mod webhooks;
 pub use context::AdminContext;
 use std::sync::Arc;
 use tollgate_api_http::{
-    HttpContext, access, arguments, budget, error, masking, procedures, routing::RouteTable,
+    AppState, HttpContext, access, arguments, budget, error, masking, procedures, routing::RouteTable,
 };
 
 /// Adds the routes of this crate to `table`.

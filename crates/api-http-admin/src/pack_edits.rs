@@ -1,14 +1,14 @@
 //! The handler for `/api/v1/packs/{pack}/edit`, which edits and describes pack files without storing them.
 
 use crate::{
-    HttpContext,
+    AppState,
     arguments::{Json, JsonBody},
-    error::ApiError,
+    error::{ApiError, Result},
     packs::{Files, PackCheck, analyze, candidate, check_files, deployed_pack, files_of},
 };
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_authoring::editing::{
     self, PolicyEdit,
@@ -50,7 +50,7 @@ pub(crate) struct EditedPack {
 }
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(handle, Read(Rules), Leader, Retry)]
+    vec![route!(edit_pack, Read(Rules), Leader, Retry)]
 }
 
 /// List or edit the rules in pack files
@@ -59,17 +59,16 @@ pub(crate) fn routes() -> Routes {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/edit",
-    operation_id = "edit_pack",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name.")),
     request_body = PackEditRequest,
     responses((status = 200, description = "The files, even if they have errors.", body = EditedPack)),
 )]
-async fn handle(
-    State(context): State<Arc<HttpContext>>,
+async fn edit_pack(
+    State(context): AppState,
     Path(name): Path<String>,
     JsonBody(PackEditRequest { files, policy, edits }): JsonBody<PackEditRequest>,
-) -> Result<Json<EditedPack>, ApiError> {
+) -> Result<Json<EditedPack>> {
     if edits.len() > EDITS_MAX {
         return Err(ApiError::parameter("edits", format!("send at most {EDITS_MAX} edits per request")));
     }
@@ -89,7 +88,7 @@ async fn handle(
 }
 
 /// Rejects files that are too large to deploy.
-pub(crate) fn check_size(files: &Files) -> Result<(), ApiError> {
+pub(crate) fn check_size(files: &Files) -> Result<()> {
     let bytes: usize = files.iter().map(|(name, text)| name.len() + text.len()).sum();
     if bytes > DDL_BYTES_MAX {
         return Err(ApiError::parameter(
@@ -107,7 +106,7 @@ fn edit(
     mut files: Files,
     policy: &str,
     edits: &[PolicyEdit],
-) -> Result<EditedPack, ApiError> {
+) -> Result<EditedPack> {
     for edit in edits {
         editing::apply(&mut files, policy, edit).map_err(|reason| ApiError::parameter("edits", reason))?;
         check_size(&files)?;

@@ -1,15 +1,14 @@
 //! Endpoints that generate a pack from sample events and that read and run a pack's tests.
 
 use crate::{
-    HttpContext,
+    AppState,
     arguments::{Json, JsonBody},
-    error::ApiError,
+    error::{ApiError, Result},
     packs::{Files, analyze, candidate, deployed_or_proposed, deployed_pack},
     versions::VersionReference,
 };
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_authoring::scaffold::{self, ColumnProfile, FileProfile, PackOptions, Row, Source};
 use tollgate_node::calls::models;
@@ -24,13 +23,13 @@ const CHOICES_MAX: usize = 64;
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(generate, Read(Rules), Leader, Retry),
-        route!(run_tests, Read(Rules), Leader, Retry),
-        route!(read_tests, Read(Rules), Leader, Retry),
+        route!(generate_pack, Read(Rules), Leader, Retry),
+        route!(test_pack, Read(Rules), Leader, Retry),
+        route!(get_pack_tests, Read(Rules), Leader, Retry),
     ]
 }
 
-fn check_name(name: &str) -> Result<(), ApiError> {
+fn check_name(name: &str) -> Result<()> {
     if !tollgate_rules::is_name(name) {
         let reason = format!("invalid pack name '{name:.130}': {}", tollgate_rules::NAME_RULE);
         return Err(ApiError::parameter("pack", reason));
@@ -70,7 +69,7 @@ impl Source for EventSample {
 }
 
 impl EventSample {
-    fn check_sizes(&self) -> Result<(), ApiError> {
+    fn check_sizes(&self) -> Result<()> {
         let PackOptions { entities, fraud, time_format, .. } = &self.options;
         for (field, names, limit) in [
             ("columns", &self.columns[..], COLUMNS_MAX),
@@ -113,17 +112,16 @@ struct GeneratedPack {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/generate",
-    operation_id = "generate_pack",
     tag = "packs",
     params(("pack" = String, Path, description = "The name of the new pack.")),
     request_body = EventSample,
     responses((status = 200, description = "The columns, and the files or a problem.", body = GeneratedPack)),
 )]
-async fn generate(
-    State(context): State<Arc<HttpContext>>,
+async fn generate_pack(
+    State(context): AppState,
     Path(name): Path<String>,
     JsonBody(sample): JsonBody<EventSample>,
-) -> Result<Json<GeneratedPack>, ApiError> {
+) -> Result<Json<GeneratedPack>> {
     check_name(&name)?;
     sample.check_sizes()?;
 
@@ -180,17 +178,16 @@ struct TestCaseResult {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/test",
-    operation_id = "test_pack",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name.")),
     request_body = PackTestRequest,
     responses((status = 200, description = "The result of each case.", body = PackTestResults)),
 )]
-async fn run_tests(
-    State(context): State<Arc<HttpContext>>,
+async fn test_pack(
+    State(context): AppState,
     Path(name): Path<String>,
     JsonBody(request): JsonBody<PackTestRequest>,
-) -> Result<Json<PackTestResults>, ApiError> {
+) -> Result<Json<PackTestResults>> {
     check_name(&name)?;
     let pack = candidate(deployed_pack(&context, &name).map_or(name, |pack| pack.name), request.files)?;
     let _models = models::load(&context.router, &pack).await?;
@@ -211,7 +208,6 @@ struct PackTestFiles {
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/rulesets/{ruleset}/tests",
-    operation_id = "get_pack_tests",
     tag = "packs",
     params(
         ("pack" = String, Path, description = "The pack name."),
@@ -219,10 +215,10 @@ struct PackTestFiles {
     ),
     responses((status = 200, description = "The test files.", body = PackTestFiles)),
 )]
-async fn read_tests(
-    State(context): State<Arc<HttpContext>>,
+async fn get_pack_tests(
+    State(context): AppState,
     Path((name, ruleset)): Path<(String, String)>,
-) -> Result<Json<PackTestFiles>, ApiError> {
+) -> Result<Json<PackTestFiles>> {
     let pack = deployed_or_proposed(&context, &name).await?;
     let ruleset = VersionReference::Text(ruleset).resolve(&context, &pack.name, "ruleset").await?;
     version(&context.rules, &pack, ruleset).await?;

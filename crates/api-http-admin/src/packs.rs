@@ -3,10 +3,10 @@
 //! With an `If-Match` header, a change succeeds only if the active ruleset matches the header.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Author, DurationArg, Json, JsonBody, author_of},
     drafts,
-    error::ApiError,
+    error::{ApiError, Result},
     procedures::identity,
     versions::{self, VersionReference},
 };
@@ -15,7 +15,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
 };
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_config::limits;
 use tollgate_node::{
@@ -43,29 +43,27 @@ use utoipa::ToSchema;
 /// File contents by file name.
 pub type Files = BTreeMap<String, String>;
 
-type AppState = State<Arc<HttpContext>>;
-
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list, Read(Decisions), Leader, Retry),
-        route!(ruleset_files, Read(Decisions), Leader, Retry),
-        route!(pull, Read(Decisions), Leader, Retry),
-        route!(deploy, Change(Rules), Leader, Retry),
+        route!(list_packs, Read(Decisions), Leader, Retry),
+        route!(get_pack_version, Read(Decisions), Leader, Retry),
+        route!(pull_pack, Read(Decisions), Leader, Retry),
+        route!(deploy_pack, Change(Rules), Leader, Retry),
         route!(check, Read(Rules), Leader, Retry),
-        route!(diff, Read(Rules), Leader, Retry),
-        route!(shadow, Change(Rules), Leader, Retry),
-        route!(roll_back, Change(Rules), Leader, Retry),
-        route!(history, Read(Decisions), Leader, Retry),
+        route!(diff_pack, Read(Rules), Leader, Retry),
+        route!(shadow_pack, Change(Rules), Leader, Retry),
+        route!(roll_back_pack, Change(Rules), Leader, Retry),
+        route!(get_pack_history, Read(Decisions), Leader, Retry),
     ]
 }
 
 /// Returns the active version of a pack.
-pub(crate) fn deployed_pack(context: &HttpContext, name: &str) -> Result<PackDef, ApiError> {
+pub(crate) fn deployed_pack(context: &HttpContext, name: &str) -> Result<PackDef> {
     Ok(active_pack(&context.router.registry(), name)?.clone())
 }
 
 /// Like [`deployed_pack`], but returns a pack without files if its first deployment awaits approval.
-pub(crate) async fn deployed_or_proposed(context: &HttpContext, name: &str) -> Result<PackDef, ApiError> {
+pub(crate) async fn deployed_or_proposed(context: &HttpContext, name: &str) -> Result<PackDef> {
     let deployed = deployed_pack(context, name);
     if deployed.is_err() && tollgate_rules::is_name(name) {
         let history = system::call(&context.router, Some(0), DeploymentsRead { pack: name.into() }).await?;
@@ -83,7 +81,7 @@ pub(crate) fn files_of(pack: &PackDef) -> Files {
 }
 
 /// Builds a pack from uploaded files, rejecting reserved file names.
-pub(crate) fn candidate(name: String, files: Files) -> Result<PackDef, ApiError> {
+pub(crate) fn candidate(name: String, files: Files) -> Result<PackDef> {
     if let Some(file) = files.keys().find(|file| tollgate_rules::is_attachment(file)) {
         return Err(ApiError::parameter(
             "files",
@@ -123,11 +121,10 @@ pub struct ActivePack {
 #[utoipa::path(
     get,
     path = "/api/v1/packs",
-    operation_id = "list_packs",
     tag = "packs",
     responses((status = 200, description = "The active packs.", body = PackList)),
 )]
-async fn list(State(context): AppState) -> Result<Json<PackList>, ApiError> {
+async fn list_packs(State(context): AppState) -> Result<Json<PackList>> {
     let registry = context.router.registry();
     let mut packs = Vec::new();
     for pack in &registry.catalog().packs {
@@ -150,7 +147,7 @@ async fn list(State(context): AppState) -> Result<Json<PackList>, ApiError> {
     Ok(Json(PackList { packs, four_eyes: context.rules.change_control.requires_four_eyes() }))
 }
 
-fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
+fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset> {
     let reason = || format!("invalid ruleset '{text}'; expected 16 hexadecimal digits");
     Ruleset::parse(text).ok_or_else(|| ApiError::parameter(parameter, reason()))
 }
@@ -171,7 +168,6 @@ struct PackVersion {
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/rulesets/{ruleset}",
-    operation_id = "get_pack_version",
     tag = "packs",
     params(
         ("pack" = String, Path, description = "The pack name."),
@@ -179,10 +175,10 @@ struct PackVersion {
     ),
     responses((status = 200, description = "The files.", body = PackVersion)),
 )]
-async fn ruleset_files(
+async fn get_pack_version(
     State(context): AppState,
     Path((name, ruleset)): Path<(String, String)>,
-) -> Result<Json<PackVersion>, ApiError> {
+) -> Result<Json<PackVersion>> {
     let pack = deployed_or_proposed(&context, &name).await?;
     let ruleset = VersionReference::Text(ruleset).resolve(&context, &pack.name, "ruleset").await?;
     let files = files_of(&version(&context.rules, &pack, ruleset).await?);
@@ -196,12 +192,12 @@ async fn select_version(
     active: &PackDef,
     parameter: &str,
     wanted: Option<VersionReference>,
-) -> Result<PackDef, ApiError> {
+) -> Result<PackDef> {
     let Some(wanted) = wanted else { return Ok(active.clone()) };
     Ok(version(&context.rules, active, wanted.resolve(context, &active.name, parameter).await?).await?)
 }
 
-fn parse_bases(bases: &[String]) -> Result<Vec<Ruleset>, ApiError> {
+fn parse_bases(bases: &[String]) -> Result<Vec<Ruleset>> {
     let recent = &bases[bases.len().saturating_sub(limits::PACK_BASES_MAX)..];
     recent.iter().map(|base| parse_ruleset("bases", base)).collect()
 }
@@ -236,17 +232,16 @@ pub struct PullResult {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/pull",
-    operation_id = "pull_pack",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name.")),
     request_body = PullRequest,
     responses((status = 200, description = "The files of both versions.", body = PullResult)),
 )]
-async fn pull(
+async fn pull_pack(
     State(context): AppState,
     Path(name): Path<String>,
     JsonBody(request): JsonBody<PullRequest>,
-) -> Result<Json<PullResult>, ApiError> {
+) -> Result<Json<PullResult>> {
     let pack = deployed_pack(&context, &name)?.name;
     let history = system::call(&context.router, Some(0), DeploymentsRead { pack }).await?;
 
@@ -298,7 +293,7 @@ async fn deploy_request(
     headers: &HeaderMap,
     author: Option<Author>,
     note: Option<String>,
-) -> Result<DeployRequest, ApiError> {
+) -> Result<DeployRequest> {
     let expected_ruleset =
         headers.get(header::IF_MATCH).map(|expected| expected.to_str().unwrap_or_default());
     let mut expected_ruleset = expected_ruleset.map(|expected| expected.trim_matches('"').to_string());
@@ -398,7 +393,6 @@ pub struct GuardSettings {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}",
-    operation_id = "deploy_pack",
     tag = "packs",
     params(
         ("pack" = String, Path, description = "The pack name."),
@@ -410,13 +404,13 @@ pub struct GuardSettings {
         (status = 202, description = "The change awaits approval by a second user.", body = DeployResult),
     ),
 )]
-async fn deploy(
+async fn deploy_pack(
     State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(request): JsonBody<PackDeployment>,
-) -> Result<(StatusCode, Json<DeployResult>), ApiError> {
+) -> Result<(StatusCode, Json<DeployResult>)> {
     if !tollgate_rules::is_name(&name) {
         let reason = format!("invalid pack name '{name}': {}", tollgate_rules::NAME_RULE);
         return Err(ApiError::parameter("name", reason));
@@ -492,7 +486,7 @@ async fn check(
     State(context): AppState,
     Path(name): Path<String>,
     JsonBody(request): JsonBody<PackCandidate>,
-) -> Result<Json<PackCheck>, ApiError> {
+) -> Result<Json<PackCheck>> {
     let registry = context.router.registry();
     let pack = candidate(deployed_pack(&context, &name)?.name, request.files)?;
     let _models = models::load(&context.router, &pack).await?;
@@ -538,17 +532,16 @@ pub struct PackComparison {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/diff",
-    operation_id = "diff_pack",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name.")),
     request_body = PackComparison,
     responses((status = 200, description = "The differences.", body = PackDiff)),
 )]
-async fn diff(
+async fn diff_pack(
     State(context): AppState,
     Path(name): Path<String>,
     JsonBody(request): JsonBody<PackComparison>,
-) -> Result<Json<PackDiff>, ApiError> {
+) -> Result<Json<PackDiff>> {
     let before = deployed_or_proposed(&context, &name).await?;
     let after = candidate(name, request.files)?;
     let before = select_version(&context, &before, "against", request.against).await?;
@@ -558,9 +551,7 @@ async fn diff(
 
 /// Analyzes one pack at a time, on a blocking thread. An analysis is bounded but cannot be canceled, so it
 /// holds its permit even if the client disconnects.
-pub(crate) async fn analyze<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ApiError> {
+pub(crate) async fn analyze<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
     let permit = RUNNING.lock().await;
@@ -568,7 +559,7 @@ pub(crate) async fn analyze<T: Send + 'static>(
         let _permit = permit;
         work()
     });
-    result.await.map_err(|error| ApiError::internal(error.to_string()))
+    result.await.map_err(ApiError::internal)
 }
 
 /// The result of starting or stopping a shadow.
@@ -586,7 +577,6 @@ pub struct ShadowResult {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/shadow",
-    operation_id = "shadow_pack",
     tag = "packs",
     params(
         ("pack" = String, Path, description = "The pack name."),
@@ -595,13 +585,13 @@ pub struct ShadowResult {
     request_body = PackCandidate,
     responses((status = 200, description = "The shadow was started or stopped.", body = ShadowResult)),
 )]
-async fn shadow(
+async fn shadow_pack(
     State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(request): JsonBody<PackCandidate>,
-) -> Result<Json<ShadowResult>, ApiError> {
+) -> Result<Json<ShadowResult>> {
     let name = deployed_pack(&context, &name)?.name;
     let stops_shadow = request.files.is_empty();
     let receipt = deploy_request((&context, &name), &caller, &headers, request.author, request.note)
@@ -633,7 +623,6 @@ pub struct RollbackRequest {
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/rollback",
-    operation_id = "roll_back_pack",
     tag = "packs",
     params(
         ("pack" = String, Path, description = "The pack name."),
@@ -645,13 +634,13 @@ pub struct RollbackRequest {
         (status = 202, description = "The change awaits approval by a second user.", body = DeployResult),
     ),
 )]
-async fn roll_back(
+async fn roll_back_pack(
     State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(request): JsonBody<RollbackRequest>,
-) -> Result<(StatusCode, Json<DeployResult>), ApiError> {
+) -> Result<(StatusCode, Json<DeployResult>)> {
     let registry = context.router.registry();
     let before = active_pack(&registry, &name)?;
 
@@ -687,12 +676,11 @@ pub struct PackHistory {
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/history",
-    operation_id = "get_pack_history",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name.")),
     responses((status = 200, description = "The history.", body = PackHistory)),
 )]
-async fn history(State(context): AppState, Path(name): Path<String>) -> Result<Json<PackHistory>, ApiError> {
+async fn get_pack_history(State(context): AppState, Path(name): Path<String>) -> Result<Json<PackHistory>> {
     let pack = deployed_or_proposed(&context, &name).await?;
     let lines = system::call(&context.router, Some(0), DeploymentsRead { pack: pack.name.clone() }).await?;
     let versions = versions::read(&context, &pack.name).await?;

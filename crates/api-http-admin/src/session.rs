@@ -3,10 +3,10 @@
 //! The session cookie is `HttpOnly` and `SameSite=Strict`.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     access::{self, SESSION_COOKIE},
     arguments::{Json, QueryParams, SecretBody},
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use axum::{
     extract::{Extension, State},
@@ -33,7 +33,6 @@ use utoipa::{IntoParams, ToSchema};
 const SIGN_ON_COOKIE: &str = "tollgate_sign_on";
 const SIGN_ON_MAX_S: u32 = 600;
 
-type AppState = State<Arc<HttpContext>>;
 type SetCookie = AppendHeaders<[(HeaderName, String); 1]>;
 
 /// The properties of the routes that a browser visits during single sign-on.
@@ -44,7 +43,7 @@ const SIGN_ON: Properties = Properties {
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(show, OptionalLogin, AnyNode, Retry),
+        route!(get_session, OptionalLogin, AnyNode, Retry),
         route!(log_in, Public, Leader, Retry),
         route!(log_out, OptionalLogin, Leader, Retry),
         route!(change_password, Login, Leader, Retry),
@@ -93,9 +92,9 @@ fn describe(context: &HttpContext, caller: &Caller) -> Json<SessionInfo> {
 }
 
 /// Get the current user and their permissions
-#[utoipa::path(get, path = "/api/v1/session", operation_id = "get_session", tag = "session",
+#[utoipa::path(get, path = "/api/v1/session", tag = "session",
     responses((status = 200, description = "The current user", body = SessionInfo)))]
-async fn show(State(context): AppState, Extension(caller): Extension<Caller>) -> Json<SessionInfo> {
+async fn get_session(State(context): AppState, Extension(caller): Extension<Caller>) -> Json<SessionInfo> {
     describe(&context, &caller)
 }
 
@@ -108,14 +107,14 @@ struct LoginRequest {
 }
 
 /// Log in and start a browser session
-#[utoipa::path(post, path = "/api/v1/session", operation_id = "log_in", tag = "session",
+#[utoipa::path(post, path = "/api/v1/session", tag = "session",
     request_body = LoginRequest,
     responses((status = 200, description = "The user, and a session cookie", body = SessionInfo)))]
 async fn log_in(
     State(context): AppState,
     Extension(anonymous): Extension<Caller>,
     SecretBody(LoginRequest { user, password }): SecretBody<LoginRequest>,
-) -> Result<(SetCookie, Json<SessionInfo>), ApiError> {
+) -> Result<(SetCookie, Json<SessionInfo>)> {
     let caller =
         access::log_in(&context.security, &user, PasswordHash::new(&password), anonymous.origin).await?;
     let cookie = context.security.begin_session(&caller).await?;
@@ -123,13 +122,13 @@ async fn log_in(
 }
 
 /// Log out of a browser session
-#[utoipa::path(delete, path = "/api/v1/session", operation_id = "log_out", tag = "session",
+#[utoipa::path(delete, path = "/api/v1/session", tag = "session",
     responses((status = 200, description = "The session has ended", body = SessionInfo)))]
 async fn log_out(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-) -> Result<(SetCookie, Json<SessionInfo>), ApiError> {
+) -> Result<(SetCookie, Json<SessionInfo>)> {
     if let Some(cookie) = access::cookie(&headers, SESSION_COOKIE)
         && caller.name().is_some()
     {
@@ -153,7 +152,7 @@ pub struct PasswordChange {
 /// Change your password
 ///
 /// This ends all your sessions. A calling browser gets a new session.
-#[utoipa::path(post, path = "/api/v1/session/password", operation_id = "change_password", tag = "session",
+#[utoipa::path(post, path = "/api/v1/session/password", tag = "session",
     request_body = PasswordChange,
     responses((status = 200, description = "The password was changed", body = SessionInfo)))]
 async fn change_password(
@@ -161,7 +160,7 @@ async fn change_password(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     SecretBody(PasswordChange { old, new }): SecretBody<PasswordChange>,
-) -> Result<(Option<SetCookie>, Json<SessionInfo>), ApiError> {
+) -> Result<(Option<SetCookie>, Json<SessionInfo>)> {
     let security = &context.security;
     let no_users = || {
         ApiError::new(
@@ -195,7 +194,7 @@ async fn change_password(
     Ok((cookie, describe(&context, &caller)))
 }
 
-fn provider(context: &HttpContext) -> Result<&Arc<Provider>, ApiError> {
+fn provider(context: &HttpContext) -> Result<&Arc<Provider>> {
     let not_configured = || {
         ApiError::new(
             StatusCode::CONFLICT,
@@ -225,13 +224,13 @@ struct Destination {
 }
 
 /// Start single sign-on
-#[utoipa::path(get, path = "/api/v1/session/oidc", operation_id = "begin_sign_on", tag = "session",
+#[utoipa::path(get, path = "/api/v1/session/oidc", tag = "session",
     params(Destination),
     responses((status = 303, description = "A redirect to the identity provider")))]
 async fn begin_sign_on(
     State(context): AppState,
     QueryParams(Destination { next }): QueryParams<Destination>,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     let secret = security::random_secret();
     let url = provider(&context)?.login_url(&secret).await;
     let url = url.map_err(|error| ApiError::unavailable("unavailable", error.to_string()))?;
@@ -255,7 +254,7 @@ async fn finish_sign_on(
     Extension(anonymous): Extension<Caller>,
     headers: HeaderMap,
     QueryParams(Callback { code, state }): QueryParams<Callback>,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     let security = &context.security;
     let provider = provider(&context)?;
     let pending = access::cookie(&headers, SIGN_ON_COOKIE).and_then(|cookie| cookie.split_once('.'));

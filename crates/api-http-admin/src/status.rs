@@ -31,15 +31,15 @@ struct ListenAddresses {
 }
 
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
-    vec![route!(show, Read(Monitor), AnyNode, Retry)]
+    vec![route!(get_status, Read(Monitor), AnyNode, Retry)]
 }
 
 /// Get the detailed status of this node
 #[utoipa::path(
-    get, path = "/api/v1/status", operation_id = "get_status", tag = "monitoring",
+    get, path = "/api/v1/status", tag = "monitoring",
     responses((status = 200, description = "The status", body = StatusReport))
 )]
-async fn show(State(context): State<Arc<AdminContext>>) -> Json<StatusReport> {
+async fn get_status(State(context): State<Arc<AdminContext>>) -> Json<StatusReport> {
     let Addresses { volt, http, kafka, postgres } = context.identity.addresses;
     let listen = ListenAddresses { volt, http, kafka, postgres };
     let disk_free_bytes_min = context.config.limits.disk_free_bytes;

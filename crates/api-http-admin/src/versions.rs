@@ -1,6 +1,9 @@
 //! Converts between version numbers and rulesets in requests and responses.
 
-use crate::{HttpContext, error::ApiError};
+use crate::{
+    HttpContext,
+    error::{ApiError, Result},
+};
 use serde::{Deserialize, Serialize};
 use tollgate_node::calls::system;
 use tollgate_rules::{
@@ -34,7 +37,7 @@ impl VersionReference {
         context: &HttpContext,
         pack: &str,
         parameter: &str,
-    ) -> Result<Ruleset, ApiError> {
+    ) -> Result<Ruleset> {
         if let VersionReference::Text(text) = self
             && self.number().is_none()
         {
@@ -55,6 +58,6 @@ impl VersionReference {
 }
 
 /// Returns the numbered versions of a pack.
-pub(crate) async fn read(context: &HttpContext, pack: &str) -> Result<Versions, ApiError> {
+pub(crate) async fn read(context: &HttpContext, pack: &str) -> Result<Versions> {
     Ok(system::call(&context.router, Some(0), VersionsRead { pack: pack.to_string() }).await?)
 }

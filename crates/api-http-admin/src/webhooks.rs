@@ -4,7 +4,7 @@ use crate::{
     HttpContext,
     arguments::{Json, JsonBody, QueryParams},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use axum::{
     extract::{Extension, Path, State},
@@ -41,15 +41,15 @@ const OVERLAP_HOURS_MAX: u32 = 168;
 pub(crate) fn routes() -> Routes<WebhookContext> {
     // Changes are declared as `Read` because the handlers audit them with their destinations.
     vec![
-        route!(list, Read(Admin), Leader, Retry),
-        route!(create, Read(Admin), Leader, Retry),
-        route!(show, Read(Admin), Leader, Retry),
-        route!(update, Read(Admin), Leader, Retry),
-        route!(delete, Read(Admin), Leader, Retry),
-        route!(rotate_secret, Read(Admin), Leader, Retry),
-        route!(test_delivery, Read(Admin), Leader, Retry),
-        route!(messages, Read(Admin), Leader, Retry),
-        route!(retry, Read(Admin), Leader, Retry),
+        route!(list_webhooks, Read(Admin), Leader, Retry),
+        route!(create_webhook, Read(Admin), Leader, Retry),
+        route!(get_webhook, Read(Admin), Leader, Retry),
+        route!(update_webhook, Read(Admin), Leader, Retry),
+        route!(delete_webhook, Read(Admin), Leader, Retry),
+        route!(rotate_webhook_secret, Read(Admin), Leader, Retry),
+        route!(test_webhook, Read(Admin), Leader, Retry),
+        route!(list_webhook_messages, Read(Admin), Leader, Retry),
+        route!(retry_webhook_messages, Read(Admin), Leader, Retry),
     ]
 }
 
@@ -138,7 +138,7 @@ fn unknown(name: &str) -> ApiError {
     ApiError::not_found(format!("webhook {name:.64} does not exist"))
 }
 
-async fn find(context: &WebhookContext, name: &str) -> Result<WebhookStatus, ApiError> {
+async fn find(context: &WebhookContext, name: &str) -> Result<WebhookStatus> {
     context
         .webhooks
         .list()
@@ -154,7 +154,7 @@ async fn save(
     caller: &Caller,
     verb: &str,
     mut call: WebhookSave,
-) -> Result<WebhookStatus, ApiError> {
+) -> Result<WebhookStatus> {
     let mut subject = format!("webhook {:.64}: {verb}", call.name);
     if let Some(url) = &call.url {
         // The path and the query can contain a token.
@@ -182,9 +182,9 @@ pub struct WebhookPage {
 }
 
 /// List webhooks and their delivery status
-#[utoipa::path(get, path = "/api/v1/webhooks", operation_id = "list_webhooks", tag = "webhooks",
+#[utoipa::path(get, path = "/api/v1/webhooks", tag = "webhooks",
     responses((status = 200, description = "The webhooks, without their secrets", body = WebhookPage)))]
-async fn list(State(context): AppState) -> Result<Json<WebhookPage>, ApiError> {
+async fn list_webhooks(State(context): AppState) -> Result<Json<WebhookPage>> {
     Ok(Json(WebhookPage { webhooks: context.webhooks.list().await?.into_iter().map(Into::into).collect() }))
 }
 
@@ -202,14 +202,14 @@ pub struct NewWebhook {
 /// Create a webhook
 ///
 /// It receives the events that occur from now on.
-#[utoipa::path(post, path = "/api/v1/webhooks", operation_id = "create_webhook", tag = "webhooks",
+#[utoipa::path(post, path = "/api/v1/webhooks", tag = "webhooks",
     request_body = NewWebhook,
     responses((status = 200, description = "The webhook, with its secret", body = WebhookWithSecret)))]
-async fn create(
+async fn create_webhook(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     JsonBody(NewWebhook { name, url, events }): JsonBody<NewWebhook>,
-) -> Result<SecretResponse, ApiError> {
+) -> Result<SecretResponse> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     if !(1..=64).contains(&name.len()) || !name.bytes().all(is_allowed) {
         return Err(ApiError::parameter("name", "name must have 1 to 64 ASCII letters, digits, '-' or '_'"));
@@ -222,10 +222,10 @@ async fn create(
 }
 
 /// Get a webhook and its delivery status
-#[utoipa::path(get, path = "/api/v1/webhooks/{name}", operation_id = "get_webhook", tag = "webhooks",
+#[utoipa::path(get, path = "/api/v1/webhooks/{name}", tag = "webhooks",
     params(("name" = String, Path, description = "The name of the webhook")),
     responses((status = 200, description = "The webhook, without its secret", body = WebhookInfo)))]
-async fn show(State(context): AppState, Path(name): Path<String>) -> Result<Json<WebhookInfo>, ApiError> {
+async fn get_webhook(State(context): AppState, Path(name): Path<String>) -> Result<Json<WebhookInfo>> {
     Ok(Json(find(&context, &name).await?.into()))
 }
 
@@ -240,16 +240,16 @@ pub struct WebhookChanges {
 }
 
 /// Update a webhook
-#[utoipa::path(post, path = "/api/v1/webhooks/{name}", operation_id = "update_webhook", tag = "webhooks",
+#[utoipa::path(post, path = "/api/v1/webhooks/{name}", tag = "webhooks",
     params(("name" = String, Path, description = "The name of the webhook")),
     request_body = WebhookChanges,
     responses((status = 200, description = "The updated webhook", body = WebhookInfo)))]
-async fn update(
+async fn update_webhook(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     JsonBody(WebhookChanges { url, events, enabled }): JsonBody<WebhookChanges>,
-) -> Result<Json<WebhookInfo>, ApiError> {
+) -> Result<Json<WebhookInfo>> {
     let call = WebhookSave { name, url, events, enabled, ..WebhookSave::default() };
     Ok(Json(save(&context, &caller, "updated", call).await?.into()))
 }
@@ -261,14 +261,14 @@ pub struct DeletedWebhook {
 }
 
 /// Delete a webhook and its undelivered messages
-#[utoipa::path(delete, path = "/api/v1/webhooks/{name}", operation_id = "delete_webhook", tag = "webhooks",
+#[utoipa::path(delete, path = "/api/v1/webhooks/{name}", tag = "webhooks",
     params(("name" = String, Path, description = "The name of the webhook")),
     responses((status = 200, description = "The webhook was deleted", body = DeletedWebhook)))]
-async fn delete(
+async fn delete_webhook(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Result<Json<DeletedWebhook>, ApiError> {
+) -> Result<Json<DeletedWebhook>> {
     let delete = async { if context.webhooks.delete(&name).await? { Ok(()) } else { Err(unknown(&name)) } };
     caller.begin_change(format!("webhook {name:.64}: deleted")).around(delete).await?;
     Ok(Json(DeletedWebhook { name, deleted: true }))
@@ -282,16 +282,16 @@ pub struct SecretRotation {
 }
 
 /// Replace the signing secret of a webhook
-#[utoipa::path(post, path = "/api/v1/webhooks/{name}/rotate-secret", operation_id = "rotate_webhook_secret",
+#[utoipa::path(post, path = "/api/v1/webhooks/{name}/rotate-secret",
     tag = "webhooks", request_body = SecretRotation,
     params(("name" = String, Path, description = "The name of the webhook")),
     responses((status = 200, description = "The webhook, with its new secret", body = WebhookWithSecret)))]
-async fn rotate_secret(
+async fn rotate_webhook_secret(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     JsonBody(request): JsonBody<SecretRotation>,
-) -> Result<SecretResponse, ApiError> {
+) -> Result<SecretResponse> {
     let hours = request.overlap_hours.unwrap_or(24);
     if hours > OVERLAP_HOURS_MAX {
         let reason = format!("overlap_hours must be between 0 and {OVERLAP_HOURS_MAX}");
@@ -315,14 +315,14 @@ pub struct WebhookTestResult {
 /// Send a test message to a webhook
 ///
 /// The message has the type `webhook.test`. It is not retried, and does not affect the webhook's status.
-#[utoipa::path(post, path = "/api/v1/webhooks/{name}/test", operation_id = "test_webhook", tag = "webhooks",
+#[utoipa::path(post, path = "/api/v1/webhooks/{name}/test", tag = "webhooks",
     params(("name" = String, Path, description = "The name of the webhook")),
     responses((status = 200, description = "The result of the attempt", body = WebhookTestResult)))]
-async fn test_delivery(
+async fn test_webhook(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Result<Json<WebhookTestResult>, ApiError> {
+) -> Result<Json<WebhookTestResult>> {
     let webhook = find(&context, &name).await?.webhook;
     // Loading the CA certificates must not delay decisions.
     budget::offload_handler().await;
@@ -367,16 +367,16 @@ struct UndeliveredPage {
 }
 
 /// List the retrying and failed messages of a webhook
-#[utoipa::path(get, path = "/api/v1/webhooks/{name}/messages", operation_id = "list_webhook_messages",
+#[utoipa::path(get, path = "/api/v1/webhooks/{name}/messages",
     tag = "webhooks",
     params(("name" = String, Path, description = "The name of the webhook"), MessageFilter),
     responses((status = 200, description = "A page of messages", body = UndeliveredPage)))]
-async fn messages(
+async fn list_webhook_messages(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     QueryParams(filter): QueryParams<MessageFilter>,
-) -> Result<Json<UndeliveredPage>, ApiError> {
+) -> Result<Json<UndeliveredPage>> {
     find(&context, &name).await?;
     caller.audit_personal_read(format_args!("messages of webhook {name}"));
 
@@ -398,15 +398,15 @@ async fn messages(
 }
 
 /// Retry all retrying and failed messages of a webhook now
-#[utoipa::path(post, path = "/api/v1/webhooks/{name}/retry", operation_id = "retry_webhook_messages",
+#[utoipa::path(post, path = "/api/v1/webhooks/{name}/retry",
     tag = "webhooks",
     params(("name" = String, Path, description = "The name of the webhook")),
     responses((status = 200, description = "The webhook, as it was before the retries", body = WebhookInfo)))]
-async fn retry(
+async fn retry_webhook_messages(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-) -> Result<Json<WebhookInfo>, ApiError> {
+) -> Result<Json<WebhookInfo>> {
     let status = find(&context, &name).await?;
     if status.webhook.disabled_reason.is_some() {
         let message = format!("webhook {name} is disabled; enable it first");

@@ -5,7 +5,7 @@
 
 use crate::{
     HttpContext,
-    error::ApiError,
+    error::{ApiError, Result},
     routing::{MatchedRoute, Subject},
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -106,7 +106,7 @@ pub(crate) async fn identify(
     context: &HttpContext,
     headers: &HeaderMap,
     identity: &ClientIdentity,
-) -> Result<Option<Caller>, ApiError> {
+) -> Result<Option<Caller>> {
     let security = &context.security;
     let proxy = &context.config.security.proxy;
     let origin = origin(context, headers, identity);
@@ -144,11 +144,7 @@ pub(crate) async fn identify(
     Ok(Some(caller))
 }
 
-async fn authenticate_header(
-    security: &Arc<Security>,
-    credentials: &str,
-    origin: Origin,
-) -> Result<Caller, ApiError> {
+async fn authenticate_header(security: &Arc<Security>, credentials: &str, origin: Origin) -> Result<Caller> {
     let (scheme, token) = credentials.split_once(' ').unwrap_or_default();
     let is_bearer = scheme.eq_ignore_ascii_case("bearer");
     if is_bearer && token.trim().starts_with(KEY_PREFIX) {
@@ -175,7 +171,7 @@ pub async fn log_in(
     user: &str,
     password: PasswordHash,
     origin: Origin,
-) -> Result<Caller, ApiError> {
+) -> Result<Caller> {
     let outcome = security.log_in(user, PasswordProof::Password(password), origin);
     if outcome.is_err() {
         LoginError::delay().await;
@@ -189,7 +185,7 @@ pub fn sign_on(
     oidc_user: Result<OidcUser, SignOnError>,
     origin: Origin,
     method: &str,
-) -> Result<Caller, ApiError> {
+) -> Result<Caller> {
     match oidc_user {
         Ok(OidcUser { name, groups }) => {
             Ok(security.log_in_external(&name, groups.iter().map(String::as_str), origin, method)?)

@@ -1,16 +1,16 @@
 //! `/api/v1/decisions/activity`: totals of a custom procedure's events by time and source.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Json, QueryParams, TimestampArg},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     route,
     routing::Routes,
 };
 use axum::extract::{Extension, State};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, num::NonZeroU32, ops::Range, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU32, ops::Range};
 use tollgate_casework::activity::{self, ActivityCount, SECOND_US, SecondTotal};
 use tollgate_node::{calls::system::SystemCalls, security::Caller};
 use tollgate_procedures::transaction::Outcome;
@@ -23,7 +23,7 @@ use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(show, Read(Decisions), Leader, Retry)]
+    vec![route!(get_procedure_activity, Read(Decisions), Leader, Retry)]
 }
 
 /// The numbers of rows read and of totals at which a response is cut off, at the next full second.
@@ -77,16 +77,15 @@ struct ActivityTotal {
 #[utoipa::path(
     get,
     path = "/api/v1/decisions/activity",
-    operation_id = "get_procedure_activity",
     tag = "decisions",
     params(ActivityParams),
     responses((status = 200, description = "The totals.", body = Activity)),
 )]
-async fn show(
-    State(context): State<Arc<HttpContext>>,
+async fn get_procedure_activity(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(params): QueryParams<ActivityParams>,
-) -> Result<Json<Activity>, ApiError> {
+) -> Result<Json<Activity>> {
     budget::offload_handler().await;
     let registry = context.router.registry();
     let name = &params.policy;
@@ -123,7 +122,7 @@ async fn count(
     policy: &Policy,
     range: Range<i64>,
     interval_us: i64,
-) -> Result<Activity, ApiError> {
+) -> Result<Activity> {
     let mut cursors = vec![range.end; usize::from(context.router.ring().partitions())];
     let mut pending = Vec::<SecondTotal>::new();
     let mut totals = BTreeMap::<_, (u64, i64)>::new();

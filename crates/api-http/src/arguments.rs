@@ -1,6 +1,11 @@
 //! Extractors for JSON bodies and query strings, and argument types for authors, timestamps and durations.
 
-use crate::{body, call::to_json, error::ApiError, procedures::json_response};
+use crate::{
+    body,
+    call::to_json,
+    error::{ApiError, Result},
+    procedures::json_response,
+};
 use axum::{
     extract::{FromRequest, FromRequestParts, Query, Request},
     http::{StatusCode, request::Parts},
@@ -21,7 +26,7 @@ pub struct JsonBody<T>(pub T);
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, _: &S) -> Result<JsonBody<T>, ApiError> {
+    async fn from_request(request: Request, _: &S) -> Result<JsonBody<T>> {
         let body = body::read(request.into_body()).await?;
         let mut json = serde_json::Deserializer::from_slice(if body.is_empty() { b"{}" } else { &body });
         let read = serde_path_to_error::deserialize(&mut json).map_err(|error| error.to_string());
@@ -37,7 +42,7 @@ pub struct SecretBody<T>(pub T);
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for SecretBody<T> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<SecretBody<T>, ApiError> {
+    async fn from_request(request: Request, state: &S) -> Result<SecretBody<T>> {
         let read = JsonBody::from_request(request, state).await;
         read.map(|JsonBody(read)| SecretBody(read)).map_err(|mut error| {
             if let Some((member, _)) = error.message.split_once("invalid type:") {
@@ -54,7 +59,7 @@ pub struct QueryParams<T>(pub T);
 impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<QueryParams<T>, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<QueryParams<T>> {
         let Query(options) = Query::try_from_uri(&parts.uri)
             .map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
         Ok(QueryParams(options))
@@ -98,7 +103,7 @@ pub fn author_of(caller: &Caller, claim: Option<Author>) -> Option<String> {
 }
 
 /// Parses a comma-separated list of outcomes. Returns all outcomes for `None`.
-pub fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
+pub fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>> {
     let Some(words) = words else { return Ok(Outcome::ALL.to_vec()) };
     let known = || Outcome::ALL.into_iter().skip(1);
     let outcome = |word: &str| {

@@ -5,7 +5,7 @@
 
 use crate::{
     HttpContext, budget, call,
-    error::ApiError,
+    error::{ApiError, Result},
     policies::{self, PAST_DEADLINE, PolicyResponse, ReplyShape},
 };
 use axum::http::{StatusCode, Uri};
@@ -31,7 +31,7 @@ pub(crate) async fn decide(
     (procedure, policy): (ProcedureId, &Arc<Policy>),
     body: &[u8],
     deadline: Option<Instant>,
-) -> Result<PolicyResponse, ApiError> {
+) -> Result<PolicyResponse> {
     let endpoint = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
     let message = endpoint.format.read(body, &endpoint.inputs, policy.event.fields());
     let message = message.map_err(|error| policies::parse_error(policy, error))?;

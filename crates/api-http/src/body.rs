@@ -1,6 +1,10 @@
 //! Reads request bodies with size and time limits, and charges them to the request memory pool.
 
-use crate::{budget, error::ApiError, revocation};
+use crate::{
+    budget,
+    error::{ApiError, Result},
+    revocation,
+};
 use axum::{
     body::{Body, HttpBody},
     http::StatusCode,
@@ -16,7 +20,7 @@ pub(crate) fn length_max(body: &Body) -> usize {
 }
 
 /// Reads the whole body, and reserves memory for it and for its decoded form.
-pub(crate) async fn read(body: Body) -> Result<Vec<u8>, ApiError> {
+pub(crate) async fn read(body: Body) -> Result<Vec<u8>> {
     let bytes = read_raw(body).await?;
     if bytes.len() > NETWORK_THREAD_BYTES_MAX {
         budget::offload_handler().await;
@@ -27,7 +31,7 @@ pub(crate) async fn read(body: Body) -> Result<Vec<u8>, ApiError> {
 }
 
 /// Reads the whole body without reserving memory to decode it.
-pub(crate) async fn read_raw(mut body: Body) -> Result<Vec<u8>, ApiError> {
+pub(crate) async fn read_raw(mut body: Body) -> Result<Vec<u8>> {
     let timeout = Duration::from_millis(limits::HTTP_BODY_MAX_MS);
     let read = tokio::time::timeout(timeout, read_frames(&mut body)).await.map_err(|_| {
         let text = format!("timed out after {} s waiting for the request body", timeout.as_secs());
@@ -40,7 +44,7 @@ pub(crate) async fn read_raw(mut body: Body) -> Result<Vec<u8>, ApiError> {
     read
 }
 
-async fn read_frames(body: &mut Body) -> Result<Vec<u8>, ApiError> {
+async fn read_frames(body: &mut Body) -> Result<Vec<u8>> {
     let check_length = |length: u64| {
         if length <= limits::HTTP_BODY_BYTES_MAX as u64 {
             return Ok(());

@@ -3,7 +3,7 @@
 //! The budget is task-local, so every handler that reads a body or encodes JSON is charged for it without
 //! having to pass the budget along.
 
-use crate::error::ApiError;
+use crate::error::{ApiError, Result};
 use axum::{
     body::{Body, HttpBody},
     http::StatusCode,
@@ -69,7 +69,7 @@ impl Budget {
         response.map(|inner| Body::new(ChargedBody { inner, unsent: Bytes::new(), memory }))
     }
 
-    fn reserve_response(&mut self, bytes: usize) -> Result<(), ApiError> {
+    fn reserve_response(&mut self, bytes: usize) -> Result<()> {
         let total = self.response.bytes() + bytes;
         if self.is_read_only {
             return Ok(self.response.try_resize(total)?);
@@ -121,7 +121,7 @@ pub(crate) fn reserve_request(bytes: usize) -> Result<(), OutOfMemory> {
 }
 
 /// Reserves `bytes` more for the response.
-pub(crate) fn reserve_response(bytes: usize) -> Result<(), ApiError> {
+pub(crate) fn reserve_response(bytes: usize) -> Result<()> {
     with(|budget| budget.reserve_response(bytes)).unwrap_or(Ok(()))
 }
 
@@ -155,10 +155,10 @@ impl ResponseBuffer {
     pub(crate) fn fill<E: std::fmt::Display>(
         mut self,
         encode: impl FnOnce(&mut ResponseBuffer) -> Result<(), E>,
-    ) -> Result<Vec<u8>, ApiError> {
+    ) -> Result<Vec<u8>> {
         match (encode(&mut self), self.rejection) {
             (_, Some(rejection)) => Err(rejection),
-            (Err(error), None) => Err(ApiError::internal(error.to_string())),
+            (Err(error), None) => Err(ApiError::internal(error)),
             (Ok(()), None) => Ok(self.bytes),
         }
     }

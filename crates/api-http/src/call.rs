@@ -3,7 +3,7 @@
 use crate::{
     HttpContext,
     budget::{self, ResponseBuffer},
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_config::limits;
@@ -28,12 +28,12 @@ impl Reply {
     }
 
     /// Decodes the response without checking its status.
-    pub(crate) fn response(&self) -> Result<Response<'_>, ApiError> {
-        Response::from_frame(&self.frame).map_err(|error| ApiError::internal(error.to_string()))
+    pub(crate) fn response(&self) -> Result<Response<'_>> {
+        Response::from_frame(&self.frame).map_err(ApiError::internal)
     }
 
     /// Decodes the response, and fails unless its status is success.
-    pub(crate) fn success(&self) -> Result<Response<'_>, ApiError> {
+    pub(crate) fn success(&self) -> Result<Response<'_>> {
         let response = self.response()?;
         ApiError::check(&response)?;
         Ok(response)
@@ -41,9 +41,9 @@ impl Reply {
 
     /// Encodes the reply with `write`. Large replies are encoded on a worker thread so that they do not block
     /// other connections.
-    pub(crate) async fn encode_with<F>(self, write: F) -> Result<Vec<u8>, ApiError>
+    pub(crate) async fn encode_with<F>(self, write: F) -> Result<Vec<u8>>
     where
-        F: FnOnce(&Reply) -> Result<Vec<u8>, ApiError>,
+        F: FnOnce(&Reply) -> Result<Vec<u8>>,
     {
         budget::reserve_response(self.frame.len())?;
         offload::if_large(self.frame.len(), async { write(&self) }).await
@@ -51,7 +51,7 @@ impl Reply {
 }
 
 /// Encodes a response as JSON within the request's memory budget.
-pub(crate) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, ApiError> {
+pub(crate) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>> {
     ResponseBuffer::new().fill(|out| serde_json::to_writer(out, value))
 }
 

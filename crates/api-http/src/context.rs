@@ -1,5 +1,6 @@
 //! The dependencies of the HTTP front end, which the server supplies at startup.
 
+use axum::extract::State;
 use std::sync::Arc;
 use tollgate_config::Config;
 use tollgate_node::{
@@ -15,6 +16,9 @@ use tollgate_services::{
     status::historical_packs::HistoricalExposures,
 };
 use tollgate_sys::memory_pool::MemoryPool;
+
+/// The extractor that gives a handler its context.
+pub type AppState = State<Arc<HttpContext>>;
 
 /// The components behind the endpoints for calls, SQL, rules and accounts.
 pub struct HttpContext {

@@ -42,6 +42,9 @@ pub struct ApiError {
     pub retry_after_s: Option<u64>,
 }
 
+/// The result of handling an HTTP request.
+pub type Result<T, E = ApiError> = std::result::Result<T, E>;
+
 impl ApiError {
     pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> ApiError {
         ApiError {
@@ -81,12 +84,12 @@ impl ApiError {
         }
     }
 
-    pub fn internal(message: impl Into<String>) -> ApiError {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", message)
+    pub fn internal(message: impl ToString) -> ApiError {
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", message.to_string())
     }
 
     /// Fails if the call was executed but its result exceeds the maximum response size.
-    pub(crate) fn check(response: &VoltResponse<'_>) -> Result<(), ApiError> {
+    pub(crate) fn check(response: &VoltResponse<'_>) -> Result<()> {
         let text = response.status_text.unwrap_or_default();
         match response.status {
             Status::Success => Ok(()),

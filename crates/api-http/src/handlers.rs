@@ -4,7 +4,7 @@ use crate::{
     HttpContext,
     access::{self, Action},
     body, budget,
-    error::ApiError,
+    error::Result,
     policies, query_check, revocation,
     routing::{MatchedRoute, Protocol, Requirement, RouteTable},
     spans,
@@ -73,7 +73,7 @@ impl Handlers {
         requirement: Requirement,
         headers: &HeaderMap,
         identity: &ClientIdentity,
-    ) -> Result<Caller, ApiError> {
+    ) -> Result<Caller> {
         let caller = self.authenticate(requirement, headers, identity).await?;
         if caller.is_admitted() {
             budget::set_authenticated();
@@ -86,7 +86,7 @@ impl Handlers {
         requirement: Requirement,
         headers: &HeaderMap,
         identity: &ClientIdentity,
-    ) -> Result<Caller, ApiError> {
+    ) -> Result<Caller> {
         let security = &self.context.security;
         let origin = access::origin(&self.context, headers, identity);
         if requirement == Requirement::Public || security.is_auth_disabled() {
@@ -112,7 +112,7 @@ impl Handlers {
         route: &MatchedRoute<'_>,
         request: Request,
         identity: &ClientIdentity,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<Response> {
         let mut caller = self.caller(route.properties.requirement, request.headers(), identity).await?;
         let started = clock::now();
         let (head, body) = request.into_parts();
@@ -129,7 +129,7 @@ impl Handlers {
         route: &MatchedRoute<'_>,
         mut request: Request,
         identity: &ClientIdentity,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<Response> {
         let requirement = route.properties.requirement;
         let caller = self.caller(requirement, request.headers(), identity).await?;
         let action =

@@ -1,20 +1,17 @@
 //! The endpoint that imports historical events.
 
 use crate::{
-    HttpContext,
+    AppState,
     arguments::{DurationArg, Json, JsonBody},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     route,
     routing::Routes,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use tollgate_analysis::{
     import::{self, ImportEvents, ImportedEvent, RowResult, RowStatus},
     mapping::{ColumnMapping, RowError},
@@ -169,25 +166,24 @@ impl ImportRequest {
 }
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(handle, Change(Rules), Leader, Retry)]
+    vec![route!(import_events, Change(Rules), Leader, Retry)]
 }
 
 /// Import past events
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/policies/{policy}/import",
-    operation_id = "import_events",
     tag = "packs",
     params(PolicyName),
     request_body = ImportRequest,
     responses((status = 200, description = "The valid rows are stored.", body = ImportResult)),
 )]
-async fn handle(
-    State(context): State<Arc<HttpContext>>,
+async fn import_events(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<PolicyName>,
     JsonBody(request): JsonBody<ImportRequest>,
-) -> Result<Json<ImportResult>, ApiError> {
+) -> Result<Json<ImportResult>> {
     budget::offload_handler().await;
     let registry = context.router.registry();
     let count = request.rows.len();

@@ -42,7 +42,7 @@ mod volt_json;
 
 #[doc(hidden)]
 pub use body::decoded_bytes;
-pub use context::HttpContext;
+pub use context::{AppState, HttpContext};
 use origins::OriginPolicy;
 use routing::RouteTable;
 use std::{net::SocketAddr, pin::Pin, sync::Arc};

@@ -1,16 +1,15 @@
 //! Handlers for `/api/v1/lists`: reads and edits the lists that rules reference, such as blocklists.
 
 use crate::{
-    HttpContext,
+    AppState,
     arguments::{Json, JsonBody, QueryParams, TimestampArg},
-    error::ApiError,
+    error::{ApiError, Result},
     masking::masked_entries,
     route,
     routing::Routes,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
@@ -22,9 +21,9 @@ use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(names, Read(Review), Leader, Retry),
-        route!(entries, Read(Review), Leader, Retry),
-        route!(change, Change(Review), Leader, Retry),
+        route!(list_lists, Read(Review), Leader, Retry),
+        route!(get_list_entries, Read(Review), Leader, Retry),
+        route!(change_list, Change(Review), Leader, Retry),
     ]
 }
 
@@ -38,11 +37,10 @@ struct ListDirectory {
 #[utoipa::path(
     get,
     path = "/api/v1/lists",
-    operation_id = "list_lists",
     tag = "lists",
     responses((status = 200, description = "The list names.", body = ListDirectory)),
 )]
-async fn names(State(context): State<Arc<HttpContext>>) -> Result<Json<ListDirectory>, ApiError> {
+async fn list_lists(State(context): AppState) -> Result<Json<ListDirectory>> {
     let names = system::call(&context.router, Some(0), ListNames {}).await?;
     Ok(Json(ListDirectory { lists: names }))
 }
@@ -83,17 +81,16 @@ struct StoredListEntry {
 #[utoipa::path(
     get,
     path = "/api/v1/lists/{name}",
-    operation_id = "get_list_entries",
     tag = "lists",
     params(("name" = String, Path, description = "The list name."), Page),
     responses((status = 200, description = "A page of entries.", body = ListEntryPage)),
 )]
-async fn entries(
-    State(context): State<Arc<HttpContext>>,
+async fn get_list_entries(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(list): Path<String>,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Json<ListEntryPage>, ApiError> {
+) -> Result<Json<ListEntryPage>> {
     let limit = page.limit.unwrap_or(1000).clamp(1, ENTRIES_MAX as i64);
     let call = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
     let entries = system::call(&context.router, Some(0), call).await?;
@@ -146,18 +143,17 @@ pub struct ListChangeResult {
 #[utoipa::path(
     post,
     path = "/api/v1/lists/{name}",
-    operation_id = "change_list",
     tag = "lists",
     params(("name" = String, Path, description = "The list name.")),
     request_body = ListChangeRequest,
     responses((status = 200, description = "The list was changed.", body = ListChangeResult)),
 )]
-async fn change(
-    State(context): State<Arc<HttpContext>>,
+async fn change_list(
+    State(context): AppState,
     Path(list): Path<String>,
     Extension(caller): Extension<Caller>,
     JsonBody(ListChangeRequest { put, remove }): JsonBody<ListChangeRequest>,
-) -> Result<Json<ListChangeResult>, ApiError> {
+) -> Result<Json<ListChangeResult>> {
     if put.len() + remove.len() > ENTRIES_MAX {
         return Err(ApiError::malformed(format!("too many entries; the limit is {ENTRIES_MAX} per request")));
     }
@@ -177,7 +173,7 @@ async fn change(
     let remove =
         remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();
 
-    let entry = |put: NewListEntry| -> Result<ListEntry, ApiError> {
+    let entry = |put: NewListEntry| -> Result<ListEntry> {
         let until_us = put.until.map(|until| TimestampArg::try_from(until).map(|time| time.0));
         Ok(ListEntry {
             entry: stored(&put.entry.0).map_err(|reason| ApiError::parameter("entry", reason))?,

@@ -1,6 +1,9 @@
 //! Masks the personal data in responses.
 
-use crate::{HttpContext, error::ApiError};
+use crate::{
+    HttpContext,
+    error::{ApiError, Result},
+};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tollgate_node::security::Caller;
@@ -15,7 +18,7 @@ pub async fn masked_for<T: Serialize + DeserializeOwned>(
     caller: &Caller,
     response: T,
     source: &str,
-) -> Result<T, ApiError> {
+) -> Result<T> {
     if context.security.is_auth_disabled() {
         return Ok(response);
     }
@@ -37,7 +40,7 @@ pub fn masked_entries<T: Serialize + DeserializeOwned>(
     writes: impl Fn(&Policy) -> bool,
     response: T,
     source: &str,
-) -> Result<T, ApiError> {
+) -> Result<T> {
     if context.security.is_auth_disabled() {
         return Ok(response);
     }

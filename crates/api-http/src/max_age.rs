@@ -1,7 +1,7 @@
 //! Bounded-staleness reads. A client sets `Max-Age-Ms` to let a follower serve the request from its local
 //! replica, and the response reports the actual staleness.
 
-use crate::error::ApiError;
+use crate::error::{ApiError, Result};
 use axum::{
     extract::FromRequestParts,
     http::{HeaderMap, request::Parts},
@@ -28,13 +28,13 @@ pub(crate) struct MaxAge {
 impl<S: Sync> FromRequestParts<S> for MaxAge {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<MaxAge, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<MaxAge> {
         Ok(MaxAge { limit: limit(&parts.headers)?, copy: parts.extensions.get().copied() })
     }
 }
 
 /// Returns the staleness bound of a request, if it has one.
-pub(crate) fn limit(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
+pub(crate) fn limit(headers: &HeaderMap) -> Result<Option<Duration>> {
     let Some(value) = headers.get("max-age-ms") else { return Ok(None) };
     let ms = value.to_str().ok().and_then(|text| text.parse().ok()).ok_or_else(|| {
         let error = ApiError::malformed("Max-Age-Ms must be a whole number of milliseconds, such as 1000");

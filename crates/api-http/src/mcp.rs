@@ -5,9 +5,9 @@
 //! plain JSON.
 
 use crate::{
-    HttpContext, body, budget,
+    AppState, HttpContext, body, budget,
     call::to_json,
-    error::ApiError,
+    error::Result,
     max_age::MaxAge,
     procedures::json_response,
     route,
@@ -79,7 +79,7 @@ struct McpError {
 
 pub(crate) fn routes() -> Routes {
     vec![route!(
-        handle,
+        send_mcp_message,
         Read(SqlRead),
         Leader,
         Retry,
@@ -91,7 +91,7 @@ pub(crate) fn routes() -> Routes {
 
 /// Inspect and query tables through the Model Context Protocol
 #[utoipa::path(
-    post, path = "/mcp", operation_id = "send_mcp_message", tag = "sql",
+    post, path = "/mcp", tag = "sql",
     params(("MCP-Protocol-Version" = Option<String>, Header, nullable = false)),
     request_body = McpRequest,
     responses(
@@ -100,12 +100,12 @@ pub(crate) fn routes() -> Routes {
         (status = 400, description = "The message is invalid", body = McpResponse),
     )
 )]
-async fn handle(
-    State(context): State<Arc<HttpContext>>,
+async fn send_mcp_message(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     budget::set_read_only(true);
     let ok = |response: &McpResponse| json_response(StatusCode::OK, to_json(response)?);
     let reject =

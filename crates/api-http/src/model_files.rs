@@ -2,35 +2,32 @@
 //! by content hash.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Json, JsonBody},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     route,
     routing::Routes,
 };
 use axum::extract::{Path, State};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tollgate_node::calls::{models, system};
 use tollgate_registry::stored_models::{CHUNK_BYTES, ModelAppend, ModelBegin, ModelRead, StoredModel};
 use tollgate_rules::{model::iso, model_store};
 use utoipa::ToSchema;
 
-type AppState = State<Arc<HttpContext>>;
-
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(list, Read(Decisions), Leader, Retry),
-        route!(begin, Change(Rules), Leader, Retry),
-        route!(upload, Change(Rules), Leader, Retry),
-        route!(download, Read(Decisions), Leader, Retry),
-        route!(remove, Change(Admin), Leader, Retry),
+        route!(list_model_files, Read(Decisions), Leader, Retry),
+        route!(begin_model_upload, Change(Rules), Leader, Retry),
+        route!(upload_model_chunk, Change(Rules), Leader, Retry),
+        route!(download_model_chunk, Read(Decisions), Leader, Retry),
+        route!(remove_model_file, Change(Admin), Leader, Retry),
     ]
 }
 
-fn parse_hash(text: String) -> Result<String, ApiError> {
+fn parse_hash(text: String) -> Result<String> {
     if model_store::is_hash(&text) {
         return Ok(text);
     }
@@ -38,7 +35,7 @@ fn parse_hash(text: String) -> Result<String, ApiError> {
     Err(ApiError::parameter("sha256", reason))
 }
 
-fn parse_chunk(text: &str) -> Result<u32, ApiError> {
+fn parse_chunk(text: &str) -> Result<u32> {
     let reason = || format!("invalid chunk '{text:.100}'; expected a number, starting at 0");
     text.parse().map_err(|_| ApiError::parameter("chunk", reason()))
 }
@@ -76,11 +73,10 @@ pub struct ModelFileList {
 #[utoipa::path(
     get,
     path = "/api/v1/model-files",
-    operation_id = "list_model_files",
     tag = "packs",
     responses((status = 200, description = "The files.", body = ModelFileList)),
 )]
-async fn list(State(context): AppState) -> Result<Json<ModelFileList>, ApiError> {
+async fn list_model_files(State(context): AppState) -> Result<Json<ModelFileList>> {
     let models = models::list(&context.router).await?;
     Ok(Json(ModelFileList { models: models.into_iter().map(|model| describe(&context, model)).collect() }))
 }
@@ -97,17 +93,16 @@ pub struct ModelUpload {
 #[utoipa::path(
     post,
     path = "/api/v1/model-files/{sha256}",
-    operation_id = "begin_model_upload",
     tag = "packs",
     params(("sha256" = String, Path, description = "The SHA-256 hash of the file.")),
     request_body = ModelUpload,
     responses((status = 200, description = "The state of the upload.", body = ModelFile)),
 )]
-async fn begin(
+async fn begin_model_upload(
     State(context): AppState,
     Path(sha256): Path<String>,
     JsonBody(ModelUpload { bytes }): JsonBody<ModelUpload>,
-) -> Result<Json<ModelFile>, ApiError> {
+) -> Result<Json<ModelFile>> {
     let sha256 = parse_hash(sha256)?;
     let total_bytes_max = context.config.limits.model_bytes;
     let model = models::begin_upload(&context.router, ModelBegin { sha256, bytes, total_bytes_max }).await?;
@@ -126,7 +121,6 @@ pub struct ModelChunk {
 #[utoipa::path(
     post,
     path = "/api/v1/model-files/{sha256}/{chunk}",
-    operation_id = "upload_model_chunk",
     tag = "packs",
     params(
         ("sha256" = String, Path, description = "The SHA-256 hash of the file."),
@@ -135,11 +129,11 @@ pub struct ModelChunk {
     request_body = ModelChunk,
     responses((status = 200, description = "The state of the upload.", body = ModelFile)),
 )]
-async fn upload(
+async fn upload_model_chunk(
     State(context): AppState,
     Path((sha256, chunk)): Path<(String, String)>,
     JsonBody(ModelChunk { data }): JsonBody<ModelChunk>,
-) -> Result<Json<ModelFile>, ApiError> {
+) -> Result<Json<ModelFile>> {
     let content = STANDARD
         .decode(data)
         .map_err(|error| ApiError::parameter("data", format!("invalid base64: {error}")))?;
@@ -153,7 +147,6 @@ async fn upload(
 #[utoipa::path(
     get,
     path = "/api/v1/model-files/{sha256}/{chunk}",
-    operation_id = "download_model_chunk",
     tag = "packs",
     params(
         ("sha256" = String, Path, description = "The SHA-256 hash of the file."),
@@ -161,10 +154,10 @@ async fn upload(
     ),
     responses((status = 200, description = "The chunk.", body = ModelChunk)),
 )]
-async fn download(
+async fn download_model_chunk(
     State(context): AppState,
     Path((sha256, chunk)): Path<(String, String)>,
-) -> Result<Json<ModelChunk>, ApiError> {
+) -> Result<Json<ModelChunk>> {
     let call = ModelRead { sha256: parse_hash(sha256)?, chunk: parse_chunk(&chunk)? };
     let unknown = format!("chunk {} of model {} is not stored", call.chunk, call.sha256);
 
@@ -179,12 +172,11 @@ async fn download(
 #[utoipa::path(
     delete,
     path = "/api/v1/model-files/{sha256}",
-    operation_id = "remove_model_file",
     tag = "packs",
     params(("sha256" = String, Path, description = "The SHA-256 hash of the file.")),
     responses((status = 200, description = "The removed file.", body = ModelFile)),
 )]
-async fn remove(State(context): AppState, Path(sha256): Path<String>) -> Result<Json<ModelFile>, ApiError> {
+async fn remove_model_file(State(context): AppState, Path(sha256): Path<String>) -> Result<Json<ModelFile>> {
     let sha256 = parse_hash(sha256)?;
     let model = models::list(&context.router).await?.into_iter().find(|model| model.sha256 == sha256);
     let model = model.ok_or_else(|| ApiError::not_found(format!("model {sha256} is not stored")))?;

@@ -11,7 +11,7 @@
 //!   Policy endpoints also accept XML and binary bodies, for ISO 20022 and ISO 8583 messages.
 
 use crate::{
-    error::ApiError,
+    error::{ApiError, Result},
     routing::{Properties, Protocol},
 };
 use axum::{
@@ -72,7 +72,7 @@ impl OriginPolicy {
         OriginPolicy { names, jsonp: config.http.jsonp }
     }
 
-    fn check(&self, route: Properties, request: &Parts) -> Result<(), ApiError> {
+    fn check(&self, route: Properties, request: &Parts) -> Result<()> {
         self.check_host(&request.headers)?;
         if !self.is_shared(route, request) {
             check_origin(route, request)?;
@@ -80,7 +80,7 @@ impl OriginPolicy {
         check_content_type(route.protocol, request)
     }
 
-    fn check_host(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+    fn check_host(&self, headers: &HeaderMap) -> Result<()> {
         for host in headers.get_all(header::HOST) {
             let text = host.to_str().unwrap_or_default();
             if !text.parse::<Authority>().is_ok_and(|host| self.is_known_host(host.host())) {
@@ -116,7 +116,7 @@ fn normalize_host(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-fn check_origin(route: Properties, request: &Parts) -> Result<(), ApiError> {
+fn check_origin(route: Properties, request: &Parts) -> Result<()> {
     let text = |name: &str| Some(request.headers.get(name)?.to_str().unwrap_or_default());
     let origin = text("origin");
     let is_allowed = match (text(SEC_FETCH_SITE), origin) {
@@ -152,7 +152,7 @@ fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
 }
 
-fn check_content_type(protocol: Protocol, request: &Parts) -> Result<(), ApiError> {
+fn check_content_type(protocol: Protocol, request: &Parts) -> Result<()> {
     let headers = &request.headers;
     if is_read(&request.method) || protocol == Protocol::VoltDb {
         return Ok(());

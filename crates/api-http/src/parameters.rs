@@ -2,7 +2,7 @@
 //!
 //! Values are converted to their declared types before execution, so errors can name the invalid parameter.
 
-use crate::error::ApiError;
+use crate::error::{ApiError, Result};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -30,7 +30,7 @@ pub(crate) enum RawParameters<'a> {
 
 impl<'a> RawParameters<'a> {
     /// Parses `{"parameters": [...]}` or `{"parameters": {...}}`. An empty body means no parameters.
-    pub(crate) fn from_body(body: &'a [u8]) -> Result<RawParameters<'a>, ApiError> {
+    pub(crate) fn from_body(body: &'a [u8]) -> Result<RawParameters<'a>> {
         if body.trim_ascii().is_empty() {
             return Ok(RawParameters::Positional(Vec::new()));
         }
@@ -46,7 +46,7 @@ impl<'a> RawParameters<'a> {
     }
 
     /// Parses a JSON array or object.
-    pub(crate) fn from_json(text: &'a str) -> Result<RawParameters<'a>, ApiError> {
+    pub(crate) fn from_json(text: &'a str) -> Result<RawParameters<'a>> {
         match text.trim_start().as_bytes().first() {
             Some(b'[') => serde_json::from_str(text).map(RawParameters::Positional).map_err(malformed),
             Some(b'{') => {
@@ -59,7 +59,7 @@ impl<'a> RawParameters<'a> {
 
     /// Returns positional values with types inferred from the JSON, for procedures without declared
     /// parameters.
-    pub(crate) fn untyped(&self) -> Result<Vec<Value>, ApiError> {
+    pub(crate) fn untyped(&self) -> Result<Vec<Value>> {
         let RawParameters::Positional(supplied) = self else {
             return Err(ApiError::malformed(
                 "this procedure does not accept named parameters; pass an array",
@@ -83,14 +83,14 @@ impl<'a> RawParameters<'a> {
         procedure: &Procedure,
         policy: Option<&Policy>,
         out: &mut Vec<u8>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<()> {
         self.write_values(procedure, out).map_err(|error| match policy {
             Some(policy) => ApiError { message: tokens::masked(&policy.event, error.message), ..error },
             None => error,
         })
     }
 
-    fn write_values(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<(), ApiError> {
+    fn write_values(&self, procedure: &Procedure, out: &mut Vec<u8>) -> Result<()> {
         let values = match self {
             RawParameters::Positional(supplied) => in_order(procedure, supplied)?,
             RawParameters::Named(supplied) => by_name(procedure, supplied)?,
@@ -128,10 +128,7 @@ fn malformed(error: serde_json::Error) -> ApiError {
     ApiError::malformed(format!("invalid JSON in request body: {error}"))
 }
 
-fn in_order<'a>(
-    procedure: &Procedure,
-    supplied: &[&'a RawValue],
-) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
+fn in_order<'a>(procedure: &Procedure, supplied: &[&'a RawValue]) -> Result<Vec<Option<&'a RawValue>>> {
     let expected = &procedure.parameters;
     // As on the VoltDB port, the procedure declares which trailing parameters are optional.
     if let Some(missing) = expected.iter().skip(supplied.len()).find(|parameter| !parameter.omittable) {
@@ -149,7 +146,7 @@ fn in_order<'a>(
 fn by_name<'a>(
     procedure: &Procedure,
     supplied: &[(Cow<'a, str>, &'a RawValue)],
-) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
+) -> Result<Vec<Option<&'a RawValue>>> {
     let mut values: Vec<Option<&'a RawValue>> = vec![None; procedure.parameters.len()];
     for (name, raw) in supplied {
         let index =

@@ -6,7 +6,7 @@
 use crate::{
     HttpContext, bank_messages,
     call::{self, Reply},
-    error::ApiError,
+    error::{ApiError, Result},
     procedures::{IDEMPOTENT_REPLAYED, identity},
 };
 use axum::{
@@ -90,7 +90,7 @@ impl IntoResponse for PolicyResponse {
 pub(crate) fn policy_for(
     context: &HttpContext,
     Parts { method, uri, .. }: &Parts,
-) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
+) -> Result<(ProcedureId, Arc<Policy>)> {
     let policy = policy_at(context, uri)?;
     if method != Method::POST {
         let text = format!("{} does not support method {method}; send events with POST", uri.path());
@@ -107,7 +107,7 @@ pub(crate) async fn decide(
     Parts { uri, headers, .. }: &Parts,
     body: &[u8],
     started: Instant,
-) -> Result<PolicyResponse, ApiError> {
+) -> Result<PolicyResponse> {
     let is_dry_run = is_dry_run(uri)?;
     let identity = identity(headers)?;
     let identity = if is_dry_run { None } else { identity };
@@ -157,7 +157,7 @@ pub(crate) async fn decide(
     }
 }
 
-pub(crate) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>), ApiError> {
+pub(crate) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId, Arc<Policy>)> {
     let registry = context.router.registry();
     let Some(procedure) = registry.find_path(uri.path()) else {
         return Err(path_not_found(uri));
@@ -171,7 +171,7 @@ pub(crate) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId
     }
 }
 
-fn is_dry_run(uri: &Uri) -> Result<bool, ApiError> {
+fn is_dry_run(uri: &Uri) -> Result<bool> {
     let mut parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
     let Some((_, value)) = parameters.find(|(name, _)| name == DRY_RUN) else { return Ok(false) };
     value.to_ascii_lowercase().parse().map_err(|_| {
@@ -195,7 +195,7 @@ pub(crate) fn path_not_found(uri: &Uri) -> ApiError {
 }
 
 /// Returns the deadline from the optional `Deadline-Ms` header.
-fn deadline(headers: &HeaderMap, started: Instant) -> Result<Option<Instant>, ApiError> {
+fn deadline(headers: &HeaderMap, started: Instant) -> Result<Option<Instant>> {
     let Some(value) = headers.get(&DEADLINE_MS) else { return Ok(None) };
     match value.to_str().ok().and_then(|text| text.parse::<u32>().ok()) {
         Some(ms @ 1..) => Ok(Some(started + Duration::from_millis(ms.into()))),
@@ -217,7 +217,7 @@ async fn evaluate(
     identity: Option<&[u8]>,
     deadline: Option<Instant>,
     warning: &mut Option<MessageError>,
-) -> Result<Option<Reply>, ApiError> {
+) -> Result<Option<Reply>> {
     let parameters = encode_event(context, policy, body, warning)?;
     let procedure = context.router.admit_id(procedure)?;
     let call = SingleCall { procedure, parameters, destination: None, identity };
@@ -234,7 +234,7 @@ fn encode_event(
     policy: &Policy,
     body: &[u8],
     warning: &mut Option<MessageError>,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Vec<u8>> {
     let http = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
     let mut parameters = Vec::with_capacity(256);
     *warning = json_event::read(
@@ -273,12 +273,7 @@ pub(crate) fn parse_error(policy: &Policy, error: MessageError) -> ApiError {
 
 /// Builds the fallback response, which has no score. The status is 202 because the event is not known to be
 /// committed. Unless the node stops first, the event is still evaluated and counts toward later windows.
-fn fallback(
-    context: &HttpContext,
-    policy: &Policy,
-    body: &[u8],
-    started: Instant,
-) -> Result<PolicyResponse, ApiError> {
+fn fallback(context: &HttpContext, policy: &Policy, body: &[u8], started: Instant) -> Result<PolicyResponse> {
     let row = decide::fallback_response(
         policy,
         &encode_event(context, policy, body, &mut None)?,
@@ -303,7 +298,7 @@ pub(crate) fn decode_reply(
     uri: &Uri,
     policy: Arc<Policy>,
     reply: &Reply,
-) -> Result<(ReplyShape, Vec<Value>), ApiError> {
+) -> Result<(ReplyShape, Vec<Value>)> {
     let response = reply.success()?;
     let malformed = || ApiError::internal("procedure result is not a valid policy decision");
     let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(malformed)?;

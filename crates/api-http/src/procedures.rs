@@ -1,11 +1,11 @@
 //! `POST /api/v1/procedures/{name}`: calls a procedure.
 
 use crate::{
-    HttpContext,
+    AppState,
     arguments::QueryParams,
     body, budget,
     call::{self, to_json},
-    error::ApiError,
+    error::{ApiError, Result},
     parameters::{ProcedureCall, RawParameters},
     results::{ProcedureResult, described_types},
     route,
@@ -18,7 +18,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use serde::Deserialize;
-use std::sync::Arc;
 use tollgate_config::limits;
 use tollgate_node::{calls::single::SingleCall, security::Caller};
 use utoipa::IntoParams;
@@ -34,12 +33,12 @@ pub(crate) struct Destination {
 }
 
 pub(crate) fn routes() -> Routes {
-    vec![route!(call, Login, Leader, Retry, subject = Subject::Procedure)]
+    vec![route!(call_procedure, Login, Leader, Retry, subject = Subject::Procedure)]
 }
 
 /// Call a stored procedure by name
 #[utoipa::path(
-    post, path = "/api/v1/procedures/{name}", operation_id = "call_procedure", tag = "procedures",
+    post, path = "/api/v1/procedures/{name}", tag = "procedures",
     params(
         ("name" = String, Path, description = "The name of the procedure"),
         ("Idempotency-Key" = Option<String>, Header, nullable = false, description = "Makes retries safe"),
@@ -48,14 +47,14 @@ pub(crate) fn routes() -> Routes {
     request_body = ProcedureCall<'_>,
     responses((status = 200, description = "The result tables", body = ProcedureResult<'_>))
 )]
-async fn call(
-    State(context): State<Arc<HttpContext>>,
+async fn call_procedure(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     QueryParams(destination): QueryParams<Destination>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     let procedure = context.router.admit(&name)?;
     caller.check_call(&context.router.registry(), procedure)?;
 
@@ -91,7 +90,7 @@ async fn call(
 }
 
 /// Returns the value of the optional `Idempotency-Key` header.
-pub fn identity(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
+pub fn identity(headers: &HeaderMap) -> Result<Option<&[u8]>> {
     let Some(value) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     let key = value.as_bytes();
     if key.is_empty() || key.len() > limits::IDENTITY_BYTES_MAX {
@@ -104,7 +103,7 @@ pub fn identity(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
 }
 
 /// Builds a response from serialized JSON.
-pub(crate) fn json_response(status: StatusCode, json: Vec<u8>) -> Result<Response, ApiError> {
+pub(crate) fn json_response(status: StatusCode, json: Vec<u8>) -> Result<Response> {
     let content_type = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok((status, [content_type], json).into_response())
 }

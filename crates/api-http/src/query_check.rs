@@ -4,7 +4,7 @@
 //! An endpoint accepts the parameters that its OpenAPI operation declares.
 
 use crate::{
-    error::ApiError,
+    error::{ApiError, Result},
     policies,
     routing::{MatchedRoute, Protocol},
     schemas,
@@ -12,7 +12,7 @@ use crate::{
 use axum::http::Uri;
 
 /// Checks the query string of a request.
-pub(crate) fn check(route: &MatchedRoute<'_>, uri: &Uri) -> Result<(), ApiError> {
+pub(crate) fn check(route: &MatchedRoute<'_>, uri: &Uri) -> Result<()> {
     let Some(query) = uri.query() else { return Ok(()) };
     let Some(valid) = valid_names(route) else { return Ok(()) };
     let protocol = route.properties.protocol;

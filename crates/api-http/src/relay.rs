@@ -4,7 +4,7 @@
 
 use crate::{
     HttpContext, body, budget,
-    error::ApiError,
+    error::{ApiError, Result},
     handlers::Handlers,
     max_age,
     routing::{Locality, MatchedRoute, Protocol, RetrySafety},
@@ -131,7 +131,7 @@ impl Relay {
         mut request: Request,
         identity: &ClientIdentity,
         handlers: &Handlers,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<Response> {
         let locality = route.properties.locality;
         let copy = if locality == Locality::LeaderOrReplica
             && let Ok(Some(max_staleness)) = max_age::limit(request.headers())
@@ -164,7 +164,7 @@ impl Relay {
         body: Bytes,
         identity: &ClientIdentity,
         handlers: &Handlers,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<Response> {
         let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
         if let Some(channel) = parts.extensions.get::<Arc<Channel>>() {
             return self.handle_forwarded(route, channel, request(), identity, handlers).await;
@@ -206,7 +206,7 @@ impl Relay {
         request: Request,
         identity: &ClientIdentity,
         handlers: &Handlers,
-    ) -> Result<Option<Response>, ApiError> {
+    ) -> Result<Option<Response>> {
         // A leadership transfer must not wait for long-running reads or for the transfer request itself.
         let _admission = (!route.properties.is_long_running).then_some(admission);
         let needs_leader_check = may_read_memory(route, &request);
@@ -230,7 +230,7 @@ impl Relay {
         request: Request,
         identity: &ClientIdentity,
         handlers: &Handlers,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<Response> {
         let closed = || Ok((StatusCode::SERVICE_UNAVAILABLE, [(CHANNEL_CLOSED, "true")]).into_response());
         let id = request.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()?.parse().ok());
         let id = id.ok_or_else(|| ApiError::malformed(format!("the header {REQUEST_ID} is missing")))?;
@@ -267,7 +267,7 @@ impl Relay {
         parts: &Parts,
         body: &Bytes,
         identity: &ClientIdentity,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<Response> {
         let path = parts.uri.path();
         let mut ticket = Ticket::new(&self.cluster, is_bounded(route, path, &self.context.router.registry()));
 

@@ -2,7 +2,7 @@
 //! `/compatibility` and `/contexts`. Errors use Confluent's format, which its clients parse.
 
 use crate::{
-    HttpContext, body, budget,
+    AppState, HttpContext, body, budget,
     error::ApiError,
     routing::{Locality, Permission, Properties, Protocol, Requirement, RetrySafety, Route, Routes},
 };
@@ -86,7 +86,7 @@ pub(crate) fn error_response(rejection: &ApiError) -> Response {
     error(rejection.status, u32::from(rejection.status.as_u16()), &rejection.message)
 }
 
-async fn handle(State(context): State<Arc<HttpContext>>, method: Method, uri: Uri, body: Body) -> Response {
+async fn handle(State(context): AppState, method: Method, uri: Uri, body: Body) -> Response {
     if let Some(url) = context.schemas.external_url() {
         let text = format!("the schema registry is at {url}");
         return error(StatusCode::NOT_FOUND, 404, &text);

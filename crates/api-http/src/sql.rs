@@ -4,10 +4,10 @@
 //! status.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Binary, JsonBody, QueryParams},
     budget::{self, ResponseBuffer},
-    error::ApiError,
+    error::{ApiError, Result},
     max_age::{AGE_HEADER, MaxAge},
     procedures::identity,
     results::ResultTable,
@@ -89,7 +89,7 @@ impl ResponseFormat {
         [ResponseFormat::Json, ResponseFormat::Csv, ResponseFormat::Arrow, ResponseFormat::Parquet];
 
     /// Selects the accepted format with the highest quality value. The first one listed wins a tie.
-    fn from_accept(headers: &HeaderMap) -> Result<ResponseFormat, ApiError> {
+    fn from_accept(headers: &HeaderMap) -> Result<ResponseFormat> {
         let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
         let offers = accept.filter(|text| !text.is_empty()).unwrap_or("*/*").split(',').filter_map(|offer| {
             let mut parts = offer.split(';').map(str::trim);
@@ -116,12 +116,12 @@ impl ResponseFormat {
 
 pub(crate) fn routes() -> Routes {
     // The SQL service authorizes and audits each statement.
-    vec![route!(handle, Read(SqlRead), LeaderOrReplica, Retry, runs_sql = true)]
+    vec![route!(run_sql, Read(SqlRead), LeaderOrReplica, Retry, runs_sql = true)]
 }
 
 /// Run SQL and return JSON, CSV, Arrow or Parquet
 #[utoipa::path(
-    post, path = "/api/v1/sql", operation_id = "run_sql", tag = "sql",
+    post, path = "/api/v1/sql", tag = "sql",
     params(FormatChoice, MaxAge),
     request_body = Statements,
     responses((
@@ -136,14 +136,14 @@ pub(crate) fn routes() -> Routes {
         )
     ))
 )]
-async fn handle(
-    State(context): State<Arc<HttpContext>>,
+async fn run_sql(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(FormatChoice { format }): QueryParams<FormatChoice>,
     headers: HeaderMap,
     max_age: MaxAge,
     JsonBody(statements): JsonBody<Statements>,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     // A client that sends a key expects retries to be safe, but SQL replies are not stored.
     if identity(&headers)?.is_some() && !statements.read_only {
         let reason = "SQL requests are not deduplicated, so a retry could write twice; call a stored procedure, set \
@@ -220,7 +220,7 @@ pub(crate) async fn run(
     caller: &Caller,
     statements: Statements,
     max_age: MaxAge,
-) -> Result<(Vec<StatementResult>, Vec<Diagnostic>), ApiError> {
+) -> Result<(Vec<StatementResult>, Vec<Diagnostic>)> {
     let Statements { sql, parameters, read_only, allow_stale, timeout_ms } = statements;
     let value = |(position, json): (usize, &RawValue)| {
         let datum = match serde_json::from_str::<Vec<&RawValue>>(json.get()) {
@@ -336,7 +336,7 @@ fn response_body(
     notices: &[Diagnostic],
     format: ResponseFormat,
     age_ms: u64,
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Vec<u8>> {
     let mut rejection = None;
     let body = buffer.fill(|out| {
         encode(results, notices, format, age_ms, out).inspect_err(|error| {

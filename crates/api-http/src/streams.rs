@@ -2,9 +2,9 @@
 //! follower's replica.
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     call::{self, Reply, to_json},
-    error::ApiError,
+    error::{ApiError, Result},
     max_age::{AGE_HEADER, MaxAge},
     procedures::json_response,
     results::Named,
@@ -59,27 +59,27 @@ pub(crate) struct PageStart {
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(read, Login, LeaderOrReplica, Retry, is_bounded = true, is_long_running = true),
-        route!(list, Login, Leader, Retry),
+        route!(read_stream, Login, LeaderOrReplica, Retry, is_bounded = true, is_long_running = true),
+        route!(list_streams, Login, Leader, Retry),
     ]
 }
 
 /// Get a page of rows from one partition of a stream
 #[utoipa::path(
-    get, path = "/api/v1/streams/{name}", operation_id = "read_stream", tag = "streams",
+    get, path = "/api/v1/streams/{name}", tag = "streams",
     params(("name" = String, Path, description = "The name of the stream"), PageStart, MaxAge),
     responses((
         status = 200, description = "Committed rows", body = Page<'_>,
         headers(("Tollgate-Age-Ms" = u64, description = "The age of the data in milliseconds"))
     ))
 )]
-async fn read(
-    State(context): State<Arc<HttpContext>>,
+async fn read_stream(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     MaxAge { copy, .. }: MaxAge,
     from: Result<Query<PageStart>, QueryRejection>,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     let registry = context.router.registry();
     let catalog = registry.catalog();
     if !caller.privileges().may_read(catalog, &name) {
@@ -138,7 +138,7 @@ async fn read_replica(
     copy: LocalCopy,
     partition: u16,
     call: &StreamRead<'_>,
-) -> Result<Reply, ApiError> {
+) -> Result<Reply> {
     let executors = context.executors.clone();
     let name = call.stream.to_string();
     let offset = call.offset as u64;
@@ -159,7 +159,7 @@ async fn read_replica(
         Ok(Reply::from_frame(frame))
     };
 
-    tokio::task::spawn_blocking(read).await.map_err(|error| ApiError::internal(error.to_string()))?
+    tokio::task::spawn_blocking(read).await.map_err(ApiError::internal)?
 }
 
 /// Converts a query string error. The error has no field name, so the name is inferred from its message.
@@ -177,7 +177,7 @@ async fn call_builtin(
     name: &str,
     partition: u16,
     parameters: Vec<u8>,
-) -> Result<Reply, ApiError> {
+) -> Result<Reply> {
     let procedure = context.router.admit(name)?;
     let destination = Some(i32::from(partition));
     Ok(call::run(context, SingleCall { procedure, parameters, destination, identity: None }).await?)
@@ -205,7 +205,7 @@ fn page(
     reply: &Reply,
     mask: Option<&Mask>,
     types: &[Type],
-) -> Result<Vec<u8>, ApiError> {
+) -> Result<Vec<u8>> {
     let response = reply.success()?;
     let StreamPage { first_offset, next_offset: end_offset, rows } =
         StreamPage::read(response.tables).map_err(malformed)?;
@@ -220,7 +220,7 @@ fn page(
 }
 
 fn malformed(error: CodecError) -> ApiError {
-    ApiError::internal(error.to_string())
+    ApiError::internal(error)
 }
 
 #[derive(Serialize, ToSchema)]
@@ -297,13 +297,10 @@ pub struct StreamOffsets {
 
 /// List the streams that the caller may see, with their offset ranges
 #[utoipa::path(
-    get, path = "/api/v1/streams", operation_id = "list_streams", tag = "streams",
+    get, path = "/api/v1/streams", tag = "streams",
     responses((status = 200, description = "The streams", body = StreamList))
 )]
-async fn list(
-    State(context): State<Arc<HttpContext>>,
-    Extension(caller): Extension<Caller>,
-) -> Result<Response, ApiError> {
+async fn list_streams(State(context): AppState, Extension(caller): Extension<Caller>) -> Result<Response> {
     let registry = context.router.registry();
     let catalog = registry.catalog();
     let rights = caller.privileges();

@@ -1,10 +1,16 @@
 //! `POST /api/v1/tokens`: tokenizes card or phone numbers for use in lists and queries. The numbers are sent
 //! in the body, because proxies log URLs.
 
-use crate::{HttpContext, arguments::Json, body, error::ApiError, route, routing::Routes};
+use crate::{
+    AppState,
+    arguments::Json,
+    body,
+    error::{ApiError, Result},
+    route,
+    routing::Routes,
+};
 use axum::{body::Body, extract::State};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tollgate_config::limits::TOKEN_NUMBERS_MAX;
 use tollgate_rules::formats::tokens::{INVALID_NUMBER, NO_KEY};
 use utoipa::ToSchema;
@@ -33,12 +39,11 @@ struct TokenList {
 #[utoipa::path(
     post,
     path = "/api/v1/tokens",
-    operation_id = "tokenize",
     tag = "tokens",
     request_body = TokenizeRequest,
     responses((status = 200, description = "The tokens.", body = TokenList)),
 )]
-async fn tokenize(State(context): State<Arc<HttpContext>>, body: Body) -> Result<Json<TokenList>, ApiError> {
+async fn tokenize(State(context): AppState, body: Body) -> Result<Json<TokenList>> {
     // Discard the parser's error message, which could contain a card number.
     let TokenizeRequest { numbers } = serde_json::from_slice(&body::read(body).await?).map_err(|_| {
         ApiError::malformed(r#"request body must be {"numbers": ["…"]}, with each number in quotes"#)

@@ -7,7 +7,7 @@
 use crate::{
     HttpContext, access, body, budget,
     call::{self, Reply, to_json},
-    error::ApiError,
+    error::{ApiError, Result},
     parameters::RawParameters,
     procedures::json_response,
     results::{ByTable, RowArrays, RowObjects},
@@ -57,7 +57,7 @@ pub(crate) struct VoltJson {
     pub(crate) system: Arc<dyn SystemProcedures>,
 }
 
-type HttpResult = Result<Response, ApiError>;
+type HttpResult = Result<Response>;
 
 /// The handlers complete authentication, because the credentials may be in the query string or the form.
 pub(crate) const PROPERTIES: Properties = Properties {
@@ -68,16 +68,16 @@ pub(crate) const PROPERTIES: Properties = Properties {
 
 pub(crate) fn routes() -> Routes<Arc<VoltJson>> {
     vec![
-        route!(query_v1, PROPERTIES),
-        route!(call_v1, PROPERTIES),
-        route!(query_v2, PROPERTIES),
-        route!(call_v2, PROPERTIES),
+        route!(volt_query_v1, PROPERTIES),
+        route!(volt_call_v1, PROPERTIES),
+        route!(volt_query_v2, PROPERTIES),
+        route!(volt_call_v2, PROPERTIES),
     ]
 }
 
 /// Call a read-only procedure through the VoltDB JSON API, and return rows as arrays
 #[utoipa::path(
-    get, path = "/api/1.0/", operation_id = "volt_query_v1", tag = "voltdb",
+    get, path = "/api/1.0/", tag = "voltdb",
     params(VoltCall),
     responses(
         (status = 200, description = "The result, or the failure of the procedure", body = VoltResult<'_>),
@@ -85,13 +85,13 @@ pub(crate) fn routes() -> Routes<Arc<VoltJson>> {
         (status = 401, description = "The credentials are missing or invalid", body = VoltResult<'_>),
     )
 )]
-async fn query_v1(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
+async fn volt_query_v1(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
     handle(&api, caller.0, Form::Arrays, request).await
 }
 
 /// Call a procedure through the VoltDB JSON API, and return rows as arrays
 #[utoipa::path(
-    post, path = "/api/1.0/", operation_id = "volt_call_v1", tag = "voltdb",
+    post, path = "/api/1.0/", tag = "voltdb",
     params(VoltCall),
     request_body(content = VoltCall, content_type = "application/x-www-form-urlencoded"),
     responses(
@@ -100,13 +100,13 @@ async fn query_v1(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request:
         (status = 401, description = "The credentials are missing or invalid", body = VoltResult<'_>),
     )
 )]
-async fn call_v1(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
+async fn volt_call_v1(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
     handle(&api, caller.0, Form::Arrays, request).await
 }
 
 /// Call a read-only procedure through the VoltDB JSON API, and return rows as objects
 #[utoipa::path(
-    get, path = "/api/2.0/", operation_id = "volt_query_v2", tag = "voltdb",
+    get, path = "/api/2.0/", tag = "voltdb",
     params(VoltCall),
     responses(
         (status = 200, description = "The result, or the failure of the procedure", body = VoltResult<'_>),
@@ -114,13 +114,13 @@ async fn call_v1(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: 
         (status = 401, description = "The credentials are missing or invalid", body = VoltResult<'_>),
     )
 )]
-async fn query_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
+async fn volt_query_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
     handle(&api, caller.0, Form::Objects, request).await
 }
 
 /// Call a procedure through the VoltDB JSON API, and return rows as objects
 #[utoipa::path(
-    post, path = "/api/2.0/", operation_id = "volt_call_v2", tag = "voltdb",
+    post, path = "/api/2.0/", tag = "voltdb",
     params(VoltCall),
     request_body(content = VoltCall, content_type = "application/x-www-form-urlencoded"),
     responses(
@@ -129,7 +129,7 @@ async fn query_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request:
         (status = 401, description = "The credentials are missing or invalid", body = VoltResult<'_>),
     )
 )]
-async fn call_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
+async fn volt_call_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
     handle(&api, caller.0, Form::Objects, request).await
 }
 
@@ -203,7 +203,7 @@ async fn handle(api: &Arc<VoltJson>, caller: Caller, form: Form, request: Reques
 }
 
 /// Authenticates with the credentials in the form, or else keeps the caller from the HTTP headers.
-async fn log_in(api: &VoltJson, caller: Caller, fields: &Fields) -> Result<Caller, ApiError> {
+async fn log_in(api: &VoltJson, caller: Caller, fields: &Fields) -> Result<Caller> {
     let security = &api.context.security;
     match fields.user.as_deref().zip(fields.password) {
         Some((user, password)) if !security.is_auth_disabled() => {
@@ -280,7 +280,7 @@ async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Re
 }
 
 /// Calls a system procedure, with parameter types inferred from the JSON.
-async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, ApiError> {
+async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply> {
     let mut frame = Vec::new();
     let values = RawParameters::from_json(&fields.parameters)?.untyped()?;
     Invocation::new(&fields.procedure, 0, &[]).write_with(&mut frame, |parameters| {
@@ -344,7 +344,7 @@ fn hashed_password(digits: &str) -> Option<PasswordHash> {
     bytes[..].try_into().map(PasswordHash::Sha1).or(bytes[..].try_into().map(PasswordHash::Sha256)).ok()
 }
 
-fn json(form: Form, response: &VoltResponse<'_>) -> Result<Vec<u8>, ApiError> {
+fn json(form: Form, response: &VoltResponse<'_>) -> Result<Vec<u8>> {
     to_json(&VoltResult {
         status: response.status.code(),
         appstatus: response.app_status,
@@ -357,7 +357,7 @@ fn json(form: Form, response: &VoltResponse<'_>) -> Result<Vec<u8>, ApiError> {
     })
 }
 
-fn respond(status: StatusCode, callback: Option<&str>, json: Vec<u8>) -> Result<Response, ApiError> {
+fn respond(status: StatusCode, callback: Option<&str>, json: Vec<u8>) -> Result<Response> {
     let Some(callback) = callback else { return json_response(status, json) };
     let script = [callback.as_bytes(), b"( ", &json, b" )"].concat();
     let mut response = json_response(status, script)?;

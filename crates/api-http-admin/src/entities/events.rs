@@ -2,15 +2,14 @@
 
 use super::Directory;
 use crate::{
-    HttpContext,
+    AppState,
     arguments::{Json, QueryParams, TimestampArg, parse_outcomes},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     masking::masked_for,
 };
 use axum::extract::{Extension, State};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::{
     entities::{
@@ -74,23 +73,22 @@ struct ScopedEvent {
 }
 
 pub(super) fn routes() -> Routes {
-    vec![route!(list, Read(Decisions), Leader, Retry)]
+    vec![route!(list_entity_events, Read(Decisions), Leader, Retry)]
 }
 
 /// List the events of an entity
 #[utoipa::path(
     get,
     path = "/api/v1/entities/events",
-    operation_id = "list_entity_events",
     tag = "casework",
     params(EventFilter),
     responses((status = 200, description = "A page of events.", body = EntityEventPage)),
 )]
-async fn list(
-    State(context): State<Arc<HttpContext>>,
+async fn list_entity_events(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<EventFilter>,
-) -> Result<Json<EntityEventPage>, ApiError> {
+) -> Result<Json<EntityEventPage>> {
     budget::offload_handler().await;
     let limit = filter.limit.unwrap_or(DEFAULT_LIMIT);
     if !(1..=LIMIT_MAX).contains(&limit) {

@@ -2,14 +2,13 @@
 
 use super::{Directory, lists};
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Json, QueryParams},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use axum::extract::{Extension, State};
 use serde::Deserialize;
-use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::{
     entities::EntitySource,
@@ -41,23 +40,22 @@ pub(crate) struct LinkFilter {
 }
 
 pub(super) fn routes() -> Routes {
-    vec![route!(show, Read(Decisions), Leader, Retry)]
+    vec![route!(get_entity_graph, Read(Decisions), Leader, Retry)]
 }
 
 /// Get the graph of linked entities
 #[utoipa::path(
     get,
     path = "/api/v1/entities/links",
-    operation_id = "get_entity_graph",
     tag = "casework",
     params(LinkFilter),
     responses((status = 200, description = "The graph.", body = EntityGraph)),
 )]
-async fn show(
-    State(context): State<Arc<HttpContext>>,
+async fn get_entity_graph(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<LinkFilter>,
-) -> Result<Json<EntityGraph>, ApiError> {
+) -> Result<Json<EntityGraph>> {
     search(&context, &caller, filter).await.map(Json)
 }
 
@@ -65,7 +63,7 @@ pub(crate) async fn search(
     context: &HttpContext,
     caller: &Caller,
     filter: LinkFilter,
-) -> Result<EntityGraph, ApiError> {
+) -> Result<EntityGraph> {
     budget::offload_handler().await;
     let depth = filter.depth.unwrap_or(2);
     if !(1..=DEPTH_MAX).contains(&depth) {

@@ -2,10 +2,10 @@
 
 use super::Directory;
 use crate::{
-    HttpContext,
+    AppState,
     arguments::{Author, DurationArg, Json, JsonBody, author_of},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     masking::masked_entries,
 };
 use axum::{
@@ -13,10 +13,7 @@ use axum::{
     http::StatusCode,
 };
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::entities::{
     EntitySource,
@@ -46,10 +43,7 @@ fn rules_by_source<'a>(directory: &'a Directory<'_>) -> Vec<(&'a EntitySource, V
 
 /// Returns the status and unmasked list entries of each type and key, or nothing if the caller may not read
 /// lists.
-pub(super) async fn read(
-    directory: &Directory<'_>,
-    entities: &[(&str, &str)],
-) -> Result<Vec<Listing>, ApiError> {
+pub(super) async fn read(directory: &Directory<'_>, entities: &[(&str, &str)]) -> Result<Vec<Listing>> {
     if !directory.caller.privileges().has(Permission::Review) {
         return Ok(Vec::new());
     }
@@ -80,10 +74,7 @@ pub(super) async fn read(
 }
 
 /// Masks the reasons that rules wrote.
-pub(super) fn masked(
-    directory: &Directory<'_>,
-    entries: Vec<ListMembership>,
-) -> Result<Vec<ListMembership>, ApiError> {
+pub(super) fn masked(directory: &Directory<'_>, entries: Vec<ListMembership>) -> Result<Vec<ListMembership>> {
     let names: Vec<_> = entries.iter().map(|entry| entry.list.clone()).collect();
     let writes = |policy: &Policy| policy.sources.lists.iter().any(|list| names.contains(&list.name));
     masked_entries(directory.context, directory.caller, writes, entries, "list entry reasons")
@@ -140,9 +131,9 @@ pub(super) struct EntityListResult {
 
 pub(super) fn routes() -> Routes {
     vec![
-        route!(block, Change(Review), Leader, Retry),
-        route!(allow, Change(Review), Leader, Retry),
-        route!(reset, Change(Review), Leader, Retry),
+        route!(block_entities, Change(Review), Leader, Retry),
+        route!(allow_entities, Change(Review), Leader, Retry),
+        route!(reset_entities, Change(Review), Leader, Retry),
     ]
 }
 
@@ -152,16 +143,15 @@ pub(super) fn routes() -> Routes {
 #[utoipa::path(
     post,
     path = "/api/v1/entities/block",
-    operation_id = "block_entities",
     tag = "casework",
     request_body = EntityListRequest,
     responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
 )]
-async fn block(
-    State(context): State<Arc<HttpContext>>,
+async fn block_entities(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     JsonBody(request): JsonBody<EntityListRequest>,
-) -> Result<Json<EntityListResult>, ApiError> {
+) -> Result<Json<EntityListResult>> {
     apply(&Directory::new(&context, &caller), Some(ListEffect::Block), request).await.map(Json)
 }
 
@@ -171,16 +161,15 @@ async fn block(
 #[utoipa::path(
     post,
     path = "/api/v1/entities/allow",
-    operation_id = "allow_entities",
     tag = "casework",
     request_body = EntityListRequest,
     responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
 )]
-async fn allow(
-    State(context): State<Arc<HttpContext>>,
+async fn allow_entities(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     JsonBody(request): JsonBody<EntityListRequest>,
-) -> Result<Json<EntityListResult>, ApiError> {
+) -> Result<Json<EntityListResult>> {
     apply(&Directory::new(&context, &caller), Some(ListEffect::Allow), request).await.map(Json)
 }
 
@@ -188,16 +177,15 @@ async fn allow(
 #[utoipa::path(
     post,
     path = "/api/v1/entities/reset",
-    operation_id = "reset_entities",
     tag = "casework",
     request_body = EntityResetRequest,
     responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
 )]
-async fn reset(
-    State(context): State<Arc<HttpContext>>,
+async fn reset_entities(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     JsonBody(EntityResetRequest { entities, lists }): JsonBody<EntityResetRequest>,
-) -> Result<Json<EntityListResult>, ApiError> {
+) -> Result<Json<EntityListResult>> {
     let request = EntityListRequest { entities, lists, expires_in: None, reason: None, author: None };
     apply(&Directory::new(&context, &caller), None, request).await.map(Json)
 }
@@ -211,11 +199,7 @@ struct Plan {
 }
 
 /// Determines the changes that give entities an effect, or that remove any effect if it is `None`.
-fn plan(
-    directory: &Directory<'_>,
-    effect: Option<ListEffect>,
-    request: &EntityListRequest,
-) -> Result<Plan, ApiError> {
+fn plan(directory: &Directory<'_>, effect: Option<ListEffect>, request: &EntityListRequest) -> Result<Plan> {
     let all = rules_by_source(directory);
     let mut plan = Plan::default();
     let mut used = BTreeSet::new();
@@ -302,7 +286,7 @@ async fn apply(
     directory: &Directory<'_>,
     effect: Option<ListEffect>,
     request: EntityListRequest,
-) -> Result<EntityListResult, ApiError> {
+) -> Result<EntityListResult> {
     budget::offload_handler().await;
     if !(1..=ENTITIES_MAX).contains(&request.entities.len()) {
         return Err(ApiError::parameter("entities", format!("expected 1 to {ENTITIES_MAX} entities")));

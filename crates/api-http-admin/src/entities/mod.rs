@@ -6,10 +6,10 @@ pub(crate) mod links;
 mod lists;
 
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{Json, QueryParams},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     masking::masked_for,
 };
 use axum::extract::{Extension, State};
@@ -35,8 +35,10 @@ use tollgate_schema::suggest::did_you_mean;
 use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
-    let mut routes =
-        vec![route!(types, Read(Decisions), Leader, Retry), route!(show, Read(Decisions), Leader, Retry)];
+    let mut routes = vec![
+        route!(list_entity_types, Read(Decisions), Leader, Retry),
+        route!(find_entities, Read(Decisions), Leader, Retry),
+    ];
     routes.extend(events::routes());
     routes.extend(links::routes());
     routes.extend(lists::routes());
@@ -63,7 +65,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Restricts the directory to a policy, given as `policy` or `pack.policy`.
-    fn in_policy(mut self, name: Option<&str>) -> Result<Self, ApiError> {
+    fn in_policy(mut self, name: Option<&str>) -> Result<Self> {
         let Some(name) = name else { return Ok(self) };
         for sources in [&mut self.sources, &mut self.hidden] {
             sources.retain(|source| source.policy.id.name == name || source.policy.id.full_name == name);
@@ -81,7 +83,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Returns the sources of a type, of which there is at least one. `parameter` names the type in errors.
-    fn sources_of_type(&self, parameter: &str, name: &str) -> Result<Vec<EntitySource>, ApiError> {
+    fn sources_of_type(&self, parameter: &str, name: &str) -> Result<Vec<EntitySource>> {
         let sources: Vec<_> = self.sources.iter().filter(|source| source.name() == name).cloned().collect();
         if !sources.is_empty() {
             return Ok(sources);
@@ -102,7 +104,7 @@ impl<'a> Directory<'a> {
     }
 
     /// Returns the canonical key of an entity, and the sources that can have it.
-    fn resolve(&self, entity_type: &str, key: &str) -> Result<(String, Vec<EntitySource>), ApiError> {
+    fn resolve(&self, entity_type: &str, key: &str) -> Result<(String, Vec<EntitySource>)> {
         let mut sources = self.sources_of_type("type", entity_type)?;
         let keys: Vec<_> = sources.iter().filter_map(|source| source.key(key)).collect();
 
@@ -180,11 +182,10 @@ struct EntityDeclaration {
 #[utoipa::path(
     get,
     path = "/api/v1/entities/types",
-    operation_id = "list_entity_types",
     tag = "casework",
     responses((status = 200, description = "The types.", body = EntityTypeList)),
 )]
-async fn types(State(context): State<Arc<HttpContext>>) -> Result<Json<EntityTypeList>, ApiError> {
+async fn list_entity_types(State(context): AppState) -> Result<Json<EntityTypeList>> {
     let registry = context.router.registry();
     let mut types = BTreeMap::new();
     for source in EntitySource::all(registry.policies(), registry.catalog(), false) {
@@ -256,16 +257,15 @@ struct EntityRecord {
 #[utoipa::path(
     get,
     path = "/api/v1/entities",
-    operation_id = "find_entities",
     tag = "casework",
     params(EntityFilter),
     responses((status = 200, description = "The entities.", body = EntityList)),
 )]
-async fn show(
-    State(context): State<Arc<HttpContext>>,
+async fn find_entities(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(EntityFilter { key, entity_type }): QueryParams<EntityFilter>,
-) -> Result<Json<EntityList>, ApiError> {
+) -> Result<Json<EntityList>> {
     budget::offload_handler().await;
     let directory = Directory::new(&context, &caller);
     let wanted = entity_type.as_deref();
@@ -305,7 +305,7 @@ async fn summarize(
     key: String,
     sources: &[EntitySource],
     warnings: &mut BTreeSet<String>,
-) -> Result<EntitySummary, ApiError> {
+) -> Result<EntitySummary> {
     let Directory { context, caller, registry, .. } = directory;
     let mut totals = EntityTotals::empty();
     let mut records = Vec::new();

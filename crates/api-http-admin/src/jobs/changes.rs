@@ -7,7 +7,7 @@ use super::{JobState, training::Download};
 use crate::{
     HttpContext,
     arguments::{Json, QueryParams},
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use axum::{
     body::Body,
@@ -81,7 +81,7 @@ impl StoredBacktests {
         self.0.lock().clear();
     }
 
-    fn get(&self, name: &BacktestName) -> Result<ChangeLog, ApiError> {
+    fn get(&self, name: &BacktestName) -> Result<ChangeLog> {
         let all = self.0.lock();
         let found = all
             .iter()
@@ -98,7 +98,7 @@ impl StoredBacktests {
         filter: Arc<ChangeFilter>,
         position: u128,
         limit: usize,
-    ) -> Result<(Vec<ChangedDecision>, Option<u128>), ApiError> {
+    ) -> Result<(Vec<ChangedDecision>, Option<u128>)> {
         let changes = self.get(name)?;
         let page = crate::packs::analyze(move || changes.page(&filter, position, limit)).await?;
         page.map_err(|error| ApiError::unavailable("unavailable", error.to_string()))
@@ -123,25 +123,27 @@ pub(super) struct ChangedDecisionPage {
 }
 
 pub(super) fn routes() -> Routes<JobState> {
-    vec![route!(list, Read(Rules), Leader, Retry), route!(export, Read(Rules), Leader, Retry)]
+    vec![
+        route!(list_backtest_changes, Read(Rules), Leader, Retry),
+        route!(export_backtest_changes, Read(Rules), Leader, Retry),
+    ]
 }
 
 /// List the changed decisions of a backtest
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/backtests/{id}/changes",
-    operation_id = "list_backtest_changes",
     tag = "packs",
     params(BacktestName, ChangeFilter, Paging),
     responses((status = 200, description = "A page of decisions.", body = ChangedDecisionPage)),
 )]
-async fn list(
+async fn list_backtest_changes(
     State(JobState { stored, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<BacktestName>,
     QueryParams(filter): QueryParams<ChangeFilter>,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<Json<ChangedDecisionPage>, ApiError> {
+) -> Result<Json<ChangedDecisionPage>> {
     let limit = paging.limit.unwrap_or(100);
     if !(1..=PAGE_ROWS_MAX).contains(&limit) {
         return Err(ApiError::parameter("limit", format!("use a number from 1 to {PAGE_ROWS_MAX}")));
@@ -162,7 +164,6 @@ async fn list(
 #[utoipa::path(
     get,
     path = "/api/v1/packs/{pack}/backtests/{id}/changes.csv",
-    operation_id = "export_backtest_changes",
     tag = "packs",
     params(BacktestName, ChangeFilter),
     responses((
@@ -171,12 +172,12 @@ async fn list(
         content((String = "text/csv")),
     )),
 )]
-async fn export(
+async fn export_backtest_changes(
     State(JobState { stored, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<BacktestName>,
     QueryParams(filter): QueryParams<ChangeFilter>,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     stored.get(&name)?;
     caller.audit_personal_read(format_args!("the changed decisions of a backtest of {}", name.pack));
     let disposition = format!("attachment; filename=\"{}-changes.csv\"", name.pack);

@@ -3,7 +3,7 @@
 use super::{JobState, period, start_job};
 use crate::{
     arguments::{Binary, JsonBody, TimestampArg},
-    error::ApiError,
+    error::Result,
     packs::{Files, candidate, deployed_pack},
 };
 use axum::{
@@ -52,14 +52,13 @@ pub struct TrainingSetRequest {
 }
 
 pub(super) fn routes() -> Routes<JobState> {
-    vec![route!(export, Read(Rules), Leader, Retry)]
+    vec![route!(export_training_set, Read(Rules), Leader, Retry)]
 }
 
 /// Export the features and labels of past events
 #[utoipa::path(
     post,
     path = "/api/v1/packs/{pack}/export",
-    operation_id = "export_training_set",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name.")),
     request_body = TrainingSetRequest,
@@ -69,12 +68,12 @@ pub(super) fn routes() -> Routes<JobState> {
         content((inline(Binary) = "application/vnd.apache.parquet")),
     )),
 )]
-async fn export(
+async fn export_training_set(
     State(JobState { context, lock, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(request): JsonBody<TrainingSetRequest>,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     let pack = candidate(deployed_pack(&context, &pack)?.name, request.files)?;
     caller.audit_personal_read(format_args!("a training set of {}", pack.name));
 

@@ -30,15 +30,15 @@ use tollgate_services::status::{
 };
 
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
-    vec![route!(show, Read(Monitor), AnyNode, Retry, is_for_operators = true)]
+    vec![route!(get_metrics, Read(Monitor), AnyNode, Retry, is_for_operators = true)]
 }
 
 /// Get Prometheus metrics
 #[utoipa::path(
-    get, path = "/metrics", operation_id = "get_metrics", tag = "monitoring",
+    get, path = "/metrics", tag = "monitoring",
     responses((status = 200, description = "The Prometheus text format", body = String))
 )]
-async fn show(State(context): State<Arc<AdminContext>>) -> ([(HeaderName, &'static str); 1], String) {
+async fn get_metrics(State(context): State<Arc<AdminContext>>) -> ([(HeaderName, &'static str); 1], String) {
     let content_type = (header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
     let lags = kafka::read(&*context.consumer_lag).await;
     ([content_type], render(&NodeStatus::gather(&context.status), &lags, &context.webhooks.cached_statuses()))

@@ -56,17 +56,17 @@ fn document(routes: &RouteTable, registry: &Registry) -> Value {
 
 pub(crate) fn routes() -> Routes {
     vec![
-        route!(show, Login, Leader, Retry, is_link_target = true),
+        route!(get_openapi_document, Login, Leader, Retry, is_link_target = true),
         Route::undocumented(Some(Method::GET), "/", root, console::PROPERTIES),
     ]
 }
 
 /// Get the OpenAPI document, including the deployed policies and procedures
 #[utoipa::path(
-    get, path = "/openapi.json", operation_id = "get_openapi_document", tag = "monitoring",
+    get, path = "/openapi.json", tag = "monitoring",
     responses((status = 200, description = "An OpenAPI 3.1 document", body = Object))
 )]
-async fn show(
+async fn get_openapi_document(
     State(context): State<Arc<HttpContext>>,
     Extension(routes): Extension<Arc<RouteTable>>,
 ) -> Json<Value> {

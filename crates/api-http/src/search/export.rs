@@ -4,7 +4,7 @@ use super::{
     pages::Search,
     parameters::{FilterParams, invalid, selected},
 };
-use crate::{HttpContext, arguments::QueryParams, budget, error::ApiError, route, routing::Routes};
+use crate::{AppState, arguments::QueryParams, budget, error::Result, route, routing::Routes};
 use axum::{
     body::{Body, HttpBody},
     extract::{Extension, State},
@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
-    sync::Arc,
     task::{Context, Poll, ready},
 };
 use tollgate_casework::responses::DecisionSummary;
@@ -30,14 +29,13 @@ const COLUMNS: &str = "id,event_id,decided_at,event_at,pack,policy,ruleset,actio
                        currency,minor_units,label,rules,reasons,imported";
 
 pub(super) fn routes() -> Routes {
-    vec![route!(export, Read(Decisions), Leader, Retry)]
+    vec![route!(export_decisions, Read(Decisions), Leader, Retry)]
 }
 
 /// Export decisions as CSV
 #[utoipa::path(
     get,
     path = "/api/v1/decisions/export",
-    operation_id = "export_decisions",
     tag = "decisions",
     params(FilterParams),
     responses((
@@ -46,11 +44,11 @@ pub(super) fn routes() -> Routes {
         content((String = "text/csv")),
     )),
 )]
-async fn export(
-    State(context): State<Arc<HttpContext>>,
+async fn export_decisions(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<FilterParams>,
-) -> Result<Response, ApiError> {
+) -> Result<Response> {
     budget::offload_handler().await;
     let (filter, warnings) = filter.resolve(&context, &caller)?;
     let registry = context.router.registry();
@@ -93,7 +91,7 @@ struct Export {
 }
 
 /// A part of the file, and the export if it continues.
-type Chunk = Result<(String, Option<Export>), ApiError>;
+type Chunk = Result<(String, Option<Export>)>;
 
 impl Export {
     /// Appends the next page to `out`.

@@ -6,10 +6,10 @@ mod parameters;
 mod totals;
 
 use crate::{
-    HttpContext,
+    AppState,
     arguments::{Json, QueryParams},
     budget,
-    error::ApiError,
+    error::Result,
     route,
     routing::Routes,
 };
@@ -17,7 +17,6 @@ use axum::extract::{Extension, State};
 use pages::Search;
 use parameters::{FilterParams, invalid};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tollgate_casework::{decisions::DECISIONS_MAX, responses::DecisionSummary, search::merge::Position};
 use tollgate_node::security::Caller;
 use tollgate_rules::model::iso;
@@ -25,7 +24,7 @@ use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
 
 pub(crate) fn routes() -> Routes {
-    let mut routes = vec![route!(list, Read(Decisions), Leader, Retry)];
+    let mut routes = vec![route!(list_decisions, Read(Decisions), Leader, Retry)];
     routes.extend(export::routes());
     routes.extend(totals::routes());
     routes
@@ -70,17 +69,16 @@ struct DecisionPage {
 #[utoipa::path(
     get,
     path = "/api/v1/decisions",
-    operation_id = "list_decisions",
     tag = "decisions",
     params(FilterParams, PageParams),
     responses((status = 200, description = "The matching decisions.", body = DecisionPage)),
 )]
-async fn list(
-    State(context): State<Arc<HttpContext>>,
+async fn list_decisions(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<FilterParams>,
     QueryParams(page): QueryParams<PageParams>,
-) -> Result<Json<DecisionPage>, ApiError> {
+) -> Result<Json<DecisionPage>> {
     budget::offload_handler().await;
     let as_of = iso(clock::wall_us());
     let (mut filter, warnings) = filter.resolve(&context, &caller)?;

@@ -1,7 +1,11 @@
 //! Runs a search across the partitions, one page at a time.
 
 use super::parameters::{is_personal, selected};
-use crate::{HttpContext, error::ApiError, masking::masked_for};
+use crate::{
+    HttpContext,
+    error::{ApiError, Result},
+    masking::masked_for,
+};
 use std::sync::Arc;
 use tollgate_casework::{
     explanation,
@@ -51,7 +55,7 @@ impl Search {
     }
 
     /// Returns the next `limit` matches, or fewer if the search ends or reaches its work limit.
-    pub(super) async fn next_page(&mut self, limit: usize) -> Result<Vec<Hit>, ApiError> {
+    pub(super) async fn next_page(&mut self, limit: usize) -> Result<Vec<Hit>> {
         let mut hits = Vec::new();
         let mut work = 0;
 
@@ -71,7 +75,7 @@ impl Search {
     }
 
     /// Continues the sources that have run out of matches, and returns their work.
-    async fn probe(&mut self, limit: u32) -> Result<u32, ApiError> {
+    async fn probe(&mut self, limit: u32) -> Result<u32> {
         let mut calls = SystemCalls::new(&self.context.router);
         let mut handles = Vec::new();
         let mut work = 0;
@@ -102,7 +106,7 @@ impl Search {
         caller: &Caller,
         hits: Vec<Hit>,
         source: &str,
-    ) -> Result<Vec<DecisionSummary>, ApiError> {
+    ) -> Result<Vec<DecisionSummary>> {
         let registry = self.context.router.registry();
         let summaries = hits.into_iter().map(|hit| summarize(&registry, caller, hit, source));
         let summaries = summaries.collect::<Result<Vec<_>, _>>()?;
@@ -127,14 +131,8 @@ impl Search {
     }
 }
 
-fn summarize(
-    registry: &Registry,
-    caller: &Caller,
-    hit: Hit,
-    source: &str,
-) -> Result<DecisionSummary, ApiError> {
-    let decision =
-        StoredDecision::read(&hit.decision).map_err(|error| ApiError::internal(error.to_string()))?;
+fn summarize(registry: &Registry, caller: &Caller, hit: Hit, source: &str) -> Result<DecisionSummary> {
+    let decision = StoredDecision::read(&hit.decision).map_err(ApiError::internal)?;
     let policy = registry.policies().get(&decision.pack, &decision.policy);
     let policy = policy.filter(|policy| policy.stores_decisions() || hit.event_id.is_some());
     let mut summary = explanation::summary(&hit.position.id, &decision, policy);

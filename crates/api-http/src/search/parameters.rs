@@ -3,7 +3,7 @@
 use crate::{
     HttpContext,
     arguments::{TimestampArg, parse_outcomes},
-    error::ApiError,
+    error::{ApiError, Result},
 };
 use serde::Deserialize;
 use std::{collections::BTreeSet, fmt::Display, sync::Arc};
@@ -55,7 +55,7 @@ pub(super) fn invalid(parameter: &str, remedy: impl Display) -> ApiError {
     ApiError { parameter: Some(parameter.to_string()), ..error }
 }
 
-pub(super) fn require(is_valid: bool, parameter: &str, remedy: impl Display) -> Result<(), ApiError> {
+pub(super) fn require(is_valid: bool, parameter: &str, remedy: impl Display) -> Result<()> {
     if is_valid { Ok(()) } else { Err(invalid(parameter, remedy)) }
 }
 
@@ -75,11 +75,7 @@ pub(super) fn is_personal(registry: &Registry, policy: &Policy, column: Option<u
 
 impl FilterParams {
     /// Returns the filter, and warnings about the data that it cannot search.
-    pub(super) fn resolve(
-        self,
-        context: &HttpContext,
-        caller: &Caller,
-    ) -> Result<(Filter, Vec<String>), ApiError> {
+    pub(super) fn resolve(self, context: &HttpContext, caller: &Caller) -> Result<(Filter, Vec<String>)> {
         let registry = context.router.registry();
         let mut warnings = BTreeSet::new();
 

@@ -5,10 +5,10 @@ use super::{
     parameters::{FilterParams, is_personal, require, selected},
 };
 use crate::{
-    HttpContext,
+    AppState, HttpContext,
     arguments::{DurationArg, Json, QueryParams},
     budget,
-    error::ApiError,
+    error::{ApiError, Result},
     route,
     routing::Routes,
 };
@@ -28,7 +28,6 @@ use tollgate_casework::{
     },
 };
 use tollgate_node::{calls::system::SystemCalls, runtime::mailbox::RunOn, security::Caller};
-use tollgate_procedures::abort::Abort;
 use tollgate_registry::{Registry, privileges::Permission};
 use tollgate_rules::model::{Currency, iso, outcome_name};
 use tollgate_schema::timestamp::MICROS_PER_DAY;
@@ -127,24 +126,23 @@ struct TotalsAmount {
 }
 
 pub(super) fn routes() -> Routes {
-    vec![route!(totals, Read(Decisions), Leader, Retry)]
+    vec![route!(count_decisions, Read(Decisions), Leader, Retry)]
 }
 
 /// Count decisions over time
 #[utoipa::path(
     get,
     path = "/api/v1/decisions/totals",
-    operation_id = "count_decisions",
     tag = "decisions",
     params(FilterParams, GroupParams),
     responses((status = 200, description = "The totals.", body = TotalsReport)),
 )]
-async fn totals(
-    State(context): State<Arc<HttpContext>>,
+async fn count_decisions(
+    State(context): AppState,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<FilterParams>,
     QueryParams(groups): QueryParams<GroupParams>,
-) -> Result<Json<TotalsReport>, ApiError> {
+) -> Result<Json<TotalsReport>> {
     budget::offload_handler().await;
     let (filter, mut warnings) = filter.resolve(&context, &caller)?;
     let now_us = clock::wall_us();
@@ -201,7 +199,7 @@ async fn totals(
 
 impl GroupParams {
     /// Returns the query, and whether it groups by policy.
-    fn query(self, filter: Filter, now_us: i64) -> Result<(TotalsQuery, bool), ApiError> {
+    fn query(self, filter: Filter, now_us: i64) -> Result<(TotalsQuery, bool)> {
         let to_us = if filter.to_us == LATEST_US { filter.from_us.max(now_us + 1) } else { filter.to_us };
         let to_us = floor(to_us + MINUTE_US - 1, MINUTE_US);
         let from_us = if filter.from_us == EARLIEST_US {
@@ -229,11 +227,7 @@ impl GroupParams {
     }
 }
 
-fn internal(error: Abort) -> ApiError {
-    ApiError::internal(error.to_string())
-}
-
-fn check_size(sum: &Cells) -> Result<(), ApiError> {
+fn check_size(sum: &Cells) -> Result<()> {
     require(sum.size() <= CELLS_MAX, "interval", "the result is too large, so use fewer buckets or groups")?;
     Ok(budget::reserve_request(sum.size() * CELL_BYTES)?)
 }
@@ -243,7 +237,7 @@ async fn read_stored(
     query: &TotalsQuery,
     now_us: i64,
     warnings: &mut Vec<String>,
-) -> Result<Cells, ApiError> {
+) -> Result<Cells> {
     let Filter { from_us, to_us, .. } = query.filter;
     let retained_us = floor(now_us, MICROS_PER_DAY) - RETENTION_DAYS * MICROS_PER_DAY;
     if from_us < retained_us {
@@ -266,7 +260,7 @@ async fn read_stored(
         let mut results = calls.submit(RunOn::Executor).await?.results().await?;
         for (partition, handle) in handles {
             let part = results.take(handle)?;
-            sum.extend(cells::decode(&part.cells).map_err(internal)?);
+            sum.extend(cells::decode(&part.cells).map_err(ApiError::internal)?);
             check_size(&sum)?;
             positions[usize::from(partition)] = part.to_us;
             is_complete &= part.is_complete;
@@ -284,12 +278,14 @@ async fn count_matches(
     context: &Arc<HttpContext>,
     query: &TotalsQuery,
     warnings: &mut Vec<String>,
-) -> Result<Cells, ApiError> {
+) -> Result<Cells> {
     let mut search = Search::new(context.clone(), query.filter.clone(), None);
     let mut sum = Cells::default();
     for _ in 0..PAGES_MAX {
         let hits = search.next_page(DECISIONS_MAX).await?;
-        query.count_hits(context.router.registry().policies(), &hits, &mut sum).map_err(internal)?;
+        query
+            .count_hits(context.router.registry().policies(), &hits, &mut sum)
+            .map_err(ApiError::internal)?;
         check_size(&sum)?;
         if hits.len() < DECISIONS_MAX {
             break;
