@@ -1,7 +1,7 @@
 //! Compares DDL with a catalog, to detect ad hoc DDL that changes nothing and to explain conflicts.
 
 use super::{
-    DdlError, Dialect, Input,
+    Dialect, Input, Result,
     check::{self, AnyView, Builder},
     read,
     render::{procedure_text, query_view_text, role_text, table_text, task_text, topic_text},
@@ -17,7 +17,7 @@ use crate::catalog::{Catalog, TableDef, TableKind, TopicDef};
 /// # Errors
 ///
 /// Fails if the text is not valid DDL or refers to an unknown object.
-pub fn difference<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Result<Option<String>, DdlError> {
+pub fn difference<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Result<Option<String>> {
     use Statement::{CreateIndex, CreateQueryView, CreateTable, CreateView};
 
     let builder = Builder::new(catalog.clone());
@@ -44,11 +44,7 @@ pub fn difference<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Result<O
     Ok(None)
 }
 
-fn diff_statement(
-    catalog: &Catalog,
-    builder: &Builder,
-    statement: &Statement,
-) -> Result<Option<String>, DdlError> {
+fn diff_statement(catalog: &Catalog, builder: &Builder, statement: &Statement) -> Result<Option<String>> {
     Ok(match statement {
         Statement::CreateTable(create) => {
             // Use an empty catalog, because the key names would collide with those of the existing table.
@@ -162,11 +158,7 @@ fn diff_table(
     })
 }
 
-fn diff_index(
-    catalog: &Catalog,
-    builder: &Builder,
-    create: &CreateIndex,
-) -> Result<Option<String>, DdlError> {
+fn diff_index(catalog: &Catalog, builder: &Builder, create: &CreateIndex) -> Result<Option<String>> {
     if catalog.query_view(&create.table.text).is_some() && create.unique.is_none() {
         // An index on a virtual view is ignored, so it changes nothing.
         return Ok(None);
@@ -180,11 +172,7 @@ fn diff_index(
     Ok((!exists).then(|| format!("{} has no index {} with this definition", table.name, create.name.text)))
 }
 
-fn diff_query_view(
-    catalog: &Catalog,
-    builder: &Builder,
-    create: &CreateQueryView,
-) -> Result<Option<String>, DdlError> {
+fn diff_query_view(catalog: &Catalog, builder: &Builder, create: &CreateQueryView) -> Result<Option<String>> {
     let existing = catalog.query_view(&create.name.text).map(query_view_text);
     Ok(diff_ddl("view", &create.name, existing, &query_view_text(&builder.query_view(create)?)))
 }
@@ -195,11 +183,7 @@ fn diff_ddl(kind: &str, name: &Name, existing: Option<String>, declared: &str) -
     (existing != declared).then(|| first_difference(&format!("{kind} {}", name.text), &existing, declared))
 }
 
-fn diff_stream(
-    catalog: &Catalog,
-    builder: &Builder,
-    create: &CreateStream,
-) -> Result<Option<String>, DdlError> {
+fn diff_stream(catalog: &Catalog, builder: &Builder, create: &CreateStream) -> Result<Option<String>> {
     let (declared, topic) = builder.stream(create)?;
     // If the statement has no topic, ignore the existing stream's topic, which may have been declared by a
     // separate CREATE TOPIC.
@@ -226,7 +210,7 @@ fn diff_topic(catalog: &Catalog, declared: &TopicDef) -> Option<String> {
     }
 }
 
-fn diff_drop(catalog: &Catalog, drop: &Drop) -> Result<Option<String>, DdlError> {
+fn diff_drop(catalog: &Catalog, drop: &Drop) -> Result<Option<String>> {
     let object = format!("{} {}", drop.kind.word(), drop.name.text);
     if check::exists(catalog, drop)? {
         Ok(Some(format!("{object} exists in the schema")))

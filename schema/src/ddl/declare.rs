@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    DdlError,
+    Result,
     check::Builder,
     read,
     render::{create_topic_key, is_exported, non_table_objects, table_text, table_text_with_indexes},
@@ -42,7 +42,7 @@ fn table_key(table: &TableDef) -> String {
 /// # Errors
 ///
 /// Fails if the merged catalog is invalid.
-pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> Result<Catalog, DdlError> {
+pub fn declare(catalog: &Catalog, declared: &Catalog, known: &Declarations) -> Result<Catalog> {
     declare_except(catalog, declared, known, &BTreeSet::new())
 }
 
@@ -53,7 +53,7 @@ pub fn declare_except(
     declared: &Catalog,
     known: &Declarations,
     superseded: &BTreeSet<String>,
-) -> Result<Catalog, DdlError> {
+) -> Result<Catalog> {
     let new = declarations(declared);
     let present = declarations(catalog);
     let is_table = |key: &str| {

@@ -26,6 +26,9 @@ pub struct DdlError {
     pub message: String,
 }
 
+/// The result of parsing or checking DDL.
+pub type Result<T, E = DdlError> = std::result::Result<T, E>;
+
 impl DdlError {
     /// Creates an error of the general kind [`DdlErrorKind::InvalidDefinition`].
     pub fn at(position: Position, message: impl Into<String>) -> DdlError {

@@ -25,7 +25,7 @@ mod tokens;
 
 pub use compare::difference;
 pub use declare::{Declarations, change_warnings, declarations, declare, declare_except, topic_key};
-pub use error::{DdlError, DdlErrorKind, DdlWarning, Position};
+pub use error::{DdlError, DdlErrorKind, DdlWarning, Position, Result};
 pub use migration::{Migration, migration};
 pub use render::{pack_text, public_statements, render, table_clauses, table_text};
 pub use script::{
@@ -62,7 +62,7 @@ impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Input<'a> {
 }
 
 /// Parses a complete schema. Use [`extend`] to also get the warnings.
-pub fn parse(text: &str) -> Result<Catalog, DdlError> {
+pub fn parse(text: &str) -> Result<Catalog> {
     let mut catalog = Catalog::default();
     extend(&mut catalog, text)?;
     Ok(catalog)
@@ -72,7 +72,7 @@ fn check_alter_count<'a>(
     catalog: &Catalog,
     text: &str,
     statements: impl IntoIterator<Item = &'a Statement>,
-) -> Result<(), DdlError> {
+) -> Result<()> {
     let count = statements
         .into_iter()
         .filter(|statement| matches!(statement.unconditional(), Statement::AlterTable(_)))
@@ -99,7 +99,7 @@ fn check_alter_count<'a>(
 ///
 /// Fails if the DDL is invalid, or if it alters or drops an object that was already in `catalog`. The catalog
 /// is then unchanged.
-pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlError> {
+pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>> {
     let (statements, mut warnings) = read::script(text, true)?;
     check_alter_count(catalog, text, &statements)?;
     let mut builder = check::Builder::new(catalog.clone());
@@ -169,7 +169,7 @@ pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
 ///
 /// Fails if the DDL is invalid, modifies a system table, or makes the schema larger than [`DDL_BYTES_MAX`].
 /// The catalog is then unchanged.
-pub fn change<'a>(catalog: &mut Catalog, input: impl Into<Input<'a>>) -> Result<Vec<DdlWarning>, DdlError> {
+pub fn change<'a>(catalog: &mut Catalog, input: impl Into<Input<'a>>) -> Result<Vec<DdlWarning>> {
     let input = input.into();
     let (statements, mut warnings) = read::script(input, false)?;
     check_alter_count(catalog, input.text, &statements)?;

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use super::{DdlError, DdlErrorKind, DdlWarning, Dialect, Position, statement::Name};
+use super::{DdlError, DdlErrorKind, DdlWarning, Dialect, Position, Result, statement::Name};
 use crate::lexer::{Cursor, Kind, Lexer, SyntaxError, Token};
 
 /// The maximum size of the DDL in one script, in bytes.
@@ -64,7 +64,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Charges a copied operand to the script's memory limit, and fails if the limit is exceeded.
-    pub(super) fn count_copy(&mut self, bytes: usize) -> Result<(), DdlError> {
+    pub(super) fn count_copy(&mut self, bytes: usize) -> Result<()> {
         self.copied_bytes += bytes;
         if self.copied_bytes > COPIED_BYTES_MAX {
             let message = format!(
@@ -141,7 +141,7 @@ impl<'a> Tokens<'a> {
     ///
     /// Fails if normalization would merge adjacent tokens. Merged tokens could change where a string literal
     /// starts, and cause its contents to be parsed as statements.
-    pub(super) fn stored_text_from(&self, mark: usize) -> Result<String, DdlError> {
+    pub(super) fn stored_text_from(&self, mark: usize) -> Result<String> {
         let text = self.normalized_text_from(mark);
         let spelling = |token: Token<'_>| token.text.to_ascii_uppercase();
         let read = self.all[mark..self.mark()].iter().copied();
@@ -170,7 +170,7 @@ impl<'a> Tokens<'a> {
 
     /// Parses a table or column name. Also returns its spelling, if it is not folded to lower case for
     /// PostgreSQL clients.
-    pub(super) fn spelled_name(&mut self, description: &str) -> Result<(Name, Option<String>), DdlError> {
+    pub(super) fn spelled_name(&mut self, description: &str) -> Result<(Name, Option<String>)> {
         let name = self.name(description)?;
         if !self.accept("SPELLED") {
             let spelling = if self.is_postgresql() { mixed_case(&self.all[self.mark() - 1]) } else { None };
@@ -189,7 +189,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Parses an identifier and folds it to upper case.
-    pub(super) fn name(&mut self, description: &str) -> Result<Name, DdlError> {
+    pub(super) fn name(&mut self, description: &str) -> Result<Name> {
         if self.is_postgresql() {
             self.accept_schema("public");
         }
@@ -198,7 +198,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Parses an identifier, preserving its case.
-    pub(super) fn name_as_written(&mut self, description: &str) -> Result<Name, DdlError> {
+    pub(super) fn name_as_written(&mut self, description: &str) -> Result<Name> {
         let at = self.at();
         let Some(text) = self.peek().name_as_written() else {
             return Err(self.expected(description));
@@ -213,7 +213,7 @@ impl<'a> Tokens<'a> {
 
     /// Parses a dot-separated name, such as a class or property name, preserving its case. Comments between
     /// the parts are dropped, because the name is later rendered as DDL.
-    pub(super) fn dotted_name(&mut self, description: &str) -> Result<Name, DdlError> {
+    pub(super) fn dotted_name(&mut self, description: &str) -> Result<Name> {
         let at = self.at();
         let mut text = String::new();
         loop {
@@ -231,7 +231,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Parses an unsigned integer.
-    pub(super) fn number(&mut self, description: &str) -> Result<u64, DdlError> {
+    pub(super) fn number(&mut self, description: &str) -> Result<u64> {
         let number =
             self.peek().text.trim_end_matches('L').parse().map_err(|_| self.expected(description))?;
         self.take();
@@ -241,8 +241,8 @@ impl<'a> Tokens<'a> {
     /// Parses `( item, … )` with at least one item. A trailing comma is allowed.
     pub(super) fn parenthesized_list<T>(
         &mut self,
-        mut item: impl FnMut(&mut Self) -> Result<T, DdlError>,
-    ) -> Result<Vec<T>, DdlError> {
+        mut item: impl FnMut(&mut Self) -> Result<T>,
+    ) -> Result<Vec<T>> {
         self.expect("(")?;
         let mut items = vec![item(self)?];
         loop {
@@ -266,7 +266,7 @@ impl<'a> Tokens<'a> {
 }
 
 /// Returns the tokens of a script, including the one that marks its end.
-pub(super) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, DdlError> {
+pub(super) fn tokenize(text: &str) -> Result<Vec<Token<'_>>> {
     check_length(text)?;
 
     let mut lexer = Lexer::new(text);
@@ -301,7 +301,7 @@ pub(super) fn upper_name(token: &Token<'_>) -> Option<String> {
     token.name_as_written().map(|name| name.to_ascii_uppercase())
 }
 
-pub(super) fn check_length(text: &str) -> Result<(), DdlError> {
+pub(super) fn check_length(text: &str) -> Result<()> {
     if text.len() > DDL_BYTES_MAX {
         let message = format!("the DDL is {} bytes long; the limit is {DDL_BYTES_MAX}", text.len());
         return Err(DdlError::at(Position { line: 1, column: 1 }, message));

@@ -5,7 +5,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, Dialect, read, render,
+        DdlError, DdlErrorKind, Dialect, Result, read, render,
         statement::{
             AlterTable, Column, Constraints, CreateTable, Key, KeyKind, Name, Statement, TableChange,
         },
@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl Builder {
-    pub(super) fn alter_table(&mut self, alter: &AlterTable) -> Result<(), DdlError> {
+    pub(super) fn alter_table(&mut self, alter: &AlterTable) -> Result<()> {
         let id = self.find_modifiable(&alter.name, "table")?;
         let table = self.catalog.table(id);
         if !matches!(table.kind, TableKind::Table(_)) {
@@ -61,7 +61,7 @@ impl Builder {
     }
 
     /// Rebuilds the catalog from `statements`. With CASCADE, drops dependent objects that became invalid.
-    fn rebuild_catalog(&mut self, statements: &[Statement], alter: &AlterTable) -> Result<(), DdlError> {
+    fn rebuild_catalog(&mut self, statements: &[Statement], alter: &AlterTable) -> Result<()> {
         let mut builder = Builder::new(Catalog::default());
         for statement in statements {
             let Err(error) = builder.apply(statement) else { continue };
@@ -102,12 +102,7 @@ fn dependent(statement: &Statement) -> Option<String> {
 
 /// Applies the change to `create`. If `has_rows` is set, stored rows and compiled code may depend on the
 /// current layout, so a new column is stored last.
-fn apply(
-    create: &mut CreateTable,
-    table: &TableDef,
-    alter: &AlterTable,
-    has_rows: bool,
-) -> Result<(), DdlError> {
+fn apply(create: &mut CreateTable, table: &TableDef, alter: &AlterTable, has_rows: bool) -> Result<()> {
     match &alter.change {
         TableChange::AddColumn { column, constraints, before } => {
             let insert_at = match before {
@@ -177,7 +172,7 @@ fn apply(
     Ok(())
 }
 
-fn add_constraints(create: &mut CreateTable, table: &TableDef, added: &Constraints) -> Result<(), DdlError> {
+fn add_constraints(create: &mut CreateTable, table: &TableDef, added: &Constraints) -> Result<()> {
     let mut key_names = added.keys.iter().flat_map(|key| &key.name);
     if let Some(name) = key_names.find(|name| create.checks.iter().any(|check| check.is_named(&name.text))) {
         return Err(constraints::duplicate(table, &name.text, name.at));
@@ -189,7 +184,7 @@ fn add_constraints(create: &mut CreateTable, table: &TableDef, added: &Constrain
 }
 
 /// Changes a column's type within its family, where stored values convert as they do in PostgreSQL.
-fn set_type(column: &mut Column, name: &Name, to: DeclaredType) -> Result<(), DdlError> {
+fn set_type(column: &mut Column, name: &Name, to: DeclaredType) -> Result<()> {
     let from = DeclaredType { storage: column.column_type, refinement: column.refinement };
     let float_to_decimal = from.storage == Type::Float && to.storage == Type::Decimal;
     if !from.is_same_family(to) || float_to_decimal {
@@ -203,11 +198,7 @@ fn set_type(column: &mut Column, name: &Name, to: DeclaredType) -> Result<(), Dd
     Ok(())
 }
 
-fn column_mut<'c>(
-    create: &'c mut CreateTable,
-    table: &TableDef,
-    name: &Name,
-) -> Result<&'c mut Column, DdlError> {
+fn column_mut<'c>(create: &'c mut CreateTable, table: &TableDef, name: &Name) -> Result<&'c mut Column> {
     let column = find_column(table, name)?;
     Ok(&mut create.columns[column])
 }

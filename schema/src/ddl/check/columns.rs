@@ -1,7 +1,7 @@
 //! Validates columns, default values and unique keys.
 
 use super::super::{
-    DdlError, DdlErrorKind, Position,
+    DdlError, DdlErrorKind, Position, Result,
     keys::lacks_partition_column,
     statement::{Column, Default, Literal, LiteralKind, Name},
     tokens::NAME_BYTES_MAX,
@@ -19,7 +19,7 @@ pub(super) const PRIMARY_KEY_LABEL: &str = "the primary key";
 /// The maximum number of columns in a table or view, as in VoltDB.
 pub(super) const COLUMNS_MAX: usize = 1024;
 
-pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<ColumnDef>, DdlError> {
+pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<ColumnDef>> {
     let mut checked: Vec<ColumnDef> = Vec::with_capacity(columns.len());
     if columns.is_empty() {
         return Err(DdlError::at(
@@ -60,7 +60,7 @@ pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<Colum
     Ok(checked)
 }
 
-pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, DdlError> {
+pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef> {
     let declared = DeclaredType { storage: column.column_type, refinement: column.refinement };
     let (default, default_now) = match &column.default {
         None => (Value::Null, false),
@@ -112,11 +112,7 @@ pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, Ddl
 }
 
 /// Converts a default in PostgreSQL's dialect. Rejects the forms that VoltDB's conversions would misread.
-fn postgres_literal(
-    literal: &Literal,
-    cast: Option<DeclaredType>,
-    column: DeclaredType,
-) -> Result<Value, DdlError> {
+fn postgres_literal(literal: &Literal, cast: Option<DeclaredType>, column: DeclaredType) -> Result<Value> {
     let wanted = cast.unwrap_or(column);
     let value = match (&literal.kind, wanted.storage) {
         (LiteralKind::Text(text), Type::Varbinary { .. }) => match text.strip_prefix("\\x") {
@@ -149,12 +145,12 @@ fn postgres_literal(
 }
 
 /// Converts a literal to a value of type `wanted`.
-pub(super) fn typed_literal(literal: &Literal, wanted: Type) -> Result<Value, DdlError> {
+pub(super) fn typed_literal(literal: &Literal, wanted: Type) -> Result<Value> {
     convert(&literal_value(literal)?, wanted).map_err(|error| DdlError::conversion(literal.at, &error))
 }
 
 /// Converts a literal to a value, inferring the type from its syntax.
-pub(super) fn literal_value(literal: &Literal) -> Result<Value, DdlError> {
+pub(super) fn literal_value(literal: &Literal) -> Result<Value> {
     let malformed = || DdlError::at(literal.at, "expected a number with at most 26 integer digits");
     Ok(match &literal.kind {
         LiteralKind::Null => Value::Null,
@@ -178,7 +174,7 @@ pub(super) fn check_unique(
     key_label: &str,
     key_columns: &[usize],
     at: Position,
-) -> Result<(), DdlError> {
+) -> Result<()> {
     if !lacks_partition_column(table, key_columns) {
         return Ok(());
     }

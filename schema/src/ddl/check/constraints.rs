@@ -3,7 +3,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, Position,
+        DdlError, DdlErrorKind, Position, Result,
         statement::{Check, ObjectKind, Precondition},
     },
     table::index_names,
@@ -37,7 +37,7 @@ pub(super) fn generated_name(table: &TableDef, columns: &[usize], suffix: &str) 
     name
 }
 
-pub(super) fn add_checks(table: &mut TableDef, checks: &[Check]) -> Result<(), DdlError> {
+pub(super) fn add_checks(table: &mut TableDef, checks: &[Check]) -> Result<()> {
     if let Some(check) = checks.get(CHECKS_MAX) {
         return Err(DdlError::at(check.at, format!("too many CHECK constraints: more than {CHECKS_MAX}")));
     }
@@ -65,7 +65,7 @@ pub(super) fn duplicate(table: &TableDef, name: &str, at: Position) -> DdlError 
 }
 
 /// Rejects JSON columns in a key or an index, because equal values can have different text.
-pub(super) fn check_key_types(table: &TableDef, columns: &[usize], at: Position) -> Result<(), DdlError> {
+pub(super) fn check_key_types(table: &TableDef, columns: &[usize], at: Position) -> Result<()> {
     let mut definitions = columns.iter().map(|column| &table.columns[*column]);
     let Some(column) = definitions.find(|column| column.declared_type().is_json()) else { return Ok(()) };
 

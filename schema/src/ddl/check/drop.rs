@@ -3,7 +3,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind,
+        DdlError, DdlErrorKind, Result,
         statement::{Drop, DropKind},
     },
     Builder,
@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Builder {
-    pub(super) fn drop(&mut self, drop: &Drop) -> Result<(), DdlError> {
+    pub(super) fn drop(&mut self, drop: &Drop) -> Result<()> {
         if !exists(&self.catalog, drop)? {
             let types = drop.signature.as_ref().map_or("", |signature| &signature.parameter_list);
             let message = format!("{} {}{types} does not exist", drop.kind.word(), drop.name.text);
@@ -87,7 +87,7 @@ impl Builder {
         }
     }
 
-    fn reject_if_in_base(&self, is_base: bool, drop: &Drop) -> Result<(), DdlError> {
+    fn reject_if_in_base(&self, is_base: bool, drop: &Drop) -> Result<()> {
         if is_base {
             let message = format!(
                 "cannot drop {} {}: it is already defined by an earlier schema",
@@ -100,7 +100,7 @@ impl Builder {
         Ok(())
     }
 
-    fn drop_topic(&mut self, position: usize, drop: &Drop) -> Result<(), DdlError> {
+    fn drop_topic(&mut self, position: usize, drop: &Drop) -> Result<()> {
         self.reject_if_in_base(position < self.base.topics, drop)?;
         let topic = self.catalog.topics.remove(position);
         for table in &mut self.catalog.tables {
@@ -116,7 +116,7 @@ impl Builder {
     }
 
     /// Drops a table, stream or materialized view. With CASCADE, also drops its dependents.
-    fn drop_table(&mut self, id: TableId, drop: &Drop) -> Result<(), DdlError> {
+    fn drop_table(&mut self, id: TableId, drop: &Drop) -> Result<()> {
         self.reject_if_in_base(usize::from(id) < self.base.tables, drop)?;
         let dependents = self.dependents(id);
         if !drop.cascade
@@ -145,7 +145,7 @@ impl Builder {
     }
 
     /// Drops the virtual views that depend on `name`. Without CASCADE, fails if there are any.
-    fn drop_dependent_query_views(&mut self, name: &str, drop: &Drop) -> Result<(), DdlError> {
+    fn drop_dependent_query_views(&mut self, name: &str, drop: &Drop) -> Result<()> {
         let readers = self.view_readers().dependents(name);
         if !drop.cascade
             && let Some(reader) = readers.first()
@@ -214,7 +214,7 @@ fn dependency_error(dependent: &str, drop: &Drop) -> DdlError {
 }
 
 /// Returns whether the object to drop exists. Fails if the name belongs to a different kind of object.
-pub(in super::super) fn exists(catalog: &Catalog, drop: &Drop) -> Result<bool, DdlError> {
+pub(in super::super) fn exists(catalog: &Catalog, drop: &Drop) -> Result<bool> {
     let is_name = |name: &str| name.eq_ignore_ascii_case(&drop.name.text);
     Ok(match drop.kind {
         DropKind::Topic => catalog.topic(&drop.name.text).is_some(),

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, Position,
+        DdlError, DdlErrorKind, Position, Result,
         statement::{ColumnRef, Expr, ExprKind, Literal},
     },
     columns, find_column,
@@ -40,7 +40,7 @@ pub(super) struct Typed {
 }
 
 impl Source<'_> {
-    pub(super) fn column(&self, reference: &ColumnRef) -> Result<usize, DdlError> {
+    pub(super) fn column(&self, reference: &ColumnRef) -> Result<usize> {
         if let Some(table) = reference.table.as_ref().filter(|table| table.text != self.name) {
             return Err(
                 DdlErrorKind::Syntax.at(table.at, format!("expected {}, found {}", self.name, table.text))
@@ -49,7 +49,7 @@ impl Source<'_> {
         find_column(self.table, &reference.column)
     }
 
-    pub(super) fn value(&self, expr: &Expr) -> Result<Typed, DdlError> {
+    pub(super) fn value(&self, expr: &Expr) -> Result<Typed> {
         let typed =
             |expression, value_type, nullable| Ok(Typed { expression, value_type, nullable, at: expr.at });
         match &expr.kind {
@@ -122,7 +122,7 @@ impl Source<'_> {
         }
     }
 
-    pub(super) fn condition(&self, expr: &Expr) -> Result<Condition, DdlError> {
+    pub(super) fn condition(&self, expr: &Expr) -> Result<Condition> {
         let all = |list: &[Expr]| list.iter().map(|expr| self.condition(expr)).collect::<Result<Vec<_>, _>>();
         Ok(match &expr.kind {
             ExprKind::Compare { op, operands } => {
@@ -144,11 +144,11 @@ impl Source<'_> {
         })
     }
 
-    fn number(&self, expr: &Expr) -> Result<Typed, DdlError> {
+    fn number(&self, expr: &Expr) -> Result<Typed> {
         self.operand(expr, NUMBER)
     }
 
-    pub(super) fn operand(&self, expr: &Expr, (wanted, fits): ExpectedType) -> Result<Typed, DdlError> {
+    pub(super) fn operand(&self, expr: &Expr, (wanted, fits): ExpectedType) -> Result<Typed> {
         let typed = self.value(expr)?;
         match typed.value_type {
             Some(found) if !fits(found) => Err(DdlErrorKind::Syntax
@@ -157,7 +157,7 @@ impl Source<'_> {
         }
     }
 
-    fn call(&self, function: Function, arguments: &[Expr], at: Position) -> Result<Typed, DdlError> {
+    fn call(&self, function: Function, arguments: &[Expr], at: Position) -> Result<Typed> {
         let first = |wanted| self.operand(&arguments[0], wanted);
         let (argument, value_type) = match function {
             Function::Coalesce => {
@@ -200,7 +200,7 @@ impl Source<'_> {
         arguments: &[Expr],
         wanted: [ExpectedType; 2],
         at: Position,
-    ) -> Result<Typed, DdlError> {
+    ) -> Result<Typed> {
         let values = arguments
             .iter()
             .enumerate()
@@ -217,7 +217,7 @@ impl Source<'_> {
         Ok(Typed { expression: Expression::Call { function, arguments }, value_type, nullable, at })
     }
 
-    fn decode(&self, arguments: &[Expr], at: Position) -> Result<Typed, DdlError> {
+    fn decode(&self, arguments: &[Expr], at: Position) -> Result<Typed> {
         let values = arguments.iter().map(|argument| self.value(argument));
         let mut values = values.collect::<Result<Vec<_>, _>>()?;
 
@@ -248,12 +248,7 @@ impl Source<'_> {
         Ok(Typed { expression, value_type, nullable, at })
     }
 
-    fn case(
-        &self,
-        branches: &[[Expr; 2]],
-        otherwise: Option<&Expr>,
-        at: Position,
-    ) -> Result<Typed, DdlError> {
+    fn case(&self, branches: &[[Expr; 2]], otherwise: Option<&Expr>, at: Position) -> Result<Typed> {
         let conditions = branches.iter().map(|[condition, _]| self.condition(condition));
         let conditions = conditions.collect::<Result<Vec<_>, _>>()?;
         let values = branches.iter().map(|[_, value]| value).chain(otherwise).map(|value| self.value(value));
@@ -326,7 +321,7 @@ fn computed_type(operands: &[Option<Type>]) -> Option<Type> {
 }
 
 /// Converts string literals to TIMESTAMP, BOOLEAN or UUID if any of the values has that type.
-fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
+fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<()> {
     let mut types = values.iter().filter_map(|value| value.value_type);
     let Some(wanted) = types.find(|found| matches!(found, Type::Timestamp | Type::Boolean | Type::Uuid))
     else {
@@ -345,7 +340,7 @@ fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
     Ok(())
 }
 
-fn check_comparable(sides: &mut [Typed; 2]) -> Result<(), DdlError> {
+fn check_comparable(sides: &mut [Typed; 2]) -> Result<()> {
     let [left, right] = sides;
     coerce_string_literals(&mut [&mut *left, &mut *right])?;
     let Some(left_type) = left.value_type else { return Ok(()) };
@@ -364,7 +359,7 @@ fn check_comparable(sides: &mut [Typed; 2]) -> Result<(), DdlError> {
 }
 
 /// Returns the common type of alternative results, such as CASE branches, and inserts casts where needed.
-fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
+fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>> {
     coerce_string_literals(values)?;
     let types: Vec<Type> = values.iter().filter_map(|value| value.value_type).collect();
     let Some(first) = types.first().copied() else { return Ok(None) };

@@ -5,7 +5,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, Dialect,
+        DdlError, DdlErrorKind, Dialect, Result,
         statement::{CreateIndex, IndexExpressions, KeyKind},
     },
     Builder, columns, constraints,
@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Builder {
-    pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<(), DdlError> {
+    pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<()> {
         if self.catalog.query_view(&create.table.text).is_some() && create.unique.is_none() {
             let index = &create.name.text;
             let view = &create.table.text;
@@ -57,7 +57,7 @@ impl Builder {
         &self,
         create: &CreateIndex,
         table: &TableDef,
-    ) -> Result<(Option<IndexDef>, Option<ExpressionIndex>), DdlError> {
+    ) -> Result<(Option<IndexDef>, Option<ExpressionIndex>)> {
         let name = &create.name.text;
         if table.is_stream() {
             let message = format!("cannot create an index on stream {}", table.name);
@@ -104,12 +104,12 @@ fn unique_expressions(
     table: &TableDef,
     parsed: &IndexExpressions,
     nulls_distinct: bool,
-) -> Result<UniqueExpressions, DdlError> {
+) -> Result<UniqueExpressions> {
     let source = Source { table, name: &table.name };
     let parts = parsed.parts.iter().map(|part| Ok(source.value(part)?.expression));
     Ok(UniqueExpressions {
         nulls_distinct,
-        parts: parts.collect::<Result<Vec<Expression>, DdlError>>()?,
+        parts: parts.collect::<Result<Vec<Expression>>>()?,
         filter: parsed.filter.as_ref().map(|filter| source.condition(filter)).transpose()?,
     })
 }

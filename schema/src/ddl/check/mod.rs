@@ -20,7 +20,7 @@ pub(super) use drop::exists;
 pub(super) use query_view::AnyView;
 
 use super::{
-    DdlError, DdlErrorKind, DdlWarning, Dialect, Position,
+    DdlError, DdlErrorKind, DdlWarning, Dialect, Position, Result,
     statement::{Name, Statement},
 };
 use crate::catalog::{Catalog, TableDef, TableId, TableKind};
@@ -86,7 +86,7 @@ impl Builder {
         self.warnings.push(DdlWarning { at, message });
     }
 
-    pub(super) fn apply(&mut self, statement: &Statement) -> Result<(), DdlError> {
+    pub(super) fn apply(&mut self, statement: &Statement) -> Result<()> {
         match statement {
             Statement::CreateTable(create) => {
                 let (table, assumed_unique) = self.table(create)?;
@@ -149,7 +149,7 @@ impl Builder {
         self.catalog.tables.push(TableDef::dropped(number));
     }
 
-    fn check_new_table(&self, name: &Name) -> Result<(), DdlError> {
+    fn check_new_table(&self, name: &Name) -> Result<()> {
         let existing = self.catalog.find(&name.text);
         let stored = existing.map(|id| self.catalog.table(id).kind_word());
         if let Some(kind) = stored.or(self.catalog.query_view(&name.text).map(|_| "view")) {
@@ -167,21 +167,21 @@ impl Builder {
         Ok(())
     }
 
-    fn add_table(&mut self, name: &Name, table: TableDef) -> Result<(), DdlError> {
+    fn add_table(&mut self, name: &Name, table: TableDef) -> Result<()> {
         self.check_new_table(name)?;
         self.catalog.tables.push(table);
         Ok(())
     }
 
     /// Looks up a table, stream or view. `kind` describes the expected object in the error message.
-    pub(super) fn find(&self, name: &Name, kind: &str) -> Result<TableId, DdlError> {
+    pub(super) fn find(&self, name: &Name, kind: &str) -> Result<TableId> {
         let unknown =
             || DdlErrorKind::UnknownTable.at(name.at, format!("{kind} {} does not exist", name.text));
         self.catalog.find(&name.text).ok_or_else(unknown)
     }
 
     /// Looks up a table like `find`, but fails if it belongs to the immutable base catalog.
-    fn find_modifiable(&self, name: &Name, kind: &str) -> Result<TableId, DdlError> {
+    fn find_modifiable(&self, name: &Name, kind: &str) -> Result<TableId> {
         let id = self.find(name, kind)?;
         if usize::from(id) < self.base.tables {
             let message = format!("cannot modify {}: it is already defined by an earlier schema", name.text);
@@ -192,14 +192,14 @@ impl Builder {
 }
 
 /// Resolves a column name to its index.
-pub(super) fn find_column(table: &TableDef, name: &Name) -> Result<usize, DdlError> {
+pub(super) fn find_column(table: &TableDef, name: &Name) -> Result<usize> {
     let unknown =
         || DdlErrorKind::UnknownColumn.at(name.at, format!("{} has no column {}", table.name, name.text));
     table.column(&name.text).ok_or_else(unknown)
 }
 
 /// Resolves column names to indexes, rejecting duplicates.
-fn find_columns(table: &TableDef, names: &[Name]) -> Result<Vec<usize>, DdlError> {
+fn find_columns(table: &TableDef, names: &[Name]) -> Result<Vec<usize>> {
     let mut columns = Vec::with_capacity(names.len());
     for name in names {
         let column = find_column(table, name)?;

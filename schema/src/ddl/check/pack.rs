@@ -1,13 +1,13 @@
 //! Validates `CREATE PACK`. The rule compiler validates the contents of the files.
 
 use super::{
-    super::{DdlError, DdlErrorKind, statement::CreatePack},
+    super::{DdlError, DdlErrorKind, Result, statement::CreatePack},
     Builder,
 };
 use crate::catalog::PackDef;
 
 impl Builder {
-    pub(in super::super) fn pack(&self, create: &CreatePack) -> Result<PackDef, DdlError> {
+    pub(in super::super) fn pack(&self, create: &CreatePack) -> Result<PackDef> {
         let mut files: Vec<(String, String)> = Vec::with_capacity(create.files.len());
         for (name, text) in &create.files {
             if files.iter().any(|(existing, _)| *existing == name.text) {
@@ -20,7 +20,7 @@ impl Builder {
         Ok(PackDef { name: create.name.text.clone(), files })
     }
 
-    pub(super) fn create_pack(&mut self, create: &CreatePack) -> Result<(), DdlError> {
+    pub(super) fn create_pack(&mut self, create: &CreatePack) -> Result<()> {
         let name = &create.name;
         if self.catalog.packs.iter().any(|existing| existing.name.eq_ignore_ascii_case(&name.text)) {
             return Err(

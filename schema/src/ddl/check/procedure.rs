@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, Dialect,
+        DdlError, DdlErrorKind, Dialect, Result,
         statement::{CreateProcedure, Drop, Name, PartitionOn},
     },
     Builder, find_column,
@@ -23,7 +23,7 @@ pub(super) fn is_dropped(procedure: &ProcedureDecl, drop: &Drop) -> bool {
 }
 
 impl Builder {
-    pub(super) fn create_procedure(&mut self, create: &CreateProcedure) -> Result<(), DdlError> {
+    pub(super) fn create_procedure(&mut self, create: &CreateProcedure) -> Result<()> {
         let Name { text: name, at } = &create.name;
         let existing = self.catalog.procedures.iter().position(|other| other.name.eq_ignore_ascii_case(name));
         if existing.is_some_and(|position| !create.replaces || position < self.base.procedures) {
@@ -47,7 +47,7 @@ impl Builder {
         Ok(())
     }
 
-    pub(in super::super) fn procedure(&self, create: &CreateProcedure) -> Result<ProcedureDecl, DdlError> {
+    pub(in super::super) fn procedure(&self, create: &CreateProcedure) -> Result<ProcedureDecl> {
         Ok(ProcedureDecl {
             name: create.name.text.clone(),
             directed: create.directed,
@@ -59,7 +59,7 @@ impl Builder {
         })
     }
 
-    pub(super) fn partition_procedure(&mut self, name: &Name, clause: &PartitionOn) -> Result<(), DdlError> {
+    pub(super) fn partition_procedure(&mut self, name: &Name, clause: &PartitionOn) -> Result<()> {
         let clause = self.partition_clause(clause)?;
         let mut modifiable = self.catalog.procedures.iter_mut().skip(self.base.procedures);
         let error = |message: String| Err(DdlError::at(name.at, message));
@@ -77,10 +77,7 @@ impl Builder {
         Ok(())
     }
 
-    pub(in super::super) fn partition_clause(
-        &self,
-        clause: &PartitionOn,
-    ) -> Result<PartitionClause, DdlError> {
+    pub(in super::super) fn partition_clause(&self, clause: &PartitionOn) -> Result<PartitionClause> {
         let id = self.find(&clause.table, "table")?;
         let table = self.catalog.table(id);
         if table.is_view() {

@@ -5,7 +5,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, DdlWarning, Dialect,
+        DdlError, DdlErrorKind, DdlWarning, Dialect, Result,
         render::table_text,
         statement::{CreateQueryView, CreateView, Name, Statement},
         tokens::upper_name,
@@ -36,7 +36,7 @@ impl CreateQueryView {
 
 impl Builder {
     /// Builds a materialized view if possible, and falls back to a virtual view.
-    pub(in super::super) fn any_view(&self, create: &CreateView) -> Result<AnyView, DdlError> {
+    pub(in super::super) fn any_view(&self, create: &CreateView) -> Result<AnyView> {
         let materialized = match self.view(create) {
             // The SQL planner decides whether the query is valid with PostgreSQL's conventions.
             Err(reason) if create.dialect == Dialect::PostgreSql => Err(reason),
@@ -55,7 +55,7 @@ impl Builder {
         })
     }
 
-    pub(in super::super) fn query_view(&self, create: &CreateQueryView) -> Result<QueryView, DdlError> {
+    pub(in super::super) fn query_view(&self, create: &CreateQueryView) -> Result<QueryView> {
         let error = |message: String| Err(DdlError::at(create.name.at, message));
         let sources = sources_of(&create.sql);
         let is_stream =
@@ -88,7 +88,7 @@ impl Builder {
         })
     }
 
-    pub(super) fn create_query_view(&mut self, create: &CreateQueryView) -> Result<(), DdlError> {
+    pub(super) fn create_query_view(&mut self, create: &CreateQueryView) -> Result<()> {
         let view = self.query_view(create)?;
         self.check_new_table(&create.name)?;
         let readers = self.view_readers().dependents(&view.name);
@@ -104,7 +104,7 @@ impl Builder {
     }
 
     /// Applies `CREATE OR REPLACE VIEW`. The SQL planner checks that dependent views remain valid.
-    pub(super) fn replace_view(&mut self, name: &Name, create: &Statement) -> Result<(), DdlError> {
+    pub(super) fn replace_view(&mut self, name: &Name, create: &Statement) -> Result<()> {
         self.remove_query_views(|view| view == name.text);
         if let Some(id) = self.catalog.find(&name.text).filter(|id| self.catalog.table(*id).is_view()) {
             // Recreating an unchanged view over a stream would discard its groups.

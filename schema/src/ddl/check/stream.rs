@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        Result,
         statement::{CreateStream, Name},
     },
     Builder, columns, find_columns, table,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl Builder {
-    pub(super) fn create_stream(&mut self, create: &CreateStream) -> Result<(), DdlError> {
+    pub(super) fn create_stream(&mut self, create: &CreateStream) -> Result<()> {
         let (stream, topic) = self.stream(create)?;
         self.add_table(&create.name, stream)?;
         if let Some(topic) = topic
@@ -26,10 +26,7 @@ impl Builder {
     }
 
     /// Builds the definitions of the stream and of its `EXPORT TO TOPIC` topic, if it has one.
-    pub(in super::super) fn stream(
-        &self,
-        create: &CreateStream,
-    ) -> Result<(TableDef, Option<TopicDef>), DdlError> {
+    pub(in super::super) fn stream(&self, create: &CreateStream) -> Result<(TableDef, Option<TopicDef>)> {
         let columns = columns::columns(&create.name, &create.columns)?;
         let layout = Layout::new(columns.iter().map(|column| column.column_type));
         let kind = TableKind::Stream { key: Vec::new(), topic: None };

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, Dialect, Position,
+        DdlError, DdlErrorKind, Dialect, Position, Result,
         statement::{Column, CreateTable, Key, KeyKind, Name, TtlClause},
     },
     Builder, columns, constraints, find_column, find_columns,
@@ -16,7 +16,7 @@ use crate::{
 
 impl Builder {
     /// Builds an unpartitioned table definition. Also returns the names of its ASSUMEUNIQUE keys.
-    pub(in super::super) fn table(&self, create: &CreateTable) -> Result<(TableDef, Vec<String>), DdlError> {
+    pub(in super::super) fn table(&self, create: &CreateTable) -> Result<(TableDef, Vec<String>)> {
         let columns = columns::columns(&create.name, &create.columns)?;
         let kind = TableKind::Table(TableOrganization::Heap);
         let mut table =
@@ -52,7 +52,7 @@ impl Builder {
         }
     }
 
-    fn add_key(&self, table: &mut TableDef, key: &Key) -> Result<String, DdlError> {
+    fn add_key(&self, table: &mut TableDef, key: &Key) -> Result<String> {
         let columns = find_columns(table, &key.columns)?;
         constraints::check_key_types(table, &columns, key.at)?;
 
@@ -87,7 +87,7 @@ impl Builder {
         Ok(name)
     }
 
-    pub(super) fn partition_table(&mut self, name: &Name, column: &Name) -> Result<(), DdlError> {
+    pub(super) fn partition_table(&mut self, name: &Name, column: &Name) -> Result<()> {
         let id = self.find_modifiable(name, "table")?;
         let mut table = self.catalog.table(id).clone();
         if !matches!(table.kind, TableKind::Table(_)) {
@@ -135,7 +135,7 @@ impl Builder {
         table: Option<&TableDef>,
         name: &str,
         at: Position,
-    ) -> Result<(), DdlError> {
+    ) -> Result<()> {
         let existing = self.catalog.tables.iter().chain(table).any(|table| {
             let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.name);
             keys.chain(index_names(table)).any(|existing| existing == name)
@@ -156,7 +156,7 @@ pub(super) fn index_names(table: &TableDef) -> impl Iterator<Item = &String> {
 }
 
 /// Resolves a column and checks that it can be a partition column.
-pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, DdlError> {
+pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize> {
     let position = find_column(table, name)?;
     constraints::check_key_types(table, &[position], name.at)?;
     let column = &table.columns[position];
@@ -177,7 +177,7 @@ pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, D
     Ok(position)
 }
 
-fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
+fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl> {
     let column = find_column(table, &clause.column)?;
     let declared = table.columns[column].declared_type();
     let column_type = declared.storage;

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind,
+        DdlErrorKind, Result,
         statement::{AlterTask, CreateRole, CreateTask},
     },
     Builder, columns,
@@ -10,7 +10,7 @@ use super::{
 use crate::{catalog::RoleDef, task::TaskDef};
 
 impl Builder {
-    pub(in super::super) fn task(&self, create: &CreateTask) -> Result<TaskDef, DdlError> {
+    pub(in super::super) fn task(&self, create: &CreateTask) -> Result<TaskDef> {
         Ok(TaskDef {
             name: create.name.text.clone(),
             schedule: create.schedule.clone(),
@@ -23,7 +23,7 @@ impl Builder {
         })
     }
 
-    pub(super) fn create_task(&mut self, create: &CreateTask) -> Result<(), DdlError> {
+    pub(super) fn create_task(&mut self, create: &CreateTask) -> Result<()> {
         if self.catalog.tasks.iter().any(|existing| existing.name == create.name.text) {
             return Err(DdlErrorKind::DuplicateObject
                 .at(create.name.at, format!("task {} already exists", create.name.text)));
@@ -34,7 +34,7 @@ impl Builder {
         Ok(())
     }
 
-    pub(super) fn alter_task(&mut self, alter: &AlterTask) -> Result<(), DdlError> {
+    pub(super) fn alter_task(&mut self, alter: &AlterTask) -> Result<()> {
         let mut modifiable = self.catalog.tasks.iter_mut().skip(self.base.tasks);
         let Some(task) = modifiable.find(|existing| existing.name == alter.name.text) else {
             return Err(DdlErrorKind::UnknownObject
@@ -62,7 +62,7 @@ impl Builder {
         RoleDef { name: create.name.text.to_ascii_lowercase(), permissions }
     }
 
-    pub(super) fn create_role(&mut self, create: &CreateRole) -> Result<(), DdlError> {
+    pub(super) fn create_role(&mut self, create: &CreateRole) -> Result<()> {
         let role = self.role(create);
         if self.catalog.roles.iter().any(|existing| existing.name == role.name) {
             return Err(DdlErrorKind::DuplicateObject

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, Position,
+        DdlError, DdlErrorKind, Position, Result,
         keys::is_key_property,
         statement::{CreateTopic, Name},
     },
@@ -14,7 +14,7 @@ use crate::catalog::{TableId, TableKind, TopicDef, TopicSource};
 const DEFAULT_PROCEDURES: [&str; 4] = ["insert", "upsert", "update", "delete"];
 
 impl Builder {
-    pub(super) fn create_topic(&mut self, create: &CreateTopic) -> Result<(), DdlError> {
+    pub(super) fn create_topic(&mut self, create: &CreateTopic) -> Result<()> {
         let topic = self.topic(create)?;
         if create.using_stream {
             let id = self.find_modifiable(&stream_name(create), "stream")?;
@@ -23,7 +23,7 @@ impl Builder {
         self.add_topic(topic, create.name.at)
     }
 
-    pub(super) fn add_topic(&mut self, topic: TopicDef, at: Position) -> Result<(), DdlError> {
+    pub(super) fn add_topic(&mut self, topic: TopicDef, at: Position) -> Result<()> {
         if self.catalog.topic(&topic.name).is_some() {
             return Err(DdlErrorKind::DuplicateObject.at(at, format!("topic {} already exists", topic.name)));
         }
@@ -31,7 +31,7 @@ impl Builder {
         Ok(())
     }
 
-    pub(in super::super) fn topic(&self, create: &CreateTopic) -> Result<TopicDef, DdlError> {
+    pub(in super::super) fn topic(&self, create: &CreateTopic) -> Result<TopicDef> {
         let error = |message: &str| Err(DdlError::at(create.name.at, message));
         let source = match (&create.procedure, create.using_stream, create.opaque) {
             (None, true, false) => {
@@ -73,7 +73,7 @@ impl Builder {
     }
 
     /// Validates a default procedure name such as `table.insert`. The registry validates all other names.
-    fn check_default_procedure(&self, procedure: &Name) -> Result<(), DdlError> {
+    fn check_default_procedure(&self, procedure: &Name) -> Result<()> {
         let Some((table, verb)) = procedure.text.split_once('.') else {
             return Ok(());
         };
@@ -89,7 +89,7 @@ impl Builder {
     }
 
     /// Records the topic name and message key in the stream's definition.
-    fn publish(&mut self, stream: TableId, create: &CreateTopic) -> Result<(), DdlError> {
+    fn publish(&mut self, stream: TableId, create: &CreateTopic) -> Result<()> {
         let table = self.catalog.table(stream);
         let TableKind::Stream { topic: published, .. } = &table.kind else {
             return Err(DdlError::at(create.name.at, format!("{} is not a stream", table.name)));

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind, Dialect, Position, read,
+        DdlError, DdlErrorKind, Dialect, Position, Result, read,
         render::table_text,
         statement::{AggregateFunction, ColumnRef, CreateView, Expr, ExprKind, Literal, Name, Statement},
     },
@@ -30,7 +30,7 @@ enum Resolved {
 impl Builder {
     /// Builds a materialized view. The outer error means that the statement is invalid. The inner error means
     /// that the view cannot be materialized, but may still work as a virtual view.
-    pub(super) fn view(&self, create: &CreateView) -> Result<Result<TableDef, DdlError>, DdlError> {
+    pub(super) fn view(&self, create: &CreateView) -> Result<Result<TableDef>> {
         let is_view =
             self.catalog.find(&create.source.text).is_some_and(|id| self.catalog.table(id).is_view());
         if is_view || self.catalog.query_view(&create.source.text).is_some() {
@@ -115,7 +115,7 @@ struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    fn groups(&mut self) -> Result<(), DdlError> {
+    fn groups(&mut self) -> Result<()> {
         for item in &self.create.groups {
             match self.resolve_group(item)? {
                 Resolved::Group(group) if self.view.groups.contains(&group) => {
@@ -132,7 +132,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Resolves a GROUP BY item, which is an expression or a SELECT alias. Column names take precedence.
-    fn resolve_group(&mut self, item: &Expr) -> Result<Resolved, DdlError> {
+    fn resolve_group(&mut self, item: &Expr) -> Result<Resolved> {
         if let ExprKind::Column(ColumnRef { table: None, column }) = &item.kind
             && self.source.table.column(&column.text).is_none()
             && let Some(aliased) = self.aliased(column)
@@ -149,7 +149,7 @@ impl<'a> Scope<'a> {
 
     /// Resolves the aggregates that follow the groups in the SELECT list. Returns the position of the first
     /// item that is out of order or missing, if any.
-    fn aggregates(&mut self) -> Result<Option<Position>, DdlError> {
+    fn aggregates(&mut self) -> Result<Option<Position>> {
         for (position, item) in self.create.items.iter().enumerate() {
             match self.resolve(&item.expr)? {
                 Resolved::Group(group) if self.view.groups.get(position) == Some(&group) => {}
@@ -163,7 +163,7 @@ impl<'a> Scope<'a> {
         Ok(self.create.groups.get(self.create.items.len()).map(|group| group.at))
     }
 
-    fn resolve(&mut self, item: &Expr) -> Result<Resolved, DdlError> {
+    fn resolve(&mut self, item: &Expr) -> Result<Resolved> {
         Ok(match &item.kind {
             ExprKind::Call { function: Function::Truncate(unit), arguments } => {
                 let column = self.column_of(&arguments[0], Some(TIME))?;
@@ -193,7 +193,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the column index for `expr`, adding a computed column unless it is a plain source column.
-    fn column_of(&mut self, expr: &Expr, wanted: Option<ExpectedType>) -> Result<usize, DdlError> {
+    fn column_of(&mut self, expr: &Expr, wanted: Option<ExpectedType>) -> Result<usize> {
         let typed = match wanted {
             Some(wanted) => self.source.operand(expr, wanted)?,
             None => self.source.value(expr)?,
@@ -218,7 +218,7 @@ impl<'a> Scope<'a> {
         self.source.table.columns.len() + position
     }
 
-    fn filter(&mut self) -> Result<(), DdlError> {
+    fn filter(&mut self) -> Result<()> {
         for condition in &self.create.filter {
             let comparison = match &condition.kind {
                 ExprKind::Compare { op, operands } => match self.literal(operands)? {
@@ -238,12 +238,12 @@ impl<'a> Scope<'a> {
         Ok(())
     }
 
-    fn null(&mut self, operand: &Expr, op: CompareOp) -> Result<Comparison, DdlError> {
+    fn null(&mut self, operand: &Expr, op: CompareOp) -> Result<Comparison> {
         Ok(Comparison { column: self.column_of(operand, None)?, op, value: Value::Null })
     }
 
     /// Returns the right operand if it is a literal that converts to the left operand's type.
-    fn literal(&self, [left, right]: &[Expr; 2]) -> Result<Option<Value>, DdlError> {
+    fn literal(&self, [left, right]: &[Expr; 2]) -> Result<Option<Value>> {
         let ExprKind::Literal(kind) = &right.kind else { return Ok(None) };
         let Some(value_type) = self.source.value(left)?.value_type else { return Ok(None) };
         Ok(columns::typed_literal(&Literal { kind: kind.clone(), at: right.at }, value_type).ok())
@@ -272,7 +272,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Converts an arbitrary condition to the comparison `CASE WHEN condition THEN 1 ELSE 0 END = 1`.
-    fn any_condition(&mut self, condition: &Expr) -> Result<Comparison, DdlError> {
+    fn any_condition(&mut self, condition: &Expr) -> Result<Comparison> {
         let number = |number: i64| Expression::Literal(Value::BigInt(number));
         let branches = vec![(self.source.condition(condition)?, number(1))];
         let expression = Expression::Case { branches, otherwise: Some(Box::new(number(0))) };
@@ -281,7 +281,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Checks that a view in PostgreSQL's dialect stores the values that PostgreSQL would compute.
-    fn check_portable(&self) -> Result<(), DdlError> {
+    fn check_portable(&self) -> Result<()> {
         let create = self.create;
         let table = self.source.table;
         let is_portable =
@@ -298,7 +298,7 @@ impl<'a> Scope<'a> {
         Err(DdlErrorKind::Unsupported.at(create.name.at, message))
     }
 
-    fn columns(&self) -> Result<Vec<ColumnDef>, DdlError> {
+    fn columns(&self) -> Result<Vec<ColumnDef>> {
         let is_postgresql = self.create.dialect == Dialect::PostgreSql;
         if is_postgresql {
             self.check_portable()?;

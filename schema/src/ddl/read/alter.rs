@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        Result,
         statement::{AlterTable, Constraints, Statement, TableChange},
         tokens::Tokens,
     },
@@ -10,7 +10,7 @@ use super::{
 };
 
 /// Parses `TABLE t {ADD | DROP | ALTER | SET} … [CASCADE]` after `ALTER`.
-pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement> {
     if !tokens.accept("TABLE") {
         return Err(tokens.expected("TABLE or TASK"));
     }
@@ -20,7 +20,7 @@ pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
     Ok(Statement::AlterTable(AlterTable { name, change, cascade: tokens.accept("CASCADE") }))
 }
 
-pub(super) fn change(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
+pub(super) fn change(tokens: &mut Tokens<'_>) -> Result<TableChange> {
     Ok(if tokens.accept("ADD") {
         add(tokens)?
     } else if tokens.accept("DROP") {
@@ -37,7 +37,7 @@ pub(super) fn change(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
 }
 
 /// Parses `[COLUMN] column [BEFORE column]`, a constraint, or `USING TTL …`.
-fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
+fn add(tokens: &mut Tokens<'_>) -> Result<TableChange> {
     if tokens.is_next("USING TTL") {
         return ttl(tokens);
     }
@@ -51,7 +51,7 @@ fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     add_column(tokens)
 }
 
-pub(super) fn add_column(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
+pub(super) fn add_column(tokens: &mut Tokens<'_>) -> Result<TableChange> {
     let mut constraints = Constraints::default();
     let column = columns::column(tokens, &mut constraints)?;
     let before = if tokens.accept("BEFORE") { Some(tokens.name("a column name")?) } else { None };
@@ -59,7 +59,7 @@ pub(super) fn add_column(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlErro
 }
 
 /// Parses `[COLUMN] column`, `CONSTRAINT name`, `PRIMARY KEY` or `TTL`.
-fn drop(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
+fn drop(tokens: &mut Tokens<'_>) -> Result<TableChange> {
     if tokens.accept("CONSTRAINT") {
         return Ok(TableChange::DropConstraint(Some(tokens.name("a constraint name")?)));
     }
@@ -76,7 +76,7 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
 }
 
 /// Parses `[COLUMN] column` followed by a new definition or `SET …`, or parses `USING TTL …`.
-fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
+fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange> {
     if tokens.is_next("USING TTL") {
         return ttl(tokens);
     }
@@ -109,7 +109,7 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     Ok(TableChange::SetNullable { column, nullable: is_enabled })
 }
 
-fn ttl(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
+fn ttl(tokens: &mut Tokens<'_>) -> Result<TableChange> {
     tokens.expect("USING")?;
     table::ttl(tokens).map(|clause| TableChange::SetTtl(Some(clause)))
 }

@@ -1,7 +1,7 @@
 //! Parses column definitions, types and literals.
 
 use super::super::{
-    DdlError, DdlErrorKind,
+    DdlError, DdlErrorKind, Result,
     statement::{Check, Column, Constraints, Default, Key, KeyKind, Literal, LiteralKind, Name},
     tokens::{Tokens, upper_name},
 };
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Parses a column definition and appends its inline constraints to `constraints`.
-pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> Result<Column, DdlError> {
+pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> Result<Column> {
     const CLAUSES: [&str; 6] = ["NOT", "DEFAULT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "PERSONAL"];
 
     let (name, spelling) = tokens.spelled_name("a column name")?;
@@ -71,7 +71,7 @@ pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> 
 const AFTER_CHECK: [&str; 6] = ["NULL", "CHECK", "CONSTRAINT", "REFERENCES", "BEFORE", "CASCADE"];
 
 /// Parses an optional `CONSTRAINT name`.
-pub(super) fn constraint_name(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
+pub(super) fn constraint_name(tokens: &mut Tokens<'_>) -> Result<Option<Name>> {
     if tokens.accept("CONSTRAINT") { tokens.name("a constraint name").map(Some) } else { Ok(None) }
 }
 
@@ -84,11 +84,7 @@ pub(super) fn nulls_distinct(tokens: &mut Tokens<'_>, kind: KeyKind) -> bool {
 
 /// Parses `CHECK (condition)`. Fails if it is followed by a keyword that is not in `followers`,
 /// such as the unsupported `NOT VALID`.
-pub(super) fn check(
-    tokens: &mut Tokens<'_>,
-    name: Option<Name>,
-    followers: &[&str],
-) -> Result<Check, DdlError> {
+pub(super) fn check(tokens: &mut Tokens<'_>, name: Option<Name>, followers: &[&str]) -> Result<Check> {
     let at = tokens.at();
     let unsupported = || {
         DdlErrorKind::Unsupported
@@ -142,7 +138,7 @@ pub(super) fn skip_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
 }
 
 /// Parses a geography type. Points and polygons are stored as VARCHAR in their text form.
-fn geography(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
+fn geography(tokens: &mut Tokens<'_>) -> Result<Type> {
     let message = format!("{} is stored as VARCHAR: geospatial functions are not supported", tokens.found());
     let mut max = if tokens.is_next("GEOGRAPHY") { 32_768 } else { 128 };
     tokens.warn(tokens.at(), message);
@@ -156,7 +152,7 @@ fn geography(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
 }
 
 /// Parses an optional `PRIMARY KEY`, `UNIQUE` or `ASSUMEUNIQUE`.
-pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>, DdlError> {
+pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>> {
     if tokens.accept("PRIMARY") {
         tokens.expect("KEY")?;
         Ok(Some(KeyKind::Primary))
@@ -169,7 +165,7 @@ pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>, DdlEr
     }
 }
 
-pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
+pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type> {
     const TYPES: &str = "a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, TEXT, \
          VARBINARY, TIMESTAMP, BOOLEAN or UUID)";
 
@@ -241,7 +237,7 @@ fn unsupported_type(tokens: &Tokens<'_>, alternative: &str) -> DdlError {
 }
 
 /// Skips the optional precision of a FLOAT or TIMESTAMP. Values always have the maximum precision.
-fn skip_precision(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
+fn skip_precision(tokens: &mut Tokens<'_>) -> Result<()> {
     if tokens.accept("(") {
         tokens.number("a precision")?;
         tokens.expect(")")?;
@@ -249,7 +245,7 @@ fn skip_precision(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
     Ok(())
 }
 
-fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
+fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type> {
     tokens.expect("(")?;
     let at = tokens.at();
     let max = length(tokens, VALUE_BYTES_MAX)?;
@@ -271,7 +267,7 @@ fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     Ok(Type::varchar(max, in_bytes))
 }
 
-fn length(tokens: &mut Tokens<'_>, max: u32) -> Result<u32, DdlError> {
+fn length(tokens: &mut Tokens<'_>, max: u32) -> Result<u32> {
     let error = tokens.expected(&format!("a length from 1 to {max}"));
     match u32::try_from(tokens.number("a length")?) {
         Ok(length) if (1..=max).contains(&length) => Ok(length),
@@ -279,7 +275,7 @@ fn length(tokens: &mut Tokens<'_>, max: u32) -> Result<u32, DdlError> {
     }
 }
 
-fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
+fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type> {
     tokens.expect("(")?;
     let at = tokens.at();
     let precision = tokens.number("38")?;
@@ -296,7 +292,7 @@ fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     Ok(Type::Decimal)
 }
 
-pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
+pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default> {
     if tokens.is_postgresql() {
         return postgres_types::default(tokens);
     }
@@ -324,7 +320,7 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
 }
 
 /// Parses a signed number, a string, NULL or `x'…'`.
-pub(super) fn literal(tokens: &mut Tokens<'_>) -> Result<Literal, DdlError> {
+pub(super) fn literal(tokens: &mut Tokens<'_>) -> Result<Literal> {
     const LITERAL: &str = "a number, a single-quoted string, or NULL";
 
     let at = tokens.at();

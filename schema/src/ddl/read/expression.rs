@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, Position,
+        DdlError, Position, Result,
         statement::{AggregateFunction, ColumnRef, Expr, ExprKind, Literal, LiteralKind},
         tokens::{Tokens, upper_name},
     },
@@ -31,11 +31,11 @@ const SUM: u8 = 5;
 const PRODUCT: u8 = 6;
 const SIGN: u8 = 7;
 
-pub(super) fn expression(tokens: &mut Tokens<'_>) -> Result<Expr, DdlError> {
+pub(super) fn expression(tokens: &mut Tokens<'_>) -> Result<Expr> {
     subexpression(tokens, 0, 0)
 }
 
-fn check_size(size: usize, position: Position) -> Result<(), DdlError> {
+fn check_size(size: usize, position: Position) -> Result<()> {
     if size > SIZE_MAX {
         return Err(DdlError::at(position, format!("expression is too complex: more than {SIZE_MAX} nodes")));
     }
@@ -43,14 +43,14 @@ fn check_size(size: usize, position: Position) -> Result<(), DdlError> {
 }
 
 impl Expr {
-    fn new(kind: ExprKind, at: Position) -> Result<Expr, DdlError> {
+    fn new(kind: ExprKind, at: Position) -> Result<Expr> {
         let size = 1 + kind.parts().iter().map(|part| part.size).sum::<usize>();
         check_size(size, at)?;
         Ok(Expr { kind, at, size })
     }
 
     /// Clones the expression, charging the copy to the script's memory limit.
-    fn copy(&self, tokens: &mut Tokens<'_>) -> Result<Expr, DdlError> {
+    fn copy(&self, tokens: &mut Tokens<'_>) -> Result<Expr> {
         tokens.count_copy(self.bytes())?;
         Ok(self.clone())
     }
@@ -66,7 +66,7 @@ impl Expr {
 }
 
 /// Parses an expression, consuming only operators whose precedence is higher than `above`.
-fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Expr, DdlError> {
+fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Expr> {
     if depth > NESTING_MAX {
         return Err(DdlError::at(tokens.at(), "the expression is nested too deeply"));
     }
@@ -149,7 +149,7 @@ fn begins_comparison(tokens: &Tokens<'_>) -> bool {
 }
 
 /// Parses the operator and right side of a comparison with `left`.
-fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr, DdlError> {
+fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr> {
     let at = tokens.at();
     if let Some(op) = compare_op(tokens) {
         tokens.take();
@@ -192,17 +192,17 @@ fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr,
     negated(is_not, condition)
 }
 
-fn compare(op: CompareOp, left: Expr, right: Expr, at: Position) -> Result<Expr, DdlError> {
+fn compare(op: CompareOp, left: Expr, right: Expr, at: Position) -> Result<Expr> {
     Expr::new(ExprKind::Compare { op, operands: Box::new([left, right]) }, at)
 }
 
-fn negated(is_not: bool, condition: Expr) -> Result<Expr, DdlError> {
+fn negated(is_not: bool, condition: Expr) -> Result<Expr> {
     let at = condition.at;
     if is_not { Expr::new(ExprKind::Not(Box::new(condition)), at) } else { Ok(condition) }
 }
 
 /// Parses an operand with optional unary signs.
-fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
+fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr> {
     let at = tokens.at();
     if !tokens.accept("-") {
         tokens.accept("+");
@@ -223,7 +223,7 @@ fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
     }
 }
 
-fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
+fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr> {
     let at = tokens.at();
     if tokens.accept("(") {
         if tokens.is_next("SELECT") {
@@ -246,7 +246,7 @@ fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
     Expr::new(kind, at)
 }
 
-fn literal(tokens: &mut Tokens<'_>) -> Result<ExprKind, DdlError> {
+fn literal(tokens: &mut Tokens<'_>) -> Result<ExprKind> {
     let Literal { kind, at } = columns::literal(tokens)?;
     if let LiteralKind::Number(digits) = &kind
         && let Some((_, fraction)) = digits.split_once('.')
@@ -260,7 +260,7 @@ fn literal(tokens: &mut Tokens<'_>) -> Result<ExprKind, DdlError> {
     Ok(ExprKind::Literal(kind))
 }
 
-fn column_ref(tokens: &mut Tokens<'_>) -> Result<ColumnRef, DdlError> {
+fn column_ref(tokens: &mut Tokens<'_>) -> Result<ColumnRef> {
     let first = tokens.name("a column, a number, a string, a function or CASE")?;
     if tokens.accept(".") {
         return Ok(ColumnRef { table: Some(first), column: tokens.name("a column name")? });
@@ -269,7 +269,7 @@ fn column_ref(tokens: &mut Tokens<'_>) -> Result<ColumnRef, DdlError> {
 }
 
 /// Parses `CASE [value] WHEN … THEN … [ELSE …] END`.
-fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
+fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind> {
     tokens.expect("CASE")?;
     let value = if tokens.is_next("WHEN") { None } else { Some(subexpression(tokens, 0, depth + 1)?) };
     let mut branches = Vec::new();
@@ -326,7 +326,7 @@ const PARTS: [(&str, DatePart); 16] = [
 ];
 
 /// Parses a call to a scalar or aggregate function.
-fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
+fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind> {
     let unknown =
         tokens.unsupported(&format!("function {} in a materialized view or unique index", tokens.found()));
     let Some(name) = upper_name(&tokens.peek()) else { return Err(unknown) };
@@ -345,11 +345,7 @@ fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     Ok(kind)
 }
 
-fn aggregate(
-    tokens: &mut Tokens<'_>,
-    function: AggregateFunction,
-    depth: usize,
-) -> Result<ExprKind, DdlError> {
+fn aggregate(tokens: &mut Tokens<'_>, function: AggregateFunction, depth: usize) -> Result<ExprKind> {
     if function == AggregateFunction::Count && tokens.accept("*") {
         return Ok(ExprKind::Aggregate { function, operand: None });
     }
@@ -359,11 +355,11 @@ fn aggregate(
     Ok(ExprKind::Aggregate { function, operand: Some(Box::new(subexpression(tokens, 0, depth + 1)?)) })
 }
 
-fn unary_call(tokens: &mut Tokens<'_>, function: Function, depth: usize) -> Result<ExprKind, DdlError> {
+fn unary_call(tokens: &mut Tokens<'_>, function: Function, depth: usize) -> Result<ExprKind> {
     Ok(ExprKind::Call { function, arguments: vec![subexpression(tokens, 0, depth + 1)?] })
 }
 
-fn argument_list(tokens: &mut Tokens<'_>, depth: usize) -> Result<Vec<Expr>, DdlError> {
+fn argument_list(tokens: &mut Tokens<'_>, depth: usize) -> Result<Vec<Expr>> {
     let mut arguments = vec![subexpression(tokens, 0, depth + 1)?];
     while tokens.accept(",") {
         arguments.push(subexpression(tokens, 0, depth + 1)?);
@@ -371,12 +367,7 @@ fn argument_list(tokens: &mut Tokens<'_>, depth: usize) -> Result<Vec<Expr>, Ddl
     Ok(arguments)
 }
 
-fn function(
-    tokens: &mut Tokens<'_>,
-    name: &str,
-    unknown: DdlError,
-    depth: usize,
-) -> Result<ExprKind, DdlError> {
+fn function(tokens: &mut Tokens<'_>, name: &str, unknown: DdlError, depth: usize) -> Result<ExprKind> {
     match name {
         "ABS" => unary_call(tokens, Function::Abs, depth),
         "COALESCE" | "NVL" | "IFNULL" => {
@@ -443,7 +434,7 @@ fn function(
 }
 
 /// Parses the arguments of SUBSTRING: `text FROM first [FOR count]` or `text, first [, count]`.
-fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
+fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind> {
     let mut arguments = vec![subexpression(tokens, 0, depth + 1)?];
     if !tokens.accept("FROM") {
         tokens.expect(",")?;
@@ -458,7 +449,7 @@ fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError
 }
 
 /// Parses the target type of a CAST. VARCHAR and VARBINARY default to the maximum length.
-fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
+fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type> {
     let is_plain = !tokens.peek_second().is("(");
     let at = tokens.at();
     let rounds = !is_plain
@@ -483,7 +474,7 @@ fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
 }
 
 /// Parses `unit, count, time [, START | END]`.
-fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
+fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind> {
     let unit = time_unit(tokens)?;
     tokens.expect(",")?;
 
@@ -504,7 +495,7 @@ fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlErr
 }
 
 /// Parses SECOND, MILLISECOND or MICROSECOND.
-fn epoch_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
+fn epoch_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit> {
     let error = tokens.expected("SECOND, MILLISECOND or MICROSECOND");
     let unit = time_unit(tokens)?;
     let is_short = matches!(unit, TimeUnit::Second | TimeUnit::Millisecond | TimeUnit::Microsecond);
@@ -512,7 +503,7 @@ fn epoch_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
 }
 
 /// Parses a time unit, written as a keyword or a string.
-fn time_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
+fn time_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit> {
     let units = [
         ("MICROSECOND", TimeUnit::Microsecond),
         ("MICROS", TimeUnit::Microsecond),

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        Result,
         statement::{CreateIndex, IndexExpressions, KeyKind, Name, Statement},
         tokens::Tokens,
     },
@@ -18,7 +18,7 @@ const KEYWORDS: &str = "AND OR NOT NULL IS IN BETWEEN LIKE STARTS WITH ESCAPE CA
      VARBINARY TIMESTAMP";
 
 /// Parses the rest of a `CREATE [UNIQUE | ASSUMEUNIQUE] INDEX` statement.
-pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> Result<Statement, DdlError> {
+pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> Result<Statement> {
     let is_unnamed = tokens.is_postgresql() && tokens.is_next("ON");
     let name = if is_unnamed { None } else { Some(tokens.name("an index name")?) };
     tokens.expect("ON")?;
@@ -100,7 +100,7 @@ fn skip_direction(tokens: &mut Tokens<'_>) {
 }
 
 /// Skips an expression without validating its functions, and collects the columns it refers to.
-fn skip_expression(tokens: &mut Tokens<'_>, columns: &mut Vec<Name>) -> Result<(), DdlError> {
+fn skip_expression(tokens: &mut Tokens<'_>, columns: &mut Vec<Name>) -> Result<()> {
     let start = tokens.mark();
     let mut depth = 0_usize;
     loop {

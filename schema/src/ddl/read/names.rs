@@ -1,9 +1,9 @@
 //! Parsers for the name lists that several statements share.
 
-use super::super::{DdlError, statement::Name, tokens::Tokens};
+use super::super::{Result, statement::Name, tokens::Tokens};
 
 /// Parses the role list of an ALLOW clause.
-pub(super) fn roles(tokens: &mut Tokens<'_>) -> Result<Vec<String>, DdlError> {
+pub(super) fn roles(tokens: &mut Tokens<'_>) -> Result<Vec<String>> {
     let mut roles = vec![tokens.name_as_written("a role name")?.text];
     while tokens.accept(",") {
         roles.push(tokens.name_as_written("a role name")?.text);
@@ -11,6 +11,6 @@ pub(super) fn roles(tokens: &mut Tokens<'_>) -> Result<Vec<String>, DdlError> {
     Ok(roles)
 }
 
-pub(super) fn column_names(tokens: &mut Tokens<'_>) -> Result<Vec<Name>, DdlError> {
+pub(super) fn column_names(tokens: &mut Tokens<'_>) -> Result<Vec<Name>> {
     tokens.parenthesized_list(|tokens| tokens.name("a column name"))
 }

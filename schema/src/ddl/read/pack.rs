@@ -1,13 +1,13 @@
 //! Parses `CREATE PACK`, which embeds the files of a rule pack as string literals.
 
 use super::super::{
-    DdlError,
+    Result,
     statement::{CreatePack, Name, Statement},
     tokens::Tokens,
 };
 
 /// Parses `name FILE 'assess.toml' AS '…' [FILE …]` after `CREATE PACK`.
-pub(super) fn create_pack(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn create_pack(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let name = tokens.name_as_written("a pack name")?;
     let mut files = Vec::new();
     while tokens.accept("FILE") {
@@ -24,7 +24,7 @@ pub(super) fn create_pack(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
     Ok(Statement::CreatePack(CreatePack { name, files }))
 }
 
-fn text(tokens: &mut Tokens<'_>, expected: &str) -> Result<String, DdlError> {
+fn text(tokens: &mut Tokens<'_>, expected: &str) -> Result<String> {
     let Some(text) = tokens.peek().plain_string() else { return Err(tokens.expected(expected)) };
     tokens.take();
     Ok(text)

@@ -1,6 +1,6 @@
 //! Parses the parameter list and the quoted body of a PL/pgSQL procedure.
 
-use super::super::{DdlError, DdlErrorKind, Position, tokens::Tokens};
+use super::super::{DdlError, DdlErrorKind, Position, Result, tokens::Tokens};
 use crate::{
     lexer::Kind,
     plpgsql::{Fragment, Origin, ParameterDecl, ParameterMode, Plpgsql},
@@ -10,7 +10,7 @@ use crate::{
 const PARAMETERS_MAX: usize = 100;
 
 /// Parses a parameter list, if there is one. The result has no body yet.
-pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlError> {
+pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>> {
     let start = tokens.start_byte();
     let mut parameters = Vec::<ParameterDecl>::new();
     if !tokens.accept("(") {
@@ -47,7 +47,7 @@ pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlE
     Ok(Some(Plpgsql { parameter_list: tokens.text_from(start).to_string(), parameters, body, origin }))
 }
 
-fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, DdlError> {
+fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl> {
     if tokens.is_next("VARIADIC") {
         return Err(DdlErrorKind::Unsupported.at(tokens.at(), "VARIADIC is not supported; pass an array"));
     }
@@ -66,7 +66,7 @@ fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, Dd
     Ok(ParameterDecl { name, mode, type_name, default })
 }
 
-pub(super) fn parameter_name(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
+pub(super) fn parameter_name(tokens: &mut Tokens<'_>) -> Result<String> {
     let is_quoted = tokens.peek().kind == Kind::QuotedName;
     let name = tokens.name_as_written("a parameter name")?.text;
     Ok(if is_quoted { name } else { name.to_ascii_lowercase() })
@@ -82,7 +82,7 @@ fn mode(tokens: &mut Tokens<'_>) -> Option<ParameterMode> {
 }
 
 /// Reads up to the end of the parameter, or up to one of `ends`.
-fn fragment(tokens: &mut Tokens<'_>, description: &str, ends: &[&str]) -> Result<Fragment, DdlError> {
+fn fragment(tokens: &mut Tokens<'_>, description: &str, ends: &[&str]) -> Result<Fragment> {
     let start = tokens.start_byte();
     let at = tokens.at();
     let mut depth = 0;
@@ -106,7 +106,7 @@ fn fragment(tokens: &mut Tokens<'_>, description: &str, ends: &[&str]) -> Result
 }
 
 /// Reads the quoted body into `procedure`, and returns it with its quotes.
-pub(super) fn body(tokens: &mut Tokens<'_>, procedure: &mut Plpgsql) -> Result<String, DdlError> {
+pub(super) fn body(tokens: &mut Tokens<'_>, procedure: &mut Plpgsql) -> Result<String> {
     let start = tokens.start_byte();
     let at = tokens.at();
     let Some(text) = tokens.peek().plain_string() else {
@@ -122,7 +122,7 @@ pub(super) fn body(tokens: &mut Tokens<'_>, procedure: &mut Plpgsql) -> Result<S
 }
 
 /// Parses the name after `LANGUAGE`.
-pub(super) fn language(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
+pub(super) fn language(tokens: &mut Tokens<'_>) -> Result<()> {
     if tokens.accept_any(&["PLPGSQL", "'plpgsql'"]) {
         return Ok(());
     }

@@ -3,7 +3,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind,
+        DdlErrorKind, Result,
         statement::{
             AlterTable, Drop, DropKind, KeyKind, Name, ObjectKind, Precondition, Statement, TableChange,
         },
@@ -23,7 +23,7 @@ const UNSUPPORTED: [(&[&str], &str); 5] = [
 
 /// Parses one statement and expands it into simple ones. Returns `None`, without consuming anything, if its
 /// form is common to both dialects.
-pub(super) fn statements(tokens: &mut Tokens<'_>) -> Result<Option<Vec<Statement>>, DdlError> {
+pub(super) fn statements(tokens: &mut Tokens<'_>) -> Result<Option<Vec<Statement>>> {
     for (words, remedy) in UNSUPPORTED {
         if let Some(word) = words.iter().find(|word| tokens.is_next(&format!("CREATE {word}"))) {
             return Err(DdlErrorKind::Unsupported
@@ -60,7 +60,7 @@ pub(super) fn statements(tokens: &mut Tokens<'_>) -> Result<Option<Vec<Statement
     Ok(Some(vec![statement]))
 }
 
-fn peek_name(tokens: &mut Tokens<'_>) -> Result<Name, DdlError> {
+fn peek_name(tokens: &mut Tokens<'_>) -> Result<Name> {
     let start = tokens.mark();
     let name = tokens.name("a name")?;
     tokens.rewind(start);
@@ -68,11 +68,7 @@ fn peek_name(tokens: &mut Tokens<'_>) -> Result<Name, DdlError> {
 }
 
 /// Parses an optional `IF EXISTS` or `IF NOT EXISTS` before a name.
-fn precondition(
-    tokens: &mut Tokens<'_>,
-    kind: ObjectKind,
-    must_exist: bool,
-) -> Result<Option<Precondition>, DdlError> {
+fn precondition(tokens: &mut Tokens<'_>, kind: ObjectKind, must_exist: bool) -> Result<Option<Precondition>> {
     if !tokens.accept(if must_exist { "IF EXISTS" } else { "IF NOT EXISTS" }) {
         return Ok(None);
     }
@@ -84,7 +80,7 @@ fn cascade(tokens: &mut Tokens<'_>) -> bool {
 }
 
 /// Parses `[IF EXISTS] name, … [CASCADE | RESTRICT]`. As in VoltDB, `IF EXISTS` may also follow the names.
-fn drop_list(tokens: &mut Tokens<'_>, kind: DropKind) -> Result<Vec<Statement>, DdlError> {
+fn drop_list(tokens: &mut Tokens<'_>, kind: DropKind) -> Result<Vec<Statement>> {
     let mut if_exists = tokens.accept("IF EXISTS");
     let names = view::comma_separated(tokens, |tokens| tokens.name(&format!("the {} name", kind.word())))?;
     if_exists |= tokens.accept("IF EXISTS");
@@ -97,7 +93,7 @@ fn drop_list(tokens: &mut Tokens<'_>, kind: DropKind) -> Result<Vec<Statement>, 
 }
 
 /// Parses `[IF EXISTS] [ONLY] name action, …`.
-fn alter_table(tokens: &mut Tokens<'_>) -> Result<Vec<Statement>, DdlError> {
+fn alter_table(tokens: &mut Tokens<'_>) -> Result<Vec<Statement>> {
     let if_exists = tokens.accept("IF EXISTS");
     tokens.accept("ONLY");
     let name = tokens.name("a table name")?;
@@ -119,10 +115,7 @@ fn alter_table(tokens: &mut Tokens<'_>) -> Result<Vec<Statement>, DdlError> {
 }
 
 /// Parses an action that VoltDB lacks, or returns `None`.
-fn action(
-    tokens: &mut Tokens<'_>,
-    table: &Name,
-) -> Result<Option<(TableChange, Option<Precondition>)>, DdlError> {
+fn action(tokens: &mut Tokens<'_>, table: &Name) -> Result<Option<(TableChange, Option<Precondition>)>> {
     if tokens.accept("DROP CONSTRAINT") {
         let precondition = precondition(tokens, ObjectKind::Constraint(table.clone()), true)?;
         return Ok(Some((
@@ -154,7 +147,7 @@ fn action(
     Ok(Some((change, precondition)))
 }
 
-fn alter_column(tokens: &mut Tokens<'_>) -> Result<Option<TableChange>, DdlError> {
+fn alter_column(tokens: &mut Tokens<'_>) -> Result<Option<TableChange>> {
     let column = tokens.name("a column name")?;
     Ok(if tokens.accept("DROP DEFAULT") {
         Some(TableChange::SetDefault { column, default: None })

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind,
+        DdlErrorKind, Result,
         statement::{Default, Literal, LiteralKind},
         tokens::Tokens,
     },
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Parses the type of a column. The prefix `pg_catalog.` selects PostgreSQL's meaning in either dialect.
-pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType, DdlError> {
+pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType> {
     if !tokens.accept_schema("pg_catalog") && !tokens.is_postgresql() {
         return columns::column_type(tokens).map(DeclaredType::from);
     }
@@ -38,7 +38,7 @@ pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType, Ddl
 }
 
 /// Parses a type that VoltDB lacks or interprets differently. Returns `None` for any other type.
-fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlError> {
+fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>> {
     let at = tokens.at();
     let mut name = tokens.name("a type")?.text;
     if matches!(name.as_str(), "CHAR" | "CHARACTER") && tokens.accept("VARYING") {
@@ -84,7 +84,7 @@ fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlErr
     Ok(Some(refinement.into()))
 }
 
-fn bounded(tokens: &mut Tokens<'_>, noun: &str, min: u64, max: u64) -> Result<u64, DdlError> {
+fn bounded(tokens: &mut Tokens<'_>, noun: &str, min: u64, max: u64) -> Result<u64> {
     let at = tokens.at();
     tokens.number(noun).ok().filter(|number| (min..=max).contains(number)).ok_or_else(|| {
         DdlErrorKind::Unsupported
@@ -93,7 +93,7 @@ fn bounded(tokens: &mut Tokens<'_>, noun: &str, min: u64, max: u64) -> Result<u6
 }
 
 /// Parses an optional `(p)`.
-fn precision(tokens: &mut Tokens<'_>, min: u8, max: u8) -> Result<Option<u8>, DdlError> {
+fn precision(tokens: &mut Tokens<'_>, min: u8, max: u8) -> Result<Option<u8>> {
     if !tokens.accept("(") {
         return Ok(None);
     }
@@ -103,7 +103,7 @@ fn precision(tokens: &mut Tokens<'_>, min: u8, max: u8) -> Result<Option<u8>, Dd
     Ok(Some(precision as u8))
 }
 
-fn numeric(tokens: &mut Tokens<'_>) -> Result<Refinement, DdlError> {
+fn numeric(tokens: &mut Tokens<'_>) -> Result<Refinement> {
     tokens.expect("(")?;
     let precision = bounded(tokens, "precision", 1, 1000)? as u16;
     let has_scale = tokens.accept(",");
@@ -113,7 +113,7 @@ fn numeric(tokens: &mut Tokens<'_>) -> Result<Refinement, DdlError> {
 }
 
 /// Parses the current time or a constant, which may be parenthesized and have one cast.
-pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
+pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default> {
     let at = tokens.at();
     let is_end = |token: Token<'_>| token.is_name() || matches!(token.text, "," | ")" | ";" | "");
     match default_term(tokens) {
@@ -123,7 +123,7 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     }
 }
 
-fn default_term(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
+fn default_term(tokens: &mut Tokens<'_>) -> Result<Default> {
     const NOW: [&str; 4] = ["NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP", "TRANSACTION_TIMESTAMP"];
 
     let at = tokens.at();

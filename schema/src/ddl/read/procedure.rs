@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        DdlError, Result,
         statement::{CreateProcedure, Name, PartitionOn, Statement},
         tokens::{Tokens, check_name},
     },
@@ -18,7 +18,7 @@ pub(super) fn is_replacement(tokens: &Tokens<'_>) -> bool {
 
 /// Parses `[OR REPLACE] [DIRECTED] PROCEDURE [name [(parameters)]] [clauses]` after `CREATE`. DIRECTED may
 /// also appear as a clause.
-pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let replaces = tokens.accept("OR") && tokens.accept("REPLACE");
     let mut directed = tokens.accept("DIRECTED");
     // Compound procedures are treated like any other class-based procedure.
@@ -107,17 +107,14 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
 }
 
 /// Returns the unqualified name of a class, which is the default procedure name.
-pub(super) fn unqualified_name(Name { text, at }: &Name) -> Result<Name, DdlError> {
+pub(super) fn unqualified_name(Name { text, at }: &Name) -> Result<Name> {
     let last = text.rsplit(['.', '$']).next().unwrap_or(text).trim_matches(['"', '`']);
     check_name(last).map_err(|rule| DdlError::at(*at, format!("invalid procedure name; {rule}")))?;
     Ok(Name { text: last.to_owned(), at: *at })
 }
 
 /// Parses `ON TABLE t COLUMN c [PARAMETER n|name]` after `PARTITION`.
-pub(super) fn partition_on(
-    tokens: &mut Tokens<'_>,
-    signature: Option<&Plpgsql>,
-) -> Result<PartitionOn, DdlError> {
+pub(super) fn partition_on(tokens: &mut Tokens<'_>, signature: Option<&Plpgsql>) -> Result<PartitionOn> {
     tokens.expect("ON")?;
     tokens.expect("TABLE")?;
     let table = tokens.name("a table name")?;
@@ -147,7 +144,7 @@ pub(super) fn partition_on(
 }
 
 /// Reads a procedure body: a single statement or a `BEGIN … END` block.
-fn body(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
+fn body(tokens: &mut Tokens<'_>) -> Result<String> {
     let start = tokens.start_byte();
     if tokens.accept("BEGIN") {
         // An END inside parentheses belongs to a nested CASE or to TIME_WINDOW.

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        DdlError, Result,
         statement::Statement,
         tokens::{Tokens, tokenize, upper_name},
     },
@@ -17,7 +17,7 @@ pub(in super::super) struct Attempt {
 }
 
 /// Parses each statement of a script. Fails only if the script cannot be tokenized.
-pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<Attempt>, DdlError> {
+pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<Attempt>> {
     let mut unsupported = UnsupportedObjects::default();
     let text = unsupported.skipped.extract_ddl(text, true);
     let all = tokenize(&text)?;

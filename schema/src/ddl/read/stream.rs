@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        DdlError, Result,
         statement::{Constraints, CreateStream, ExportTopic, Statement},
         tokens::Tokens,
     },
@@ -12,7 +12,7 @@ use super::{
 
 /// Parses `name [PARTITION ON COLUMN c] [EXPORT TO {TOPIC t [WITH KEY (…)] [VALUE (…)] | TARGET t}]
 /// (columns)`.
-pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let name = tokens.name("a stream name")?;
     let mut partition_column = None;
     let mut topic = None;
@@ -38,7 +38,7 @@ pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErr
 
 /// Parses the rest of an `EXPORT` clause. Returns `None` for a TARGET, because export targets are defined in
 /// the configuration.
-fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>, DdlError> {
+fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>> {
     tokens.expect("TO")?;
     if tokens.accept("TARGET") {
         tokens.name("a target name")?;

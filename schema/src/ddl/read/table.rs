@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind,
+        DdlErrorKind, Result,
         statement::{Column, Constraints, CreateTable, Key, Name, Statement, TtlClause},
         tokens::Tokens,
     },
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::catalog::Ttl;
 
-pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let (name, spelling) = tokens.spelled_name("a table name")?;
     if tokens.is_next(".") && tokens.is_postgresql() {
         return Err(DdlErrorKind::Unsupported
@@ -28,7 +28,7 @@ pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
 
 /// Skips an optional `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE
 /// (…)]]` clause with a warning. Returns `true` for MIGRATE.
-pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool, DdlError> {
+pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool> {
     let at = tokens.at();
     let migrates = tokens.accept("MIGRATE");
     if !migrates && !tokens.accept("EXPORT") {
@@ -65,7 +65,7 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
 }
 
 /// Parses a parenthesized list of columns and constraints.
-pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Constraints), DdlError> {
+pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Constraints)> {
     let mut columns = Vec::new();
     let mut constraints = Constraints::default();
     tokens.parenthesized_list(|tokens| list_item(tokens, &mut columns, &mut constraints))?;
@@ -77,7 +77,7 @@ pub(super) fn list_item(
     tokens: &mut Tokens<'_>,
     columns: &mut Vec<Column>,
     constraints: &mut Constraints,
-) -> Result<(), DdlError> {
+) -> Result<()> {
     if begins_constraint(tokens) {
         constraint(tokens, constraints)?;
     } else {
@@ -101,7 +101,7 @@ pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {
 
 /// Parses `[CONSTRAINT name] {PRIMARY KEY | UNIQUE | ASSUMEUNIQUE | CHECK} (…)` and appends it to
 /// `constraints`. Skips an unsupported constraint.
-pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> Result<(), DdlError> {
+pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> Result<()> {
     let at = tokens.at();
     let name = columns::constraint_name(tokens)?;
     if tokens.is_next("CHECK") {
@@ -124,7 +124,7 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints)
 }
 
 /// Parses `TTL n [unit] ON COLUMN c [BATCH_SIZE n] [MAX_FREQUENCY n]` after `USING`.
-pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
+pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause> {
     const UNITS: [(&str, i64); 4] = [("SECOND", 1), ("MINUTE", 60), ("HOUR", 3600), ("DAY", 86_400)];
 
     tokens.expect("TTL")?;
@@ -153,7 +153,7 @@ pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
     }
 }
 
-fn positive(tokens: &mut Tokens<'_>) -> Result<u32, DdlError> {
+fn positive(tokens: &mut Tokens<'_>) -> Result<u32> {
     let error = tokens.expected("a positive integer");
     match u32::try_from(tokens.number("a positive integer")?) {
         Ok(number) if number > 0 => Ok(number),

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        DdlError, Result,
         statement::{AlterTask, CreateRole, CreateTask, Statement},
         tokens::Tokens,
     },
@@ -11,7 +11,7 @@ use super::{
 use crate::task::{Cron, ErrorAction, Schedule, TaskScope};
 
 /// Parses `name ON SCHEDULE schedule PROCEDURE p [WITH (…)] [clauses]` after `CREATE TASK`.
-pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let name = tokens.name("a task name")?;
     tokens.expect("ON")?;
     tokens.expect("SCHEDULE")?;
@@ -51,7 +51,7 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
 }
 
 /// Parses `name [ENABLE | DISABLE] [[ALTER] ON ERROR action]` after `ALTER TASK`.
-pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let name = tokens.name("a task name")?;
     let is_enabled = enable_or_disable(tokens);
     tokens.accept("ALTER");
@@ -74,7 +74,7 @@ fn enable_or_disable(tokens: &mut Tokens<'_>) -> Option<bool> {
     }
 }
 
-fn on_error(tokens: &mut Tokens<'_>) -> Result<Option<ErrorAction>, DdlError> {
+fn on_error(tokens: &mut Tokens<'_>) -> Result<Option<ErrorAction>> {
     if !tokens.accept("ON") {
         return Ok(None);
     }
@@ -84,7 +84,7 @@ fn on_error(tokens: &mut Tokens<'_>) -> Result<Option<ErrorAction>, DdlError> {
     action.map(Some).ok_or_else(|| tokens.expected("LOG, IGNORE or STOP"))
 }
 
-fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule, DdlError> {
+fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule> {
     if tokens.accept("DELAY") {
         return interval_ms(tokens).map(|ms| Schedule::Delay { ms });
     }
@@ -105,7 +105,7 @@ fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule, DdlError> {
     cron.map(Schedule::Cron).map_err(|reason| DdlError::at(at, reason))
 }
 
-fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
+fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64> {
     const MS_MAX: u64 = 100 * 366 * 86_400_000;
 
     let at = tokens.at();
@@ -122,7 +122,7 @@ fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
 }
 
 /// Parses `name [WITH permission, …]` after `CREATE ROLE`.
-pub(super) fn create_role(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn create_role(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let name = tokens.name_as_written("a role name")?;
     let mut permissions = Vec::new();
     if tokens.accept("WITH") {

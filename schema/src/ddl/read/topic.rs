@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        Result,
         statement::{CreateTopic, Property, Statement},
         tokens::Tokens,
     },
@@ -10,7 +10,7 @@ use super::{
 };
 
 /// Parses `[OPAQUE [PARTITIONED]] TOPIC [USING STREAM] name [clauses]` after `CREATE`.
-pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement> {
     let opaque = tokens.accept("OPAQUE");
     let partitioned = opaque && tokens.accept("PARTITIONED");
     tokens.expect("TOPIC")?;
@@ -39,7 +39,7 @@ pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
 }
 
 /// Parses one clause into `topic`. Returns `false` if there are no more clauses.
-fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool, DdlError> {
+fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool> {
     let at = tokens.at();
     if tokens.accept("EXECUTE") {
         tokens.expect("PROCEDURE")?;
@@ -64,7 +64,7 @@ fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool, DdlE
 }
 
 /// Parses `name = value`. The value is a quoted string, or extends to the next comma or closing parenthesis.
-fn property(tokens: &mut Tokens<'_>) -> Result<Property, DdlError> {
+fn property(tokens: &mut Tokens<'_>) -> Result<Property> {
     let name = tokens.dotted_name("a property name")?;
     tokens.expect("=")?;
     if let Some(value) = tokens.peek().plain_string() {

@@ -2,7 +2,7 @@
 //! migration. These objects are skipped and reported by name, as are the objects that depend on them.
 
 use super::super::{
-    DdlError, Position,
+    Position, Result,
     script::SkippedStatements,
     statement::{DropKind, Name, Statement, TableChange},
     tokens::{Tokens, upper_name},
@@ -42,7 +42,7 @@ pub(super) struct UnsupportedObjects {
 
 impl UnsupportedObjects {
     /// Skips the next statement if its leading keywords identify it as unsupported. Returns `true` if it did.
-    pub(super) fn skip_statement(&mut self, tokens: &mut Tokens<'_>) -> Result<bool, DdlError> {
+    pub(super) fn skip_statement(&mut self, tokens: &mut Tokens<'_>) -> Result<bool> {
         let at = tokens.at();
         let start = tokens.mark();
         let has = |first: &str, second: &str| {

@@ -3,7 +3,7 @@
 
 use super::{
     super::{
-        DdlError, Dialect,
+        Dialect, Result,
         statement::{CreateQueryView, CreateView, Expr, ExprKind, Item, Name, Statement},
         tokens::{Tokens, mixed_case},
     },
@@ -13,7 +13,7 @@ use super::{
 };
 
 /// Parses `name [(columns)] [USING POSTGRESQL] AS query`. If `is_virtual` is set, it is not materialized.
-pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<Statement, DdlError> {
+pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<Statement> {
     let name = tokens.name("a view name")?;
     table::destination(tokens, &name)?;
     let column_names = if tokens.is_next("(") { column_names(tokens)? } else { Vec::new() };
@@ -43,11 +43,7 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
 }
 
 /// Parses `SELECT items FROM source [WHERE …] [GROUP BY groups]`.
-fn materialized_view(
-    tokens: &mut Tokens<'_>,
-    name: Name,
-    column_names: Vec<Name>,
-) -> Result<CreateView, DdlError> {
+fn materialized_view(tokens: &mut Tokens<'_>, name: Name, column_names: Vec<Name>) -> Result<CreateView> {
     let start = tokens.start_byte();
     tokens.query_mismatch = None;
     if tokens.is_postgresql()
@@ -108,8 +104,8 @@ fn materialized_view(
 
 pub(super) fn comma_separated<T>(
     tokens: &mut Tokens<'_>,
-    mut parse_item: impl FnMut(&mut Tokens<'_>) -> Result<T, DdlError>,
-) -> Result<Vec<T>, DdlError> {
+    mut parse_item: impl FnMut(&mut Tokens<'_>) -> Result<T>,
+) -> Result<Vec<T>> {
     let mut all = vec![parse_item(tokens)?];
     while tokens.accept(",") {
         all.push(parse_item(tokens)?);
@@ -117,7 +113,7 @@ pub(super) fn comma_separated<T>(
     Ok(all)
 }
 
-fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
+fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>> {
     const JOINS: [&str; 6] = ["JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS"];
     const CLAUSES: [&str; 6] = ["WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "UNION"];
 
@@ -132,7 +128,7 @@ fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
 }
 
 /// Parses a SELECT item: an expression with an optional alias.
-fn item(tokens: &mut Tokens<'_>) -> Result<Item, DdlError> {
+fn item(tokens: &mut Tokens<'_>) -> Result<Item> {
     let expr = expression(tokens)?;
     let has_alias = tokens.accept("AS") || (tokens.peek().is_name() && !tokens.is_next("FROM"));
     let alias = if has_alias { Some(tokens.name("an alias")?) } else { None };
