@@ -31,8 +31,6 @@ pub struct Locations {
     bus_routes: BTreeMap<String, i16>,
     /// The names of the stations to create, by ID. They may differ from the names used in the taps.
     names: BTreeMap<i16, String>,
-    /// Inexact matches, as pairs of the name in the taps and the station name.
-    pub inexact_matches: Vec<(String, String)>,
 }
 
 impl Locations {
@@ -53,11 +51,6 @@ impl Locations {
             locations.names.iter().map(|(id, name)| (normalize(name), *id)).collect();
         for name in stations {
             let Some(id) = find(&normalize(name), &words) else { continue };
-            let known = &locations.names[&id];
-            if known != name {
-                locations.inexact_matches.push((name.clone(), known.clone()));
-            }
-
             locations.stations.insert(name.clone(), id);
         }
 
@@ -165,7 +158,6 @@ mod tests {
         .map(|location| locations.id(location));
         assert_eq!(ids, [Some(1001), Some(1002), Some(10_001), Some(10_002)]);
         assert_eq!(locations.id(Location::Station("25")), None);
-        assert!(locations.inexact_matches.is_empty());
 
         let stations: Vec<_> =
             locations.new_stations().map(|station| (station.id, station.name, station.fare_cents)).collect();
@@ -210,7 +202,6 @@ mod tests {
         assert_eq!(station("Heathrow Term 5"), Some("Heathrow Terminal 5"));
         assert_eq!(station("Clapham"), None, "the name is ambiguous");
         assert_eq!(station("Moon"), None);
-        assert_eq!(locations.inexact_matches.len(), 7);
         assert_eq!(locations.new_stations().count(), known.len());
     }
 

@@ -24,7 +24,7 @@ pub use io::{input, output};
 pub use jiff::tz::TimeZone;
 pub use overload::{Resolved, function_names, returns_set};
 pub(crate) use resolution::ARGUMENTS_MAX;
-pub use resolution::{choose, common_type, comparison_type, mismatch, resolve};
+pub use resolution::{common_type, comparison_type, mismatch, resolve};
 pub use type_name::parse_type;
 
 pub(crate) use crate::functions::{Entry, MeteredEntry};

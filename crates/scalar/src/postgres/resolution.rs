@@ -101,16 +101,6 @@ pub fn resolve(name: &str, actuals: &[SqlType], zone: &TimeZone) -> Result<Optio
     resolved.map(Some).ok_or_else(|| SqlError::unsupported(describe(name, actuals)))
 }
 
-/// Returns the index of the parameter list that best matches the argument types, if any accepts them.
-///
-/// # Errors
-///
-/// Fails if the call is ambiguous.
-pub fn choose(name: &str, candidates: &[&[SqlType]], actuals: &[SqlType]) -> Result<Option<usize>> {
-    let formals = |types: &&[SqlType]| types.iter().copied().map(Formal::Type).collect();
-    best_match(name, &candidates.iter().map(formals).collect::<Vec<_>>(), actuals)
-}
-
 /// Returns the error for a call that no overload accepts, or `None` if the name itself is unknown.
 pub fn mismatch(name: &str, actuals: &[SqlType]) -> Option<SqlError> {
     if !is_operator(name) && overloads(name).is_empty() {

@@ -241,11 +241,4 @@ impl Group {
             self.sync_deadline_ms = None;
         }
     }
-
-    /// Fails the pending requests of all members.
-    pub(super) fn fail_all_pending(&mut self, error: GroupError, out: &mut Outbox) {
-        for member in self.members.values_mut() {
-            member.fail_pending(error, out);
-        }
-    }
 }

@@ -224,14 +224,6 @@ impl Groups {
         Ok(())
     }
 
-    /// Drops a group that this node no longer coordinates. Pending requests fail with `NotCoordinator`, and
-    /// nothing is persisted.
-    pub fn hand_over(&mut self, group: &str) {
-        if let Some(mut group) = self.remove(group) {
-            group.fail_all_pending(GroupError::NotCoordinator, &mut self.out);
-        }
-    }
-
     /// Processes all timeouts that have expired by `now_ms`.
     pub fn tick(&mut self, now_ms: u64) {
         let mut due = Vec::new();

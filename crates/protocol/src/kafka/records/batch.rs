@@ -66,11 +66,6 @@ impl BatchHeader {
     pub fn is_control(&self) -> bool {
         self.attributes & 1 << 5 != 0
     }
-
-    /// Returns the offset after the last record, or `None` on overflow.
-    pub fn next_offset(&self) -> Option<i64> {
-        self.base_offset.checked_add(i64::from(self.last_offset_delta))?.checked_add(1)
-    }
 }
 
 /// A record batch with a verified checksum.

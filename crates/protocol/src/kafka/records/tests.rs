@@ -379,7 +379,7 @@ fn offset_gaps_are_readable_but_not_dense() {
     let records =
         batch.records(BYTES_MAX).expect("valid batch").collect::<Result<Vec<_>, _>>().expect("valid records");
     assert_eq!(records[0].offset_delta, 1);
-    assert_eq!(batch.head.next_offset(), Some(4));
+    assert_eq!(batch.head.base_offset + i64::from(batch.head.last_offset_delta), 3);
     assert!(batch.check_dense().is_err());
 }
 

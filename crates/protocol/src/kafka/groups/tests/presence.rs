@@ -141,19 +141,6 @@ fn describe_includes_metadata_only_when_stable() {
 }
 
 #[test]
-fn hand_over_fails_pending_requests() {
-    let mut groups = groups();
-    stable(&mut groups, 2, 0);
-    groups.join(join_request(&id(1)), 0, 10, 0);
-    groups.drain();
-    groups.hand_over("g");
-
-    let effects = groups.drain();
-    assert_eq!(join_error(&effects, 10), GroupError::NotCoordinator);
-    assert_eq!((effects.len(), groups.next_deadline_ms(), state_of(&groups)), (1, None, "Dead"));
-}
-
-#[test]
 fn errors_map_to_kafka_codes() {
     let codes = [
         (GroupError::CoordinatorNotAvailable, 15),
