@@ -31,6 +31,7 @@ impl Consensus {
         let Digests { last, confirmed_index } = &mut self.digests;
         last.insert((partition, from), digest);
 
+        // Digests arrive in any order, so each arrival repeats the comparison with those at the same index.
         let digest_of = |member: u64| last.get(&(partition, member)).filter(|digest| digest.index == index);
         let voters = &self.replica.members().voters;
         let voter_digests = || voters.iter().filter_map(|&voter| digest_of(voter));

@@ -169,6 +169,7 @@ impl Consensus {
         if self.replica.is_leader() {
             self.leadership.next_handover_tick =
                 self.ticks + HANDOVER_INTERVAL_TIMEOUTS * self.election_ticks;
+            // Even a failed transfer must end the epoch, because Raft rejects proposals while it lasts.
             self.leadership.epoch_term = None;
             self.replica.transfer_leader(successor);
         }
@@ -193,6 +194,7 @@ impl Consensus {
     fn campaign_in_turn(&mut self) {
         let Some((term, since)) = self.leadership.leaderless_since else { return };
         let waited = (self.ticks - since) as usize;
+        // Stop once an election has begun, or once Raft's own timeout takes over.
         if term != self.replica.term()
             || self.replica.leader().is_some()
             || waited > self.election_ticks as usize
@@ -222,6 +224,8 @@ impl Consensus {
 
         self.check_commit_timeout();
         self.campaign_in_turn();
+
+        // raft-rs does not make a leader step down when it ceases to be a voter.
         if self.replica.is_leader() && !self.replica.members().has_voter(self.replica.member()) {
             self.replica.forget_leader();
         }
@@ -281,6 +285,7 @@ impl Consensus {
             && voters.len() > 1
             && skewed_offsets.clone().count() == live_count;
 
+        // Peers that also disagree with each other do not show which clock is wrong.
         remains_skewed || skewed_offsets.clone().any(|offset_us| count_near(offset_us) > voters.len() / 2)
     }
 
@@ -382,6 +387,7 @@ impl Consensus {
         self.leadership.epoch_count += 1;
         let leader_epoch = LeaderEpoch(self.leadership.epoch_count);
         self.leadership.leader_epoch = Some(leader_epoch);
+        debug_assert!(self.leadership.serving_epoch < Some(leader_epoch), "epoch numbers are never reused");
         self.leadership.epoch_term = Some(self.replica.term());
 
         self.record_phase(|change| &mut change.committed_ms);
@@ -404,6 +410,7 @@ impl Consensus {
     }
 
     pub(super) fn record_handover(&mut self, from: u64) {
+        // A leader receives this request only from a recovering member (see `reelection_request`).
         if self.replica.is_leader() {
             self.begin_change(format!("{} truncated its log and needed a new term", self.name_of(from)), 0);
             return;
@@ -444,6 +451,7 @@ impl Consensus {
         let last = self.leadership.last_leader.map(|(member, _)| self.peers.get(&member));
         let reason = match last {
             None => "there was no leader when this node started".to_owned(),
+            // A last leader that is not among the peers was this node.
             Some(None) => "this node lost contact with a quorum".to_owned(),
             Some(Some(peer)) if peer.is_down => format!("the process of {} exited", peer.name),
             Some(Some(peer)) => format!("{} stopped responding", peer.name),

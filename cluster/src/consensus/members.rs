@@ -64,7 +64,9 @@ impl Consensus {
     /// Fails if this node is not the leader, `member` is this node, [`check_removal`] fails, or another
     /// membership change is in progress.
     pub fn remove(&mut self, member: u64) -> Result<(), MembershipError> {
-        self.leader_epoch().ok_or(MembershipError::NotLeader)?;
+        if self.leader_epoch().is_none() {
+            return Err(MembershipError::NotLeader);
+        }
         if member == self.replica.member() {
             return Err(MembershipError::IsLeader);
         }
@@ -91,12 +93,14 @@ impl Consensus {
                 && self.can_claim_name(peer.member)
         })?;
 
+        // One joint change swaps the two, so that the unreachable member never enlarges the quorum.
         let replaced = self.members_with_same_name(learner.member).map(MemberChange::Remove);
         Some(replaced.chain([MemberChange::AddVoter(learner.member)]).collect())
     }
 
     fn next_admission(&self) -> Option<Vec<MemberChange>> {
         let members = self.replica.members();
+        // A non-member with committed entries was removed, and must not rejoin with its old data.
         let (&new, _) = self.peers.iter().find(|&(&member, peer)| {
             peer.heartbeat.committed_index == 0 && !members.contains(member) && self.can_claim_name(member)
         })?;
@@ -108,6 +112,7 @@ impl Consensus {
             return Some(vec![MemberChange::Remove(former)]);
         }
 
+        // A replacement is admitted even to a full cluster, because its promotion removes a member.
         let has_capacity = members.all().len() - self.members_with_same_name(new).count() < MEMBERS_MAX;
         has_capacity.then(|| vec![MemberChange::AddLearner(new)])
     }

@@ -291,6 +291,7 @@ impl Consensus {
         let has_timed_out = peer.has_timed_out(self.ticks);
         match frame {
             Frame::Heartbeat(heartbeat) => {
+                // Both values only grow, so taking the maximum converges in any order of heartbeats.
                 self.pause = self.pause.max(heartbeat.pause);
                 self.scrub.wanted_index = self.scrub.wanted_index.max(heartbeat.scrub.wanted_index);
                 let is_from_leader = !heartbeat.members.is_empty() && self.replica.leader() == Some(from);
@@ -307,6 +308,7 @@ impl Consensus {
                 }
             }
             Frame::Digest(digest) => self.compare(from, digest)?,
+            // A peer may speak only for the member that it connected as.
             Frame::Raft(message) if message.from() != from => {}
             Frame::Raft(message) if message.snapshot().is_some() => self.handle_offer(message)?,
             // A leader whose peer thread is stuck sends no status heartbeats and receives nothing, but its
@@ -447,6 +449,8 @@ impl Consensus {
         self.track_leader();
         self.update_staleness();
         self.update_recovery();
+
+        // After the loop, so that the partitions receive every commit before the epoch starts.
         self.start_epoch_if_ready(&mut actions.events);
         actions.fetch = self.snapshots.to_fetch.take().or(actions.fetch);
     }
@@ -454,6 +458,7 @@ impl Consensus {
     fn drain_outbox(&mut self, actions: &mut Actions) {
         let Outbox { appends, messages, committed, role_changes, snapshot_to_install, reads } =
             &mut self.outbox;
+        // Epochs are derived from the replica's current state, so its role changes are not needed.
         role_changes.clear();
         actions.appends.append(appends);
         if let Some(snapshot) = snapshot_to_install.take() {

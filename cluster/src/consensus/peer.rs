@@ -26,6 +26,7 @@ impl Peer {
         if self.is_alive(tick) {
             self.commits.record(heartbeat.committed_index);
         } else {
+            // Samples from before the outage would make a lagging replica look caught up.
             self.commits = RecentCommits::at(heartbeat.committed_index);
         }
 

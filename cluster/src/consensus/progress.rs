@@ -113,6 +113,7 @@ impl Progress {
         let sources = self.sources.iter().filter(|source| source.0 == component);
         match component {
             Component::Log => self.log_wait_ms,
+            // The minimum ignores a single pause: every one of the last seconds must have lost time.
             Component::Scheduler => self.lost_ms.into_iter().min().unwrap_or(0),
             _ => sources.map(|source| source.1).max().unwrap_or(0),
         }
@@ -168,10 +169,10 @@ impl Consensus {
 
         let peers = [(Component::Peers, has_ticked || is_standalone)];
         self.progress.sources.resize(sources.len() + 1, (Component::Peers, 0));
-        for (known, &(component, has_progressed)) in
-            self.progress.sources.iter_mut().zip(peers.iter().chain(sources))
-        {
-            *known = (component, if has_progressed { 0 } else { known.1 + PROGRESS_CHECK_MS });
+        let reports = peers.iter().chain(sources);
+        for (source, &(component, has_progressed)) in self.progress.sources.iter_mut().zip(reports) {
+            let (_, stalled_ms) = *source;
+            *source = (component, if has_progressed { 0 } else { stalled_ms + PROGRESS_CHECK_MS });
         }
 
         let problem = self.progress_problem();
@@ -226,6 +227,7 @@ impl Consensus {
 
     /// Returns how long to wait for a log write or a commit: longer on a disk that is consistently slow.
     pub(super) fn commit_timeout_ms(&self) -> u64 {
+        // The faster of two writes counts, so that a single stall does not extend the timeout.
         let [previous_ms, last_ms] = self.progress.log_write_ms;
         (3 * previous_ms.min(last_ms)).clamp(self.stall_timeout_ms(), self.stall_timeout_max_ms())
     }
@@ -276,6 +278,8 @@ impl Consensus {
                 let is_eligible = heartbeat
                     .impediment
                     .is_none_or(|reason| reason != Ineligibility::Clock && self.is_blocked());
+
+                // A follower with a much slower disk would apply this same rule and return the leadership.
                 let would_hand_back = component == Component::Scheduler
                     && heartbeat.peak_ms(Component::Log) >= self.election_timeout_ms().max(2 * own_log_ms);
                 is_better && is_eligible && !would_hand_back

@@ -61,6 +61,7 @@ impl Consensus {
     /// voter that could hold a later entry has not reported yet.
     fn best_surviving_log(&self, term: u64) -> Option<Position> {
         let members = self.replica.members();
+        // A member that is still in `term` could accept more of its entries, so its report is not final.
         let report = |member: u64| self.peers.get(&member)?.heartbeat.log.filter(|log| log.term > term);
 
         let mut others = members.all();

@@ -57,13 +57,17 @@ impl Consensus {
     #[must_use]
     pub fn members_at(&self, index: u64) -> &Membership {
         let history = &self.snapshots.members;
-        &history[history.partition_point(|&(from, _)| from <= index) - 1].1
+        let count = history.partition_point(|&(from, _)| from <= index);
+        debug_assert!(count > 0, "the history starts at index 0");
+        let (_, members) = &history[count - 1];
+        members
     }
 
     /// Records that every partition has a durable snapshot at or after `newest_index`, and that this node no
     /// longer needs the log up to `compaction_index`.
     pub fn record_snapshots(&mut self, newest_index: u64, compaction_index: Option<u64>) {
         let state = &mut self.snapshots;
+        // Keep the start of an earlier deferral, so that new snapshots cannot extend it forever.
         let since_bytes =
             state.pending_compaction.map_or(self.replica.appended_bytes(), |(_, since_bytes)| since_bytes);
         state.newest_index = Some(newest_index);
@@ -78,6 +82,7 @@ impl Consensus {
         let start_index = self.replica.start_index();
         let usable = state.offered.as_ref().filter(|meta| meta.index >= start_index && !state.may_be_corrupt);
 
+        // Raft ignores a snapshot that was taken before its recipient joined.
         self.replica.peers().iter().any(|peer| {
             self.is_alive(peer.member)
                 && peer.next_index <= start_index
@@ -123,6 +128,7 @@ impl Consensus {
 
     pub(super) fn handle_offer(&mut self, message: RaftMessage) -> Result<(), InvalidReplica> {
         let index = message.snapshot().map_or(0, |(meta, _)| meta.index);
+        // The partitions already have this state, so Raft can respond without a download.
         if index <= self.replica.delivered_index() {
             return self.step(message);
         }
@@ -160,6 +166,9 @@ impl Consensus {
                 peer.idle_offer_ticks = 0;
                 peer.failed_offers += 1;
                 self.snapshots.may_be_corrupt |= peer.failed_offers.is_multiple_of(OFFERS_PER_SNAPSHOT);
+
+                // Raft sends the peer nothing more until it learns the outcome. A failure makes it offer
+                // again.
                 self.replica.report_snapshot(progress.member, false);
             }
         }

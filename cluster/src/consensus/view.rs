@@ -129,6 +129,7 @@ impl Consensus {
     fn has_caught_up(&self, member: u64, committed_index: u64) -> bool {
         match self.leader().and_then(|leader| self.peers.get(&leader)) {
             Some(leader) => committed_index >= leader.commits.oldest(),
+            // This node is the leader or knows of none, so only Raft's replication progress is available.
             None => {
                 let mut followers = self.replica.peers().into_iter();
                 followers.any(|peer| peer.member == member && peer.matched >= self.commits.oldest())

@@ -114,6 +114,7 @@ impl Image {
         }
 
         file.written[from..to].copy_from_slice(bytes);
+        // A write beyond the end also dirties the zero-filled gap before it.
         let first = from.min(old_len) / SECTOR_BYTES;
         file.dirty.extend(first..=(to - 1) / SECTOR_BYTES);
     }
@@ -189,6 +190,7 @@ impl Inode {
             retention == CrashRetention::Everything || (retention == CrashRetention::Subset && random.coin())
         };
 
+        // Truncate first: the sectors beyond the cut that are still dirty were written after it.
         if let Some(truncated_to) = self.truncated_to
             && survives(random)
         {

@@ -196,6 +196,7 @@ impl Membership {
     /// Returns all member IDs, sorted.
     #[must_use]
     pub fn all(&self) -> Vec<u64> {
+        // `learners_next` is a subset of `voters_outgoing`.
         let mut all = [&self.voters[..], &self.voters_outgoing, &self.learners].concat();
         all.sort_unstable();
         all.dedup();

@@ -171,6 +171,7 @@ pub(super) fn encode_record<'a>(
 
     let batch = BatchV1 { groups: groups.map(archive_group).collect() };
     buffer.clear();
+    // The header is filled in afterward, because it depends on the payload's size and checksum.
     buffer.resize(RECORD_HEADER_BYTES, 0);
 
     *buffer = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&batch, std::mem::take(buffer))
@@ -238,8 +239,14 @@ pub(super) fn is_remnant_of(sequence: u64, bytes: &[u8]) -> bool {
 
     let found = read_u64(bytes, 16);
     let synced = read_u64(bytes, 24);
-    let is_stale = synced < found && found < sequence;
-    if has_magic { !is_stale } else { found == sequence && synced == sequence - 1 }
+    if has_magic {
+        // An intact header always has `synced < found`, so a corrupt sequence number rarely looks stale.
+        let is_stale = synced < found && found < sequence;
+        !is_stale
+    } else {
+        // If the magic is the corrupt field, both numbers must be the expected ones.
+        found == sequence && synced == sequence - 1
+    }
 }
 
 /// Decodes the parts in a record's payload. Entry data references the payload without copying.

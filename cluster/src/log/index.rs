@@ -66,6 +66,7 @@ impl LogIndex {
     pub(super) fn add(&self, group: u32, first_index: u64, location: Location) {
         let mut inner = self.inner();
         let runs = inner.groups.entry(group).or_default();
+        // A new leader can overwrite an uncommitted suffix. The old entries stay on disk, unreferenced.
         while runs.back().is_some_and(|run| run.first_index >= first_index) {
             runs.pop_back();
         }
@@ -77,6 +78,7 @@ impl LogIndex {
     pub(super) fn compact(&self, group: u32, index: u64) {
         let mut inner = self.inner();
         let Some(runs) = inner.groups.get_mut(&group) else { return };
+        // A run ends where the next one starts, so the last run is always retained.
         while runs.get(1).is_some_and(|next| next.first_index <= index + 1) {
             runs.pop_front();
         }
@@ -96,6 +98,7 @@ impl LogIndex {
         let run = runs.get(after.checked_sub(1)?)?;
         let file = inner.files.get(&run.location.segment)?.clone();
         let end = runs.get(after).map_or(u64::MAX, |next| next.first_index);
+        debug_assert!((run.first_index..=end).contains(&index), "the runs are sorted by their first index");
         Some(EntryLocation { location: run.location, file, indexes: run.first_index..end })
     }
 
@@ -126,6 +129,7 @@ impl LogIndex {
             entries.extend(part.entries);
         }
 
+        // A later record may have overwritten the last entries of this one.
         entries.retain(|entry| indexes.contains(&entry.index));
         Ok(entries)
     }

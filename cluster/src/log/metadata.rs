@@ -64,12 +64,14 @@ impl LogMetadata {
             state.hard_state = Some(hard_state.clone());
         }
 
-        let mut moved = false;
+        let mut has_start_moved = false;
         if let Some(start) = &part.start {
-            moved = start.reset || state.start.as_ref().is_none_or(|previous| previous.index < start.index);
+            has_start_moved =
+                start.reset || state.start.as_ref().is_none_or(|previous| previous.index < start.index);
             state.start = Some(start.clone());
             if start.reset {
                 self.index.clear(part.group);
+                // Even entries beyond the new start are void, so they must not keep their segments alive.
                 for segment in self.segments.values_mut() {
                     segment.last_index.remove(&part.group);
                 }
@@ -86,7 +88,7 @@ impl LogMetadata {
             *highest = (*highest).max(last_index);
         }
 
-        moved
+        has_start_moved
     }
 
     /// Returns whether `part` changes its group's term or vote.
@@ -98,6 +100,7 @@ impl LogMetadata {
 
     /// Returns the oldest segment if it precedes segment `open` and no group needs its entries.
     pub(super) fn oldest_obsolete(&self, open: u64) -> Option<u64> {
+        // Only the oldest segment qualifies, because recovery treats a gap as corruption.
         let (&number, segment) = self.segments.first_key_value()?;
         let needed = segment.last_index.iter().any(|(group, &last)| {
             self.groups
@@ -115,6 +118,7 @@ impl LogMetadata {
             .iter()
             .map(|(&group, state)| GroupAppend {
                 group,
+                // Replaying the reset a second time would discard the entries appended since.
                 start: state.start.clone().map(|start| LogStart { reset: false, ..start }),
                 hard_state: state.hard_state.clone(),
                 ..GroupAppend::default()

@@ -103,6 +103,7 @@ impl ReceiptFile {
 
         let term = stored.term.max(log.hard_state.term);
         let lost = if stored.sequence > sequence {
+            // Records that were synced are gone, and the receipt names their last entry.
             Some(stored.last)
         } else if is_torn || decoded.is_none() {
             // The extent of the loss is unknown, so any entry of the last term may be affected.
@@ -119,8 +120,10 @@ impl ReceiptFile {
         }
 
         let last = Position { term: log.term_of(log.last_index()).unwrap_or(0), index: log.last_index() };
+        // The floor of an earlier recovery still applies if the log has not caught up with it.
         let vote_floor = stored.vote_floor.max(lost.unwrap_or_default());
         log.vote_floor = (vote_floor > last).then_some(vote_floor);
+        debug_assert_eq!(log.hard_state.term, term, "the log and the receipt resume in the same term");
         self.receipt = Receipt { sequence, term, last, vote_floor };
         self.write(sequence)
     }
@@ -150,6 +153,7 @@ impl ReceiptFile {
         }
 
         let mut outcome = self.file.write_at(0, &receipt.encode());
+        // Recovery bounds an unknown loss by the term, so the term must survive a power cut.
         if self.synced_term.replace(receipt.term) != Some(receipt.term) {
             outcome = outcome.and_then(|()| self.file.sync());
         }

@@ -118,7 +118,10 @@ impl GroupReplay {
     /// Applies one part of a record. Fails if an entry is at or before the log start.
     pub(super) fn apply(&mut self, part: GroupAppend) -> Result<(), String> {
         if let Some(start) = part.start {
-            while self.entries.front().is_some_and(|entry| start.reset || entry.index <= start.index) {
+            if start.reset {
+                self.entries.clear();
+            }
+            while self.entries.front().is_some_and(|entry| entry.index <= start.index) {
                 self.entries.pop_front();
             }
             self.start = Some(start);
@@ -246,6 +249,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
     let mut groups = LogReplay::default();
     let mut metadata = LogMetadata::new(index.clone());
     for segment in &segments {
+        // Recovered entries point into the mapped file, so it must never be recycled.
         metadata.add_segment(segment.header.number, true);
     }
 
@@ -263,6 +267,7 @@ pub fn open(disk: Arc<dyn Disk>, directory: &Path, config: LogConfig) -> Result<
         groups.apply(parts, segment, position.offset)
     })?;
 
+    // A gap is an error only now, because any later record could have moved the log start past it.
     groups.check(&segments)?;
     if let Some(last) = segments.last() {
         // The newest segment may have no valid record, but its header still continues the sequence.

@@ -71,6 +71,7 @@ impl<'a> Repair<'a> {
             self.disk.sync_dir(&self.directory).map_err(LogError::io("remove", &path))?;
         }
 
+        // This removes the corrupt records of the first retained segment, and so completes the repair.
         self.rewrite(first, later.is_empty().then_some(&self.compaction))
     }
 
@@ -98,6 +99,7 @@ impl<'a> Repair<'a> {
         }
         content.extend_from_slice(&segment.tail);
 
+        // Sync before the rename, so that a crash leaves either the old segment or the complete new one.
         let replace = || {
             let file = self.disk.create(&draft)?;
             file.write_at(0, &content)?;
@@ -125,6 +127,7 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
         let path = directory.join(segment_name(number));
         let bytes = disk.read(&path).map_err(LogError::io("read", &path))?;
         let header = SegmentHeader::decode(&bytes).ok();
+        // A file of another version or database is not corrupt, and must not be discarded.
         if header
             .is_some_and(|found| found.version != FORMAT_VERSION || found.database.conflicts_with(database))
         {
@@ -138,6 +141,7 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
 
         let mut records = Vec::new();
         let mut offset = SEGMENT_HEADER_BYTES;
+        // The search skips corrupt bytes, so a lost record shows up as a gap in the sequence.
         while let Some(record) = next_valid_record(number, &bytes, offset) {
             if record.location.sequence != next_sequence {
                 suffix.clear();
@@ -178,17 +182,21 @@ fn compaction(suffix: &[Segment], group: u32, snapshot: &SnapshotMeta) -> Option
 
     let SnapshotMeta { index, term, members } = snapshot.clone();
     let start = match log.start.clone() {
+        // The entries between the snapshot and the log start are gone.
         Some(start) if start.index > index => return None,
         // Keeping the current start keeps the older snapshots usable.
         Some(start) if log.check().is_ok() => LogStart { reset: false, ..start },
+        // The snapshot can become the start only if it lies on this log.
         _ if index > log.last_index() => return None,
         _ if log.entries.iter().any(|entry| entry.index == index && entry.term != term) => return None,
         _ => LogStart { reset: false, index, term, members },
     };
 
+    // A snapshot contains only committed entries (invariant 9).
     let hard_state = HardState { commit: log.hard_state.commit.max(start.index), ..log.hard_state.clone() };
     let part =
         GroupAppend { group, start: Some(start), hard_state: Some(hard_state), ..GroupAppend::default() };
+    // Try the result, so that a repair never produces a log that recovery would reject.
     log.apply(part.clone()).ok()?;
     (is_end_known && is_vote_known && log.check().is_ok()).then_some(part)
 }

@@ -95,6 +95,7 @@ fn scan_segment(
     let mut offset = SEGMENT_HEADER_BYTES;
     let mut expected = segment.header.first_sequence;
 
+    // The next segment's header defines where this one ends, whatever bytes follow.
     while next_first.is_none_or(|next| expected < next) {
         match format::decode_record(number, &segment.bytes, offset) {
             Some(record) if record.location.sequence == expected => {
@@ -127,6 +128,7 @@ fn check_tail(segment: &SegmentFile, end: u64, missing: u64) -> Result<bool, Log
     let mut from = end;
     while let Some(record) = next_valid_record(segment.header.number, bytes, from) {
         from = record.end();
+        // A later record alone proves nothing, because unsynced writes can reach the disk in any order.
         if record.location.synced >= missing {
             let offset = record.location.offset;
             let reason = format!(

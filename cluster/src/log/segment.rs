@@ -16,6 +16,7 @@ pub(super) fn segment_name(number: u64) -> String {
 
 pub(super) fn parse_segment_name(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(".log").filter(|digits| digits.len() == 16)?;
+    // Parsing also accepts a sign and uppercase digits, which would give one segment several names.
     u64::from_str_radix(digits, 16).ok().filter(|number| segment_name(*number) == name)
 }
 
@@ -118,6 +119,7 @@ impl SparePool {
         let path = self.directory.join(segment_name(segment));
         self.disk.rename(&path, &self.path(number)).map_err(LogError::io("rename", &path))?;
         self.sync_directory()?;
+        // Only now may the file be overwritten: a crash can no longer bring back its old name.
         self.pool().ready.push(number);
         Ok(())
     }
@@ -130,6 +132,7 @@ impl SparePool {
 
     /// Durably removes the discarded spares.
     pub(super) fn remove_discarded(&self) -> Result<(), LogError> {
+        // The lock is released during each removal, so that the log thread does not wait for it.
         loop {
             let Some(number) = self.pool().discarded.last().copied() else { return self.sync_directory() };
             let path = self.path(number);

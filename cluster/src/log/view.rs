@@ -114,13 +114,14 @@ impl LogView {
 
     /// Removes the entries at and after `from_index`.
     fn truncate(&mut self, from_index: u64) {
+        debug_assert!(from_index > self.start_index, "compacted entries are committed and never replaced");
+
         if from_index > self.last_index {
             return;
         }
 
         self.read_back.borrow_mut().clear();
-        while self.recent.back().is_some_and(|entry| entry.index >= from_index) {
-            let entry = self.recent.pop_back().expect("checked by the loop condition");
+        while let Some(entry) = self.recent.pop_back_if(|entry| entry.index >= from_index) {
             self.recent_bytes -= self.cost(&entry);
         }
 
@@ -129,6 +130,7 @@ impl LogView {
         }
 
         self.last_index = from_index - 1;
+        // Lower this last: `cost` must return the same for an entry as when it was added.
         self.mapped_through = self.mapped_through.min(self.last_index);
     }
 
@@ -136,9 +138,8 @@ impl LogView {
     /// because they are known to be durable.
     pub(crate) fn evict(&mut self, applied: u64) {
         while self.recent_bytes > self.recent_bytes_limit
-            && self.recent.front().is_some_and(|entry| entry.index <= applied)
+            && let Some(entry) = self.recent.pop_front_if(|entry| entry.index <= applied)
         {
-            let entry = self.recent.pop_front().expect("checked by the loop condition");
             self.recent_bytes -= self.cost(&entry);
         }
         debug_assert!(!self.recent.is_empty() || self.recent_bytes == 0, "an empty cache has no size");
@@ -155,11 +156,11 @@ impl LogView {
 
         self.start_term = self.term_of(index).expect("the index was checked");
         self.start_index = index;
-        while self.recent.front().is_some_and(|entry| entry.index <= index) {
-            let entry = self.recent.pop_front().expect("checked by the loop condition");
+        while let Some(entry) = self.recent.pop_front_if(|entry| entry.index <= index) {
             self.recent_bytes -= self.cost(&entry);
         }
 
+        // The run that contains the first retained entry may start before it, and must stay.
         while self.terms.get(1).is_some_and(|&(first, _)| first <= index + 1) {
             self.terms.pop_front();
         }
@@ -224,6 +225,7 @@ impl LogView {
         }
 
         let after = self.terms.partition_point(|&(first, _)| first <= index);
+        debug_assert!(after > 0, "every entry belongs to a run of terms");
         Some(self.terms[after - 1].1)
     }
 
@@ -251,6 +253,7 @@ impl LogView {
         *cached = self.index.read(self.group, index).map_err(other_error)?;
         let entry =
             find(&cached).ok_or_else(|| other_error(format!("entry {index} is not in its record")))?;
+        // Index and term identify an entry, so this detects a version that was later overwritten.
         if self.term_of(index) != Some(entry.term) {
             return Err(other_error(format!("entry {index} on disk has unexpected term {}", entry.term)));
         }
@@ -285,6 +288,10 @@ impl Storage for LogView {
             self.last_index
         );
 
+        debug_assert!(
+            self.recent.back().is_none_or(|entry| entry.index == self.last_index),
+            "the cache holds the end of the log"
+        );
         let bytes_limit = max_size.into().unwrap_or(u64::MAX);
         let first_recent = self.last_index + 1 - self.recent.len() as u64;
         let mut entries = Vec::new();
@@ -294,6 +301,7 @@ impl Storage for LogView {
             let entry = if index >= first_recent {
                 self.recent[(index - first_recent) as usize].clone()
             } else if !context.can_async() {
+                // Raft cannot retry this read, so the budget does not apply.
                 self.read_back(index)?
             } else if self.read_back_budget.get() > 0 {
                 let entry = self.read_back(index)?;

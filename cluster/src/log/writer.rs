@@ -97,7 +97,8 @@ impl OpenSegment {
         let record_bytes = record.len();
         let end = self.offset + record.len() as u64;
         let page_end = end.next_multiple_of(PAGE_BYTES);
-        if page_end - PAGE_BYTES >= self.offset && page_end <= self.spare_bytes {
+        let starts_page = page_end - PAGE_BYTES >= self.offset;
+        if starts_page && page_end <= self.spare_bytes {
             record.resize((page_end - self.offset) as usize, 0);
         }
 
@@ -253,6 +254,8 @@ impl LogWriter {
 
     fn write_record(&mut self, batch: &LogBatch) -> Result<(), LogError> {
         if self.open.is_none() || !self.encode_if_fits(batch)? {
+            // The checksum covers the location, so the record is encoded again. As the first record of its
+            // segment, it is written even if it exceeds the segment size.
             self.rotate()?;
             self.encode_first(batch)?;
         }
@@ -292,6 +295,9 @@ impl LogWriter {
     /// Encodes the first record of a segment: the state of every group, followed by the batch.
     fn encode_first(&mut self, batch: &LogBatch) -> Result<(), LogError> {
         let location = self.next_location();
+        debug_assert_eq!(location.offset, SEGMENT_HEADER_BYTES, "the segment is still empty");
+
+        // The checkpoint allows the older segments to be removed without losing a vote or a log start.
         let checkpoint = self.metadata.state_checkpoint();
         self.encode(checkpoint.iter().chain(&batch.groups), location)
     }
@@ -307,6 +313,8 @@ impl LogWriter {
     }
 
     fn next_location(&self) -> RecordLocation {
+        debug_assert!(self.synced_sequence <= self.metadata.last_sequence, "only written records are synced");
+
         let open = self.open.as_ref().expect("a segment is open");
         RecordLocation {
             segment: open.number,
@@ -330,6 +338,7 @@ impl LogWriter {
         let open = self.open.as_mut().expect("records since the last sync are in the open segment");
         open.file.sync().map_err(LogError::io("sync", &path))?;
         self.synced_sequence = self.metadata.last_sequence;
+        // After the sync, because recovery takes a receipt that is ahead of the log as a lost tail.
         if let Some(receipt) = &mut self.receipt {
             receipt.write(self.synced_sequence)?;
         }
@@ -374,6 +383,7 @@ impl LogWriter {
             let usual_size = segment.used_bytes <= self.config.segment_bytes;
             let is_pinned = Arc::strong_count(&self.pin) > 1;
 
+            // Recycling overwrites the file under its readers, whereas a removed file stays readable.
             if !segment.mapped
                 && !is_pinned
                 && usual_size

@@ -25,6 +25,7 @@ impl Replica {
         let is_new_term = backoff.term != raft.term;
         backoff.term = raft.term;
 
+        // Winning is not enough: on a slow disk, a leader can lose its term before it commits anything.
         let has_working_leader = match raft.state {
             StateRole::Leader => raft.commit_to_current_term(),
             _ => raft.leader_id != raft::INVALID_ID,

@@ -171,6 +171,7 @@ impl RaftMessage {
                 }
                 Ok(())
             }
+            // A leader caps a heartbeat's commit index at what this member acknowledged. raft-rs would panic.
             MessageType::MsgHeartbeat if message.term >= term && message.commit > last_index => {
                 Err(MessageError::LostEntries { commit: message.commit, last_index })
             }

@@ -206,6 +206,7 @@ impl Replica {
     /// Returns the term at `index`, or `None` if that is neither an entry nor the log start.
     #[must_use]
     pub fn term_of(&self, index: u64) -> Option<u64> {
+        // raft-rs returns term 0 for an index outside the log.
         self.node.raft.raft_log.term(index).ok().filter(|&term| term != 0)
     }
 
@@ -236,6 +237,7 @@ impl Replica {
             })
             .collect();
 
+        // raft-rs uses a hash map, whose order must not affect decisions (invariant 10).
         peers.sort_unstable_by_key(|peer| peer.member);
         peers
     }
@@ -263,6 +265,7 @@ impl Replica {
     ///
     /// Fails if this member is not the leader or is busy, or another membership change is in progress.
     pub fn propose_members(&mut self, changes: &[MemberChange]) -> Result<Position, ProposeError> {
+        // raft-rs would silently replace a second change with an empty entry.
         if self.is_leader() && self.node.raft.has_pending_conf() {
             return Err(ProposeError::MembersChanging);
         }
@@ -295,6 +298,7 @@ impl Replica {
         // A single node needs no entry checksum, because the entry goes straight into a checksummed log
         // record.
         if !self.members.is_single_member() {
+            // The checksum covers the position, so fill in the one that raft-rs is about to assign.
             entry.term = self.term();
             entry.index = self.last_index() + 1;
             checksum::add(&mut entry);
@@ -339,6 +343,7 @@ impl Replica {
             }
         }
 
+        // raft-rs would campaign at once on this message, so only its term is adopted.
         if message.0.msg_type == MessageType::MsgTimeoutNow && !self.can_campaign() {
             self.advance_term(message.0.term);
             return Ok(());
@@ -434,6 +439,7 @@ impl Replica {
     /// Records that all appends up to and including `ready_number` are durable.
     pub fn persisted(&mut self, ready_number: u64) {
         while let Some(unpersisted) = self.outstanding.pop_up_to(ready_number) {
+            debug_assert!(unpersisted.number <= unpersisted.up_to, "an append covers its own `Ready`");
             self.node.on_persist_ready(unpersisted.up_to);
             if let Some(index) = unpersisted.snapshot_index {
                 self.durable_delivered_index = self.durable_delivered_index.max(index);
@@ -515,6 +521,7 @@ impl Replica {
 
     /// Starts an election immediately if this member is the only voter.
     fn campaign_if_alone(&mut self) {
+        // Unapplied entries may contain a membership change that adds voters.
         if self.is_sole_voter() && !self.is_leader() && self.applied_index() == self.committed_index() {
             self.campaign();
         }

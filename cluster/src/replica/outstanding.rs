@@ -55,6 +55,6 @@ impl Outstanding {
 
     /// Removes and returns the oldest append if its ready number is at most `number`.
     pub(super) fn pop_up_to(&mut self, number: u64) -> Option<Unpersisted> {
-        if self.0.front()?.number <= number { self.0.pop_front() } else { None }
+        self.0.pop_front_if(|oldest| oldest.number <= number)
     }
 }

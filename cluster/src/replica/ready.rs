@@ -18,12 +18,15 @@ impl Replica {
     /// returns `false`.
     pub fn poll(&mut self, out: &mut Outbox) -> bool {
         self.node.store().allow_read_back(true);
+
+        // Released entries precede any that a new `Ready` commits, so they go first.
         let mut progress = self.release(out);
         if self.node.has_ready() {
             let ready = self.node.ready();
             self.handle_ready(ready, out);
             progress = true;
         } else if let Some(start) = self.new_start.take() {
+            // Nothing waits for a compaction to become durable, so it needs no ready number.
             out.appends.push(self.build_append(0, Some(start), Vec::new()));
             progress = true;
         } else {
@@ -40,6 +43,7 @@ impl Replica {
     fn deliver_before_local_sync(&mut self, out: &mut Outbox) -> bool {
         let from = self.delivered_index;
         let committed = self.committed_index();
+        // While durable entries are undelivered, the regular path must deliver them first.
         if committed <= from || from < self.durable_index() {
             return false;
         }
@@ -167,6 +171,7 @@ impl Replica {
     fn deliver(&mut self, committed: Vec<Entry>, out: &mut Outbox) {
         let Some(last) = committed.last() else { return };
         self.durable_delivered_index = last.index;
+        // The caller may have applied these entries early, which raft-rs can be told only now.
         self.advance_applied(self.reported_applied_index);
         let delivered = self.delivered_index;
         self.deliver_new(committed.into_iter().filter(|entry| entry.index > delivered), out);

@@ -222,6 +222,7 @@ impl InitialState {
             new_start = Some(start.clone());
             state.entries.clear();
             if state.hard_state.term < snapshot.term {
+                // A vote is valid only in the term in which it was cast.
                 state.hard_state.term = snapshot.term;
                 state.hard_state.vote = 0;
             }
@@ -229,6 +230,8 @@ impl InitialState {
 
         // The commit index is written lazily, but every entry in a snapshot is committed.
         state.hard_state.commit = state.hard_state.commit.max(applied);
+        debug_assert!(applied >= start.index, "`check` rejects a gap between the snapshot and the log");
+
         let members = snapshot.map_or_else(|| start.members.clone(), |snapshot| snapshot.members.clone());
         let entry_bytes = state.entries.iter().map(|entry| entry.data.len() as u64).sum();
         let view = LogView::new(

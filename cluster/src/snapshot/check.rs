@@ -58,6 +58,7 @@ impl Stream<'_> {
         let mut sections = 0;
         let mut headers_crc = crc32c::crc32c(&header);
         loop {
+            // The length of a stream is unknown, so only the magic distinguishes the footer from a section.
             let start = self.array::<SECTION_HEADER_BYTES>()?;
             if format::is_footer(&start) {
                 let mut footer = [0; FOOTER_BYTES];

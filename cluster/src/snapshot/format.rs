@@ -86,6 +86,7 @@ pub(super) fn encode_head(head: &SnapshotHeader) -> Vec<u8> {
         bytes.extend(file.crc.to_le_bytes());
     }
 
+    // rkyv finds its root at the end of a buffer, so the archive must come last.
     let mut bytes = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&archive, bytes)
         .expect("serializing into a Vec cannot fail");
     let head_bytes = u32::try_from(bytes.len() - FILE_HEADER_BYTES).expect("a manifest is small");
@@ -137,6 +138,7 @@ pub(super) fn decode_file(file: &Bytes) -> Result<(SnapshotHeader, Vec<Section>)
         return Err("the footer is missing".into());
     }
 
+    // Each section verifies itself. The chained checksum also detects reordered or replaced sections.
     let mut headers_crc = crc32c::crc32c(&file[..FILE_HEADER_BYTES]);
     let mut sections = Vec::new();
     while offset < end {
@@ -197,6 +199,7 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
         return Err("metadata checksum mismatch".into());
     }
 
+    // After the checksum, so that a corrupt version field counts as corruption and allows a fallback.
     check_version(read_u32(header, 8)).map_err(SnapshotFormatError::Version)?;
     let (files, head) = decode_data_files(head).ok_or("the list of data files is truncated")?;
     let archive = rkyv::access::<ArchivedSnapshotHeadV1<'static>, rancor::Error>(head)

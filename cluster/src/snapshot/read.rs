@@ -46,6 +46,7 @@ pub fn open_latest(
                 latest.snapshot = Some(snapshot);
                 break;
             }
+            // Only corruption justifies an older snapshot. After other errors, this one may be intact.
             Err(error @ SnapshotError::Invalid { .. }) => latest.invalid.push(error),
             Err(error) => return Err(error),
         }
@@ -62,6 +63,8 @@ pub fn open_latest(
 pub fn read_header(file: &dyn DiskFile) -> io::Result<SnapshotHeader> {
     let mut bytes = vec![0; FILE_HEADER_BYTES];
     file.read_at(0, &mut bytes)?;
+
+    // The declared length is not verified yet, so the file size bounds the allocation.
     bytes.resize((FILE_HEADER_BYTES + format::head_bytes(&bytes)).min(file.len()? as usize), 0);
     file.read_at(0, &mut bytes)?;
 

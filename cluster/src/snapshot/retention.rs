@@ -55,8 +55,8 @@ impl RetainedSnapshots {
         }
 
         self.snapshots.sort_by_key(|meta| std::cmp::Reverse(meta.index));
-
         self.snapshots.truncate(RETAINED_MAX);
+
         let names = disk.list(directory).map_err(SnapshotError::io("list", directory))?;
         let mut removed = false;
         for name in names.iter().filter(|name| self.is_obsolete(name, replaced.is_some())) {
@@ -69,6 +69,7 @@ impl RetainedSnapshots {
             disk.sync_dir(directory).map_err(SnapshotError::io("sync", directory))?;
         }
 
+        // Without its file, the previous snapshot is no fallback, so the log must not be compacted to it.
         let previous = self.snapshots.get(1);
         Ok(previous.filter(|previous| names.contains(&file_name(self.group, previous.index))).cloned())
     }

@@ -102,6 +102,7 @@ impl<'a> SnapshotWriter<'a> {
         section.data_crc = crc32c::crc32c_append(section.data_crc, bytes);
 
         while self.buffer.len() + bytes.len() >= CHUNK_BYTES {
+            // The metadata or a section header can already have filled the buffer beyond a chunk.
             let (chunk, rest) =
                 bytes.split_at(CHUNK_BYTES.saturating_sub(self.buffer.len()).min(bytes.len()));
             self.buffer.extend_from_slice(chunk);
@@ -124,6 +125,8 @@ impl<'a> SnapshotWriter<'a> {
     pub fn finish(mut self) -> Result<Snapshot, SnapshotError> {
         self.end_section()?;
         let file_bytes = self.written_bytes() + format::FOOTER_BYTES as u64;
+        debug_assert!(file_bytes.is_multiple_of(ALIGN), "the metadata and every section are padded");
+
         let footer = format::encode_footer(self.sections, file_bytes, self.headers_crc);
         self.buffer.extend_from_slice(&footer);
         self.flush()?;
@@ -155,6 +158,10 @@ impl<'a> SnapshotWriter<'a> {
             return Ok(());
         }
 
+        debug_assert!(
+            section.header_offset + SECTION_HEADER_BYTES as u64 <= self.offset,
+            "a header is never flushed in part"
+        );
         self.file
             .write_at(section.header_offset, &header)
             .map_err(SnapshotError::io("write", &self.unfinished_path))
