@@ -150,6 +150,7 @@ impl Store {
     fn put(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), crate::WriteError> {
         let target = self.table(table);
         if let crate::table::Body::Rows(rows) = &target.body
+            // Only a keyed table can hold an earlier version of the row. For the others, a put is an insert.
             && rows.keying.is_some()
             && let Some(id) = target.find_matching(row)
         {

@@ -238,6 +238,7 @@ impl Store {
             .earlier_catalogs
             .pop_back()
             .expect("the previous catalog is retained until the change is released");
+        // Every rewritten table was retained, so no default is evaluated and the timestamp is unused.
         let undone = self.switch_catalog(earlier.catalog, earlier.replaced, 0);
         let undone = undone.expect("the restored rows were valid under the previous catalog");
         self.replaced.extend(undone.into_values());
@@ -286,6 +287,7 @@ impl Store {
             match migration {
                 Ok(migration) => migrations.push(migration),
                 Err(error) => {
+                    // Dropping large tables is slow, so leave it to the caller of `take_replaced`.
                     let tables = migrations.into_iter().filter_map(|migration| match migration {
                         TableMigration::Replaced(table) => Some(table),
                         TableMigration::Reused(_) => None,
@@ -317,6 +319,7 @@ impl Store {
             self.views.push(view);
         }
 
+        // Tables beyond the end of the new catalog are retained too, because a rollback needs them.
         replaced.extend((self.tables.len() as TableId..).zip(before));
 
         // Views may have been added or dropped, so link them to their sources again.
@@ -350,6 +353,7 @@ impl Store {
         let old = self.catalog.tables.get(usize::from(id));
 
         if let TableKind::View(view) = &new.kind {
+            // A source has a lower ID than its views, so its migration is already known.
             let is_source_reused = matches!(migrations[usize::from(view.source)], TableMigration::Reused(_));
             if is_source_reused && old.is_some_and(|old| is_same_view(&self.catalog, old, catalog, new)) {
                 return Ok(TableMigration::Reused(Vec::new()));
@@ -375,6 +379,7 @@ impl Store {
         if old.is_stream() || new.is_stream() {
             return Err(CatalogChangeError::Stream { table: id });
         }
+        // Rows would have to move between partitions, and a store sees only its own.
         if !has_same_partition_column(old, new) && self.count(id) > 0 {
             return Err(CatalogChangeError::Partitioning { table: id });
         }
@@ -433,6 +438,7 @@ fn match_indexes(old: &TableDef, new: &TableDef) -> Vec<Option<usize>> {
     let positions = index_definitions(new).map(|(columns, key)| {
         let wanted = Some((columns, key.map(|key| key.has_distinct_nulls(new))));
         let position = before.iter().position(|known| *known == wanted)?;
+        // An old index is moved, so it cannot serve a second index with the same definition.
         before[position] = None;
         Some(position)
     });
@@ -442,8 +448,8 @@ fn match_indexes(old: &TableDef, new: &TableDef) -> Vec<Option<usize>> {
 
 /// Returns whether any index must be built even if the rows stay in place.
 pub(crate) fn has_new_indexes(old: &TableDef, new: &TableDef) -> bool {
-    let known = match_indexes(old, new).into_iter().enumerate();
-    known.filter(|(_, known)| known.is_none()).any(|(position, _)| new_index(new, position).has_entries())
+    let mut matches = match_indexes(old, new).into_iter().enumerate();
+    matches.any(|(position, existing)| existing.is_none() && new_index(new, position).has_entries())
 }
 
 /// Determines how a table's rows are migrated. `old` is the previous definition with the same table ID.
@@ -513,6 +519,8 @@ pub(crate) fn rewrite_table<'r>(
             images.push(conversion.row(row.row(), &mut image)?.to_buf());
         }
 
+        // Rows with equal key and timestamp stay in insertion order, which must be the same on every
+        // replica (invariant 6).
         images.sort_unstable_by(|left, right| {
             left.fixed.cmp(&right.fixed).then_with(|| left.tail.cmp(&right.tail))
         });
@@ -526,6 +534,7 @@ pub(crate) fn rewrite_table<'r>(
         }
     }
 
+    // `add_row` skips the indexes, so that each can be bulk-loaded here.
     for position in 0..table.indexes.len() {
         table.indexes[position] = build_index(catalog.table(id), id, position, &table.body, pause)?;
     }
@@ -573,6 +582,7 @@ fn with_indexes(old: StoredTable, migrations: Vec<IndexMigration>, definition: &
             IndexMigration::New(index) => index,
         };
 
+        // A reused index may enforce a different constraint of the new definition.
         index.unique = unique;
         table.indexes.push(index);
     }

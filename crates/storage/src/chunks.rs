@@ -82,6 +82,9 @@ impl ChunkId {
     }
 
     fn new(class: usize, page: u32, position: usize) -> ChunkId {
+        debug_assert!(page < PAGES_MAX, "the page number would overflow into the size class");
+        debug_assert!(position < 1 << POSITION_BITS, "the position would overflow into the page number");
+
         ChunkId(
             (class as u64) << (PAGE_BITS + POSITION_BITS)
                 | u64::from(page) << POSITION_BITS
@@ -162,6 +165,7 @@ impl ChunkPages {
         assert!(capacity_max >= 2, "rows of {fixed_width} bytes do not fit in a chunk");
 
         let classes = std::array::from_fn(|class| {
+            // With wide rows, the larger classes all have the greatest capacity that fits on a page.
             let capacity = (2 << class).min(capacity_max);
             let size = HEADER + capacity * row_width;
             let chunks_per_page = (PAGE_BYTES / size).min(1 << POSITION_BITS);
@@ -210,17 +214,18 @@ impl ChunkPages {
     /// Returns the row count of the first chunk when `left` rows are split into chunks of increasing size.
     /// Only the first chunk may be partially filled.
     pub(crate) fn first_chunk_rows(&self, left: usize) -> usize {
-        let mut take = left;
+        // The newest rows fill the largest chunks, and each class passes its remainder to the next smaller.
+        let mut remaining = left;
         for class in self.classes.iter().rev() {
-            if take >= class.capacity {
-                match take % class.capacity {
-                    0 => return class.capacity,
-                    rest => take = rest,
+            if remaining >= class.capacity {
+                remaining %= class.capacity;
+                if remaining == 0 {
+                    return class.capacity;
                 }
             }
         }
 
-        take
+        remaining
     }
 
     /// Resolves a stored row into its fixed part and tail.
@@ -351,6 +356,7 @@ impl ChunkPages {
         let pairs = previous.rows.chunks_exact(width).zip(current.rows.chunks_exact(width));
         let prefix = pairs.take_while(is_same).count();
 
+        // Exclude the prefix, so that repeated rows cannot count toward both the prefix and the suffix.
         let previous = &previous.rows[prefix * width..];
         let current = &current.rows[prefix * width..];
         let pairs = previous.rchunks_exact(width).zip(current.rchunks_exact(width));
@@ -454,6 +460,7 @@ impl ChunkPages {
     pub(crate) fn prefetched_chunk(&self, id: ChunkId) -> Chunk<'_> {
         let bytes = self.bytes(id);
         prefetch_lines(bytes[..bytes.len().min(PREFETCH_LINES_MAX * LINE)].as_ptr_range());
+        // Scans start at the newest row, which is at the end of a full chunk.
         prefetch_line(bytes.as_ptr_range().end.wrapping_sub(1));
         self.chunk_in(bytes)
     }
@@ -487,6 +494,7 @@ impl Chunks {
             let end = if class < from.class { 0 } else { pages.directories().min(first + left) };
             left -= end - first;
             if class >= from.class && end < pages.directories() {
+                // Resume in the first class that was cut short. The later ones had no budget left.
                 next.get_or_insert(DirectoryNumber { class, directory: end });
             }
 
@@ -499,6 +507,8 @@ impl Chunks {
     /// Appends a row to a chunk. Returns `false` if the chunk is full.
     #[inline]
     pub(crate) fn push(&mut self, id: ChunkId, row: RowRef<'_>) -> bool {
+        debug_assert_eq!(row.fixed.len(), self.pages.fixed_width, "the row has the table's layout");
+
         let width = self.pages.row_width;
         let class = &mut self.pages.classes[id.class()];
         let offset = id.position() * class.size;
@@ -543,6 +553,7 @@ impl Chunks {
 
         chunk[LEN_OFFSET] -= 1;
         let rows = &mut chunk[HEADER..HEADER + len * width];
+        // Read the tail's location before the shift overwrites it.
         let tail = rows[position * width + fixed..(position + 1) * width].first_chunk().copied();
         rows.copy_within((position + 1) * width.., position * width);
         if let Some(location) = tail
@@ -590,6 +601,7 @@ impl Chunks {
             return None;
         }
         if position == 0 {
+            // A zeroed header has no rows, so scans skip the chunks that are not allocated yet.
             class_pages.pages.set(page, [0; PAGE_BYTES]);
         }
 
@@ -615,6 +627,7 @@ impl Chunks {
         let moved = rows[..half * width].to_vec();
 
         self.pages.layout_version.bump();
+        // The rows take their tail locations along, so the tails themselves stay in place.
         let chunk = self.bytes_mut(new);
         chunk[LEN_OFFSET] = half as u8;
         chunk[HEADER..HEADER + moved.len()].copy_from_slice(&moved);

@@ -53,6 +53,7 @@ impl<'a> Conversion<'a> {
             };
 
             let old_column = &old.columns[old_position];
+            // A value that may be invalid under the new definition must be checked, so it cannot be copied.
             if !is_widening(column, old_column) || old_column.nullable && !column.nullable {
                 parts.push(Part::Value { old: old_position, new: position });
                 continue;

@@ -70,6 +70,7 @@ impl CopyShape {
         let index = table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?;
         let mut tie_breakers = table.indexes[index].columns[2..].to_vec();
         if let TableKind::Table(TableOrganization::History { key, time }) = table.kind {
+            // The entries of a history index end with the source's own clustering key and timestamp.
             tie_breakers.extend([key, time]);
         }
 
@@ -171,6 +172,7 @@ impl<'a> Timeline<'a> {
         };
 
         self.visit(until_us, |row| {
+            // A group of ties can be sorted only once an older row shows that it is complete.
             if ties.last().is_some_and(|last| time_of(*last) != time_of(row)) && !flush(&mut ties) {
                 return false;
             }
@@ -283,6 +285,7 @@ pub fn backfill_copy(
     }
 
     for (key, rows) in groups {
+        // An incomplete group is repeated by the next step, which skips the rows that it already has.
         if let Some(target) = stores[0].partition_of_row(copy, rows[0].as_ref())
             && !backfill_group(stores[usize::from(target)], copy, partition, &rows, rows_max)?
         {
@@ -302,12 +305,15 @@ fn backfill_group(
     rows: &[RowBuf],
     rows_max: usize,
 ) -> Result<bool, WriteError> {
+    debug_assert!(!rows.is_empty(), "a group is created with its first row");
+
     let (shape, ring) = target.copy_shape(copy);
     let is_from_partition = |row: &RowRef<'_>| target.partition_of_row(shape.source, *row) == Some(partition);
     let mut copied =
         Vec::from_iter(target.rows_at_same_time(copy, rows[0].as_ref()).filter(is_from_partition));
     shape.sort_ties(ring, &mut copied);
 
+    // `copied` is newest first, and `rows` is oldest first.
     let matching = copied.iter().rev().zip(rows).take_while(|(copied, row)| **copied == row.as_ref()).count();
     // Rows that were written during the backfill must follow the older ones.
     let misplaced: Vec<_> = copied[..copied.len() - matching].iter().map(|row| row.to_buf()).collect();

@@ -193,6 +193,7 @@ impl<P> CowPages<P> {
 
     /// Returns a snapshot of an existing page by cloning its pointer.
     pub(crate) fn share(&self, number: u32) -> Page<P> {
+        // The page is no longer unique, so the next write must check its reference count again.
         self.epoch.fetch_add(1, Ordering::Relaxed);
         let directory = self.directories[self.directory(number)].read();
         let page = directory.pages[number as usize % DIRECTORY_PAGES].as_ref();
@@ -231,6 +232,7 @@ impl<P> CowPages<P> {
         let directories = self.numbers().step_by(DIRECTORY_PAGES).zip(&self.directories);
         directories.flat_map(move |(first, now)| {
             let before = before.and_then(|before| before.directories.get(before.directory(first)));
+            // Writing a page first copies its directory, so a shared directory has no changes.
             let is_same = before.is_some_and(|before| now.ptr_eq(before));
             let before = before.map(|before| &before.read().pages);
             let slots = if is_same { 0..0 } else { 0..DIRECTORY_PAGES };
@@ -271,7 +273,8 @@ impl<P> CowPages<P> {
 
     /// Returns the bytes allocated for directories and pages, excluding any heap memory that the pages own.
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        debug_assert_eq!(self.count, self.iter().count());
+        debug_assert_eq!(self.count, self.iter().count(), "the cached page count is current");
+
         let counts = 2 * size_of::<usize>();
         let page = size_of::<P>() + counts;
         let directory = size_of::<Directory<P>>() + counts;

@@ -28,6 +28,7 @@ impl Store {
     /// layout.
     pub fn state_digest(&self) -> u64 {
         let tables = (0..self.tables.len() as TableId).map(|id| {
+            // Hashing in the ID keeps differences in two tables from canceling out.
             let sum = self.table_digest(id);
             bytes_hash(&[&u64::from(id).to_le_bytes()[..], &sum.to_le_bytes()].concat())
         });
@@ -85,6 +86,7 @@ impl Store {
                 Body::Runs(_) => (0, 0, 0),
             };
 
+            // Counting the groups of a virtual view would scan its source.
             let rows = if matches!(table.body, Body::Runs(_)) { 0 } else { self.count(id as TableId) };
             let indexes: u64 = table.indexes.iter().map(crate::index::Index::allocated_bytes).sum();
             let disk = table.disk.as_deref();

@@ -54,11 +54,13 @@ impl Directories {
     }
 
     fn put(&mut self, directory: Directory) {
+        // The gap to `CHUNKS_MIN` keeps a key near the threshold from rebuilding its directory repeatedly.
         if directory.len() > CHUNKS_MIN / 2
             && let Some(&head) = directory.back()
         {
             self.capacity += directory.capacity();
-            self.by_head.insert(head.0, directory);
+            let previous = self.by_head.insert(head.0, directory);
+            debug_assert!(previous.is_none(), "a key has at most one directory");
         }
     }
 

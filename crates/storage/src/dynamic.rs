@@ -107,6 +107,7 @@ pub fn upsert(
     preserved: &[usize],
     now_us: i64,
 ) -> Result<(), DynamicError> {
+    // Try the update first, because the supplied values of preserved columns need not be valid.
     if !preserved.is_empty() {
         let primary = store.catalog().table(table).primary_key.as_ref().expect("the table has a primary key");
         let key: Vec<Value> = primary.columns.iter().map(|&column| values[column].clone()).collect();
@@ -240,6 +241,7 @@ pub fn change_rows(store: &mut Store, table: TableId, changes: &[RowChange]) -> 
             let changes =
                 reverse_ordered_changes(store, table, &shape::key_columns(def, &[key, time]), changes);
             let changes = changes.iter().map(Cow::as_ref);
+            // Delete from last to first and insert from first to last, which restores the order.
             rewrite(store, table, changes.clone(), changes.rev())
         }
         _ => rewrite(store, table, changes.iter(), changes.iter()),
@@ -286,12 +288,13 @@ fn reverse_ordered_changes<'c>(
     let mut ordered = Vec::with_capacity(changes.len());
     let mut bytes_left = ALL_LATER_BYTES_MAX;
     for group in changes.chunk_by(|(left, _), (right, _)| left == right) {
+        // History rows have no IDs, so changes are matched by image. Equal rows take one change each.
         let mut pending: BTreeMap<(&[u8], &[u8]), Vec<&RowChange>> = BTreeMap::new();
         for (_, change) in group {
             pending.entry((&change.old.fixed, &change.old.tail)).or_default().push(change);
         }
 
-        let mut left = group.len();
+        let mut unmatched = group.len();
         let mut later_rows = Vec::new();
         let mut later_bytes = 0;
         for row in store.rows_at_same_time(history, group[0].1.old.as_ref()) {
@@ -305,12 +308,13 @@ fn reverse_ordered_changes<'c>(
                 continue;
             };
 
+            // The unchanged rows are rewritten only now that a changed row is known to precede them.
             bytes_left -= std::mem::take(&mut later_bytes);
             let unchanged = |row: RowRef<'_>| RowChange { old: row.to_buf(), new: Some(row.to_buf()) };
             ordered.extend(later_rows.drain(..).map(unchanged).map(Cow::Owned));
             ordered.push(Cow::Borrowed(change));
-            left -= 1;
-            if left == 0 {
+            unmatched -= 1;
+            if unmatched == 0 {
                 break;
             }
         }

@@ -27,6 +27,7 @@ impl PrefixCounts {
     }
 
     fn add(&mut self, tag: u32, change: i32) {
+        // The table's ID field holds the count, so each tag has at most one entry.
         let old = self.counts.find(tag, |_| true).unwrap_or(0);
         match (old, old.checked_add_signed(change).expect("only existing entries are removed")) {
             (0, new) => self.counts.insert(tag, new),

@@ -32,15 +32,19 @@ pub(crate) fn sum_bytes(column_type: Type) -> usize {
 
 /// Adds the non-NULL value at the start of `value` to `sum`, or subtracts it if `retract` is set.
 pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], retract: bool) -> Result<(), Overflow> {
+    debug_assert_eq!(sum.len(), sum_bytes(column_type), "the accumulator belongs to this type");
+
     match column_type {
         Type::Float => {
             let bits = u64::from_le_bytes(value[..8].try_into().expect("eight bytes"));
             let exponent = (bits >> 52) as usize & 0x7FF;
             let fraction = bits & ((1 << 52) - 1);
+            // The highest exponent encodes infinity and NaN, which could never be subtracted again.
             if exponent == 0x7FF {
                 return Err(Overflow);
             }
 
+            // A subnormal number has no hidden bit, and the same scale as a number with exponent 1.
             let (mantissa, shift) =
                 if exponent == 0 { (fraction, 0) } else { (fraction | 1 << 52, exponent - 1) };
             add_shifted(sum, u128::from(mantissa), shift, (bits >> 63 == 1) != retract);
@@ -61,6 +65,7 @@ pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], retract: bool
 
 /// Adds an accumulator or counter to another of the same size.
 pub(crate) fn merge(sum: &mut [u8], other: &[u8]) {
+    // Two's complement addition is the same for both signs, so the limbs are added as unsigned.
     for (index, limb) in other.as_chunks().0.iter().enumerate() {
         add_shifted(sum, u64::from_le_bytes(*limb).into(), 64 * index, false);
     }
@@ -68,6 +73,9 @@ pub(crate) fn merge(sum: &mut [u8], other: &[u8]) {
 
 /// Adds or subtracts `magnitude << shift`.
 fn add_shifted(sum: &mut [u8], magnitude: u128, shift: usize, subtract: bool) {
+    debug_assert!(sum.len().is_multiple_of(8), "an accumulator consists of whole limbs");
+
+    // The shifted value spans up to three 64-bit limbs. Beyond them, only the carry propagates.
     let first = shift / 64;
     let bits = shift % 64;
     let low = magnitude << bits;
@@ -105,6 +113,7 @@ pub(crate) fn read(sum: &[u8], column_type: Type, value: &mut [u8]) -> Result<()
         _ => {
             let sum = i128::from_le_bytes(sum.try_into().expect("sixteen bytes"));
             let sum = i64::try_from(sum).map_err(|_| Overflow)?;
+            // The minimum is in range for `i64`, but would be read as NULL.
             if sum == NULL_BIGINT {
                 return Err(Overflow);
             }
@@ -148,13 +157,14 @@ fn read_float(sum: &[u8]) -> Result<f64, Overflow> {
     let bit = |position: usize| limbs[position / 64] >> (position % 64) & 1;
 
     let magnitude = if highest <= 52 {
+        // Up to 53 bits, a count of 2^-1074 units is already the bit pattern of the double.
         limbs[0]
     } else {
         let shift = highest - 52;
         let mantissa = (0..53).fold(0, |mantissa, i| mantissa | bit(shift + i) << i);
-        let half = bit(shift - 1) == 1;
-        let more = (0..shift - 1).any(|position| bit(position) == 1);
-        let rounded = mantissa + u64::from(half && (more || mantissa & 1 == 1));
+        let round_bit = bit(shift - 1) == 1;
+        let sticky_bit = (0..shift - 1).any(|position| bit(position) == 1);
+        let rounded = mantissa + u64::from(round_bit && (sticky_bit || mantissa & 1 == 1));
 
         // The mantissa's hidden bit adds one to the exponent; so does rounding up to the next power of two.
         ((shift as u64) << 52) + rounded

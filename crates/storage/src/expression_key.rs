@@ -35,6 +35,7 @@ impl ExpressionKey {
         let mut bytes = Vec::new();
         for part in &self.expressions.parts {
             let value = part.value(&column).unwrap_or(Value::Null);
+            // The marker keeps (NULL, x) distinct from (x, NULL). Only equality matters, not order.
             bytes.push(u8::from(value != Value::Null));
             match value {
                 Value::Null if self.expressions.nulls_distinct => return None,

@@ -34,6 +34,7 @@ impl<S: Copy> FreeSlots<S> {
         }
 
         let state = &mut self.pages[page as usize];
+        debug_assert!(!state.is_released, "a released page has no slot in use");
         state.free_slots += 1;
         if !state.is_candidate {
             state.is_candidate = true;

@@ -185,6 +185,7 @@ impl Store {
 
     #[cold]
     fn reject(&mut self, error: WriteError) -> Result<(), WriteError> {
+        // Remember the violation, because the procedure may ignore the error (invariant 23).
         self.guard.first_error.get_or_insert(error);
         Err(error)
     }

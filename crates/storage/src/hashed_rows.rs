@@ -92,6 +92,7 @@ impl HashedRows {
     }
 
     pub(crate) fn remove(&mut self, id: u32) {
+        // The tag is computed from the row, so the row is removed last.
         self.ids.remove(self.tag(self.rows.pages.row(id)), id);
         self.rows.remove(id);
     }
@@ -126,5 +127,6 @@ impl HashedRows {
 }
 
 fn image_tag(row: RowRef<'_>) -> u32 {
+    // The rotation keeps equal parts from canceling out.
     bytes_tag(row.fixed) ^ bytes_tag(row.tail).rotate_left(16)
 }

@@ -55,6 +55,7 @@ impl ScanEnd {
     #[inline]
     pub(crate) fn admits(&mut self, time_us: i64) -> bool {
         if time_us > self.until_us && self.more_times > 0 {
+            // Extending the end to this timestamp also admits its other rows, so ties are never split.
             *self = ScanEnd { until_us: time_us, more_times: self.more_times - 1 };
         }
         time_us <= self.until_us
@@ -123,6 +124,7 @@ impl<'a> MemoryHistory<'a> {
 
     fn skip_later(mut self, time_us: i64) -> MemoryHistory<'a> {
         let width = self.pages.row_width();
+        // A chunk's first row is its oldest. If even that is too late, the whole chunk is.
         while !self.is_empty() && (self.rows.is_empty() || self.time.read(self.rows) > time_us) {
             self.rows = &[];
             if self.older == NO_CHUNK {
@@ -262,6 +264,7 @@ impl HistoryRows {
     /// Returns a chunk's index in its key's directory, or `None` if the key has no directory.
     fn directory_index(&self, head: ChunkId, chunk: ChunkId) -> Option<usize> {
         let directory = self.directories.get(head)?;
+        // Several chunks can start at the same timestamp, so search backward from the last of them.
         let last = self.floor(directory, self.oldest_time(chunk));
         Some(directory.range(..=last).rposition(|other| *other == chunk).expect("all chunks are listed"))
     }
@@ -399,7 +402,8 @@ impl HistoryRows {
 
     fn insert_first(&mut self, tag: u32, row: RowRef<'_>) -> bool {
         let Some(chunk) = self.chunks.allocate(0, NO_CHUNK, 0) else { return false };
-        self.chunks.push(chunk, row);
+        let is_pushed = self.chunks.push(chunk, row);
+        debug_assert!(is_pushed, "a new chunk has space");
         self.heads.insert(tag, chunk);
         true
     }
@@ -409,6 +413,8 @@ impl HistoryRows {
         let Position { chunk, index } = self.position(head, self.time.read(row.fixed), equals_after);
         let pages = &self.chunks.pages;
         let len = pages.chunk(chunk).rows.len() / pages.row_width();
+        debug_assert!(len <= pages.capacity(chunk), "a chunk never exceeds its capacity");
+
         if len < pages.capacity(chunk) {
             self.chunks.insert(chunk, index, row);
             return true;
@@ -440,7 +446,8 @@ impl HistoryRows {
     fn begin_chunk(&mut self, tag: u32, head: ChunkId, row: RowRef<'_>) -> bool {
         let rows = self.chunks.rows_before(head) + self.chunks.pages.capacity(head);
         let Some(new) = self.chunks.allocate(rows * 2 / 3, head, rows) else { return false };
-        self.chunks.push(new, row);
+        let is_pushed = self.chunks.push(new, row);
+        debug_assert!(is_pushed, "a new chunk has space");
         self.heads.replace(tag, head, new);
 
         let has_directory = self.directories.change(head, |directory| directory.push_back(new));
@@ -454,6 +461,8 @@ impl HistoryRows {
     /// Returns the insertion point for `time` that is followed by `equals_after` rows with the same
     /// timestamp.
     fn position(&self, head: ChunkId, time: i64, mut equals_after: usize) -> Position {
+        debug_assert_ne!(head, NO_CHUNK, "the key has rows");
+
         let pages = &self.chunks.pages;
         let width = pages.row_width();
         let mut chunk = self.seek_chunk(head, time);
@@ -466,6 +475,8 @@ impl HistoryRows {
 
         let mut index =
             partition_point(rows.len() / width, |row| self.time.read(&rows[row * width..]) <= time);
+
+        // `index` is now after all rows with this timestamp. They may extend into older chunks.
         while equals_after > 0 {
             if index == 0 {
                 chunk = pages.chunk(chunk).older;
@@ -510,6 +521,7 @@ impl HistoryRows {
 
     /// Removes the row at position `equals_before` among those with the same key and timestamp as `row`.
     pub(crate) fn remove_after(&mut self, row: RowRef<'_>, equals_before: usize) {
+        // This count includes the row itself, so the insertion point is directly before it.
         let equals_after = self.rows_at_same_time(row).count() - equals_before;
         let (head, tag) = self.head_of_row(row);
         let position = self.position(head, self.time.read(row.fixed), equals_after);
@@ -598,9 +610,11 @@ impl HistoryRows {
         while done < rows.len() {
             let take = self.chunks.pages.first_chunk_rows(wanted - done);
             let Some(chunk) = self.chunks.allocate(take, older, done) else { return false };
+            // `allocate` may have fallen back to a smaller class.
             let end = rows.len().min(done + take.min(self.chunks.pages.capacity(chunk)));
             for row in &rows[done..end] {
-                self.chunks.push(chunk, *row);
+                let is_pushed = self.chunks.push(chunk, *row);
+                debug_assert!(is_pushed, "the rows were limited to the chunk's capacity");
             }
 
             older = chunk;
@@ -641,6 +655,7 @@ pub(crate) fn equals_before(pages: &ChunkPages, time: TimeColumn, chunk: ChunkId
     let mut first = first_equal(rows, index);
     let mut equals = index - first;
 
+    // A run that reaches the start of a chunk may continue in the older one.
     while first == 0 && older != NO_CHUNK {
         let chunk = pages.chunk(older);
         let len = chunk.rows.len() / width;

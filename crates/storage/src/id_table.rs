@@ -99,6 +99,7 @@ pub(crate) fn bytes_hash(bytes: &[u8]) -> u64 {
 
     let rest = chunks.remainder();
     let last = match bytes.last_chunk() {
+        // One overlapping load reads the remainder. The shift drops the bytes that were already hashed.
         Some(word) => u64::from_le_bytes(*word).unbounded_shr(64 - 8 * rest.len() as u32),
         None => rest.iter().rfold(0, |last, byte| last << 8 | u64::from(*byte)),
     };
@@ -200,6 +201,7 @@ impl<I: Id> IdTable<I> {
 #[inline]
 fn entry(tag: u32, id: u64) -> u64 {
     assert!(id < ID_MASK, "ID {id} does not fit in an entry");
+    // The shift drops the segment bits of the tag.
     u64::from(tag) << ID_BITS | id
 }
 
@@ -275,6 +277,8 @@ impl Segment {
 
     /// Clears a slot, shifting back any following entries that would otherwise become unreachable.
     fn remove(&mut self, mut hole: usize) {
+        debug_assert_ne!(self.entries[hole], EMPTY, "the slot is occupied");
+
         let mask = self.entries.len() - 1;
         let mut slot = hole;
         loop {

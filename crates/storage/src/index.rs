@@ -103,26 +103,32 @@ impl Index {
             }
         };
 
-        let mut all = columns.to_vec();
+        let mut entry_positions = columns.to_vec();
         let lookup = match table.kind {
             TableKind::Table(TableOrganization::History { key, time }) => {
-                all.extend([key, time].into_iter().filter(|column| !columns.contains(column)));
+                entry_positions.extend([key, time].into_iter().filter(|column| !columns.contains(column)));
                 let position = |column| {
-                    all.iter().position(|other| *other == column).expect("the column is part of the entry")
+                    entry_positions
+                        .iter()
+                        .position(|other| *other == column)
+                        .expect("the column is part of the entry")
                 };
                 RowLookup::ByClustering { key: position(key), time: position(time) }
             }
             _ => RowLookup::ByRowId,
         };
 
-        let entry_columns = key_columns(table, &all);
+        let entry_columns = key_columns(table, &entry_positions);
         let is_clustering = unique.is_none()
             && matches!(lookup, RowLookup::ByClustering { key: 0, time: 1 })
             && columns.len() >= 2;
 
-        let row_id = if matches!(lookup, RowLookup::ByRowId) { ROW_ID_BYTES } else { 0 };
-        let width =
-            entry_columns.iter().map(KeyColumn::width).sum::<Option<usize>>().map(|width| width + row_id);
+        let row_id_bytes = if matches!(lookup, RowLookup::ByRowId) { ROW_ID_BYTES } else { 0 };
+        let width = entry_columns
+            .iter()
+            .map(KeyColumn::width)
+            .sum::<Option<usize>>()
+            .map(|width| width + row_id_bytes);
         let is_time =
             |column: Option<&KeyColumn>| column.is_some_and(|column| column.column_type == Type::Timestamp);
         let entries = match width {
@@ -135,13 +141,14 @@ impl Index {
             Some(width) if width <= ENTRY_MAX => {
                 Entries::Fixed(Leaves::new(width, entry_columns[0].width().expect("a fixed column")))
             }
-            _ if table.is_internal() && row_id > 0 && is_time(entry_columns.last()) => {
+            // Counting the entries without their timestamp lets `may_have` rule out a key without a search.
+            _ if table.is_internal() && row_id_bytes > 0 && is_time(entry_columns.last()) => {
                 Entries::Variable(EntrySet::with_prefixes(size_of::<i64>() + ROW_ID_BYTES))
             }
             _ => Entries::Variable(EntrySet::default()),
         };
 
-        let packed = PackedLayout::new(&entry_columns, row_id > 0).map(Box::new);
+        let packed = PackedLayout::new(&entry_columns, row_id_bytes > 0).map(Box::new);
         Index {
             columns: key_columns(table, columns),
             entry_columns,
@@ -237,6 +244,8 @@ impl Index {
     ///
     /// Has no effect on a unique index, which must be checked for every row.
     pub(crate) fn begin_batch(&mut self) {
+        debug_assert!(!matches!(self.entries, Entries::Batch(_)), "batches do not nest");
+
         if self.unique.is_none() && self.has_entries() {
             let entries = std::mem::replace(&mut self.entries, Entries::Clustering);
             let batch = Batch { entries, removed: Vec::new(), inserted: Vec::new() };
@@ -285,9 +294,12 @@ impl Index {
 
     /// Returns whether a row other than `except` has the same key as `row` in this unique index.
     pub(crate) fn has_conflict(&self, row: RowRef<'_>, except: Option<u32>) -> bool {
+        debug_assert!(self.unique.is_some(), "only a unique index has conflicts");
+
         let key = match self.expressions.as_ref().map(|expressions| expressions.key_of(row)) {
             None => key::of_row(row, &self.columns),
             Some(Some(key)) => key,
+            // The index exempts this row.
             Some(None) => return false,
         };
         if self.may_repeat(&key) {
@@ -320,6 +332,7 @@ impl Index {
             Entries::Clustering => {}
             Entries::Batch(_) => unreachable!("an index is never bulk-loaded during a batch"),
             Entries::Fixed(leaves) if leaves.width() <= size_of::<u128>() => {
+                // Big-endian integers sort in the same order as the bytes, and compare faster.
                 let width = leaves.width();
                 let mut entries: Vec<u128> = rows
                     .map(|(id, row)| {
@@ -532,6 +545,7 @@ impl Index {
             }
         };
 
+        // Keys are hashed, so a range that spans several of them has to examine all.
         match self.common_key(from, to) {
             Some(key) => add(history.rows_of(history.keying.probe_encoded(key))),
             None => {

@@ -65,8 +65,11 @@ pub fn push_text(value: Option<&[u8]>, key: &mut Vec<u8>) {
 fn has_zero(bytes: &[u8]) -> bool {
     const ONES: u64 = u64::MAX / 0xFF;
 
+    // Subtracting 1 from every byte sets a previously clear high bit only if some byte is zero.
     let zeros = |word: u64| word.wrapping_sub(ONES) & !word & ONES << 7;
     let half = |half: &[u8; 4]| u64::from(u32::from_le_bytes(*half));
+
+    // Overlapping loads cover the lengths that are not a multiple of the word size.
     match (bytes.last_chunk::<8>(), bytes.first_chunk().zip(bytes.last_chunk())) {
         (Some(last), _) => {
             let word_has_zero = |word: &[u8; 8]| zeros(u64::from_le_bytes(*word)) != 0;
@@ -128,6 +131,8 @@ fn float_bits(value: f64) -> u64 {
 
     // Adding zero turns -0 into 0.
     let bits = if value.is_nan() { f64::NAN.to_bits() & !(1 << 63) } else { (value + 0.0).to_bits() };
+
+    // Negative numbers sort by descending magnitude, and before all positive ones.
     if bits >> 63 == 1 { !bits } else { bits | 1 << 63 }
 }
 
@@ -276,6 +281,7 @@ fn decode_text(encoded: &[u8]) -> Option<Vec<u8>> {
     while let Some(&byte) = bytes.next() {
         value.push(byte);
         if byte == 0 {
+            // Skip the 0xFF that escapes a zero.
             bytes.next();
         }
     }

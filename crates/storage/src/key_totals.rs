@@ -42,6 +42,8 @@ impl Point {
 
     fn add(&mut self, other: &Point, sign: i64) {
         debug_assert!(sign == 1 || sign == -1, "the totals are not multiplied");
+        debug_assert_eq!(self.totals.len(), other.totals.len(), "both points belong to one measure");
+
         self.rows += sign * other.rows;
         for (total, other) in self.totals.iter_mut().zip(&other.totals) {
             *total = if sign < 0 { total.wrapping_sub(*other) } else { total.wrapping_add(*other) };
@@ -124,6 +126,7 @@ impl Cursor {
             });
 
             on_point(point);
+            // The scan added the steps nearest first, but they are consumed from the end.
             ahead.reverse();
         }
     }
@@ -131,24 +134,27 @@ impl Cursor {
     /// Moves back to an earlier edge. A short move preserves the read-ahead steps, because events often
     /// arrive slightly out of order.
     fn retreat(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge_us: i64, ahead_max: usize) {
+        // The rows passed on the way back become steps. Those beyond the limit are only summed.
         let mut steps = Vec::new();
-        let mut others = Point::zero(measure, edge_us);
+        let mut excess = Point::zero(measure, edge_us);
         let end = ScanEnd { until_us: self.point.time_us, more_times: 0 };
 
         local.scan(edge_us, end, &mut self.hint, |time_us, row| {
-            if others.rows == 0 && steps.len() < ahead_max {
+            if excess.rows == 0 && steps.len() < ahead_max {
                 count_by_time(&mut steps, measure, time_us, row);
             } else {
-                others.count(measure, row);
+                excess.count(measure, row);
             }
 
-            if steps.len() + self.ahead.len() > ahead_max || others.rows > 0 {
+            // The steps must cover a range without gaps, so if any is left out, the horizon excludes them
+            // all.
+            if steps.len() + self.ahead.len() > ahead_max || excess.rows > 0 {
                 self.ahead.clear();
                 self.horizon_us = self.horizon_us.min(steps.first().map_or(time_us, |step| step.time_us));
             }
         });
 
-        for step in steps.iter().chain([&others]) {
+        for step in steps.iter().chain([&excess]) {
             self.point.add(step, -1);
         }
 
@@ -167,6 +173,7 @@ impl Cursor {
             self.ahead.reserve_exact(1);
             self.ahead.push(summands.clone());
         } else {
+            // Pull the horizon back instead of editing the steps. A later scan sees the change.
             self.horizon_us = summands.time_us;
             self.ahead.retain(|step| step.time_us < summands.time_us);
         }
@@ -269,6 +276,7 @@ impl KeyTotals {
         let spacing = spacing(measure);
 
         let mut position = count_up_to(checkpoints, edge_us, cursor.checkpoints);
+        debug_assert!(position > 0, "the first checkpoint is at or before the edge");
         let floor = &checkpoints[position - 1];
         let from_us = cursor.point.time_us;
         let is_nearer = from_us.abs_diff(edge_us) < edge_us.abs_diff(floor.time_us);
@@ -343,6 +351,8 @@ impl KeyTotals {
 
     /// Drops the checkpoint at `position` if it is too close to the previous one.
     fn thin_out(&mut self, measure: &Measure, position: usize) {
+        debug_assert!(position > 0, "the first checkpoint is never dropped");
+
         let rows_min = self.checkpoints[position - 1].rows + spacing(measure) / 2;
         if self.checkpoints.get(position).is_some_and(|point| point.rows < rows_min) {
             self.checkpoints.remove(position);

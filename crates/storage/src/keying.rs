@@ -61,6 +61,7 @@ impl Keying {
     #[inline(always)]
     pub(crate) fn probe_integer(&self, value: i64) -> Option<Probe<'static>> {
         let (offset, width) = self.integer?;
+        // A value is in range if it survives truncation and sign extension.
         let unused = 64 - 8 * width as u32;
         (value << unused >> unused == value).then(|| probe_integer(offset, width, value))
     }
@@ -79,6 +80,7 @@ impl Keying {
                 assert!(encoded.len() == width, "key has {} bytes, expected {width}", encoded.len());
                 let mut value = [0; 8];
                 value[..width].copy_from_slice(encoded);
+                // Restore the sign bit while it is at the top, so that the shift extends it.
                 let value = (i64::from_be_bytes(value) ^ i64::MIN) >> (64 - 8 * width as u32);
                 probe_integer(offset, width, value)
             }

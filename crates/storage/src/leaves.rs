@@ -57,6 +57,8 @@ fn pad(entry: &[u8]) -> Padded {
 /// Returns `left < right`. Most entries differ in their first 16 bytes, which are compared without `memcmp`.
 #[inline(always)]
 fn is_less(left: &[u8], right: &[u8]) -> bool {
+    debug_assert_eq!(left.len(), right.len(), "only entries of one width are compared");
+
     // The two words may overlap. This is harmless: if the first words are equal, so is the overlap.
     let number = |entry: &[u8]| {
         let entry = &entry[..entry.len().min(16)];
@@ -86,6 +88,7 @@ impl Leaf {
     /// Returns `true` if `entry` definitely belongs in this leaf.
     #[inline]
     fn covers(&self, entry: &[u8]) -> bool {
+        // A leaf does not store its lower bound, so its first entry stands in for it.
         let is_below = is_less(entry, &self.high[..entry.len()]) || self.is_last();
         is_below && self.len > 0 && !is_less(entry, self.entry(0, entry.len()))
     }
@@ -246,6 +249,7 @@ impl Leaves {
         let width = self.width;
         let leaf = &mut self.leaves[number];
         let position = leaf.position_of(entry);
+        // The entry at `position` is not less than the new one, so if it is not greater either, it is equal.
         if position < leaf.len && !is_less(entry, leaf.entry(position, width)) {
             return;
         }
@@ -314,6 +318,7 @@ impl Leaves {
         leaf.len -= 1;
         // No insert looks sequential after this, and `last_position + 1` does not overflow.
         leaf.last_position = usize::MAX - 1;
+        // Try only when crossing the threshold, so that a failed merge is not repeated on every delete.
         if leaf.len == 0 || leaf.len == self.capacity / 4 {
             let low = *self.floor(entry).0;
             self.merge(low, number);
@@ -335,11 +340,13 @@ impl Leaves {
         }
 
         let next = self.directory[&high] as usize;
+        debug_assert_ne!(next, number, "a leaf's upper bound is above its lower bound");
         let width = self.width;
         let len = self.leaves[number].len;
-        let more = self.leaves[next].len;
+        let next_len = self.leaves[next].len;
 
-        if len > 0 && len + more > self.capacity * 3 / 4 {
+        // Leave some space, so that the next few inserts do not split the merged leaf again.
+        if len > 0 && len + next_len > self.capacity * 3 / 4 {
             return;
         }
 
@@ -347,8 +354,8 @@ impl Leaves {
         self.directory.remove(&high);
         let next_high = self.leaves[next].high;
         let leaf = &mut self.leaves[number];
-        leaf.bytes[len * width..(len + more) * width].copy_from_slice(&moved[..more * width]);
-        leaf.len = len + more;
+        leaf.bytes[len * width..(len + next_len) * width].copy_from_slice(&moved[..next_len * width]);
+        leaf.len = len + next_len;
         leaf.high = next_high;
         self.release(next);
     }
@@ -392,6 +399,7 @@ impl Leaves {
 
         if let Bound::Included(bound) | Bound::Excluded(bound) = from {
             if matches!(from, Bound::Excluded(_)) {
+                // Padding with 0xFF finds the last leaf that can hold entries with this prefix.
                 start = ABOVE_ALL;
             }
             let length = bound.len().min(ENTRY_MAX);
@@ -455,6 +463,7 @@ impl<'a> Iterator for LeavesRange<'a> {
     fn next(&mut self) -> Option<&'a [u8]> {
         let width = self.leaves.width;
         while self.entries.is_empty() {
+            // The last leaf's upper bound is not in the directory, which ends the scan.
             self.leaf = &self.leaves.leaves[*self.leaves.directory.get(&self.leaf.high)? as usize];
             self.entries = &self.leaf.bytes[..self.leaf.len * width];
         }

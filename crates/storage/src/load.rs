@@ -98,6 +98,7 @@ impl Loader {
             return Err("expected a header section".into());
         }
 
+        // Only the table count is parsed. The rest is verified by encoding the expected header.
         let [_, _, low, high, ..] = *bytes else { return Err("truncated header".into()) };
         let count = usize::from(u16::from_le_bytes([low, high]));
         let catalog = &self.store.catalog;
@@ -264,7 +265,7 @@ impl Store {
         for (id, table) in self.tables.iter().enumerate() {
             for view_id in &table.views {
                 let view = self.views[usize::from(*view_id)].as_mut().expect("the view is stored");
-                let counted = match &table.body {
+                let added = match &table.body {
                     Body::Rows(rows) => {
                         rows.rows.pages.iter().try_for_each(|(_, row)| view.add_unchecked(row))
                     }
@@ -275,7 +276,7 @@ impl Store {
                     _ => Ok(()),
                 };
 
-                counted.map_err(|error| error.for_view(*view_id).message(&self.catalog))?;
+                added.map_err(|error| error.for_view(*view_id).message(&self.catalog))?;
                 if !view.check_sums() {
                     return Err(format!(
                         "SUM in view {view_id} over table {id} is inconsistent or overflows"

@@ -68,11 +68,13 @@ impl<'a> LocalTimeline<'a, '_> {
         let mut entries = index.entries_from(&with_time(self.key, first_us), hint);
         let mut next_entries = ArrayVec::<_, BATCH_KEYS>::new();
         loop {
+            // Collect a batch of entries first, so that the cache misses of their rows overlap.
             let mut next_us = None;
             while next_us.is_none() && !next_entries.is_full() {
                 match entries.next().and_then(|entry| Some((self.time_of(entry)?, entry))) {
                     Some((time_us, entry)) if end.admits(time_us) => next_entries.push((time_us, entry)),
-                    beyond => next_us = Some(beyond.map_or(i64::MAX, |(time_us, _)| time_us)),
+                    Some((time_us, _)) => next_us = Some(time_us),
+                    None => next_us = Some(i64::MAX),
                 }
             }
 
@@ -98,6 +100,7 @@ impl<'a> LocalTimeline<'a, '_> {
             return;
         };
 
+        // The index's timestamp need not be the column by which the history is clustered.
         let clusterings = entries.iter().map(|(_, entry)| index.clustering_of(entry));
         let wanted: ArrayVec<_, BATCH_KEYS> =
             clusterings.map(|(key, time_us)| (history.keying.probe_encoded(key), time_us)).collect();

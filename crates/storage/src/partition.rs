@@ -237,6 +237,7 @@ impl Store {
     /// return `true`.
     #[inline]
     pub fn index_may_have(&self, table: TableId, index: usize, prefix: &[u8]) -> bool {
+        // The prefix counts cover only the rows in memory.
         self.table(table).indexes[index].may_have(prefix) || self.disk(table).is_some()
     }
 
@@ -273,6 +274,7 @@ impl Store {
         let value = u64::from_be_bytes(window.try_into().expect("eight bytes")) as i64 ^ i64::MIN;
 
         let rows = self.table(plan.source).history_up_to(key, plan.latest_in_window(value));
+        // If the window has no rows, the first run belongs to an earlier one.
         Runs::new(plan, rows.map(RowCow::Stored)).next().filter(|run| window_of(run.as_ref()) == window)
     }
 

@@ -142,11 +142,13 @@ impl Preparation {
             count += self.sync_table(position, table, PendingRows::SinceSnapshot, pause)?;
         }
 
+        // The next call compares its pages with these to find the changes.
         let snapshots = snapshot.into_tables(self.tables.iter().map(|prepared| prepared.id));
         for (prepared, contents) in self.tables.iter_mut().zip(snapshots) {
             prepared.last_snapshot = Some(contents);
         }
 
+        // This snapshot covers the writes from before tracking started, so the list is now sufficient.
         if self.tracking == ChangeTracking::Starting {
             self.tracking = ChangeTracking::Active;
         }
@@ -222,6 +224,7 @@ impl Preparation {
                 continue;
             }
 
+            // Tracking ends if the list overflows or a flush replaces the table. `copy_remaining` catches up.
             let Some((rows, unlisted)) = store.take_some_written(id, counts) else { continue };
 
             let mut conflicts = Vec::new();
@@ -358,6 +361,7 @@ impl Store {
 
         preparation.copy_remaining(self)?;
         let mut tables = preparation.take_tables();
+        // Disk rows are attached only now, because deletes kept adding tombstones during the preparation.
         for (id, prepared) in &mut tables {
             prepared.table.disk = self.migrate_disk_rows(&after.catalog, *id, now_us);
         }
@@ -523,6 +527,7 @@ impl PreparedTable {
             now.prefetch(row.id);
         }
 
+        // The old version is not needed, because the ID map locates it in the prepared table.
         let differences = written.iter().map(|row| Difference {
             old: None,
             new: now.contains(row.id).then(|| now.row(row.id)),
@@ -673,6 +678,7 @@ impl PreparedTable {
             return Ok(false);
         }
 
+        // `old` borrows the stored row, so the row itself is overwritten last.
         for index in indexes.iter_mut().filter(|index| !index.same_entry(old, new)) {
             index.remove(old, id);
             index.insert(new, id);
@@ -714,6 +720,8 @@ impl PreparedTable {
                 }
                 Body::History(history) => {
                     if order == Some(Order::Preserved) {
+                        // Equal rows can be at several positions, and removing another one would change the
+                        // order.
                         history.remove_after(row, equals_before);
                     } else {
                         history.remove_equal(row).expect(ALREADY_COPIED);

@@ -13,6 +13,7 @@ impl Store {
     pub fn rollback_to(&mut self, mark: Savepoint) {
         assert!(mark.undo_position >= self.undo.start(), "cannot roll back committed changes");
         self.undo_to(mark.undo_position);
+        // If the savepoint's effects were already taken, all pending effects are newer than it.
         self.effects.truncate(mark.effects_position.saturating_sub(self.effects_base) as usize);
     }
 
@@ -59,6 +60,7 @@ impl Store {
         // Inverses use the ordinary write paths, which must not record undo entries of their own.
         let was_recording = std::mem::replace(&mut self.is_recording, false);
         while self.undo.end() > position {
+            // A record's row IDs are valid only in the table as it was before any later flush was installed.
             self.revert_installs();
             let (inverse, table) = self.undo.pop(&mut payload);
             self.invert(inverse, table, &payload);
@@ -126,6 +128,7 @@ impl Store {
                 let locator = &payload[payload.len() - suffix_bytes..payload.len() - 4];
                 self.restore_disk_row(table, row(suffix_bytes), locator);
             }
+            // The `ViewRow` records that precede this one restore MIN and MAX afterward.
             Inverse::Pop => {
                 let last = self.table(table).stream().last().expect("the stream has the row").to_buf();
                 self.table_mut(table).stream_mut().pop();

@@ -60,6 +60,7 @@ impl RowPages {
         let rows_per_page = |stored_width: usize| PAGE_BYTES * 8 / (stored_width * 8 + 1);
         let stored_width = width + if has_tails { TAIL_REF_BYTES } else { 0 };
         let (width, external_width, stored_width) = match rows_per_page(stored_width) {
+            // Not even one row fits on a page, so the slot holds only a location.
             0 => (0, width, TAIL_REF_BYTES),
             _ => (width, 0, stored_width),
         };
@@ -279,6 +280,8 @@ impl RowPages {
                 _ => SlotSet::ALL,
             };
 
+            // With few rows per page, row data extends into the bitmap area and can set bits beyond the last
+            // slot.
             for slot in changed.iter(self.rows_per_page) {
                 let old = page_before.filter(|page| is_live(page, slot));
                 let new = is_live(page, slot).then_some(page);
@@ -345,6 +348,7 @@ impl RowPages {
 
         let is_same_tail = location == old_location
             && match (&self.tails, &before.tails, location.first_chunk()) {
+                // An out-of-line fixed part is changed in place, which does not advance its version.
                 (Some(now), Some(before), Some(location)) if self.external_width > 0 => {
                     now.get(*location) == before.get(*location)
                 }

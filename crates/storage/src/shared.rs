@@ -29,6 +29,7 @@ impl HashedRows {
     /// Returns the current version, which is the previous one if no row has been written since.
     fn share(&mut self) -> Arc<SharedRows> {
         let last = self.shared.as_ref();
+        // The last version still holds its pages, so any write since then has copied one.
         if let Some(last) = last
             && self.rows.pages.changed_since(Some(&last.pages)).next().is_none()
         {

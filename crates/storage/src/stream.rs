@@ -96,6 +96,7 @@ impl StreamRows {
 
     #[inline]
     fn page_of(&self, offset: u64) -> u32 {
+        debug_assert!(offset / CHUNK_ROWS >= self.base_chunk, "the chunk of offset {offset} was freed");
         (offset / CHUNK_ROWS - self.base_chunk) as u32
     }
 
@@ -185,6 +186,7 @@ impl StreamRows {
 
     /// Returns the timestamp in microseconds and the row at `offset`, which must exist.
     fn get(&self, offset: u64) -> (i64, RowRef<'_>) {
+        debug_assert!((self.first..self.next).contains(&offset), "offset {offset} is not visible");
         self.chunks.page(self.page_of(offset)).row(offset % CHUNK_ROWS, self.fixed_width)
     }
 
@@ -219,6 +221,7 @@ impl StreamRows {
             self.chunks.clear(number);
         }
 
+        // This renumbers the pages, so it must follow every use of the old numbers.
         self.base_chunk += self.chunks.drop_front(self.page_of(before));
         self.retained_from = before;
     }

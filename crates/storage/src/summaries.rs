@@ -79,6 +79,7 @@ impl Reservation {
         let bytes = bytes.next_multiple_of(512);
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
+            // When the size shrinks, the wrapped difference subtracts.
             self.table_bytes.fetch_add(bytes.wrapping_sub(before), Relaxed);
             USED_BYTES.fetch_add(bytes.wrapping_sub(before), Relaxed);
         }
@@ -105,6 +106,8 @@ struct Contents {
 impl Contents {
     /// Adds or removes a row. Returns whether the summary still fits in memory.
     fn change(&mut self, row: RowRef<'_>, sign: i64) -> bool {
+        debug_assert!(sign == 1 || sign == -1, "rows are added and removed one at a time");
+
         self.summary.change(row, sign);
         self.rows = self.rows.strict_add_signed(sign as isize);
         self.memory.resize(self.summary.bytes())
@@ -173,8 +176,10 @@ impl TableSummaries {
 
         windows.writes_since_sweep += 1;
         if key_count == 0 {
+            // Dropping the empty cache lets later writes skip it.
             self.0.take();
         } else if windows.writes_since_sweep >= IDLE_WRITES + key_count {
+            // A sweep visits every key, so the interval grows with their number.
             windows.evict_idle();
         }
     }
@@ -185,6 +190,7 @@ impl Windows {
         let writes = std::mem::take(&mut self.writes_since_sweep);
         for (_, keys) in &mut self.timelines {
             keys.retain(|_, key_windows| {
+                // Every partition ages a shared window, so each contributes only its share.
                 key_windows.retain(|(_, partitions), window| lock(window).age(writes / partitions));
                 !key_windows.is_empty()
             });
@@ -212,6 +218,7 @@ impl Window {
         let rows = self.contents.as_ref().map_or(0, |contents| contents.rows);
         let stays = idle_writes < IDLE_WRITES + IDLE_WRITES_PER_ROW * rows;
         if !stays {
+            // Other partitions may still list the window, but it will miss this one's writes.
             self.contents = None;
         }
         stays
@@ -225,6 +232,8 @@ impl Window {
         span: Span,
         create: impl FnOnce() -> S,
     ) -> Option<&mut Contents> {
+        debug_assert!(span.0 <= span.1, "`summarize` normalizes the span");
+
         self.idle_writes = None;
         let changes = self.contents.as_ref().and_then(|contents| timeline.edge_changes(contents, span));
         if changes.is_none() && self.refusals_left > 0 {
@@ -241,6 +250,7 @@ impl Window {
         });
 
         let mut fits = changes.into_iter().all(|(row, sign)| contents.change(row, sign));
+        // The rows that enter at the end are streamed, because for a new summary they are the whole window.
         let [_, (after_us, until_us)] = difference(span, contents.span);
         if after_us < until_us {
             for local in timeline.locals(key) {
@@ -334,7 +344,12 @@ impl<'a> Timeline<'a> {
     fn add_window(&self, key: &[u8], id: WindowId, span: Span) -> Option<SharedWindow> {
         let used = USED_BYTES.load(Relaxed);
         let capacity = CAPACITY_BYTES.load(Relaxed);
-        if used >= capacity || used > capacity / 2 && self.rows_in(span, LARGE_ROWS).is_some() {
+        if used >= capacity {
+            return None;
+        }
+
+        // The upper half of the capacity is for large windows, whose scans cost the most.
+        if used > capacity / 2 && self.rows_in(span, LARGE_ROWS).is_some() {
             return None;
         }
 
@@ -343,6 +358,7 @@ impl<'a> Timeline<'a> {
         let window = Window { contents: None, refusals_left: 0, idle_writes: None, memory };
         let window = Arc::new(Mutex::new(window));
 
+        // This replaces any stale window that only some of the partitions still have.
         for local in self.locals(key) {
             with_keys(local, |keys, _| keys.entry(key.into()).or_default().insert(id, window.clone()));
         }
@@ -357,6 +373,7 @@ impl<'a> Timeline<'a> {
         let [entering, _] = difference(span, contents.span);
         let mut changes = Vec::new();
         for (span, sign) in [(older, -1), (newer, -1), (entering, 1)] {
+            // The three edges share one budget.
             let rows = self.rows_in(span, ROWS_MIN + contents.rows / 4 - changes.len())?;
             changes.extend(rows.into_iter().map(|row| (row, sign)));
         }

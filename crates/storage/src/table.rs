@@ -178,6 +178,7 @@ impl Table {
                 insert_history(history).then_some(0)
             }
             Body::Rows(rows) => {
+                // Check every constraint before storing the row, so that a violation leaves nothing to undo.
                 let vacancy = rows.vacancy(row);
                 let vacancy = vacancy.ok_or(WriteError::Duplicate { table: id, key: UniqueKey::Primary })?;
                 check_indexes(&self.indexes, id, row, None)?;
@@ -215,6 +216,7 @@ impl Table {
             && let Body::Rows(rows) = &self.body
         {
             let old = rows.rows.pages.row(id);
+            // Insert first, so that the row count does not dip and evict the key's totals.
             self.totals.insert(RowRef { fixed, tail: old.tail }, &self.body);
             self.totals.remove(old, &self.body);
         }

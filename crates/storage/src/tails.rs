@@ -116,6 +116,9 @@ impl TailLocation {
     }
 
     fn bytes(self) -> [u8; TAIL_REF_BYTES] {
+        debug_assert_eq!(self.class, class_of(self.len), "`read` derives the class from the length");
+        debug_assert!(self.slot < 1 << SLOT_BITS, "the slot would overflow into the page number");
+
         let page = u64::from(self.version) << PAGE_BITS | u64::from(self.page);
         ((page << SLOT_BITS | self.slot as u64) << LEN_BITS | self.len as u64).to_le_bytes()
     }
@@ -234,6 +237,7 @@ impl Tails {
             self.large.set(page, [const { None }; LARGE_PER_PAGE]);
         }
 
+        debug_assert!(self.large.page(page)[slot].is_none(), "the slot is free");
         self.large.page_mut(page)[slot] = Some(Arc::from(tail));
         let version = *self.version.get_mut() as u16;
         TailLocation { class: LARGE, page, slot, len: LARGE_LEN, version }.bytes()
@@ -246,12 +250,14 @@ impl Tails {
             self.large.page_mut(page)[slot] = None;
             self.large_free.push(page * LARGE_PER_PAGE as u32 + slot as u32);
         } else {
+            // The bytes stay in place, so that a page shared with a snapshot is not copied.
             self.classes[class].free.push((page, slot as u16), page);
         }
     }
 
     /// Replaces the tail at `location` and returns the new location.
     pub(crate) fn replace(&mut self, location: [u8; TAIL_REF_BYTES], tail: &[u8]) -> [u8; TAIL_REF_BYTES] {
+        // Keeping the location keeps its version, so snapshot comparisons see no change.
         if self.get(location) == tail {
             return location;
         }

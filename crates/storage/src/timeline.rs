@@ -45,6 +45,7 @@ impl<'a> Timeline<'a> {
                 return;
             }
             if readers[newest].advance().is_none() {
+                // Not `swap_remove`: the order of the readers breaks ties.
                 readers.remove(newest);
             }
         }
@@ -69,6 +70,7 @@ impl<'a> Timeline<'a> {
             return Some(temporary_rows_min);
         }
 
+        // Assume the longest encoding, in which every byte of a string is escaped.
         let key_bytes = if let Value::Varchar(text) = self.key { 2 * text.len() + 3 } else { 8 };
         let rows = self.stores.len() * measure.rows_min(key_bytes);
         (rows <= rows_max).then_some(rows)
@@ -97,6 +99,7 @@ impl<'a> Timeline<'a> {
     pub(crate) fn locals<'k>(&self, key: &'k [u8]) -> impl Iterator<Item = LocalTimeline<'a, 'k>> {
         self.stores.iter().map(move |store| {
             let table = store.table(self.table);
+            // An index without entries is served by the table's clustering.
             let index = self.index.map(|index| &table.indexes[index]).filter(|index| index.has_entries());
             LocalTimeline { table, index, key }
         })
@@ -138,6 +141,7 @@ impl<'a, 'k> Reader<'a, 'k> {
     /// Creates a reader at the newest row at or before `until_us`, if there is one. `end` is the
     /// corresponding exclusive index bound.
     fn new(local: LocalTimeline<'a, 'k>, until_us: i64, end: Option<&[u8]>) -> Option<Reader<'a, 'k>> {
+        // The position starts with a placeholder, which `advance` replaces by the first row.
         let no_row = RowRef { fixed: &[], tail: &[] };
         let position = match local.index {
             Some(index) if local.table.disk.is_some() => {

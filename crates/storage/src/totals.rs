@@ -161,6 +161,7 @@ impl TableTotals {
         }
 
         if find(&mut measures, local, measure).is_none() {
+            // Make space by evicting the measure that has gone unread for the most writes.
             measures.sort_by_key(|cached| cached.idle_changes);
             measures.truncate(MEASURES_MAX - 1);
             measures.insert(0, MeasureTotals::new(measure.clone(), local.columns()));
@@ -169,7 +170,8 @@ impl TableTotals {
         let cached = find(&mut measures, local, measure).expect("the measure was just added");
         totals.counted_bytes = bytes;
         cached.bytes += bytes;
-        cached.keys.insert(local.key.into(), Box::new(totals));
+        let previous = cached.keys.insert(local.key.into(), Box::new(totals));
+        debug_assert!(previous.is_none(), "a cached key would have been read above");
         if !is_compact {
             cached.temporary_keys.insert(local.key.into());
         }
@@ -301,6 +303,8 @@ impl MeasureTotals {
     fn update(&mut self, key: &[u8], update: impl FnOnce(&mut KeyTotals, &Measure)) -> bool {
         let Some(totals) = self.keys.get_mut(key) else { return false };
         update(totals, &self.measure);
+        debug_assert!(totals.counted_bytes <= self.bytes, "the measure's size includes every key");
+
         self.bytes -= totals.counted_bytes;
         totals.counted_bytes = slot_bytes(key.len()) + totals.bytes(&self.measure);
 

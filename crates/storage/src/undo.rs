@@ -123,6 +123,8 @@ impl UndoLog {
     /// Discards the records before `position`.
     pub(crate) fn discard_before(&mut self, position: u64) {
         assert!(position <= self.end(), "position {position} is past the end of the undo log");
+
+        // The position may precede records that are already discarded, which must stay so.
         self.discarded = self.discarded.max(position.saturating_sub(self.base) as usize);
 
         if self.discarded == self.bytes.len() {
@@ -130,6 +132,7 @@ impl UndoLog {
             self.bytes.clear();
             self.discarded = 0;
         } else if self.discarded > SLACK_BYTES && self.discarded * 2 > self.bytes.len() {
+            // Fewer bytes are moved than were discarded, so the amortized cost is constant.
             self.base += self.discarded as u64;
             self.bytes.drain(..self.discarded);
             self.discarded = 0;

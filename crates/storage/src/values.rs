@@ -45,6 +45,7 @@ fn first<'a, V>(keys: &'a BTreeMap<Box<[u8]>, V>, prefix: &[u8]) -> Option<&'a [
 
 fn last<'a, V>(keys: &'a BTreeMap<Box<[u8]>, V>, prefix: &[u8]) -> Option<&'a [u8]> {
     let mut above = prefix.to_vec();
+    // The keys of the next aggregate are the first that do not start with the prefix.
     *above.last_mut().expect("a prefix ends with the aggregate number") += 1;
     let below = (Bound::Included(prefix), Bound::Excluded(above.as_slice()));
     keys.range::<[u8], _>(below).next_back().map(|(key, _)| key.borrow())
@@ -120,6 +121,7 @@ impl Values for StoredValues {
 
         let count = self.rows.pages.fixed_mut(id);
         let old = u64::from_le_bytes((&*count).try_into().expect("eight bytes"));
+        debug_assert!(old > 0, "a value is removed with its last occurrence");
         let new = if retract { old - 1 } else { old + 1 };
         count.copy_from_slice(&new.to_le_bytes());
         if new == 0 {

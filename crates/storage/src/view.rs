@@ -193,6 +193,7 @@ impl View {
         retract: bool,
         ignore_overflow: bool,
     ) -> Result<(), ViewUpdateError> {
+        // The admitted row may borrow the buffer, so it is taken out while `self` is changed.
         let mut computed = std::mem::take(&mut self.computed);
         let result = match self.plan.admit(row, &mut computed) {
             Ok(Some(row)) => self.accumulate(row, retract, ignore_overflow).map_err(ViewUpdateError::from),
@@ -220,6 +221,7 @@ impl View {
 
         let result = accumulate(&self.plan, &mut image, row, retract, ignore_overflow);
         if let Ok(rows) = result {
+            // The multiset is changed in place, so this must follow the step that can fail.
             accumulate_values(&self.plan, &mut image, row, retract, self.extremes, &mut self.values);
             self.store(tag, id, image.as_ref(), rows);
         }
@@ -231,6 +233,7 @@ impl View {
     fn store(&mut self, tag: u32, id: Option<u32>, image: RowRef<'_>, rows: u64) {
         match id {
             None => self.insert(tag, image),
+            // A group disappears with its last row, except for the single row of a view without GROUP BY.
             Some(id) if rows == 0 && !self.plan.key.is_empty() => {
                 self.ids.remove(tag, id);
                 self.rows.remove(id);

@@ -91,7 +91,8 @@ impl ViewPlan {
 
         let visible_width = table.layout.fixed_width;
         let mut stored_width = visible_width + COUNT_BYTES;
-        let aggregates = view.aggregates.iter().enumerate().map(|(position, aggregate)| {
+        let mut aggregates = Vec::with_capacity(view.aggregates.len());
+        for (position, aggregate) in view.aggregates.iter().enumerate() {
             let target = key_column(table, view.groups.len() + position);
             let (kind, input) = match *aggregate {
                 Aggregate::CountAll => (AggregateKind::Count, None),
@@ -106,8 +107,8 @@ impl ViewPlan {
                 }
             };
 
-            AggregatePlan { kind, column: input.map(column), target }
-        });
+            aggregates.push(AggregatePlan { kind, column: input.map(column), target });
+        }
 
         let condition = |comparison: &Comparison| {
             let computed_count = (comparison.column + 1).saturating_sub(source.columns.len());
@@ -120,7 +121,7 @@ impl ViewPlan {
             computed: view.computed.clone(),
             filter: view.filter.iter().map(condition).collect(),
             groups: view.groups.iter().map(|group| Group::new(group, column)).collect(),
-            aggregates: aggregates.collect(),
+            aggregates,
             visible_width,
             stored_width,
             has_tails: table.layout.tail_columns > 0,
@@ -130,6 +131,7 @@ impl ViewPlan {
 
     /// Returns whether a source row passes the filter. The view must have no computed expressions.
     pub(crate) fn admits(&self, row: RowRef<'_>) -> bool {
+        debug_assert!(self.computed.is_empty(), "conditions on computed values need `admit`");
         self.filter.iter().all(|condition| condition.holds(row))
     }
 
@@ -155,16 +157,17 @@ impl ViewPlan {
         buffer.tail.clear();
         buffer.tail.extend_from_slice(row.tail);
 
-        let mut done = 0;
+        // Compute values only as needed, so that a condition can guard an expression that would fail.
+        let mut computed_count = 0;
         for condition in &self.filter {
-            self.compute(done..condition.computed_count, row, buffer)?;
-            done = done.max(condition.computed_count);
+            self.compute(computed_count..condition.computed_count, row, buffer)?;
+            computed_count = computed_count.max(condition.computed_count);
             if !condition.holds(buffer.as_ref()) {
                 return Ok(false);
             }
         }
 
-        self.compute(done..self.computed.len(), row, buffer)?;
+        self.compute(computed_count..self.computed.len(), row, buffer)?;
         Ok(true)
     }
 
@@ -180,6 +183,7 @@ impl ViewPlan {
             record::value_at(row, slot, column_type)
         };
 
+        // The range is reversed if an earlier condition already needed more values.
         for Computed { expression, column_type, .. } in self.computed.get(range).unwrap_or_default() {
             let value = scalar::cast(&expression.value(&column)?, *column_type)
                 .map_err(|_| ExpressionError::Cast(*column_type))?;
@@ -213,6 +217,7 @@ impl ViewPlan {
         match self.groups.last().expect("a virtual view is grouped by time").window {
             None => value_us,
             _ if value_us == NULL_BIGINT => value_us,
+            // Such a window is identified by its exclusive end, which saturates at the maximum.
             Some((_, _, true)) if value_us == i64::MAX => value_us,
             Some((_, _, true)) => value_us - 1,
             Some((unit, count, false)) => match time_window(unit, count, value_us, true) {
@@ -236,6 +241,7 @@ impl ViewPlan {
             _ => false,
         };
 
+        // These terms have at most 32 bits, and their sum has 64.
         let is_small = |aggregate: &Aggregate| match *aggregate {
             Aggregate::Sum(column) => {
                 matches!(source.columns[column].column_type, Type::TinyInt | Type::SmallInt | Type::Integer)

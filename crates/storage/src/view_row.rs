@@ -29,6 +29,7 @@ pub(crate) fn accumulate(
     ignore_overflow: bool,
 ) -> Result<u64, Overflow> {
     for aggregate in &plan.aggregates {
+        // Aggregates ignore NULL inputs. `COUNT(*)` has no input column.
         if aggregate.column.is_some_and(|column| is_null(row, column)) {
             continue;
         }
@@ -78,6 +79,7 @@ pub(crate) fn merge(plan: &ViewPlan, image: &mut RowBuf, other: RowRef<'_>) -> R
 
 /// Decrements the COUNT(DISTINCT) aggregate of `value`, a multiset key without its group key.
 pub(crate) fn discount_value(plan: &ViewPlan, image: &mut RowBuf, value: &[u8]) {
+    // This reverses the encoding in `values_prefix`.
     let position = u16::from_be_bytes([value[0], value[1]]) >> 1;
     step_count(target(&plan.aggregates[usize::from(position)], image), true);
 }
@@ -142,6 +144,7 @@ pub(crate) fn sums_are_valid(plan: &ViewPlan, row: RowRef<'_>) -> bool {
     let mut image = row.to_buf();
     plan.aggregates.iter().all(|aggregate| match aggregate.kind {
         AggregateKind::Sum { state } if image.fixed[state..][..COUNT_BYTES] != [0; COUNT_BYTES] => {
+            // Recomputing the visible sum on a copy changes nothing if it was current.
             write_visible_sum(aggregate, state, &mut image).is_ok() && image.fixed == row.fixed
         }
         AggregateKind::Sum { .. } => is_null(row, aggregate.target),
@@ -195,6 +198,7 @@ pub(crate) fn accumulate_values(
                     }
                     AggregateKind::CountDistinct => {}
                     _ => {
+                        // A retraction may have removed the extreme, so read it from the multiset again.
                         let extreme = if kind == AggregateKind::Min {
                             values.first(&key[..prefix])
                         } else {

@@ -73,6 +73,7 @@ impl Store {
 
         let target = &mut self.tables[usize::from(table)];
         if target.is_pinned(id) {
+            // A disk row cannot be overwritten. The full update first moves it to memory.
             let tail = target.pinned_row(id).tail.to_vec();
             return self.update(table, id, RowRef { fixed, tail: &tail });
         }
@@ -187,6 +188,7 @@ impl Store {
             return Ok(false);
         };
 
+        // Views may retract only a row that existed, so the removal comes first and is reverted on failure.
         if let Err(error) = self.change_views(table, row, true) {
             self.table_mut(table).history_mut().insert_before(row, equals_after);
             return Err(error);
@@ -274,6 +276,7 @@ impl Store {
 
         rows.set_first(first_offset);
         if !is_recording {
+            // A replayed trim is already committed.
             rows.free_before(first_offset);
             return;
         }
@@ -337,6 +340,7 @@ impl Store {
         old: RowRef<'_>,
         new: RowRef<'_>,
     ) -> Result<(), WriteError> {
+        // Both steps that can fail come before the row changes.
         self.table(table).check_replacement(table, new, id)?;
         if !self.table(table).views.is_empty() {
             self.update_views(table, |view| view.replace(old, new), |view| view.replace(new, old))?;

@@ -50,6 +50,7 @@ impl WrittenRows {
     /// Queues a row. Returns `false` if the queue is full, in which case it is incomplete and must be
     /// discarded.
     pub(crate) fn push(&mut self, row: WrittenRow) -> bool {
+        // Merging consecutive writes to one row is cheap. `take` removes the other duplicates.
         if let Some(last) = self.parts.back_mut().and_then(|part| part.last_mut())
             && last.id == row.id
         {
@@ -92,6 +93,8 @@ impl WrittenRows {
         }
 
         self.count -= rows.len();
+        debug_assert_eq!(self.count == 0, self.parts.is_empty(), "no part is empty");
+
         rows.sort_unstable_by_key(|row| row.id);
         rows.dedup_by(|row, retained| {
             let is_duplicate = row.id == retained.id;

@@ -53,6 +53,8 @@ impl HistoryRows {
 
     /// Applies [`HistoryRows::seek_chunk`] to each head in `chunks`.
     fn seek_chunks(&self, chunks: &mut [ChunkId], times_us: &[i64]) {
+        debug_assert_eq!(chunks.len(), times_us.len(), "each search has one timestamp");
+
         let directory =
             |(search, head): (usize, &ChunkId)| Some((search, self.directory_for(*head, times_us[search])?));
         let directories: PerSearch<_> = chunks.iter().enumerate().filter_map(directory).collect();
@@ -84,11 +86,11 @@ impl HistoryRows {
                 // Even if this chunk starts exactly at the timestamp, the older one may have more matching
                 // rows.
                 pages.prefetch_oldest(older);
-                if oldest_us > **time_us {
+                let is_too_late = oldest_us > **time_us;
+                if is_too_late {
                     **chunk = older;
                 }
-
-                **chunk == older
+                is_too_late
             });
         }
     }

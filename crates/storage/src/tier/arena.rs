@@ -34,6 +34,7 @@ impl<T> Arena<T> {
     }
 
     fn slot(&self, number: usize) -> &OnceLock<T> {
+        // Block sizes double, so the blocks before one of `len` slots hold `len - FIRST_SLOTS` in total.
         let block = (number / FIRST_SLOTS + 1).ilog2() as usize;
         let len = FIRST_SLOTS << block;
         let slots = self.blocks[block].get_or_init(|| (0..len).map(|_| OnceLock::new()).collect());

@@ -107,6 +107,7 @@ impl SegmentCache {
                 return;
             }
 
+            // Tables take turns, so that eviction does not drain one of them first.
             tables.rotate_left(1);
             let table = tables[0].upgrade();
             drop(tables);
@@ -190,6 +191,8 @@ impl TableCache {
 
     /// Adds a segment, unless another thread has added an overlapping one.
     pub(super) fn insert(&self, segment: &Arc<Segment>) {
+        debug_assert!(segment.from_us <= segment.to_us, "a segment covers at least one timestamp");
+
         let mut segments = lock(&self.segments);
         let key_segments = segments.by_key.entry(segment.key.clone()).or_default();
         let index = key_segments.partition_point(|other| other.to_us < segment.from_us);
@@ -214,6 +217,7 @@ impl TableCache {
             listed.extend(lock(&self.segments).clock.iter().skip(first).take(LIST_BATCH).map(entry));
         }
 
+        // The segments of a key only have to be adjacent, so a hash saves copying the keys.
         listed.sort_unstable_by_key(|(order, _)| *order);
         listed.into_iter().rev().filter_map(|(_, segment)| segment.upgrade())
     }
@@ -232,7 +236,9 @@ impl TableCache {
             }
 
             let key_segments = by_key.get_mut(&segment.key).expect("every segment is listed under its key");
-            key_segments.remove(key_segments.partition_point(|other| other.to_us < segment.from_us));
+            let index = key_segments.partition_point(|other| other.to_us < segment.from_us);
+            let removed = key_segments.remove(index);
+            debug_assert!(Arc::ptr_eq(&removed, &segment), "the segments of a key do not overlap");
             if key_segments.is_empty() {
                 by_key.remove(&segment.key);
             }

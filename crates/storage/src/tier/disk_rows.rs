@@ -113,6 +113,7 @@ impl DiskRows {
     /// Returns the live row for an entry of the primary keyspace.
     fn primary_row(&self, key: &[u8], value: &[u8]) -> Option<RowBuf> {
         match self.table.metadata.order {
+            // In a table stored in time order, the value is the timestamp that starts the locator.
             Some(_) => self.live_row(&concat(&[value, key])),
             None => (!self.tombstones.contains(key)).then(|| self.table.decode(value)),
         }
@@ -141,12 +142,14 @@ impl DiskRows {
 
         let mut misses = lock(&self.misses);
         let (last_key, count) = &mut *misses;
-        *count = if *last_key == key { (*count + 1) % BULK_MISSES } else { 1 };
+        *count = if *last_key == key { *count + 1 } else { 1 };
         last_key.clone_from(&key);
+        if *count < BULK_MISSES {
+            return Some((table.read_segment_at(&key, time_us), time_us));
+        }
 
-        let segment =
-            if *count == 0 { table.segment(&key, time_us) } else { table.read_segment_at(&key, time_us) };
-        Some((segment, time_us))
+        *count = 0;
+        Some((table.segment(&key, time_us), time_us))
     }
 
     /// Returns the locator of a segment's row, unless the row is deleted.
@@ -194,6 +197,7 @@ impl DiskRows {
         let table = &*self.table;
         let range = KeyRange::new(bounds[0], bounds[1]);
         let all = KeyRange::default();
+        // Break ties as the index in memory does, so that the order is the same in both tiers (invariant 36).
         let ties = if table.shape.kind == ShapeKind::History { &table.clustering[..] } else { &[] };
         let order = [columns, ties].concat();
 
@@ -260,6 +264,7 @@ impl DiskRows {
                 (entry, locator.len())
             });
 
+            // `wanted` shrinks to the part that this pass yields, and `range` to the part that remains.
             let mut batch = BTreeMap::new();
             let mut bytes = 0;
             let mut wanted = range.clone();
@@ -280,6 +285,8 @@ impl DiskRows {
                         range.from = split.clone();
                         wanted.to = Some(split);
                     } else {
+                        // Appending a zero gives the next possible key, so the evicted entry stays in
+                        // `range`.
                         split.push(0);
                         wanted.from = split.clone();
                         range.to = Some(split);

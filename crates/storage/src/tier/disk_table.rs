@@ -159,6 +159,8 @@ impl DiskTable {
         direction: Direction,
         mut map: F,
     ) -> impl Iterator<Item = T> + use<'a, T, F> {
+        debug_assert_ne!(space, STAMP, "the last keyspace has no successor to bound a scan");
+
         let to = match &range.to {
             Some(to) => disk_key(self.id, space, to),
             None => disk_key(self.id, space + 1, &[]),
@@ -172,6 +174,7 @@ impl DiskTable {
         let decode = || {
             let (version, image) = value.split_first_chunk()?;
             let mut image = Cow::Borrowed(image);
+            // A row's layout version is the number of upgrades that preceded its write.
             for upgrade in self.metadata.upgrades.get(usize::from(u16::from_le_bytes(*version))..)? {
                 image = Cow::Owned(upgrade.apply(&image)?);
             }

@@ -42,6 +42,8 @@ impl Restored {
 
     pub(super) fn push(&mut self, value: i64) {
         let serial = self.count() + 1;
+        // A sweep that has not seen an older entry has not seen this one either, so higher bounds are
+        // redundant.
         self.0.retain(|(_, lowest)| *lowest < value);
         self.0.push((serial, value));
         if self.0.len() > RESTORED_MAX {
@@ -53,6 +55,7 @@ impl Restored {
 
     /// Returns a lower bound for the rows after the first `count`.
     fn lowest_since(&self, count: u64) -> i64 {
+        // A higher count belongs to a replaced table, so nothing is known about the rows.
         let fallback = if count == self.count() { i64::MAX } else { i64::MIN };
         self.0.iter().find(|(serial, _)| *serial > count).map_or(fallback, |(_, lowest)| *lowest)
     }
@@ -73,7 +76,9 @@ pub(super) fn null_of(column: KeyColumn) -> i64 {
 
 fn encode(value: i64, column: KeyColumn) -> Vec<u8> {
     let mut encoded = Vec::new();
-    key::push_integer(value.clamp(null_of(column) + 1, !null_of(column)), column.column_type, &mut encoded);
+    // NULL is the type's minimum and never expires. Its complement is the type's maximum.
+    let null = null_of(column);
+    key::push_integer(value.clamp(null + 1, !null), column.column_type, &mut encoded);
     encoded
 }
 
@@ -103,6 +108,7 @@ impl DiskSweep {
         let lowest = flushed.min(disk.restored.lowest_since(self.version.1));
         let from = match (self.path == path, is_sorted) {
             (true, true) => encode(lowest, column).min(std::mem::take(&mut self.from)),
+            // An unsorted sweep wraps around, and finds the new rows in its next cycle.
             (true, false) => std::mem::take(&mut self.from),
             (false, true) => encode(i64::MIN, column),
             (false, false) => Vec::new(),
@@ -152,6 +158,7 @@ impl Store {
         for (examined, (key, row)) in entries.enumerate() {
             let value = row.as_ref().map(|row| integer(row.as_ref(), column));
             let is_expired = value.is_some_and(|value| (null_of(column) + 1..before).contains(&value));
+            // In sorted order, the first live row that has not expired ends the sweep.
             let next_value = if is_sorted && !is_expired { value } else { None };
             if examined == rows_max || next_value.is_some() {
                 cursor.from = key;
@@ -163,6 +170,8 @@ impl Store {
             if is_expired && let Some(row) = row {
                 expired.push(row);
             }
+
+            // Appending a zero gives the smallest key after this one.
             from = key;
             from.push(0);
         }

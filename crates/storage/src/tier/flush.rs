@@ -151,6 +151,7 @@ impl ReadSnapshot {
             })?;
         }
 
+        // Unchanged tables get the new view too, because maintenance may have written their indexes.
         let view = output.writer.view()?;
         for table in &mut tables {
             table.disk.view = view.clone();
@@ -187,6 +188,7 @@ impl DiskTable {
         );
 
         rows.reverse();
+        debug_assert!(rows.is_sorted_by_key(|(position, _)| position.time_us), "the rows were newest first");
         for equals in rows.chunk_by_mut(|(left, _), (right, _)| left.time_us == right.time_us) {
             for ((position, _), ordinal) in equals.iter_mut().zip(0..) {
                 position.ordinal = ordinal;
@@ -252,12 +254,15 @@ impl FlushedTable {
 
     /// Writes the table's part of the batch, and returns the number of rows written.
     fn write(&mut self, definition: &TableDef, put: Put<'_>) -> Result<u64, DiskError> {
+        // The flush number is part of a history locator, so new rows sort after earlier ones with equal
+        // times.
         self.disk.metadata.flushes += 1;
         let disk = &self.disk;
         let mut batch = TableBatch::new(disk, put);
         let mut changes =
             Changes { metadata: disk.metadata.clone(), digest: 0, entries: SortBuffer::default() };
 
+        // A tombstone is only a locator. The row is needed to find its index entries and its hash.
         for locator in self.tombstones.iter() {
             changes.remove(locator, disk.row(locator).as_ref());
         }
@@ -294,12 +299,16 @@ impl FlushedTable {
         for locator in deleted {
             batch.put(ROWS, locator, None)?;
         }
+
+        // The other keyspaces sort after `ROWS`, so their entries had to wait.
         changes.entries.write(&mut batch)?;
 
+        // The old cell is shared with the previous version of the table, which is still being read.
         let digest = disk.digest.get().map(|digest| OnceLock::from(digest.wrapping_add(changes.digest)));
         self.disk.digest = Arc::new(digest.unwrap_or_default());
         self.disk.last_flush = Some((self.disk.metadata.stamp, lowest));
         self.disk.metadata = Metadata { stamp: batch.finish()?, ..changes.metadata };
+        debug_assert!(written <= self.rows.pages().count(), "each row is written at most once");
         self.has_long_keys = written < self.rows.pages().count();
         Ok(written as u64)
     }
@@ -312,8 +321,10 @@ impl FlushedTable {
         // Each search continues from the previous one, because a hot key has many segments and many chunks.
         let mut previous: Option<(Arc<Segment>, _)> = None;
         for segment in old.list() {
-            let rows = previous.filter(|(newer, _)| newer.key == segment.key).map(|(_, rows)| rows);
-            let rows = rows.unwrap_or_else(|| self.heads.rows(self.rows.pages(), &segment.key));
+            let rows = match previous {
+                Some((newer, rows)) if newer.key == segment.key => rows,
+                _ => self.heads.rows(self.rows.pages(), &segment.key),
+            };
             let rows = rows.up_to(segment.to_us);
             previous = Some((segment.clone(), rows));
 
@@ -341,6 +352,7 @@ impl Changes {
 
     fn remove(&mut self, locator: &[u8], row: RowRef<'_>) {
         self.metadata.rows -= 1;
+        // The total is an estimate after a layout change, so it can be less than the rows' actual size.
         self.metadata.bytes = self.metadata.bytes.saturating_sub(image_bytes(row) as u64);
         self.digest = self.digest.wrapping_sub(row_hash(row));
         self.push_entries(locator, row, false);

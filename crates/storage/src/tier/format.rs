@@ -44,6 +44,7 @@ pub(super) fn disk_key(table: TableId, space: Space, rest: &[u8]) -> Key {
 }
 
 pub(super) fn encode_time(time_us: i64) -> [u8; 8] {
+    // Flipping the sign bit makes byte order agree with numeric order.
     (time_us ^ i64::MIN).to_be_bytes()
 }
 
@@ -87,6 +88,7 @@ impl KeyRange {
         };
 
         let to = match to {
+            // No key is above an excluded bound that has no successor, so the range is empty.
             _ if from.is_none() => Some(Vec::new()),
             Bound::Unbounded => None,
             Bound::Included(to) => successor(to.to_vec()),
@@ -194,8 +196,14 @@ impl Metadata {
         };
 
         let head = [VERSION, self.stamp, self.flushes.into(), self.rows, self.bytes, self.row_bytes_max];
-        let head = head.into_iter().chain([self.newest_us as u64, digest.is_some().into()]).chain(digest);
-        out.extend(head.flat_map(u64::to_le_bytes));
+        out.extend(head.into_iter().flat_map(u64::to_le_bytes));
+        out.extend(self.newest_us.to_le_bytes());
+
+        // Optional values are encoded as lists of at most one item.
+        push(out, &[digest.as_slice().len()]);
+        if let Some(digest) = digest {
+            out.extend(digest.to_le_bytes());
+        }
         push_columns(out, self.order.as_slice());
 
         push(out, &[self.indexes.len()]);
@@ -234,6 +242,7 @@ impl Metadata {
         let mut metadata = Metadata {
             stamp: input.number()?,
             flushes: input.number()?,
+            // The narrower types reject values so large that later additions could overflow.
             rows: input.number::<i64>()? as u64,
             bytes: input.number::<i64>()? as u64,
             row_bytes_max: input.number::<u32>()?.into(),

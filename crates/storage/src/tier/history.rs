@@ -43,9 +43,11 @@ struct Run<'a> {
 impl<'a> DiskHistory<'a> {
     #[inline(never)]
     fn new(rows: &'a DiskRows, key: &[u8], until_us: i64) -> DiskHistory<'a> {
-        let segment = &**rows.pinned_segments.push(rows.table.segment(key, until_us)).1;
+        // Pinning keeps the rows valid for `'a`, even if the cache evicts the segment.
+        let (_, segment) = rows.pinned_segments.push(rows.table.segment(key, until_us));
         let left = segment.count_up_to(until_us);
-        DiskHistory { rows, segment, left, live_from: if rows.tombstones.len() == 0 { 0 } else { left } }
+        let live_from = if rows.tombstones.len() == 0 { 0 } else { left };
+        DiskHistory { rows, segment, left, live_from }
     }
 
     #[inline(never)]
@@ -79,6 +81,7 @@ impl<'a> DiskHistory<'a> {
 
         while self.left == self.live_from {
             if self.left == 0 {
+                // A key's oldest segment starts at `i64::MIN`, so an underflow marks the end.
                 self = DiskHistory::new(self.rows, &self.segment.key, self.segment.from_us.checked_sub(1)?);
             }
 
@@ -128,15 +131,16 @@ impl<'a> History<'a> {
         let mut merged = self.disk.map(|_| self);
         let pages = memory.pages;
         let fixed_width = memory.pages.fixed_width();
-        let mut few_bytes = FEW_ROWS * pages.row_width();
+        let mut short_scan_bytes = FEW_ROWS * pages.row_width();
 
         loop {
             let Run { mut stored, width, mut segment } = if let Some(merged) = &mut merged {
                 let Some(run) = merged.next_run() else { return };
                 run
             } else {
-                let Some(stored) = memory.next_chunk(few_bytes == 0) else { return };
-                few_bytes = few_bytes.saturating_sub(stored.len());
+                // Most scans stop after a few rows, so whole chunks are prefetched only beyond those.
+                let Some(stored) = memory.next_chunk(short_scan_bytes == 0) else { return };
+                short_scan_bytes = short_scan_bytes.saturating_sub(stored.len());
                 Run { stored, width: pages.row_width(), segment: None }
             };
 
@@ -188,8 +192,10 @@ impl<'a> History<'a> {
 
         let disk = self.disk.as_mut()?;
         let end = disk.left;
-        let older = memory_us.map_or(0, |time_us| disk.segment.count_up_to(time_us));
-        disk.left = older.max(disk.live_from).max(end.saturating_sub(rows_max)).min(end);
+        // On equal timestamps the row in memory is the newer one, so the run stops before them.
+        let first_newer = memory_us.map_or(0, |time_us| disk.segment.count_up_to(time_us));
+        let first_allowed = disk.live_from.max(end.saturating_sub(rows_max));
+        disk.left = first_newer.max(first_allowed).min(end);
         Some((disk.segment, disk.left..end))
     }
 

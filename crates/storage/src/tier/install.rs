@@ -67,6 +67,7 @@ impl Store {
             disk.restored.clone_from(&old.restored);
         }
 
+        // The old table stays untouched until the swap, so giving up here changes nothing.
         let mut new = Table::new(&self.catalog, id, &self.shapes[usize::from(id)]);
         for row in flushed.later_changes(old, &mut disk.tombstones) {
             let Ok(row_id) = new.insert(id, row) else { return false };
@@ -75,6 +76,7 @@ impl Store {
 
         new.disk = Some(disk);
         let mut old = self.swap_table(id, new);
+        debug_assert!(old.flushed.is_none(), "only a replaced table holds a flush");
         self.table_mut(id).totals.shrink_to(flushed.disk.cache.shared.bytes_per_table());
         old.flushed = Some(Box::new(flushed));
         self.tier.earlier.push_back((self.undo.end(), old));
@@ -115,6 +117,7 @@ impl Store {
             return;
         }
 
+        // Oldest first, because each flush applies to the table that the previous one produced.
         let tables = self.tier.reverted.drain(..).rev().collect();
         self.install(Flush { rows_written: 0, entries_deleted: 0, tables });
 
@@ -137,10 +140,19 @@ impl Store {
 
     /// Records which tables have disk rows. Call this after replacing tables.
     pub(crate) fn publish_disk_tables(&mut self) {
-        let disks = self.tables.iter().map(|table| table.disk.as_ref());
-        self.tier.tables = disks.clone().zip(0..).filter_map(|(disk, id)| disk.map(|_| id)).collect();
-        let tables = disks.map(|disk| disk.map_or_else(Weak::new, |disk| Arc::downgrade(&disk.table)));
-        self.tier.read_ahead.publish(tables.collect());
+        self.tier.tables.clear();
+        let mut handles = Vec::with_capacity(self.tables.len());
+        for (id, table) in self.tables.iter().enumerate() {
+            if let Some(disk) = &table.disk {
+                self.tier.tables.push(id as TableId);
+                // A weak handle does not keep the disk view of a replaced table alive.
+                handles.push(Arc::downgrade(&disk.table));
+            } else {
+                handles.push(Weak::new());
+            }
+        }
+
+        self.tier.read_ahead.publish(handles);
     }
 
     /// Frees the disk rows that reads have returned, which invalidates their row IDs. Call this between
@@ -200,12 +212,14 @@ impl FlushedTable {
         }
 
         if let Body::History(history) = &table.body {
+            // A locator depends on the row's position among equal timestamps, so compare whole groups.
             let groups: BTreeMap<_, _> = old.chain(new).filter(accepts).map(with_key).collect();
             for (key_and_time, row) in groups {
                 let key = &key_and_time[..key_and_time.len() - size_of::<i64>()];
                 rows.extend(self.compare_equal_times(history, key, row, tombstones));
             }
         } else {
+            // An updated row is in both sets: its flushed version is hidden, and its new one stays in memory.
             for (locator, _) in old.filter(accepts).map(with_key) {
                 tombstones.insert(&locator);
             }

@@ -124,9 +124,12 @@ impl Output<'_> {
         // Delete both keyspaces of each dropped index: its entries and its overflow list.
         for index in old.metadata.indexes.iter().filter(|index| !is_wanted(index)) {
             self.write_table(table, |batch| {
-                (index.space..index.space + 2).try_for_each(|space| {
-                    old.scan(space, &all, Forward, |key, _| batch.put(space, key, None)).collect()
-                })
+                for space in [index.space, index.space + 1] {
+                    for written in old.scan(space, &all, Forward, |key, _| batch.put(space, key, None)) {
+                        written?;
+                    }
+                }
+                Ok(())
             })?;
         }
 
@@ -141,6 +144,7 @@ impl Output<'_> {
         let upgrades = &old.metadata.upgrades;
         if upgrades.len() >= UPGRADES_MAX || upgrades.iter().any(|upgrade| upgrade.drops_columns) {
             let mut bytes = 0;
+            // Clear these first, because the batch labels each row with the number of upgrades.
             table.metadata.upgrades.clear();
             self.write_table(table, |batch| {
                 let convert = |locator: &[u8], value: &[u8]| {
@@ -150,6 +154,7 @@ impl Output<'_> {
                 };
                 old.scan(ROWS, &all, Forward, convert).collect()
             })?;
+            // The previous view still has rows whose layout versions no longer exist.
             table.view = self.writer.view()?;
             table.metadata.bytes = bytes;
         }
@@ -174,6 +179,7 @@ impl Output<'_> {
             let mut entries = SortBuffer::default();
             while let Some((locator, row)) = rows.next() {
                 entries.push_index_entry(&mut index, &locator, row.as_ref(), Some(&[]));
+                // Keys must ascend only within a batch, so each full buffer is sorted and written separately.
                 if entries.bytes.len() >= old.cache.shared.sort_bytes() || rows.peek().is_none() {
                     self.write_table(table, |batch| std::mem::take(&mut entries).write(batch))?;
                 }
@@ -201,6 +207,8 @@ impl<'p> TableBatch<'p> {
     }
 
     pub(super) fn put(&mut self, space: Space, key: &[u8], value: Option<&[u8]>) -> Result<(), DiskError> {
+        debug_assert_ne!(space, STAMP, "only `finish` writes the stamp");
+
         let key = disk_key(self.table, space, key);
         let hashes = [self.stamp, bytes_hash(&key), value.map_or(0, bytes_hash)];
         self.stamp = bytes_hash(hashes.map(u64::to_le_bytes).as_flattened());
@@ -213,6 +221,7 @@ impl<'p> TableBatch<'p> {
 
     /// Writes the new stamp and returns it.
     pub(super) fn finish(self) -> Result<u64, DiskError> {
+        // `STAMP` is the table's last keyspace, so the keys of the batch still ascend.
         (self.put)(&disk_key(self.table, STAMP, &[]), Some(&self.stamp.to_le_bytes()))?;
         Ok(self.stamp)
     }
@@ -242,6 +251,10 @@ impl SortBuffer {
     fn push_from(&mut self, offset: usize, space: Space, key_end: &[u8], value: Option<&[u8]>) {
         self.bytes.extend_from_slice(key_end);
         debug_assert!(self.bytes.len() - offset <= usize::from(u16::MAX), "long keys never reach the disk");
+        debug_assert!(
+            value.is_none_or(|value| value.len() <= usize::from(u8::MAX)),
+            "a value is at most a timestamp"
+        );
         let key_len = (self.bytes.len() - offset) as u16;
         let value_len = value.map(|value| value.len() as u8);
 
@@ -275,6 +288,7 @@ impl SortBuffer {
     /// Writes the entries. If a key is both deleted and added, it is added.
     pub(super) fn write(mut self, batch: &mut TableBatch<'_>) -> Result<(), DiskError> {
         let key = |entry: &SortEntry| (entry.space, &self.bytes[entry.offset..][..entry.key_len.into()]);
+        // An addition sorts before a delete of the same key, and deduplication keeps the first.
         self.entries.sort_unstable_by_key(|entry| (key(entry), entry.value_len.is_none()));
         self.entries.dedup_by_key(|entry| key(entry));
 

@@ -60,6 +60,7 @@ impl DiskWriter for MemoryDisk {
     }
 
     fn write(&mut self, fill: &mut dyn FnMut(Put<'_>) -> Result<(), DiskError>) -> Result<(), DiskError> {
+        // Work on a copy, so that a failed batch changes nothing and existing views stay as they are.
         let mut entries = self.entries();
         let mut last = Vec::new();
         fill(&mut |key, value| {

@@ -27,7 +27,10 @@ pub(super) fn merge<'a>(
 
     Box::new(from_fn(move || {
         let takes_older = match (older.peek(), newer.peek()) {
-            (Some((older, _)), Some((newer, _))) => (older <= newer) == (direction == Direction::Forward),
+            (Some((older, _)), Some((newer, _))) => match direction {
+                Direction::Forward => older <= newer,
+                Direction::Backward => older > newer,
+            },
             (older, _) => older.is_some(),
         };
         let (_, row) = if takes_older { older.next()? } else { newer.next()? };

@@ -76,6 +76,7 @@ impl Store {
 
         for part in &parts {
             match part {
+                // A conversion can fail, which must be detected now rather than when the row is read.
                 Part::Value { .. } => return None,
                 Part::Constant(constant) => {
                     metadata.row_bytes_max += image_bytes(constant.as_ref()) as u64;
@@ -87,6 +88,7 @@ impl Store {
 
         metadata.order = renumber(metadata.order.as_slice())?.pop();
         for index in &mut metadata.indexes {
+            // An index that lost a column stays listed, so that the next flush deletes its entries.
             index.columns = renumber(&index.columns).unwrap_or_default();
         }
 
@@ -99,6 +101,7 @@ impl Store {
         });
 
         let table = DiskTable::new(id, new, metadata, disk.table.view.clone(), &disk.table.cache.shared);
+        // The locators must stay valid, and the added columns must not make any row too long.
         let is_compatible = table.shape.kind == disk.table.shape.kind
             && is_same(&table.clustering, &renumber(&disk.table.clustering)?)
             && table.metadata.row_bytes_max <= ROW_BYTES_MAX as u64;

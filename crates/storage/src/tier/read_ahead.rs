@@ -60,6 +60,7 @@ impl ReadAhead {
             } else if let Some(time) = table.get(table.primary_space(), &key)
                 && table.metadata.order.is_some()
             {
+                // The primary keyspace holds only the timestamp. Reading the row warms the disk's cache.
                 table.get(ROWS, &concat(&[&time, &key]));
             }
         })

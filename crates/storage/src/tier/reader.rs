@@ -201,6 +201,7 @@ impl<'a> TableReader<'a> {
     pub(super) fn heads(self) -> Arc<Heads> {
         let build = || Arc::new(Heads::new(self.pages, &self.key_columns()));
         match self.source {
+            // A live table can change between calls, so only a snapshot caches the result.
             Source::Live(_) => build(),
             Source::Frozen(tier) => tier.heads.get_or_init(build).clone(),
         }
@@ -253,6 +254,7 @@ impl<'a> TableReader<'a> {
             Source::Live(table) => table.rows().find(table.rows().keying().probe_encoded(key)),
             Source::Frozen(tier) => {
                 let columns = self.key_columns();
+                // A snapshot shares the rows of its table, but not the hash table.
                 let ids = tier.ids.get_or_init(|| {
                     let mut ids = IdTable::default();
                     for (id, row) in pages.iter() {
@@ -265,7 +267,10 @@ impl<'a> TableReader<'a> {
             }
         };
 
-        id.map(|id| RowCow::Stored(pages.row(id))).or_else(|| self.disk?.get(key).map(RowCow::Computed))
+        match id {
+            Some(id) => Some(RowCow::Stored(pages.row(id))),
+            None => self.disk?.get(key).map(RowCow::Computed),
+        }
     }
 
     /// Streams the rows of [`Store::index_range`]. A read snapshot has no indexes in memory, so it examines
@@ -290,6 +295,7 @@ impl<'a> TableReader<'a> {
         let order = [columns.clone(), history_columns(self.definition).unwrap_or_default()].concat();
         let memory: Vec<_> =
             self.pages.iter().filter(|row| range.contains(&key::of_row(*row, &columns))).collect();
+        // The sort is stable, so a backward scan must reverse the rows first to reverse their ties.
         let memory = sorted(direction.apply(memory.into_iter()).map(RowCow::Stored), &order, direction);
 
         let Some(disk) = self.disk else { return memory };

@@ -58,6 +58,7 @@ impl Segment {
         rows: &[(Position, RowRef<'_>)],
     ) -> Arc<Segment> {
         let bytes = rows.iter().map(|(_, row)| image_bytes(*row)).sum();
+        // Tail offsets have 32 bits, and rows with equal timestamps cannot be split across segments.
         if u32::try_from(bytes).is_err() {
             DiskError(format!("the rows of {} with one key and timestamp exceed 4 GiB", table.name)).raise();
         }
@@ -101,6 +102,7 @@ impl Segment {
             cache: table.cache.shared.clone(),
         };
 
+        // The bytes are counted until the segment is dropped, because a reader can pin it beyond eviction.
         segment.cache.bytes.fetch_add(segment.bytes() as u64, Relaxed);
         Arc::new(segment)
     }
@@ -120,6 +122,8 @@ impl Segment {
     }
 
     pub(super) fn position(&self, index: usize) -> Position {
+        debug_assert!(index < self.len, "row {index} is outside the segment");
+
         let run = self.serials.partition_point(|[first, ..]| *first as usize <= index) - 1;
         let [_, flush, ordinal] = self.serials[run];
         Position { time_us: self.time(index), flush, ordinal }
@@ -164,20 +168,27 @@ impl Segment {
             return None;
         }
 
+        // The nearest tombstone may belong to another key, or to an older segment of this one.
         let last = end - 1;
-        let deleted =
-            Position::decode(tombstones.floor(&self.position(last).locator(&self.key))?, &self.key)?;
-        (deleted.time_us >= self.from_us)
-            .then(|| partition_point(last, |index| self.position(index) < deleted))
+        let nearest = tombstones.floor(&self.position(last).locator(&self.key))?;
+        let deleted = Position::decode(nearest, &self.key)?;
+        if deleted.time_us < self.from_us {
+            return None;
+        }
+
+        Some(partition_point(last, |index| self.position(index) < deleted))
     }
 
     /// Returns the number of consecutive deleted rows before index `end`. There must be at least one.
     pub(super) fn deleted_run(&self, end: usize, tombstones: &Tombstones) -> usize {
+        debug_assert!((1..=self.len).contains(&end), "the run ends at a row of the segment");
+
         // Every tombstone belongs to a row, so a run has no gap if it has as many tombstones as rows.
         let locator = |distance| self.position(end - 1 - distance).locator(&self.key);
         let last = locator(0);
         let is_in_run = |distance| tombstones.before(&last, distance) == Some(&locator(distance));
 
+        // A single delete and an expired prefix are the common cases, and need no binary search.
         if end == 1 || !is_in_run(1) {
             1
         } else if is_in_run(end - 1) {
@@ -243,6 +254,7 @@ impl DiskTable {
         let (mut from_us, mut to_us) = gap.into_inner();
         let mut rows = ReadRows::default();
         if let Some(unread_us) = self.read_rows(key, from_us..=time_us, Direction::Backward, &mut rows) {
+            // The range extends up to the next unread row, so the absence of rows in between is cached too.
             from_us = unread_us + 1;
         }
 
@@ -314,6 +326,7 @@ impl DiskTable {
             bytes += image_bytes(*row);
         }
 
+        // Newest first, so that the limit leaves out the oldest rows.
         let mut end = rows.len();
         let mut to_us = old.to_us;
         for (start, from_us) in starts.into_iter().rev().take(SPLIT_SEGMENTS_MAX) {

@@ -26,6 +26,7 @@ impl Tombstones {
 
     /// Returns the leaf in which `locator` belongs, and the number of its entries at or below `locator`.
     fn position(&self, locator: &[u8]) -> (usize, usize) {
+        // A locator below all entries belongs in the first leaf.
         let leaf = self.leaves.partition_point(|leaf| *leaf[0] <= *locator).saturating_sub(1);
         (leaf, self.leaves.get(leaf).map_or(0, |leaf| leaf.partition_point(|entry| **entry <= *locator)))
     }
@@ -60,6 +61,8 @@ impl Tombstones {
 
         let entries = Arc::make_mut(&mut self.leaves[leaf]);
         entries.insert(count, locator.into());
+        debug_assert!(entries.len() <= LEAF_ENTRIES_MAX, "a leaf is split as soon as it is full");
+
         if entries.len() == LEAF_ENTRIES_MAX {
             let upper = entries.split_off(LEAF_ENTRIES_MAX / 2);
             self.leaves.insert(leaf + 1, Arc::new(upper));
@@ -75,6 +78,7 @@ impl Tombstones {
         let removed = Arc::make_mut(&mut self.leaves[leaf]).remove(count - 1);
         assert!(*removed == *locator, "the row is not deleted");
 
+        // `position` reads the first entry of each leaf, so none may be empty.
         if self.leaves[leaf].is_empty() {
             self.leaves.remove(leaf);
         }

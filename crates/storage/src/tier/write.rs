@@ -31,6 +31,8 @@ impl DiskRows {
 
     /// Returns a pinned row, or its ID in memory if it was moved there.
     fn resolve(&self, id: RowId) -> Result<RowRef<'_>, u32> {
+        debug_assert!(id.0 >= FIRST_PINNED_ID, "the ID refers to a pinned row");
+
         let row = self.pinned_rows.get((id.0 - FIRST_PINNED_ID) as usize).as_ref();
         let locator = key::of_row(row, &self.table.clustering);
 
@@ -77,6 +79,8 @@ impl Store {
         let table = &mut self.tables[usize::from(id)];
         let disk = table.disk_rows_mut();
         disk.tombstones.remove(locator);
+
+        // An expiry sweep may have passed the row while it was deleted, and must go back for it.
         if let Some(column) = disk.table.expiry_column(self.catalog.table(id))
             && integer(row, column) != null_of(column)
         {
@@ -123,12 +127,14 @@ impl Store {
         };
 
         let locator = key::of_row(row.as_ref(), &disk.table.clustering);
+        // Insert before adding the tombstone, because only the insert can fail.
         let id = self.add(table, row.as_ref())?;
         if self.is_recording {
             self.undo.push(Inverse::Remove, table, &[&id.to_le_bytes()]);
         }
 
         self.add_tombstone(table, row.as_ref(), &locator);
+        // The caller may still hold the pinned ID, which must now lead to the row in memory.
         self.table_mut(table).disk_rows_mut().moved.insert(locator, id);
         Ok(RowId(id))
     }

@@ -54,6 +54,8 @@ pub fn update(store: &mut Store, table: TableId, id: RowId, row: RowRef<'_>) -> 
 fn update_extended(store: &mut Store, table: TableId, id: RowId, row: RowRef<'_>) -> Result<(), WriteError> {
     let old = store.row(table, id);
     let mut extended = old.to_buf();
+
+    // `row` covers the leading columns of both parts. The added columns keep their old values.
     extended.fixed[..row.fixed.len()].copy_from_slice(row.fixed);
     extended.tail.clear();
     extended.tail.extend_from_slice(row.tail);
