@@ -19,6 +19,7 @@ use crate::{
     leaves::{ENTRY_MAX, Leaves, LeavesRange, ReverseLeaves},
     packed_entry::PackedLayout,
     shape::key_columns,
+    timeline::successor,
 };
 use std::{collections::btree_set, ops::Bound};
 use tollgate_schema::{
@@ -432,11 +433,13 @@ impl Index {
             Entries::Clustering | Entries::Batch(_) => unreachable!("the index has no entries to scan"),
             Entries::Fixed(leaves) => EntryIter::Fixed(leaves.range(from)),
             Entries::Variable(set) => EntryIter::Variable(match from {
-                Bound::Excluded(from) => {
-                    // Append 0xFF bytes to skip the keys that start with the bound.
-                    let above = [from, &[0xFF; 8]].concat();
-                    set.range::<[u8], _>((Bound::Included(above.as_slice()), Bound::Unbounded))
-                }
+                // The bound also excludes the entries that start with it, however they continue.
+                Bound::Excluded(from) => match successor(from.to_vec()) {
+                    Some(above) => {
+                        set.range::<[u8], _>((Bound::Included(above.as_slice()), Bound::Unbounded))
+                    }
+                    None => btree_set::Range::default(),
+                },
                 from => set.range::<[u8], _>((from, Bound::Unbounded)),
             }),
         };
@@ -701,5 +704,34 @@ impl<'a> Iterator for EntryRange<'a> {
     fn next(&mut self) -> Option<&'a [u8]> {
         let entry = self.entries.next()?;
         is_below(entry, self.to.as_ref().map(Vec::as_slice)).then_some(entry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Store, dynamic, key};
+    use std::{ops::Bound, sync::Arc};
+    use tollgate_schema::{ddl, types::Type, value::Value};
+
+    #[test]
+    fn prefix_bounds_cover_entries_that_continue_with_the_maximum() {
+        let schema = "CREATE TABLE payments (account BIGINT, amount BIGINT, note VARCHAR(8));
+            CREATE INDEX by_account ON payments (account, amount, note);";
+        let mut store = Store::new(Arc::new(ddl::parse(schema).unwrap()));
+        for account in [1, 255, i64::MAX] {
+            let row = [Value::BigInt(account), Value::BigInt(i64::MAX), Value::from("rent")];
+            dynamic::insert(&mut store, 0, &row, 0).unwrap();
+        }
+
+        for (account, rows_above) in [(0, 3), (1, 2), (255, 1), (i64::MAX, 0)] {
+            let mut prefix = Vec::new();
+            key::push_integer(account, Type::BigInt, &mut prefix);
+
+            let above = store.index_range(0, 0, Bound::Excluded(prefix.as_slice()), Bound::Unbounded);
+            assert_eq!(above.count(), rows_above, "account > {account}");
+
+            let up_to = store.index_range(0, 0, Bound::Unbounded, Bound::Included(prefix.as_slice()));
+            assert_eq!(up_to.count(), 3 - rows_above, "account <= {account}");
+        }
     }
 }
