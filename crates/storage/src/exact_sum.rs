@@ -161,6 +161,11 @@ fn read_float(sum: &[u8]) -> Result<f64, Overflow> {
         limbs[0]
     } else {
         let shift = highest - 52;
+        // A larger exponent would carry into the sign bit.
+        if shift as u64 >= f64::INFINITY.to_bits() >> 52 {
+            return Err(Overflow);
+        }
+
         let mantissa = (0..53).fold(0, |mantissa, i| mantissa | bit(shift + i) << i);
         let round_bit = bit(shift - 1) == 1;
         let sticky_bit = (0..shift - 1).any(|position| bit(position) == 1);
@@ -207,6 +212,7 @@ mod tests {
         assert_eq!(float_sum(&[base as f64, 1.0]), Ok(base as f64));
         assert_eq!(float_sum(&[base as f64, 1.0, 5e-324]), Ok((base + 2) as f64));
         assert_eq!(float_sum(&[base as f64, 2.0, 1.0]), Ok((base + 4) as f64));
+        assert_eq!(float_sum(&[1.6e308; 3]), Err(Overflow));
         assert_eq!(float_sum(&[f64::NAN]), Err(Overflow));
         assert_eq!(float_sum(&[f64::INFINITY]), Err(Overflow));
         assert_eq!(float_sum(&[-1.6e308, -1.6e307]), Err(Overflow));
