@@ -321,9 +321,12 @@ fn reopen_segments(
         let file = disk.open(&segment.path).map_err(LogError::io("open", &segment.path))?;
         if let Some(tail) = tail
             && tail.segment == number
-            && tail.offset < segment.bytes.len() as u64
         {
-            file.set_len(tail.offset).map_err(LogError::io("truncate", &segment.path))?;
+            if tail.offset < segment.bytes.len() as u64 {
+                file.set_len(tail.offset).map_err(LogError::io("truncate", &segment.path))?;
+            }
+
+            // Recovered records count as durable, but a killed process may have left them in the page cache.
             file.sync().map_err(LogError::io("sync", &segment.path))?;
         }
 
