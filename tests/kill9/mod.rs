@@ -13,14 +13,13 @@ use load::Load;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use std::time::Duration;
 
-const ROUNDS: u32 = 50;
 const LOADERS: usize = 3;
 
 /// Low size limits, so that the test exercises snapshots, log compaction and recovery from both.
 const SMALL_FILES: &str = "[log]\nsegment_bytes = 1048576\n[snapshot]\nlog_bytes = 2097152\n";
 
 #[test]
-fn acknowledged_calls_survive_fifty_kills() {
+fn acknowledged_calls_survive_repeated_kills() {
     let mut random = SmallRng::seed_from_u64(9);
     let mut server = Server::with(&Settings { sections: SMALL_FILES, ..Settings::default() });
     line::load(&server);
@@ -34,7 +33,8 @@ fn acknowledged_calls_survive_fifty_kills() {
 
     let mut acknowledged = 0;
     let mut in_doubt = 0;
-    for round in 0..ROUNDS {
+    let rounds = crate::support::scale(15, 50);
+    for round in 0..rounds {
         let per_loader = cards.len().div_ceil(LOADERS);
         let loads: Vec<Load<'_>> =
             cards.chunks_mut(per_loader).map(|cards| Load::start(&server, cards)).collect();
@@ -69,7 +69,7 @@ fn acknowledged_calls_survive_fifty_kills() {
     }
     check_alerts(&server, &cards);
     assert!(server.stop().success(), "{}", server.log());
-    println!("{ROUNDS} rounds: {acknowledged} calls acknowledged, {in_doubt} in doubt when the server died");
+    println!("{rounds} rounds: {acknowledged} calls acknowledged, {in_doubt} in doubt when the server died");
     assert!(in_doubt > 0, "no kill interrupted a call");
 }
 

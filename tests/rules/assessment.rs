@@ -86,7 +86,7 @@ fn compare_in_process(seed: u64, requests: u32) {
 fn in_process_responses_match_the_published_service() {
     thread::scope(|scope| {
         for seed in 0..4 {
-            scope.spawn(move || compare_in_process(seed, 25_000));
+            scope.spawn(move || compare_in_process(seed, crate::support::scale(5_000, 25_000)));
         }
     });
 }

@@ -17,6 +17,7 @@ mod snapshot_corruption;
 mod workload;
 mod world;
 
+use crate::support::scale;
 use world::{Report, Workload, World};
 
 const THREE_NODES_SEEDS: u64 = 120;
@@ -49,7 +50,7 @@ fn single_node_preserves_acknowledged_writes() {
     let mut crashes = 0;
     let mut snapshots = 0;
     let mut rejected = 0;
-    for seed in seeds(60) {
+    for seed in seeds(scale(12, 60)) {
         let report = run(1, seed);
         crashes += report.crashes;
         snapshots += report.snapshots;
@@ -97,17 +98,18 @@ fn run_cluster(members: usize, default_seeds: u64) {
 
 #[test]
 fn three_nodes_are_linearizable_and_converge() {
-    run_cluster(3, THREE_NODES_SEEDS);
+    run_cluster(3, scale(24, THREE_NODES_SEEDS));
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn five_nodes_are_linearizable_and_converge() {
     run_cluster(5, 20);
 }
 
 #[test]
 fn decisions_see_acknowledged_events_labels_and_deployments() {
-    let reports = Vec::from_iter(seeds(4).map(|seed| run_workload(Workload::Policy, 3, seed)));
+    let reports = Vec::from_iter(seeds(scale(4, 40)).map(|seed| run_workload(Workload::Policy, 3, seed)));
 
     let is_complete = |report: &Report| report.labels > 0 && report.deployments > 0 && report.crashes > 0;
     assert!(reports.len() == 1 || reports.iter().any(is_complete), "insufficient coverage: {reports:?}");

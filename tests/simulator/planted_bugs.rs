@@ -1,4 +1,4 @@
-//! Tests of the simulator itself: the default seeds must detect every deliberately planted bug.
+//! Tests of the simulator itself: the nightly seeds must detect every deliberately planted bug.
 
 use super::{THREE_NODES_SEEDS, world::World};
 use std::panic::catch_unwind;
@@ -13,6 +13,7 @@ fn assert_detected(bug: PlantedBug) {
 macro_rules! planted_bugs {
     ($($test:ident: $bug:ident,)*) => {$(
         #[test]
+        #[ignore = "run by `cargo xtask nightly`"]
         fn $test() {
             assert_detected(PlantedBug::$bug);
         }

@@ -23,3 +23,8 @@ pub(crate) mod traces;
 pub(crate) mod wait;
 
 pub(crate) use server::{Server, Settings};
+
+/// Chooses the number of seeds, rows or rounds of a test. `cargo xtask nightly` selects the larger number.
+pub(crate) fn scale<T>(regular: T, nightly: T) -> T {
+    if std::env::var_os("TOLLGATE_NIGHTLY").is_some() { nightly } else { regular }
+}

@@ -87,6 +87,7 @@ fn planned(text: &str, catalog: &Catalog) -> (Result<(), SqlError>, usize) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn parser_work_is_bounded_for_every_keyword() {
     let catalog = database().catalog;
     for keyword in sqlparser::keywords::ALL_KEYWORDS {
