@@ -56,6 +56,9 @@ pub(crate) fn add_for_decision(
         return Ok(false);
     }
 
+    // Only partition 0 stores the entry, but publishing it to the others requires holding them all.
+    partitions.require(partitions.every());
+
     archive_entry(&mut partitions.at(0), row.list, row.entry, false)?;
     let author = format!("{BY_DECISION}{}", hex(id));
     partitions.at(0).tollgate_lists().upsert(TollgateLists { author: Some(&author), ..row })?;
