@@ -1,4 +1,5 @@
-//! Complete databases: one of the current format must open, and all others must be rejected and left unchanged.
+//! Complete databases: one of the current format must open, and all others must be rejected and left
+//! unchanged.
 //!
 //! `backup/` holds an identity, snapshots and a log. It contains timestamps, so it is regenerated only if you
 //! delete it first. A development build wrote the files in `unsupported/`.

@@ -170,7 +170,8 @@ fn the_core_has_no_clock_disk_network_or_thread() {
     let sources = sources();
 
     for source in sources.iter().filter(|source| is_core(source)) {
-        let program = source.non_test_code();
+        // `Duration` is a plain value that does not read the clock.
+        let program = source.non_test_code().replace("time::Duration", "Duration");
         let modules = modules(&program, "std::").into_iter().filter(|module| banned.contains(module));
         found.extend(modules.map(|module| format!("{} uses std::{module}", source.path)));
         let crates = crates.iter().filter(|name| names_crate(&program, name));

@@ -22,6 +22,8 @@ fn until_top_level<'a>(code: &'a str, ends: &[char]) -> &'a str {
     for (offset, character) in code.char_indices() {
         match character {
             '>' if code[..offset].ends_with('-') => {}
+            // Shift operators are not brackets.
+            '<' if code[offset..].starts_with("<< ") || code[offset..].starts_with("< ") => {}
             _ if depth == 0 && ends.contains(&character) => return &code[..offset],
             '<' | '(' | '[' => depth += 1,
             '>' | ')' | ']' => depth -= 1,

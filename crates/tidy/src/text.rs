@@ -23,7 +23,8 @@ fn is_long(line: &str) -> bool {
 fn lines_are_short() {
     // Golden files were written by a server and must not be edited.
     let checked = |source: &Source| {
-        source.has_extension(&CODE_EXTENSIONS) && !source.path.starts_with("tests/golden/data-")
+        let is_golden = source.is_under(&["tests/golden/"]) && !source.has_extension(&["rs"]);
+        source.has_extension(&CODE_EXTENSIONS) && !is_golden
     };
     let mut found = lines_where(
         |source| checked(source) && source.has_extension(&["rs"]),

@@ -1,9 +1,10 @@
 //! PostgreSQL's regular expressions, except for back references.
 //!
-//! The `regex` crate returns the match that a backtracking engine would find first. PostgreSQL instead returns
-//! the longest match, or the shortest if the pattern starts with a non-greedy quantifier, and then divides it
-//! among the groups by the same rule. Here, each subpattern is a contiguous slice of one Thompson automaton,
-//! so the same simulation finds both the match and its divisions. Every step is charged to the budget.
+//! The `regex` crate returns the match that a backtracking engine would find first. PostgreSQL instead
+//! returns the longest match, or the shortest if the pattern starts with a non-greedy quantifier, and then
+//! divides it among the groups by the same rule. Here, each subpattern is a contiguous slice of one Thompson
+//! automaton, so the same simulation finds both the match and its divisions. Every step is charged to the
+//! budget.
 
 mod compile;
 mod set;
