@@ -22,7 +22,7 @@ use std::{
 };
 use tollgate_cluster::snapshot::{self, SnapshotHeader};
 use tollgate_disk::{DataFile, RealDisk, WriteThrottle, parse_data_file_name};
-use tollgate_engine::{call::PartitionId, partition::Partition};
+use tollgate_engine::call::PartitionId;
 use tollgate_lsm::{DataFiles, Engine, Fill, Lease, LsmEngine, Tree};
 use tollgate_rules::{CompiledCatalog, Policies};
 use tollgate_schema::catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization};
