@@ -41,11 +41,11 @@ impl History {
         let mut snapshots = Vec::new();
         for number in 0..40 {
             let mut record = Vec::new();
-            for group in 0..3 {
+            for (group, time_us) in times.iter_mut().enumerate() {
                 if random.random_bool(0.4) {
                     // Executors read the clock at slightly different times.
-                    times[group] = (number * 10 + random.random_range(0..15)).max(times[group] + 1);
-                    record.push((group as u32, index_before(number as usize) + 1, times[group]));
+                    *time_us = (number * 10 + random.random_range(0..15)).max(*time_us + 1);
+                    record.push((group as u32, index_before(number as usize) + 1, *time_us));
                 }
             }
 
