@@ -15,7 +15,9 @@ fn tests(sources: &[Source]) -> BTreeSet<&str> {
             }
 
             // Other attributes and comments may appear between `#[test]` and the function.
-            is_test = line.starts_with("#[test") || is_test && line.starts_with(['#', '/']);
+            is_test = line.starts_with("#[test")
+                || line.starts_with("#[tokio::test")
+                || is_test && line.starts_with(['#', '/']);
         }
 
         if let Some((_, list)) = source.text.split_once("\ntests![") {
