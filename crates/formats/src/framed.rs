@@ -14,9 +14,9 @@ pub(crate) const MAGIC: u8 = 0;
 /// The minimum size that a cached schema counts for, which covers its fixed overhead.
 const SCHEMA_BYTES_MIN: usize = 8 << 10;
 
-/// Returns the schema ID and the data of a message, or `None` if it has no Confluent header.
-pub fn split_header(message: &[u8]) -> Option<(u32, &[u8])> {
-    let (id, data) = message.strip_prefix(&[MAGIC])?.split_first_chunk::<4>()?;
+/// Returns the schema ID and the data of a record, or `None` if it has no Confluent header.
+pub fn split_header(record: &[u8]) -> Option<(u32, &[u8])> {
+    let (id, data) = record.strip_prefix(&[MAGIC])?.split_first_chunk::<4>()?;
     Some((u32::from_be_bytes(*id), data))
 }
 
