@@ -310,7 +310,7 @@ fn inexact_expressions_are_not_materialized() {
         let view = format!("CREATE VIEW v AS SELECT MAX({expression}) FROM shops");
         let [mut live, mut file] = [(); 2].map(|()| parse(SHOPS).unwrap());
         for warnings in [change(&mut live, &view), extend(&mut file, &view)] {
-            assert!(warnings.unwrap().iter().any(|warning| warning.message.contains("a materialized view")));
+            assert!(warnings.unwrap().iter().any(|warning| warning.message.contains("a view or index")));
         }
 
         assert!(live.find("V").is_none() && live.query_view("V").is_some());
@@ -318,7 +318,7 @@ fn inexact_expressions_are_not_materialized() {
 
         let over_stream = format!("CREATE STREAM shops (id INTEGER, city VARCHAR(9)); {view}");
         let error = parse(&over_stream).unwrap_err().to_string();
-        assert!(error.contains("a materialized view"), "{error}");
+        assert!(error.contains("a view or index"), "{error}");
     }
 }
 
