@@ -171,7 +171,7 @@ impl Replica {
     fn deliver(&mut self, committed: Vec<Entry>, out: &mut Outbox) {
         let Some(last) = committed.last() else { return };
         self.durable_delivered_index = last.index;
-        // The caller may have applied these entries early, which raft-rs can be told only now.
+        // The caller may have applied these entries early, but raft-rs can record that only now.
         self.advance_applied(self.reported_applied_index);
         let delivered = self.delivered_index;
         self.deliver_new(committed.into_iter().filter(|entry| entry.index > delivered), out);

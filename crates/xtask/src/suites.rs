@@ -5,7 +5,7 @@ use crate::{
     steps::{FULL, Steps, cargo, run_recorded},
 };
 
-/// How thoroughly to test.
+/// A level of test coverage.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Tier {
     /// The tests that every change must pass.

@@ -461,7 +461,7 @@ impl Accounts {
         let roles = self.checked_roles(roles.unwrap_or(user.roles))?;
         let disabled = disabled.unwrap_or(user.disabled);
 
-        // Whoever knew the old password must not stay logged in.
+        // Sessions opened with the old password must end.
         if verifier.is_some() || disabled {
             self.sessions.retain(|_, session| session.identity.name != name);
         }
