@@ -186,3 +186,20 @@ fn shell_exports_round_trip_through_load() {
         assert_eq!(rows(&server, "SELECT * FROM samples", json!([])), original, "{name}");
     }
 }
+
+#[test]
+fn view_cannot_be_built_over_non_finite_terms() {
+    let server = Server::start();
+    let create_view = "CREATE VIEW totals AS SELECT COUNT(*) AS n, SUM(term) AS total FROM terms";
+    run(&server, &["sql", "CREATE TABLE terms (term FLOAT)"]);
+
+    for term in ["NaN", "Infinity"] {
+        run(&server, &["sql", &format!("INSERT INTO terms VALUES (1), ('{term}'), (2)")]);
+        let response = server.post("/api/v1/sql", &json!({ "sql": create_view })).json();
+        assert!(response.to_string().contains("SUM in view TOTALS would overflow"), "{response}");
+
+        run(&server, &["sql", "DELETE FROM terms"]);
+    }
+
+    run(&server, &["sql", create_view]);
+}

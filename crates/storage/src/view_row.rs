@@ -20,7 +20,7 @@ pub(crate) enum Extremes {
 /// Adds a row to the COUNT and SUM aggregates in `image`, or retracts it. Returns the group's new row count.
 ///
 /// After an overflow error, `image` must be discarded. With `ignore_overflow`, the accumulator stays exact
-/// and only the visible sum is stale.
+/// and only the visible sum is stale. An infinite or NaN term always fails, because no accumulator holds it.
 pub(crate) fn accumulate(
     plan: &ViewPlan,
     image: &mut RowBuf,
@@ -38,12 +38,7 @@ pub(crate) fn accumulate(
             AggregateKind::Count => {
                 step_count(target(aggregate, image), retract);
             }
-            AggregateKind::Sum { state } => {
-                let result = sum(aggregate, state, image, row, retract);
-                if !ignore_overflow {
-                    result?;
-                }
-            }
+            AggregateKind::Sum { state } => sum(aggregate, state, image, row, retract, ignore_overflow)?,
             AggregateKind::CountDistinct | AggregateKind::Min | AggregateKind::Max => {}
         }
     }
@@ -107,6 +102,7 @@ fn sum(
     image: &mut RowBuf,
     row: RowRef<'_>,
     retract: bool,
+    ignore_overflow: bool,
 ) -> Result<(), Overflow> {
     let column = aggregate.column.expect("a sum has a column");
     let Slot::Fixed { offset } = column.slot else { unreachable!("only numeric columns are summed") };
@@ -121,7 +117,8 @@ fn sum(
         return Ok(());
     }
 
-    write_visible_sum(aggregate, state, image)
+    let result = write_visible_sum(aggregate, state, image);
+    if ignore_overflow { Ok(()) } else { result }
 }
 
 /// Converts a sum's accumulator and writes it to the output column.
