@@ -155,6 +155,11 @@ impl LeaderTasks {
             self.security.record_file_changes(&before);
         }
 
+        // Schema files can also break stored procedures that they do not declare. The others remain usable.
+        for error in core.router.registry().planning_errors() {
+            tracing::error!("{error}; its calls fail until you correct or drop it");
+        }
+
         for warning in core.router.registry().pack_warnings().iter() {
             tracing::warn!("{warning}");
         }

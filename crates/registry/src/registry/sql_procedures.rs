@@ -14,6 +14,13 @@ impl Registry {
         self.token_key.get_or_init(|| key.clone());
     }
 
+    /// Returns an error message for each procedure that cannot be planned, in catalog order.
+    pub fn planning_errors(&self) -> Vec<String> {
+        let names = self.catalog.procedures.iter().map(|declared| &declared.name);
+        let invalid = names.filter(|name| self.sql_errors.contains_key(*name));
+        invalid.filter_map(|name| self.unavailable_reason(name)).collect()
+    }
+
     /// Plans the catalog's SQL procedures and records any errors. A compiled procedure with the same name
     /// takes precedence.
     pub(super) fn plan_sql(&mut self, is_taken: impl Fn(&Registry, &str) -> bool) -> Vec<Arc<Procedure>> {

@@ -103,6 +103,7 @@ fn unsupported_declarations_warn() {
         procedure Score is declared from class com.example.Score but is not compiled into this server; implement it in Rust and register it with its schema
         procedure Named is declared but is not compiled into this server; implement it in Rust and register it with its schema"#]].assert_eq(&registry.warnings().join("\n"));
     assert_eq!(registry.unavailable_reason("COUNT").as_ref(), registry.warnings().get(1));
+    assert_eq!(registry.planning_errors(), [registry.unavailable_reason("Count").unwrap()]);
     assert_eq!(registry.unavailable_reason("Unknown"), None);
 }
 
