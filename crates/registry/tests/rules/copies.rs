@@ -8,6 +8,7 @@ use tollgate_rules::{
     runtime::{
         backfill::BackfillStep,
         labels::{EventLabel, Label},
+        ledgers::{EntryState, Holding, LedgerAddPoints, LedgerDispute, LedgerStatement},
     },
 };
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};
@@ -205,5 +206,52 @@ fn calls_lock_few_partitions_once_the_copies_are_built() {
     for card in 2..10 {
         let error = database.call("pay", (card, 0, "a", 1, Value::Timestamp(database.now_us))).unwrap_err();
         assert!(error.to_string().contains("already decided with a different card"), "{error}");
+    }
+}
+
+#[test]
+fn ledger_entries_can_be_revoked_after_a_key_type_change() {
+    let mut pack = pack("", true);
+    pack.files[0].1.push_str("\n[rewards]\ntrust = { of = 's', lasts = '9d', most = 5, most_a_day = 5 }");
+    let Harness(mut database) = Harness::new(&pack);
+    let holding = |shop: i64| Holding { pack: "p".into(), ledger: "trust".into(), holder: shop.to_string() };
+    let balance = |database: &mut Database, shop: i64| {
+        database.call_system(&LedgerStatement { holding: holding(shop) }).unwrap().balance
+    };
+
+    for shop in 0..16 {
+        let reward = LedgerAddPoints {
+            holding: holding(shop),
+            points: 2,
+            lasts_us: None,
+            reason: None,
+            author: None,
+            idempotency_key: None,
+        };
+        database.call_system(&reward).unwrap();
+    }
+
+    alter(&mut database, "ALTER TABLE pays ALTER COLUMN shop VARCHAR(20)");
+    while backfill(&mut database, 100) {}
+
+    for shop in 0..16_i64 {
+        assert_eq!(balance(&mut database, shop), 2);
+
+        if shop < 8 {
+            let dispute = LedgerDispute {
+                holding: holding(shop),
+                entry: None,
+                state: EntryState::Revoked,
+                reason: None,
+                author: None,
+            };
+            database.call_system(&dispute).unwrap();
+        } else {
+            let key = Value::Varchar(shop.to_string());
+            database.call("pay", (1, shop, "a", key, Value::Timestamp(database.now_us))).unwrap();
+            database.call("pay.label", (shop, "fraud")).unwrap();
+        }
+
+        assert_eq!(balance(&mut database, shop), 0);
     }
 }

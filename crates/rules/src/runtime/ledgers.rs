@@ -6,7 +6,7 @@
 
 use super::{
     buffers::with_key,
-    routing::key_footprint,
+    routing::{former_partition, key_footprint},
     stored_decision::IdentifiedDecision,
     system_tables::{IndexKey, Partitions, id_of, random_id},
 };
@@ -311,12 +311,21 @@ impl Ledger {
         Ok(true)
     }
 
-    fn statement(&self, tx: &Tx<'_>, holder: &str) -> HolderStatement {
-        let store = tx.store();
+    fn statement(&self, tx: &mut MultiTx<'_>, partitions: &[usize], holder: String) -> HolderStatement {
         let now_us = tx.now_us();
-        let all: Vec<_> = entries(store, self.table, &self.full_name, holder, 0).collect();
-        let entries = all.iter().rev().take(SHOWN_MAX).map(|entry| self.describe(entry, now_us)).collect();
-        HolderStatement { holder: holder.to_string(), balance: self.balance(store, holder, now_us), entries }
+        let mut balance = 0;
+        let mut shown = Vec::new();
+        for &partition in partitions {
+            let tx = tx.partition(partition);
+            let all: Vec<_> = entries(tx.store(), self.table, &self.full_name, &holder, 0).collect();
+            let latest = all.iter().rev().take(SHOWN_MAX);
+            shown.extend(latest.map(|entry| (entry.until(), self.describe(entry, now_us))));
+            balance += self.balance(tx.store(), &holder, now_us);
+        }
+
+        shown.sort_by_key(|(until_us, _)| std::cmp::Reverse(*until_us));
+        let entries = shown.into_iter().take(SHOWN_MAX).map(|(_, entry)| entry).collect();
+        HolderStatement { holder, balance, entries }
     }
 
     fn describe(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> LedgerEntry {
@@ -351,6 +360,16 @@ pub fn revoke_rewards(
             let Some(holder) = text_of(key) else { continue };
             let reason = format!("decision {} was labeled as fraud", hex(&fraud.id));
             revoke_all(&mut partitions.for_key(key), &ledger.full_name, &holder, Some(&reason), None)?;
+
+            if let Some(former) = partitions.ring().and_then(|ring| former_partition(ring, key)) {
+                revoke_all(
+                    &mut partitions.at(former.into()),
+                    &ledger.full_name,
+                    &holder,
+                    Some(&reason),
+                    None,
+                )?;
+            }
         }
     }
 
@@ -425,15 +444,22 @@ fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p Entit
 
 impl Holding {
     pub(crate) fn footprint(&self, policies: &Policies, ring: &Ring) -> Option<Footprint> {
-        key_footprint(find(policies, &self.pack, &self.ledger).ok()?.0, ring, &self.holder)
+        let (entity, _) = find(policies, &self.pack, &self.ledger).ok()?;
+        let mut footprint = key_footprint(entity, ring, &self.holder)?;
+        if let Some(former) = former_partition(ring, &entity.key(&self.holder).ok()?) {
+            footprint.partitions.insert(former);
+        }
+
+        Some(footprint)
     }
 
-    /// Runs `work` in the holder's partition and returns the updated statement.
+    /// Runs `work` and returns the updated statement. `work` receives the partitions that can have entries
+    /// of the holder. New entries belong in the first.
     fn change(
         &self,
         policies: &Policies,
         tx: &mut MultiTx<'_>,
-        work: impl FnOnce(&mut Tx<'_>, &Ledger, &str) -> Result<(), Abort>,
+        work: impl FnOnce(&mut MultiTx<'_>, &[usize], &Ledger, &str) -> Result<(), Abort>,
     ) -> Result<HolderStatement, Abort> {
         let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
 
@@ -441,9 +467,12 @@ impl Holding {
         let key = entity.key(&self.holder)?;
         let holder = key.to_string();
 
-        let mut tx = tx.partition_of(key);
-        work(&mut tx, ledger, &holder)?;
-        Ok(ledger.statement(&tx, &holder))
+        let owner = tx.ring().partition_of_value(&key).expect("an entity key is a partitioning key");
+        let mut partitions = vec![usize::from(owner)];
+        partitions.extend(former_partition(tx.ring(), &key).map(usize::from));
+
+        work(tx, &partitions, ledger, &holder)?;
+        Ok(ledger.statement(tx, &partitions, holder))
     }
 }
 
@@ -452,7 +481,7 @@ pub(crate) fn statement(
     tx: &mut MultiTx<'_>,
     call: LedgerStatement,
 ) -> Result<HolderStatement, Abort> {
-    call.holding.change(policies, tx, |_, _, _| Ok(()))
+    call.holding.change(policies, tx, |_, _, _, _| Ok(()))
 }
 
 pub(crate) fn appeals(
@@ -481,7 +510,9 @@ pub(crate) fn add_points(
     tx: &mut MultiTx<'_>,
     call: LedgerAddPoints,
 ) -> Result<HolderStatement, Abort> {
-    call.holding.change(policies, tx, |tx, ledger, holder| {
+    call.holding.change(policies, tx, |tx, partitions, ledger, holder| {
+        let tx = &mut tx.partition(partitions[0]);
+
         // The first half of the ID hashes the idempotency key, and the second half hashes the request.
         let id = call.idempotency_key.as_ref().map(|key| {
             let hash = |part: serde_json::Value| decision_id(&ledger.full_name, &part.to_string());
@@ -539,20 +570,28 @@ pub(crate) fn dispute(
         Revoked => (&[Given, Appealed, Upheld], "the entry is already revoked"),
     };
 
-    call.holding.change(policies, tx, |tx, ledger, holder| {
+    call.holding.change(policies, tx, |tx, partitions, ledger, holder| {
+        let now_us = tx.now_us();
         let is_selected = |entry: &TollgateLedgersRef<'_>| match &call.entry {
             Some(id) => parse_id(id) == Some(id_of(entry.id())),
             // An appeal still needs a ruling after its entry has expired.
-            None => is_active(entry, tx.now_us()) || entry.state() == Appealed as i8,
+            None => is_active(entry, now_us) || entry.state() == Appealed as i8,
         };
-        let mut selected =
-            entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_selected).peekable();
 
-        let hint =
-            if selected.peek().is_some() { hint } else { "the entry does not exist or is no longer active" };
-        let eligible = selected.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
-        let ids: Vec<_> = eligible.map(|entry| id_of(entry.id())).collect();
+        let mut has_selected = false;
+        let mut ids = Vec::new();
+        for &partition in partitions {
+            let tx = tx.partition(partition);
+            for entry in entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_selected) {
+                has_selected = true;
+                if from.iter().any(|state| *state as i8 == entry.state()) {
+                    ids.push((partition, id_of(entry.id())));
+                }
+            }
+        }
+
         if ids.is_empty() {
+            let hint = if has_selected { hint } else { "the entry does not exist or is no longer active" };
             let state = STATES[call.state as usize].1;
             return Err(Abort::user(format!(
                 "{holder} has no matching entry in {} that can be {state}: {hint}",
@@ -560,8 +599,14 @@ pub(crate) fn dispute(
             )));
         }
 
-        for id in &ids {
-            set_state(tx, id, call.state, call.reason.as_deref(), call.author.as_deref())?;
+        for (partition, id) in &ids {
+            set_state(
+                &mut tx.partition(*partition),
+                id,
+                call.state,
+                call.reason.as_deref(),
+                call.author.as_deref(),
+            )?;
         }
         Ok(())
     })
