@@ -146,6 +146,20 @@ fn partitioning_affects_locks_but_not_results() {
 }
 
 #[test]
+fn inserted_key_is_routed_without_its_excess_spaces() {
+    let partitioned = "(k text) PARTITION ON TABLE notes COLUMN author";
+    for (header, key) in [("(k text)", "k"), (partitioned, "lower(k)"), (partitioned, "k::varchar(9)")] {
+        let mut database = database(header, &format!("BEGIN INSERT INTO notes VALUES ({key}, 'a'); END"));
+        for number in 0..10 {
+            database.call("p", vec![Value::Varchar(format!("customer{number} "))]).unwrap();
+        }
+
+        let authors = database.table("notes").column::<String>("author");
+        assert_eq!(Vec::from_iter(authors.iter().map(String::len)), [9; 10], "{key}");
+    }
+}
+
+#[test]
 fn handler_undoes_only_its_block() {
     let body = "BEGIN UPDATE accounts SET cents = 1;
         BEGIN UPDATE accounts SET cents = 2; n := 5; INSERT INTO accounts VALUES (1, 0);

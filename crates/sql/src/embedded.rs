@@ -238,7 +238,11 @@ impl<'a> Variables<'a> {
 
     /// Returns the partitions of a statement's keys, given the current values.
     pub fn key_scopes(&mut self, prepared: &Prepared, ring: &Ring) -> impl Iterator<Item = PartitionScope> {
-        prepared.keys.iter().map(|key| match key.as_ref().map(|key| self.evaluate(key)) {
+        let is_insert = matches!(&prepared.statement, Statement::Write(write) if matches!(write.action, Action::Insert(_)));
+
+        prepared.keys.iter().map(move |key| match key.as_ref().map(|key| self.evaluate(key)) {
+            // The keys omit the column's length check, which removes excess trailing spaces.
+            Some(Ok(Datum::Text(text))) if is_insert && text.ends_with(' ') => PartitionScope::All,
             Some(Ok(Datum::Null)) => PartitionScope::Any,
             Some(Ok(key)) => partition_of(&key, ring).map_or(PartitionScope::All, PartitionScope::One),
             // The statement reports an error itself if it needs the key.
