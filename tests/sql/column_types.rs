@@ -203,3 +203,22 @@ fn view_cannot_be_built_over_non_finite_terms() {
 
     run(&server, &["sql", create_view]);
 }
+
+#[test]
+fn csv_preserves_empty_strings_nulls_and_non_finite_numbers() {
+    let server = Server::start();
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("edges.csv");
+    let path = path.to_str().unwrap();
+    run(&server, &["sql", "CREATE TABLE edges (note TEXT, ratio FLOAT)"]);
+    run(&server, &["sql", "INSERT INTO edges VALUES ('', 'NaN'), (NULL, 'Infinity'), ('a', NULL)"]);
+
+    for query in ["SELECT * FROM edges ORDER BY note", "SELECT note FROM edges ORDER BY note"] {
+        let original = rows(&server, query, json!([]));
+        run(&server, &["sql", query, "--output", path]);
+        run(&server, &["sql", "DELETE FROM edges"]);
+        run(&server, &["load", "edges", path]);
+
+        assert_eq!(rows(&server, query, json!([])), original, "{query}");
+    }
+}

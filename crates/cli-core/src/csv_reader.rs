@@ -16,6 +16,8 @@ pub struct Record<Fields = StringRecord> {
     /// The line on which the record begins, counted from 1.
     pub line: u64,
     pub fields: Fields,
+    /// The indexes of the fields that were written as `""`.
+    pub quoted_empty: Vec<usize>,
     /// The index of the offending field and the reason, if the record is malformed.
     pub malformed: Option<(usize, String)>,
 }
@@ -23,13 +25,13 @@ pub struct Record<Fields = StringRecord> {
 impl Record<ByteRecord> {
     /// Decodes the fields. Invalid UTF-8 is replaced and marks the record as malformed.
     fn decode(self) -> Record {
-        let Record { line, fields, mut malformed } = self;
+        let Record { line, fields, quoted_empty, mut malformed } = self;
         let fields = StringRecord::from_byte_record(fields).unwrap_or_else(|error| {
             let reason = "invalid UTF-8; convert the file, for example with `iconv -f latin1 -t utf-8`";
             malformed.get_or_insert((error.utf8_error().field(), reason.to_string()));
             StringRecord::from_byte_record_lossy(error.into_byte_record())
         });
-        Record { line, fields, malformed }
+        Record { line, fields, quoted_empty, malformed }
     }
 }
 
@@ -92,17 +94,24 @@ impl<R: BufRead> Records<R> {
         let line = self.line;
         let (bytes, count) = self.previous_size;
         let mut fields = self.spare.take().unwrap_or_else(|| ByteRecord::with_capacity(bytes, count));
-        let malformed = self.read_fields(&mut fields)?.map(|(field, reason)| (field, reason.to_string()));
+        let mut quoted_empty = Vec::new();
+        let malformed = self
+            .read_fields(&mut fields, &mut quoted_empty)?
+            .map(|(field, reason)| (field, reason.to_string()));
         if malformed.is_some() {
             self.skip_while(|byte| !is_line_break(byte))?;
         }
 
         self.previous_size = (fields.as_slice().len(), fields.len());
-        Ok(Some(Record { line, fields, malformed }))
+        Ok(Some(Record { line, fields, quoted_empty, malformed }))
     }
 
     /// Reads to the end of a record. If it is malformed, stops and returns the field's index and the reason.
-    fn read_fields(&mut self, fields: &mut ByteRecord) -> Result<Option<(usize, &'static str)>, ReadError> {
+    fn read_fields(
+        &mut self,
+        fields: &mut ByteRecord,
+        quoted_empty: &mut Vec<usize>,
+    ) -> Result<Option<(usize, &'static str)>, ReadError> {
         let mut decoder = FieldDecoder::new(self.syntax);
         loop {
             let mut rest = self.input.fill_buf()?;
@@ -115,6 +124,9 @@ impl<R: BufRead> Records<R> {
                 fields.push_field(&field.text);
                 if field.is_quoted {
                     self.line += field.text.iter().filter(|byte| **byte == b'\n').count() as u64;
+                    if field.text.is_empty() {
+                        quoted_empty.push(index);
+                    }
                 }
 
                 let open_quote = |problem| Err(ReadError::OpenQuote { line, field: index, problem });

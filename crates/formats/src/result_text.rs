@@ -55,7 +55,8 @@ pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
     Ok(())
 }
 
-fn put_csv_text(text: &str, out: &mut Vec<u8>) {
+/// Appends a CSV field. The empty string is quoted, to distinguish it from NULL.
+pub fn put_csv_text(text: &str, out: &mut Vec<u8>) {
     if text.is_empty() || text.bytes().any(|byte| matches!(byte, b'"' | b',' | b'\r' | b'\n')) {
         out.extend_from_slice(format!("\"{}\"", text.replace('"', "\"\"")).as_bytes());
     } else {

@@ -8,21 +8,35 @@ use std::{
     path::Path,
 };
 use tollgate_client::ResultTable;
-use tollgate_formats::columnar::{ColumnarFormat, write_result_set};
+use tollgate_formats::{
+    columnar::{ColumnarFormat, write_result_set},
+    result_text::put_csv_text,
+};
 use tollgate_schema::{codec::code, value::Value};
 use tollgate_sql::{Column, Datum, ResultSet, postgres};
 
-fn csv(table: &ResultTable) -> Result<Vec<u8>> {
-    let mut writer = csv::Writer::from_writer(Vec::new());
-    writer.write_record(table.columns.iter().map(|(name, _)| name))?;
-    for row in &table.rows {
-        writer.write_record(row.iter().zip(&table.columns).map(|(value, (_, type_code))| match value {
-            Value::Null => String::new(),
-            _ => cell_text(value, *type_code),
-        }))?;
+fn csv(table: &ResultTable) -> Vec<u8> {
+    let names: Vec<Value> = table.columns.iter().map(|(name, _)| Value::Varchar(name.clone())).collect();
+    let mut out = Vec::new();
+    for row in std::iter::once(&names).chain(&table.rows) {
+        for (position, (value, (_, type_code))) in row.iter().zip(&table.columns).enumerate() {
+            if position > 0 {
+                out.push(b',');
+            }
+
+            match value {
+                // Readers skip empty lines.
+                Value::Null if row.len() == 1 => out.extend_from_slice(b"\\N"),
+                Value::Null => {}
+                Value::Varchar(text) => put_csv_text(text, &mut out),
+                _ => put_csv_text(&cell_text(value, *type_code), &mut out),
+            }
+        }
+
+        out.push(b'\n');
     }
 
-    Ok(writer.into_inner()?)
+    out
 }
 
 fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
@@ -47,7 +61,7 @@ fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
 
 /// Prints a result as CSV. Control characters are escaped only if standard output is a terminal.
 pub(super) fn print_csv(table: &ResultTable) -> Result<()> {
-    let bytes = csv(table)?;
+    let bytes = csv(table);
     if io::stdout().is_terminal() {
         return print_line(String::from_utf8_lossy(&bytes).trim_end_matches('\n'));
     }
@@ -60,7 +74,7 @@ pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
         if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("parquet")) {
             parquet(table, &mut file)?;
         } else {
-            file.write_all(&csv(table)?)?;
+            file.write_all(&csv(table))?;
         }
         Ok(file.flush()?)
     };

@@ -113,7 +113,7 @@ impl ColumnMap {
     }
 
     /// Parses a record into values in table order.
-    pub(super) fn values(&self, record: &StringRecord) -> Result<Vec<Value>> {
+    pub(super) fn values(&self, record: &StringRecord, quoted_empty: &[usize]) -> Result<Vec<Value>> {
         if record.len() != self.fields {
             bail!("{} fields, {} expected", record.len(), self.fields);
         }
@@ -121,6 +121,12 @@ impl ColumnMap {
         let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
             Origin::Field(field) => match &record[*field] {
+                // Other types have no empty value, and some programs quote every field.
+                "" if quoted_empty.contains(field)
+                    && matches!(declared.declared_type, Type::Varchar { .. } | Type::Varbinary { .. }) =>
+                {
+                    parse_field(declared, "")
+                }
                 "" | "\\N" => Ok(Value::Null),
                 text => parse_field(declared, text),
             },
@@ -129,7 +135,7 @@ impl ColumnMap {
         self.columns.iter().map(value).collect()
     }
 
-    /// Converts a typed row into values in table order. Unlike in CSV, an empty string is not NULL.
+    /// Converts a typed row into values in table order.
     pub(super) fn convert(&self, row: &[Value]) -> Result<Vec<Value>> {
         let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
@@ -151,6 +157,8 @@ fn parse_field(declared: &DeclaredField, text: &str) -> Result<Value> {
             Type::Timestamp if declared.is_time_of_day => parse_time(SqlType::Time),
             Type::Timestamp if text.ends_with(" BC") => parse_time(SqlType::Timestamp),
             Type::Timestamp => parse_any_year(text).map(Value::Timestamp),
+            // Negative infinity cannot be stored.
+            Type::Float if matches!(text, "NaN" | "Infinity" | "inf") => text.parse().ok().map(Value::Float),
             _ => None,
         };
         value.ok_or(error)
@@ -263,18 +271,21 @@ mod tests {
 
         let name = Value::Varchar("Alewife".to_string());
         let alewife = [Value::SmallInt(1), name, Value::SmallInt(250), Value::Timestamp(7)];
-        assert_eq!(map.values(&record(&["Alewife", "1"])).unwrap(), alewife);
-        assert_eq!(map.values(&record(&["", "1"])).unwrap()[1], Value::Null);
-        assert_eq!(map.values(&record(&["\\N", "1"])).unwrap()[1], Value::Null);
+        assert_eq!(map.values(&record(&["Alewife", "1"]), &[]).unwrap(), alewife);
+        assert_eq!(map.values(&record(&["", "1"]), &[]).unwrap()[1], Value::Null);
+        assert_eq!(map.values(&record(&["\\N", "1"]), &[]).unwrap()[1], Value::Null);
+
+        let all_quoted = map.values(&record(&["", ""]), &[0, 1]).unwrap();
+        assert_eq!(all_quoted[..2], [Value::Null, Value::Varchar(String::new())]);
 
         for (fields, reason) in
             [(&["Alewife"][..], "1 fields, 2 expected"), (&["Alewife", "1", "2"], "3 fields, 2 expected")]
         {
-            assert_eq!(map.values(&record(fields)).unwrap_err().to_string(), reason);
+            assert_eq!(map.values(&record(fields), &[]).unwrap_err().to_string(), reason);
         }
 
         for (fields, prefix) in [(["Alewife", "x"], "STATION_ID: "), (["Massachusetts", "1"], "NAME: ")] {
-            let reason = map.values(&record(&fields)).unwrap_err().to_string();
+            let reason = map.values(&record(&fields), &[]).unwrap_err().to_string();
             assert!(reason.starts_with(prefix), "{reason}");
         }
     }

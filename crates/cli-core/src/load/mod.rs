@@ -222,7 +222,7 @@ impl Load {
 
             let values = match record.malformed {
                 Some((field, reason)) => Err(anyhow!("{}: {reason}", map.name_of(field))),
-                None => map.values(&record.fields),
+                None => map.values(&record.fields, &record.quoted_empty),
             };
             return Ok(Some(InputRow { line: self.skip + record.line, record: record.fields, values }));
         }
@@ -441,7 +441,7 @@ pub fn rows_of_csv(columns: &[DeclaredField], file: &[u8]) -> Result<Vec<Vec<Val
 
         match record.malformed {
             Some((_, reason)) => bail!(reason),
-            None => rows.push(map.values(&record.fields)?),
+            None => rows.push(map.values(&record.fields, &record.quoted_empty)?),
         }
     }
 
