@@ -252,6 +252,27 @@ fn acknowledged_batches_survive_crash_at_every_operation() {
 }
 
 #[test]
+fn records_recovered_from_the_page_cache_survive_a_power_loss() {
+    let disk = FaultyDisk::new(0);
+    let after_power_loss =
+        || recovered(&mut open(&disk.after_crash(CrashRetention::Durable, 0), Durability::Sync).unwrap());
+
+    // Each record exceeds the segment size, so it ends its file and recovery has nothing to truncate.
+    let mut killed = open(&disk, Durability::Async).unwrap();
+    for index in 1..=2 {
+        let mut batch = LogBatch::default();
+        batch.groups.push(GroupAppend::from_blocks(0, 1, index, vec![Bytes::from(vec![7_u8; 4096])]));
+        killed.writer.append(&batch).unwrap();
+    }
+
+    assert_eq!(after_power_loss()[&0].entries.len(), 1, "the last record is not synced yet");
+
+    let restarted = recovered(&mut open(&disk, Durability::Sync).unwrap());
+    assert_eq!(restarted[&0].entries.len(), 2);
+    assert_eq!(after_power_loss(), restarted);
+}
+
+#[test]
 fn async_durability_preserves_synced_batches() {
     for seed in 0..3 {
         check_every_crash(seed, Durability::Async);
