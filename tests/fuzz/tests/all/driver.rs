@@ -16,6 +16,7 @@ use tollgate_fuzz::{ACCEPTED, Decoder};
 use tollgate_sys::clock;
 
 const SECONDS: f64 = 1.0;
+const NIGHTLY_SECONDS: f64 = 10.0;
 /// Maximum number of inputs added to the corpus.
 const CORPUS_ADDITIONS_MAX: usize = 512;
 /// Size limit for additions to the corpus. Larger inputs would dominate the run time.
@@ -38,7 +39,9 @@ pub(super) fn run(decoder: &Decoder) {
     }
 
     let seed = env_number("TOLLGATE_SEED").map_or(0, |seed| seed as u64);
-    let time = Duration::from_secs_f64(env_number("TOLLGATE_FUZZ_SECONDS").unwrap_or(SECONDS));
+    let default_seconds =
+        if std::env::var_os("TOLLGATE_NIGHTLY").is_some() { NIGHTLY_SECONDS } else { SECONDS };
+    let time = Duration::from_secs_f64(env_number("TOLLGATE_FUZZ_SECONDS").unwrap_or(default_seconds));
     let mut corpus = (decoder.seeds)();
     for input in &corpus {
         let outcome = attempt(decoder, input).unwrap_or_else(|error| fail(decoder, "a seed", input, &error));

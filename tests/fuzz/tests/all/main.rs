@@ -5,7 +5,7 @@
 //! The driver also bounds the total of all allocations, a deterministic measure of work, and tries inputs
 //! with long repetitions. [`amplification`] has handwritten inputs of that kind.
 //!
-//! - `TOLLGATE_FUZZ_SECONDS=n` sets the time per decoder. The default is one second.
+//! - `TOLLGATE_FUZZ_SECONDS=n` sets the time per decoder. The default is one second, or ten in nightly runs.
 //! - `TOLLGATE_SEED=n` sets the random seed, which determines the sequence of inputs.
 //! - `TOLLGATE_FUZZ_TRACE=FILE` saves each input before running it, to debug crashes that abort the process.
 //! - `TOLLGATE_FUZZ_CORPUS=DIRECTORY` writes a seed corpus for libFuzzer instead of fuzzing.
