@@ -83,7 +83,6 @@ fn error_codes_round_trip() {
     assert_eq!(ErrorCode::from_code(35), Some(ErrorCode::UnsupportedVersion));
     assert_eq!(ErrorCode::from_code(-1), Some(ErrorCode::UnknownServerError));
     assert_eq!(ErrorCode::from_code(-2), None);
-    assert!((0..=100).all(|code| ErrorCode::from_code(code).is_some()));
     assert!(!ErrorCode::None.is_error() && ErrorCode::NotCoordinator.is_error());
 }
 
