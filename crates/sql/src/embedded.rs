@@ -238,7 +238,10 @@ impl<'a> Variables<'a> {
 
     /// Returns the partitions of a statement's keys, given the current values.
     pub fn key_scopes(&mut self, prepared: &Prepared, ring: &Ring) -> impl Iterator<Item = PartitionScope> {
-        let is_insert = matches!(&prepared.statement, Statement::Write(write) if matches!(write.action, Action::Insert(_)));
+        let is_insert = match &prepared.statement {
+            Statement::Write(write) => matches!(write.action, Action::Insert(_)),
+            Statement::Query(_) => false,
+        };
 
         prepared.keys.iter().map(move |key| match key.as_ref().map(|key| self.evaluate(key)) {
             // The keys omit the column's length check, which removes excess trailing spaces.
