@@ -16,9 +16,8 @@ impl Registry {
 
     /// Returns an error message for each procedure that cannot be planned, in catalog order.
     pub fn planning_errors(&self) -> Vec<String> {
-        let names = self.catalog.procedures.iter().map(|declared| &declared.name);
-        let invalid = names.filter(|name| self.sql_errors.contains_key(*name));
-        invalid.filter_map(|name| self.unavailable_reason(name)).collect()
+        let in_sql = self.catalog.procedures.iter().filter(|declared| declared.sql.is_some());
+        in_sql.filter_map(|declared| self.unavailable_reason(&declared.name)).collect()
     }
 
     /// Plans the catalog's SQL procedures and records any errors. A compiled procedure with the same name
