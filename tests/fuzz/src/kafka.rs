@@ -98,7 +98,7 @@ fn request(frame: &[u8]) -> String {
 
     // The request must round-trip if its API version can encode it.
     let mut out = Out::default();
-    if head.is_served() && request.write(head.version, &mut out).is_ok() {
+    if head.api.served().contains(head.version) && request.write(head.version, &mut out).is_ok() {
         let decoded = read_body(&head, out.into_vec());
         assert_eq!(decoded, request);
     }

@@ -10,6 +10,7 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
+            #[cfg(test)]
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$name,)+];
 
             pub fn from_code(code: i16) -> Option<ErrorCode> {

@@ -22,14 +22,6 @@ pub struct RequestHeader {
     pub client_id: Option<String>,
 }
 
-impl RequestHeader {
-    /// Returns whether the version is implemented. If it is not, respond with
-    /// [`ErrorCode::UnsupportedVersion`], encoded in the requested version.
-    pub fn is_served(&self) -> bool {
-        self.api.served().contains(self.version)
-    }
-}
-
 /// An invalid or unsupported request header, with the correlation ID where available.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum HeaderError {

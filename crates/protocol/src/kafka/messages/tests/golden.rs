@@ -103,7 +103,7 @@ fn oldest_produce_requests() {
     for (version, (frame, response_frame)) in (0..).zip(frames.into_iter().zip(response_frames)) {
         let (head, request) = read(frame);
         assert_eq!(head.version, version);
-        assert!(!head.is_served());
+        assert!(!head.api.served().contains(head.version));
 
         let Request::Produce(request) = request else { panic!("{request:?}") };
         let records = Some(Bytes::from_static(b"abc"));
@@ -141,7 +141,7 @@ fn records_are_not_copied_when_read() {
     );
 
     let (head, mut reader) = read_header(frame.clone()).unwrap();
-    assert!(head.is_served());
+    assert!(head.api.served().contains(head.version));
 
     let Request::Produce(request) = Request::read(head.api, &mut reader).unwrap() else { panic!() };
     let records = request.topic_data[0].partition_data[0].records.clone().unwrap();
