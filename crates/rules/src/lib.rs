@@ -10,6 +10,7 @@
 //! - [`masking`]: the outputs that derive from personal data, and their removal from responses.
 //! - [`mod@compile`]: the compiler from pack files to policies.
 //! - [`deploy`]: deployment checks and history.
+//! - [`tiering`]: the choice of the tables that move to disk.
 //!
 //! The crate performs no I/O and reads no clock.
 
@@ -23,6 +24,7 @@ pub mod model;
 pub mod model_store;
 pub mod runtime;
 mod system_procedures;
+pub mod tiering;
 
 pub use compile::{
     CompiledPack, NAME_RULE, TEST_SUFFIX, compile,

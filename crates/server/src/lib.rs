@@ -55,7 +55,6 @@ use tollgate_node::{
     runtime::{
         clock_monitor::ClockMonitor,
         directory::DataDirectory,
-        disk_tier,
         executor::{self, ExecutorContext},
         executors::Executors,
         log_end, log_repair, log_thread,
@@ -73,7 +72,7 @@ use tollgate_node::{
     settings,
 };
 use tollgate_registry::{Registry, SharedRegistry};
-use tollgate_rules::formats::tokens;
+use tollgate_rules::{formats::tokens, tiering};
 use tollgate_services::{
     schema_registry::Schemas,
     status::{
@@ -519,7 +518,7 @@ fn snapshot_source(core: &Core, writer: &LogWriter) -> SnapshotSource {
     let router = core.router.clone();
     let tiered_tables = move || {
         let registry = router.registry();
-        disk_tier::tiered_tables(registry.catalog(), registry.policies())
+        tiering::tiered_tables(registry.catalog(), registry.policies())
     };
 
     SnapshotSource {

@@ -24,10 +24,9 @@ use tollgate_cluster::{
     replica::{FOUNDING_INDEX, Position},
 };
 use tollgate_engine::partition::{Partition, PositionedSnapshot};
-use tollgate_node::runtime::disk_tier;
 use tollgate_procedures::builtin::tables::{TollgateGroupsRef, TollgateSessionsRef};
 use tollgate_registry::stored_models;
-use tollgate_rules::CompiledCatalog;
+use tollgate_rules::{CompiledCatalog, tiering};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     derived::BACKFILLS,
@@ -134,7 +133,7 @@ impl Repartition {
 fn tiered_tables(sources: &[&Store]) -> BTreeSet<TableId> {
     let catalog = sources[0].catalog();
     let _models = stored_models::load(sources[0]);
-    let mut tables = disk_tier::tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies());
+    let mut tables = tiering::tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies());
     let ids = 0..catalog.tables.len() as TableId;
     tables.extend(ids.filter(|id| sources.iter().any(|store| store.has_disk_rows(*id))));
     tables

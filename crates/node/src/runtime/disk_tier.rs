@@ -24,11 +24,11 @@ use tollgate_cluster::snapshot::{self, SnapshotHeader};
 use tollgate_disk::{DataFile, RealDisk, WriteThrottle, parse_data_file_name};
 use tollgate_engine::call::PartitionId;
 use tollgate_lsm::{DataFiles, Engine, Fill, Lease, LsmEngine, Tree};
-use tollgate_rules::{CompiledCatalog, Policies};
-use tollgate_schema::catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization};
+use tollgate_rules::{CompiledCatalog, tiering::tiered_tables};
+use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_storage::{
     ReadSnapshot, Store,
-    tier::{self, DiskError, DiskView, DiskWriter, Flush, FlushOptions, SegmentCache},
+    tier::{DiskError, DiskView, DiskWriter, Flush, FlushOptions, SegmentCache},
 };
 use tollgate_sys::{clock, usage};
 
@@ -104,32 +104,6 @@ pub fn pin_files(directory: &Path) -> io::Result<File> {
     let lock = File::open(directory)?;
     lock.lock_shared()?;
     Ok(lock)
-}
-
-/// Returns the tables whose rows move to disk.
-pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId> {
-    let mut used = BTreeSet::new();
-    let storing = policies.iter().filter(|policy| policy.stores_decisions());
-    for policy in storing.flat_map(|policy| policy.with_follow_ups()) {
-        let histories = policy.sources.entities.iter().flat_map(|entity| &entity.histories);
-        used.extend(histories.map(|history| history.table).chain([policy.event.table]));
-    }
-
-    let is_wanted = |id: TableId| used.contains(&id) || catalog.table(id).tiered;
-    let is_tiered = |table: &TableDef, id| match (&table.kind, table.name.as_str()) {
-        (TableKind::Table(TableOrganization::History { .. }), _) => {
-            is_wanted(id) || table.copy_source().is_some_and(is_wanted)
-        }
-        (_, "TOLLGATE_DECISIONS" | "TOLLGATE_LABELS" | "TOLLGATE_REVIEWS") => !used.is_empty(),
-        _ if table.is_internal() && table.tiered => !used.is_empty(),
-        _ => table.decision_ids_source().is_some(),
-    };
-
-    let tables = catalog.tables.iter().zip(0..);
-    tables
-        .filter(|&(table, id)| is_tiered(table, id) && tier::can_tier(catalog, id))
-        .map(|(_, id)| id)
-        .collect()
 }
 
 /// Rejects a change to the catalog `next` if it would load more rows from disk than the caches have room for.

@@ -7,8 +7,9 @@
 use super::node_status::ProcessMonitor;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
-use tollgate_node::runtime::disk_tier::{DiskTierStats, tiered_tables};
+use tollgate_node::runtime::disk_tier::DiskTierStats;
 use tollgate_registry::Registry;
+use tollgate_rules::tiering::tiered_tables;
 use tollgate_storage::TableMemory;
 use tollgate_sys::{clock, usage};
 
