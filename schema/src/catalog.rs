@@ -258,7 +258,7 @@ pub struct Ttl {
     /// The column's unit in microseconds: 1 for a TIMESTAMP, or the TTL clause's unit for an integer. Values
     /// count from the Unix epoch.
     pub unit_us: i64,
-    /// The maximum number of rows deleted per batch in each partition.
+    /// The maximum number of rows removed from memory per batch in each partition.
     pub batch_size: u32,
     /// The maximum number of batches per second. If the TTL uses [`Ttl::DEFAULT_PACE`], a table with a
     /// backlog of expired rows may exceed this rate.
@@ -268,6 +268,13 @@ pub struct Ttl {
 impl Ttl {
     /// The default `batch_size` and `max_frequency`, as in VoltDB.
     pub const DEFAULT_PACE: (u32, u32) = (1000, 1);
+
+    /// Returns the value of the TTL column below which rows have expired at `now_us`.
+    pub fn cutoff(&self, now_us: i64) -> i64 {
+        // Rounding up keeps the comparison exact in the column's unit.
+        let cutoff_us = now_us.saturating_sub(self.period_us);
+        cutoff_us.div_euclid(self.unit_us) + i64::from(cutoff_us.rem_euclid(self.unit_us) > 0)
+    }
 }
 
 /// A materialized view: `SELECT group…, aggregate… FROM source [WHERE …] GROUP BY group…`. Its columns are

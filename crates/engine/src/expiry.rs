@@ -1,28 +1,15 @@
 //! Expiry of rows in `USING TTL` tables, old stream rows and old idempotency sessions.
 //!
-//! The leader expires a bounded number of rows per tick in an ordinary transaction, so replicas and
-//! materialized views see ordinary deletes. [`DecisionRetention`] determines when decisions, labels and
-//! reviews expire.
-
-mod disk;
+//! The leader advances each table's cutoff in an ordinary transaction. See [`Store::expire`].
 
 use crate::{idempotency, limits};
-use disk::{DiskExpiry, Search};
-use std::ops::Bound;
 use tollgate_procedures::builtin::{self, exports};
-use tollgate_registry::Registry;
-use tollgate_rules::{
-    DecisionRetention,
-    runtime::{cases, notifications},
-};
+use tollgate_rules::runtime::{cases, notifications};
 use tollgate_schema::{
-    catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization, Ttl},
-    record::column_value,
-    row::{RowBuf, RowRef},
-    types::Type,
-    value::Value,
+    catalog::{Catalog, TableId, TableKind, Ttl},
+    row::RowBuf,
 };
-use tollgate_storage::{Store, SweepCursor, dynamic, key, tier::DiskError};
+use tollgate_storage::{Expired, Store, dynamic, tier::DiskError};
 
 /// Retention limits for streams and idempotency sessions.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -109,26 +96,13 @@ pub struct ExpiryCounts {
 struct TtlTable {
     table: TableId,
     ttl: Ttl,
-    /// The position of an index whose first column is the TTL column, used to find the oldest rows.
-    index: Option<usize>,
-    /// The position at which the scan resumes if there is no such index.
-    cursor: SweepCursor,
-    /// The number of pages that the last run left for later ticks.
-    pages_left: usize,
-    disk: DiskExpiry,
     /// The earliest start time of the next run.
     due_us: i64,
-    /// Whether a disk read has failed since a row was last deleted.
+    /// Whether the last run failed to read the disk.
     is_failing: bool,
     expired: ExpiryCounts,
 }
 
-/// Pages scanned per run when the TTL column has no index: about 512 KiB.
-const SWEEP_PAGES_MAX: usize = 128;
-/// Pages scanned per tick while a run finds no expired rows. A scan blocks calls, so it is spread over
-/// several ticks. The value is multiplied by the table's runs per second, so that each run ends before the
-/// next is due.
-const SWEEP_PAGES_PER_TICK: usize = 8;
 /// Maximum number of overdue runs performed in one tick.
 const RUNS_PER_TICK_MAX: u32 = 8;
 
@@ -137,20 +111,9 @@ impl Expiry {
         let all = || catalog.tables.iter().zip(0..);
         let tables = all().filter_map(|(def, table)| {
             let ttl = def.ttl.clone().filter(|_| matches!(def.kind, TableKind::Table(_)))?;
-            let index = index_on(def, ttl.column);
             let expired = ExpiryCounts { table, ..ExpiryCounts::default() };
 
-            Some(TtlTable {
-                table,
-                ttl,
-                index,
-                cursor: SweepCursor::default(),
-                pages_left: 0,
-                disk: DiskExpiry::default(),
-                is_failing: false,
-                due_us: i64::MIN,
-                expired,
-            })
+            Some(TtlTable { table, ttl, is_failing: false, due_us: i64::MIN, expired })
         });
 
         let streams = all().filter(|(def, _)| def.is_stream()).map(|(_, id)| id);
@@ -167,32 +130,22 @@ impl Expiry {
         }
     }
 
-    /// Restarts the passes over disk rows. Call this after a rollback, which may have restored rows.
-    pub(crate) fn rewind(&mut self) {
-        for expiring in &mut self.tables {
-            expiring.disk = DiskExpiry::default();
-        }
-    }
-
     /// Returns the expiry counts of each table with a TTL.
     pub(crate) fn expired(&self) -> impl Iterator<Item = ExpiryCounts> {
         self.tables.iter().map(|expiring| expiring.expired)
     }
 
-    /// Returns whether a scan is in progress or any table needs more than one run per second.
+    /// Returns whether any table needs more than one run per second.
     pub(crate) fn needs_ticks(&self) -> bool {
-        self.tables.iter().any(|expiring| {
-            expiring.pages_left > 0 || expiring.disk.is_behind() || expiring.ttl.max_frequency > 1
-        })
+        self.tables.iter().any(|expiring| expiring.ttl.max_frequency > 1)
     }
 
-    /// Deletes a bounded number of the rows that have expired at `now_us`.
-    pub(crate) fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64, retention: &Retention) {
+    /// Deletes the rows that have expired at `now_us`, within the limits of each table's pace.
+    pub(crate) fn run(&mut self, store: &mut Store, now_us: i64, retention: &Retention) {
         for expiring in &mut self.tables {
-            if let Err(error) = DiskError::catch(|| expiring.run(store, registry, now_us)) {
-                // The rows that were found but not deleted must be found again.
-                expiring.disk = DiskExpiry::default();
-                expiring.pages_left = 0;
+            let start = store.mark();
+            if let Err(error) = DiskError::catch(|| expiring.run(store, now_us)) {
+                store.rollback_to(start);
                 if !expiring.is_failing {
                     expiring.is_failing = true;
                     let table = &store.catalog().table(expiring.table).name;
@@ -202,7 +155,6 @@ impl Expiry {
         }
 
         store.release_pins();
-        store.discard_copy_changes();
         self.trim_streams(store, retention);
         self.expire_notifications(store, now_us, retention);
 
@@ -245,24 +197,11 @@ impl Expiry {
     }
 }
 
-/// Returns the position of an index whose first column is `column`. A history table's clustering order does
-/// not qualify, because it sorts by key first.
-fn index_on(def: &TableDef, column: usize) -> Option<usize> {
-    let indexes = def.indexes.iter().map(|index| &index.columns);
-    let uniques = def.uniques.iter().map(|unique| &unique.columns);
-    indexes.chain(uniques).position(|columns| columns.first() == Some(&column))
-}
-
 impl TtlTable {
-    fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64) {
+    fn run(&mut self, store: &mut Store, now_us: i64) {
         let interval_us = 1_000_000 / i64::from(self.ttl.max_frequency.max(1));
         // The clock may have been set back.
         self.due_us = self.due_us.min(now_us.saturating_add(interval_us));
-        if now_us < self.due_us && (self.pages_left > 0 || self.disk.is_behind()) {
-            // Between runs, continue the unfinished scan of the last one.
-            self.expire_batch(store, registry, now_us, false);
-            return;
-        }
 
         for _ in 0..RUNS_PER_TICK_MAX {
             if now_us < self.due_us {
@@ -273,170 +212,46 @@ impl TtlTable {
             let late_us = now_us.saturating_sub(self.due_us);
             let start_us = if late_us > 1_000_000 { now_us } else { self.due_us };
             self.due_us = start_us + interval_us;
-            self.expired.last_rows = 0;
-            self.pages_left = SWEEP_PAGES_MAX;
-            self.expire_batch(store, registry, now_us, true);
+            self.expire_batch(store, now_us);
         }
     }
 
-    /// Deletes expired rows until the current run has reached the batch size.
-    fn expire_batch(&mut self, store: &mut Store, registry: &Registry, now_us: i64, is_first: bool) {
-        debug_assert!(self.expired.last_rows <= u64::from(self.ttl.batch_size), "the run exceeded its batch");
-
-        let def = store.catalog().table(self.table).clone();
-        let batch = self.ttl.batch_size as usize - self.expired.last_rows as usize;
-
-        // A row has expired if `column * unit < now - period`. Rounding up keeps that exact in column units.
-        let cutoff_us = now_us.saturating_sub(self.ttl.period_us);
-        let cutoff =
-            cutoff_us.div_euclid(self.ttl.unit_us) + i64::from(cutoff_us.rem_euclid(self.ttl.unit_us) > 0);
-
-        let table = self.table;
-        let column = self.ttl.column;
-        let has_disk_rows = store.has_disk_rows(self.table);
-        if !has_disk_rows {
-            self.disk = DiskExpiry::default();
-        }
-
-        // An index scan would read the expired disk rows again until a flush has removed them.
-        let expired = match self.index {
-            Some(index) if !has_disk_rows => {
-                self.pages_left = 0;
-                find_by_index(store, table, &def, column, index, cutoff, batch)
-            }
-            _ if store.count(table) == 0 => {
-                self.pages_left = 0;
-                self.disk = DiskExpiry::default();
-                Vec::new()
-            }
-            _ => {
-                let retention =
-                    DecisionRetention::for_table(table, store, registry.policies(), registry.catalog());
-                let search = Search { store, table, retention: retention.as_ref(), cutoff, is_first };
-                let mut expired = if has_disk_rows { self.disk.step(&search, batch) } else { Vec::new() };
-                expired.extend(self.find_by_scan(store, batch - expired.len(), |row| match &retention {
-                    Some(retention) => retention.has_expired(row, cutoff_us),
-                    None => ttl_value(&column_value(&def, row, column)).is_some_and(|value| value < cutoff),
-                }));
-                expired
-            }
+    fn expire_batch(&mut self, store: &mut Store, now_us: i64) {
+        let cutoff = self.ttl.cutoff(now_us);
+        let rows_max = self.ttl.batch_size as usize;
+        let Expired { rows, is_complete } = if store.catalog().table(self.table).name == "TOLLGATE_REVIEWS" {
+            expire_reviews(store, self.table, cutoff, rows_max, now_us)
+        } else {
+            store.expire(self.table, cutoff, rows_max)
         };
 
-        if let Err(error) = cases::before_delete(store, table, expired.iter().map(RowBuf::as_ref), now_us) {
-            tracing::error!(%error, "cannot remove expired reviews from their cases");
-        }
-
-        let mut deleted = 0;
-        for row in &expired {
-            if delete(store, table, &def, row.as_ref()) {
-                deleted += 1;
-            }
-        }
-
-        if deleted > 0 {
-            self.is_failing = false;
-        }
-        self.expired.rows += deleted;
-        self.expired.last_rows += deleted;
+        self.is_failing = false;
+        self.expired.rows += rows;
+        self.expired.last_rows = rows;
         self.expired.last_us = now_us;
 
         // With the default settings, a table that receives more than 1,000 rows per second would grow
         // forever. Run again at the next tick if the batch was full.
-        let is_behind = self.expired.last_rows == u64::from(self.ttl.batch_size);
-        if is_behind && (self.ttl.batch_size, self.ttl.max_frequency) == Ttl::DEFAULT_PACE {
+        if !is_complete && (self.ttl.batch_size, self.ttl.max_frequency) == Ttl::DEFAULT_PACE {
             self.due_us = now_us + 1;
         }
     }
-
-    fn find_by_scan(
-        &mut self,
-        store: &Store,
-        batch: usize,
-        has_expired: impl Fn(RowRef<'_>) -> bool,
-    ) -> Vec<RowBuf> {
-        let mut expired = Vec::new();
-        let pages_per_tick = SWEEP_PAGES_PER_TICK.saturating_mul(self.ttl.max_frequency.max(1) as usize);
-        while self.pages_left > 0 && batch > 0 {
-            let pages = self.pages_left.min(pages_per_tick);
-            let found_before = expired.len();
-            let next = store.sweep(self.table, self.cursor, pages, &mut |row| {
-                if has_expired(row) {
-                    expired.push(row.to_buf());
-                }
-                expired.len() < batch
-            });
-
-            // At the end of the table, the run ends and the next one starts from the beginning.
-            self.cursor = next.unwrap_or_default();
-            self.pages_left =
-                if next.is_none() || expired.len() == batch { 0 } else { self.pages_left - pages };
-
-            // A scan blocks calls, so continue within this tick only while it finds rows.
-            if expired.len() == found_before {
-                break;
-            }
-        }
-
-        expired
-    }
 }
 
-/// Returns the numeric value of a TTL column, or `None` for NULL, which never expires.
-fn ttl_value(value: &Value) -> Option<i64> {
-    match value {
-        Value::Timestamp(micros) => Some(*micros),
-        value => value.as_integer(),
-    }
-}
-
-/// Returns up to `batch` of the oldest rows whose indexed value is below `cutoff`.
-fn find_by_index(
-    store: &Store,
-    table: TableId,
-    def: &TableDef,
-    column: usize,
-    index: usize,
-    cutoff: i64,
-    batch: usize,
-) -> Vec<RowBuf> {
-    let column_type = def.columns[column].column_type;
-    let Some((from, to)) = bounds(column_type, cutoff) else { return Vec::new() };
-    let rows = store.index_range(table, index, Bound::Excluded(&from), Bound::Excluded(&to));
-    rows.take(batch).map(|row| row.to_buf()).collect()
-}
-
-/// Returns the exclusive index bounds of the expired rows: NULL, which sorts first, and `cutoff`. Returns
-/// `None` if no value of the type is below `cutoff`.
-fn bounds(column_type: Type, cutoff: i64) -> Option<(Vec<u8>, Vec<u8>)> {
-    // The arithmetic shifts yield the extremes of a narrower integer. Its minimum represents NULL.
-    let bits = 8 * column_type.fixed_width().expect("TTL columns have a fixed width");
-    let null = i64::MIN >> (64 - bits);
-    let max = i64::MAX >> (64 - bits);
-    if cutoff <= null {
-        return None;
+/// Expires reviews one by one, because each must also leave its case.
+fn expire_reviews(store: &mut Store, table: TableId, cutoff: i64, rows_max: usize, now_us: i64) -> Expired {
+    let reviews = store.expired_rows(table, cutoff, rows_max);
+    if let Err(error) = cases::before_delete(store, table, reviews.iter().map(RowBuf::as_ref), now_us) {
+        tracing::error!(%error, "cannot remove expired reviews from their cases");
     }
 
-    let mut from = Vec::new();
-    let mut to = Vec::new();
-    key::push_integer(null, column_type, &mut from);
-
-    // Clamping the cutoff only prevents the type's maximum value from expiring, which is acceptable.
-    key::push_integer(cutoff.min(max), column_type, &mut to);
-    Some((from, to))
-}
-
-/// Deletes a row and returns whether that succeeded. If a materialized view rejects the delete, for
-/// example because a sum would overflow, a later run retries it.
-fn delete(store: &mut Store, table: TableId, def: &TableDef, row: RowRef<'_>) -> bool {
-    let outcome = match def.kind {
-        TableKind::Table(TableOrganization::History { .. }) => store.expire(table, row),
-        _ => dynamic::delete_row(store, table, row),
-    };
-    if let Err(error) = &outcome {
-        tracing::debug!(table = %def.name, %error, "cannot delete expired row");
+    for review in &reviews {
+        dynamic::delete_row(store, table, review.as_ref()).expect("no view depends on reviews");
     }
 
-    outcome == Ok(true)
+    // The cutoff lets later runs skip the tombstones.
+    let is_complete = reviews.len() < rows_max && store.expire(table, cutoff, rows_max).is_complete;
+    Expired { rows: reviews.len() as u64, is_complete }
 }
 
 #[cfg(test)]
@@ -444,11 +259,13 @@ mod tests {
     use super::*;
     use rand::{Rng, SeedableRng, rngs::SmallRng};
     use tollgate_procedures::Tx;
+    use tollgate_registry::Registry;
+    use tollgate_schema::{record::column_value, value::Value};
 
     const SECOND_US: i64 = 1_000_000;
     const RETENTION: Retention = Retention { stream_rows: 50, sessions_us: SECOND_US, exports: Vec::new() };
 
-    /// Tables that cover every expiry path: index lookups, scans of keyed, history and heap tables, and both
+    /// Tables that cover every expiry path: indexed and unindexed keyed, history and heap tables, and both
     /// timestamp and integer TTL columns.
     const DDL: &str = "
         CREATE TABLE indexed (id INTEGER NOT NULL, at TIMESTAMP, PRIMARY KEY (id))
@@ -474,7 +291,6 @@ mod tests {
     const TABLES: [&str; 5] = ["INDEXED", "WALKED", "HISTORY", "HEAP", "SECONDS"];
 
     struct World {
-        registry: Registry,
         store: Store,
         expiry: Expiry,
         now_us: i64,
@@ -485,7 +301,7 @@ mod tests {
             let registry = Registry::new().schema("test", DDL, []).unwrap();
             let store = Store::new(registry.catalog().clone());
             let expiry = Expiry::new(store.catalog());
-            World { registry, store, expiry, now_us: 1_000_000 * SECOND_US }
+            World { store, expiry, now_us: 1_000_000 * SECOND_US }
         }
 
         fn id(&self, table: &str) -> TableId {
@@ -512,21 +328,23 @@ mod tests {
             let def = self.store.catalog().table(table);
             let ttl = def.ttl.as_ref().unwrap();
             let expired = |value: i64| value * ttl.unit_us < self.now_us - ttl.period_us;
-            let values =
-                self.store.scan(table).map(|row| ttl_value(&column_value(def, row.row(), ttl.column)));
+            let values = self.store.scan(table).map(|row| match column_value(def, row.row(), ttl.column) {
+                Value::Timestamp(time_us) => Some(time_us),
+                value => value.as_integer(),
+            });
             let (expired, live): (Vec<_>, Vec<_>) = values.partition(|value| value.is_some_and(expired));
 
             (expired.len(), live.len())
         }
 
         fn run(&mut self) {
-            self.expiry.run(&mut self.store, &self.registry, self.now_us, &RETENTION);
+            self.expiry.run(&mut self.store, self.now_us, &RETENTION);
         }
     }
 
     #[test]
     fn built_in_streams_wait_for_webhooks_up_to_their_row_and_age_limits() {
-        let World { registry, mut store, mut expiry, now_us } = World::new();
+        let World { mut store, mut expiry, now_us } = World::new();
         let name = "TOLLGATE_FINDINGS";
         let rows = notifications::ROWS_MAX;
         let stream = store.catalog().find(name).unwrap();
@@ -542,7 +360,7 @@ mod tests {
         {
             let mut tx = Tx::new(&mut store, &builtin::FIRST_TABLES, at_us, 0);
             exports::commit_position(&mut tx, "webhook:app", name, position as i64).unwrap();
-            expiry.run(&mut store, &registry, at_us, &RETENTION);
+            expiry.run(&mut store, at_us, &RETENTION);
             assert_eq!(store.stream_bounds(stream).0, first);
         }
     }
@@ -600,31 +418,6 @@ mod tests {
             world.expired("UNPACED").0
         });
         assert_eq!(left, [1501, 502, 0, 1], "once it has caught up, it waits for a second");
-    }
-
-    #[test]
-    fn scan_without_matches_is_spread_over_ticks() {
-        let mut world = World::new();
-        let table = world.id("UNPACED");
-        let is_within =
-            |store: &Store, pages| store.sweep(table, SweepCursor::default(), pages, &mut |_| true).is_none();
-
-        // Put one expired row on the last page of the first run, and one on the next page.
-        for pages in [SWEEP_PAGES_MAX - 1, SWEEP_PAGES_MAX] {
-            while is_within(&world.store, pages) {
-                for id in 0..50 {
-                    world.add("UNPACED", id, Some(0));
-                }
-            }
-            world.add("UNPACED", -1, Some(20 * SECOND_US));
-        }
-
-        let left = (0..21).map(|_| {
-            world.run();
-            world.now_us += SECOND_US / 20;
-            world.expired("UNPACED").0
-        });
-        assert_eq!(left.collect::<Vec<_>>(), [&[2; 15][..], &[1; 5], &[0]].concat());
     }
 
     #[test]
@@ -705,7 +498,7 @@ mod tests {
                 }
             }
 
-            world.expiry.run(&mut world.store, &world.registry, world.now_us, &retention);
+            world.expiry.run(&mut world.store, world.now_us, &retention);
             let (first, next) = world.store.stream_bounds(stream);
             assert_eq!(next, id + 1);
             assert!(first <= next.saturating_sub(50), "the base retention still applies");

@@ -23,7 +23,7 @@ use tollgate_procedures::{
     builtin::{logs, streams},
     transaction::Decision,
 };
-use tollgate_registry::{Registry, SharedRegistry};
+use tollgate_registry::SharedRegistry;
 use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_storage::{EffectError, HistorySlice, ReadSnapshot, Savepoint, Store, tier::DiskError};
 
@@ -110,14 +110,16 @@ pub struct PositionedSnapshot {
 }
 
 impl PositionedSnapshot {
-    /// Computes a checksum of each table by reading all rows. Materialized views are skipped, because they
+    /// Computes a checksum of each table to compare replicas. Materialized views are skipped, because they
     /// are derived data.
     pub fn digest(&self) -> Digest {
         let tables = self.rows.catalog().tables.iter().zip(0..).filter(|(table, _)| !table.is_view());
         Digest {
             partition: u8::try_from(self.partition).expect("there are at most 256 partitions"),
             index: self.position.index,
-            tables: tables.map(|(table, id)| (table.name.clone(), self.rows.table_digest(id))).collect(),
+            tables: tables
+                .map(|(table, id)| (table.name.clone(), self.rows.lasting_digest(id, self.timestamp_us)))
+                .collect(),
         }
     }
 }
@@ -230,7 +232,7 @@ impl Partition {
 
     /// Deletes a bounded number of expired rows in a separate transaction. If `by_age` is false, only size
     /// limits apply.
-    pub fn expire(&mut self, registry: &Registry, now_us: i64, by_age: bool, retention: &Retention) {
+    pub fn expire(&mut self, now_us: i64, by_age: bool, retention: &Retention) {
         if !self.is_serving() {
             return;
         }
@@ -241,7 +243,7 @@ impl Partition {
         // Measure age by the wall clock. If the clock was set back, transaction time is still ahead of it and
         // would expire rows too early.
         if by_age {
-            self.expiry.run(&mut self.store, registry, now_us, retention);
+            self.expiry.run(&mut self.store, now_us, retention);
         } else {
             self.expiry.trim_streams(&mut self.store, retention);
         }

@@ -132,6 +132,7 @@ impl Store {
             Effect::Append { table, timestamp_us, row } => {
                 (table, self.append(table, row, timestamp_us).map(drop))
             }
+            Effect::Expire { table, cutoff } => (table, self.replay_cutoff(table, cutoff)),
             Effect::Trim { table, first_offset } => {
                 let (first, next) = self.stream_bounds(table);
                 if !(first..=next).contains(&first_offset) {

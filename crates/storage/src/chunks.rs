@@ -250,19 +250,6 @@ impl ChunkPages {
         })
     }
 
-    /// Iterates over `(class, page, rows)`, starting at the given class and page.
-    pub(crate) fn pages_from(
-        &self,
-        first_class: usize,
-        first_page: u32,
-    ) -> impl Iterator<Item = (usize, u32, impl Iterator<Item = RowRef<'_>>)> {
-        (first_class..CLASSES).flat_map(move |class| {
-            let start = if class == first_class { first_page } else { 0 };
-            let pages = self.classes[class].pages.iter_from(start);
-            pages.map(move |(page, _)| (class, page, self.on_page(class, page)))
-        })
-    }
-
     /// Implements [`TablePages::visit`](crate::TablePages::visit) for history tables.
     pub(crate) fn visit<'a, E>(&'a self, visit: PageVisitor<'_, 'a, E>) -> Result<(), E> {
         let mut rows = Vec::new();

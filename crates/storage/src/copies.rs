@@ -136,11 +136,6 @@ impl Store {
         !self.copy_changes.is_empty()
     }
 
-    /// Discards the queued changes. Expiry does this, because copies expire by their own TTL.
-    pub fn discard_copy_changes(&mut self) {
-        self.copy_changes.clear();
-    }
-
     /// Returns the partition that holds `row` in `table`, or `None` if the row has no partition key.
     pub fn partition_of_row(&self, table: TableId, row: RowRef<'_>) -> Option<u16> {
         partition_of(self.shapes[usize::from(table)].partitioning, self.placement()?.0, row)

@@ -1,6 +1,9 @@
 //! Content digests for comparing replicas, and memory usage statistics.
 
-use crate::{ReadSnapshot, Store, TableMemory, id_table::bytes_hash, key, table::Body, tier::DiskRows};
+use crate::{
+    ReadSnapshot, Store, TableMemory, expiry::time_of, id_table::bytes_hash, key, shape::key_column,
+    table::Body, tier::DiskRows,
+};
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
 pub(crate) fn row_hash(row: RowRef<'_>) -> u64 {
@@ -10,16 +13,31 @@ pub(crate) fn row_hash(row: RowRef<'_>) -> u64 {
 impl ReadSnapshot {
     /// Returns an order-independent checksum of a table's rows.
     pub fn table_digest(&self, table: TableId) -> u64 {
-        if let Some(disk) = self.disk(table) {
-            return self
-                .reader(table)
-                .memory_pages()
-                .iter()
-                .map(row_hash)
-                .fold(disk.digest(), u64::wrapping_add);
-        }
+        self.digest_from(table, i64::MIN)
+    }
 
-        self.scan(table).map(|row| row_hash(row.row())).fold(0, u64::wrapping_add)
+    /// Like [`ReadSnapshot::table_digest`], but omits the rows that are about to expire at `now_us`. Their
+    /// files also hold expired rows, and would have to be read for every digest.
+    pub fn lasting_digest(&self, table: TableId, now_us: i64) -> u64 {
+        let Some(ttl) = &self.catalog.table(table).ttl else { return self.table_digest(table) };
+
+        // A multiple of a large power of two lies between the buckets whose digests are stored.
+        let step = 1 << (ttl.period_us / ttl.unit_us / 16).max(1).ilog2();
+        self.digest_from(table, (ttl.cutoff(now_us) | (step - 1)).saturating_add(1))
+    }
+
+    /// Sums the hashes of the rows whose TTL column is NULL or at least `from`.
+    fn digest_from(&self, table: TableId, from: i64) -> u64 {
+        let definition = self.catalog.table(table);
+        let column = definition.ttl.as_ref().map(|ttl| key_column(definition, ttl.column));
+        let hash = |row: RowRef<'_>| if time_of(row, column) >= from { row_hash(row) } else { 0 };
+
+        match self.disk(table) {
+            Some(disk) => {
+                self.reader(table).memory_pages().iter().map(hash).fold(disk.digest(from), u64::wrapping_add)
+            }
+            None => self.scan(table).map(|row| hash(row.row())).fold(0, u64::wrapping_add),
+        }
     }
 }
 
@@ -87,7 +105,8 @@ impl Store {
             };
 
             // Counting the groups of a virtual view would scan its source.
-            let rows = if matches!(table.body, Body::Runs(_)) { 0 } else { self.count(id as TableId) };
+            let rows =
+                if matches!(table.body, Body::Runs(_)) { 0 } else { self.estimated_count(id as TableId) };
             let indexes: u64 = table.indexes.iter().map(crate::index::Index::allocated_bytes).sum();
             let disk = table.disk.as_deref();
             let tombstone_bytes = disk.map_or(0, DiskRows::allocated_bytes);
@@ -97,7 +116,7 @@ impl Store {
             TableMemory {
                 table: id as TableId,
                 rows,
-                disk_rows: disk.map_or(0, DiskRows::count),
+                disk_rows: disk.map_or(0, DiskRows::estimated_count),
                 disk_bytes: disk.map_or(0, DiskRows::image_bytes),
                 row_bytes,
                 tail_bytes,

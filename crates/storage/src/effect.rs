@@ -22,6 +22,7 @@ const TRIM: u8 = 6;
 /// A catalog change. It has no table ID, and is followed by the transaction timestamp and the length-prefixed
 /// canonical DDL.
 const CATALOG: u8 = 7;
+const EXPIRE: u8 = 8;
 
 /// Escape value for the one-byte table ID, followed by a two-byte ID.
 const WIDE_TABLE: u8 = 0xFF;
@@ -37,6 +38,8 @@ pub(crate) enum Effect<'a> {
     Delete { table: TableId, key: &'a [u8] },
     /// Deletes one equal row from a history table or heap.
     DeleteEqual { table: TableId, row: RowRef<'a> },
+    /// Deletes the rows whose TTL column is below `cutoff` and not NULL.
+    Expire { table: TableId, cutoff: i64 },
     /// Appends a row to a stream.
     Append { table: TableId, timestamp_us: i64, row: RowRef<'a> },
     /// Discards the rows of a stream before `first_offset`.
@@ -114,6 +117,7 @@ pub(crate) fn push_header(effect: &Effect<'_>, out: &mut Vec<u8>) {
         Effect::DeleteEqual { table, .. } => (DELETE_EQUAL, table),
         Effect::Append { table, .. } => (APPEND, table),
         Effect::Trim { table, .. } => (TRIM, table),
+        Effect::Expire { table, .. } => (EXPIRE, table),
     };
 
     if table < TableId::from(WIDE_TABLE) {
@@ -138,6 +142,7 @@ impl Effect<'_> {
                 out.extend_from_slice(&timestamp_us.to_le_bytes());
                 push_row(row, out);
             }
+            Effect::Expire { cutoff, .. } => out.extend_from_slice(&cutoff.to_le_bytes()),
             Effect::Trim { first_offset, .. } => out.extend_from_slice(&first_offset.to_le_bytes()),
         }
     }
@@ -181,6 +186,10 @@ pub(crate) fn split<'a>(shapes: &[Shape], bytes: &'a [u8]) -> Result<(Effect<'a>
             let (timestamp_us, rest) = rest.split_first_chunk().ok_or(Malformed::Number)?;
             let (row, rest) = split_row(shape, rest)?;
             Ok((Effect::Append { table, timestamp_us: i64::from_le_bytes(*timestamp_us), row }, rest))
+        }
+        (EXPIRE, Keyed | History | Heap) if shape.has_ttl => {
+            let (cutoff, rest) = rest.split_first_chunk().ok_or(Malformed::Number)?;
+            Ok((Effect::Expire { table, cutoff: i64::from_le_bytes(*cutoff) }, rest))
         }
         (TRIM, Stream) => {
             let (first_offset, rest) = rest.split_first_chunk().ok_or(Malformed::Number)?;

@@ -76,7 +76,7 @@ pub(crate) struct MemoryHistory<'a> {
     /// The remaining rows of the current chunk.
     rows: &'a [u8],
     older: ChunkId,
-    time: TimeColumn,
+    pub(crate) time: TimeColumn,
 }
 
 impl<'a> MemoryHistory<'a> {
@@ -142,7 +142,7 @@ impl<'a> MemoryHistory<'a> {
 
     /// Consumes the remaining rows of the current chunk, or else those of the next one.
     #[inline(always)]
-    pub(crate) fn next_chunk(&mut self, prefetches: bool) -> Option<&'a [u8]> {
+    fn next_chunk(&mut self, prefetches: bool) -> Option<&'a [u8]> {
         if !self.rows.is_empty() {
             return Some(std::mem::take(&mut self.rows));
         }
@@ -158,32 +158,21 @@ impl<'a> MemoryHistory<'a> {
     }
 
     /// Like [`MemoryHistory::next_chunk`], but leaves the rows before `time_us`.
-    pub(crate) fn next_chunk_from(&mut self, time_us: i64) -> &'a [u8] {
-        let rows = self.next_chunk(true).unwrap_or_default();
-        let width = self.pages.row_width();
-        if rows.is_empty() || self.time.read(rows) >= time_us {
-            return rows;
+    #[inline(always)]
+    pub(crate) fn next_chunk_from(&mut self, time_us: i64, prefetches: bool) -> Option<&'a [u8]> {
+        let rows = self.next_chunk(prefetches)?;
+        if time_us == i64::MIN || self.time.read(rows) >= time_us {
+            return Some(rows);
         }
 
+        let width = self.pages.row_width();
         let earlier =
             partition_point(rows.len() / width, |row| self.time.read(&rows[row * width..]) < time_us);
         self.rows = &rows[..earlier * width];
-        &rows[earlier * width..]
+        Some(&rows[earlier * width..]).filter(|later| !later.is_empty())
     }
 
-    /// Returns the number of remaining rows, in time proportional to the number of chunks.
-    pub(crate) fn len(&self) -> usize {
-        let mut bytes = self.rows.len();
-        let mut next = self.older;
-        while next != NO_CHUNK {
-            let Chunk { older, rows } = self.pages.chunk(next);
-            bytes += rows.len();
-            next = older;
-        }
-
-        bytes / self.pages.row_width()
-    }
-
+    #[inline(always)]
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty() && self.older == NO_CHUNK
     }

@@ -21,6 +21,7 @@ pub mod dynamic;
 mod effect;
 mod entry_set;
 mod exact_sum;
+mod expiry;
 mod expression_key;
 mod free_slots;
 mod guard;
@@ -51,7 +52,6 @@ mod shared;
 mod slices;
 mod stream;
 mod summaries;
-mod sweep;
 mod table;
 mod tails;
 pub mod tier;
@@ -72,6 +72,7 @@ pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
 pub use copies::{DeliveryError, backfill_copy, deliver_copies, position_of};
 pub use cpu_cache::{prefetch_bytes, prefetch_line, prefetch_past_end};
 pub use effect::{EffectError, Malformed};
+pub use expiry::Expired;
 pub use guard::{Scope, TokenColumns};
 pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};
@@ -82,7 +83,6 @@ pub use shared::SharedRows;
 pub use slices::{HistorySlice, SliceCursor};
 pub use stream::StreamSlice;
 pub use summaries::{Summary, set_summary_capacity};
-pub use sweep::SweepCursor;
 pub use tier::History;
 pub use timeline::{EdgeTotals, Timeline};
 pub use totals::{Measure, Summands};
@@ -276,7 +276,7 @@ pub enum LoadError {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableMemory {
     pub table: TableId,
-    /// The number of rows in memory and on disk.
+    /// The number of rows in memory and on disk. Once disk rows expire, their number is an estimate.
     pub rows: u64,
     pub disk_rows: u64,
     /// The approximate size of the disk rows before compression.

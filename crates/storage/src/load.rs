@@ -7,7 +7,7 @@ use crate::{
     shape::{Shape, ShapeKind},
     stream::{OFFSET_MAX, StreamRows},
     table::Body,
-    tier::{DiskRows, DiskTable, DiskView, SegmentCache, can_tier},
+    tier::{DiskRows, DiskTable, SegmentCache, Trees, can_tier},
     view::View,
 };
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tollgate_schema::{
 
 struct Loader {
     store: Store,
-    disk: Option<(Arc<dyn DiskView>, Arc<SegmentCache>)>,
+    disk: Option<(Trees, Arc<SegmentCache>)>,
     /// The table count from the header, once the header has been read.
     tables: Option<usize>,
     is_ended: bool,
@@ -41,11 +41,11 @@ impl Store {
     }
 
     /// Like [`Store::load`], but also accepts the sections of [`crate::ReadSnapshot::write_flushed`]. `disk`
-    /// must have the contents that it had right after the flush.
+    /// must have the trees of that flush.
     pub fn load_tiered<B: AsRef<[u8]>>(
         catalog: Arc<Catalog>,
         sections: impl IntoIterator<Item = (u32, B)>,
-        disk: Option<(Arc<dyn DiskView>, Arc<SegmentCache>)>,
+        disk: Option<(Trees, Arc<SegmentCache>)>,
     ) -> Result<Store, LoadError> {
         let begun_streams = vec![false; catalog.tables.len()];
         let mut loader =
@@ -113,7 +113,8 @@ impl Loader {
 
     fn end(&mut self, tables: usize, bytes: &[u8]) -> Result<(), String> {
         let counts = (0..tables as TableId).flat_map(|id| {
-            let count = if self.store.catalog.table(id).is_view() { 0 } else { self.store.count(id) };
+            let count =
+                if self.store.catalog.table(id).is_view() { 0 } else { self.store.estimated_count(id) };
             count.to_le_bytes()
         });
         if !counts.eq(bytes.iter().copied()) {

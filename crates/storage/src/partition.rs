@@ -10,7 +10,7 @@ use crate::{
     shape::{Shape, shapes},
     stream::StreamSlice,
     table::{Body, Table},
-    tier::{Direction, DiskRows, RowStream, StoreTier},
+    tier::{ALL_TIMES, Direction, DiskRows, RowStream, StoreTier},
     undo::UndoLog,
     view::{View, visible_rows},
     view_plan::ViewPlan,
@@ -227,7 +227,7 @@ impl Store {
             return table.memory_range(index, from, to);
         }
 
-        let tiers = Some(table.index_rows(index, [from, to], Direction::Forward));
+        let tiers = Some(table.index_rows(index, [from, to], ALL_TIMES, Direction::Forward));
         IndexRange { table, entries: None, rows: Vec::new().into_iter(), tiers }
     }
 
@@ -241,7 +241,26 @@ impl Store {
         self.table(table).indexes[index].may_have(prefix) || self.disk(table).is_some()
     }
 
-    /// Returns the number of rows in a table, stream or view.
+    /// Returns `false` if a table is certainly empty. Performs no I/O, and may differ between replicas.
+    pub fn may_have_rows(&self, table: TableId) -> bool {
+        self.table(table).body.stored_rows() > 0 || self.disk(table).is_some_and(DiskRows::may_have_rows)
+    }
+
+    /// Returns whether a table has no rows. Reads at most one live row from disk.
+    pub fn is_empty(&self, table: TableId) -> bool {
+        self.table(table).body.stored_rows() == 0 && self.reader(table).disk_rows().next().is_none()
+    }
+
+    /// Like [`Store::count`], but estimates the rows on disk instead of reading any.
+    pub fn estimated_count(&self, table: TableId) -> u64 {
+        match self.disk(table) {
+            Some(disk) => self.table(table).body.stored_rows() as u64 + disk.estimated_count(),
+            None => self.count(table),
+        }
+    }
+
+    /// Returns the number of rows in a table, stream or view. If disk rows have expired, this reads the
+    /// oldest of those that remain.
     #[inline]
     pub fn count(&self, table: TableId) -> u64 {
         match &self.table(table).body {

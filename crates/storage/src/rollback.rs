@@ -134,6 +134,11 @@ impl Store {
                 self.table_mut(table).stream_mut().pop();
                 self.change_views(table, last.as_ref(), true).expect(RESTORABLE);
             }
+            Inverse::Cutoff => {
+                let cutoff = i64::from_le_bytes(payload.try_into().expect("a cutoff is eight bytes"));
+                self.table_mut(table).set_cutoff(cutoff);
+                self.table_mut(table).totals.clear();
+            }
             Inverse::Untrim => {
                 let first = u64::from_le_bytes(payload.try_into().expect("an offset is eight bytes"));
                 self.table_mut(table).stream_mut().set_first(first);

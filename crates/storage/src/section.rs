@@ -117,9 +117,11 @@ impl ReadSnapshot {
 
     fn write_tiered<E>(&self, id: TableId, flush: Option<&Flush>, sink: Sink<'_, E>) -> Result<u64, E> {
         let reader = self.reader(id);
+        let mut count = 0;
         let rows: RowStream<'_> = match flush.and_then(|flush| flush.table(id)) {
             Some(flushed) => {
                 sink(DISK, &flushed.disk.section(self.catalog.table(id)))?;
+                count = flushed.disk.estimated_count();
                 if flushed.has_long_keys {
                     // Rows that the disk does not accept stay in memory, so the snapshot must contain them.
                     let rows = reader.memory_pages().iter();
@@ -133,12 +135,13 @@ impl ReadSnapshot {
 
         let mut section = Section::new(sink, ROWS, &id.to_le_bytes());
         for row in rows {
+            count += 1;
             section.push_row(row.row());
             section.close_if_full()?;
         }
 
         section.close_if_nonempty()?;
-        Ok(reader.count())
+        Ok(count)
     }
 
     fn write_sections<E>(&self, flush: Option<&Flush>, sink: Sink<'_, E>) -> Result<(), E> {

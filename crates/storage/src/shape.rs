@@ -24,6 +24,7 @@ pub(crate) struct Shape {
     pub(crate) partitioning: Partitioning,
     /// Whether columns were added after the table was created.
     pub(crate) has_added_columns: bool,
+    pub(crate) has_ttl: bool,
     /// Set if new rows must be validated.
     pub(crate) validator: Option<LazyValidator>,
     /// The entity copies of this table.
@@ -111,6 +112,7 @@ impl Shape {
             tail_is_text,
             partitioning,
             has_added_columns,
+            has_ttl: table.ttl.is_some(),
             validator: has_constraints(table).then(LazyValidator::new),
             copies: Vec::new(),
             copy: None,

@@ -163,7 +163,7 @@ mod tests {
             for _ in 0..20 {
                 let row = events.any_row();
                 expired.insert(events.id(row.as_ref()));
-                assert!(events.store.expire(0, row.as_ref()).unwrap());
+                assert!(events.store.delete_from_history(0, row.as_ref()).unwrap());
             }
         });
 
@@ -185,7 +185,7 @@ mod tests {
         let restored = |events: &mut Events| {
             let row = events.any_row();
             let mark = events.store.mark();
-            assert!(events.store.expire(0, row.as_ref()).unwrap());
+            assert!(events.store.delete_from_history(0, row.as_ref()).unwrap());
             events.store.rollback_to(mark);
         };
 

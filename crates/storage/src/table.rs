@@ -50,9 +50,9 @@ pub(crate) enum Body {
     Runs(Arc<ViewPlan>),
 }
 
-/// Iterates over the key and unique constraint of each maintained index: first `TableDef::indexes`, then
+/// Iterates over the key and unique constraint of each declared index: first `TableDef::indexes`, then
 /// `TableDef::uniques`, then the unique indexes in `TableDef::expression_indexes`.
-pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (IndexKey<'_>, Option<UniqueKey>)> {
+pub(crate) fn declared_indexes(table: &TableDef) -> impl Iterator<Item = (IndexKey<'_>, Option<UniqueKey>)> {
     let indexes = table.indexes.iter().enumerate();
     let indexes = indexes.map(|(position, index)| {
         (IndexKey::Columns(&index.columns), index.unique.then_some(UniqueKey::Index(position)))
@@ -66,6 +66,22 @@ pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (Index
     let is_table = matches!(table.kind, TableKind::Table(_));
 
     indexes.chain(uniques).chain(computed).filter(move |_| is_table)
+}
+
+/// Iterates over the declared indexes, followed by an index on the TTL column if none of them starts with it.
+pub(crate) fn index_definitions(table: &TableDef) -> impl Iterator<Item = (IndexKey<'_>, Option<UniqueKey>)> {
+    let is_implicit = ttl_index(table) == Some(declared_indexes(table).count());
+    let columns = table.ttl.as_ref().filter(|_| is_implicit).map(|ttl| std::slice::from_ref(&ttl.column));
+    declared_indexes(table).chain(columns.map(|columns| (IndexKey::Columns(columns), None)))
+}
+
+/// Returns the position in [`index_definitions`] of the index that finds a table's expired rows.
+pub(crate) fn ttl_index(table: &TableDef) -> Option<usize> {
+    let ttl = table.ttl.as_ref().filter(|_| matches!(table.kind, TableKind::Table(_)))?;
+
+    let is_usable =
+        |key: &IndexKey<'_>| matches!(key, IndexKey::Columns([first, ..]) if *first == ttl.column);
+    Some(declared_indexes(table).take_while(|(key, _)| !is_usable(key)).count())
 }
 
 impl Body {

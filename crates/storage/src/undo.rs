@@ -39,9 +39,11 @@ pub(crate) enum Inverse {
     Catalog,
     /// Removes the tombstone of a disk row. Payload: row image, locator, length of the locator.
     DiskRestore,
+    /// Makes expired disk rows visible again. Payload: former cutoff.
+    Cutoff,
 }
 
-const ALL: [Inverse; 12] = [
+const ALL: [Inverse; 13] = [
     Inverse::Remove,
     Inverse::Insert,
     Inverse::Replace,
@@ -54,6 +56,7 @@ const ALL: [Inverse; 12] = [
     Inverse::ViewInsert,
     Inverse::Catalog,
     Inverse::DiskRestore,
+    Inverse::Cutoff,
 ];
 
 /// Size of the trailer after each payload: length (4 bytes), table ID (2), operation (1) and padding (1).

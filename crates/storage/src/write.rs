@@ -165,15 +165,11 @@ impl Store {
         self.table(history).history().rows_at_same_time(row).chain(disk.into_iter().flatten())
     }
 
-    /// Deletes an expired history row. Unlike [`Store::delete_equal`], this does not invalidate [sliced
-    /// scans](Store::freeze_slice).
-    pub fn expire(&mut self, history: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
-        self.assert_image(history, row);
-        self.guard_table(history)?;
-        self.delete_from_history(history, row)
-    }
-
-    fn delete_from_history(&mut self, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
+    pub(crate) fn delete_from_history(
+        &mut self,
+        table: TableId,
+        row: RowRef<'_>,
+    ) -> Result<bool, WriteError> {
         // Among equal rows, those in memory were inserted last.
         let is_found = self.delete_from_memory(table, row)? || self.delete_from_disk(table, row);
         if is_found && self.is_recording {

@@ -95,11 +95,8 @@ impl Engine {
     /// See [`Partition::expire`].
     pub fn expire(&mut self, now_us: i64, by_age: bool, retention: &Retention) {
         for id in self.all_partitions().iter() {
-            let registry = self.registry.clone();
             let retention = retention.clone();
-            let expire = Visit::once(id, move |partition| {
-                partition.expire(&registry.get(), now_us, by_age, &retention)
-            });
+            let expire = Visit::once(id, move |partition| partition.expire(now_us, by_age, &retention));
             self.visit(Visit { is_ordered: false, ..expire });
         }
         self.run_queued(now_us);

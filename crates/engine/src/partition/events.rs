@@ -82,8 +82,10 @@ impl Partition {
                     self.apply(position, Some(&part.block))?;
                     if part.needs_digest
                         && let Some(publish) = &self.digest_publisher
+                        && let Ok(Block { timestamp_us, .. }) = block::decode(&part.block)
                     {
-                        publish(self.read_snapshot());
+                        // The time selects the rows to compare, so it must be the leader's.
+                        publish(PositionedSnapshot { timestamp_us, ..self.read_snapshot() });
                     }
                 }
                 PartitionEvent::Snapshot(state) => self.install(*state),
@@ -112,7 +114,6 @@ impl Partition {
         self.needs_digest = false;
         self.captures.clear();
         self.store.unshare();
-        self.expiry.rewind();
     }
 
     /// Applies a committed entry. `block` is the entry's block for this partition, if any.

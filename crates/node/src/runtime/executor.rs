@@ -195,8 +195,7 @@ impl Executors {
 
 /// Deletes a bounded number of a partition's expired rows.
 pub(super) fn expire(context: &ExecutorContext, partition: &mut Partition) {
-    let registry = context.registry.get_owned();
-    partition.expire(&registry, clock::wall_us(), clock::is_trusted(), &context.retention.read());
+    partition.expire(clock::wall_us(), clock::is_trusted(), &context.retention.read());
 }
 
 /// Does a partition's periodic work, except for expiry.

@@ -18,7 +18,10 @@ use std::{
 };
 
 const SEGMENT_BYTES_MAX: u64 = 8 << 10;
-const SORT_BYTES_MAX: u64 = 16 << 20;
+const SORT_BYTES_MAX: u64 = 64 << 20;
+
+/// The limit on the resident rows of one table in one partition, which each flush copies.
+const RESIDENT_BYTES_MAX: usize = 1 << 30;
 /// The clock hand passes over all segments of a large table in this many turns.
 const TURNS_PER_ROTATION: usize = 256;
 /// The number of segments that a flush lists before it lets readers have the lock.
@@ -34,7 +37,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Debug, Default)]
 pub struct SegmentCache {
     capacity_bytes: AtomicU64,
-    /// The size of all segments in existence, including those that are evicted but still pinned.
+    /// The size of all resident rows and segments, including those that are evicted but still pinned.
     pub(super) bytes: AtomicU64,
     hits: AtomicU64,
     misses: AtomicU64,
@@ -88,14 +91,19 @@ impl SegmentCache {
         (self.capacity_bytes.load(Relaxed) / 256).clamp(1, SEGMENT_BYTES_MAX) as usize
     }
 
-    /// Returns the size of the index entries that a scan of a whole table may sort at a time.
+    /// Returns the size of the entries that a flush or a scan of a whole table may sort at a time.
     pub(super) fn sort_bytes(&self) -> usize {
         (self.capacity_bytes.load(Relaxed) / 4).clamp(1024, SORT_BYTES_MAX) as usize
     }
 
-    /// Returns an equal share of the capacity for each tiered table of each partition.
+    /// Returns an equal share of the capacity for each history table of each partition.
     pub(super) fn bytes_per_table(&self) -> usize {
         self.capacity_bytes.load(Relaxed) as usize / lock(&self.tables).len().max(1)
+    }
+
+    /// Returns the budget for the resident rows of one table in one partition.
+    pub(super) fn resident_bytes(&self) -> usize {
+        (self.bytes_per_table() / 2).min(RESIDENT_BYTES_MAX)
     }
 
     fn evict_to(&self, bytes: u64) {
@@ -153,11 +161,16 @@ impl Segments {
 }
 
 impl TableCache {
-    pub(super) fn new(shared: &Arc<SegmentCache>) -> Arc<TableCache> {
+    /// Creates a cache. Only a history table has segments, and takes a share of the capacity.
+    pub(super) fn new(shared: &Arc<SegmentCache>, is_history: bool) -> Arc<TableCache> {
         let table = Arc::new(TableCache { shared: shared.clone(), segments: Mutex::default() });
-        let mut tables = lock(&shared.tables);
-        tables.retain(|table| table.strong_count() > 0);
-        tables.push_back(Arc::downgrade(&table));
+
+        if is_history {
+            let mut tables = lock(&shared.tables);
+            tables.retain(|table| table.strong_count() > 0);
+            tables.push_back(Arc::downgrade(&table));
+        }
+
         table
     }
 

@@ -176,7 +176,8 @@ impl Batch {
         let key = |span: &Span| &self.bytes[span.offset..][..span.key_len.into()];
 
         // Deduplication keeps the first of equal keys, so later changes must sort first.
-        self.spans.sort_unstable_by(|left, right| key(left).cmp(key(right)).then(right.offset.cmp(&left.offset)));
+        self.spans
+            .sort_unstable_by(|left, right| key(left).cmp(key(right)).then(right.offset.cmp(&left.offset)));
         self.spans.dedup_by_key(|span| key(span));
     }
 

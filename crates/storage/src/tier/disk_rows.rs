@@ -1,28 +1,28 @@
-//! The live disk rows of a table: those of its last flush, minus the rows deleted since.
+//! The live disk rows of a table: those of its last flush, minus the rows deleted or expired since.
 
 use super::{
-    Direction, DiskTable, RowStream,
+    Direction, DiskTable, NEVER, RowStream,
     arena::Arena,
+    block::KeyRows,
     cache::lock,
-    disk_table::starts_with,
-    expiry::{Restored, integer},
-    format::{Key, KeyRange, ROWS, concat},
+    disk_table::{scan_tree, starts_with},
+    format::{Key, KeyRange},
     merge::{merge, sort_groups, sorted},
     segment::Segment,
     tombstones::Tombstones,
 };
 use crate::{
     RowCow,
-    digest::row_hash,
+    history::TimeColumn,
     key::{self, KeyColumn},
     shape::ShapeKind,
 };
 use std::{
     collections::BTreeMap,
-    ops::Bound,
+    ops::{Bound, RangeInclusive},
     sync::{Arc, Mutex},
 };
-use tollgate_schema::row::{RowBuf, RowRef};
+use tollgate_schema::row::{RowBuf, RowRef, Slot};
 
 /// The number of consecutive cache misses for one key at which a write reads a whole segment.
 const BULK_MISSES: u32 = 8;
@@ -42,10 +42,10 @@ impl PartialEq for Generation {
 pub(crate) struct DiskRows {
     pub(super) table: Arc<DiskTable>,
     pub(super) tombstones: Tombstones,
-    pub(super) restored: Restored,
     /// The history key for which a write last missed the cache, and the number of consecutive misses.
     misses: Mutex<(Vec<u8>, u32)>,
-    /// The segments and rows that reads have returned references to.
+    /// The keys, segments and rows that reads have returned references to.
+    pub(super) pinned_keys: Arena<Key>,
     pub(super) pinned_segments: Arena<Arc<Segment>>,
     pub(super) pinned_rows: Arena<RowBuf>,
     /// The row IDs of pinned rows that were moved to memory to be changed, by locator.
@@ -57,8 +57,8 @@ impl DiskRows {
         Box::new(DiskRows {
             table,
             tombstones: Tombstones::default(),
-            restored: Restored::default(),
             misses: Mutex::default(),
+            pinned_keys: Arena::default(),
             pinned_segments: Arena::default(),
             pinned_rows: Arena::default(),
             moved: BTreeMap::new(),
@@ -72,24 +72,45 @@ impl DiskRows {
     }
 
     #[inline]
-    pub(crate) fn count(&self) -> u64 {
-        self.table.metadata.rows - self.tombstones.len()
+    /// Returns the time before which rows have expired since the last flush.
+    pub(crate) fn cutoff(&self) -> i64 {
+        self.tombstones.cutoff
     }
 
-    /// Returns the approximate size of the live row images.
-    pub(crate) fn image_bytes(&self) -> u64 {
-        let metadata = &self.table.metadata;
-        metadata.bytes.div_ceil(metadata.rows.max(1)) * self.count()
+    /// Returns `false` if `cutoff` would certainly hide no further row.
+    pub(crate) fn may_have_rows_before(&self, cutoff: i64) -> bool {
+        cutoff > self.cutoff() && self.buckets().first().is_some_and(|bucket| bucket.first < cutoff)
+    }
+
+    /// Returns an upper bound on a timestamp column of the rows that `cutoff` would hide.
+    pub(crate) fn latest_before(&self, cutoff: i64, column: TimeColumn) -> i64 {
+        if self.table.is_time_column(Slot::Fixed { offset: column.offset as _ }) {
+            return cutoff - 1;
+        }
+        if self.table.history_timestamp() != Some(column) {
+            return i64::MAX;
+        }
+
+        let affected = self.buckets().iter().take_while(|bucket| bucket.first < cutoff);
+        affected.map(|bucket| bucket.newest_us).max().unwrap_or(i64::MIN)
+    }
+
+    /// Returns a lower bound on the timestamps of the live rows of a history table.
+    pub(super) fn earliest_us(&self) -> i64 {
+        let table = &*self.table;
+        let expires_in_order =
+            table.is_time_column(table.clustering[1].slot) && !table.metadata.histogram.has_nulls();
+        if expires_in_order { self.cutoff() } else { i64::MIN }
+    }
+
+    /// Returns whether a range of `columns` can be read without scanning the table.
+    pub(crate) fn is_indexed_by(&self, columns: &[KeyColumn]) -> bool {
+        self.table.is_ordered_by(columns)
+            || self.table.index(columns).is_some_and(|index| index.build.is_none())
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
         self.tombstones.allocated_bytes()
-    }
-
-    /// Returns the sum of the row hashes.
-    pub(crate) fn digest(&self) -> u64 {
-        let deleted = self.tombstones.iter().map(|locator| row_hash(self.table.row(locator).as_ref()));
-        deleted.fold(self.table.digest(), u64::wrapping_sub)
     }
 
     /// Keeps a row in memory until the pins are released.
@@ -101,68 +122,61 @@ impl DiskRows {
     }
 
     pub(super) fn release_pins(&mut self) {
+        self.pinned_keys.clear();
         self.pinned_segments.clear();
         self.pinned_rows.clear();
         self.moved.clear();
     }
 
     fn live_row(&self, locator: &[u8]) -> Option<RowBuf> {
-        (!self.tombstones.contains(locator)).then(|| self.table.row(locator))
-    }
-
-    /// Returns the live row for an entry of the primary keyspace.
-    fn primary_row(&self, key: &[u8], value: &[u8]) -> Option<RowBuf> {
-        match self.table.metadata.order {
-            // In a table stored in time order, the value is the timestamp that starts the locator.
-            Some(_) => self.live_row(&concat(&[value, key])),
-            None => (!self.tombstones.contains(key)).then(|| self.table.decode(value)),
-        }
+        (!self.tombstones.hides(locator)).then(|| self.table.row(locator))
     }
 
     /// Looks up a row of a keyed table by its encoded primary key.
     pub(super) fn get(&self, key: &[u8]) -> Option<RowBuf> {
-        self.primary_row(key, &self.table.get(self.table.primary_space(), key)?)
+        self.table.get(key, |locator| self.tombstones.hides(locator))
     }
 
-    /// Returns a segment that covers the key and timestamp of a history row, and that timestamp.
+    /// Returns the history rows with the same key and timestamp as `row`.
+    fn equal_times<'a>(&'a self, row: RowRef<'_>) -> KeyRows<'a> {
+        let table = &*self.table;
+        let time_us = table.history_timestamp().expect("the table is a history").read(row.fixed);
+        let key = key::of_row(row, &table.clustering[..1]);
+
+        let rows = if table.resident().covers(time_us) {
+            table.resident().rows_of(self.pinned_keys.push(key.into()).1)
+        } else {
+            self.pinned_segments.push(self.segment_for_write(&key, time_us)).1.rows()
+        };
+        rows.up_to(time_us).since(time_us)
+    }
+
+    /// Returns a segment that covers a key and timestamp.
     ///
     /// Scattered writes read only that timestamp, so that they neither fill the cache nor pin unrelated rows.
     /// Writes to many rows of one key read whole segments, which saves a seek per row.
-    fn segment_of(&self, row: RowRef<'_>) -> Option<(Arc<Segment>, i64)> {
-        let table = &*self.table;
-        let time_us = integer(row, table.clustering[1]);
-        if time_us > table.metadata.newest_us {
-            return None;
-        }
-
-        let key = key::of_row(row, &table.clustering[..1]);
-        if let Some(segment) = table.cache.peek(&key, time_us) {
-            return Some((segment, time_us));
+    fn segment_for_write(&self, key: &[u8], time_us: i64) -> Arc<Segment> {
+        if let Some(segment) = self.table.cache.peek(key, time_us) {
+            return segment;
         }
 
         let mut misses = lock(&self.misses);
         let (last_key, count) = &mut *misses;
         *count = if *last_key == key { *count + 1 } else { 1 };
-        last_key.clone_from(&key);
+        key.clone_into(last_key);
         if *count < BULK_MISSES {
-            return Some((table.read_segment_at(&key, time_us), time_us));
+            return self.table.read_segment_at(key, time_us);
         }
 
         *count = 0;
-        Some((table.segment(&key, time_us), time_us))
-    }
-
-    /// Returns the locator of a segment's row, unless the row is deleted.
-    fn live_locator(&self, segment: &Segment, index: usize) -> Option<Key> {
-        let locator = segment.position(index).locator(&segment.key);
-        (!self.tombstones.contains(&locator)).then_some(locator)
+        self.table.segment(key, i64::MIN..=time_us)
     }
 
     /// Returns the locator of the last live history row that equals `row`.
     pub(super) fn locate_equal(&self, row: RowRef<'_>) -> Option<Key> {
-        let (segment, time_us) = self.segment_of(row)?;
-        let mut equal = segment.rows_at(time_us).filter(|index| segment.row(*index) == row);
-        equal.find_map(|index| self.live_locator(&segment, index))
+        let rows = self.equal_times(row);
+        let equal = (rows.first..rows.end).rev().filter(|index| rows.block.row(*index) == row);
+        equal.map(|index| rows.locator(index)).find(|locator| !self.tombstones.hides(locator))
     }
 
     /// Iterates over the live history rows with the same key and timestamp as `row`, last first.
@@ -170,33 +184,36 @@ impl DiskRows {
         &'a self,
         row: RowRef<'_>,
     ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
-        self.segment_of(row).into_iter().flat_map(move |(segment, time_us)| {
-            let segment = self.pinned_segments.push(segment).1;
-            let live =
-                segment.rows_at(time_us).filter(move |index| self.live_locator(segment, *index).is_some());
-            live.map(|index| segment.row(index))
-        })
+        let rows = self.equal_times(row);
+        rows.live(&self.tombstones).rev().map(move |index| rows.block.row(index))
     }
 
     /// Streams the rows whose locators are in `range`.
-    pub(super) fn rows(&self, range: &KeyRange, direction: Direction) -> RowStream<'_> {
-        let rows = self.table.scan(ROWS, range, direction, |locator, value| {
+    pub(super) fn rows(&self, range: KeyRange, direction: Direction) -> RowStream<'_> {
+        let rows = self.table.scan_rows(&range.within(self.cutoff()..=NEVER), direction, |locator, value| {
             (!self.tombstones.contains(locator)).then(|| RowCow::Computed(self.table.decode(value)))
         });
         Box::new(rows.flatten())
     }
 
-    /// Merges the disk rows in an index range with `memory`, the corresponding rows in memory.
-    pub(super) fn index_range<'a>(
+    /// Merges the disk rows in an index range and in `times` with `memory`, the corresponding rows in memory.
+    pub(crate) fn index_range<'a>(
         &'a self,
         columns: &[KeyColumn],
         bounds: [Bound<&[u8]>; 2],
+        times: RangeInclusive<i64>,
         direction: Direction,
         memory: RowStream<'a>,
     ) -> RowStream<'a> {
         let table = &*self.table;
-        let range = KeyRange::new(bounds[0], bounds[1]);
-        let all = KeyRange::default();
+        let index = table.index(columns).filter(|index| index.build.is_none());
+        let range = table.key_range(columns, index.map_or(0, |index| index.prefix_columns), bounds);
+        let range = range.within(times).within(self.cutoff()..=NEVER);
+        let clustered_rows = |bounds: [Bound<&[u8]>; 2]| {
+            let locators = table.key_range(&table.clustering, table.prefix_columns(), bounds);
+            self.rows(locators.within(range.times.clone()), direction)
+        };
+
         // Break ties as the index in memory does, so that the order is the same in both tiers (invariant 36).
         let ties = if table.shape.kind == ShapeKind::History { &table.clustering[..] } else { &[] };
         let order = [columns, ties].concat();
@@ -208,7 +225,7 @@ impl DiskRows {
         };
 
         let rows = if starts_with(&table.clustering, columns) {
-            self.rows(&range, direction)
+            clustered_rows(bounds)
         } else if starts_with(columns, &table.clustering) {
             // The stored order covers only a prefix of the index. Scan by that prefix, and sort within it.
             let [from, to] = bounds.map(|bound| match bound {
@@ -218,19 +235,21 @@ impl DiskRows {
                 Bound::Unbounded => bound,
             });
 
-            let rows = self.rows(&KeyRange::new(from, to), direction).filter(is_within);
+            let rows = clustered_rows([from, to]).filter(is_within);
             sort_groups(rows, &table.clustering, order.clone(), direction)
-        } else if let Some(index) = table.index(columns) {
+        } else if let Some(index) = index {
             let row_of =
                 move |entry: &[u8], _: &[u8]| self.live_row(table.split_entry(&index.columns, entry).1);
-            let rows =
-                Box::new(table.scan(index.space, &range, direction, row_of).flatten().map(RowCow::Computed));
+            let rows = Box::new(
+                scan_tree(&*index.entries, &range, direction, row_of).flatten().map(RowCow::Computed),
+            );
 
-            if index.has_overflow {
-                // Rows whose values are too long for an entry are listed separately, in no useful order.
-                let long = table.scan(index.space + 1, &all, direction, |locator, _| self.live_row(locator));
-                let long = sorted(long.flatten().map(RowCow::Computed).filter(is_within), &order, direction);
-                merge(rows, long, order.clone(), direction)
+            // Rows whose values are too long for an entry are listed separately, in no useful order.
+            let all = KeyRange::default().within(range.times);
+            let long = scan_tree(&*index.overflow, &all, direction, |locator, _| self.live_row(locator));
+            let mut long = long.flatten().map(RowCow::Computed).filter(is_within).peekable();
+            if long.peek().is_some() {
+                merge(rows, sorted(long, &order, direction), order.clone(), direction)
             } else {
                 rows
             }
@@ -241,7 +260,7 @@ impl DiskRows {
         merge(rows, memory, order, direction)
     }
 
-    /// Serves an index that no flush has built yet. Each pass over the table yields the next batch of
+    /// Serves an index that is not built yet. Each pass over the table yields the next batch of
     /// entries.
     fn unindexed_range(
         &self,
@@ -258,7 +277,8 @@ impl DiskRows {
             }
             is_done = true;
 
-            let entries = table.scan(ROWS, &KeyRange::default(), Direction::Forward, |locator, value| {
+            let all = KeyRange::default().within(range.times.clone());
+            let entries = table.scan_rows(&all, Direction::Forward, |locator, value| {
                 let mut entry = key::of_row(table.split(&table.image(value)), &columns);
                 entry.extend_from_slice(locator);
                 (entry, locator.len())

@@ -1,31 +1,37 @@
 //! The rows of one table on disk as of one flush, without regard to later deletes.
 //!
 //! Each row is stored under its *locator*. In a history table, that is its key and [`Position`]. In a keyed
-//! table, it is the primary key, preceded by a timestamp if the table is stored in time order.
-//!
-//! [`Position`]: super::format::Position
+//! table, it is the primary key, preceded by a timestamp if the table is stored in time order. Every locator
+//! ends with the value of the table's time column.
 
 use super::{
-    Direction, DiskError, DiskView, SegmentCache,
-    cache::TableCache,
-    format::{
-        COLUMNS_BYTES_MAX, DiskIndex, KeyRange, Metadata, PREFIX_BYTES, PRIMARY, ROWS, STAMP, Space, disk_key,
-    },
+    ALL_TIMES, Direction, DiskError, DiskTree, NEVER, Scan, SegmentCache, TIME_BYTES, Trees,
+    cache::{TableCache, lock},
+    encode_time,
+    format::{COLUMNS_BYTES_MAX, DiskIndex, Key, KeyRange, Metadata, Position, SEARCH_BYTES_MAX, concat},
+    resident::Resident,
+    time_of_key,
 };
 use crate::{
-    digest::row_hash,
     effect::split_row,
+    expiry::time_of,
+    history::TimeColumn,
+    id_table::bytes_hash,
     key::{self, KeyColumn},
-    shape::{Shape, key_columns},
+    shape::{Shape, ShapeKind, key_columns},
 };
 use std::{
     borrow::Cow,
-    sync::{Arc, OnceLock},
+    ops::{Bound, RangeInclusive},
+    sync::{Arc, Mutex},
 };
 use tollgate_schema::{
     catalog::{TableDef, TableId, TableKind, TableOrganization},
-    row::{RowBuf, RowRef},
+    row::{RowBuf, RowRef, Slot},
 };
+
+/// The number of slots for primary keys that are known to be absent.
+const ABSENT_KEYS: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(crate) struct DiskTable {
@@ -35,12 +41,12 @@ pub(crate) struct DiskTable {
     /// The columns at the start of a locator.
     pub(super) clustering: Vec<KeyColumn>,
     pub(super) metadata: Metadata,
-    pub(super) view: Arc<dyn DiskView>,
     pub(super) cache: Arc<TableCache>,
-    /// The sum of the row hashes. A layout change resets it, and flushes maintain it once it is known.
-    pub(super) digest: Arc<OnceLock<u64>>,
-    /// The stamp before the last flush, and the lowest value that the flush added to the expiry column.
-    pub(super) last_flush: Option<(u64, i64)>,
+    /// The newest rows, if this is a history table.
+    pub(super) resident: Option<Arc<Resident>>,
+    /// A direct-mapped cache of absent primary keys. Reading ahead, detecting a retry and inserting all look
+    /// up the same new key.
+    pub(super) absent_keys: Arc<Mutex<Vec<Key>>>,
 }
 
 /// Returns whether `columns` starts with `prefix`. Ignores types, because widening one changes no encoding.
@@ -58,14 +64,24 @@ pub(super) fn history_columns(table: &TableDef) -> Option<Vec<KeyColumn>> {
     Some(key_columns(table, &[key, time]))
 }
 
-/// Scans the keys in `from..to` and maps each entry. Raises read errors.
-pub(super) fn scan_view<'a, T, F: FnMut(&[u8], &[u8]) -> T>(
-    view: &'a dyn DiskView,
-    [from, to]: [&[u8]; 2],
+/// Scans a range of a tree and maps each entry. Raises read errors.
+pub(super) fn scan_tree<'a, T, F: FnMut(&[u8], &[u8]) -> T>(
+    tree: &'a dyn DiskTree,
+    range: &KeyRange,
     direction: Direction,
     mut map: F,
 ) -> impl Iterator<Item = T> + use<'a, T, F> {
-    let mut cursor = (from < to).then(|| view.range(from, to, direction));
+    fn truncate(key: &[u8]) -> &[u8] {
+        &key[..key.len().min(SEARCH_BYTES_MAX)]
+    }
+
+    let from = truncate(&range.from);
+    let to = range.to.as_deref().map(truncate);
+    let prefix = from.get(..range.prefix_len).filter(|prefix| !prefix.is_empty());
+    let is_empty = to.is_some_and(|to| to <= from) || range.times.is_empty();
+    let mut cursor =
+        (!is_empty).then(|| tree.scan(&Scan { from, to, prefix, times: range.times.clone(), direction }));
+
     let next = move || {
         let (key, value) = cursor.as_mut()?.next().unwrap_or_else(|error| error.raise())?;
         Some(map(key, value))
@@ -76,54 +92,111 @@ pub(super) fn scan_view<'a, T, F: FnMut(&[u8], &[u8]) -> T>(
 impl DiskTable {
     pub(super) fn new(
         id: TableId,
-        table: &TableDef,
+        definition: &TableDef,
         metadata: Metadata,
-        view: Arc<dyn DiskView>,
         cache: &Arc<SegmentCache>,
     ) -> DiskTable {
-        let name = table.name.clone();
-        let shape = Shape::new(table);
-        let cache = TableCache::new(cache);
+        let shape = Shape::new(definition);
+        let is_history = shape.kind == ShapeKind::History;
         let clustering =
-            history_columns(table).unwrap_or_else(|| [metadata.order.as_slice(), &shape.key].concat());
+            history_columns(definition).unwrap_or_else(|| [metadata.order.as_slice(), &shape.key].concat());
+        let newest_us = metadata.histogram.buckets.iter().map(|bucket| bucket.newest_us).max();
 
-        DiskTable {
+        let mut table = DiskTable {
             id,
-            name,
+            name: definition.name.clone(),
             shape,
             clustering,
             metadata,
-            view,
-            cache,
-            digest: Arc::default(),
-            last_flush: None,
-        }
+            cache: TableCache::new(cache, is_history),
+            resident: None,
+            absent_keys: Arc::default(),
+        };
+        table.resident = is_history.then(|| Arc::new(Resident::new(&table, newest_us)));
+        table
     }
 
     /// Opens the table that a snapshot section describes.
     pub(crate) fn open(
         id: TableId,
-        table: &TableDef,
+        definition: &TableDef,
         section: &[u8],
-        (view, cache): &(Arc<dyn DiskView>, Arc<SegmentCache>),
+        (trees, cache): &(Trees, Arc<SegmentCache>),
     ) -> Result<DiskTable, String> {
-        let (metadata, digest) = Metadata::decode(table, section).ok_or_else(|| {
-            format!("the disk metadata of {} is malformed or has an unsupported version", table.name)
-        })?;
-        let stamp = view.get(&disk_key(id, STAMP, &[])).map_err(|error| error.to_string())?;
-        if stamp.is_none_or(|stamp| stamp != metadata.stamp.to_le_bytes()) {
-            return Err(format!("the data files of {} do not belong to this snapshot", table.name));
-        }
+        let trees = trees.range((id, 0)..=(id, u16::MAX)).map(|(_, tree)| tree.clone());
+        let metadata = Metadata::decode(definition, section, trees);
 
-        let digest = Arc::new(digest.map(OnceLock::from).unwrap_or_default());
-        Ok(DiskTable { digest, ..DiskTable::new(id, table, metadata, view.clone(), cache) })
+        metadata
+            .map(|metadata| DiskTable::new(id, definition, metadata, cache))
+            .filter(|table| table.supports_ttl(definition))
+            .ok_or_else(|| {
+                format!("the disk metadata of {} is malformed or lacks its data files", definition.name)
+            })
     }
 
     /// Returns the snapshot section that describes the table.
     pub(crate) fn section(&self, table: &TableDef) -> Vec<u8> {
         let mut section = self.id.to_le_bytes().to_vec();
-        self.metadata.encode(table, self.digest.get().copied(), &mut section);
+        self.metadata.encode(table, &mut section);
         section
+    }
+
+    pub(crate) fn estimated_count(&self) -> u64 {
+        self.metadata.histogram.rows_from(i64::MIN)
+    }
+
+    /// Returns whether the rows can expire by the TTL of `definition`, which must have the same layout.
+    pub(super) fn supports_ttl(&self, definition: &TableDef) -> bool {
+        definition.ttl.as_ref().is_none_or(|ttl| self.is_time_column(definition.layout.slots[ttl.column]))
+    }
+
+    pub(super) fn is_time_column(&self, slot: Slot) -> bool {
+        self.metadata.time.is_some_and(|time| time.slot == slot)
+    }
+
+    /// Returns the column by which the rows of each key are sorted, if this is a history table.
+    pub(super) fn history_timestamp(&self) -> Option<TimeColumn> {
+        match (self.shape.kind, self.clustering.get(1)?.slot) {
+            (ShapeKind::History, Slot::Fixed { offset }) => Some(TimeColumn { offset: offset as usize }),
+            _ => None,
+        }
+    }
+
+    pub(super) fn resident(&self) -> &Resident {
+        self.resident.as_ref().expect("the table is a history")
+    }
+
+    /// Returns the value of a row's time column.
+    pub(super) fn time_of(&self, row: RowRef<'_>) -> i64 {
+        time_of(row, self.metadata.time)
+    }
+
+    /// Returns the locator of a row of a keyed table.
+    pub(super) fn locator(&self, row: RowRef<'_>) -> Vec<u8> {
+        let mut locator = Vec::with_capacity(64);
+        for column in &self.clustering {
+            key::push_column(row, *column, &mut locator);
+        }
+
+        locator.extend_from_slice(&encode_time(self.time_of(row)));
+        locator
+    }
+
+    /// Returns the number of clustering columns that form the prefix of a locator.
+    pub(super) fn prefix_columns(&self) -> usize {
+        match self.shape.kind {
+            ShapeKind::History => 1,
+            _ if self.metadata.order.is_some() => 0,
+            _ => self.clustering.len(),
+        }
+    }
+
+    pub(super) fn prefix_len(&self, locator: &[u8]) -> usize {
+        self.split_entry(&self.clustering[..self.prefix_columns()], locator).0.len()
+    }
+
+    pub(super) fn position_of(&self, locator: &[u8], key: &[u8]) -> Position {
+        Position::decode(locator, key).unwrap_or_else(|| self.corrupt("a key is malformed"))
     }
 
     /// Returns whether the row's key is short enough for the disk. Other rows stay in memory.
@@ -147,26 +220,66 @@ impl DiskTable {
         DiskError(format!("the data of {} is corrupt: {problem}", self.name)).raise()
     }
 
-    pub(super) fn get(&self, space: Space, key: &[u8]) -> Option<Vec<u8>> {
-        self.view.get(&disk_key(self.id, space, key)).unwrap_or_else(|error| error.raise())
-    }
-
-    /// Scans part of a keyspace. `map` receives the keys without their table ID and keyspace.
-    pub(super) fn scan<'a, T, F: FnMut(&[u8], &[u8]) -> T>(
+    /// Scans a range of locators.
+    pub(super) fn scan_rows<'a, T, F: FnMut(&[u8], &[u8]) -> T>(
         &'a self,
-        space: Space,
         range: &KeyRange,
         direction: Direction,
-        mut map: F,
+        map: F,
     ) -> impl Iterator<Item = T> + use<'a, T, F> {
-        debug_assert_ne!(space, STAMP, "the last keyspace has no successor to bound a scan");
+        scan_tree(&*self.metadata.rows, range, direction, map)
+    }
 
-        let to = match &range.to {
-            Some(to) => disk_key(self.id, space, to),
-            None => disk_key(self.id, space + 1, &[]),
+    /// Converts bounds on a tree whose keys start with `columns`, and derives the prefix and the times that
+    /// let a scan skip files.
+    pub(super) fn key_range(
+        &self,
+        columns: &[KeyColumn],
+        prefix_columns: usize,
+        bounds: [Bound<&[u8]>; 2],
+    ) -> KeyRange {
+        let [from, to] = bounds.map(|bound| match bound {
+            Bound::Included(key) | Bound::Excluded(key) => key,
+            Bound::Unbounded => &[],
+        });
+        let common_len = |count: usize| {
+            key::encoded_len(&columns[..count], from).filter(|len| to.starts_with(&from[..*len]))
         };
-        let from = disk_key(self.id, space, &range.from);
-        scan_view(&*self.view, [&from, &to], direction, move |key, value| map(&key[PREFIX_BYTES..], value))
+
+        let mut range = KeyRange::new(bounds[0], bounds[1]);
+        range.prefix_len = common_len(prefix_columns).unwrap_or(0);
+
+        let is_time =
+            |column: &KeyColumn| self.is_time_column(column.slot) && column.width() == Some(TIME_BYTES);
+        if let Some(offset) = columns.iter().position(is_time).and_then(common_len) {
+            let time = |bound: &[u8]| bound.get(offset..offset + TIME_BYTES).map(time_of_key);
+            range.times = self.stored_times(time(from).unwrap_or(i64::MIN)..=time(to).unwrap_or(i64::MAX));
+        }
+
+        range
+    }
+
+    /// Returns the times of the rows whose time column is in `values`. NULL sorts first but is stored last.
+    fn stored_times(&self, values: RangeInclusive<i64>) -> RangeInclusive<i64> {
+        if *values.start() == i64::MIN && self.metadata.histogram.has_nulls() { ALL_TIMES } else { values }
+    }
+
+    /// Returns the times that the rows of a history table can have if their timestamps are in `window`.
+    pub(super) fn history_times(&self, window: RangeInclusive<i64>) -> RangeInclusive<i64> {
+        if self.is_time_column(self.clustering[1].slot) {
+            return self.stored_times(window);
+        }
+
+        let first = self.metadata.histogram.buckets.iter().find(|bucket| bucket.newest_us >= *window.start());
+        first.map_or(NEVER, |bucket| bucket.first)..=NEVER
+    }
+
+    /// Returns the locators of the history rows with this key and a timestamp in `window`.
+    pub(super) fn history_range(&self, key: &[u8], window: RangeInclusive<i64>) -> KeyRange {
+        let first = concat(&[key, &encode_time(*window.start())]);
+        let last = concat(&[key, &encode_time(*window.end())]);
+        let range = KeyRange::new(Bound::Included(&first), Bound::Included(&last));
+        KeyRange { prefix_len: key.len(), times: self.history_times(window), ..range }
     }
 
     /// Decodes and validates a stored row, and returns its image in the current layout.
@@ -174,8 +287,8 @@ impl DiskTable {
         let decode = || {
             let (version, image) = value.split_first_chunk()?;
             let mut image = Cow::Borrowed(image);
-            // A row's layout version is the number of upgrades that preceded its write.
-            for upgrade in self.metadata.upgrades.get(usize::from(u16::from_le_bytes(*version))..)? {
+            let applied = u16::from_le_bytes(*version).wrapping_sub(self.metadata.oldest_layout);
+            for upgrade in self.metadata.upgrades.get(usize::from(applied)..)? {
                 image = Cow::Owned(upgrade.apply(&image)?);
             }
 
@@ -197,23 +310,76 @@ impl DiskTable {
 
     /// Returns a row, which must exist.
     pub(super) fn row(&self, locator: &[u8]) -> RowBuf {
-        self.decode(&self.get(ROWS, locator).unwrap_or_else(|| self.corrupt("a referenced row is missing")))
+        let time = time_of_key(locator);
+        let range = KeyRange::new(Bound::Included(locator), Bound::Included(locator));
+        let range = KeyRange { prefix_len: self.prefix_len(locator), times: time..=time, ..range };
+
+        let row = self.scan_rows(&range, Direction::Forward, |_, value| self.decode(value)).next();
+        row.unwrap_or_else(|| self.corrupt("a referenced row is missing"))
     }
 
-    /// Splits an index entry into its encoded columns and its locator.
+    /// Splits a key after its encoded `columns`. The rest of an index entry is a locator.
     pub(super) fn split_entry<'e>(&self, columns: &[KeyColumn], entry: &'e [u8]) -> (&'e [u8], &'e [u8]) {
-        entry.split_at(key::encoded_len(columns, entry).unwrap_or_else(|| self.corrupt("a key is malformed")))
+        let len = key::encoded_len(columns, entry).filter(|len| len + TIME_BYTES <= entry.len());
+        entry.split_at(len.unwrap_or_else(|| self.corrupt("a key is malformed")))
     }
 
-    /// Returns the keyspace whose keys are the primary keys of a keyed table.
-    pub(super) fn primary_space(&self) -> Space {
-        if self.metadata.order.is_some() { PRIMARY } else { ROWS }
+    /// Returns the tree whose prefixes are the primary keys.
+    fn primary_tree(&self) -> &dyn DiskTree {
+        match self.metadata.order {
+            Some(_) => {
+                &*self.index(&self.shape.key).unwrap_or_else(|| self.corrupt("an index is missing")).entries
+            }
+            None => &*self.metadata.rows,
+        }
     }
 
-    pub(super) fn digest(&self) -> u64 {
-        *self.digest.get_or_init(|| {
-            let hash = |_: &[u8], value: &[u8]| row_hash(self.split(&self.image(value)));
-            self.scan(ROWS, &KeyRange::default(), Direction::Forward, hash).fold(0, u64::wrapping_add)
-        })
+    /// Returns `false` if a primary key is known to be absent. Performs no I/O.
+    pub(super) fn may_have_key(&self, key: &[u8]) -> bool {
+        if lock(&self.absent_keys).get(absent_slot(key)).is_some_and(|absent| **absent == *key) {
+            return false;
+        }
+
+        let may_exist = key.len() <= COLUMNS_BYTES_MAX && self.primary_tree().may_contain(key, &ALL_TIMES);
+        if !may_exist {
+            self.record_absent(key);
+        }
+
+        may_exist
     }
+
+    fn record_absent(&self, key: &[u8]) {
+        let mut absent_keys = lock(&self.absent_keys);
+        absent_keys.resize_with(ABSENT_KEYS, Key::new);
+        absent_keys[absent_slot(key)] = Key::from_slice(key);
+    }
+
+    /// Looks up a row by its encoded primary key, unless `is_hidden` accepts its locator.
+    pub(super) fn get(&self, key: &[u8], is_hidden: impl Fn(&[u8]) -> bool) -> Option<RowBuf> {
+        if !self.may_have_key(key) {
+            return None;
+        }
+
+        let read = |entry: &[u8], value: &[u8]| {
+            if self.metadata.order.is_none() {
+                return (!is_hidden(entry)).then(|| self.decode(value));
+            }
+
+            let (_, locator) = self.split_entry(&self.shape.key, entry);
+            (!is_hidden(locator)).then(|| self.row(locator))
+        };
+
+        let range =
+            KeyRange { prefix_len: key.len(), ..KeyRange::new(Bound::Included(key), Bound::Included(key)) };
+        let found = scan_tree(self.primary_tree(), &range, Direction::Forward, read).next();
+        if found.is_none() {
+            self.record_absent(key);
+        }
+
+        found.flatten()
+    }
+}
+
+fn absent_slot(key: &[u8]) -> usize {
+    bytes_hash(key) as usize % ABSENT_KEYS
 }

@@ -2,32 +2,27 @@
 //!
 //! The formats are specified under "Tiered tables" in `docs/internals/storage-format.md`.
 
+use super::{
+    ALL_TIMES, DiskTree, TIME_BYTES, encode_time,
+    histogram::{Bucket, Histogram},
+};
 use crate::{conversion::Part, key::KeyColumn, shape::key_column, timeline::successor};
 use smallvec::SmallVec;
-use std::ops::{Bound, RangeInclusive};
+use std::{
+    iter::once,
+    ops::{Bound, RangeInclusive},
+    sync::{Arc, OnceLock},
+};
 use tollgate_schema::{
-    catalog::{TableDef, TableId},
+    catalog::TableDef,
     row::{Layout, RowBuf},
+    types::Type,
 };
 
-/// The number of a keyspace within a table.
-pub(super) type Space = u16;
-
-/// Maps locators to rows.
-pub(super) const ROWS: Space = 0;
-/// Maps primary keys to timestamps, for a keyed table that is stored in time order.
-pub(super) const PRIMARY: Space = 1;
-/// The first of the keyspaces for indexes, each of which takes two.
-pub(super) const FIRST_INDEX: Space = 2;
-/// Holds only [`Metadata::stamp`].
-pub(super) const STAMP: Space = Space::MAX;
-
-/// The size of the table ID and keyspace at the start of every key.
-pub(super) const PREFIX_BYTES: usize = 4;
 /// The maximum size of the encoded columns of a locator, and of those of an index entry.
 pub(super) const COLUMNS_BYTES_MAX: usize = 4096;
 /// A length that exceeds that of every stored key. Truncating a search key to it changes no comparison.
-const SEARCH_BYTES_MAX: usize = 3 * COLUMNS_BYTES_MAX;
+pub(super) const SEARCH_BYTES_MAX: usize = 3 * COLUMNS_BYTES_MAX;
 
 pub(super) type Key = SmallVec<[u8; 96]>;
 
@@ -37,15 +32,6 @@ pub(super) fn concat(parts: &[&[u8]]) -> Key {
         key.extend_from_slice(part);
     }
     key
-}
-
-pub(super) fn disk_key(table: TableId, space: Space, rest: &[u8]) -> Key {
-    concat(&[&table.to_be_bytes(), &space.to_be_bytes(), &rest[..rest.len().min(SEARCH_BYTES_MAX)]])
-}
-
-pub(super) fn encode_time(time_us: i64) -> [u8; 8] {
-    // Flipping the sign bit makes byte order agree with numeric order.
-    (time_us ^ i64::MIN).to_be_bytes()
 }
 
 /// The position of a history row among the disk rows of its key.
@@ -59,23 +45,40 @@ pub(super) struct Position {
 }
 
 impl Position {
-    pub(super) fn locator(self, key: &[u8]) -> Key {
-        concat(&[key, &encode_time(self.time_us), &self.flush.to_be_bytes(), &self.ordinal.to_be_bytes()])
+    /// Returns the locator of the row, given the value of its table's time column.
+    pub(super) fn locator(self, key: &[u8], time: i64) -> Key {
+        concat(&[
+            key,
+            &encode_time(self.time_us),
+            &self.flush.to_be_bytes(),
+            &self.ordinal.to_be_bytes(),
+            &encode_time(time),
+        ])
     }
 
     /// Decodes a locator. Returns `None` if it does not belong to `key`.
     pub(super) fn decode(locator: &[u8], key: &[u8]) -> Option<Position> {
-        let bits = u128::from_be_bytes(locator.strip_prefix(key)?.try_into().ok()?);
+        let (position, _) = locator.strip_prefix(key)?.split_last_chunk::<TIME_BYTES>()?;
+        let bits = u128::from_be_bytes(position.try_into().ok()?);
         let time_us = (bits >> 64) as i64 ^ i64::MIN;
         Some(Position { time_us, flush: (bits >> 32) as u32, ordinal: bits as u32 })
     }
 }
 
-/// A half-open range of keys within a keyspace. The default covers all keys.
-#[derive(Clone, Debug, Default)]
+/// A half-open range of keys, restricted to a range of times. The default covers all entries.
+#[derive(Clone, Debug)]
 pub(super) struct KeyRange {
     pub(super) from: Vec<u8>,
     pub(super) to: Option<Vec<u8>>,
+    /// The length of the prefix that all entries in the range share with `from`, or 0 if that is unknown.
+    pub(super) prefix_len: usize,
+    pub(super) times: RangeInclusive<i64>,
+}
+
+impl Default for KeyRange {
+    fn default() -> Self {
+        KeyRange { from: Vec::new(), to: None, prefix_len: 0, times: ALL_TIMES }
+    }
 }
 
 impl KeyRange {
@@ -94,48 +97,67 @@ impl KeyRange {
             Bound::Included(to) => successor(to.to_vec()),
             Bound::Excluded(to) => Some(to.to_vec()),
         };
-        KeyRange { from: from.unwrap_or_default(), to }
+        KeyRange { from: from.unwrap_or_default(), to, ..KeyRange::default() }
     }
 
-    pub(super) fn times(key: &[u8], times: &RangeInclusive<i64>) -> KeyRange {
-        let from = [key, &encode_time(*times.start())].concat();
-        let last = [key, &encode_time(*times.end())].concat();
-        KeyRange { from, to: successor(last) }
+    /// Restricts the range to the entries whose time is in `times`.
+    pub(super) fn within(self, times: RangeInclusive<i64>) -> KeyRange {
+        let first = *self.times.start().max(times.start());
+        let last = *self.times.end().min(times.end());
+        KeyRange { times: first..=last, ..self }
     }
 
+    /// Returns whether `key` is between the bounds, regardless of its time.
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         *self.from <= *key && self.to.as_deref().is_none_or(|to| key < to)
     }
 }
 
-/// The description of a table's disk rows.
-#[derive(Clone, Debug, Default)]
+/// The trees of a table's disk rows, and their description.
+#[derive(Clone, Debug)]
 pub(super) struct Metadata {
-    /// A running hash of all writes to the table. The disk stores it too, which shows whether the two match.
-    pub(super) stamp: u64,
+    /// The tree that maps locators to rows.
+    pub(super) rows: Arc<dyn DiskTree>,
+    pub(super) indexes: Vec<DiskIndex>,
+    /// The column whose value ends each locator. If the table has a TTL, this is its column.
+    pub(super) time: Option<KeyColumn>,
+    /// The timestamp column that precedes the primary key in the locators of a keyed table, if any.
+    pub(super) order: Option<KeyColumn>,
+    pub(super) histogram: Histogram,
     pub(super) flushes: u32,
-    pub(super) rows: u64,
     /// The approximate total size of the row images.
     pub(super) bytes: u64,
     /// An upper bound on the size of a row image.
     pub(super) row_bytes_max: u64,
-    /// An upper bound on the timestamps of a history table.
-    pub(super) newest_us: i64,
-    /// The timestamp column by which a keyed table is ordered, if any.
-    pub(super) order: Option<KeyColumn>,
-    pub(super) indexes: Vec<DiskIndex>,
+    /// The layout version to which the first upgrade applies. Versions wrap around.
+    pub(super) oldest_layout: u16,
     /// The conversion from each earlier layout version to the next.
     pub(super) upgrades: Vec<Upgrade>,
+    /// The progress of rewriting all rows in the current layout.
+    pub(super) conversion: Pass,
 }
 
-/// A secondary index on disk.
+/// An index on disk.
 #[derive(Clone, Debug)]
 pub(super) struct DiskIndex {
-    /// The keyspace of the entries. The next keyspace lists the rows whose values are too long for an entry.
-    pub(super) space: Space,
-    /// The indexed columns, or none if one of them was dropped.
     pub(super) columns: Vec<KeyColumn>,
-    pub(super) has_overflow: bool,
+    /// The number of leading columns that form the prefix of an entry.
+    pub(super) prefix_columns: usize,
+    /// The tree whose keys are the columns of a row, followed by its locator.
+    pub(super) entries: Arc<dyn DiskTree>,
+    /// The locators of the rows whose values are too long for an entry.
+    pub(super) overflow: Arc<dyn DiskTree>,
+    /// The progress of adding the rows that are older than the index, or `None` if it is complete.
+    pub(super) build: Option<Pass>,
+}
+
+/// The progress of a pass over all disk rows of a table.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pass {
+    /// The first locator that has not been visited.
+    pub(super) from: Vec<u8>,
+    /// The number of rows visited.
+    pub(super) rows: u64,
 }
 
 /// A conversion that only adds and drops columns.
@@ -180,93 +202,167 @@ pub(super) fn position_of(table: &TableDef, column: &KeyColumn) -> usize {
     table.layout.slots.iter().position(|slot| *slot == column.slot).expect("the table has the column")
 }
 
-const VERSION: u64 = 1;
+const VERSION: u64 = 2;
 
 impl Metadata {
-    pub(super) fn encode(&self, table: &TableDef, digest: Option<u64>, out: &mut Vec<u8>) {
-        fn push(out: &mut Vec<u8>, numbers: &[usize]) {
-            out.extend(numbers.iter().flat_map(|number| (*number as u64).to_le_bytes()));
-        }
-
-        let push_columns = |out: &mut Vec<u8>, columns: &[KeyColumn]| {
-            push(out, &[columns.len()]);
-            for column in columns.iter() {
-                push(out, &[position_of(table, column)]);
-            }
-        };
-
-        let head = [VERSION, self.stamp, self.flushes.into(), self.rows, self.bytes, self.row_bytes_max];
-        out.extend(head.into_iter().flat_map(u64::to_le_bytes));
-        out.extend(self.newest_us.to_le_bytes());
-
-        // Optional values are encoded as lists of at most one item.
-        push(out, &[digest.as_slice().len()]);
-        if let Some(digest) = digest {
-            out.extend(digest.to_le_bytes());
-        }
-        push_columns(out, self.order.as_slice());
-
-        push(out, &[self.indexes.len()]);
-        for index in &self.indexes {
-            push(out, &[index.space.into(), index.has_overflow.into()]);
-            push_columns(out, &index.columns);
-        }
-
-        push(out, &[self.upgrades.len()]);
-        for Upgrade { fixed_width, tail_columns, drops_columns, parts } in &self.upgrades {
-            push(out, &[*fixed_width, *tail_columns, (*drops_columns).into(), parts.len()]);
-            for part in parts {
-                match part {
-                    Part::Fixed { from, to } => push(out, &[0, *from, *to]),
-                    Part::Tail { ordinal } => push(out, &[1, *ordinal]),
-                    Part::Constant(RowBuf { fixed, tail }) => {
-                        push(out, &[2, fixed.len(), tail.len()]);
-                        out.extend(fixed.iter().chain(tail));
-                    }
-                    Part::Value { .. } => unreachable!("an upgrade converts no values"),
-                }
-            }
+    /// Describes a table without rows.
+    pub(super) fn new(
+        rows: Arc<dyn DiskTree>,
+        time: Option<KeyColumn>,
+        order: Option<KeyColumn>,
+    ) -> Metadata {
+        Metadata {
+            rows,
+            indexes: Vec::new(),
+            time,
+            order,
+            histogram: Histogram::default(),
+            flushes: 0,
+            bytes: 0,
+            row_bytes_max: 0,
+            oldest_layout: 0,
+            upgrades: Vec::new(),
+            conversion: Pass::default(),
         }
     }
 
-    /// Decodes the metadata and the digest. Returns `None` if they are malformed or of an unknown version.
-    pub(super) fn decode(table: &TableDef, bytes: &[u8]) -> Option<(Metadata, Option<u64>)> {
+    /// Iterates over the trees in the order of their [IDs](super::TreeId).
+    pub(super) fn trees(&self) -> impl Iterator<Item = &Arc<dyn DiskTree>> {
+        once(&self.rows).chain(self.indexes.iter().flat_map(|index| [&index.entries, &index.overflow]))
+    }
+
+    pub(super) fn trees_mut(&mut self) -> impl Iterator<Item = &mut Arc<dyn DiskTree>> {
+        let indexes = self.indexes.iter_mut().flat_map(|index| [&mut index.entries, &mut index.overflow]);
+        once(&mut self.rows).chain(indexes)
+    }
+
+    pub(super) fn layout_version(&self) -> u16 {
+        self.oldest_layout.wrapping_add(self.upgrades.len() as u16)
+    }
+
+    /// Returns the size of `rows` average row images.
+    pub(super) fn bytes_of(&self, rows: u64) -> u64 {
+        let all_rows = self.histogram.rows_from(i64::MIN).max(1);
+        (u128::from(self.bytes) * u128::from(rows) / u128::from(all_rows)) as u64
+    }
+
+    pub(super) fn encode(&self, table: &TableDef, out: &mut Vec<u8>) {
+        let mut output = Encoder(out);
+        let column =
+            |output: &mut Encoder<'_>, column: &KeyColumn| output.sizes([position_of(table, column)]);
+
+        // Optional values are encoded as lists of at most one item.
+        output.numbers([VERSION]);
+        output.list(&self.indexes, |output, index| {
+            output.list(&index.columns, column);
+            output.sizes([index.prefix_columns]);
+            output.list(index.build.as_slice(), Encoder::pass);
+        });
+        output.list(self.time.as_slice(), column);
+        output.list(self.order.as_slice(), column);
+
+        output.numbers([self.histogram.shift.into()]);
+        output.list(&self.histogram.buckets, Encoder::bucket);
+        output.numbers([self.flushes.into(), self.bytes, self.row_bytes_max, self.oldest_layout.into()]);
+
+        output.list(&self.upgrades, |output, upgrade| {
+            output.sizes([upgrade.fixed_width, upgrade.tail_columns, upgrade.drops_columns.into()]);
+            output.list(&upgrade.parts, Encoder::part);
+        });
+        output.pass(&self.conversion);
+    }
+
+    /// Returns `None` if the metadata is malformed, has an unknown version, or does not match `trees`.
+    pub(super) fn decode(
+        table: &TableDef,
+        bytes: &[u8],
+        mut trees: impl Iterator<Item = Arc<dyn DiskTree>>,
+    ) -> Option<Metadata> {
         let mut input = Decoder(bytes.strip_prefix(&VERSION.to_le_bytes())?);
         let column = |input: &mut Decoder<'_>| {
-            input
-                .number()
-                .filter(|column| *column < table.columns.len())
-                .map(|column| key_column(table, column))
+            let position = input.number().filter(|position| *position < table.columns.len())?;
+            Some(key_column(table, position))
         };
 
-        let mut metadata = Metadata {
-            stamp: input.number()?,
+        let metadata = Metadata {
+            rows: trees.next()?,
+            indexes: input.list(|input| {
+                Some(DiskIndex {
+                    columns: input.list(column)?,
+                    prefix_columns: input.number()?,
+                    entries: trees.next()?,
+                    overflow: trees.next()?,
+                    build: input.list(Decoder::pass)?.pop(),
+                })
+            })?,
+            time: input.list(column)?.pop(),
+            order: input.list(column)?.pop(),
+            histogram: Histogram { shift: input.number()?, buckets: input.list(Decoder::bucket)? },
             flushes: input.number()?,
             // The narrower types reject values so large that later additions could overflow.
-            rows: input.number::<i64>()? as u64,
             bytes: input.number::<i64>()? as u64,
             row_bytes_max: input.number::<u32>()?.into(),
-            newest_us: input.number::<u64>()? as i64,
-            ..Metadata::default()
+            oldest_layout: input.number()?,
+            upgrades: input.list(|input| {
+                Some(Upgrade {
+                    fixed_width: input.number()?,
+                    tail_columns: input.number()?,
+                    drops_columns: input.number::<u8>()? > 0,
+                    parts: input.list(Decoder::part)?,
+                })
+            })?,
+            conversion: input.pass()?,
         };
 
-        let digest = input.list(Decoder::number)?.pop();
-        metadata.order = input.list(column)?.pop();
+        let is_time =
+            |column: KeyColumn| column.column_type == Type::Timestamp || column.column_type.is_integer();
+        let is_valid = metadata.time.is_none_or(is_time)
+            && metadata.indexes.iter().all(|index| index.prefix_columns <= index.columns.len())
+            && metadata.histogram.shift < i64::BITS
+            && metadata.histogram.buckets.iter().flat_map(|bucket| [bucket.first, bucket.last]).is_sorted();
+        (is_valid && input.0.is_empty() && trees.next().is_none()).then_some(metadata)
+    }
+}
 
-        metadata.indexes = input.list(|input| {
-            let space = input.number().filter(|space| (FIRST_INDEX..STAMP - 1).contains(space))?;
-            Some(DiskIndex { space, has_overflow: input.number::<u8>()? > 0, columns: input.list(column)? })
-        })?;
-        metadata.upgrades = input.list(|input| {
-            Some(Upgrade {
-                fixed_width: input.number()?,
-                tail_columns: input.number()?,
-                drops_columns: input.number::<u8>()? > 0,
-                parts: input.list(Decoder::part)?,
-            })
-        })?;
+struct Encoder<'a>(&'a mut Vec<u8>);
 
-        input.0.is_empty().then_some((metadata, digest))
+impl Encoder<'_> {
+    fn numbers<const N: usize>(&mut self, numbers: [u64; N]) {
+        self.0.extend(numbers.into_iter().flat_map(u64::to_le_bytes));
+    }
+
+    fn sizes<const N: usize>(&mut self, sizes: [usize; N]) {
+        self.numbers(sizes.map(|size| size as u64));
+    }
+
+    fn list<T>(&mut self, items: &[T], encode: impl Fn(&mut Self, &T)) {
+        self.sizes([items.len()]);
+        for item in items {
+            encode(self, item);
+        }
+    }
+
+    fn pass(&mut self, pass: &Pass) {
+        self.numbers([pass.rows, pass.from.len() as u64]);
+        self.0.extend(&pass.from);
+    }
+
+    fn bucket(&mut self, bucket: &Bucket) {
+        self.numbers([bucket.first, bucket.last, bucket.newest_us].map(i64::cast_unsigned));
+        self.numbers([bucket.rows, bucket.is_estimate.into()]);
+        self.list(bucket.digest.get().as_slice(), |output, digest| output.numbers([**digest]));
+    }
+
+    fn part(&mut self, part: &Part) {
+        match part {
+            Part::Fixed { from, to } => self.sizes([0, *from, *to]),
+            Part::Tail { ordinal } => self.sizes([1, *ordinal]),
+            Part::Constant(RowBuf { fixed, tail }) => {
+                self.sizes([2, fixed.len(), tail.len()]);
+                self.0.extend(fixed.iter().chain(tail));
+            }
+            Part::Value { .. } => unreachable!("an upgrade converts no values"),
+        }
     }
 }
 
@@ -277,8 +373,27 @@ impl Decoder<'_> {
         u64::from_le_bytes(self.0.split_off(..8)?.try_into().ok()?).try_into().ok()
     }
 
-    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+    fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Option<T>) -> Option<Vec<T>> {
         (0..self.number::<u16>()?).map(|_| item(self)).collect()
+    }
+
+    fn pass(&mut self) -> Option<Pass> {
+        let rows = self.number::<i64>()? as u64;
+        let len = self.number::<usize>()?;
+        Some(Pass { rows, from: self.0.split_off(..len)?.to_vec() })
+    }
+
+    fn bucket(&mut self) -> Option<Bucket> {
+        Some(Bucket {
+            first: self.number::<u64>()?.cast_signed(),
+            last: self.number::<u64>()?.cast_signed(),
+            newest_us: self.number::<u64>()?.cast_signed(),
+            rows: self.number::<i64>()? as u64,
+            is_estimate: self.number::<u8>()? > 0,
+            digest: Arc::new(
+                self.list(Decoder::number::<u64>)?.pop().map(OnceLock::from).unwrap_or_default(),
+            ),
+        })
     }
 
     fn part(&mut self) -> Option<Part> {

@@ -1,8 +1,12 @@
-//! Reads of one key's history across both tiers, through the segment cache.
+//! Reads of one key's history across both tiers, through the resident rows and the segment cache.
 //!
 //! Among rows with the same timestamp, those on disk were inserted before those in memory.
 
-use super::{Direction, DiskRows, RowStream, segment::Segment};
+use super::{
+    ALL_TIMES, Direction, DiskRows, RowStream,
+    block::{KeyRows, RowBlock},
+    format::Key,
+};
 use crate::{
     chunks::FEW_ROWS,
     history::{MemoryHistory, ScanEnd},
@@ -19,35 +23,35 @@ use tollgate_schema::row::RowRef;
 pub struct History<'a> {
     memory: MemoryHistory<'a>,
     disk: Option<DiskHistory<'a>>,
+    /// The earliest timestamp to return.
+    from_us: i64,
 }
 
 /// A backward cursor over the disk rows of one key.
 #[derive(Clone, Copy, Debug)]
 struct DiskHistory<'a> {
     rows: &'a DiskRows,
-    segment: &'a Segment,
-    /// The number of rows of the segment that remain.
-    left: usize,
-    /// The rows in `live_from..left` are known not to be deleted.
+    /// The remaining rows of the current block.
+    part: KeyRows<'a>,
+    /// The rows of `part` from this index on are known to be live.
     live_from: usize,
 }
 
-/// Adjacent rows of a chunk or segment, oldest first.
+/// Adjacent rows of a chunk or block, oldest first.
 struct Run<'a> {
     stored: &'a [u8],
     width: usize,
-    /// The segment and the index at which the run ends, unless the rows are in memory.
-    segment: Option<(&'a Segment, usize)>,
+    /// The block and the index at which the run ends, unless the rows are in a chunk.
+    block: Option<(&'a RowBlock, usize)>,
 }
 
 impl<'a> DiskHistory<'a> {
+    /// Starts at the resident rows, without reading the disk.
     #[inline(never)]
     fn new(rows: &'a DiskRows, key: &[u8], until_us: i64) -> DiskHistory<'a> {
-        // Pinning keeps the rows valid for `'a`, even if the cache evicts the segment.
-        let (_, segment) = rows.pinned_segments.push(rows.table.segment(key, until_us));
-        let left = segment.count_up_to(until_us);
-        let live_from = if rows.tombstones.len() == 0 { 0 } else { left };
-        DiskHistory { rows, segment, left, live_from }
+        let (_, key) = rows.pinned_keys.push(Key::from_slice(key));
+        let part = rows.table.resident().rows_of(key).up_to(until_us).since(rows.earliest_us());
+        DiskHistory { rows, part, live_from: part.end }
     }
 
     #[inline(never)]
@@ -60,37 +64,37 @@ impl<'a> DiskHistory<'a> {
     }
 
     #[inline(always)]
-    fn up_to(self, time_us: i64) -> DiskHistory<'a> {
-        if time_us < self.segment.from_us {
-            return DiskHistory::new(self.rows, &self.segment.key, time_us);
-        }
-        let left = self.left.min(self.segment.count_up_to(time_us));
-        DiskHistory { left, live_from: self.live_from.min(left), ..self }
+    fn narrow(self, part: KeyRows<'a>) -> DiskHistory<'a> {
+        DiskHistory { part, live_from: self.live_from.clamp(part.first, part.end), ..self }
     }
 
-    /// Returns an upper bound on the timestamps of the remaining rows.
+    /// Returns an upper bound on the timestamps of the remaining rows, or `None` if there are none.
     #[inline(always)]
-    fn latest_us(self) -> i64 {
-        self.left.checked_sub(1).map_or(self.segment.from_us, |last| self.segment.time(last))
+    fn latest_us(self) -> Option<i64> {
+        if self.part.is_empty() {
+            self.part.older_us
+        } else {
+            Some(self.part.block.time_us(self.part.end - 1))
+        }
     }
 
-    /// Moves to the next live row. Returns `None` if there is none.
+    /// Moves to the next live row at or after `from_us`. Returns `None` if there is none.
     #[inline(never)]
-    fn skip_deleted(mut self) -> Option<DiskHistory<'a>> {
-        debug_assert!(self.live_from <= self.left, "the known live rows are among the remaining ones");
+    fn skip_deleted(mut self, from_us: i64) -> Option<DiskHistory<'a>> {
+        while self.part.end == self.live_from {
+            if self.part.is_empty() {
+                let from_us = from_us.max(self.rows.earliest_us());
+                let until_us = self.part.older_us.filter(|older_us| *older_us >= from_us)?;
 
-        while self.left == self.live_from {
-            if self.left == 0 {
-                // A key's oldest segment starts at `i64::MIN`, so an underflow marks the end.
-                self = DiskHistory::new(self.rows, &self.segment.key, self.segment.from_us.checked_sub(1)?);
-            }
-
-            match self.segment.last_deleted(self.left, &self.rows.tombstones) {
-                Some(index) if index + 1 == self.left => {
-                    self.left -= self.segment.deleted_run(self.left, &self.rows.tombstones);
-                    self.live_from = self.left;
-                }
-                deleted => self.live_from = deleted.map_or(0, |index| index + 1),
+                // Pinning keeps the rows valid for `'a`, even if the cache evicts the segment.
+                let segment = self.rows.table.segment(self.part.key, from_us..=until_us);
+                let (_, segment) = self.rows.pinned_segments.push(segment);
+                self.part = segment.rows().up_to(until_us).since(from_us);
+                self.live_from = self.part.end;
+            } else {
+                let live = self.part.last_live_run(&self.rows.tombstones);
+                self.part.end = live.end;
+                self.live_from = live.start;
             }
         }
 
@@ -101,13 +105,22 @@ impl<'a> DiskHistory<'a> {
 impl<'a> History<'a> {
     #[inline(always)]
     pub(crate) fn in_memory(memory: MemoryHistory<'a>) -> History<'a> {
-        History { memory, disk: None }
+        History { memory, disk: None, from_us: i64::MIN }
     }
 
     /// Skips the rows later than `time_us` without reading all of them.
     #[inline(always)]
     pub fn up_to(self, time_us: i64) -> History<'a> {
-        History { memory: self.memory.up_to(time_us), disk: self.disk.map(|disk| disk.up_to(time_us)) }
+        let disk = self.disk.map(|disk| disk.narrow(disk.part.up_to(time_us)));
+        History { memory: self.memory.up_to(time_us), disk, ..self }
+    }
+
+    /// Omits the rows earlier than `from_us`. Unlike stopping at the first such row, this never reads it from
+    /// disk.
+    #[inline(always)]
+    pub fn since(self, from_us: i64) -> History<'a> {
+        let disk = self.disk.map(|disk| disk.narrow(disk.part.since(from_us)));
+        History { disk, from_us: self.from_us.max(from_us), ..self }
     }
 
     /// Calls `visit` for each row until it returns `false`. This is faster than iterating, because long scans
@@ -134,23 +147,25 @@ impl<'a> History<'a> {
         let mut short_scan_bytes = FEW_ROWS * pages.row_width();
 
         loop {
-            let Run { mut stored, width, mut segment } = if let Some(merged) = &mut merged {
+            let Run { mut stored, width, mut block } = if let Some(merged) = &mut merged {
                 let Some(run) = merged.next_run() else { return };
                 run
             } else {
                 // Most scans stop after a few rows, so whole chunks are prefetched only beyond those.
-                let Some(stored) = memory.next_chunk(short_scan_bytes == 0) else { return };
+                let Some(stored) = memory.next_chunk_from(self.from_us, short_scan_bytes == 0) else {
+                    return;
+                };
                 short_scan_bytes = short_scan_bytes.saturating_sub(stored.len());
-                Run { stored, width: pages.row_width(), segment: None }
+                Run { stored, width: pages.row_width(), block: None }
             };
 
             while let Some(offset) = stored.len().checked_sub(width) {
-                let row = match &mut segment {
+                let row = match &mut block {
                     _ if !WITH_TAILS => RowRef { fixed: &stored[offset..][..fixed_width], tail: &[] },
                     None => pages.row(&stored[offset..]),
-                    Some((segment, index)) => {
+                    Some((block, index)) => {
                         *index -= 1;
-                        RowRef { fixed: &stored[offset..], tail: segment.tail(*index) }
+                        RowRef { fixed: &stored[offset..], tail: block.tail(*index) }
                     }
                 };
                 if !visit(row) {
@@ -165,54 +180,48 @@ impl<'a> History<'a> {
     #[inline(never)]
     fn next_run(&mut self) -> Option<Run<'a>> {
         let pages = self.memory.pages;
-        if let Some((segment, run)) = self.next_disk_run(usize::MAX).filter(|(_, run)| !run.is_empty()) {
+        if let Some((block, run)) = self.next_disk_run(usize::MAX).filter(|(_, run)| !run.is_empty()) {
             let end = run.end;
-            let stored = segment.prefetched_fixed(run);
-            return Some(Run { stored, width: pages.fixed_width(), segment: Some((segment, end)) });
+            let stored = block.prefetched_fixed(run);
+            return Some(Run { stored, width: pages.fixed_width(), block: Some((block, end)) });
         }
 
-        let stored = self.memory.next_chunk_from(self.disk.map_or(i64::MIN, DiskHistory::latest_us));
-        (!stored.is_empty()).then_some(Run { stored, width: pages.row_width(), segment: None })
+        let disk_us = self.disk.and_then(DiskHistory::latest_us).unwrap_or(i64::MIN);
+        let stored = self.memory.next_chunk_from(disk_us.max(self.from_us), true)?;
+        Some(Run { stored, width: pages.row_width(), block: None })
     }
 
     /// Consumes up to `rows_max` disk rows that are newer than the next row in memory. Returns `None` if no
     /// rows are left on disk.
     #[inline(always)]
-    fn next_disk_run(&mut self, rows_max: usize) -> Option<(&'a Segment, Range<usize>)> {
-        // Pass a copy, because taking the address of `self` would keep all of it out of registers.
-        let DiskHistory { rows, segment, left, live_from } = *self.disk.as_ref()?;
+    fn next_disk_run(&mut self, rows_max: usize) -> Option<(&'a RowBlock, Range<usize>)> {
+        // Work on a copy, because taking the address of `self` would keep all of it out of registers.
+        let disk = self.disk?;
         let memory_us = self.memory.next_time();
-        if left == live_from {
-            let disk = DiskHistory { rows, segment, left, live_from };
-            // Advancing may read the disk, so wait until the rows in memory are no longer the newest.
-            if memory_us < Some(disk.latest_us()) {
-                self.disk = disk.skip_deleted();
-            }
+
+        // Advancing may read the disk, so wait until the rows in memory are no longer the newest.
+        if disk.part.end == disk.live_from && memory_us < disk.latest_us() {
+            self.disk = disk.skip_deleted(self.from_us);
         }
 
-        let disk = self.disk.as_mut()?;
-        let end = disk.left;
+        let DiskHistory { part, live_from, .. } = self.disk.as_mut()?;
+        let end = part.end;
+
         // On equal timestamps the row in memory is the newer one, so the run stops before them.
-        let first_newer = memory_us.map_or(0, |time_us| disk.segment.count_up_to(time_us));
-        let first_allowed = disk.live_from.max(end.saturating_sub(rows_max));
-        disk.left = first_newer.max(first_allowed).min(end);
-        Some((disk.segment, disk.left..end))
+        let first_newer = memory_us.map_or(0, |time_us| part.index_after(time_us));
+        part.end = first_newer.max(*live_from).max(end.saturating_sub(rows_max));
+        Some((part.block, part.end..end))
     }
 
     /// Returns the number of remaining rows. This reads those that are on disk.
     pub fn len(&self) -> usize {
-        let mut count = self.memory.len();
-        let mut next = self.disk;
-        while let Some(disk) = next.and_then(DiskHistory::skip_deleted) {
-            count += disk.left - disk.live_from;
-            next = Some(DiskHistory { left: disk.live_from, ..disk });
-        }
-
-        count
+        let mut rest = *self;
+        std::iter::from_fn(|| rest.next_run()).map(|run| run.stored.len() / run.width).sum()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.memory.is_empty() && self.disk.and_then(DiskHistory::skip_deleted).is_none()
+        let mut rest = *self;
+        rest.next().is_none()
     }
 }
 
@@ -221,14 +230,15 @@ impl<'a> Iterator for History<'a> {
 
     #[inline(always)]
     fn next(&mut self) -> Option<RowRef<'a>> {
-        if self.disk.is_none() {
-            return self.memory.next();
+        if self.disk.is_some()
+            && let Some((block, run)) = self.next_disk_run(1)
+            && !run.is_empty()
+        {
+            return Some(block.row(run.start));
         }
 
-        match self.next_disk_run(1) {
-            Some((segment, run)) if !run.is_empty() => Some(segment.row(run.start)),
-            _ => self.memory.next(),
-        }
+        let row = self.memory.next()?;
+        (self.from_us == i64::MIN || self.memory.time.read(row.fixed) >= self.from_us).then_some(row)
     }
 }
 
@@ -242,7 +252,7 @@ impl Table {
         };
 
         let disk = self.disk.as_deref().map(|disk| DiskHistory::for_integer(disk, key));
-        History { memory: history.rows_of(probe), disk }
+        History { memory: history.rows_of(probe), disk, from_us: i64::MIN }
     }
 
     /// Returns the rows of an encoded key at or before `until_us`.
@@ -252,7 +262,8 @@ impl Table {
         let probe = history.keying.probe_encoded(key);
         let memory =
             if until_us == i64::MAX { history.rows_of(probe) } else { history.up_to(probe, until_us) };
-        History { memory, disk: self.disk.as_deref().map(|disk| DiskHistory::new(disk, key, until_us)) }
+        let disk = self.disk.as_deref().map(|disk| DiskHistory::new(disk, key, until_us));
+        History { memory, disk, from_us: i64::MIN }
     }
 }
 
@@ -266,7 +277,7 @@ impl<'a> LocalTimeline<'a, '_> {
     ) -> RowStream<'a> {
         let from = with_time(self.key, *times.start());
         let to = with_time(self.key, *times.end());
-        self.table.index_rows(index, [Bound::Included(&from), Bound::Included(&to)], direction)
+        self.table.index_rows(index, [Bound::Included(&from), Bound::Included(&to)], ALL_TIMES, direction)
     }
 
     /// Implements [`LocalTimeline::scan`] for a table with disk rows. Pins nothing.
@@ -296,12 +307,17 @@ impl<'a> LocalTimeline<'a, '_> {
 
         // A lower bound on the timestamp of the next row in memory.
         let mut memory_us = first_us;
-        let mut next_us = Some(first_us);
-        while let Some(from_us) = next_us.filter(|from_us| *from_us <= disk.table.metadata.newest_us) {
-            let segment = disk.table.segment(self.key, from_us);
-            for index in segment.live_rows(segment.count_up_to(from_us - 1), &disk.tombstones) {
-                let time_us = segment.time(index);
-                let row = segment.row(index);
+        let mut next_us = Some(first_us.max(disk.earliest_us()));
+        let resident = disk.table.resident();
+
+        while let Some(from_us) = next_us {
+            let segment =
+                (!resident.covers(from_us)).then(|| disk.table.segment(self.key, from_us..=from_us));
+            let rows = segment.as_ref().map_or_else(|| resident.rows_of(self.key), |segment| segment.rows());
+
+            for index in rows.since(from_us).live(&disk.tombstones) {
+                let time_us = rows.block.time_us(index);
+                let row = rows.block.row(index);
 
                 // First visit the rows in memory that precede this disk row.
                 while memory_us < time_us {
@@ -319,7 +335,7 @@ impl<'a> LocalTimeline<'a, '_> {
                 visit(time_us, row);
             }
 
-            next_us = segment.to_us.checked_add(1);
+            next_us = segment.and_then(|segment| segment.to_us.min(resident.older_us?).checked_add(1));
         }
 
         history.scan(probe, memory_us - 1, end, hint, visit)

@@ -49,27 +49,43 @@ impl Store {
     fn install_table(&mut self, flushed: FlushedTable) -> bool {
         let id = flushed.disk.id;
         let Some(old) = self.tables.get(usize::from(id)) else { return false };
-        if old.generation != flushed.generation || !can_tier(&self.catalog, id) {
+        if old.generation != flushed.generation
+            || !can_tier(&self.catalog, id)
+            || !flushed.disk.supports_ttl(self.catalog.table(id))
+        {
             return false;
         }
 
         let mut disk = DiskRows::new(Arc::new(flushed.disk.clone()));
         if let Some(old) = &old.disk {
             // If the snapshot was not committed, the flush may have deleted a row that exists again.
-            if flushed.tombstones.difference(&old.tombstones).next().is_some() {
+            if flushed.tombstones.difference(&old.tombstones).next().is_some()
+                || flushed.tombstones.cutoff > old.cutoff()
+            {
                 return false;
             }
 
-            // Rows that were deleted after the snapshot are still on disk.
+            // Rows that were deleted or have expired after the snapshot are still on disk.
             for locator in old.tombstones.difference(&flushed.tombstones) {
-                disk.tombstones.insert(locator);
+                if !old.tombstones.is_expired(locator) {
+                    disk.tombstones.insert(locator);
+                }
             }
-            disk.restored.clone_from(&old.restored);
+            if old.cutoff() > flushed.tombstones.cutoff {
+                disk.tombstones.cutoff = old.cutoff();
+            }
+        }
+
+        // Rows that were written after that cutoff must stay in memory, even if they equal flushed rows.
+        let mut backdated = Vec::new();
+        if disk.cutoff() > i64::MIN {
+            let Some(rows) = self.memory_rows_before(id, disk.cutoff()) else { return false };
+            backdated.extend(rows.filter(|row| flushed.disk.accepts(*row)));
         }
 
         // The old table stays untouched until the swap, so giving up here changes nothing.
         let mut new = Table::new(&self.catalog, id, &self.shapes[usize::from(id)]);
-        for row in flushed.later_changes(old, &mut disk.tombstones) {
+        for row in flushed.later_changes(old, backdated, &mut disk.tombstones) {
             let Ok(row_id) = new.insert(id, row) else { return false };
             new.add_to_indexes(row, row_id);
         }
@@ -99,13 +115,6 @@ impl Store {
             let flushed = *old.flushed.take().expect("a replaced table holds its flush");
             let table = self.swap_table(flushed.disk.id, old);
 
-            // Sweeps may have passed rows whose deletion is being rolled back.
-            if let Some(old) = &mut self.table_mut(flushed.disk.id).disk
-                && let Some(new) = &table.disk
-            {
-                old.restored.clone_from(&new.restored);
-            }
-
             self.replaced.push(StoredTable { table, view: None });
             self.tier.reverted.push(flushed);
         }
@@ -119,12 +128,7 @@ impl Store {
 
         // Oldest first, because each flush applies to the table that the previous one produced.
         let tables = self.tier.reverted.drain(..).rev().collect();
-        self.install(Flush { rows_written: 0, entries_deleted: 0, tables });
-
-        // Rows that the rollback restored in memory may now be on disk, behind a sweep.
-        for disk in self.tables.iter_mut().filter_map(|table| table.disk.as_mut()) {
-            disk.restored.push(i64::MIN);
-        }
+        self.install(Flush { rows_written: 0, tables });
     }
 
     /// Releases the pinned rows, and the replaced tables that no undo record refers to.
@@ -145,7 +149,7 @@ impl Store {
         for (id, table) in self.tables.iter().enumerate() {
             if let Some(disk) = &table.disk {
                 self.tier.tables.push(id as TableId);
-                // A weak handle does not keep the disk view of a replaced table alive.
+                // A weak handle does not keep the files of a replaced table alive.
                 handles.push(Arc::downgrade(&disk.table));
             } else {
                 handles.push(Weak::new());
@@ -198,7 +202,12 @@ impl Store {
 impl FlushedTable {
     /// Returns the rows of `table` that are not on disk, in insertion order. Adds a tombstone for each
     /// flushed row that the table no longer has.
-    fn later_changes<'a>(&'a self, table: &'a Table, tombstones: &mut Tombstones) -> Vec<RowRef<'a>> {
+    fn later_changes<'a>(
+        &'a self,
+        table: &'a Table,
+        backdated: Vec<RowRef<'a>>,
+        tombstones: &mut Tombstones,
+    ) -> Vec<RowRef<'a>> {
         let differences = table.pages().differences(self.rows.pages());
         let old = differences.iter().filter_map(|difference| difference.old);
         let new = differences.iter().filter_map(|difference| difference.new);
@@ -213,17 +222,21 @@ impl FlushedTable {
 
         if let Body::History(history) = &table.body {
             // A locator depends on the row's position among equal timestamps, so compare whole groups.
-            let groups: BTreeMap<_, _> = old.chain(new).filter(accepts).map(with_key).collect();
+            let groups: BTreeMap<_, _> =
+                old.chain(new).chain(backdated).filter(accepts).map(with_key).collect();
             for (key_and_time, row) in groups {
                 let key = &key_and_time[..key_and_time.len() - size_of::<i64>()];
                 rows.extend(self.compare_equal_times(history, key, row, tombstones));
             }
         } else {
             // An updated row is in both sets: its flushed version is hidden, and its new one stays in memory.
-            for (locator, _) in old.filter(accepts).map(with_key) {
-                tombstones.insert(&locator);
+            let cutoff = tombstones.cutoff;
+            let is_unexpired = |row: &RowRef<'_>| self.disk.time_of(*row) >= cutoff;
+            for row in old.filter(accepts).filter(is_unexpired) {
+                tombstones.insert(&self.disk.locator(row));
             }
-            rows.extend(new.filter(accepts));
+
+            rows.extend(new.filter(accepts).filter(is_unexpired).chain(backdated));
         }
 
         rows
@@ -243,8 +256,9 @@ impl FlushedTable {
         let mut current = Vec::from_iter(history.rows_at_same_time(row));
         let flushed = self.heads.rows(self.rows.pages(), key).up_to(time_us).take_from(time_us);
         for (position, flushed) in self.disk.positions(flushed) {
-            if current.pop_if(|oldest| *oldest == flushed).is_none() {
-                tombstones.insert(&position.locator(key));
+            let time = self.disk.time_of(flushed);
+            if time >= tombstones.cutoff && current.pop_if(|oldest| *oldest == flushed).is_none() {
+                tombstones.insert(&position.locator(key, time));
             }
         }
 

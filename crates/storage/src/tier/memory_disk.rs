@@ -1,38 +1,62 @@
 //! An in-memory disk tier with fault injection, for tests and the simulator.
 
-use super::{Direction, DiskCursor, DiskError, DiskView, DiskWriter, Entry, Put, cache::lock};
+use super::{Batch, DiskCursor, DiskError, DiskTree, DiskWriter, Entry, Scan, cache::lock, time_of_key};
 use std::{
-    collections::{BTreeMap, btree_map},
-    ops::Bound,
+    any::Any,
+    collections::BTreeMap,
+    ops::{Bound, RangeInclusive},
     sync::{Arc, Mutex},
 };
 
-type Entries = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
+/// The prefix length and the value of each key.
+type Entries = BTreeMap<Arc<[u8]>, (usize, Arc<[u8]>)>;
 
-/// A key-value store in memory. Clones share their state.
+/// A creator of trees in memory. Clones share their faults and counters.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    entries: Entries,
     fails_reads: bool,
     fails_writes: bool,
     reads: u64,
 }
 
 impl MemoryDisk {
-    /// Creates an independent store from the result of [`MemoryDisk::entries`].
-    pub fn from_entries(entries: Entries) -> MemoryDisk {
-        MemoryDisk(Arc::new(Mutex::new(State { entries, ..State::default() })))
+    /// Serializes a tree.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless a `MemoryDisk` created the tree.
+    pub fn encode(tree: &dyn DiskTree) -> Vec<u8> {
+        let mut bytes = Vec::new();
+
+        for (key, (prefix_len, value)) in entries_of(tree) {
+            for field in [&key[..*prefix_len], &key[*prefix_len..], value] {
+                bytes.extend((field.len() as u32).to_le_bytes());
+                bytes.extend(field);
+            }
+        }
+
+        bytes
     }
 
-    /// Returns the current contents.
-    pub fn entries(&self) -> Entries {
-        lock(&self.0).entries.clone()
+    /// Restores a tree from the result of [`MemoryDisk::encode`], up to the first malformed entry.
+    pub fn decode(&self, mut bytes: &[u8]) -> Arc<dyn DiskTree> {
+        let mut field = || {
+            let len = u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?);
+            bytes.split_off(..len as usize)
+        };
+        let entry = || {
+            let prefix = field()?;
+            let rest = field().filter(|rest| rest.len() >= super::TIME_BYTES)?;
+            Some(([prefix, rest].concat().into(), (prefix.len(), field()?.into())))
+        };
+
+        Arc::new(Tree { disk: self.clone(), entries: std::iter::from_fn(entry).collect() })
     }
 
-    /// Sets whether reads fail, including those of existing views.
+    /// Sets whether reads fail, including those of existing trees.
     pub fn fail_reads(&self, fails: bool) {
         lock(&self.0).fails_reads = fails;
     }
@@ -42,85 +66,85 @@ impl MemoryDisk {
         lock(&self.0).fails_writes = fails;
     }
 
-    /// Returns the number of lookups and cursor steps so far.
+    /// Returns the number of cursor steps so far.
     pub fn reads(&self) -> u64 {
         lock(&self.0).reads
     }
+}
 
-    fn count_read(&self) -> Result<(), DiskError> {
-        let mut state = lock(&self.0);
-        state.reads += 1;
-        if state.fails_reads { Err(DiskError("injected read failure".into())) } else { Ok(()) }
-    }
+fn entries_of(tree: &dyn DiskTree) -> &Entries {
+    let tree: &dyn Any = tree;
+    &tree.downcast_ref::<Tree>().expect("the tree is in memory").entries
 }
 
 impl DiskWriter for MemoryDisk {
-    fn view(&mut self) -> Result<Arc<dyn DiskView>, DiskError> {
-        Ok(Arc::new(View { disk: self.clone(), entries: self.entries() }))
-    }
-
-    fn write(&mut self, fill: &mut dyn FnMut(Put<'_>) -> Result<(), DiskError>) -> Result<(), DiskError> {
-        // Work on a copy, so that a failed batch changes nothing and existing views stay as they are.
-        let mut entries = self.entries();
-        let mut last = Vec::new();
-        fill(&mut |key, value| {
-            assert!(*key > *last, "the keys of a batch must be strictly ascending");
-            assert!(key.len() <= usize::from(u16::MAX), "key of {} bytes is too long", key.len());
-
-            key.clone_into(&mut last);
-            match value {
-                Some(value) => Arc::make_mut(&mut entries).insert(key.to_vec(), value.to_vec()),
-                None => Arc::make_mut(&mut entries).remove(key),
-            };
-
-            Ok(())
-        })?;
-
-        let mut state = lock(&self.0);
-        if state.fails_writes {
+    fn write(
+        &mut self,
+        base: Option<&Arc<dyn DiskTree>>,
+        cutoff: i64,
+        batch: &Batch,
+    ) -> Result<Arc<dyn DiskTree>, DiskError> {
+        assert!(batch.iter().is_sorted_by(|left, right| left.key < right.key), "the batch is not sorted");
+        if lock(&self.0).fails_writes {
             return Err(DiskError("injected write failure".into()));
         }
 
-        state.entries = entries;
-        Ok(())
+        let mut entries = base.map(|base| entries_of(&**base).clone()).unwrap_or_default();
+        entries.retain(|key, _| time_of_key(key) >= cutoff);
+
+        for change in batch.iter() {
+            match change.value {
+                Some(value) => entries.insert(change.key.into(), (change.prefix_len, value.into())),
+                None => entries.remove(change.key),
+            };
+        }
+
+        Ok(Arc::new(Tree { disk: self.clone(), entries }))
     }
 }
 
 #[derive(Debug)]
-struct View {
+struct Tree {
     disk: MemoryDisk,
     entries: Entries,
 }
 
-impl DiskView for View {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, DiskError> {
-        self.disk.count_read()?;
-        Ok(self.entries.get(key).cloned())
+impl DiskTree for Tree {
+    fn scan(&self, scan: &Scan<'_>) -> Box<dyn DiskCursor + '_> {
+        let bounds = (Bound::Included(scan.from), scan.to.map_or(Bound::Unbounded, Bound::Excluded));
+        let prefix = scan.prefix.map(<[u8]>::to_vec);
+        let times = scan.times.clone();
+
+        let entries = self.entries.range::<[u8], _>(bounds).filter(move |(key, (prefix_len, _))| {
+            times.contains(&time_of_key(key))
+                && prefix.as_ref().is_none_or(|prefix| *prefix == key[..*prefix_len])
+        });
+        let entries = entries.map(|(key, (_, value))| (&key[..], &value[..]));
+        Box::new(Cursor { disk: &self.disk, entries: Box::new(scan.direction.apply(entries)) })
     }
 
-    fn range(&self, from: &[u8], to: &[u8], direction: Direction) -> Box<dyn DiskCursor + '_> {
-        let entries = self.entries.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
-        Box::new(Cursor { disk: &self.disk, entries, direction })
-    }
-
-    fn may_contain(&self, key: &[u8]) -> bool {
-        self.entries.contains_key(key)
+    fn may_contain(&self, prefix: &[u8], times: &RangeInclusive<i64>) -> bool {
+        let later = self.entries.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        later
+            .take_while(|(key, _)| key.starts_with(prefix))
+            .any(|(key, (prefix_len, _))| *prefix_len == prefix.len() && times.contains(&time_of_key(key)))
     }
 }
 
 struct Cursor<'a> {
     disk: &'a MemoryDisk,
-    entries: btree_map::Range<'a, Vec<u8>, Vec<u8>>,
-    direction: Direction,
+    entries: Box<dyn Iterator<Item = Entry<'a>> + 'a>,
 }
 
 impl DiskCursor for Cursor<'_> {
     fn next(&mut self) -> Result<Option<Entry<'_>>, DiskError> {
-        self.disk.count_read()?;
-        let entry = match self.direction {
-            Direction::Forward => self.entries.next(),
-            Direction::Backward => self.entries.next_back(),
-        };
-        Ok(entry.map(|(key, value)| (&key[..], &value[..])))
+        let mut state = lock(&self.disk.0);
+        state.reads += 1;
+
+        if state.fails_reads {
+            Err(DiskError("injected read failure".into()))
+        } else {
+            Ok(self.entries.next())
+        }
     }
 }

@@ -4,10 +4,11 @@
 //! indexes. Any other change loads them into memory, so its result does not depend on which rows were there.
 
 use super::{
-    DiskRows, DiskTable, can_tier,
+    DiskRows, DiskTable,
+    block::image_bytes,
+    can_tier,
     disk_table::is_same,
-    format::{Upgrade, position_of},
-    segment::image_bytes,
+    format::{Pass, Upgrade, position_of},
 };
 use crate::{
     Store,
@@ -33,7 +34,8 @@ impl Store {
             if let Some(disk) = &table.disk
                 && self.must_load(next, id)
             {
-                bytes += disk.image_bytes() + disk.count() * LOOKUP_BYTES * (1 + new.indexes.len() as u64);
+                bytes += disk.image_bytes()
+                    + disk.estimated_count() * LOOKUP_BYTES * (1 + new.indexes.len() as u64);
             }
         }
         bytes
@@ -59,12 +61,11 @@ impl Store {
         }
 
         let mut disk = current.freeze();
-        disk.restored.clone_from(&current.restored);
 
         let old = self.catalog.table(id);
         let new = next.table(id);
         if rows_migration(Some(old), new) == RowsMigration::Keep {
-            return Some(disk);
+            return disk.table.supports_ttl(new).then_some(disk);
         }
 
         let renumber = |columns: &[KeyColumn]| -> Option<Vec<KeyColumn>> {
@@ -80,16 +81,22 @@ impl Store {
                 Part::Value { .. } => return None,
                 Part::Constant(constant) => {
                     metadata.row_bytes_max += image_bytes(constant.as_ref()) as u64;
-                    metadata.bytes += image_bytes(constant.as_ref()) as u64 * metadata.rows;
+                    metadata.bytes += image_bytes(constant.as_ref()) as u64 * disk.table.estimated_count();
                 }
                 Part::Fixed { .. } | Part::Tail { .. } => {}
             }
         }
 
         metadata.order = renumber(metadata.order.as_slice())?.pop();
-        for index in &mut metadata.indexes {
-            // An index that lost a column stays listed, so that the next flush deletes its entries.
+        metadata.time = renumber(metadata.time.as_slice())?.pop();
+        metadata.indexes.retain_mut(|index| {
             index.columns = renumber(&index.columns).unwrap_or_default();
+            !index.columns.is_empty()
+        });
+
+        metadata.conversion = Pass::default();
+        for bucket in &mut metadata.histogram.buckets {
+            bucket.digest = Arc::default();
         }
 
         // The stored rows keep their layout, and are converted whenever they are read.
@@ -100,10 +107,11 @@ impl Store {
             parts,
         });
 
-        let table = DiskTable::new(id, new, metadata, disk.table.view.clone(), &disk.table.cache.shared);
+        let table = DiskTable::new(id, new, metadata, &disk.table.cache.shared);
         // The locators must stay valid, and the added columns must not make any row too long.
         let is_compatible = table.shape.kind == disk.table.shape.kind
             && is_same(&table.clustering, &renumber(&disk.table.clustering)?)
+            && table.supports_ttl(new)
             && table.metadata.row_bytes_max <= ROW_BYTES_MAX as u64;
         disk.table = Arc::new(table);
         is_compatible.then_some(disk)

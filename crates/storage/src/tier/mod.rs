@@ -1,21 +1,23 @@
 //! Tiered tables, whose older rows are on disk.
 //!
-//! A tiered table consists of an immutable view of the disk as of its last flush, an ordinary in-memory table
-//! with the rows written since, and tombstones for the disk rows deleted since. Reads merge the three, so no
-//! result depends on where a row is. Flushes are local to a node and are not logged.
+//! A tiered table consists of immutable trees on disk as of its last flush, an ordinary in-memory table with
+//! the rows written since, and tombstones for the disk rows deleted or expired since. Reads merge the three,
+//! so no result depends on where a row is. Flushes are local to a node and are not logged.
 //!
 //! [`ReadSnapshot::flush`](crate::ReadSnapshot::flush) writes rows to disk on any thread, and
-//! [`Store::install`](crate::Store::install) then removes them from memory. The disk is an ordered key-value
-//! store behind [`DiskView`] and [`DiskWriter`]. A failed read unwinds with a [`DiskError`].
+//! [`Store::install`](crate::Store::install) then removes them from the in-memory table. The disk is behind
+//! [`DiskTree`] and [`DiskWriter`]. A failed read unwinds with a [`DiskError`].
 
 mod arena;
+mod block;
 mod cache;
+mod counts;
 mod disk;
 mod disk_rows;
 mod disk_table;
-mod expiry;
 mod flush;
 mod format;
+mod histogram;
 mod history;
 mod install;
 mod maintenance;
@@ -24,13 +26,17 @@ mod merge;
 mod migration;
 mod read_ahead;
 mod reader;
+mod resident;
 mod segment;
+mod table_writer;
 mod tombstones;
 mod write;
 
 pub use cache::{CacheStats, SegmentCache};
-pub use disk::{Direction, DiskCursor, DiskError, DiskView, DiskWriter, Entry, Put};
-pub use expiry::DiskSweep;
+pub use disk::{
+    ALL_TIMES, Batch, Change, Direction, DiskCursor, DiskError, DiskTree, DiskWriter, Entry, NEVER, Scan,
+    TIME_BYTES, TreeId, Trees, encode_time, time_of_key,
+};
 pub use flush::{Flush, FlushOptions, can_tier};
 pub use history::History;
 pub use memory_disk::MemoryDisk;

@@ -1,11 +1,6 @@
 //! Warms the caches from other threads, so that transactions rarely wait for the disk.
 
-use super::{
-    DiskError, DiskTable,
-    cache::lock,
-    format::{ROWS, concat, disk_key},
-    segment::Segment,
-};
+use super::{DiskError, DiskTable, cache::lock, segment::Segment};
 use crate::{Store, dynamic::push_value, key, shape::ShapeKind};
 use std::{
     ops::RangeInclusive,
@@ -30,15 +25,22 @@ impl Store {
         key: &Value,
         times: RangeInclusive<i64>,
     ) -> Option<RangeInclusive<i64>> {
-        let disk = &*self.tables.get(usize::from(table))?.disk.as_ref()?.table;
-        let key = encode(disk, key)?;
+        let rows = self.tables.get(usize::from(table))?.disk.as_ref()?;
+        let disk = &*rows.table;
         if disk.shape.kind != ShapeKind::History {
-            return disk.view.may_contain(&disk_key(table, disk.primary_space(), &key)).then_some(times);
+            return disk.may_have_key(&encode(disk, key)?).then_some(times);
         }
 
+        let times = rows.earliest_us().max(*times.start())..=*times.end();
+        if disk.resident().covers(*times.start()) {
+            return None;
+        }
+
+        let key = encode(disk, key)?;
         let is_summarized = self.table(table).totals.covers(disk.clustering[0], &key, SUMMARIZED_ROWS_MIN);
         let times = if is_summarized { *times.end()..=*times.end() } else { times };
-        (!has_segments(times.clone(), |time_us| disk.cache.peek(&key, time_us))).then_some(times)
+        let is_cached = has_segments(disk, &times, |time_us| disk.cache.peek(&key, time_us));
+        (!is_cached && disk.may_have_older_rows(&key, &times)).then_some(times)
     }
 }
 
@@ -56,12 +58,9 @@ impl ReadAhead {
         let Some((table, key)) = self.resolve(table, key) else { return Ok(()) };
         DiskError::catch(|| {
             if table.shape.kind == ShapeKind::History {
-                has_segments(times, |time_us| Some(table.segment(&key, time_us)));
-            } else if let Some(time) = table.get(table.primary_space(), &key)
-                && table.metadata.order.is_some()
-            {
-                // The primary keyspace holds only the timestamp. Reading the row warms the disk's cache.
-                table.get(ROWS, &concat(&[&time, &key]));
+                has_segments(&table, &times, |time_us| Some(table.segment(&key, *times.start()..=time_us)));
+            } else {
+                table.get(&key, |_| false);
             }
         })
     }
@@ -69,6 +68,14 @@ impl ReadAhead {
     fn resolve(&self, table: TableId, key: &Value) -> Option<(Arc<DiskTable>, Vec<u8>)> {
         let table = lock(&self.0).get(usize::from(table))?.upgrade()?;
         encode(&table, key).map(|key| (table, key))
+    }
+}
+
+impl DiskTable {
+    /// Returns `false` if the files' filters show that a key has only resident rows in `times`.
+    fn may_have_older_rows(&self, key: &[u8], times: &RangeInclusive<i64>) -> bool {
+        let Some(last_us) = self.resident().older_us.min(Some(*times.end())) else { return false };
+        self.metadata.rows.may_contain(key, &self.history_times(*times.start()..=last_us))
     }
 }
 
@@ -85,17 +92,20 @@ fn encode(table: &DiskTable, key: &Value) -> Option<Vec<u8>> {
 }
 
 /// Returns whether `segment_at` returns each of the newest segments within `times`.
-fn has_segments(times: RangeInclusive<i64>, segment_at: impl Fn(i64) -> Option<Arc<Segment>>) -> bool {
-    // A read of a history starts at its newest segment, even if it then skips to an earlier time.
-    let mut next_us = Some(i64::MAX);
+fn has_segments(
+    table: &DiskTable,
+    times: &RangeInclusive<i64>,
+    segment_at: impl Fn(i64) -> Option<Arc<Segment>>,
+) -> bool {
+    let mut next_us = table.resident().older_us.min(Some(*times.end()));
     let mut bytes = 0;
     while let Some(time_us) = next_us
         && time_us >= *times.start()
         && bytes < KEY_BYTES_MAX
     {
         let Some(segment) = segment_at(time_us) else { return false };
-        next_us = segment.from_us.checked_sub(1).map(|time_us| time_us.min(*times.end()));
-        bytes += segment.bytes();
+        next_us = segment.from_us.checked_sub(1);
+        bytes += segment.block.bytes;
     }
 
     true

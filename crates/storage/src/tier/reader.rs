@@ -2,11 +2,11 @@
 //! their memory use does not depend on the number of rows on disk.
 
 use super::{
-    Direction, DiskRows, Generation,
+    ALL_TIMES, Direction, DiskRows, Generation,
+    block::image_bytes,
     disk_table::history_columns,
-    format::KeyRange,
+    format::{KeyRange, position_of},
     merge::{merge, sorted},
-    segment::image_bytes,
 };
 use crate::{
     ReadSnapshot, RowCow, Store, TablePages,
@@ -95,6 +95,8 @@ pub struct TableReader<'a> {
     pub(crate) generation: &'a Generation,
     pages: TablePages<'a>,
     source: Source<'a>,
+    /// The first and last time of the disk rows to read.
+    times: (i64, i64),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -114,7 +116,14 @@ impl Store {
         let table = self.table(table);
         let disk = table.disk.as_deref();
         let generation = &table.generation;
-        TableReader { definition, disk, generation, pages: table.pages(), source: Source::Live(table) }
+        TableReader {
+            definition,
+            disk,
+            generation,
+            pages: table.pages(),
+            source: Source::Live(table),
+            times: ALL_TIMES.into_inner(),
+        }
     }
 
     /// Returns whether reading a table or view may read the disk.
@@ -148,6 +157,7 @@ impl ReadSnapshot {
             generation,
             pages,
             source: Source::Frozen(tier),
+            times: ALL_TIMES.into_inner(),
         }
     }
 
@@ -177,6 +187,39 @@ fn in_direction<'a>(rows: impl Iterator<Item = RowRef<'a>> + 'a, direction: Dire
 }
 
 impl<'a> TableReader<'a> {
+    /// Returns the position of the column by which [`TableReader::prune`] skips files, if there is one.
+    pub fn time_column(self) -> Option<usize> {
+        Some(position_of(self.definition, &self.disk?.table.metadata.time?))
+    }
+
+    /// Makes scans omit the disk rows whose time column is outside `times`. NULL counts as `i64::MAX`. The
+    /// rows in memory are unaffected, so the caller must still filter.
+    pub fn prune(self, times: RangeInclusive<i64>) -> TableReader<'a> {
+        TableReader { times: times.into_inner(), ..self }
+    }
+
+    fn times(self) -> RangeInclusive<i64> {
+        self.times.0..=self.times.1
+    }
+
+    /// Returns whether an index covers all disk rows. If not, a range of it is read by scanning the table.
+    pub fn is_index_built(self, index: usize) -> bool {
+        self.disk.is_none_or(|disk| disk.is_indexed_by(&self.index_columns(index)))
+    }
+
+    fn index_columns(self, index: usize) -> Vec<KeyColumn> {
+        match index_definitions(self.definition).nth(index) {
+            Some((IndexKey::Columns(columns), _)) => key_columns(self.definition, columns),
+            _ => panic!("{} has no index {index}", self.definition.name),
+        }
+    }
+
+    /// Returns whether a row has expired since a snapshot of the same generation had it on disk.
+    pub fn is_expired_disk_row(self, row: RowRef<'_>) -> bool {
+        self.disk.is_some_and(|disk| disk.table.time_of(row) < disk.cutoff())
+    }
+
+    /// Returns the number of rows, regardless of pruning. See [`Store::count`] for its cost.
     pub fn count(self) -> u64 {
         self.pages.count() as u64 + self.disk.map_or(0, DiskRows::count)
     }
@@ -189,7 +232,7 @@ impl<'a> TableReader<'a> {
     /// Streams the rows that are on disk.
     pub fn disk_rows(self) -> RowStream<'a> {
         match self.disk {
-            Some(disk) => disk.rows(&KeyRange::default(), Direction::Forward),
+            Some(disk) => disk.rows(KeyRange::default().within(self.times()), Direction::Forward),
             None => Box::new(empty()),
         }
     }
@@ -226,12 +269,17 @@ impl<'a> TableReader<'a> {
         let heads = self.heads();
         let keys = direction.apply(0..heads.0.len());
         let memory = keys.flat_map(move |key| in_direction(self.pages.chain(heads.0[key].1), direction));
-        self.merge_history(Box::new(memory), &KeyRange::default(), direction)
+        self.merge_history(Box::new(memory), KeyRange::default(), direction)
     }
 
-    fn merge_history(self, memory: RowStream<'a>, range: &KeyRange, direction: Direction) -> RowStream<'a> {
+    fn merge_history(self, memory: RowStream<'a>, range: KeyRange, direction: Direction) -> RowStream<'a> {
         let Some(disk) = self.disk else { return memory };
-        merge(disk.rows(range, direction), memory, disk.table.clustering.clone(), direction)
+        merge(
+            disk.rows(range.within(self.times()), direction),
+            memory,
+            disk.table.clustering.clone(),
+            direction,
+        )
     }
 
     /// Streams the rows of a history table that have an [encoded key](crate::key) and a timestamp in `times`.
@@ -244,7 +292,8 @@ impl<'a> TableReader<'a> {
         };
 
         let memory = in_direction(memory.take_from(*times.start()), direction);
-        self.merge_history(memory, &KeyRange::times(key, &times), direction)
+        let Some(disk) = self.disk else { return memory };
+        self.merge_history(memory, disk.table.history_range(key, times), direction)
     }
 
     /// Looks up a row by its [encoded](crate::key) primary key.
@@ -283,14 +332,10 @@ impl<'a> TableReader<'a> {
         direction: Direction,
     ) -> RowStream<'a> {
         if let Source::Live(table) = self.source {
-            return table.index_rows(&table.indexes[index], [from, to], direction);
+            return table.index_rows(&table.indexes[index], [from, to], self.times(), direction);
         }
 
-        let Some((IndexKey::Columns(columns), _)) = index_definitions(self.definition).nth(index) else {
-            panic!("{} has no index {index}", self.definition.name)
-        };
-
-        let columns = key_columns(self.definition, columns);
+        let columns = self.index_columns(index);
         let range = KeyRange::new(from, to);
         let order = [columns.clone(), history_columns(self.definition).unwrap_or_default()].concat();
         let memory: Vec<_> =
@@ -299,7 +344,7 @@ impl<'a> TableReader<'a> {
         let memory = sorted(direction.apply(memory.into_iter()).map(RowCow::Stored), &order, direction);
 
         let Some(disk) = self.disk else { return memory };
-        disk.index_range(&columns, [from, to], direction, memory)
+        disk.index_range(&columns, [from, to], self.times(), direction, memory)
     }
 
     /// Visits all rows in batches, in unspecified order, stopping at the first error.
@@ -346,6 +391,7 @@ impl Table {
         &'a self,
         index: &'a Index,
         [from, to]: [Bound<&[u8]>; 2],
+        disk_times: RangeInclusive<i64>,
         direction: Direction,
     ) -> RowStream<'a> {
         let memory: RowStream<'a> = if direction == Direction::Forward {
@@ -367,6 +413,6 @@ impl Table {
         };
 
         let Some(disk) = &self.disk else { return memory };
-        disk.index_range(index.columns(), [from, to], direction, memory)
+        disk.index_range(index.columns(), [from, to], disk_times, direction, memory)
     }
 }

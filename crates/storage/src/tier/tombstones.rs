@@ -1,20 +1,43 @@
 //! The locators of deleted disk rows, in an ordered set that read snapshots share by copy-on-write.
 
+use super::time_of_key;
 use std::sync::Arc;
 
 const LEAF_ENTRIES_MAX: usize = 256;
 /// The estimated memory used by an entry, in addition to its locator.
 const ENTRY_BYTES: usize = 48;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Tombstones {
+    /// All rows with an earlier time are deleted too, without being listed.
+    pub(super) cutoff: i64,
     /// Sorted leaves, none of which is empty.
     leaves: Vec<Arc<Vec<Arc<[u8]>>>>,
     len: u64,
     bytes: usize,
 }
 
+impl Default for Tombstones {
+    fn default() -> Self {
+        Tombstones { cutoff: i64::MIN, leaves: Vec::new(), len: 0, bytes: 0 }
+    }
+}
+
 impl Tombstones {
+    /// Returns whether a row is deleted or expired.
+    pub(super) fn hides(&self, locator: &[u8]) -> bool {
+        self.is_expired(locator) || self.contains(locator)
+    }
+
+    pub(super) fn is_expired(&self, locator: &[u8]) -> bool {
+        time_of_key(locator) < self.cutoff
+    }
+
+    /// Iterates over the entries that the cutoff does not make redundant.
+    pub(super) fn unexpired(&self) -> impl Iterator<Item = &[u8]> {
+        self.iter().filter(|locator| !self.is_expired(locator))
+    }
+
     #[inline]
     pub(super) fn len(&self) -> u64 {
         self.len

@@ -4,10 +4,7 @@
 //! where the ordinary write applies. Every write finishes reading before it changes anything, and rollback
 //! never reads.
 
-use super::{
-    DiskRows,
-    expiry::{integer, null_of},
-};
+use super::DiskRows;
 use crate::{RowId, Store, UniqueKey, WriteError, key, table::Table, undo::Inverse};
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
@@ -34,7 +31,7 @@ impl DiskRows {
         debug_assert!(id.0 >= FIRST_PINNED_ID, "the ID refers to a pinned row");
 
         let row = self.pinned_rows.get((id.0 - FIRST_PINNED_ID) as usize).as_ref();
-        let locator = key::of_row(row, &self.table.clustering);
+        let locator = self.table.locator(row);
 
         // Rolling back a move removes the tombstone, but not the entry in `moved`.
         match self.moved.get(&locator) {
@@ -64,6 +61,11 @@ impl Table {
         })
     }
 
+    /// Hides exactly the disk rows whose time is before `cutoff`.
+    pub(crate) fn set_cutoff(&mut self, cutoff: i64) {
+        self.disk_rows_mut().tombstones.cutoff = cutoff;
+    }
+
     fn disk_rows(&self) -> &DiskRows {
         self.disk.as_ref().expect("the table has disk rows")
     }
@@ -77,16 +79,7 @@ impl Store {
     /// Rolls back the deletion of a disk row.
     pub(crate) fn restore_disk_row(&mut self, id: TableId, row: RowRef<'_>, locator: &[u8]) {
         let table = &mut self.tables[usize::from(id)];
-        let disk = table.disk_rows_mut();
-        disk.tombstones.remove(locator);
-
-        // An expiry sweep may have passed the row while it was deleted, and must go back for it.
-        if let Some(column) = disk.table.expiry_column(self.catalog.table(id))
-            && integer(row, column) != null_of(column)
-        {
-            disk.restored.push(integer(row, column));
-        }
-
+        table.disk_rows_mut().tombstones.remove(locator);
         table.totals.insert(row, &table.body);
     }
 
@@ -126,7 +119,7 @@ impl Store {
             Err(id) => return Ok(RowId(id)),
         };
 
-        let locator = key::of_row(row.as_ref(), &disk.table.clustering);
+        let locator = disk.table.locator(row.as_ref());
         // Insert before adding the tombstone, because only the insert can fail.
         let id = self.add(table, row.as_ref())?;
         if self.is_recording {

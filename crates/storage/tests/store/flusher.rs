@@ -5,7 +5,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::sync::Arc;
 use tollgate_storage::{
     ReadSnapshot, Store,
-    tier::{DiskError, DiskWriter, Flush, FlushOptions, MemoryDisk, SegmentCache},
+    tier::{DiskError, Flush, FlushOptions, MemoryDisk, SegmentCache},
 };
 
 pub(crate) struct Flusher {
@@ -46,11 +46,20 @@ impl Flusher {
         drop(store.take_replaced());
     }
 
+    /// Like `spill`, but leaves no rows resident or cached.
+    pub(crate) fn evict(&mut self, store: &mut Store) {
+        let capacity_bytes = self.cache.stats().capacity_bytes;
+        self.cache.set_capacity(0);
+        self.spill(store);
+        self.cache.set_capacity(capacity_bytes);
+    }
+
     /// Takes a snapshot and loads it, as a restart does.
     pub(crate) fn reload(&mut self, store: &Store) -> Store {
         let snapshot = store.freeze();
-        let sections = sections(&snapshot, &self.flush(&snapshot).unwrap());
-        let disk = Some((self.disk.view().unwrap(), self.cache.clone()));
+        let flush = self.flush(&snapshot).unwrap();
+        let sections = sections(&snapshot, &flush);
+        let disk = Some((flush.trees(), self.cache.clone()));
         Store::load_tiered(store.catalog().clone(), sections, disk).unwrap()
     }
 

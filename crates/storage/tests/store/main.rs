@@ -7,6 +7,7 @@ mod catalog_changes;
 mod compare;
 mod corrupt_input;
 mod equal_times;
+mod expiry;
 mod expression_keys;
 mod flusher;
 mod generate;

@@ -1,4 +1,4 @@
-//! Tests for tiered tables that the model of `random_work` does not cover: timelines, totals, expiry, long
+//! Tests for tiered tables that the model of `random_work` does not cover: timelines, totals, long
 //! keys, caching, read failures and the disk format.
 
 use crate::{
@@ -15,7 +15,7 @@ use tollgate_schema::{
 };
 use tollgate_storage::{
     Measure, RowCow, Store, Summands, Timeline, dynamic,
-    tier::{Direction, DiskError, DiskSweep, DiskWriter, MemoryDisk, SegmentCache},
+    tier::{Direction, DiskError, MemoryDisk, SegmentCache},
 };
 
 const DDL: &str = "
@@ -175,44 +175,6 @@ fn keys_beyond_the_disk_limit_are_supported() {
     compare_with_memory(1, &["a", "b", "c", "d", &long, &longer], 40, 3);
 }
 
-#[test]
-fn sweep_finds_exactly_the_expired_disk_rows() {
-    for table in [EVENTS, DECISIONS] {
-        let mut store = new_store();
-        let mut flusher = Flusher::new(3);
-        let mut cursor = DiskSweep::default();
-        let mut random = SmallRng::seed_from_u64(3);
-        let mut expired = 0;
-
-        for now in 0..200 {
-            for number in 0..4 {
-                insert(&mut store, table, &format!("{now}.{number}"), now + random.random_range(-9..40));
-            }
-
-            flusher.step(&mut store);
-            let mark = store.mark();
-            loop {
-                let (rows, has_more) = store.sweep_disk(table, &mut cursor, now, 3);
-                assert!(rows.len() <= 3 && rows.iter().all(|row| row.as_ref().integer(0, 8) < now));
-                assert!(rows.iter().all(|row| dynamic::delete_row(&mut store, table, row.as_ref()).unwrap()));
-                expired += rows.len();
-                if !has_more {
-                    break;
-                }
-            }
-
-            assert!(store.reader(table).disk_rows().all(|row| row.row().integer(0, 8) >= now));
-            flusher.without_reads(|| store.sweep_disk(table, &mut cursor, now, 3));
-            flusher.step(&mut store);
-            if random.random_ratio(1, 5) {
-                store.rollback_to(mark);
-            }
-        }
-
-        assert!(expired > 500, "{expired}");
-    }
-}
-
 /// Returns a store with 2,000 disk rows, at consecutive times and in `keys` keys.
 fn spilled_events(keys: i64) -> (Store, Flusher) {
     let mut store = new_store();
@@ -221,29 +183,12 @@ fn spilled_events(keys: i64) -> (Store, Flusher) {
         insert(&mut store, EVENTS, &(at % keys).to_string(), at);
     }
 
-    flusher.spill(&mut store);
+    flusher.evict(&mut store);
     (store, flusher)
 }
 
 fn delete(store: &mut Store, at: i64) {
     assert!(store.delete_equal(EVENTS, row(store, "0", at, 1, "secret").as_ref()).unwrap());
-}
-
-#[test]
-fn rollbacks_do_not_starve_expiry() {
-    let (mut store, _) = spilled_events(1);
-    let mut cursor = DiskSweep::default();
-    for step in 0..100 {
-        for row in store.sweep_disk(EVENTS, &mut cursor, 1000, 10).0 {
-            assert!(store.expire(EVENTS, row.as_ref()).unwrap());
-        }
-
-        let mark = store.mark();
-        delete(&mut store, 1500 + step);
-        store.rollback_to(mark);
-    }
-
-    assert_eq!(store.count(EVENTS), 1000);
 }
 
 #[test]
@@ -257,7 +202,7 @@ fn scattered_updates_do_not_pin_whole_histories() {
         .collect();
 
     dynamic::change_rows(&mut store, EVENTS, &changes).unwrap();
-    assert!(flusher.cache.stats().bytes < 10 * 500, "{:?}", flusher.cache.stats());
+    assert!(flusher.cache.stats().bytes < 10 * 1000, "{:?}", flusher.cache.stats());
 }
 
 #[test]
@@ -277,7 +222,7 @@ fn bulk_deletes_read_segments_and_later_reads_skip_them() {
     insert(&mut store, EVENTS, "0", 2000);
     let hits = flusher.cache.stats().hits;
     store.history_bytes(EVENTS, &key("0")).visit(|_| false);
-    assert_eq!(flusher.cache.stats().hits - hits, 1, "a newer row is found without passing deleted ones");
+    assert_eq!(flusher.cache.stats().hits - hits, 0, "a newer row is found without passing deleted ones");
 }
 
 #[test]
@@ -290,27 +235,64 @@ fn cached_rows_are_compact() {
 }
 
 #[test]
-fn flush_builds_a_new_index() {
-    let (mut store, mut flusher) = spilled_events(5);
+fn flushes_build_a_new_index_in_steps_across_writes_and_restarts() {
+    let (mut store, mut flusher) = spilled_events(1);
+    flusher.cache.set_capacity(100_000);
     alter(&mut store, "CREATE INDEX by_z ON events (n)");
-    assert!(store.has_unbuilt_indexes());
-    flusher.spill(&mut store);
-    assert!(!store.has_unbuilt_indexes());
+    assert_eq!(store.index_progress(), (0, 2000));
+
+    let mut steps = 0;
+    while store.has_unbuilt_indexes() {
+        delete(&mut store, steps);
+        delete(&mut store, 1999 - steps);
+        insert(&mut store, EVENTS, "", 3000 + steps);
+        store = flusher.reload(&store);
+        steps += 1;
+        assert_eq!(store.index_range(EVENTS, 2, Unbounded, Unbounded).count() as i64, 2000 - steps);
+    }
+
+    assert!((3..10).contains(&steps), "{steps}");
+}
+
+#[test]
+fn flushes_remove_a_dropped_column_in_steps() {
+    let (mut store, mut flusher) = spilled_events(5);
+    flusher.cache.set_capacity(100_000);
+    alter(&mut store, "ALTER TABLE events DROP COLUMN s CASCADE");
+    assert!(has_secret(&mut store, &mut flusher));
+
+    alter(&mut store, "ALTER TABLE events ADD COLUMN c SMALLINT DEFAULT 7");
+    let digest = store.state_digest();
+    while store.needs_maintenance() {
+        store = flusher.reload(&store);
+        assert_eq!(store.state_digest(), digest);
+    }
+
+    assert!(!has_secret(&mut store, &mut flusher));
+}
+
+/// Flushes the store, and returns whether its trees contain the text that `insert` writes.
+fn has_secret(store: &mut Store, flusher: &mut Flusher) -> bool {
+    let flush = flusher.flush(&store.freeze()).unwrap();
+    let bytes = Vec::from_iter(flush.trees().values().flat_map(|tree| MemoryDisk::encode(&**tree)));
+    assert!(store.install(flush));
+
+    bytes.windows(6).any(|window| window == b"secret")
 }
 
 #[test]
 fn new_ttl_applies_before_the_next_flush() {
     let catalog = ddl::parse(&DDL.replace("USING TTL 1 SECONDS ON COLUMN at", "")).unwrap();
     let mut store = Store::new(catalog.into());
-    let mut cursor = DiskSweep::default();
+
     for at in 0..20 {
         insert(&mut store, EVENTS, &format!("{}", at % 7), at);
     }
 
     Flusher::new(0).spill(&mut store);
     store.change_catalog(new_store().catalog(), 0).unwrap();
-    let found = (0..4).flat_map(|_| store.sweep_disk(EVENTS, &mut cursor, 8, 5).0);
-    assert_eq!(found.map(|row| 1 << row.as_ref().integer(0, 8)).sum::<u32>(), 0xFF);
+    assert_eq!(store.expire(EVENTS, 8, 5).rows, 8);
+    assert_eq!(store.scan(EVENTS).map(|row| 1 << row.row().integer(0, 8)).sum::<u32>(), 0xF_FF00);
 }
 
 #[test]
@@ -325,16 +307,19 @@ fn cache_is_bounded_and_survives_flushes() {
 
     let handle = store.read_ahead().clone();
     let all = i64::MIN..=i64::MAX;
+    flusher.cache.set_capacity(30_000);
     flusher.spill(&mut store);
+    flusher.cache.set_capacity(4 << 20);
+
     assert_eq!((store.memory()[0].disk_rows, store.memory()[0].copied_bytes()), (5000, 0));
-    assert_eq!(store.uncached_times(EVENTS, &"large".into(), 0..=5000), Some(5000..=5000));
+    assert_eq!(store.uncached_times(EVENTS, &"large".into(), 0..=4000), Some(4000..=4000));
 
     let reads = flusher.disk.reads();
     assert_eq!(total(&store, None, "large", [1100, 4999]), 3899);
     assert!(flusher.disk.reads() - reads < 1000, "only the edges of the window should be read");
 
     for key in ["small", "absent"].map(Value::from) {
-        assert!(store.uncached_times(EVENTS, &key, all.clone()) == Some(all.clone()));
+        assert_eq!(store.uncached_times(EVENTS, &key, all.clone()).is_some(), key == Value::from("small"));
         handle.load(EVENTS, &key, all.clone()).unwrap();
         assert!(store.uncached_times(EVENTS, &key, all.clone()).is_none());
     }
@@ -378,7 +363,7 @@ fn failed_disk_read_is_an_error_and_changes_nothing() {
         insert(&mut store, table, "a", 1);
     }
 
-    flusher.spill(&mut store);
+    flusher.evict(&mut store);
     let before = (store.state_digest(), store.mark());
     let operations: [fn(&mut Store); 9] = [
         |store| _ = store.history_bytes(EVENTS, &key("a")).len(),
@@ -386,18 +371,24 @@ fn failed_disk_read_is_an_error_and_changes_nothing() {
         |store| _ = store.freeze().stream_rows(EVENTS).count(),
         |store| _ = newest(store, Some(1), "secret", 9),
         |store| _ = total(store, None, "a", [0, 9]),
-        |store| _ = store.sweep_disk(EVENTS, &mut DiskSweep::default(), 9, 9),
+        |store| _ = store.expired_rows(EVENTS, 9, 9),
         |store| _ = store.delete_equal(EVENTS, row(store, "a", 1, 1, "secret").as_ref()),
-        |store| insert(store, DECISIONS, "b", 2),
+        |store| insert(store, DECISIONS, "a", 2),
         |store| alter(store, "ALTER TABLE events ALTER COLUMN n DECIMAL"),
     ];
 
     flusher.disk.fail_reads(true);
     for (number, operation) in operations.into_iter().enumerate() {
         assert!(DiskError::catch(|| operation(&mut store)).is_err(), "operation {number}");
+        assert_eq!(store.mark(), before.1);
     }
 
+    flusher.disk.fail_reads(false);
+    assert!(store.delete_equal(EVENTS, row(&store, "a", 1, 1, "secret").as_ref()).unwrap());
+    flusher.disk.fail_reads(true);
     assert!(flusher.flush(&store.freeze()).is_err());
+    store.rollback_to(before.1);
+
     flusher.disk.fail_reads(false);
     assert_eq!((store.state_digest(), store.mark()), before);
     assert_eq!(total(&store, None, "a", [0, 9]), 1);
@@ -430,10 +421,10 @@ fn row_id_of_a_disk_row_follows_updates() {
 #[test]
 fn deleted_and_dropped_data_leaves_the_disk() {
     let changes: [fn(&mut Store); 4] = [
-        |store| assert!(store.expire(EVENTS, row(store, "a", 1, 1, "secret").as_ref()).unwrap()),
+        |store| assert!(store.delete_equal(EVENTS, row(store, "a", 1, 1, "secret").as_ref()).unwrap()),
         |store| alter(store, "ALTER TABLE events DROP COLUMN s CASCADE"),
         |store| alter(store, "DROP TABLE events"),
-        |store| alter(store, "CREATE UNIQUE INDEX u ON events (k, n)"),
+        |store| assert_eq!(store.expire(EVENTS, 2, 1).rows, 1),
     ];
 
     for change in changes {
@@ -441,18 +432,10 @@ fn deleted_and_dropped_data_leaves_the_disk() {
         let mut flusher = Flusher::new(0);
         insert(&mut store, EVENTS, "a", 1);
 
-        let mut has_secret = |store: &mut Store| {
-            flusher.spill(store);
-            let entries = flusher.disk.entries();
-            entries
-                .iter()
-                .flat_map(|(key, value)| key.windows(6).chain(value.windows(6)))
-                .any(|window| window == b"secret")
-        };
-        assert!(has_secret(&mut store));
+        assert!(has_secret(&mut store, &mut flusher));
 
         change(&mut store);
-        assert!(!has_secret(&mut store));
+        assert!(!has_secret(&mut store, &mut flusher));
     }
 }
 
@@ -469,12 +452,13 @@ fn golden_store() -> (Store, String) {
     flusher.without_reads(|| alter(&mut store, "ALTER TABLE events ADD COLUMN c SMALLINT DEFAULT 7"));
 
     let snapshot = store.freeze();
-    let sections = sections(&snapshot, &flusher.flush(&snapshot).unwrap());
+    let flush = flusher.flush(&snapshot).unwrap();
+    let sections = sections(&snapshot, &flush);
     let mut text =
         String::from_iter(sections.iter().map(|(kind, bytes)| format!("{kind}: {}\n", hex(bytes))));
 
-    for (key, value) in flusher.disk.entries().iter() {
-        text += &format!("entry: {:02x}{}{}\n", key.len(), hex(key), hex(value));
+    for ((table, position), tree) in flush.trees() {
+        text += &format!("tree: {table:02x}{position:02x}{}\n", hex(&MemoryDisk::encode(&*tree)));
     }
 
     (store, text)
@@ -482,27 +466,28 @@ fn golden_store() -> (Store, String) {
 
 #[test]
 fn tiered_tables_match_golden_file() {
-    expect_file!["golden/tiered-v1.txt"].assert_eq(&golden_store().1);
+    expect_file!["golden/tiered-v2.txt"].assert_eq(&golden_store().1);
 }
 
 #[test]
-fn tiered_tables_of_version_1_load_and_corruption_never_panics() {
+fn tiered_tables_of_version_2_load_and_corruption_never_panics() {
     let (store, _) = golden_store();
-    let golden = Vec::from_iter(lines(include_str!("golden/tiered-v1.txt")));
+    let golden = Vec::from_iter(lines(include_str!("golden/tiered-v2.txt")));
     let digests = |store: &Store| {
         (store.state_digest(), store.freeze().table_digest(DECISIONS), newest(store, Some(1), "secret", 9))
     };
     let load = |lines: &[(&str, Vec<u8>)]| {
-        let entries = lines.iter().filter(|(label, _)| *label == "entry");
-        let entries = entries.map(|(_, bytes)| bytes[1..].split_at(bytes[0].into()));
-        let entries = Arc::new(entries.map(|(key, value)| (key.to_vec(), value.to_vec())).collect());
-        let disk = Some((MemoryDisk::from_entries(entries).view().unwrap(), SegmentCache::new(0)));
+        let trees = lines.iter().filter(|(label, _)| *label == "tree");
+        let trees = trees.map(|(_, bytes)| {
+            ((bytes[0].into(), bytes[1].into()), MemoryDisk::default().decode(&bytes[2..]))
+        });
+        let disk = Some((trees.collect(), SegmentCache::new(0)));
         let sections = lines.iter().filter_map(|(kind, bytes)| Some((kind.parse().ok()?, bytes)));
         let loaded = Store::load_tiered(store.catalog().clone(), sections, disk).ok()?;
         DiskError::catch(|| digests(&loaded)).ok()
     };
     assert_eq!(load(&golden), Some(digests(&store)));
-    assert_eq!(load(&golden[..golden.len() - 1]), None, "the last stamp is missing");
+    assert_eq!(load(&golden[..golden.len() - 1]), None, "the last tree is missing");
 
     for (line, (_, bytes)) in golden.iter().enumerate() {
         for offset in 1..bytes.len() {

@@ -1,0 +1,214 @@
+//! Expiry by a logged cutoff.
+//!
+//! One effect deletes every row whose TTL column is below the cutoff at that point in the log. Each replica
+//! removes the rows that it has in memory, which an index on the TTL column finds, and hides those on disk
+//! without reading them. Rows that are written later are unaffected, however old they are.
+
+use crate::{
+    RowCow, Store, WriteError, dynamic,
+    effect::Effect,
+    key::{self, KeyColumn},
+    shape::key_column,
+    table::{Body, ttl_index},
+    tier::{ALL_TIMES, Direction, NEVER, RowStream},
+    undo::Inverse,
+    view_plan::ViewPlan,
+};
+use std::ops::Bound;
+use tollgate_schema::{
+    catalog::{Catalog, TableId, TableKind},
+    row::{RowBuf, RowRef, Slot},
+};
+
+/// The result of [`Store::expire`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expired {
+    /// The number of deleted rows. Those on disk are estimated.
+    pub rows: u64,
+    /// Whether all rows before the cutoff are gone.
+    pub is_complete: bool,
+}
+
+/// Returns the value of an integer or timestamp column, or [`NEVER`] if it is NULL or there is no column.
+#[inline]
+pub(crate) fn time_of(row: RowRef<'_>, column: Option<KeyColumn>) -> i64 {
+    let Some(column @ KeyColumn { slot: Slot::Fixed { offset }, .. }) = column else { return NEVER };
+
+    let value = row.integer(offset as usize, width_of(column));
+    if value == null_of(column) { NEVER } else { value }
+}
+
+fn width_of(column: KeyColumn) -> usize {
+    column.width().expect("integers and timestamps have a fixed width")
+}
+
+/// Returns the NULL sentinel of a column, which is the minimum of its type.
+fn null_of(column: KeyColumn) -> i64 {
+    i64::MIN >> (64 - 8 * width_of(column))
+}
+
+/// Encodes the greatest value of `column` that is below `time`, or NULL if there is none.
+fn key_before(time: i64, column: KeyColumn) -> Vec<u8> {
+    let null = null_of(column);
+    let maximum = !null;
+
+    let mut encoded = Vec::new();
+    key::push_integer(time.saturating_sub(1).clamp(null, maximum), column.column_type, &mut encoded);
+    encoded
+}
+
+pub(crate) fn has_stored_view(catalog: &Catalog, table: TableId) -> bool {
+    catalog.tables.iter().any(|other| match &other.kind {
+        TableKind::View(view) => view.source == table && !ViewPlan::is_virtual(catalog, view),
+        _ => false,
+    })
+}
+
+impl Store {
+    /// Deletes the rows whose TTL column is below `cutoff` and not NULL. Uses an earlier cutoff if it would
+    /// otherwise have to touch more than `rows_max` rows. Entity copies are unaffected.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the table has no TTL.
+    pub fn expire(&mut self, table: TableId, cutoff: i64, rows_max: usize) -> Expired {
+        let column = self.ttl_column(table).expect("the table has a TTL");
+        let has_views = !self.table(table).views.is_empty();
+        if has_views && self.disk(table).is_some_and(|disk| !disk.is_indexed_by(&[column])) {
+            return Expired { rows: 0, is_complete: false };
+        }
+
+        let mut due = self.due_rows(table, cutoff, rows_max.saturating_add(1), has_views);
+        let excess = if due.len() > rows_max { due.pop() } else { None };
+        let time = |row: &RowBuf| time_of(row.as_ref(), Some(column));
+        let cutoff = excess.as_ref().map_or(cutoff, time);
+        let covered = due.partition_point(|row| time(row) < cutoff);
+
+        let rows_before = self.estimated_count(table);
+        let copy_changes = self.copy_changes.len();
+        let mut is_complete = excess.is_none();
+
+        // A cutoff cannot split rows with equal times, or skip a row whose removal overflows a view's sum.
+        // Ordinary deletes make progress in both cases.
+        if self.log_cutoff(table, cutoff, &mut due[..covered]).is_err() || covered == 0 {
+            for row in &due {
+                is_complete &= self.delete_expired(table, row.as_ref()).is_ok();
+            }
+        }
+
+        self.copy_changes.truncate(copy_changes);
+        let rows = rows_before.saturating_sub(self.estimated_count(table));
+        Expired { rows: if has_views { rows.min(due.len() as u64) } else { rows }, is_complete }
+    }
+
+    /// Returns up to `rows_max` of the rows that `cutoff` would delete, oldest first. A tiered table should
+    /// declare an index on its TTL column.
+    pub fn expired_rows(&self, table: TableId, cutoff: i64, rows_max: usize) -> Vec<RowBuf> {
+        self.due_rows(table, cutoff, rows_max, true)
+    }
+
+    /// Returns the approximate uncompressed size of the disk rows that have expired since the last flush.
+    pub fn expired_bytes(&self) -> u64 {
+        self.tables.iter().filter_map(|table| Some(table.disk.as_ref()?.expired_bytes())).sum()
+    }
+
+    pub(crate) fn ttl_column(&self, table: TableId) -> Option<KeyColumn> {
+        let definition = self.catalog.table(table);
+        Some(key_column(definition, definition.ttl.as_ref()?.column))
+    }
+
+    /// Iterates over the rows in memory that are before `cutoff`. Returns `None` if the table has no TTL.
+    pub(crate) fn memory_rows_before(&self, id: TableId, cutoff: i64) -> Option<crate::IndexRange<'_>> {
+        let column = self.ttl_column(id)?;
+        let table = self.table(id);
+        let index = &table.indexes[ttl_index(self.catalog.table(id))?];
+
+        let null = key_before(i64::MIN, column);
+        Some(table.memory_range(index, Bound::Excluded(&null), Bound::Included(&key_before(cutoff, column))))
+    }
+
+    fn due_rows(&self, table: TableId, cutoff: i64, rows_max: usize, reads_disk: bool) -> Vec<RowBuf> {
+        let memory = self.memory_rows_before(table, cutoff).into_iter().flatten();
+        let mut rows: RowStream<'_> = Box::new(memory.map(RowCow::Stored));
+
+        if reads_disk
+            && let Some(column) = self.ttl_column(table)
+            && let Some(disk) = self.disk(table).filter(|disk| disk.may_have_rows_before(cutoff))
+        {
+            let hidden = key_before(disk.cutoff(), column);
+            let last = key_before(cutoff, column);
+            let bounds = [Bound::Excluded(&hidden[..]), Bound::Included(&last[..])];
+            rows = disk.index_range(&[column], bounds, ALL_TIMES, Direction::Forward, rows);
+        }
+
+        rows.take(rows_max).map(|row| row.row().to_buf()).collect()
+    }
+
+    /// Applies and logs a cutoff, unless it would change nothing. `due` has the rows to remove individually.
+    fn log_cutoff(&mut self, table: TableId, cutoff: i64, due: &mut [RowBuf]) -> Result<(), WriteError> {
+        let start = self.mark();
+        let effect_bytes = self.effects.len();
+        self.apply_cutoff(table, cutoff, due).inspect_err(|_| self.rollback_to(start))?;
+
+        if self.mark() != start {
+            self.effects.truncate(effect_bytes);
+            Effect::Expire { table, cutoff }.push(&mut self.effects);
+        }
+
+        Ok(())
+    }
+
+    /// Applies a cutoff from the log.
+    pub(crate) fn replay_cutoff(&mut self, table: TableId, cutoff: i64) -> Result<(), WriteError> {
+        /// A replica can have far more of the rows in memory than the leader had.
+        const BATCH_ROWS: usize = 1024;
+
+        let has_views = !self.table(table).views.is_empty();
+        let rows_max = if has_views { usize::MAX } else { BATCH_ROWS };
+
+        loop {
+            let mut due = self.due_rows(table, cutoff, rows_max, has_views);
+            if due.len() < rows_max {
+                return self.apply_cutoff(table, cutoff, &mut due);
+            }
+
+            due.iter().try_for_each(|row| self.delete_expired(table, row.as_ref()))?;
+        }
+    }
+
+    fn apply_cutoff(&mut self, id: TableId, cutoff: i64, due: &mut [RowBuf]) -> Result<(), WriteError> {
+        if !self.table(id).views.is_empty() {
+            // Whether a sum overflows depends on the order, which must be the same on every replica.
+            due.sort_unstable_by(|left, right| (&left.fixed, &left.tail).cmp(&(&right.fixed, &right.tail)));
+        }
+        due.iter().try_for_each(|row| self.delete_expired(id, row.as_ref()))?;
+
+        let column = self.ttl_column(id);
+        let table = &self.tables[usize::from(id)];
+        let Some(disk) = table.disk.as_ref().filter(|disk| disk.may_have_rows_before(cutoff)) else {
+            return Ok(());
+        };
+
+        // The undo record comes first, because updating the totals may fail on a disk read.
+        if self.is_recording {
+            self.undo.push(Inverse::Cutoff, id, &[&disk.cutoff().to_le_bytes()]);
+        }
+        table.expire_totals(&|timestamp| disk.latest_before(cutoff, timestamp), &|row| {
+            time_of(row, column) < cutoff
+        });
+
+        self.table_mut(id).set_cutoff(cutoff);
+        Ok(())
+    }
+
+    fn delete_expired(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
+        let is_found = match self.table(table).body {
+            // Unlike `delete_equal`, this does not invalidate sliced scans.
+            Body::History(_) => self.delete_from_history(table, row)?,
+            _ => dynamic::delete_row(self, table, row)?,
+        };
+
+        assert!(is_found, "the TTL index of table {table} lists a missing row");
+        Ok(())
+    }
+}
