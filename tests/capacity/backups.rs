@@ -1,6 +1,6 @@
 //! Backups of the disk tier, and restoring to another partition count.
 
-use crate::support::{Server, Settings, http, programs, wait};
+use crate::support::{Server, Settings, cluster::Cluster, http, programs, wait};
 use serde_json::{Value as Json, json};
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
-use tollgate_backup::PointInTime;
+use tollgate_backup::{PointInTime, archive::Archive, target::Directory};
 use tollgate_sys::clock;
 
 const SCHEMA: &str = "
@@ -46,13 +46,16 @@ fn prepare(partitions: u16, dynamic_sections: String) -> Server {
 fn start(sections: String) -> Server {
     let mut server = prepare(4, sections);
     server.restart();
+    deploy(&server);
+    server
+}
+
+fn deploy(server: &Server) {
     server.post_ok("/api/v1/packs/p", &json!({ "files": { "schema.sql": SCHEMA, "pay.toml": POLICY } }));
     server.post_ok(
         "/api/v1/lists/watched",
         &json!({ "put": [{ "entry": 0 }, { "entry": 1 }, { "entry": 2 }] }),
     );
-
-    server
 }
 
 /// Decides or retries payments, and checks that each saw the list and all earlier payments and penalties.
@@ -93,6 +96,12 @@ fn answers(server: &Server, count: u32) -> Vec<Json> {
 
 fn flush(server: &Server) {
     server.post_ok("/api/v1/admin/snapshot", &json!({}));
+}
+
+fn wait_for_backup(leader: &Server) {
+    let now_us = Some(clock::wall_us());
+    let status = || http::get(leader.http, "/api/v1/admin/backup").expect("a response").json();
+    wait::until_true(|| status()["status"]["last_success_us"].as_i64() > now_us).expect("a backup");
 }
 
 fn back_up(server: &Server) -> PathBuf {
@@ -161,9 +170,7 @@ fn answers_survive_changing_the_partition_count() {
 
         // A snapshot is uploaded after one backup, and is part of the next.
         for _ in 0..2 {
-            let now_us = Some(clock::wall_us());
-            let status = || http::get(server.http, "/api/v1/admin/backup").unwrap().json();
-            wait::until_true(|| status()["status"]["last_success_us"].as_i64() > now_us).unwrap();
+            wait_for_backup(&server);
         }
     };
 
@@ -192,4 +199,44 @@ fn answers_survive_changing_the_partition_count() {
     narrow.change_config("partitions = 4", "partitions = 8");
     narrow.spawn();
     narrow.wait_for_log("--data-dir <NEW_DIR> --partitions 8");
+}
+
+#[test]
+fn logs_of_successive_leaders_restore_as_one() {
+    let backup = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(&Settings {
+        partitions: 4,
+        keys: "compiled_schemas = false",
+        sections: "[snapshot]\ninline_bytes = 0\n",
+        dynamic_sections: format!("[backup]\nto = {:?}\nevery_ms = 100\n", backup.path()),
+        ..Settings::default()
+    });
+    let first = cluster.leader();
+    deploy(&cluster.nodes[first]);
+
+    let mut points = Vec::new();
+    for count in [10, 20, 30] {
+        if !points.is_empty() {
+            cluster.fail_over();
+        }
+
+        let leader = cluster.leader();
+        let leader = &cluster.nodes[leader];
+        pay(leader, count - 10..count - 5);
+        flush(leader);
+        pay(leader, count - 5..count);
+        points.push((count, answers(leader, count), PointInTime(clock::wall_us()).to_string()));
+        wait_for_backup(leader);
+    }
+    drop(cluster);
+
+    let target = Directory::open_for_read(backup.path()).unwrap();
+    let archive = Archive::open(&target).unwrap();
+    assert!(archive.backups().last().unwrap().segments().any(|file| file.splice.is_some()));
+
+    for (count, expected, until) in points {
+        let restored = restore(backup.path(), 4, &["--until", &until]);
+        assert_eq!(answers(&restored, count), expected);
+        pay(&restored, count..count + 1);
+    }
 }

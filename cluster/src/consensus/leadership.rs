@@ -105,6 +105,12 @@ impl Consensus {
         self.replica.term()
     }
 
+    /// Returns the term of an entry, or `None` if the log does not cover it.
+    #[must_use]
+    pub fn term_of(&self, index: u64) -> Option<u64> {
+        self.replica.term_of(index)
+    }
+
     /// Returns the leader's member ID, if the leader is known and alive.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {

@@ -98,6 +98,22 @@ impl GroupAppend {
         (!entries.is_empty()).then(|| Self { group: self.group, entries, ..Self::default() })
     }
 
+    /// Removes the entries after `index`.
+    pub fn truncate_after(&mut self, index: u64) {
+        self.entries.retain(|entry| entry.index <= index);
+    }
+
+    /// Adapts the part so that it can follow another member's log, which ends at `index`.
+    pub fn continue_after(&mut self, index: u64) {
+        self.entries.retain(|entry| entry.index > index);
+        self.start.take_if(|start| start.index <= index);
+
+        // The other log may not have reached the term of these entries.
+        if let Some(last) = self.entries.last() {
+            self.hard_state.get_or_insert_with(|| HardState { term: last.term, ..HardState::default() });
+        }
+    }
+
     /// Returns whether the part contains a hard state (term and vote).
     #[must_use]
     pub fn has_vote(&self) -> bool {

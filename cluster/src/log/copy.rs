@@ -10,6 +10,7 @@ use tollgate_disk::DiskFile;
 
 use super::batch::GroupAppend;
 use super::format::{self, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::index::{Location, LogIndex};
 use super::segment::{parse_segment_name, segment_name};
 use crate::{UnsupportedVersion, check_version};
 
@@ -30,8 +31,19 @@ pub struct LogFiles {
     pub segments: Vec<LogFile>,
     /// Each group's ID and the index after which its log starts.
     pub starts: Vec<(u32, u64)>,
+    pub(super) index: Arc<LogIndex>,
     /// Guard that prevents the writer from recycling segment files.
     pub(super) _pin: Arc<()>,
+}
+
+impl LogFiles {
+    /// Returns the segment number and offset of the record that contains a committed entry, or `None` if
+    /// these files lack it.
+    pub fn locate(&self, group: u32, index: u64) -> Option<(u64, u64)> {
+        let Location { segment, offset } = self.index.location(group, index)?;
+        let is_pinned = self.segments.iter().any(|file| file.number == segment && offset < file.bytes);
+        is_pinned.then_some((segment, offset))
+    }
 }
 
 /// Returns the file name of a segment.
@@ -89,10 +101,33 @@ impl CopiedLog {
             return Err(CopiedLogError::Gap { found, expected });
         }
 
-        let mut offset = SEGMENT_HEADER_BYTES;
-        let mut sequence = header.first_sequence;
+        self.read_records(header.number, segment, SEGMENT_HEADER_BYTES, header.first_sequence, visit)
+    }
+
+    /// Like [`CopiedLog::read`], but switches to another log, at the record at `offset` of segment `number`.
+    /// The bytes of `segment` before that offset are ignored.
+    pub fn read_from(
+        &mut self,
+        number: u64,
+        segment: &Bytes,
+        offset: u64,
+        visit: &mut dyn FnMut(u64, Vec<GroupAppend>),
+    ) -> Result<(), CopiedLogError> {
+        let first = format::decode_record(number, segment, offset)
+            .ok_or_else(|| CopiedLogError::Corrupt(format!("the record at offset {offset} is corrupt")))?;
+        self.read_records(number, segment, offset, first.location.sequence, visit)
+    }
+
+    fn read_records(
+        &mut self,
+        number: u64,
+        segment: &Bytes,
+        mut offset: u64,
+        mut sequence: u64,
+        visit: &mut dyn FnMut(u64, Vec<GroupAppend>),
+    ) -> Result<(), CopiedLogError> {
         while offset < segment.len() as u64 {
-            let record = format::decode_record(header.number, segment, offset)
+            let record = format::decode_record(number, segment, offset)
                 .filter(|record| record.location.sequence == sequence)
                 .ok_or_else(|| {
                     CopiedLogError::Corrupt(format!("record {sequence} at offset {offset} is corrupt"))
@@ -103,7 +138,7 @@ impl CopiedLog {
             sequence += 1;
         }
 
-        self.next = Some((header.number + 1, sequence));
+        self.next = Some((number + 1, sequence));
         Ok(())
     }
 }

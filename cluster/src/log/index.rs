@@ -102,6 +102,11 @@ impl LogIndex {
         Some(EntryLocation { location: run.location, file, indexes: run.first_index..end })
     }
 
+    /// Returns the location of the record that contains an entry.
+    pub(super) fn location(&self, group: u32, index: u64) -> Option<Location> {
+        self.locate(group, index).map(|entry| entry.location)
+    }
+
     /// Reads the record that contains entry `index` and returns the group's entries in it, except overwritten
     /// ones.
     pub(super) fn read(&self, group: u32, index: u64) -> Result<Vec<Entry>, String> {

@@ -216,6 +216,7 @@ impl LogWriter {
         Ok(LogFiles {
             segments: segments.iter().map(file).collect(),
             starts: groups.iter().filter_map(start).collect(),
+            index: index.clone(),
             _pin: self.pin.clone(),
         })
     }

@@ -152,8 +152,7 @@ impl<'a> Archive<'a> {
         // The listing is sorted by name, which orders each file's pieces by offset.
         for name in pieces.iter().map(|(name, _)| name).filter(|name| !referenced.contains(*name)) {
             let Some((file, offset, crc)) = parse_piece_name(name) else { continue };
-            let empty = || StoredFile { name: file.to_string(), mark: 0, pieces: Vec::new() };
-            let stored = files.entry(file.to_string()).or_insert_with(empty);
+            let stored = files.entry(file.to_string()).or_insert_with(|| StoredFile::empty(file));
 
             // A corrupt piece must be copied again in full, so a piece left by an interrupted backup must not
             // take its place.
@@ -251,7 +250,7 @@ impl<'a> Archive<'a> {
     /// Stops at the first bad piece and returns the error along with the data so far. The data includes that
     /// piece, because log records have their own checksums and some may still be usable.
     pub fn read_segment(&self, file: &StoredFile) -> (Bytes, Option<PieceError>) {
-        let mut content = Vec::new();
+        let mut content = vec![0; file.start() as usize];
         for (name, piece, read) in Fetch::new(self.target, file.named_pieces()) {
             content.extend_from_slice(read.as_deref().unwrap_or_default());
             if let Err(error) = verify(self.target, &name, piece, read) {
@@ -264,7 +263,7 @@ impl<'a> Archive<'a> {
 
     /// Returns the names of all pieces that a manifest references.
     pub fn referenced_pieces(&self) -> BTreeSet<String> {
-        let files = self.backups.iter().flat_map(|backup| &backup.files);
+        let files = self.backups.iter().flat_map(Manifest::all_files);
         files.flat_map(|file| file.named_pieces().map(|(name, _)| name).collect::<Vec<_>>()).collect()
     }
 
@@ -371,12 +370,9 @@ impl<'a> Archive<'a> {
             return Ok(chosen);
         }
         let before = &self.backups[index - 1];
-        if !is_continued(before, backup) {
-            return Ok(chosen);
-        }
+        let Some(shared) = shared_segments(before, backup) else { return Ok(chosen) };
 
-        let first = chosen.segments.first().and_then(|file| file.segment());
-        let older = before.segments().take_while(|file| file.segment() < first);
+        let older = before.segments().take(before.segments().count().saturating_sub(shared));
         chosen.segments = older.chain(chosen.segments).collect();
 
         let removed = before.snapshots().filter(|old| backup.snapshots().all(|file| file.name != old.name));
@@ -388,7 +384,7 @@ impl<'a> Archive<'a> {
     /// Returns the first and last backup of each chain. A chain is a sequence of backups without gaps in the
     /// log, so any point in time within it can be restored.
     pub fn chains(&self) -> Vec<(&Manifest, &Manifest)> {
-        let chains = self.backups.chunk_by(is_continued);
+        let chains = self.backups.chunk_by(|before, backup| shared_segments(before, backup).is_some());
         chains.filter_map(|chain| Some((chain.first()?, chain.last()?))).collect()
     }
 
@@ -404,9 +400,11 @@ impl<'a> Archive<'a> {
     }
 }
 
-/// Returns whether the log in `backup` continues the log in `before` without a gap.
-fn is_continued(before: &Manifest, backup: &Manifest) -> bool {
-    before.segments().last().is_some_and(|last| backup.segments().any(|file| file.continues(last)))
+/// Returns the number of segments in `backup` up to the one in which `before` ends, or `None` if there is a
+/// gap between their logs.
+fn shared_segments(before: &Manifest, backup: &Manifest) -> Option<usize> {
+    let last = before.segments().last()?;
+    backup.segments().position(|file| file.continues(last)).map(|position| position + 1)
 }
 
 /// Checks the outcome of reading a piece.

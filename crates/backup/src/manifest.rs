@@ -34,6 +34,14 @@ pub struct Manifest {
     pub cluster_start_ms: i64,
     /// The contents of `identity.toml`.
     pub identity: String,
+    /// A committed entry in the log, after which another member can continue. Only the continuous backup of
+    /// a cluster has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub committed: Option<log::Position>,
+    /// The files of earlier leaders that are still needed. Their segments are in log order, and precede
+    /// those in `files`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inherited: Vec<StoredFile>,
     /// Log segments, oldest first, followed by snapshots and their data files.
     pub files: Vec<StoredFile>,
 }
@@ -45,7 +53,20 @@ pub struct StoredFile {
     pub name: String,
     /// The file's fingerprint, computed by `protocol::fingerprint`.
     pub mark: u32,
+    /// Set if this segment continues the log of another member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub splice: Option<Splice>,
     pub pieces: Vec<Piece>,
+}
+
+/// The point at which a backup's log switches to the segments of a new leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Splice {
+    /// The last entry that the earlier segments supply. Their later entries may never have been committed.
+    pub index: u64,
+    /// The offset of the record with the next entry. The segment is stored only from there.
+    pub offset: u32,
 }
 
 /// A contiguous part of a file, stored as a separate immutable object.
@@ -64,13 +85,24 @@ pub(crate) fn by_name<'a>(files: impl IntoIterator<Item = &'a StoredFile>) -> Fi
 }
 
 impl StoredFile {
+    /// Creates a file that has no pieces yet.
+    pub(crate) fn empty(name: &str) -> StoredFile {
+        StoredFile { name: name.to_string(), mark: 0, splice: None, pieces: Vec::new() }
+    }
+
+    /// Returns the offset of the first piece.
+    pub(crate) fn start(&self) -> u64 {
+        self.splice.map_or(0, |splice| splice.offset.into())
+    }
+
+    /// Returns the offset at which the last piece ends.
     pub fn bytes(&self) -> u64 {
-        self.pieces.iter().map(|piece| piece.bytes).sum()
+        self.start() + self.pieces.iter().map(|piece| piece.bytes).sum::<u64>()
     }
 
     /// Returns the pieces in order, with their object names.
     pub fn named_pieces(&self) -> impl Iterator<Item = (String, Piece)> {
-        let mut offset = 0;
+        let mut offset = self.start();
         self.pieces.iter().map(move |piece| {
             let name = piece_name(&self.name, offset, piece.crc);
             offset += piece.bytes;
@@ -80,7 +112,7 @@ impl StoredFile {
 
     /// Returns the piece that starts at `offset`.
     pub fn piece_at(&self, offset: u64) -> Option<Piece> {
-        let mut start = 0;
+        let mut start = self.start();
         for &piece in &self.pieces {
             if piece.bytes > 0 && start == offset {
                 return Some(piece);
@@ -144,6 +176,8 @@ impl Manifest {
             partitions: offer.partitions,
             cluster_start_ms: offer.cluster_start_ms,
             identity: offer.identity.clone(),
+            committed: None,
+            inherited: Vec::new(),
             files: Vec::new(),
         }
     }
@@ -163,17 +197,24 @@ impl Manifest {
         format!("{DIRECTORY}/{:020}.toml", self.taken_us)
     }
 
-    pub fn segments(&self) -> impl Iterator<Item = &StoredFile> {
-        self.files.iter().filter(|file| file.segment().is_some())
+    /// Returns the inherited files, followed by the node's own.
+    pub(crate) fn all_files(&self) -> impl Iterator<Item = &StoredFile> {
+        self.inherited.iter().chain(&self.files)
     }
 
+    /// Returns the segments in log order.
+    pub fn segments(&self) -> impl Iterator<Item = &StoredFile> {
+        self.all_files().filter(|file| file.segment().is_some())
+    }
+
+    /// Returns the snapshots. Those of two members are equivalent if they have the same name.
     pub fn snapshots(&self) -> impl Iterator<Item = &StoredFile> {
-        self.files.iter().filter(|file| snapshot::parse_file_name(&file.name).is_some())
+        by_name(self.all_files().filter(|file| snapshot::parse_file_name(&file.name).is_some())).into_values()
     }
 
     /// Returns the data files of the disk tier.
     pub fn data_files(&self) -> FilesByName<'_> {
-        by_name(self.files.iter().filter(|file| parse_data_file_name(&file.name).is_some()))
+        by_name(self.all_files().filter(|file| parse_data_file_name(&file.name).is_some()))
     }
 
     /// Serializes the manifest, including its header and checksum.
@@ -195,9 +236,9 @@ impl Manifest {
 
         let manifest: Manifest = toml::from_str(text)?;
         ensure!(manifest.partitions > 0, "the partition count is 0");
-        for file in &manifest.files {
+        for file in manifest.all_files() {
             ensure!(is_valid_file_name(&file.name), "invalid data file name {:?}", file.name);
-            let bytes = file.pieces.iter().try_fold(0u64, |sum, piece| sum.checked_add(piece.bytes));
+            let bytes = file.pieces.iter().try_fold(file.start(), |sum, piece| sum.checked_add(piece.bytes));
             ensure!(bytes.is_some(), "the size of {} is out of range", file.name);
         }
         Ok(manifest)
@@ -210,7 +251,7 @@ pub(crate) mod tests {
 
     pub(crate) fn file(name: &str, pieces: &[(u64, u32)]) -> StoredFile {
         let pieces = pieces.iter().map(|&(bytes, crc)| Piece { bytes, crc }).collect();
-        StoredFile { name: name.to_string(), mark: 7, pieces }
+        StoredFile { name: name.to_string(), mark: 7, splice: None, pieces }
     }
 
     pub(crate) fn manifest(taken_us: i64, files: Vec<StoredFile>) -> Manifest {
@@ -222,6 +263,8 @@ pub(crate) mod tests {
             partitions: 4,
             cluster_start_ms: 5,
             identity: "version = 10\n".to_string(),
+            committed: None,
+            inherited: Vec::new(),
             files,
         }
     }

@@ -190,7 +190,7 @@ impl<'a> Restorable<'a> {
         let mut writer = offline::create_log(directory)?;
         writer.append(&LogBatch { groups: vec![self.plan.start_record().clone()] })?;
 
-        let mut log = CopiedLog::default();
+        let mut log = LogReader::new(self.archive, &self.source.segments);
         let mut outcome = Ok(());
         let mut reached = 0;
         for file in &self.source.segments {
@@ -204,7 +204,7 @@ impl<'a> Restorable<'a> {
                 outcome = writer.append(&LogBatch { groups: self.plan.entries(&parts) });
             };
 
-            let read = read_segment(self.archive, file, &mut log, &mut visit);
+            let read = log.read_next(&mut visit);
             progress.add(file.bytes());
 
             // Corruption after the last required record does not matter.
@@ -252,10 +252,10 @@ fn plan(
 
     let created_us = source.backup.cluster_start_ms.saturating_mul(1000);
     let mut timeline = Timeline::new(source.backup.partitions, snapshots, created_us, until_us);
-    let mut log = CopiedLog::default();
+    let mut log = LogReader::new(archive, &source.segments);
     for file in &source.segments {
         let mut visit = |sequence, parts: Vec<GroupAppend>| timeline.record(sequence, &parts);
-        let read = read_segment(archive, file, &mut log, &mut visit);
+        let read = log.read_next(&mut visit);
 
         // The rest of the log is not needed, so any corruption in it is ignored.
         if timeline.is_resolved() {
@@ -305,17 +305,48 @@ fn check_snapshot(
     Ok(checked)
 }
 
-fn read_segment(
-    archive: &Archive<'_>,
-    file: &StoredFile,
-    log: &mut CopiedLog,
-    visit: &mut dyn FnMut(u64, Vec<GroupAppend>),
-) -> Result<(), PieceError> {
-    let (segment, corruption) = archive.read_segment(file);
-    let read = log.read(&segment, visit);
-    match corruption {
-        Some(corruption) => Err(corruption),
-        None => read.map_err(|reason| PieceError::Corrupt(format!("{} is corrupt: {reason}", file.name))),
+/// A reader that presents the segments of successive leaders as one log.
+struct LogReader<'a> {
+    archive: &'a Archive<'a>,
+    remaining: &'a [&'a StoredFile],
+    log: CopiedLog,
+    /// The number of the last record. It keeps increasing across splices.
+    sequence: u64,
+}
+
+impl<'a> LogReader<'a> {
+    fn new(archive: &'a Archive<'a>, segments: &'a [&'a StoredFile]) -> LogReader<'a> {
+        LogReader { archive, remaining: segments, log: CopiedLog::default(), sequence: 0 }
+    }
+
+    /// Visits the records of the next segment.
+    fn read_next(&mut self, visit: &mut dyn FnMut(u64, Vec<GroupAppend>)) -> Result<(), PieceError> {
+        let (file, later) = self.remaining.split_first().expect("a segment remains");
+        self.remaining = later;
+
+        let last_index = later.iter().filter_map(|file| Some(file.splice?.index)).min().unwrap_or(u64::MAX);
+        let mut visit = |sequence: u64, mut parts: Vec<GroupAppend>| {
+            for part in &mut parts {
+                part.truncate_after(last_index);
+                if let Some(splice) = file.splice {
+                    part.continue_after(splice.index);
+                }
+            }
+
+            self.sequence = sequence.max(self.sequence + 1);
+            visit(self.sequence, parts);
+        };
+
+        let (segment, corruption) = self.archive.read_segment(file);
+        let read = match file.splice.and(file.segment()) {
+            Some(number) => self.log.read_from(number, &segment, file.start(), &mut visit),
+            None => self.log.read(&segment, &mut visit),
+        };
+
+        match corruption {
+            Some(corruption) => Err(corruption),
+            None => read.map_err(|reason| PieceError::Corrupt(format!("{} is corrupt: {reason}", file.name))),
+        }
     }
 }
 

@@ -183,7 +183,7 @@ impl FileCopier<'_> {
             None => bail!("the node skipped the first {from} bytes, which are not in the backup"),
         };
 
-        let mut stored = StoredFile { name: file.name.clone(), mark: file.mark, pieces };
+        let mut stored = StoredFile { name: file.name.clone(), mark: file.mark, splice: None, pieces };
         let known = self.known.get(file.name.as_str()).copied();
         let mut offset = from;
         while offset < file.bytes {

@@ -18,7 +18,7 @@ use std::{
 };
 use tollgate_cluster::{
     consensus::GROUP,
-    log::{self, LogFiles},
+    log::{self, LogFiles, Position},
     replica::FOUNDING_INDEX,
     snapshot,
 };
@@ -46,7 +46,10 @@ pub struct Source {
     directory: PathBuf,
     /// A lock that prevents the removal of data files.
     pin: Option<File>,
-    _log: LogFiles,
+    /// A committed entry that the offered log contains.
+    pub(crate) committed: Option<Position>,
+    replication: Replication,
+    log: LogFiles,
 }
 
 /// The files already in the backup, by name.
@@ -79,7 +82,12 @@ impl Source {
 
             // Open the snapshots first, so that none is ahead of the log (invariant 24).
             let snapshots = open_snapshots(&RealDisk, &directory)?;
+            let committed = replication.read(|consensus| {
+                let (index, _) = consensus.committed_and_last_index();
+                consensus.term_of(index).map(|term| Position { term, index })
+            });
             let log = borrow_log(replication)?;
+
             let positions: Vec<_> = snapshots.iter().map(|found| (found.group, found.index)).collect();
             let start = log.starts.iter().find(|(group, _)| *group == GROUP).map_or(0, |&(_, index)| index);
             if !covers(start, partitions, &positions) {
@@ -103,7 +111,16 @@ impl Source {
                 files: offered,
             };
 
-            let mut source = Source { offer, files, checksums: BTreeMap::new(), directory, pin, _log: log };
+            let mut source = Source {
+                offer,
+                files,
+                checksums: BTreeMap::new(),
+                directory,
+                pin,
+                committed,
+                replication: replication.clone(),
+                log,
+            };
             source.add_data_files(&snapshots, &existing)?;
             for SnapshotFile { group, index, file } in snapshots {
                 let name = snapshot::file_name(group, index);
@@ -160,6 +177,16 @@ impl Source {
             self.pin = None;
         }
         Ok(())
+    }
+
+    /// Returns the segment number and offset at which the log continues after `position`, if it does.
+    pub(crate) fn locate_successor(&self, position: Position) -> Option<(u64, u64)> {
+        let term = self.replication.read(|consensus| consensus.term_of(position.index));
+        if term != Some(position.term) || self.committed?.index < position.index {
+            return None;
+        }
+
+        self.log.locate(GROUP, position.index + 1)
     }
 
     /// Reads part of an offered file.

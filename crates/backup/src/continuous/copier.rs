@@ -8,17 +8,22 @@
 //! - New snapshots are copied between backups. Until they are complete, backups use the older snapshots and a
 //!   longer log.
 //!
+//! The members of a cluster have the same log entries, but different files. A new leader therefore inherits
+//! the files of the newest backup, and splices its own log onto theirs. It drops them once its own files
+//! suffice.
+//!
 //! The caller handles timing and leadership, and the pruner deletes pieces.
 
 use crate::{
     archive::Archive,
-    manifest::{Manifest, Piece, StoredFile, parse_piece_name, piece_name},
+    manifest::{Manifest, Piece, Splice, StoredFile, by_name, parse_piece_name, piece_name},
     protocol::{self, FileState, Offer, Request},
     save::PIECE_BYTES,
     target::{Target, in_parallel},
 };
 use anyhow::{Context, Result, ensure};
 use std::collections::{BTreeMap, BTreeSet};
+use tollgate_cluster::log::{self, Position};
 
 /// Pieces below this size may be merged with the data that follows them.
 const SMALL_PIECE_BYTES: u64 = 1 << 20;
@@ -31,6 +36,10 @@ pub(super) trait Files: Sync {
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> std::io::Result<()>;
     /// Returns the expected CRC of a data file, or `None` for other files.
     fn checksum(&self, name: &str) -> Option<u32>;
+    /// Returns the value of [`Manifest::committed`].
+    fn committed(&self) -> Option<Position>;
+    /// Returns the segment number and offset at which the log continues after `position`, if it does.
+    fn successor(&self, position: Position) -> Option<(u64, u64)>;
 }
 
 /// A callback that receives the number of bytes just written and returns whether to continue.
@@ -55,17 +64,17 @@ pub(super) struct Copier<'a> {
     /// The number of leading pieces of each file that a retained manifest references. They must not be
     /// merged, because continuity between backups is detected by comparing pieces.
     pinned: BTreeMap<String, usize>,
-    /// The latest backup of this leader epoch. Reset to `None` if the node's files have diverged from that
-    /// backup, or if the node has deleted the backup's last log segment.
+    /// The backup that the next one extends, or `None` if the node's log does not continue any.
     last: Option<Manifest>,
+    /// Whether `last` was taken in this leader epoch.
+    has_backed_up: bool,
     newest_us: i64,
     /// Names and sizes of the pieces found in the target, used to resume an interrupted first backup.
     present: BTreeSet<(String, u64)>,
 }
 
 impl<'a> Copier<'a> {
-    /// Resumes from the newest backup taken by `member`. Backups of other members cannot be extended, because
-    /// their log files are not byte-identical.
+    /// Resumes from the newest backup, and reuses the files that `member` has uploaded before.
     pub(super) fn new(archive: &Archive<'a>, member: u64, retention_s: u64) -> Copier<'a> {
         let latest = archive.backups().iter().rfind(|backup| backup.member == Some(member));
         let files = || latest.into_iter().flat_map(|backup| &backup.files);
@@ -75,7 +84,8 @@ impl<'a> Copier<'a> {
             retention_s,
             copied: files().map(|file| (file.name.clone(), file.clone())).collect(),
             pinned: files().map(|file| (file.name.clone(), file.pieces.len())).collect(),
-            last: None,
+            last: archive.backups().last().filter(|newest| newest.member.is_some()).cloned(),
+            has_backed_up: false,
             newest_us: archive.backups().last().map_or(0, |backup| backup.taken_us),
             present: BTreeSet::new(),
         }
@@ -94,9 +104,11 @@ impl<'a> Copier<'a> {
         on_progress: ProgressCallback<'_>,
     ) -> Result<Option<Outcome>> {
         let offer = files.offer();
-        self.drop_stale_files(offer);
+        self.reconcile(files);
+
         let mut backup = Manifest::new(offer, self.retention_s);
         backup.member = Some(self.member);
+        backup.committed = files.committed();
 
         // Timestamps must increase even if the clock has gone backward.
         backup.taken_us = offer.taken_us.max(self.newest_us + 1);
@@ -114,20 +126,25 @@ impl<'a> Copier<'a> {
         let deleted: Vec<StoredFile> =
             self.last.iter().flat_map(|last| &last.files).filter(is_deleted).cloned().collect();
 
-        let replaces = !is_caught_up || deleted.is_empty();
+        // The node's log is not uploaded before the splice, so its snapshots may need the inherited log.
+        let spliced = self.copied.values().find(|file| file.splice.is_some()).and_then(StoredFile::segment);
+        let keeps_old_files = !is_caught_up || spliced.is_some();
+        let inherited = self.last.as_ref().map(|last| last.inherited.clone()).unwrap_or_default();
+        let replaces = keeps_old_files || deleted.is_empty() && inherited.is_empty();
         if !replaces && let Some(last) = &self.last {
             self.pinned = last.files.iter().map(|file| (file.name.clone(), file.pieces.len())).collect();
         }
 
         for segment in offer.files.iter().map(|offered| &offered.file).filter(|file| file.is_segment()) {
-            if !self.copy(files, segment, on_progress)? {
+            if log::segment_of_file(&segment.name) >= spliced && !self.copy(files, segment, on_progress)? {
                 return Ok(None);
             }
         }
 
         let complete = offer.files.iter().filter(|offered| self.is_copied(&offered.file));
         backup.files = complete.map(|offered| self.copied[&offered.file.name].clone()).collect();
-        if !is_caught_up {
+        if keeps_old_files {
+            backup.inherited = inherited;
             backup.files.extend(deleted);
         }
         backup.files.sort_by_key(|file| (file.segment().is_none(), file.name.clone()));
@@ -144,6 +161,7 @@ impl<'a> Copier<'a> {
         self.newest_us = backup.taken_us;
         self.target.put(&backup.name(), backup.render().as_bytes())?;
         self.present.clear();
+        self.has_backed_up = true;
 
         let previous = self.last.replace(backup);
         if replaces
@@ -189,19 +207,52 @@ impl<'a> Copier<'a> {
         self.copied.get(&file.name).is_some_and(|copied| copied.bytes() == file.bytes)
     }
 
-    /// Stops tracking files that the node has deleted or replaced with different content.
-    fn drop_stale_files(&mut self, offer: &Offer) {
-        let offered = offsets(offer);
+    /// Stops tracking files that the node has deleted or replaced, and connects its log to the last backup.
+    fn reconcile(&mut self, files: &dyn Files) {
+        let offered = offsets(files.offer());
         let same_bytes = |name: &str| offered.get(name).copied();
         let differs = |file: &StoredFile| same_bytes(&file.name).is_some_and(|from| from != file.bytes());
-        let has_gap =
-            |last: &Manifest| last.segments().last().is_none_or(|end| same_bytes(&end.name).is_none());
-        if self.copied.values().any(differs) || self.last.as_ref().is_some_and(has_gap) {
-            self.last = None;
+        let has_diverged = self.copied.values().any(differs);
+        self.copied.retain(|name, file| same_bytes(name) == Some(file.bytes()));
+
+        // The identity includes the cluster epoch.
+        self.last.take_if(|last| last.identity != files.offer().identity);
+        let has_same_log = self.last.as_ref().is_some_and(|last| {
+            let end = last.files.iter().rfind(|file| file.segment().is_some());
+
+            // As a follower, the node may have skipped entries by installing a snapshot.
+            let has_all_entries = self.has_backed_up
+                || last.committed.is_none_or(|position| files.successor(position).is_some());
+            last.member == Some(self.member)
+                && has_all_entries
+                && end.is_some_and(|end| same_bytes(&end.name).is_some())
+        });
+
+        if has_diverged || !has_same_log {
+            self.copied.retain(|_, file| file.splice.is_none());
+            self.last = self.last.take().and_then(|last| self.splice(last, files));
         }
 
-        self.copied.retain(|name, file| same_bytes(name) == Some(file.bytes()));
         self.pinned.retain(|name, _| self.copied.contains_key(name));
+    }
+
+    /// Inherits the files of `last`, and prepares to upload the log from its committed position. Returns
+    /// `None` if the node's log does not reach back that far.
+    fn splice(&mut self, mut last: Manifest, files: &dyn Files) -> Option<Manifest> {
+        let position = last.committed?;
+        let (number, offset) = files.successor(position)?;
+        let splice = Some(Splice { index: position.index, offset: offset.try_into().ok()? });
+
+        let name = log::segment_file_name(number);
+        self.copied.retain(|_, file| file.segment().is_none());
+        self.copied.insert(name.clone(), StoredFile { splice, ..StoredFile::empty(&name) });
+        self.pinned.clear();
+
+        let others = by_name(last.all_files().filter(|file| file.segment().is_none()));
+        let inherited = last.segments().chain(others.into_values()).cloned().collect();
+        last.inherited = inherited;
+        last.files.clear();
+        Some(last)
     }
 
     /// Uploads the missing part of a file. Returns whether the file is now complete.
@@ -217,8 +268,7 @@ impl<'a> Copier<'a> {
         }
 
         while !self.is_copied(file) {
-            let empty = || StoredFile { name: name.clone(), mark: 0, pieces: Vec::new() };
-            let mut stored = self.copied.get(name).cloned().unwrap_or_else(empty);
+            let mut stored = self.copied.get(name).cloned().unwrap_or_else(|| StoredFile::empty(name));
             let pinned = self.pinned.get(name).copied().unwrap_or(0);
             stored.pieces.truncate(unmerged_piece_count(&stored.pieces, pinned, file.bytes - stored.bytes()));
 

@@ -26,7 +26,7 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
-use tollgate_cluster::consensus::LeaderEpoch;
+use tollgate_cluster::{consensus::LeaderEpoch, log::Position};
 use tollgate_config::{Config, StorageLocation};
 use tollgate_node::runtime::{
     replication::Replication,
@@ -89,7 +89,7 @@ impl BackupThread {
     pub fn start(parts: BackupParts) -> Result<Option<BackupThread>> {
         let Some(location) = parts.config.backup.to.clone() else { return Ok(None) };
         let (stop, stopped) = bounded(0);
-        let mut worker = Worker { parts, location, stopped, warned_at: None };
+        let mut worker = Worker { parts, location, stopped, warned_at: None, snapshots_due: clock::now() };
         let thread = std::thread::Builder::new().name("backup".to_string()).spawn(move || worker.run());
         Ok(Some(BackupThread { stop, thread: thread.context("cannot start the backup thread")? }))
     }
@@ -108,6 +108,8 @@ struct Worker {
     stopped: Receiver<()>,
     /// The time of the last warning about the current failure.
     warned_at: Option<Instant>,
+    /// The time from which the rate limit allows more of the snapshots to be uploaded.
+    snapshots_due: Instant,
 }
 
 /// Sleeps until `until`. Returns `false` as soon as the channel is disconnected.
@@ -122,7 +124,16 @@ impl BackupParts {
 
     fn open(&self, request: &Request) -> Result<Source> {
         let Config { data_dir, partitions, .. } = &*self.config;
-        Source::open(data_dir, *partitions, &self.replication, self.cluster_start_ms, request)
+        let mut source =
+            Source::open(data_dir, *partitions, &self.replication, self.cluster_start_ms, request)?;
+
+        // A position identifies an entry only within a cluster epoch. Standalone nodes that were restored
+        // from one backup reach the same positions with different entries.
+        if !self.config.cluster.is_enabled() {
+            source.committed = None;
+        }
+
+        Ok(source)
     }
 }
 
@@ -276,10 +287,16 @@ impl Worker {
             tracing::warn!("{name} in {} was missing; {resolution}", target.describe());
         }
 
-        let is_running = || wait(&self.stopped, clock::now());
-        if is_running() {
+        // The wait for the rate limit ends when the next backup is due, so that it never delays the log.
+        let may_upload = |due: Instant| due < next && wait(&self.stopped, due);
+        if may_upload(self.snapshots_due) {
+            self.snapshots_due = clock::now();
             copier.copy_snapshots(&source, &mut |bytes| {
-                on_progress(bytes) && clock::now() < next && is_running()
+                status.lock().written_bytes += bytes;
+                let cost_us = (bytes * 1_000_000).checked_div(config.snapshot.bytes_per_second);
+                self.snapshots_due += Duration::from_micros(cost_us.unwrap_or(0));
+
+                self.parts.is_leader(leader_epoch) && clock::now() < next && may_upload(self.snapshots_due)
             })?;
         }
 
@@ -349,5 +366,13 @@ impl Files for Source {
 
     fn checksum(&self, name: &str) -> Option<u32> {
         self.checksums.get(name).copied()
+    }
+
+    fn committed(&self) -> Option<Position> {
+        self.committed
+    }
+
+    fn successor(&self, position: Position) -> Option<(u64, u64)> {
+        self.locate_successor(position)
     }
 }

@@ -36,7 +36,8 @@ impl<'a> Pruner<'a> {
         let since = |name: &String| (name.clone(), self.unreferenced.get(name).copied().unwrap_or(now_us));
         self.unreferenced = unreferenced.map(since).collect();
 
-        let needed = self.archive.newest_files().iter().flat_map(|file| file.named_pieces());
+        let newest = self.archive.backups().last().into_iter().flat_map(|backup| backup.all_files());
+        let needed = newest.flat_map(|file| file.named_pieces());
         Ok(needed
             .filter(|(name, piece)| present.get(name) != Some(&piece.bytes))
             .map(|(name, _)| name)

@@ -30,6 +30,8 @@ struct Node {
     files: BTreeMap<String, Vec<u8>>,
     checksums: BTreeMap<String, u32>,
     now_us: i64,
+    /// For a cluster member, the segment and offset at which its log continues any backup.
+    successor: Option<(u64, u64)>,
 }
 
 struct View<'a>(&'a Node, Offer);
@@ -46,6 +48,14 @@ impl Files for View<'_> {
 
     fn checksum(&self, name: &str) -> Option<u32> {
         self.0.checksums.get(name).copied()
+    }
+
+    fn committed(&self) -> Option<Position> {
+        self.0.successor.map(|_| Position::default())
+    }
+
+    fn successor(&self, _: Position) -> Option<(u64, u64)> {
+        self.0.successor
     }
 }
 
@@ -382,4 +392,51 @@ fn corrupt_data_file_is_reported_instead_of_uploaded() {
 
     node.back_up(&mut copier).unwrap();
     assert_eq!(newest(&store), node.files);
+}
+
+#[test]
+fn restarted_node_uploads_its_log_before_new_snapshots() {
+    let store = Store::default();
+    let mut node = Node::default();
+    node.append(&segment(1), 10);
+    node.back_up(&mut copier(&store, 1, 3600)).unwrap();
+
+    node.append(&snapshot(1), 1000);
+    node.append(&segment(1), 10);
+    node.back_up(&mut copier(&store, 1, 3600)).unwrap();
+    assert_eq!(store.piece_bytes.load(Ordering::Relaxed), 20);
+}
+
+#[test]
+fn new_leader_uploads_only_new_entries_and_later_drops_inherited_files() {
+    let store = Store::default();
+    let [mut old, mut new] = [0, 10 * SECOND_US].map(|now_us| {
+        let mut node = Node { now_us, successor: Some((2, 990)), ..Node::default() };
+        for name in [segment(1), segment(2), snapshot(1)] {
+            node.append(&name, 1000);
+        }
+        node
+    });
+    old.back_up(&mut copier(&store, 1, 3600)).unwrap();
+
+    let inherited = || Archive::open(&store).unwrap().backups().last().unwrap().inherited.len();
+    new.back_up(&mut copier(&store, 2, 3600)).unwrap();
+    assert_eq!((store.piece_bytes.load(Ordering::Relaxed), inherited()), (3010, 3));
+
+    // The splice survives a restart.
+    let mut copier = copier(&store, 2, 3600);
+    new.append(&segment(3), 5);
+    new.back_up(&mut copier).unwrap();
+    assert!(new.copy_snapshots(&mut copier).unwrap());
+    assert!(new.back_up(&mut copier).unwrap().is_caught_up);
+    assert_eq!((store.piece_bytes.load(Ordering::Relaxed), inherited()), (4015, 3));
+
+    new.files.retain(|name, _| [segment(3), snapshot(1)].contains(name));
+    let taken_us = new.back_up(&mut copier).unwrap().taken_us;
+    assert!(inherited() == 0 && newest(&store) == new.files);
+
+    let archive = Archive::open(&store).unwrap();
+    let segments = archive.choose(Some(taken_us)).unwrap().segments;
+    assert!(segments.iter().filter_map(|file| file.segment()).eq([1, 2, 2, 3]));
+    assert_eq!(archive.chains().len(), 1);
 }
