@@ -149,6 +149,8 @@ pub(crate) struct Scan {
     pub(crate) access: Access,
     /// A lookup by constants that replaces a full scan if a read snapshot has rows on disk.
     pub(crate) disk_access: Option<Box<Access>>,
+    /// Bounds that follow from the conditions, and let the scan skip rows on disk.
+    pub(crate) time_bounds: Vec<TimeBound>,
     /// Range conditions on integer and timestamp columns. They are tested first, directly on the stored row.
     pub(crate) ranges: Vec<(Load, RangeInclusive<i64>)>,
     pub(crate) conditions: Vec<Expr>,
@@ -159,6 +161,17 @@ pub(crate) struct Scan {
     pub(crate) summary: Option<Summary>,
     /// If set, this view produces the rows, and only the slots of `columns` are meaningful.
     pub(crate) view: Option<Box<ViewScan>>,
+}
+
+/// An inclusive bound on a column that may be the time column of the disk tier.
+#[derive(Clone, Debug)]
+pub(crate) enum TimeBound {
+    /// A column and its minimum, or an array that contains the minimum.
+    From(usize, Expr),
+    /// A column and its maximum, or an array that contains the maximum.
+    To(usize, Expr),
+    /// The bounds of each branch of a disjunction.
+    Any(Vec<Vec<TimeBound>>),
 }
 
 /// The access to a system view. The scan's conditions include these restrictions.

@@ -113,6 +113,15 @@ impl Query {
         tables
     }
 
+    /// Returns the tables that a read snapshot must contain, including all those behind system views.
+    pub fn snapshot_tables(&self) -> BTreeSet<TableId> {
+        let mut tables = self.tables();
+        visit_scans(&self.node, &mut |scan| {
+            tables.extend(scan.view.iter().flat_map(|scan| scan.view.tables()))
+        });
+        tables
+    }
+
     /// Returns the partitions that the query needs.
     pub fn partition_scope(&self, ring: &Ring) -> PartitionScope {
         let mut partition_scope = PartitionScope::None;

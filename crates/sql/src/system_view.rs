@@ -3,6 +3,7 @@
 
 use crate::{Datum, SqlError, SqlType};
 use std::{fmt::Debug, ops::RangeInclusive};
+use tollgate_schema::catalog::TableId;
 use tollgate_storage::ReadSnapshot;
 
 /// The schema of the system views.
@@ -43,6 +44,9 @@ pub trait SystemView: Debug + Send + Sync {
 
     /// Returns whether the order of the rows could reveal a masked value, so that they must be sorted.
     fn hides_order(&self) -> bool;
+
+    /// Returns the tables that a scan may read.
+    fn tables(&self) -> Vec<TableId>;
 
     /// Passes the rows of all partitions to `sink`.
     ///

@@ -67,6 +67,9 @@ impl MatchedRows {
 
         self.rows.retain(|(page, FoundRow { change, .. })| match page {
             Some(page) => now.memory_pages().is_unchanged_since(before.memory_pages(), *page),
+            None if now.is_expired_disk_row(RowRef { fixed: &change.old.fixed, tail: &change.old.tail }) => {
+                false
+            }
             None if deleted.is_empty() => true,
             None => match deleted.get_mut(&(change.old.fixed.clone(), change.old.tail.clone())) {
                 Some(0) | None => true,
@@ -140,9 +143,15 @@ impl Transaction {
     /// Fails if evaluation fails or a limit is exceeded.
     pub fn prescan(
         &mut self,
-        snapshots: Vec<ReadSnapshot>,
+        mut snapshots: Vec<ReadSnapshot>,
         environment: &mut Environment<'_>,
     ) -> Result<usize> {
+        let changes = self.statements.iter().filter_map(|(statement, _)| prescannable_change(statement));
+        let tables = changes.map(|(write, _)| write.table).collect();
+        for snapshot in &mut snapshots {
+            snapshot.narrow(&tables);
+        }
+
         let mut rows_scanned = 0;
         let mut bytes = 0;
         for (position, (statement, matched)) in self.statements.iter_mut().enumerate() {
@@ -348,6 +357,8 @@ impl<'s, 'c> Search<'s, 'c> {
             _ => usize::MAX,
         };
 
+        let pruned = self.change.scan.prune(now, &mut self.context);
+
         // `Err(None)` stops the scan once enough rows have matched.
         let mut visit = |page, row: RowRef<'_>| {
             self.rows_scanned += 1;
@@ -379,7 +390,7 @@ impl<'s, 'c> Search<'s, 'c> {
 
         // Only a flush adds rows on disk. An updated row returns to memory.
         if before.is_none() && scan_result.is_ok() {
-            scan_result = now.disk_rows().try_for_each(|row| visit(None, row.row()));
+            scan_result = pruned.disk_rows().try_for_each(|row| visit(None, row.row()));
         }
 
         match scan_result {

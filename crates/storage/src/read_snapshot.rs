@@ -91,21 +91,31 @@ impl ReadSnapshot {
     }
 
     /// Restricts the snapshot to the `wanted` tables, streams and views, so that writes to the others no
-    /// longer copy pages. Reading an excluded table afterward panics.
+    /// longer copy pages, and their data files can be removed. Reading an excluded table afterward panics.
     pub fn narrow(&mut self, wanted: &BTreeSet<TableId>) {
+        *self = self.narrowed(wanted);
+    }
+
+    /// Like [`ReadSnapshot::narrow`], but returns a new snapshot.
+    #[must_use]
+    pub fn narrowed(&self, wanted: &BTreeSet<TableId>) -> ReadSnapshot {
         // A virtual view is computed from its source, which must therefore stay.
         let source = |id: &TableId| match &self.tables[usize::from(*id)] {
             Contents::Runs(plan) => plan.source,
             _ => *id,
         };
-        let sources: BTreeSet<TableId> = wanted.iter().map(source).collect();
 
-        for (id, contents) in (0..).zip(&mut self.tables) {
-            if !wanted.contains(&id) && !sources.contains(&id) {
-                *contents = Contents::Absent;
-                self.tiers[usize::from(id)] = FrozenTier::default();
+        let sources: BTreeSet<TableId> = wanted.iter().map(source).collect();
+        let parts = (0..).zip(&self.tables).zip(&self.tiers).map(|((id, contents), tier)| {
+            if wanted.contains(&id) || sources.contains(&id) {
+                (contents.share(), tier.share())
+            } else {
+                (Contents::Absent, FrozenTier::default())
             }
-        }
+        });
+
+        let (tables, tiers) = parts.unzip();
+        ReadSnapshot { catalog: self.catalog.clone(), shapes: self.shapes.clone(), tables, tiers }
     }
 
     /// Returns the contents of the given tables and releases all others. The IDs must be distinct.
@@ -165,6 +175,24 @@ impl ReadSnapshot {
         match &self.tables[usize::from(stream)] {
             Contents::Stream(stream) => stream,
             _ => panic!("{} is not a stream", self.catalog.table(stream).name),
+        }
+    }
+}
+
+impl Contents {
+    /// Returns a copy that shares all pages.
+    fn share(&self) -> Contents {
+        match self {
+            Contents::Rows(pages) => Contents::Rows(pages.freeze()),
+            Contents::History(history) => {
+                Contents::History(HistoryPages { pages: history.pages.freeze(), time: history.time })
+            }
+            Contents::Stream(stream) => Contents::Stream(stream.freeze()),
+            Contents::View { plan, rows, values } => {
+                Contents::View { plan: plan.clone(), rows: rows.freeze(), values: values.freeze() }
+            }
+            Contents::Runs(plan) => Contents::Runs(plan.clone()),
+            Contents::Absent => Contents::Absent,
         }
     }
 }

@@ -261,6 +261,16 @@ impl SystemView for View {
             && self.viewer.readers().iter().any(|reader| reader.masks_key)
     }
 
+    fn tables(&self) -> Vec<TableId> {
+        let system = (0..).zip(&self.viewer.catalog.tables).filter(|(_, table)| {
+            table.is_internal() && table.copy_source().is_none() && table.decision_ids_source().is_none()
+        });
+
+        // Labels are read from the event rows.
+        let events = self.viewer.readers().iter().map(|reader| reader.policy.event.table);
+        system.map(|(id, _)| id).chain(events).collect()
+    }
+
     fn scan(
         &self,
         partitions: &[&ReadSnapshot],

@@ -79,7 +79,7 @@ impl TableExport {
         let store = FileStore::open(&self.export, "tables", stop)?;
         let mut snapshot = None;
 
-        for stats in &self.tables {
+        for (position, stats) in self.tables.iter().enumerate() {
             let last = positions.iter().find(|last| last.export == name && last.stream == stats.stream_name);
             if last.is_some_and(|last| last.next_offset >= start_us) {
                 stats.mark_running();
@@ -96,6 +96,14 @@ impl TableExport {
                     })
                 }
             };
+
+            // Release the pages and data files of all tables but those that remain to be exported.
+            for view in &mut snapshot.views {
+                let remaining = self.tables[position..].iter();
+                let tables =
+                    remaining.filter_map(|stats| view.rows.catalog().find(&stats.stream_name)).collect();
+                view.rows.narrow(&tables);
+            }
 
             let path = layout::table_file(&stats.stream_name, start_us);
             let Some(rows) = write(&stats.stream_name, snapshot, store.create(&path)?, stop)? else { break };

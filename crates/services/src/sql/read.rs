@@ -169,11 +169,16 @@ fn scan(
         return Ok(to_results(results??, Duration::ZERO));
     }
 
-    let (views, age) = freeze(job, scope, request)?;
-    let views: Vec<&ReadSnapshot> = views.iter().map(|view| &view.rows).collect();
-    for view in &views {
-        job.check_catalog(view.catalog())?;
+    let (shared, age) = freeze(job, scope, request)?;
+    for view in shared.iter() {
+        job.check_catalog(view.rows.catalog())?;
     }
+
+    // A long query must not retain the pages and data files of other tables.
+    let tables = queries.iter().flat_map(|query| query.snapshot_tables()).collect();
+    let views: Vec<ReadSnapshot> = shared.iter().map(|view| view.rows.narrowed(&tables)).collect();
+    let views: Vec<&ReadSnapshot> = views.iter().collect();
+    drop(shared);
 
     Ok(to_results(run_at_low_priority(|| execute(Partitions::Snapshots(&views)))??, age))
 }

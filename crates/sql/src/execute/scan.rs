@@ -407,7 +407,7 @@ impl Scan {
 
         let view = match context.partitions {
             Partitions::Stores(stores) if is_table => {
-                let pages = stores[partition].reader(self.table);
+                let pages = self.prune(stores[partition].reader(self.table), context);
                 return self.scan_pages(
                     |consume| pages.visit(&mut |rows| consume(rows)),
                     context,
@@ -430,20 +430,19 @@ impl Scan {
             }
         };
 
+        if !is_table {
+            return scan_rows(view.stream_rows(self.table), context, &mut visit);
+        }
+
+        let reader = self.prune(view.reader(self.table), context);
         if let Some(access) = &self.disk_access
-            && is_table
             && view.has_disk_rows(self.table)
+            && !matches!(access.path, Path::Index(index) if !reader.is_index_built(index))
         {
-            let rows = disk::rows(view.reader(self.table), access, context)?;
+            let rows = disk::rows(reader, access, context)?;
             self.scan_pages(|consume| visit_batches(rows, consume), context, &mut visit)
-        } else if is_table {
-            self.scan_pages(
-                |consume| view.reader(self.table).visit(&mut |rows| consume(rows)),
-                context,
-                &mut visit,
-            )
         } else {
-            scan_rows(view.stream_rows(self.table), context, &mut visit)
+            self.scan_pages(|consume| reader.visit(&mut |rows| consume(rows)), context, &mut visit)
         }
     }
 
@@ -536,7 +535,18 @@ impl Scan {
 
         for partition in partitions {
             let store: &Store = stores[partition];
-            if self.access.path != Path::PrimaryKey {
+            if let Path::Index(index) = self.access.path
+                && store.has_disk_rows(self.table)
+                && !store.reader(self.table).is_index_built(index)
+            {
+                try_flow!(self.scan_for_key(
+                    store.reader(self.table),
+                    index,
+                    &key,
+                    context,
+                    |context, row| { visit(context, StoredRow { partition, row, id: None }) }
+                ));
+            } else if self.access.path != Path::PrimaryKey {
                 for row in self.rows_of(store, &key, context)? {
                     try_flow!(visit(context, StoredRow { partition, row: row.row(), id: None }));
                 }
@@ -563,19 +573,20 @@ impl Scan {
 
                 let [from, to] = bounds.each_ref().map(|bound| bound.as_ref().map(Vec::as_slice));
                 if store.has_disk_rows(self.table) {
-                    store.reader(self.table).index_range(index, from, to, Direction::Forward)
+                    self.prune(store.reader(self.table), context).index_range(
+                        index,
+                        from,
+                        to,
+                        Direction::Forward,
+                    )
                 } else {
                     Box::new(store.index_range(self.table, index, from, to).map(RowCow::Stored))
                 }
             }
-            (_, TableKind::Table(TableOrganization::History { time, .. })) => {
-                let [from, to] = bounds;
-                let time = self.columns[*time];
-                let from = from.map_or(Datum::Null, |(value, _)| value);
-                let rows = store
-                    .history_bytes(self.table, key)
-                    .up_to(to.map_or(i64::MAX, |(value, _)| value.integer()));
-                Box::new(rows.take_while(move |row| time.read(*row) >= from).map(RowCow::Stored))
+            (_, TableKind::Table(TableOrganization::History { .. })) => {
+                let [from, to] = bounds.map(|bound| bound.map(|(value, _)| value.integer()));
+                let rows = store.history_bytes(self.table, key).up_to(to.unwrap_or(i64::MAX));
+                Box::new(rows.since(from.unwrap_or(i64::MIN)).map(RowCow::Stored))
             }
             _ => Box::new(store.view_find(self.table, key).into_iter()),
         })

@@ -14,7 +14,7 @@ pub(crate) use disjunction::with_common_conjuncts;
 use crate::{
     Datum,
     expression::{Expr, Slot, Slots},
-    plan::{Access, JoinKind, Load, Node, Path, Placement, Scan, ViewScan},
+    plan::{Access, JoinKind, Load, Node, Path, Placement, Scan, TimeBound, ViewScan},
 };
 use std::{borrow::Cow, ops::RangeInclusive};
 use tollgate_schema::catalog::{Catalog, CompareOp, TableDef, TableKind, TableOrganization};
@@ -339,6 +339,7 @@ impl Optimizer<'_> {
         // Either order could reveal information about a masked column.
         scan.hides_order |= scan.mask.is_some() && matches!(access.path, Path::Index(_));
         scan.access = access;
+        scan.time_bounds = time_bounds(scan, table, &conditions);
         scan.disk_access = if self.has_indexes { None } else { disk_access(scan, table, &conditions) };
 
         let rest = conditions.into_iter().enumerate().filter(|(position, _)| !satisfied.contains(position));
@@ -386,6 +387,39 @@ fn view_access(scan: &Scan, conditions: &[Expr]) -> Option<ViewScan> {
     let to = time_bounds([Equal, Less, LessOrEqual]);
 
     Some(ViewScan { view, key, from, to })
+}
+
+/// Returns the value of [`Scan::time_bounds`].
+fn time_bounds(scan: &Scan, table: &TableDef, conditions: &[Expr]) -> Vec<TimeBound> {
+    use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
+
+    let mut bounds = Vec::new();
+    for Restriction { column, op, other, .. } in restrictions(scan, conditions) {
+        let is_time = scan.columns[column].column_type == tollgate_schema::types::Type::Timestamp
+            || table.ttl.as_ref().is_some_and(|ttl| ttl.column == column);
+        if is_time && matches!(op, None | Some(Equal | Greater | GreaterOrEqual)) {
+            bounds.push(TimeBound::From(column, Expr::clone(&other)));
+        }
+        if is_time && matches!(op, None | Some(Equal | Less | LessOrEqual)) {
+            bounds.push(TimeBound::To(column, other.into_owned()));
+        }
+    }
+
+    for condition in conditions {
+        match condition {
+            Expr::And(all) => bounds.extend(time_bounds(scan, table, all)),
+            Expr::Or(branches) => {
+                let branches = branches.chunks(1).map(|branch| {
+                    let bounds = time_bounds(scan, table, branch);
+                    (!bounds.is_empty()).then_some(bounds)
+                });
+                bounds.extend(branches.collect::<Option<_>>().map(TimeBound::Any));
+            }
+            _ => {}
+        }
+    }
+
+    bounds
 }
 
 /// Returns the value of [`Scan::disk_access`].

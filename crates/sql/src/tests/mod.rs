@@ -15,6 +15,7 @@ mod analytics;
 mod bounds;
 mod masking;
 mod model;
+mod time_ranges;
 mod time_zones;
 mod views;
 
@@ -42,11 +43,13 @@ pub(crate) fn environment<'a>(
 }
 
 /// Moves the rows of all eligible tables to a new disk.
-pub(crate) fn flush(store: &mut Store) {
+pub(crate) fn flush(store: &mut Store) -> tier::MemoryDisk {
+    let mut disk = tier::MemoryDisk::default();
     let tables = &(0..).take(store.catalog().tables.len()).collect();
     let options = tier::FlushOptions { tables, bytes_min: 0, cache: &tier::SegmentCache::new(1_000) };
     store.release_to(store.mark());
-    assert!(store.install(store.freeze().flush(options, &mut tier::MemoryDisk::default()).unwrap()));
+    assert!(store.install(store.freeze().flush(options, &mut disk).unwrap()));
+    disk
 }
 
 struct Database {

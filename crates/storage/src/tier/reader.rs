@@ -76,6 +76,15 @@ pub(crate) struct FrozenTier {
 }
 
 impl FrozenTier {
+    /// Returns a copy for another snapshot of the same rows.
+    pub(crate) fn share(&self) -> FrozenTier {
+        FrozenTier {
+            generation: self.generation.clone(),
+            disk: self.disk.as_deref().map(DiskRows::freeze),
+            ..FrozenTier::default()
+        }
+    }
+
     pub(crate) fn new(table: &Table) -> FrozenTier {
         let disk = table.disk.as_deref().map(DiskRows::freeze);
         FrozenTier {
