@@ -1,5 +1,6 @@
 -- System tables. They have no partition column: a row stays in the partition where it was written.
 -- Add new tables at the end, because code depends on the IDs of the existing ones.
+-- Decisions and labels have separate tables for each event table: see src/decision_tables.rs.
 
 -- Stored responses to calls that carried a request identity, used to deduplicate retries.
 CREATE TABLE TOLLGATE_SESSIONS (
@@ -107,17 +108,6 @@ CREATE TABLE TOLLGATE_DECLARATIONS (
   PRIMARY KEY (NAME)
 );
 
--- Policy decisions, each stored in the partition of its event. A row holds enough to respond to a retry, and
--- to explain the decision after rules, lists and history tables have changed.
-CREATE TABLE TOLLGATE_DECISIONS (
-  ID             VARBINARY(16)       NOT NULL,  -- derived from the event ID, or generated
-  AT             TIMESTAMP           NOT NULL,
-  EXPIRES        TIMESTAMP           NOT NULL,  -- based on the TTL at decision time
-  DECISION       VARBINARY(1048576)  NOT NULL,
-  PRIMARY KEY (ID)
-) USING TTL 1 SECONDS ON COLUMN EXPIRES;
-CREATE INDEX TOLLGATE_DECISIONS_IN_ORDER ON TOLLGATE_DECISIONS (AT);
-
 -- Entries of the lists used by rules. Stored in partition 0. The entry '' records that a list exists.
 CREATE TABLE TOLLGATE_LISTS (
   LIST           VARCHAR(128 BYTES)  NOT NULL,
@@ -188,17 +178,6 @@ CREATE TABLE TOLLGATE_LEDGERS (
 CREATE INDEX TOLLGATE_LEDGERS_OF_HOLDER ON TOLLGATE_LEDGERS (LEDGER, HOLDER, UNTIL);
 CREATE INDEX TOLLGATE_LEDGERS_BY_STATE ON TOLLGATE_LEDGERS (LEDGER, STATE, AT);
 
--- The label history of each event, stored in the partition of its decision. The event row holds only the
--- latest label.
-CREATE TABLE TOLLGATE_LABELS (
-  ID             VARBINARY(16)       NOT NULL,
-  AT             TIMESTAMP           NOT NULL,
-  COLUMN_NAME    VARCHAR(1024 BYTES) NOT NULL,
-  LABEL          VARCHAR(1024 BYTES),
-  EXPIRES        TIMESTAMP           NOT NULL,
-  PRIMARY KEY (ID, AT, COLUMN_NAME)
-) USING TTL 1 SECONDS ON COLUMN EXPIRES;
-
 -- Timers for rules that run after a decision, stored in the partition of that decision.
 CREATE TABLE TOLLGATE_TIMERS (
   ID             VARBINARY(16)       NOT NULL,
@@ -216,7 +195,8 @@ CREATE TABLE TOLLGATE_RUNS (
   PRIMARY KEY (POLICY)
 );
 
--- Manual reviews, each stored in the partition of its decision.
+-- Manual reviews, each stored in the partition of its decision. A review is deleted when its row in a table
+-- of review times expires.
 CREATE TABLE TOLLGATE_REVIEWS (
   ID             VARBINARY(16)       NOT NULL,
   POLICY         VARCHAR(512 BYTES)  NOT NULL,
@@ -227,9 +207,8 @@ CREATE TABLE TOLLGATE_REVIEWS (
   CLOSED_AT      TIMESTAMP,
   VERDICT        VARCHAR(1024 BYTES),
   NOTE           VARCHAR(1024 BYTES),
-  EXPIRES        TIMESTAMP           NOT NULL,
   PRIMARY KEY (ID)
-) USING TTL 1 SECONDS ON COLUMN EXPIRES;
+) TIERED;
 CREATE INDEX TOLLGATE_REVIEWS_IN_ORDER ON TOLLGATE_REVIEWS (POLICY, STATE, AT);
 
 -- Users, roles and browser sessions. Stored in partition 0. The row named '' holds the version of this data.
@@ -362,16 +341,17 @@ CREATE TABLE TOLLGATE_RELABELED (
 );
 CREATE INDEX TOLLGATE_RELABELED_IN_ORDER ON TOLLGATE_RELABELED (AT);
 
--- The search index. Each row summarizes this partition's decisions in a time range.
+-- The search index. Each row summarizes this partition's decisions in a time range. Schema changes set the
+-- TTL period to the longest among the decision tables.
 CREATE TABLE TOLLGATE_SEARCH_BLOCKS (
   HEIGHT         BIGINT              NOT NULL,  -- 0 for the smallest blocks
   FROM_US        BIGINT              NOT NULL,
   TO_US          BIGINT              NOT NULL,  -- exclusive
   DECISIONS      BIGINT              NOT NULL,
-  EXPIRES        TIMESTAMP           NOT NULL,
+  TTL_BASE       TIMESTAMP           NOT NULL,  -- the latest among the decisions
   TERMS          VARBINARY(1048576)  NOT NULL,
   PRIMARY KEY (HEIGHT, FROM_US)
-) TIERED USING TTL 1 SECONDS ON COLUMN EXPIRES;
+) TIERED USING TTL 400 DAYS ON COLUMN TTL_BASE;
 CREATE INDEX TOLLGATE_SEARCH_BLOCKS_IN_ORDER ON TOLLGATE_SEARCH_BLOCKS (HEIGHT, FROM_US);
 
 -- Decision totals per minute, hour and UTC day. The rows of all parts and partitions add up.

@@ -12,6 +12,7 @@
 pub mod catalog;
 pub mod codec;
 pub mod ddl;
+pub mod decision_tables;
 pub mod derived;
 pub mod duration;
 pub mod expression;

@@ -119,7 +119,7 @@ fn invalid_packs_are_rejected() {
         &policy("").replace("CheckThing", "ValidateEntry"),
         "duplicate procedure name ValidateEntry",
     );
-    check(SCHEMA, &policy("").replace("\"things\", time", "\"TOLLGATE_DECISIONS\", time"), "unknown table");
+    check(SCHEMA, &policy("").replace("\"things\", time", "\"TOLLGATE_REVIEWS\", time"), "unknown table");
     check(
         SCHEMA,
         &policy("").replace("CheckThing", "@Ping"),

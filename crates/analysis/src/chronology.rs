@@ -15,8 +15,8 @@ use std::{
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{
-        TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries, TollgateFormerEntriesRef,
-        TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef,
+        TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLedgers, TollgateLedgersRef, TollgateLists,
+        TollgateListsRef,
     },
 };
 use tollgate_rules::{
@@ -29,7 +29,9 @@ use tollgate_rules::{
         system_tables::id_of,
     },
 };
-use tollgate_schema::{catalog::TableId, row::RowRef, types::VARCHAR_DEFAULT, value::Value};
+use tollgate_schema::{
+    catalog::TableId, decision_tables::DecisionRow, row::RowRef, types::VARCHAR_DEFAULT, value::Value,
+};
 use tollgate_storage::KeyTag;
 
 /// The sort key of a decision: its time, the time and index of its import, and a sequence number.
@@ -85,8 +87,8 @@ impl PastDecision<'_> {
     }
 
     /// Reconstructs the row, with both timestamp columns set to zero.
-    fn row(&self) -> TollgateDecisionsRef<'_> {
-        RowRef { fixed: &[0; 2 * size_of::<i64>()], tail: &self.entry[size_of::<[u16; 3]>()..] }.into()
+    fn row(&self) -> DecisionRow<'_> {
+        DecisionRow(RowRef { fixed: &[0; 2 * size_of::<i64>()], tail: &self.entry[size_of::<[u16; 3]>()..] })
     }
 }
 
@@ -173,9 +175,9 @@ impl<'v> Chronology<'v> {
         progress.begin("reading decisions", Some(snapshot.decisions() as u64));
 
         for (index, partition) in (0..).zip(snapshot.partitions()) {
-            partition.visit(snapshot.tables.table_id(TollgateDecisions::ID), true, progress, |row| {
+            partition.visit_all(snapshot.tables.decisions(), true, progress, |row| {
                 let strings = row.tail;
-                let row = TollgateDecisionsRef::from(row);
+                let row = DecisionRow(row);
                 let decision = DecisionHeader::read(row.decision())?;
                 let Some(number) = policy_position(policies, &decision) else { return Ok(()) };
                 let policy = policies[number];
@@ -274,8 +276,8 @@ impl<'v> SharedHistory<'v> {
 
         let mut shared = SharedHistory::default();
         if !times_us.is_empty() {
-            snapshot.visit(snapshot.tables.table_id(TollgateDecisions::ID), false, progress, |row| {
-                let row = TollgateDecisionsRef::from(row);
+            snapshot.visit_all(snapshot.tables.decisions(), false, progress, |row| {
+                let row = DecisionRow(row);
                 if times_us.contains(&row.at()) {
                     let header = DecisionHeader::read(row.decision())?;
                     if period.contains(&header.at_us) && policy_position(policies, &header).is_some() {

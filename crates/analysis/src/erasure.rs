@@ -11,11 +11,10 @@ use tollgate_procedures::{
     builtin::{
         exports,
         tables::{
-            TollgateAudit, TollgateAuditRef, TollgateComments, TollgateCommentsRef, TollgateDecisions,
-            TollgateDecisionsRef, TollgateDeliveries, TollgateDeliveriesRef, TollgateFormerEntries,
-            TollgateFormerEntriesRef, TollgateLabels, TollgateLedgers, TollgateLedgersRef, TollgateLists,
-            TollgateListsRef, TollgateRelabeled, TollgateReviews, TollgateSessions, TollgateSessionsRef,
-            TollgateTimers,
+            TollgateAudit, TollgateAuditRef, TollgateComments, TollgateCommentsRef, TollgateDeliveries,
+            TollgateDeliveriesRef, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLedgers,
+            TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateRelabeled, TollgateSessions,
+            TollgateSessionsRef, TollgateTimers,
         },
     },
     system_call::{message, system_call},
@@ -26,10 +25,11 @@ use tollgate_rules::{
     compile::reason_templates,
     model::{DecisionId, EntityPath, ListUse, SystemTables, clip, text_of},
     parse_id,
-    runtime::{cases, decision_ids, lists, retention, stored_decision::DecisionHeader, system_tables::id_of},
+    runtime::{cases, decision_ids, lists, stored_decision::DecisionHeader, system_tables::id_of},
 };
 use tollgate_schema::{
     catalog::{GroupExpr, PackDef, TableDef, TableId, TableKind},
+    decision_tables::{DecisionRow, DecisionTable},
     fingerprint::fingerprint,
     record::column_value,
     row::RowRef,
@@ -337,8 +337,10 @@ impl Search<'_, '_> {
         let mut decisions = DecisionLocations::default();
 
         for (partition, view) in (0..).zip(self.snapshot.snapshots) {
-            for row in view.stream_rows(self.snapshot.tables.table_id(TollgateDecisions::ID)) {
-                let row = TollgateDecisionsRef::from(row.row());
+            let tables = self.snapshot.tables.decisions().iter();
+            for (table, row) in tables.flat_map(|&table| view.stream_rows(table).map(move |row| (table, row)))
+            {
+                let row = DecisionRow(row.row());
                 self.progress.step()?;
                 let decision = DecisionHeader::read(row.decision())?;
                 let is_own = decision.pack == pack.name;
@@ -356,7 +358,7 @@ impl Search<'_, '_> {
                     .flat_map(|(policy, values)| values.iter().map(move |value| (policy, *value)))
                 {
                     if is_key(&decision.value_at(&policy.event, value)?, &self.key)
-                        && (is_own || retention::belongs_to_table(&policy.event, row.id(), &decision))
+                        && (is_own || policy.sources.records.decisions == table)
                     {
                         decisions.insert((partition, id_of(row.id())));
                     }
@@ -465,15 +467,13 @@ impl Search<'_, '_> {
             return Ok(());
         }
 
-        for table in [
-            TollgateLabels::ID,
-            TollgateRelabeled::ID,
-            TollgateTimers::ID,
-            TollgateReviews::ID,
-            TollgateDecisions::ID,
-        ] {
+        let snapshot = self.snapshot;
+        let shared = [TollgateRelabeled::ID, TollgateTimers::ID].map(|id| snapshot.tables.table_id(id));
+        let by_event_table =
+            DecisionTable::ALL.into_iter().flat_map(|kind| snapshot.catalog().decision_tables(kind));
+        for table in shared.into_iter().chain(by_event_table) {
             // The decision ID is the first column of all these tables.
-            self.table_by_partition(self.snapshot.tables.table_id(table), |partition, row| {
+            self.table_by_partition(table, |partition, row| {
                 row.tail_value(0).is_some_and(|id| decisions.contains(&(partition, id_of(id))))
             })?;
         }
@@ -519,8 +519,8 @@ impl Search<'_, '_> {
 
                 last_index = Some(index);
                 let counts = if is_undeletable { &mut matches.in_streams } else { &mut matches.in_tables };
-                if definition.copy_source().is_none() {
-                    *counts.entry(definition.name.clone()).or_default() += 1;
+                if let Some(name) = reported_name(definition) {
+                    *counts.entry(name.to_string()).or_default() += 1;
                 }
 
                 if !is_undeletable {
@@ -542,6 +542,16 @@ impl Search<'_, '_> {
         }
 
         Ok(())
+    }
+}
+
+/// Returns the name under which the rows of a table are counted, or `None` if they duplicate other rows.
+fn reported_name(table: &TableDef) -> Option<&str> {
+    match table.decision_table() {
+        Some(DecisionTable::ReviewTimes) => Some("TOLLGATE_REVIEWS"),
+        Some(kind) => Some(kind.name()),
+        None if table.copy_source().is_some() || table.name == "TOLLGATE_ACTIVE_LEDGERS" => None,
+        None => Some(&table.name),
     }
 }
 
@@ -591,10 +601,8 @@ pub(crate) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
     }
 
     let tables = SystemTables::new(tx.stores()[0].catalog());
-    for matched in
-        call.matches.iter().filter(|matched| matched.table == tables.table_id(TollgateDecisions::ID))
-    {
-        let decision = TollgateDecisionsRef::from(RowRef { fixed: &matched.fixed, tail: &matched.tail });
+    for matched in call.matches.iter().filter(|matched| tables.decisions().contains(&matched.table)) {
+        let decision = DecisionRow(RowRef { fixed: &matched.fixed, tail: &matched.tail });
         decision_ids::forget(tx, &tables, &id_of(decision.id()))?;
     }
 

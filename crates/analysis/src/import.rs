@@ -283,8 +283,8 @@ fn import_event(
         });
     }
 
-    let expires_us = retention::expiry_us(policy, &decision);
-    if expires_us <= now_us {
+    let base_us = retention::base_us(policy, &decision);
+    if table.ttl.as_ref().is_some_and(|ttl| base_us.saturating_add(ttl.period_us) <= now_us) {
         let error =
             format!("the event is older than the TTL of {}; raise or remove the TTL", table.table_name);
         return Ok(RowResult { status: RowStatus::Expired, is_labeled: false, error: Some(error) });
@@ -316,7 +316,7 @@ fn import_event(
     }
 
     decision.extras.labels.extend(label.map(|(_, record)| record));
-    policy.sources.system_tables.insert_decision(store, &id, &decision, expires_us)?;
+    policy.insert_decision(store, &id, &decision)?;
     decision_ids::record(policy, partitions, home, &id, &decision)?;
     indexer::record_import(policy, &mut partitions.at(home), decision.decided_us)?;
 

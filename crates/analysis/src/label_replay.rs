@@ -10,10 +10,7 @@ use crate::{
     spill::{Entries, Sorted, Sorter, id_key, ordered},
 };
 use std::iter::Peekable;
-use tollgate_procedures::{
-    abort::Abort,
-    builtin::tables::{TollgateLabels, TollgateLabelsRef},
-};
+use tollgate_procedures::abort::Abort;
 use tollgate_rules::{
     Policy,
     model::{DecisionId, LabeledHistory},
@@ -23,7 +20,7 @@ use tollgate_rules::{
         stored_decision::{DecisionHeader, LabelRecord, StoredDecision},
     },
 };
-use tollgate_schema::{record::column_value, row::RowRef};
+use tollgate_schema::{decision_tables::LabelRow, record::column_value, row::RowRef};
 use tollgate_storage::Store;
 
 /// The labeled decisions of a replay and the times at which their labels change. Every key ends with the ID
@@ -74,7 +71,7 @@ impl LabelSchedule {
             // Labels go to the label table only until the decision has a log.
             let records = stored_labels.iter().map(|(_, row)| {
                 let (fixed, tail) = row.split_at(2 * size_of::<i64>());
-                let row = TollgateLabelsRef::from(RowRef { fixed, tail });
+                let row = LabelRow(RowRef { fixed, tail });
                 LabelRecord::new(row.column_name(), row.label(), row.at())
             });
             decision.extras.labels.splice(..0, records);
@@ -113,8 +110,8 @@ impl LabelSchedule {
 fn label_rows(snapshot: &HistorySnapshot<'_>, progress: &mut dyn Progress) -> Result<Sorted<5>, Abort> {
     let mut rows = Sorter::new(&snapshot.scratch);
     for (index, partition) in (0..).zip(snapshot.partitions()) {
-        partition.visit(snapshot.tables.table_id(TollgateLabels::ID), true, progress, |row| {
-            let label = TollgateLabelsRef::from(row);
+        partition.visit_all(snapshot.tables.labels(), true, progress, |row| {
+            let label = LabelRow(row);
             let [high, low, partition] = id_key(label.id(), index);
             rows.insert([high, low, partition, 0, 0], &[]);
             rows.insert([high, low, partition, ordered(label.at()), rows.inserts()], &[row.fixed, row.tail]);

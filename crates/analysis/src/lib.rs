@@ -38,7 +38,7 @@ use spill::{Sorted, Sorter, id_key};
 use std::{hash::BuildHasher, rc::Rc, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateDecisions, TollgateModelChunks, TollgateRulesets, TollgateRulesetsRef},
+    builtin::tables::{TollgateModelChunks, TollgateRulesets, TollgateRulesetsRef},
     procedure::Procedure,
 };
 use tollgate_rules::{
@@ -185,6 +185,17 @@ impl<'v> HistorySnapshot<'v> {
         })
     }
 
+    /// Works like [`HistorySnapshot::visit`], for several tables with the same columns.
+    fn visit_all(
+        &self,
+        tables: &[TableId],
+        with_strings: bool,
+        progress: &mut dyn Progress,
+        mut visit: impl FnMut(RowRef<'_>) -> Result<(), Abort>,
+    ) -> Result<(), Abort> {
+        tables.iter().try_for_each(|table| self.visit(*table, with_strings, progress, &mut visit))
+    }
+
     /// Visits the stored decisions of all packs in arbitrary order.
     fn visit_decisions(
         &self,
@@ -192,12 +203,12 @@ impl<'v> HistorySnapshot<'v> {
         visit: impl FnMut(RowRef<'_>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
         progress.begin("reading decisions", Some(self.decisions() as u64));
-        self.visit(self.tables.table_id(TollgateDecisions::ID), true, progress, visit)
+        self.visit_all(self.tables.decisions(), true, progress, visit)
     }
 
     /// Returns the number of stored decisions.
     fn decisions(&self) -> usize {
-        self.count(self.tables.table_id(TollgateDecisions::ID))
+        self.tables.decisions().iter().map(|table| self.count(*table)).sum()
     }
 
     fn count(&self, table: TableId) -> usize {

@@ -16,14 +16,14 @@ use tollgate_casework::reviews;
 use tollgate_cel::Observations;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateDecisionsRef, TollgateReviews, TollgateReviewsRef},
+    builtin::tables::{TollgateReviews, TollgateReviewsRef},
 };
 use tollgate_rules::{
     Policies, Policy,
     model::{DecisionId, Ruleset, iso},
     runtime::{stored_decision::StoredDecision, system_tables::id_of},
 };
-use tollgate_schema::timestamp::MICROS_PER_DAY;
+use tollgate_schema::{decision_tables::DecisionRow, timestamp::MICROS_PER_DAY};
 
 /// A rule is reported as idle if it matched no fraud during this period before the last event.
 const IDLE_US: i64 = 90 * MICROS_PER_DAY;
@@ -55,7 +55,7 @@ pub fn run(
     }
 
     snapshot.visit_decisions(progress, |row| {
-        let row = TollgateDecisionsRef::from(row);
+        let row = DecisionRow(row);
         let decision = StoredDecision::read(row.decision())?;
         let entry =
             reports.iter_mut().find(|(policy, _)| policy.id.name == decision.policy && pack == decision.pack);

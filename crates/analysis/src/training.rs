@@ -8,16 +8,14 @@ use crate::{
     spill::{Sorter, id_key, ordered, signed},
 };
 use tollgate_cel::{Observations, budget};
-use tollgate_procedures::{
-    abort::Abort,
-    builtin::tables::{TollgateLabels, TollgateLabelsRef},
-};
+use tollgate_procedures::abort::Abort;
 use tollgate_rules::{
     CompiledCatalog, Policies, Policy,
     model::{OutputField, iso},
     runtime::{label_times, stored_decision::LabelRecord},
 };
 use tollgate_schema::{
+    decision_tables::LabelRow,
     types::{Type, VARCHAR_DEFAULT},
     value::Value,
 };
@@ -159,8 +157,8 @@ impl HistoryExport<'_> {
         let HistoryExport { set: set @ TrainingSet { policy, .. }, active, catalog, period, .. } = self;
         let column = policy.event.label_columns.first().map_or("", |(name, _)| name);
         let mut label_times = Sorter::new(&snapshot.scratch);
-        snapshot.visit(snapshot.tables.table_id(TollgateLabels::ID), true, progress, |row| {
-            let label = TollgateLabelsRef::from(row);
+        snapshot.visit_all(snapshot.tables.labels(), true, progress, |row| {
+            let label = LabelRow(row);
             if label.column_name() == column {
                 label_times.insert(id_key(label.id(), ordered(label.at())), &[]);
             }

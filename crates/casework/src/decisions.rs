@@ -4,14 +4,24 @@ use bytes::Bytes;
 use std::ops::{Bound, Range};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateDecisionsRef},
+    builtin::tables::Tables,
     procedure::Procedure,
     system_call::{message, system_call},
     transaction::Tx,
 };
-use tollgate_rules::{deploy::deployments::StoredRuleset, model::DecisionId};
-use tollgate_schema::{catalog::TableId, row::RowRef, types::Type};
-use tollgate_storage::{Store, key};
+use tollgate_rules::{
+    deploy::deployments::StoredRuleset, model::DecisionId, runtime::system_tables::find_by_id,
+};
+use tollgate_schema::{
+    catalog::TableId,
+    decision_tables::{DecisionRow, DecisionTable},
+    row::RowRef,
+    types::Type,
+};
+use tollgate_storage::{
+    Store, key,
+    tier::{Direction, RowStream},
+};
 
 system_call! {
     /// Returns the decision with this ID, if it is in the partition.
@@ -56,13 +66,35 @@ pub(crate) fn procedures() -> Vec<Procedure> {
     vec![Procedure::system(find).read_only(), Procedure::system(ruleset).read_only()]
 }
 
-fn copy_decision(row: &TollgateDecisionsRef<'_>) -> EncodedDecision {
+fn copy_decision(row: DecisionRow<'_>) -> EncodedDecision {
     let id = row.id().try_into().expect("an ID is 16 bytes long");
     EncodedDecision { id, decision: Bytes::copy_from_slice(row.decision()) }
 }
 
 fn find(tx: &mut Tx<'_>, DecisionFind { id }: DecisionFind) -> Result<Option<EncodedDecision>, Abort> {
-    Ok(tx.read().tollgate_decisions().get(&id).map(|row| copy_decision(&row)))
+    let store = tx.store();
+    let mut tables = store.catalog().decision_tables(DecisionTable::Decisions);
+    let row = tables.find_map(|table| find_by_id(store, table, &id));
+    Ok(row.map(DecisionRow).map(copy_decision))
+}
+
+/// Merges the decisions of several tables, each of which is ordered by time in `direction`.
+pub(crate) fn merge_by_time<'a>(
+    tables: impl Iterator<Item = RowStream<'a>>,
+    direction: Direction,
+) -> RowStream<'a> {
+    let mut tables: Vec<_> = tables.map(Iterator::peekable).collect();
+    Box::new(std::iter::from_fn(move || {
+        let heads = tables
+            .iter_mut()
+            .enumerate()
+            .filter_map(|(index, rows)| Some((DecisionRow(rows.peek()?.row()).at(), index)));
+        let (_, index) = match direction {
+            Direction::Forward => heads.min()?,
+            Direction::Backward => heads.max()?,
+        };
+        tables[index].next()
+    }))
 }
 
 /// Returns a partition's decisions in a time range, oldest first. `table` is the decision table.
@@ -70,11 +102,11 @@ pub(crate) fn decisions_in_range(
     store: &Store,
     table: TableId,
     times_us: Range<i64>,
-) -> impl Iterator<Item = TollgateDecisionsRef<'_>> {
+) -> impl Iterator<Item = DecisionRow<'_>> {
     let from = time_key(times_us.start);
     let to = time_key(times_us.end);
     let rows = store.index_range(table, BY_TIME, Bound::Included(&from), Bound::Excluded(&to));
-    rows.map(TollgateDecisionsRef::from)
+    rows.map(DecisionRow)
 }
 
 fn time_key(time_us: i64) -> Vec<u8> {

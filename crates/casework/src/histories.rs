@@ -9,9 +9,11 @@ mod scan;
 
 pub use scan::{Activity, EntityScan, Position, TimelinePage, TimelineRead};
 
-use crate::activity::{self, ActivityCount};
-use crate::decisions::{DECISIONS_MAX, EncodedRow, decisions_in_range};
-use crate::search::{self, EventSearch};
+use crate::{
+    activity::{self, ActivityCount},
+    decisions::{DECISIONS_MAX, EncodedRow, decisions_in_range},
+    search::{self, EventSearch},
+};
 use bytes::Bytes;
 use std::{
     cell::{Cell, OnceCell},
@@ -21,7 +23,6 @@ use std::{
 use tollgate_cel::RuleInputs;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::TollgateDecisions,
     procedure::Procedure,
     system_call::{SystemCall, message, system_call},
     transaction::{Outcome, Tx},
@@ -40,7 +41,7 @@ use tollgate_rules::{
         system_tables::id_of,
     },
 };
-use tollgate_schema::{record::column_value, row::RowRef, value::Value};
+use tollgate_schema::{catalog::TableId, record::column_value, row::RowRef, value::Value};
 use tollgate_storage::{Store, typed::Access};
 
 /// The maximum number of rows that one history read scans, so that a selective filter cannot block the
@@ -359,7 +360,11 @@ impl Events<'_> {
     ) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
         let policy = self.policy;
         let at_us = self.time_of(row);
-        let table = policy.sources.system_tables.table_id(TollgateDecisions::ID);
+        let table = policy.sources.records.decisions;
+        if table == TableId::MAX {
+            return Ok(None);
+        }
+
         for stored_decision in decisions_in_range(self.store, table, at_us..at_us.saturating_add(1)) {
             let decision = StoredDecision::read(stored_decision.decision())?;
             // Another event may have the same timestamp, so compare all values.

@@ -28,8 +28,8 @@ use tollgate_procedures::{
     transaction::{RULES_MAX, RuleEvaluator},
 };
 use tollgate_rules::{
-    CompiledCatalog, PackError, Policies, Policy, ProcedureFactory,
-    compile::pack_schema,
+    CompiledCatalog, PackError, PackProcedures, Policies, Policy, ProcedureFactory,
+    compile::{pack_schema, routing::event_tables},
     deploy::conflicts::Conflict,
     event_reader::{EventReader, EventReaders},
     masking::MaskContext,
@@ -39,6 +39,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
     ddl::{self, DdlError},
+    decision_tables,
     expression::{RowCostError, check_row_cost},
     suggest::did_you_mean,
 };
@@ -340,8 +341,17 @@ impl Registry {
             return Err(RegistryError::Reserved { schema: name.to_string(), table: table.name.clone() });
         }
 
+        // The decision tables of earlier packs are not declared, and must keep their IDs.
+        let first_bound = self.catalog.tables.len() as TableId;
         self.declared = Arc::new(catalog);
-        self.catalog = self.declared.clone();
+        if first_bound == first {
+            self.catalog = self.declared.clone();
+        } else {
+            source
+                .extend(Arc::make_mut(&mut self.catalog))
+                .map_err(|(file, error)| RegistryError::Ddl { schema: file.to_string(), error })?;
+        }
+
         self.begin_schema(first);
         if !source.row_statements().is_empty() {
             self.schemas.last_mut().expect("a schema was just added").source = Some(Arc::new(source));
@@ -351,15 +361,14 @@ impl Registry {
             self.add(procedure, Origin::Schema(self.schemas.len() - 1))?;
         }
 
-        for table in first..self.catalog.tables.len() as TableId {
+        for table in first_bound..self.catalog.tables.len() as TableId {
             for procedure in defaults::for_table(&self.catalog, table) {
                 self.add(procedure.bounded(), Origin::Table)?;
             }
         }
 
         for pack in &self.catalog.clone().packs[packs..] {
-            let compiled_pack = tollgate_rules::procedures(&self.catalog, pack)
-                .map_err(|found| PackError::Invalid { pack: pack.name.clone(), found })?;
+            let compiled_pack = self.compile_declared(pack)?;
             for (procedure, policy) in &compiled_pack.procedures {
                 self.check_new(procedure)?;
                 self.push(procedure.clone(), Origin::Pack, policy.clone());
@@ -379,6 +388,19 @@ impl Registry {
         }
 
         Ok(self)
+    }
+
+    /// Compiles a pack, and adds the tables for its decisions to the catalog.
+    fn compile_declared(&mut self, pack: &PackDef) -> Result<PackProcedures, PackError> {
+        let invalid = |found| PackError::Invalid { pack: pack.name.clone(), found };
+        let compiled = tollgate_rules::procedures(&self.catalog, pack).map_err(invalid)?;
+        let tables = event_tables(compiled.policies.iter().map(Arc::as_ref));
+        if tables.is_empty() {
+            return Ok(compiled);
+        }
+
+        decision_tables::reconcile(Arc::make_mut(&mut self.catalog), &tables);
+        tollgate_rules::procedures(&self.catalog, pack).map_err(invalid)
     }
 
     /// Registers the reader that displays and explains the events of a compiled procedure.

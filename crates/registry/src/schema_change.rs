@@ -23,7 +23,7 @@ use tollgate_rules::{
         path_conflicts,
     },
     model::{ListUse, Ruleset},
-    runtime::{backfill, lists},
+    runtime::{backfill, lists, retention},
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
@@ -375,6 +375,7 @@ impl Task for SchemaChange {
             changed
                 .map_err(|error| Abort::SchemaChange(constraints::existing_rows_error(error, &self.after)))?;
 
+            retention::rebase(store, &self.before, &self.after.policies())?;
             if let Some(declared) = &self.declared {
                 store_declarations(store, declared, self.now_us)?;
             }

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateDecisionsRef, TollgateModelChunks, TollgateModels, TollgateModelsRef},
+    builtin::tables::{Tables, TollgateModelChunks, TollgateModels, TollgateModelsRef},
     procedure::Procedure,
     system_call::{message, system_call},
     transaction::Tx,
@@ -16,7 +16,11 @@ use tollgate_rules::{
     model::SystemTables,
     model_store::{self, BYTES_MAX, ModelSet},
 };
-use tollgate_schema::{catalog::Catalog, row::RowRef};
+use tollgate_schema::{
+    catalog::Catalog,
+    decision_tables::{DecisionRow, DecisionTable},
+    row::RowRef,
+};
 use tollgate_storage::{RowCow, Store, typed::Access};
 
 /// The size of every chunk but the last.
@@ -189,8 +193,9 @@ fn list(store: &Store) -> Vec<StoredModel> {
 
 fn oldest_decision_us(store: &Store) -> Option<i64> {
     use std::ops::Bound::Unbounded;
-    let table = store.catalog().find("TOLLGATE_DECISIONS")?;
-    store.index_range(table, 0, Unbounded, Unbounded).next().map(|row| TollgateDecisionsRef::from(row).at())
+    let tables = store.catalog().decision_tables(DecisionTable::Decisions);
+    let oldest = tables.filter_map(|table| store.index_range(table, 0, Unbounded, Unbounded).next());
+    oldest.map(|row| DecisionRow(row).at()).min()
 }
 
 fn find(tx: &Tx<'_>, sha256: &str) -> Option<StoredModel> {

@@ -25,14 +25,17 @@ use tollgate_procedures::{
     system_call::{Message, SystemCall},
     transaction::{MultiTx, Tx},
 };
-use tollgate_rules::formats::{prepare, tokens::TokenKey};
-use tollgate_rules::runtime::{
-    lists::{self, ListChange, ListEntry},
-    shared_lists,
+use tollgate_rules::{
+    formats::{prepare, tokens::TokenKey},
+    runtime::{
+        lists::{self, ListChange, ListEntry},
+        shared_lists,
+    },
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::{Cursor, ParamReader, ParamWriter, RawParam, TableReader},
+    decision_tables::DecisionTable,
     record,
     ring::Ring,
     value::{Value, compare},
@@ -168,6 +171,7 @@ impl Database {
     }
 
     /// Returns all rows of a table, stream or view. Stream rows are in write order, and others are sorted.
+    /// `TOLLGATE_DECISIONS` stands for the decisions of all event tables.
     ///
     /// # Panics
     ///
@@ -175,7 +179,11 @@ impl Database {
     #[track_caller]
     pub fn table(&self, name: &str) -> Table {
         let catalog = self.registry.catalog();
-        let id = catalog.find(name).unwrap_or_else(|| panic!("unknown table {name}"));
+        let ids: Vec<_> = match DecisionTable::ALL.into_iter().find(|kind| kind.name() == name) {
+            Some(kind) => catalog.decision_tables(kind).collect(),
+            None => catalog.find(name).into_iter().collect(),
+        };
+        let id = *ids.first().unwrap_or_else(|| panic!("unknown table {name}"));
         let def = catalog.table(id);
         let stores = if catalog.is_replicated(id) { &self.stores[..1] } else { &self.stores[..] };
         let mut rows = Vec::new();
@@ -185,7 +193,11 @@ impl Database {
                 let stored = store.stream_read(id, 0, usize::MAX);
                 rows.extend(stored.map(|(_, at_us, row)| (at_us, record::decode_row(def, row))));
             } else {
-                rows.extend(store.scan(id).map(|row| (0, record::decode_row(def, row.row()))));
+                rows.extend(
+                    ids.iter()
+                        .flat_map(|id| store.scan(*id))
+                        .map(|row| (0, record::decode_row(def, row.row()))),
+                );
             }
         }
 

@@ -38,7 +38,7 @@ pub use compile::{
 };
 pub use model::{OnError, Policies, Policy, PolicyName, decision_id, hex, parse_id};
 pub use model_store::{file_bytes, model_text};
-pub use runtime::retention::DecisionRetention;
+
 pub use system_procedures::{
     ProcedureFactory, policy_procedures, system_procedures, with_footprint, with_policies,
 };

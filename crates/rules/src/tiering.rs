@@ -19,7 +19,6 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
         (TableKind::Table(TableOrganization::History { .. }), _) => {
             is_wanted(id) || table.copy_source().is_some_and(is_wanted)
         }
-        (_, "TOLLGATE_DECISIONS" | "TOLLGATE_LABELS" | "TOLLGATE_REVIEWS") => !used.is_empty(),
         _ if table.is_internal() && table.tiered => !used.is_empty(),
         _ => table.decision_ids_source().is_some(),
     };

@@ -13,7 +13,8 @@ pub const SYSTEM_SCHEMA: &str = "tollgate";
 #[derive(Debug)]
 pub struct ViewDefinition {
     pub name: &'static str,
-    /// The system table that [`Query::tables`](crate::Query::tables) reports for the view.
+    /// The system table that [`Query::tables`](crate::Query::tables) reports for the view. It determines the
+    /// required permission. The view can read other tables too.
     pub table: &'static str,
     pub columns: &'static [(&'static str, SqlType)],
     /// The columns by which the view can look up rows.

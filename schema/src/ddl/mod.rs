@@ -23,6 +23,7 @@ mod statement;
 mod tests;
 mod tokens;
 
+pub(crate) use check::shorten_name;
 pub use compare::difference;
 pub use declare::{Declarations, change_warnings, declarations, declare, declare_except, topic_key};
 pub use error::{DdlError, DdlErrorKind, DdlWarning, Position, Result};

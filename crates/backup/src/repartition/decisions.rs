@@ -5,9 +5,7 @@ use super::{Mover, homes::Homes};
 use anyhow::{Result, ensure};
 use std::{collections::BTreeSet, ops::Bound};
 use tollgate_casework::search::indexer;
-use tollgate_procedures::builtin::tables::{
-    TollgateComments, TollgateCommentsRef, TollgateDecisions, TollgateDecisionsRef, TollgateLedgersRef,
-};
+use tollgate_procedures::builtin::tables::{TollgateComments, TollgateCommentsRef, TollgateLedgersRef};
 use tollgate_registry::stored_models;
 use tollgate_rules::{
     CompiledCatalog, decision_id, hex,
@@ -18,56 +16,69 @@ use tollgate_rules::{
         system_tables::{IndexKey, id_of},
     },
 };
-use tollgate_schema::{record::decode_row, row::RowRef, value::Value};
-use tollgate_storage::{key, tier::Direction};
+use tollgate_schema::{
+    decision_tables::{DecisionRow, DecisionTable},
+    record::decode_row,
+    row::RowRef,
+    value::Value,
+};
+use tollgate_storage::{RowCow, Store, tier::Direction};
 use tollgate_sys::clock;
 
-const DECISIONS: &str = "TOLLGATE_DECISIONS";
 const LEDGERS: &str = "TOLLGATE_LEDGERS";
-/// The tables that this module moves. All but the first two start with the ID of a decision.
+
+/// The tables that this module moves besides the decision tables. All but the first two start with the ID of
+/// a decision.
 pub(super) const TABLES: &[&str] =
-    &[DECISIONS, LEDGERS, "TOLLGATE_LABELS", "TOLLGATE_REVIEWS", "TOLLGATE_TIMERS", "TOLLGATE_CASE_REVIEWS"];
+    &[LEDGERS, "TOLLGATE_ACTIVE_LEDGERS", "TOLLGATE_REVIEWS", "TOLLGATE_TIMERS", "TOLLGATE_CASE_REVIEWS"];
+
+fn find_decision<'a>(store: &'a Store, tables: &SystemTables, id: DecisionId) -> Option<RowCow<'a>> {
+    let key = IndexKey::new(id).into_bytes();
+    tables.decisions().iter().find_map(|table| store.reader(*table).get(&key))
+}
 
 impl Mover<'_> {
     pub(super) fn decisions(&mut self, drops_duplicates: bool) -> Result<()> {
-        let Some(decisions) = self.catalog.find(DECISIONS) else { return Ok(()) };
+        let catalog = self.catalog;
+        let tables = SystemTables::new(catalog);
+        let names = |kind| catalog.decision_tables(kind).map(move |table| catalog.table(table).name.as_str());
         let homes = Homes::new(self.sources[0]);
         let mut dropped = BTreeSet::new();
         let count = self.targets.len();
 
-        self.each_row(DECISIONS, |mover, table, source, row| {
-            let home = mover.home_of_decision(&homes, source, row)?;
-            let unknown =
-                "decisions that retries and labels may not find, because their rules no longer compile";
-            mover.warn(unknown, home.is_none().into());
+        for name in names(DecisionTable::Decisions) {
+            self.each_row(name, |mover, table, source, row| {
+                let home = mover.home_of_decision(&homes, source, row)?;
+                let unknown =
+                    "decisions that retries and labels may not find, because their rules no longer compile";
+                mover.warn(unknown, home.is_none().into());
 
-            if mover.insert_unique(home.unwrap_or(source % count), table, row)?.is_some() {
-                let id = id_of(TollgateDecisionsRef::from(row).id());
-                ensure!(
-                    drops_duplicates,
-                    "two decisions with the ID {} would be in the same partition, because an event ID was \
-                     used for different entities; pass --drop-duplicate-ids to keep both events but only \
-                     one decision",
-                    hex(&id)
-                );
-                dropped.insert((source, id));
-            }
+                if mover.insert_unique(home.unwrap_or(source % count), table, row)?.is_some() {
+                    let id = id_of(DecisionRow(row).id());
+                    ensure!(
+                        drops_duplicates,
+                        "two decisions with the ID {} would be in the same partition, because an event ID \
+                         was used for different entities; pass --drop-duplicate-ids to keep both events but \
+                         only one decision",
+                        hex(&id)
+                    );
+                    dropped.insert((source, id));
+                }
 
-            Ok(())
-        })?;
+                Ok(())
+            })?;
+        }
         self.warn("decisions dropped because of a duplicate ID", dropped.len() as u64);
 
-        for name in &TABLES[2..] {
+        let related = names(DecisionTable::Labels).chain(names(DecisionTable::ReviewTimes));
+        for name in related.chain(TABLES[2..].iter().copied()) {
             self.each_row(name, |mover, table, source, row| {
                 let id = id_of(row.tail_value(0).unwrap_or_default());
-                let mut encoded = Vec::new();
-                key::push_text(Some(&id), &mut encoded);
-
-                let decision = mover.sources[source].reader(decisions).get(&encoded);
-                let decision = match decision {
+                let decision = match find_decision(mover.sources[source], &tables, id) {
                     Some(decision) if !dropped.contains(&(source, id)) => decision,
                     _ => {
-                        let is_counted = *name != "TOLLGATE_CASE_REVIEWS";
+                        // A review is counted once, in its table of review times.
+                        let is_counted = !matches!(name, "TOLLGATE_REVIEWS" | "TOLLGATE_CASE_REVIEWS");
                         mover.warn(
                             "labels, reviews and timers dropped because their decision is gone",
                             is_counted.into(),
@@ -88,13 +99,13 @@ impl Mover<'_> {
     /// Moves each case with its comments to the partition of its reviews, which rebuilds the counts.
     fn cases(&mut self, homes: &Homes, dropped: &BTreeSet<(usize, DecisionId)>) -> Result<()> {
         let tables = SystemTables::new(self.catalog);
-        let decisions = tables.table_id(TollgateDecisions::ID);
+
         let comments = tables.table_id(TollgateComments::ID);
 
         self.each_row("TOLLGATE_CASES", |mover, _, source, row| {
             let mut case = Case::from(row);
             let store = mover.sources[source];
-            let decision = |id| store.reader(decisions).get(&IndexKey::new(id).into_bytes());
+            let decision = |id| find_decision(store, &tables, id);
             case.members
                 .retain(|member| !dropped.contains(&(source, member.id)) && decision(member.id).is_some());
 
@@ -156,7 +167,7 @@ impl Mover<'_> {
     }
 
     fn home_of_decision(&self, homes: &Homes, source: usize, row: RowRef<'_>) -> Result<Option<usize>> {
-        let header = DecisionHeader::read(TollgateDecisionsRef::from(row).decision())?;
+        let header = DecisionHeader::read(DecisionRow(row).decision())?;
         Ok(self.home(source, homes.keys_of_decision(&header)))
     }
 

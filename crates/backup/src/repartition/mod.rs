@@ -169,7 +169,7 @@ impl Mover<'_> {
         let ring = self.ring;
         let all = self.targets.len();
         match name {
-            _ if table.is_stream() => Ok(()),
+            _ if table.is_stream() || table.decision_table().is_some() => Ok(()),
             _ if table.partition_column.is_some() => {
                 self.route(name, |from, row| target_of(ring, table, from, row))
             }

@@ -127,7 +127,7 @@ fn duplicate_ids_are_dropped_only_on_request() {
     let (merged, warnings) = convert(&stores, 1, true).unwrap();
     assert_eq!(warnings[0], "decisions dropped because of a duplicate ID: 1");
 
-    let tables = ["PAYS", "TOLLGATE_LEDGERS", "TOLLGATE_DECISIONS", "TOLLGATE_LABELS"];
+    let tables = ["PAYS", "TOLLGATE_LEDGERS", "TOLLGATE_DECISIONS_OF_PAYS", "TOLLGATE_LABELS_OF_PAYS"];
     assert_eq!(tables.map(|table| rows(&merged[0], table).len()), [2, 2, 1, 1]);
 }
 

@@ -14,7 +14,6 @@ use std::{
 };
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateDecisions, TollgateDecisionsRef},
     system_call::{message, system_call},
     transaction::Outcome,
 };
@@ -23,6 +22,8 @@ use tollgate_rules::{
     runtime::stored_decision::DecisionHeader,
 };
 use tollgate_schema::{
+    catalog::TableId,
+    decision_tables::DecisionRow,
     record::column_value,
     row::RowRef,
     types::Type,
@@ -181,10 +182,14 @@ impl Events<'_> {
 
         let event = &self.policy.event;
         let mut seen = BTreeSet::new();
-        let table = self.policy.sources.system_tables.table_id(TollgateDecisions::ID);
+        let table = self.policy.sources.records.decisions;
+        if table == TableId::MAX {
+            return Vec::new();
+        }
+
         let newest = self.store.reader(table).index_range(BY_TIME, Unbounded, Unbounded, Direction::Backward);
         let customers = newest.take(UNINDEXED_ROWS_MAX).filter_map(|row| {
-            let row = TollgateDecisionsRef::from(row.row());
+            let row = DecisionRow(row.row());
             let header = DecisionHeader::read(row.decision()).ok()?;
             let key = header.value_at(event, value).ok()?;
             if keys.contains(&key) { header.value_at(event, event.home).ok() } else { None }

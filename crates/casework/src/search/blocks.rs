@@ -22,8 +22,8 @@ const FANOUT: i64 = 16;
 pub(super) struct Block {
     pub(super) times: Range<i64>,
     pub(super) decisions: i64,
-    /// The latest expiry time among the decisions.
-    pub(super) expires_us: i64,
+    /// The latest time from which the TTL of one of the decisions counts.
+    pub(super) ttl_base_us: i64,
     pub(super) terms: Terms,
 }
 
@@ -32,7 +32,7 @@ impl Block {
         let row = TollgateSearchBlocksRef::from(row.row());
         let times = row.from_us()..row.to_us();
         let terms = Terms::decode(row.terms())?;
-        Ok(Block { times, decisions: row.decisions(), expires_us: row.expires(), terms })
+        Ok(Block { times, decisions: row.decisions(), ttl_base_us: row.ttl_base(), terms })
     }
 
     fn write(&self, tx: &mut Tx<'_>, height: i64) -> Result<(), Abort> {
@@ -41,7 +41,7 @@ impl Block {
             from_us: self.times.start,
             to_us: self.times.end,
             decisions: self.decisions,
-            expires: self.expires_us,
+            ttl_base: self.ttl_base_us,
             terms: &self.terms.encode(),
         })?;
 
@@ -50,7 +50,7 @@ impl Block {
 
     fn append(&mut self, next: &Block, height: i64) {
         self.times.end = next.times.end;
-        self.expires_us = self.expires_us.max(next.expires_us);
+        self.ttl_base_us = self.ttl_base_us.max(next.ttl_base_us);
         self.decisions += next.decisions;
         self.terms.merge(&next.terms, height);
     }

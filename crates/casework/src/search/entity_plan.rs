@@ -5,10 +5,10 @@ use super::{
     partition::{Entry, LOOKUP_WORK, Partition},
 };
 use std::{collections::BTreeSet, ops::Range};
-use tollgate_procedures::builtin::tables::TollgateDecisionsRef;
 use tollgate_rules::model::{ColumnSource, OutputField, Policies, Policy, parse_id};
 use tollgate_schema::{
     codec::RawParam,
+    decision_tables::DecisionRow,
     record::column_value,
     value::{Value, convert},
 };
@@ -125,7 +125,7 @@ fn look_up(
         let id = event.id.and_then(|id| text(ColumnSource::Value(id))).map(|id| event.decision_id(&id));
         let id = id.or_else(|| parse_id(&text(ColumnSource::Output(OutputField::Id))?))?;
         if let Some(decision) = partition.decision(&id) {
-            candidates.times.insert(TollgateDecisionsRef::from(decision.row()).at());
+            candidates.times.insert(DecisionRow(decision.row()).at());
         }
         candidates.work += LOOKUP_WORK;
     }

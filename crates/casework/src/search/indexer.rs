@@ -14,14 +14,15 @@ use tollgate_procedures::{
     builtin::{
         table_ids_in,
         tables::{
-            Tables, TollgateDecisions, TollgateDecisionsRef, TollgateIndexer, TollgateRelabeled,
-            TollgateRelabeledRef, TollgateTotals, TollgateTotalsRef,
+            Tables, TollgateIndexer, TollgateRelabeled, TollgateRelabeledRef, TollgateTotals,
+            TollgateTotalsRef,
         },
     },
     system_call::system_call,
     transaction::Tx,
 };
 use tollgate_rules::{Policies, Policy, model::DecisionId, runtime::system_tables::id_of};
+use tollgate_schema::decision_tables::DecisionRow;
 use tollgate_storage::{Store, tier::Direction};
 
 /// The usual value of [`IndexStep::work`].
@@ -152,8 +153,8 @@ impl<'a> Fold<'a> {
         let mut work = 0;
         let mut end_us = times.start;
         let tracked_us = self.progress.started_us.max(self.progress.watermark_us);
-        for row in partition.rows(TollgateDecisions::ID, None, times, Direction::Forward) {
-            let row = TollgateDecisionsRef::from(row.row());
+        for row in partition.decisions(&times, Direction::Forward) {
+            let row = DecisionRow(row.row());
             let is_tie = row.at() < end_us;
             let limit = if is_tie { work_max * TIES_FACTOR } else { work_max };
             if work >= limit {
@@ -187,7 +188,7 @@ impl<'a> Fold<'a> {
 
                 let block = self.blocks.last_mut().expect("a block was added");
                 block.times.end = row.at() + 1;
-                block.expires_us = block.expires_us.max(row.expires());
+                block.ttl_base_us = block.ttl_base_us.max(row.ttl_base());
                 block.decisions += 1;
                 block.terms.add(&entry);
             }
@@ -216,7 +217,7 @@ impl<'a> Fold<'a> {
             keys.push((id_of(change.id()), change.at()));
 
             let row = partition.decision(change.id());
-            let row = row.as_ref().map(|row| TollgateDecisionsRef::from(row.row()));
+            let row = row.as_ref().map(|row| DecisionRow(row.row()));
             let Some(row) = row.filter(|row| row.at() == change.at()) else { continue };
             let mut entry = Entry::read(self.policies, row.decision())?;
             if entry.load_label(partition.store)? == 0 {

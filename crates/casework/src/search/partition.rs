@@ -1,12 +1,11 @@
 //! Read access to one partition's decisions, their labels and the indexer's progress.
 
 use super::filter::EARLIEST_US;
+use crate::decisions::merge_by_time;
 use std::ops::{Bound, Range};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{
-        TollgateDecisions, TollgateDecisionsRef, TollgateIndexer, TollgateIndexerRef, TollgateRelabeled,
-    },
+    builtin::tables::{TollgateIndexer, TollgateIndexerRef, TollgateRelabeled},
     transaction::Tx,
 };
 use tollgate_rules::{
@@ -16,7 +15,11 @@ use tollgate_rules::{
         stored_decision::{DecisionOutline, StoredDecision},
     },
 };
-use tollgate_schema::{catalog::TableId, types::Type};
+use tollgate_schema::{
+    catalog::TableId,
+    decision_tables::{DecisionRow, DecisionTable},
+    types::Type,
+};
 use tollgate_storage::{
     RowCow, Store, key,
     tier::{Direction, RowStream},
@@ -80,7 +83,23 @@ impl<'a> Partition<'a> {
         times: Range<i64>,
         direction: Direction,
     ) -> RowStream<'a> {
-        if times.is_empty() || self.table(table) == TableId::MAX {
+        self.range(self.table(table), prefix, times, direction)
+    }
+
+    /// Streams the decisions of all event tables in time order.
+    pub(super) fn decisions(self, times: &Range<i64>, direction: Direction) -> RowStream<'a> {
+        let tables = self.store.catalog().decision_tables(DecisionTable::Decisions);
+        merge_by_time(tables.map(|table| self.range(table, None, times.clone(), direction)), direction)
+    }
+
+    fn range(
+        self,
+        table: TableId,
+        prefix: Option<i64>,
+        times: Range<i64>,
+        direction: Direction,
+    ) -> RowStream<'a> {
+        if times.is_empty() || table == TableId::MAX {
             return Box::new(std::iter::empty());
         }
 
@@ -92,18 +111,19 @@ impl<'a> Partition<'a> {
             key
         });
 
-        let reader = self.store.reader(self.table(table));
+        let reader = self.store.reader(table);
         reader.index_range(0, Bound::Included(&from), Bound::Excluded(&to), direction)
     }
 
     pub(super) fn decision(self, id: &[u8]) -> Option<RowCow<'a>> {
         let mut key = Vec::with_capacity(32);
         key::push_text(Some(id), &mut key);
-        self.store.reader(self.table(TollgateDecisions::ID)).get(&key)
+        let mut tables = self.store.catalog().decision_tables(DecisionTable::Decisions);
+        tables.find_map(|table| self.store.reader(table).get(&key))
     }
 
     /// Returns whether a label change of the decision is queued.
-    pub(super) fn is_relabeled(self, row: TollgateDecisionsRef<'_>) -> bool {
+    pub(super) fn is_relabeled(self, row: DecisionRow<'_>) -> bool {
         let table = self.table(TollgateRelabeled::ID);
         if self.store.count(table) == 0 {
             return false;

@@ -11,14 +11,12 @@ use bytes::Bytes;
 use std::{cmp::Reverse, collections::BTreeSet, ops::Range};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{
-        TollgateDecisions, TollgateDecisionsRef, TollgateRelabeled, TollgateRelabeledRef,
-        TollgateSearchBlocksRef,
-    },
+    builtin::tables::{TollgateRelabeled, TollgateRelabeledRef, TollgateSearchBlocksRef},
     system_call::system_call,
     transaction::Tx,
 };
 use tollgate_rules::{Policies, runtime::system_tables::id_of};
+use tollgate_schema::decision_tables::DecisionRow;
 use tollgate_storage::{RowCow, tier::Direction};
 
 /// The number of bytes whose processing counts as one unit of work. This also bounds the size of a response.
@@ -151,9 +149,9 @@ impl Scan<'_> {
         }
 
         let Probe { partition, before, work, .. } = *self.probe;
-        let rows = self.partition.rows(TollgateDecisions::ID, None, times.clone(), Direction::Backward);
+        let rows = self.partition.decisions(&times, Direction::Backward);
         let positioned = rows.map(|row| {
-            let decision = TollgateDecisionsRef::from(row.row());
+            let decision = DecisionRow(row.row());
             (Position { at_us: decision.at(), id: id_of(decision.id()), partition }, row)
         });
         let mut rows = positioned.filter(|(position, _)| *position < before).peekable();
@@ -178,7 +176,7 @@ impl Scan<'_> {
     }
 
     fn check(&mut self, position: Position, row: &RowCow<'_>) -> Result<(), Stop> {
-        let bytes = TollgateDecisionsRef::from(row.row()).decision();
+        let bytes = DecisionRow(row.row()).decision();
         let filter = &self.probe.filter;
         let mut entry = Entry::read(self.policies, bytes)?;
         let mut work = 1;

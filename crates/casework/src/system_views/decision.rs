@@ -3,9 +3,7 @@
 use super::{PolicyReader, Viewer, undecodable};
 use rustc_hash::FxHashMap;
 use std::cell::OnceCell;
-use tollgate_procedures::builtin::tables::{
-    TollgateDecisionsRef, TollgateDeployments, TollgateDeploymentsRef,
-};
+use tollgate_procedures::builtin::tables::{TollgateDeployments, TollgateDeploymentsRef};
 use tollgate_rules::{
     deploy::versions::Versions,
     model::{ColumnSource, DecisionId, NO_SCORE, hex, outcome_name, text_of},
@@ -13,6 +11,7 @@ use tollgate_rules::{
 };
 use tollgate_schema::{
     catalog::{TableKind, TableOrganization},
+    decision_tables::DecisionRow,
     mask,
     record::column_value,
     row::RowRef,
@@ -37,14 +36,14 @@ pub(super) struct Decision<'a> {
 }
 
 impl<'a> Decision<'a> {
-    /// Decodes a row of `TOLLGATE_DECISIONS` in the partition `home`.
+    /// Decodes a row of a decision table in the partition `home`.
     pub(super) fn read(
         viewer: &'a Viewer,
         partitions: &'a [&'a ReadSnapshot],
         home: &'a ReadSnapshot,
         row: RowRef<'a>,
     ) -> Result<Decision<'a>, SqlError> {
-        let row = TollgateDecisionsRef::from(row);
+        let row = DecisionRow(row);
         let mut stored = StoredDecision::read(row.decision()).map_err(undecodable)?;
         let reader = viewer.reader(&stored.pack, &stored.policy);
         if let Some(reader) = reader {

@@ -24,7 +24,7 @@ use tollgate_storage::ReadSnapshot;
 
 const DECISIONS: ViewDefinition = ViewDefinition {
     name: "decisions",
-    table: "TOLLGATE_DECISIONS",
+    table: "TOLLGATE_TOTALS",
     columns: &[
         ("decision_id", Text),
         ("event_id", Text),
@@ -77,7 +77,7 @@ const REVIEWS: ViewDefinition = ViewDefinition {
 
 const LABELS: ViewDefinition = ViewDefinition {
     name: "labels",
-    table: "TOLLGATE_DECISIONS",
+    table: "TOLLGATE_TOTALS",
     columns: &[
         ("decision_id", Text),
         ("event_id", Text),
@@ -209,8 +209,12 @@ struct PolicyReader {
 }
 
 impl Viewer {
+    fn tables(&self) -> &SystemTables {
+        self.tables.get_or_init(|| SystemTables::new(&self.catalog))
+    }
+
     fn table(&self, table: TableId) -> TableId {
-        self.tables.get_or_init(|| SystemTables::new(&self.catalog)).table_id(table)
+        self.tables().table_id(table)
     }
 
     fn readers(&self) -> &[PolicyReader] {

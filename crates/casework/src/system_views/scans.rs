@@ -5,21 +5,30 @@ use super::{
     decision::{Decision, masked_text},
     undecodable,
 };
-use crate::search::cells::{self, MINUTE_US, Measure};
+use crate::{
+    decisions::merge_by_time,
+    search::cells::{self, MINUTE_US, Measure},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::{Bound, RangeInclusive},
 };
 use tollgate_procedures::builtin::tables::{
     TollgateCaseReviews, TollgateCaseReviewsRef, TollgateCases, TollgateCounters, TollgateCountersRef,
-    TollgateDecisions, TollgateDecisionsRef, TollgateIndexer, TollgateIndexerRef, TollgateLabels,
-    TollgateLabelsRef, TollgateReviews, TollgateReviewsRef, TollgateTotals, TollgateTotalsRef,
+    TollgateIndexer, TollgateIndexerRef, TollgateReviews, TollgateReviewsRef, TollgateTotals,
+    TollgateTotalsRef,
 };
 use tollgate_rules::{
     model::{Currency, DecisionId, hex, outcome_name, parse_id},
     runtime::{cases::Case, stored_decision::LabelRecord, system_tables::id_of},
 };
-use tollgate_schema::{catalog::TableId, mask::STARS, types::Type, value::Decimal};
+use tollgate_schema::{
+    catalog::TableId,
+    decision_tables::{DecisionRow, LabelRow},
+    mask::STARS,
+    types::Type,
+    value::Decimal,
+};
 use tollgate_sql::{
     Datum, SqlError,
     system_view::{ViewFilter, ViewSink},
@@ -44,6 +53,10 @@ fn get<'a>(table: TableReader<'a>, id: &[u8]) -> Option<RowCow<'a>> {
     table.get(&encoded)
 }
 
+fn find_decision<'a>(viewer: &Viewer, home: &'a ReadSnapshot, id: &[u8]) -> Option<RowCow<'a>> {
+    viewer.tables().decisions().iter().find_map(|table| get(home.reader(*table), id))
+}
+
 /// Reads a range of the table's first index, which consists of an optional integer and a timestamp.
 fn in_range<'a>(table: TableReader<'a>, prefix: Option<i64>, times: &RangeInclusive<i64>) -> RowStream<'a> {
     let [from, to] = [*times.start(), *times.end()].map(|time| {
@@ -57,11 +70,11 @@ fn in_range<'a>(table: TableReader<'a>, prefix: Option<i64>, times: &RangeInclus
     table.index_range(0, Bound::Included(&from), Bound::Included(&to), Direction::Forward)
 }
 
-/// Returns the rows of a system table that may match the filter, each with its partition.
+/// Returns the rows of system tables that may match the filter, each with its partition.
 fn candidates<'a>(
     viewer: &Viewer,
     partitions: &'a [&'a ReadSnapshot],
-    table: TableId,
+    tables: &[TableId],
     filter: &ViewFilter<'_>,
 ) -> impl Iterator<Item = (&'a ReadSnapshot, RowCow<'a>)> + use<'a> {
     let ids: Option<BTreeSet<DecisionId>> = match filter.key.map(|(column, value)| (column, value.as_str())) {
@@ -73,9 +86,12 @@ fn candidates<'a>(
         key => key.map(|(_, id)| parse_id(id).into_iter().collect()),
     };
 
-    let table = viewer.table(table);
+    let sources: Vec<_> = partitions
+        .iter()
+        .flat_map(|&partition| tables.iter().map(move |&table| (partition, table)))
+        .collect();
     let times = filter.times.clone();
-    partitions.iter().flat_map(move |&partition| {
+    sources.into_iter().flat_map(move |(partition, table)| {
         let table = partition.reader(table);
         let rows: RowStream<'a> = match ids.clone() {
             Some(ids) => Box::new(ids.into_iter().filter_map(move |id| get(table, &id))),
@@ -92,7 +108,7 @@ pub(super) fn decisions(
     filter: &ViewFilter<'_>,
     sink: ViewSink<'_>,
 ) -> Result<(), SqlError> {
-    for (home, row) in candidates(viewer, partitions, TollgateDecisions::ID, filter) {
+    for (home, row) in candidates(viewer, partitions, viewer.tables().decisions(), filter) {
         let decision = Decision::read(viewer, partitions, home, row.row())?;
         emit!(sink, Some(&|name| decision.column(name)));
     }
@@ -105,12 +121,12 @@ pub(super) fn reviews(
     filter: &ViewFilter<'_>,
     sink: ViewSink<'_>,
 ) -> Result<(), SqlError> {
-    for (home, row) in candidates(viewer, partitions, TollgateReviews::ID, filter) {
+    for (home, row) in candidates(viewer, partitions, &[viewer.table(TollgateReviews::ID)], filter) {
         let review = TollgateReviewsRef::from(row.row());
         let related = |table| get(home.reader(viewer.table(table)), review.id());
 
         // A review expires shortly after its decision.
-        let Some(row) = related(TollgateDecisions::ID) else {
+        let Some(row) = find_decision(viewer, home, review.id()) else {
             emit!(sink, None);
             continue;
         };
@@ -168,9 +184,9 @@ pub(super) fn labels(
     filter: &ViewFilter<'_>,
     sink: ViewSink<'_>,
 ) -> Result<(), SqlError> {
-    for (home, row) in candidates(viewer, partitions, TollgateLabels::ID, filter) {
-        let label = TollgateLabelsRef::from(row.row());
-        let Some(row) = get(home.reader(viewer.table(TollgateDecisions::ID)), label.id()) else {
+    for (home, row) in candidates(viewer, partitions, viewer.tables().labels(), filter) {
+        let label = LabelRow(row.row());
+        let Some(row) = find_decision(viewer, home, label.id()) else {
             emit!(sink, None);
             continue;
         };
@@ -186,7 +202,7 @@ pub(super) fn labels(
         return Ok(());
     }
 
-    for (home, row) in candidates(viewer, partitions, TollgateDecisions::ID, filter) {
+    for (home, row) in candidates(viewer, partitions, viewer.tables().decisions(), filter) {
         emit!(sink, None);
         let decision = Decision::read(viewer, partitions, home, row.row())?;
         let log = &decision.stored.extras.labels;
@@ -211,7 +227,7 @@ pub(super) fn cases(
     filter: &ViewFilter<'_>,
     sink: ViewSink<'_>,
 ) -> Result<(), SqlError> {
-    for (_, row) in candidates(viewer, partitions, TollgateCases::ID, filter) {
+    for (_, row) in candidates(viewer, partitions, &[viewer.table(TollgateCases::ID)], filter) {
         let case = Case::from(row.row());
         let (pack, policy) = case.policy.split_once('.').unwrap_or_default();
         let reader = viewer.reader(pack, policy);
@@ -314,13 +330,17 @@ pub(super) fn totals<const BY_RULE: bool>(
             let uncounted = from_us..=filter.times.end().saturating_add(MINUTE_US).max(from_us);
             let stored = in_range(table(TollgateTotals::ID), Some(MINUTE_US), &filter.times);
 
-            (home, stored.peekable(), in_range(table(TollgateDecisions::ID), None, &uncounted).peekable())
+            let decisions = viewer
+                .tables()
+                .decisions()
+                .iter()
+                .map(|&table| in_range(home.reader(table), None, &uncounted));
+            (home, stored.peekable(), merge_by_time(decisions, Direction::Forward).peekable())
         })
         .collect();
 
     let total_minute = |row: &RowCow<'_>| TollgateTotalsRef::from(row.row()).at();
-    let decision_minute =
-        |row: &RowCow<'_>| TollgateDecisionsRef::from(row.row()).at().div_euclid(MINUTE_US) * MINUTE_US;
+    let decision_minute = |row: &RowCow<'_>| DecisionRow(row.row()).at().div_euclid(MINUTE_US) * MINUTE_US;
 
     loop {
         let next = sources.iter_mut().flat_map(|(_, stored, uncounted)| {

@@ -197,7 +197,7 @@ fn id_reused_after_its_decision_expired_earns_points_again() {
         harness.spend("w", "1", cents, "d");
         let id = harness.0.registry().policies().get("wallet", "spends").unwrap().event.decision_id("1");
         let catalog = harness.0.catalog();
-        let table = catalog.find("TOLLGATE_DECISIONS").unwrap();
+        let table = catalog.find("TOLLGATE_DECISIONS_OF_SPENDS").unwrap();
         let id = Value::Varbinary(id.to_vec());
         dynamic::delete(harness.0.partition_of("w").store_mut(), table, &[id]).unwrap();
     }

@@ -4,6 +4,7 @@
 use super::*;
 use tollgate_registry::schema_change::SchemaChange;
 use tollgate_rules::runtime::labels::{EventLabel, Label};
+use tollgate_schema::{decision_tables::DecisionTable, record::column_value};
 use tollgate_storage::typed::Access;
 
 const HOUR_US: i64 = 3_600_000_000;
@@ -41,18 +42,34 @@ fn alter(database: &mut Database, ddl: &str) {
 
 /// Returns whether each decision, label and review row will have expired `time_us` from now.
 fn expired_after(database: &mut Database, time_us: i64) -> Vec<bool> {
-    let registry = database.registry().bind(database.catalog());
-    let cutoff_us = database.now_us + time_us;
+    let catalog = database.catalog();
+    let now_us = database.now_us + time_us;
     let tx = database.partition_of(1);
-    let store = tx.store();
-    let expired_in = |name: &str| {
-        let table = store.catalog().find(name).unwrap();
-        let retention =
-            DecisionRetention::for_table(table, store, registry.policies(), registry.catalog()).unwrap();
-        store.scan(table).map(move |row| retention.has_expired(row.row(), cutoff_us))
-    };
 
-    ["TOLLGATE_DECISIONS", "TOLLGATE_LABELS", "TOLLGATE_REVIEWS"].into_iter().flat_map(expired_in).collect()
+    let mut expired = Vec::new();
+    for table in DecisionTable::ALL.into_iter().flat_map(|kind| catalog.decision_tables(kind)) {
+        let definition = catalog.table(table);
+        let ttl = definition.ttl.as_ref().unwrap();
+        for row in tx.store().scan(table) {
+            let base = column_value(definition, row.row(), ttl.column);
+            expired.push(matches!(base, Value::Timestamp(base_us) if base_us < ttl.cutoff(now_us)));
+        }
+    }
+
+    expired
+}
+
+#[test]
+fn changing_the_period_rewrites_no_decision() {
+    let mut database = with_event("REVIEW", 0);
+    let rows = |database: &Database| DecisionTable::ALL.map(|kind| database.table(kind.name()));
+    let before = rows(&database);
+
+    for change in ["ALTER USING TTL 2 DAYS ON COLUMN at", "ALTER USING TTL 90 DAYS ON COLUMN at", "DROP TTL"]
+    {
+        alter(&mut database, &format!("ALTER TABLE things {change}"));
+        assert_eq!(rows(&database), before, "{change}");
+    }
 }
 
 #[test]
@@ -66,8 +83,9 @@ fn retention_follows_ttl_changes() {
         // The TTL column is NULL, so the row never expires.
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN closed", None),
         ("ALTER TABLE things ALTER USING TTL 2 DAYS ON COLUMN settled", None),
-        // Once the policy is dropped, the TTL at decision time applies.
-        ("ALTER TABLE things DROP TTL; DROP PACK things", Some(30)),
+        ("ALTER TABLE things DROP TTL; DROP PACK things", None),
+        // Once the table is dropped, its last TTL applies.
+        ("DROP PACK things; DROP TABLE things", Some(30)),
     ] {
         let mut database = with_event("REVIEW", 0);
         alter(&mut database, ddl);

@@ -219,7 +219,14 @@ impl World {
     }
 
     fn flush(&mut self, partition: usize) {
-        let names = ["ARRIVAL", "REPLAY", "TOLLGATE_DECISIONS", "TOLLGATE_SEARCH_BLOCKS", "TOLLGATE_TOTALS"];
+        let names = [
+            "ARRIVAL",
+            "REPLAY",
+            "TOLLGATE_DECISIONS_OF_ARRIVAL",
+            "TOLLGATE_DECISIONS_OF_REPLAY",
+            "TOLLGATE_SEARCH_BLOCKS",
+            "TOLLGATE_TOTALS",
+        ];
         let tables = names.map(|name| self.database.catalog().find(name).unwrap()).into();
         let options = FlushOptions { tables: &tables, bytes_min: 0, cache: &SegmentCache::new(1 << 20) };
         let store = &mut self.database.stores_mut()[partition];
@@ -256,7 +263,9 @@ impl World {
             }
             _ => {
                 self.index_all(work);
-                self.delete("TOLLGATE_DECISIONS", &[Value::Varbinary(self.events[number].id.to_vec())]);
+                for table in ["TOLLGATE_DECISIONS_OF_ARRIVAL", "TOLLGATE_DECISIONS_OF_REPLAY"] {
+                    self.delete(table, &[Value::Varbinary(self.events[number].id.to_vec())]);
+                }
                 self.events[number].is_deleted = true;
             }
         }

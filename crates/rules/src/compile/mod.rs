@@ -41,8 +41,8 @@ use crate::{
     is_attachment,
     model::{
         DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse, OutputField, Policy,
-        PolicyId, PolicyStats, RuleLogic, Ruleset, Trigger, is_server_path, reads_other_partitions,
-        rule_positions,
+        PolicyId, PolicyStats, RecordTables, RuleLogic, Ruleset, Trigger, is_server_path,
+        reads_other_partitions, rule_positions,
     },
     runtime::guards,
 };
@@ -341,6 +341,7 @@ impl PolicyCompiler<'_> {
                 labeled: self.labeled(&entities, &program, event.table.time),
                 suppressions: self.full_name() + " suppressions",
                 system_tables: self.context.system_tables.clone(),
+                records: RecordTables::new(self.context.catalog, &event.table.table_name),
                 backfills: self.context.catalog.find(tollgate_schema::derived::BACKFILLS),
                 entities,
                 lists: self.lists(&event),

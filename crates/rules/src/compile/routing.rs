@@ -2,7 +2,10 @@
 
 use crate::model::{ColumnSource, HistoryRead, Policy, Routing, SideEffect};
 use std::collections::BTreeSet;
-use tollgate_schema::{catalog::Catalog, derived::Derived};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    derived::Derived,
+};
 
 /// Returns the derived tables without which the policies would lock all partitions.
 pub fn wanted_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> BTreeSet<Derived> {
@@ -21,6 +24,11 @@ pub fn wanted_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> BTreeSet
     }
 
     wanted
+}
+
+/// Returns the tables whose events the policies store together with decisions.
+pub fn event_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> BTreeSet<TableId> {
+    policies.filter(|policy| policy.stores_decisions()).map(|policy| policy.event.table).collect()
 }
 
 /// Sets the routing of a pack's policies. Call this after attaching their shadows.

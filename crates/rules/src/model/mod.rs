@@ -59,7 +59,8 @@ pub(crate) use rule::{SideEffect, in_same_table, is_before};
 pub use scoring::Level;
 pub(crate) use scoring::{GROUPS_MAX, SCORE_MAX, ScoreFormula, Scoring};
 pub use sources::{
-    DataSources, EntityPath, HistoryPath, LabeledHistory, Ledger, LedgerKind, ListUse, SystemTables,
+    DataSources, EntityPath, HistoryPath, LabeledHistory, Ledger, LedgerKind, ListUse, RecordTables,
+    SystemTables,
 };
 pub(crate) use sources::{ListsTable, reads_other_partitions};
 pub(crate) use text::{TOKEN_BYTES, TOKEN_PREFIX, with_text_of};

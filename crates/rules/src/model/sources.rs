@@ -6,6 +6,7 @@ use tollgate_cel::Program;
 use tollgate_procedures::{abort::Abort, builtin, parameter::ValueError, transaction::Tx};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
+    decision_tables::DecisionTable,
     derived::Derived,
     row::Slot,
     types::Type,
@@ -24,6 +25,7 @@ pub struct DataSources {
     pub labeled: Vec<LabeledHistory>,
     pub(crate) lists_table: Option<ListsTable>,
     pub system_tables: SystemTables,
+    pub records: RecordTables,
     /// The table that lists incomplete derived tables.
     pub(crate) backfills: Option<TableId>,
     /// The name of the ledger that stores suppressions.
@@ -210,22 +212,60 @@ pub struct Ledger {
     pub(crate) counterpart: Option<String>,
 }
 
+/// The [decision tables](tollgate_schema::decision_tables) of a policy's event table. The IDs are
+/// `TableId::MAX` if the catalog lacks them, in which case the policy cannot store decisions.
+#[derive(Clone, Copy, Debug)]
+pub struct RecordTables {
+    pub decisions: TableId,
+    pub labels: TableId,
+    pub review_times: TableId,
+}
+
+impl RecordTables {
+    pub(crate) fn new(catalog: &Catalog, events: &str) -> RecordTables {
+        let find = |kind| catalog.decision_table_of(kind, events).unwrap_or(TableId::MAX);
+        RecordTables {
+            decisions: find(DecisionTable::Decisions),
+            labels: find(DecisionTable::Labels),
+            review_times: find(DecisionTable::ReviewTimes),
+        }
+    }
+}
+
 /// The IDs of the system tables in a catalog.
 #[derive(Clone, Debug)]
-pub struct SystemTables(Arc<[TableId]>);
+pub struct SystemTables {
+    builtin: Arc<[TableId]>,
+    decisions: Arc<[TableId]>,
+    labels: Arc<[TableId]>,
+}
 
 impl SystemTables {
     pub fn new(catalog: &Catalog) -> SystemTables {
-        SystemTables(builtin::table_ids_in(catalog).into())
+        SystemTables {
+            builtin: builtin::table_ids_in(catalog).into(),
+            decisions: catalog.decision_tables(DecisionTable::Decisions).collect(),
+            labels: catalog.decision_tables(DecisionTable::Labels).collect(),
+        }
+    }
+
+    /// Returns the decision table of each event table. No two of them share a decision ID.
+    pub fn decisions(&self) -> &[TableId] {
+        &self.decisions
+    }
+
+    /// Returns the label table of each event table.
+    pub fn labels(&self) -> &[TableId] {
+        &self.labels
     }
 
     /// Maps the `ID` of a generated row type to the table's ID in the catalog.
     #[inline]
     pub fn table_id(&self, table: TableId) -> TableId {
-        self.0[usize::from(table)]
+        self.builtin[usize::from(table)]
     }
 
     pub fn tx<'a>(&'a self, store: &'a mut Store, now_us: i64) -> Tx<'a> {
-        Tx::new(store, &self.0, now_us, now_us as u64)
+        Tx::new(store, &self.builtin, now_us, now_us as u64)
     }
 }

@@ -4,20 +4,16 @@
 //! [`BACKFILLS`]. Until then, its readers search all partitions instead.
 
 use super::{
-    decision_ids, retention,
-    stored_decision::{DecisionHeader, StoredDecision},
+    decision_ids,
+    stored_decision::StoredDecision,
     system_tables::{Partitions, id_of},
 };
-use crate::model::{DataSources, Policies, SystemTables};
+use crate::model::{DataSources, Policies};
 use std::ops::Bound;
-use tollgate_procedures::{
-    abort::Abort,
-    builtin::tables::{TollgateDecisions, TollgateDecisionsRef},
-    system_call::system_call,
-    transaction::MultiTx,
-};
+use tollgate_procedures::{abort::Abort, system_call::system_call, transaction::MultiTx};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
+    decision_tables::{DecisionRow, DecisionTable},
     derived::BACKFILLS,
     record::decode_row,
     types::Type,
@@ -52,8 +48,11 @@ pub fn schedule(stores: &mut [&mut Store], before: &Catalog) -> Result<(), Abort
         if was_derived && table.is_dropped() {
             remove(stores, backfills, target)?;
         } else if !was_derived && table.derived_from().is_some() {
-            let decisions = || SystemTables::new(&catalog).table_id(TollgateDecisions::ID);
-            let source = table.copy_source().unwrap_or_else(decisions);
+            let decisions = || {
+                let events = &catalog.table(table.decision_ids_source()?).name;
+                catalog.decision_table_of(DecisionTable::Decisions, events)
+            };
+            let source = table.copy_source().or_else(decisions).expect("an event table has a decision table");
 
             // With an empty source, the table is already complete. Otherwise, every partition gets a cursor,
             // even an empty one, because readers check only one partition (invariant 35).
@@ -133,14 +132,14 @@ fn record_ids(
     let writers: Vec<_> =
         policies.iter().filter(|policy| policy.trigger.routing.decision_ids == Some(target)).collect();
     let first = writers.first().ok_or_else(|| Abort::user("no active policy uses the decision ID table"))?;
-    let decisions = first.sources.system_tables.table_id(TollgateDecisions::ID);
+    let decisions = first.sources.records.decisions;
     let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
 
     let mut found = Vec::new();
     let mut last_us = None;
     let mut next = None;
     let rows = tx.stores()[partition].index_range(decisions, 0, from, Bound::Unbounded);
-    for (count, row) in rows.map(TollgateDecisionsRef::from).enumerate() {
+    for (count, row) in rows.map(DecisionRow).enumerate() {
         // The cursor is only a timestamp, so a step cannot end between decisions of the same time.
         if count >= rows_max && last_us != Some(row.at()) {
             key::push_integer(row.at(), Type::Timestamp, next.insert(Vec::new()));
@@ -149,16 +148,13 @@ fn record_ids(
         last_us = Some(row.at());
 
         // The policy or its pack may have been renamed since the decision.
-        let header = DecisionHeader::read(row.decision())?;
-        let by_name =
-            writers.iter().find(|policy| policy.id.name == header.policy && policy.id.pack == header.pack);
-        let by_table =
-            || writers.iter().find(|policy| retention::belongs_to_table(&policy.event, row.id(), &header));
-        if let Some(policy) = by_name.or_else(by_table) {
-            let mut decision = StoredDecision::read(row.decision())?.into_owned();
-            decision.adapt_to(&policy.event);
-            found.push((policy, id_of(row.id()), decision));
-        }
+        let mut decision = StoredDecision::read(row.decision())?.into_owned();
+        let by_name = writers
+            .iter()
+            .find(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack);
+        let policy = by_name.unwrap_or(first);
+        decision.adapt_to(&policy.event);
+        found.push((policy, id_of(row.id()), decision));
     }
 
     let mut partitions = Partitions::all(tx, &first.sources);

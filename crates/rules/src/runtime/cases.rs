@@ -18,7 +18,8 @@ use tollgate_procedures::{
     transaction::Tx,
 };
 use tollgate_schema::{
-    catalog::TableId,
+    catalog::{TableDef, TableId},
+    decision_tables::DecisionTable,
     row::RowRef,
     types::Type,
     value::{Decimal, Value, convert},
@@ -335,7 +336,13 @@ fn remove_review(tables: &SystemTables, tx: &mut Tx<'_>, id: &DecisionId) -> Res
     Ok(())
 }
 
-/// Updates the cases of rows that are about to expire or be erased, if `table` is that of reviews.
+/// Returns whether the rows of a table must be passed to [`before_delete`].
+pub fn tracks_reviews(table: &TableDef) -> bool {
+    table.decision_table() == Some(DecisionTable::ReviewTimes)
+}
+
+/// Deletes the reviews of rows that are about to expire or be erased, and updates their cases. Does nothing
+/// unless the table [tracks reviews](tracks_reviews).
 pub fn before_delete<'r>(
     store: &mut Store,
     table: TableId,
@@ -344,7 +351,7 @@ pub fn before_delete<'r>(
 ) -> Result<(), Abort> {
     let catalog = store.catalog();
     let mut rows = rows.into_iter().peekable();
-    let has_reviews = rows.peek().is_some() && catalog.table(table).name == "TOLLGATE_REVIEWS";
+    let has_reviews = rows.peek().is_some() && tracks_reviews(catalog.table(table));
     if !has_reviews {
         return Ok(());
     }
@@ -352,7 +359,9 @@ pub fn before_delete<'r>(
     let tables = SystemTables::new(catalog);
     let mut tx = tables.tx(store, now_us);
     for row in rows {
-        remove_review(&tables, &mut tx, &id_of(row.tail_value(0).unwrap_or_default()))?;
+        let id = id_of(row.tail_value(0).unwrap_or_default());
+        remove_review(&tables, &mut tx, &id)?;
+        tx.tollgate_reviews().delete(&id)?;
     }
     Ok(())
 }

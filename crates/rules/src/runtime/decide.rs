@@ -8,10 +8,10 @@ use super::{
     decision_ids,
     evaluation::{self, Positions},
     inputs::{StoreInputs, Stores},
-    late_events, output_rows, retention, side_effects,
+    late_events, output_rows, side_effects,
     stored_decision::{DecisionExtras, IdentifiedDecision, ShadowEvaluation, StoredDecision},
     suppression,
-    system_tables::{Partitions, random_id},
+    system_tables::{Partitions, id_of, random_id},
 };
 use crate::{
     formats::event_parameters::{self, Event},
@@ -21,13 +21,12 @@ use std::{borrow::Cow, mem::take, sync::Arc};
 use tollgate_cel::{RuleInputs, budget};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::Tables,
     parameter::ParameterError,
     procedure::{Code, Kind, Procedure},
     results::{Results, TableHeader},
     transaction::{Decision, MultiTx, Outcome, RULES_MAX, RuleEvaluator, RuleHit, Tx},
 };
-use tollgate_schema::{record::column_value, value::Value};
+use tollgate_schema::{decision_tables::DecisionRow, record::column_value, value::Value};
 use tollgate_storage::{Store, typed::Access};
 
 /// Builds the decision procedure of a policy.
@@ -146,13 +145,13 @@ fn decide_single_partition(
     )?;
 
     // Check for a retry first: its time may no longer be acceptable, but it must get its original response.
-    if let Some(stored) = check_retry(&policy.event, tx, &event)? {
+    if let Some(stored) = check_retry(policy, tx, &event)? {
         respond(&stored, &mut buffers.text);
         return Ok(());
     }
 
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
-    let id = id_for(&policy.sources, tx, &event);
+    let id = id_for(policy, tx, &event);
     let now_us = tx.now_us();
     let mut hits = Positions::new();
 
@@ -199,7 +198,7 @@ pub(super) fn decide_multi_partition(
     }
 
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
-    let id = id_for(&policy.sources, &mut tx.partition(home), &event);
+    let id = id_for(policy, &mut tx.partition(home), &event);
     let mut hits = Positions::new();
 
     let mut partitions = Partitions::all(tx, &policy.sources);
@@ -226,10 +225,10 @@ pub(super) fn home_partition(
 }
 
 /// Returns the decision ID for a new event.
-fn id_for(sources: &DataSources, tx: &mut Tx<'_>, event: &Event) -> DecisionId {
+fn id_for(policy: &Policy, tx: &mut Tx<'_>, event: &Event) -> DecisionId {
     event.id.unwrap_or_else(|| {
         let id = random_id(tx);
-        sources.system_tables.prefetch_decision(tx.store(), &id);
+        policy.prefetch_decision(tx.store(), &id);
         id
     })
 }
@@ -237,11 +236,12 @@ fn id_for(sources: &DataSources, tx: &mut Tx<'_>, event: &Event) -> DecisionId {
 /// Returns the stored decision if the event is a retry.
 #[inline]
 pub(super) fn check_retry(
-    event_table: &EventTable,
+    policy: &Policy,
     tx: &mut Tx<'_>,
     event: &Event,
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
-    event.id.map_or(Ok(None), |id| previous_decision(event_table, tx, event, id))
+    let row = event.id.and_then(|id| policy.decision_row(tx.store(), &id));
+    row.map(|row| previous_decision(&policy.event, event, row, tx.now_us())).transpose()
 }
 
 /// Like [`check_retry`], but also fails if an event in another partition than `home` has the ID.
@@ -253,35 +253,31 @@ pub(super) fn check_retry_everywhere(
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
     let Some(id) = event.id else { return Ok(None) };
     let partitions = Partitions::all(tx, &policy.sources);
-    let has_decision =
-        |partition: &usize| policy.sources.system_tables.has_decision(partitions.store(*partition), &id);
+    let find = |partition: usize| policy.decision_row(partitions.store(partition), &id);
 
     // A retry has the same key, so it is found at home without involving another partition.
-    let mut found = has_decision(&home).then_some(home);
+    let mut found = find(home);
     if found.is_none() && policy.checks_ids_globally() {
         let others = partitions.require(decision_ids::locate(policy, &partitions, &id));
-        found = others.iter().map(usize::from).find(has_decision);
+        found = others.iter().map(usize::from).find_map(find);
     }
 
-    let Some(partition) = found else { return Ok(None) };
-    previous_decision(&policy.event, &mut tx.partition(partition), event, id)
+    found.map(|row| previous_decision(&policy.event, event, row, partitions.now_us)).transpose()
 }
 
 fn previous_decision(
     event_table: &EventTable,
-    tx: &mut Tx<'_>,
     event: &Event,
-    id: DecisionId,
-) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
-    let read = tx.read();
-    let Some(stored) = read.tollgate_decisions().get(&id) else { return Ok(None) };
-    let mut stored = StoredDecision::read(stored.decision())?.into_owned();
+    row: DecisionRow<'_>,
+    now_us: i64,
+) -> Result<Box<IdentifiedDecision<'static>>, Abort> {
+    let mut stored = StoredDecision::read(row.decision())?.into_owned();
     let values = stored.event_for(event_table);
 
     let parameter_count = event_table.parameters.len();
     let differs = |position: &usize| {
         // An omitted timestamp defaults to the current time, so it differs on every retry.
-        let is_now = || event.values[*position] == Value::Timestamp(tx.now_us());
+        let is_now = || event.values[*position] == Value::Timestamp(now_us);
         values.get(*position) != event.values.get(*position)
                 // Ignore columns that were added after the original call.
                 && stored.has_column(event_table, *position)
@@ -311,7 +307,7 @@ fn previous_decision(
 
     // Response fields refer to the event's values by their position in the current layout.
     stored.event = values;
-    Ok(Some(Box::new(IdentifiedDecision { id, decision: stored })))
+    Ok(Box::new(IdentifiedDecision { id: id_of(row.id()), decision: stored }))
 }
 
 #[inline(always)]
@@ -450,12 +446,7 @@ fn persist(
         output_rows::insert_row(&mut tx, *stream, column_sources, decided, scratch)?;
     }
 
-    policy.sources.system_tables.insert_decision(
-        tx.store_mut(),
-        id,
-        decision,
-        retention::expiry_us(policy, decision),
-    )?;
+    policy.insert_decision(tx.store_mut(), id, decision)?;
 
     // Timers commit with the decision, so a crash cannot lose a delayed rule (invariant 30).
     output_rows::set_timers(policy, &mut tx, id)?;

@@ -6,7 +6,7 @@
 use super::{
     backfill, retention,
     stored_decision::StoredDecision,
-    system_tables::{IndexKey, Partitions},
+    system_tables::{Partitions, find_by_id},
 };
 use crate::model::{DecisionId, Policy, SystemTables};
 use tollgate_procedures::{Footprint, PartitionSet, abort::Abort, transaction::MultiTx};
@@ -15,7 +15,10 @@ use tollgate_schema::{
     ring::{Ring, slot_token},
     value::Value,
 };
-use tollgate_storage::dynamic;
+use tollgate_storage::{
+    WriteError,
+    dynamic::{self, DynamicError},
+};
 
 /// The column from which a row's TTL counts.
 const AT: usize = 1;
@@ -51,7 +54,7 @@ pub fn locate(policy: &Policy, partitions: &Partitions<'_, '_>, id: &DecisionId)
         return partitions.every();
     }
 
-    let Some(row) = IndexKey::new(id).find(store, table) else { return PartitionSet::EMPTY };
+    let Some(row) = find_by_id(store, table, id) else { return PartitionSet::EMPTY };
     let token = column_value(store.catalog().table(table), row, HOME).as_integer();
     token.map_or(partitions.every(), |token| PartitionSet::one(ring.partition_of_token(token as i32)))
 }
@@ -69,37 +72,34 @@ pub fn record(
     };
 
     // A token that does not lead to `home` would hide the decision. NULL makes lookups search everywhere.
-    let mut token = slot_token(&decision.event[policy.event.home])
+    let token = slot_token(&decision.event[policy.event.home])
         .filter(|token| usize::from(ring.partition_of_token(*token)) == home)
         .map(i64::from);
 
-    // The row must last as long as the decision, even if the TTL is shortened.
-    let base_us = policy
-        .event
-        .ttl
-        .as_ref()
-        .map(|ttl| retention::expiry_us(policy, decision).saturating_sub(ttl.period_us));
-    let mut at_us = decision.decided_us.max(base_us.unwrap_or(i64::MIN));
-
+    // The base time of a backdated event depends on the TTL at the time, but never exceeds this.
+    let at_us = decision.decided_us.max(retention::base_us(policy, decision));
     let now_us = partitions.now_us;
     let store = partitions.store_mut(ring.partition_of_bytes(id).into());
-    let existing = IndexKey::new(id).find(store, table);
-    let existing =
-        existing.map(|row| [AT, HOME].map(|column| column_value(store.catalog().table(table), row, column)));
-    if let Some([Value::Timestamp(existing_us), existing_token]) = &existing {
-        at_us = at_us.max(*existing_us);
-        // The ID is used in several places, so lookups must search every partition.
-        if token != existing_token.as_integer() {
-            token = None;
-        }
+    let mut row =
+        [Value::Varbinary(id.to_vec()), Value::Timestamp(at_us), token.map_or(Value::Null, Value::BigInt)];
+
+    // Almost every ID is new, so the insert doubles as the lookup.
+    match dynamic::insert(store, table, &row, now_us) {
+        Err(DynamicError::Write(WriteError::Duplicate { .. })) => {}
+        other => return Ok(other?),
     }
 
-    let row =
-        [Value::Varbinary(id.to_vec()), Value::Timestamp(at_us), token.map_or(Value::Null, Value::BigInt)];
-    match existing {
-        Some(_) => Ok(dynamic::upsert(store, table, &row, &[], now_us)?),
-        None => Ok(dynamic::insert(store, table, &row, now_us)?),
+    let existing = dynamic::find(store, table, &row[..1])?.expect("the insert found a duplicate");
+    if let Value::Timestamp(existing_us) = existing[AT] {
+        row[AT] = Value::Timestamp(at_us.max(existing_us));
     }
+
+    // The ID is used in several places, so lookups must search every partition.
+    if existing[HOME] != row[HOME] {
+        row[HOME] = Value::Null;
+    }
+
+    Ok(dynamic::upsert(store, table, &row, &[], now_us)?)
 }
 
 /// Removes the ID of an erased decision, unless another partition has a decision with the same ID.
@@ -110,8 +110,8 @@ pub fn forget(tx: &mut MultiTx<'_>, tables: &SystemTables, id: &DecisionId) -> R
     for (table, _) in
         (0..).zip(&catalog.tables).filter(|(_, definition)| definition.decision_ids_source().is_some())
     {
-        if IndexKey::new(id).find(stores[partition], table).is_some()
-            && !stores.iter().any(|store| tables.has_decision(store, id))
+        if find_by_id(stores[partition], table, id).is_some()
+            && !stores.iter().any(|store| tables.decision_row(store, id).is_some())
         {
             dynamic::delete(stores[partition], table, &[Value::Varbinary(id.to_vec())])?;
         }

@@ -58,7 +58,7 @@ pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure
     } else {
         Code::Single(Box::new(move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             let event = read(&policy, parameters, tx.now_us())?;
-            let stored = decide::check_retry(&policy.event, tx, &event)?;
+            let stored = decide::check_retry(&policy, tx, &event)?;
             respond(&policy, Stores::from_transaction(tx), event, stored, results)
         }))
     };

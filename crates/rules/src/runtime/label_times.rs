@@ -8,7 +8,7 @@ use super::{
     buffers::with_key,
     labels,
     stored_decision::{DecisionHeader, LabelRecord},
-    system_tables::{IndexKey, Partitions},
+    system_tables::Partitions,
 };
 use crate::model::{DecisionId, LabeledHistory, SystemTables, decision_id, hex, text_of};
 use rustc_hash::{FxBuildHasher, FxHashMap};
@@ -16,9 +16,7 @@ use smallvec::SmallVec;
 use std::hash::BuildHasher;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{
-        Tables, TollgateCounters, TollgateCountersRef, TollgateDecisions, TollgateDecisionsRef,
-    },
+    builtin::tables::{Tables, TollgateCounters, TollgateCountersRef},
 };
 use tollgate_schema::{
     record::column_value,
@@ -130,9 +128,8 @@ impl LabelLogs for StoredLogs<'_> {
     }
 
     fn log<'a>(&'a self, store: &'a Store, id: &DecisionId, _: RowRef<'_>) -> Vec<LabelRecord<'a>> {
-        let row = IndexKey::new(id).find(store, self.tables.table_id(TollgateDecisions::ID));
-        let header =
-            row.and_then(|row| DecisionHeader::read(TollgateDecisionsRef::from(row).decision()).ok());
+        let row = self.tables.decision_row(store, id);
+        let header = row.and_then(|row| DecisionHeader::read(row.decision()).ok());
         header.and_then(|header| header.extras().ok()).map_or_else(Vec::new, |extras| extras.labels)
     }
 }

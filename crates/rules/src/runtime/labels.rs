@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateIndexer, TollgateLabels, TollgateRelabeled},
+    builtin::tables::{Tables, TollgateIndexer, TollgateRelabeled},
     parameter::{FromParameter, Parameter, ParameterError},
     partitions::{Footprint, PartitionSet},
     procedure::{Code, Kind, Procedure},
@@ -386,15 +386,14 @@ fn label_event(
 
     // Backtests need the time of the change (invariant 29). A logged label already carries it.
     if !is_logged {
-        let id = &known.id;
-        let expires = retention::expiry_us(policy, &known.decision);
-        partitions.at(home).tollgate_labels().upsert(TollgateLabels {
-            id,
-            at,
-            column_name,
-            label,
-            expires,
-        })?;
+        let row = [
+            Value::Varbinary(known.id.to_vec()),
+            Value::Timestamp(at),
+            Value::Timestamp(retention::base_us(policy, &known.decision)),
+            column_name.into(),
+            label.into(),
+        ];
+        dynamic::upsert(partitions.store_mut(home), policy.sources.records.labels, &row, &[], at)?;
     }
 
     // A label that arrives out of order may already have been withdrawn.
@@ -448,8 +447,9 @@ pub fn log_label(
     }
 
     // `decision` has been converted to the current columns, so it must not be written back.
-    let Some(stored) = policy.sources.system_tables.decision(store, id)? else { return Ok(None) };
-    let mut stored: StoredDecision<'_> = stored;
+    let Some(stored) = policy.decision_row(store, id) else { return Ok(None) };
+    let ttl_base = Value::Timestamp(stored.ttl_base());
+    let mut stored: StoredDecision<'_> = StoredDecision::read(stored.decision())?.into_owned();
     let mut horizon = Horizon::NONE;
     let log = &mut stored.extras.labels;
 
@@ -477,7 +477,13 @@ pub fn log_label(
 
     let mut bytes = Vec::new();
     stored.write(&mut bytes);
-    partitions.at(home).tollgate_decisions().update(id, |row| row.set_decision(&bytes))?;
+    let row = [
+        Value::Varbinary(id.to_vec()),
+        Value::Timestamp(stored.decided_us),
+        ttl_base,
+        Value::Varbinary(bytes),
+    ];
+    dynamic::upsert(partitions.store_mut(home), policy.sources.records.decisions, &row, &[], now_us)?;
     horizon.store(&policy.event.table_name, partitions)?;
     Ok(Some(true))
 }

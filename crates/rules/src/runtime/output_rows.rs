@@ -72,8 +72,15 @@ pub(crate) fn queue_review(
         closed_at: None,
         verdict: None,
         note: None,
-        expires: retention::expiry_us(policy, decision),
     })?;
+
+    let now_us = decision.decided_us;
+    let row = [
+        Value::Varbinary(id.to_vec()),
+        Value::Timestamp(now_us),
+        Value::Timestamp(retention::base_us(policy, decision)),
+    ];
+    dynamic::upsert(tx.store_mut(), policy.sources.records.review_times, &row, &[], now_us)?;
 
     cases::add_review(policy, tx, partition, id, decision)
 }

@@ -6,7 +6,7 @@ use crate::{
     model::{EntityPath, Policy},
 };
 use std::ops::RangeInclusive;
-use tollgate_procedures::{Footprint, builtin::tables::TollgateDecisions};
+use tollgate_procedures::Footprint;
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
 
 /// A lookup that a decision is expected to make.
@@ -68,7 +68,7 @@ impl Policy {
             }));
 
             let Some(id) = event.id else { return };
-            let decisions = (home, self.sources.system_tables.table_id(TollgateDecisions::ID));
+            let decisions = (home, self.sources.records.decisions);
             let ids = routing.decision_ids.map(|table| (ring.partition_of_bytes(&id), table));
 
             reads.extend([decisions].into_iter().chain(ids).map(|(partition, table)| KeyRead {

@@ -4,23 +4,25 @@
 use super::{
     buffers::with_key,
     inputs::Stores,
-    shared_lists,
+    retention, shared_lists,
     stored_decision::{IdentifiedDecision, StoredDecision},
 };
-use crate::model::{DataSources, DecisionId, EventTable, SystemTables};
+use crate::model::{DataSources, DecisionId, EventTable, Policy, SystemTables};
 use smallvec::SmallVec;
 use std::ops::Bound;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateDecisions, TollgateDecisionsRef, TollgateLists},
+    builtin::tables::TollgateLists,
     interrupt::Checkpoint,
     partitions::{PartitionSet, restart_with},
     transaction::{MultiTx, Tx},
 };
-use tollgate_schema::{catalog::TableId, ring::Ring, row::RowRef, types::Type, value::Value};
+use tollgate_schema::{
+    catalog::TableId, decision_tables::DecisionRow, ring::Ring, row::RowRef, types::Type, value::Value,
+};
 use tollgate_storage::{DeliveryError, KeyTag, Store, deliver_copies, dynamic, key};
 
-impl SystemTables {
+impl Policy {
     /// Prefetches the index slot for a new decision. IDs are random, so the insert would otherwise miss the
     /// cache.
     pub(crate) fn prefetch_decision(&self, store: &Store, id: &DecisionId) {
@@ -28,44 +30,54 @@ impl SystemTables {
             key::push_text(Some(id), key);
             KeyTag::from_encoded(key)
         });
-        store.prefetch_key(self.table_id(TollgateDecisions::ID), tag);
+        store.prefetch_key(self.sources.records.decisions, tag);
     }
 
-    /// Encodes a decision directly into its row. Inserting it through the generated row type would copy the
-    /// encoded bytes twice.
+    /// Encodes a decision directly into a new row.
     pub fn insert_decision(
         &self,
         store: &mut Store,
         id: &DecisionId,
         decision: &StoredDecision<'_>,
-        expires_us: i64,
     ) -> Result<(), Abort> {
-        let table = self.table_id(TollgateDecisions::ID);
         let now_us = decision.decided_us;
-        Ok(dynamic::insert_columns(store, table, now_us, |position, writer| {
-            debug_assert_eq!(writer.column.name, ["ID", "AT", "EXPIRES", "DECISION"][position.min(3)]);
+        Ok(dynamic::insert_columns(store, self.sources.records.decisions, now_us, |position, writer| {
+            debug_assert_eq!(writer.column.name, ["ID", "AT", "TTL_BASE", "DECISION"][position]);
             match position {
                 0 => writer.put_binary(|out| out.extend_from_slice(id)),
                 1 => writer.put_value(&Value::Timestamp(now_us)),
-                2 => writer.put_value(&Value::Timestamp(expires_us)),
-                3 => writer.put_binary(|out| decision.write(out)),
-                _ => writer.put_default(now_us),
+                2 => writer.put_value(&Value::Timestamp(retention::base_us(self, decision))),
+                _ => writer.put_binary(|out| decision.write(out)),
             }
         })?)
     }
 
-    pub(crate) fn has_decision(&self, store: &Store, id: &DecisionId) -> bool {
-        with_key(|key| {
-            key::push_text(Some(id), key);
-            store.find(self.table_id(TollgateDecisions::ID), key).is_some()
-        })
+    /// Looks up a decision on an event of the policy's table.
+    pub(crate) fn decision_row<'s>(&self, store: &'s Store, id: &DecisionId) -> Option<DecisionRow<'s>> {
+        find_by_id(store, self.sources.records.decisions, id).map(DecisionRow)
+    }
+}
+
+impl SystemTables {
+    /// Looks up a decision on an event of any table.
+    pub(crate) fn decision_row<'s>(&self, store: &'s Store, id: &DecisionId) -> Option<DecisionRow<'s>> {
+        self.decisions().iter().find_map(|table| find_by_id(store, *table, id)).map(DecisionRow)
     }
 
+    /// Looks up and decodes a decision on an event of any table.
     pub fn decision(&self, store: &Store, id: &DecisionId) -> Result<Option<StoredDecision<'static>>, Abort> {
-        let table = self.table_id(TollgateDecisions::ID);
-        let Some(row) = IndexKey::new(id).find(store, table) else { return Ok(None) };
-        Ok(Some(StoredDecision::read(TollgateDecisionsRef::from(row).decision())?.into_owned()))
+        let Some(row) = self.decision_row(store, id) else { return Ok(None) };
+        Ok(Some(StoredDecision::read(row.decision())?.into_owned()))
     }
+}
+
+/// Looks up a row in a table whose primary key is a decision ID.
+pub fn find_by_id<'s>(store: &'s Store, table: TableId, id: &[u8]) -> Option<RowRef<'s>> {
+    let found = with_key(|key| {
+        key::push_text(Some(id), key);
+        store.find(table, key)
+    });
+    found.map(|row| store.row(table, row))
 }
 
 /// The partitions of a transaction. Accessing a partition that it does not hold restarts the transaction.

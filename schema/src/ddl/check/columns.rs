@@ -195,7 +195,11 @@ pub(super) fn generated_key_name(table: &TableDef, primary: bool, key_columns: &
         name.push_str(&table.columns[*column].name);
     }
 
-    // The catalog is stored as DDL, so the name must stay within the parser's length limit.
+    shorten_name(name)
+}
+
+/// Fits a generated name within the parser's length limit, because the catalog is stored as DDL.
+pub(crate) fn shorten_name(mut name: String) -> String {
     if name.len() > NAME_BYTES_MAX {
         let suffix = format!("_{:08X}", crc32c::crc32c(name.as_bytes()));
         name.replace_range(NAME_BYTES_MAX - suffix.len().., &suffix);

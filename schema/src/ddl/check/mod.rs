@@ -16,6 +16,7 @@ mod topic;
 mod view;
 
 pub(super) use columns::checked_column;
+pub(crate) use columns::shorten_name;
 pub(super) use drop::exists;
 pub(super) use query_view::AnyView;
 
