@@ -109,6 +109,7 @@ CREATE TABLE TOLLGATE_DECLARATIONS (
 );
 
 -- Entries of the lists used by rules. Stored in partition 0. The entry '' records that a list exists.
+-- An entry that expires is also written to TOLLGATE_FORMER_ENTRIES, so that it can leave memory.
 CREATE TABLE TOLLGATE_LISTS (
   LIST           VARCHAR(128 BYTES)  NOT NULL,
   ENTRY          VARCHAR(1024 BYTES) NOT NULL,
@@ -117,7 +118,7 @@ CREATE TABLE TOLLGATE_LISTS (
   AUTHOR         VARCHAR(128 BYTES),
   AT             TIMESTAMP           NOT NULL,
   PRIMARY KEY (LIST, ENTRY)
-);
+) USING TTL 1 SECONDS ON COLUMN UNTIL;
 CREATE INDEX TOLLGATE_LISTS_IN_ORDER ON TOLLGATE_LISTS (LIST, ENTRY);
 
 -- Deployed rule sets, with the table definitions they were written for. Stored in partition 0.
@@ -143,7 +144,8 @@ CREATE TABLE TOLLGATE_DEPLOYMENTS (
 );
 CREATE INDEX TOLLGATE_DEPLOYMENTS_IN_ORDER ON TOLLGATE_DEPLOYMENTS (PACK, SERIAL);
 
--- Removed and replaced list entries, retained for backtests. Stored in partition 0.
+-- List entries that were removed or replaced, or that have an expiry time, retained for backtests. Stored in
+-- partition 0. The key starts with the time, so that adding an entry reads no data file.
 CREATE TABLE TOLLGATE_FORMER_ENTRIES (
   LIST           VARCHAR(128 BYTES)  NOT NULL,
   ENTRY          VARCHAR(1024 BYTES) NOT NULL,
@@ -151,9 +153,11 @@ CREATE TABLE TOLLGATE_FORMER_ENTRIES (
   UNTIL          TIMESTAMP,
   AUTHOR         VARCHAR(128 BYTES),
   ENDED_AT       TIMESTAMP           NOT NULL,
-  WAS_REMOVED    TINYINT             NOT NULL,  -- 0 if the entry was replaced
-  PRIMARY KEY (LIST, ENTRY, AT)
-) USING TTL 400 DAYS ON COLUMN ENDED_AT;
+  WAS_REMOVED    TINYINT             NOT NULL,  -- 0 if the entry expires or was replaced
+  PRIMARY KEY (AT, LIST, ENTRY)
+) TIERED USING TTL 400 DAYS ON COLUMN ENDED_AT;
+CREATE INDEX TOLLGATE_FORMER_ENTRIES_IN_ORDER ON TOLLGATE_FORMER_ENTRIES (AT);
+CREATE INDEX TOLLGATE_FORMER_ENTRIES_BY_ENTRY ON TOLLGATE_FORMER_ENTRIES (ENTRY, LIST);
 
 -- Penalties, rewards, tags and suppressions, each in the partition of its holder.
 CREATE TABLE TOLLGATE_LEDGERS (
@@ -173,18 +177,20 @@ CREATE TABLE TOLLGATE_LEDGERS (
   RULING         VARCHAR(1024 BYTES),
   RULED_BY       VARCHAR(128 BYTES),
   REVOKED_AT     TIMESTAMP,
+  NEEDED_UNTIL   TIMESTAMP           NOT NULL,  -- UNTIL, or later if it counts toward a daily cap
   PRIMARY KEY (ID)
-) USING TTL 400 DAYS ON COLUMN UNTIL;
+) TIERED USING TTL 400 DAYS ON COLUMN UNTIL;
 CREATE INDEX TOLLGATE_LEDGERS_OF_HOLDER ON TOLLGATE_LEDGERS (LEDGER, HOLDER, UNTIL);
 CREATE INDEX TOLLGATE_LEDGERS_BY_STATE ON TOLLGATE_LEDGERS (LEDGER, STATE, AT);
 
--- Timers for rules that run after a decision, stored in the partition of that decision.
+-- Timers for rules that run after a decision, stored in the partition of that decision. The TTL period is
+-- never reached: firing the timers advances the cutoff.
 CREATE TABLE TOLLGATE_TIMERS (
   ID             VARBINARY(16)       NOT NULL,
   DELAY_US       BIGINT              NOT NULL,
   DUE            TIMESTAMP           NOT NULL,
   PRIMARY KEY (ID, DELAY_US)
-);
+) TIERED USING TTL 36500 DAYS ON COLUMN DUE;
 CREATE INDEX TOLLGATE_TIMERS_IN_ORDER ON TOLLGATE_TIMERS (DUE);
 
 -- The last completed period of each scheduled policy, and the reference time of each task's schedule. An
@@ -419,3 +425,27 @@ CREATE TABLE TOLLGATE_DELIVERIES (
   PRIMARY KEY (WEBHOOK, MESSAGE_ID)
 );
 CREATE INDEX TOLLGATE_DELIVERIES_IN_ORDER ON TOLLGATE_DELIVERIES (WEBHOOK, STATE, DUE);
+
+-- Copies of the rows of TOLLGATE_LEDGERS that can still affect a decision. Rules read only these, which stay
+-- in memory. The columns of both tables must be identical.
+CREATE TABLE TOLLGATE_ACTIVE_LEDGERS (
+  ID             VARBINARY(16)       NOT NULL,
+  LEDGER         VARCHAR(512 BYTES)  NOT NULL,
+  HOLDER         VARCHAR(1024 BYTES) NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  UNTIL          TIMESTAMP           NOT NULL,
+  POINTS         BIGINT              NOT NULL,
+  DECISION       VARBINARY(16),
+  RULE_NAME      VARCHAR(1024 BYTES),
+  COUNTERPART    VARCHAR(1024 BYTES),
+  REASON         VARCHAR(1024 BYTES),
+  AUTHOR         VARCHAR(128 BYTES),
+  STATE          TINYINT             NOT NULL,
+  APPEAL         VARCHAR(1024 BYTES),
+  RULING         VARCHAR(1024 BYTES),
+  RULED_BY       VARCHAR(128 BYTES),
+  REVOKED_AT     TIMESTAMP,
+  NEEDED_UNTIL   TIMESTAMP           NOT NULL,
+  PRIMARY KEY (ID)
+) USING TTL 1 SECONDS ON COLUMN NEEDED_UNTIL;
+CREATE INDEX TOLLGATE_ACTIVE_LEDGERS_OF_HOLDER ON TOLLGATE_ACTIVE_LEDGERS (LEDGER, HOLDER, UNTIL);

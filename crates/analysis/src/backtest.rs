@@ -30,7 +30,7 @@ use std::{
 };
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef, TollgateLists},
+    builtin::tables::{Tables, TollgateActiveLedgers, TollgateLedgers, TollgateLedgersRef, TollgateLists},
     transaction::Outcome,
 };
 use tollgate_rules::{
@@ -47,6 +47,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::{TableDef, TableId},
     record::{column_value, default_value},
+    timestamp::MICROS_PER_DAY,
 };
 use tollgate_storage::{Extent, RowPrefetch, dynamic, prefetch_bytes, typed::Access};
 
@@ -204,12 +205,12 @@ impl Backtest<'_> {
         &self,
         snapshot: &HistorySnapshot<'_>,
         policies: &[&Policy],
-        shared: &SharedHistory<'_>,
+        shared: &SharedHistory,
     ) -> bool {
         let Some(candidate) = self.candidate else { return false };
         let key_of = |table: &TableDef| table.partition_column.map(|key| table.columns[key].name.clone());
 
-        let mut shared_rows = shared.lists.len();
+        let mut shared_rows = shared.list_changes;
         for id in tables_read(policies).into_iter().chain(policies.iter().map(|policy| policy.event.table)) {
             let Some(known) = snapshot.catalog().find(&candidate.table(id).name) else { continue };
             // The rows are distributed by the current partitioning column, so the candidate must use the same
@@ -228,14 +229,14 @@ impl Backtest<'_> {
     }
 
     /// Loads the data for replaying the partitions in `snapshot`, and stores the event labels in `tallies`.
-    fn prepare<'v>(
+    fn prepare(
         &self,
-        snapshot: &HistorySnapshot<'v>,
-        shared: &SharedHistory<'v>,
+        snapshot: &HistorySnapshot<'_>,
+        shared: &SharedHistory,
         tallies: &mut [PolicyResults<'_>],
         gaps: &mut Gaps,
         progress: &mut dyn Progress,
-    ) -> Result<Replay<'v>, Abort> {
+    ) -> Result<Replay, Abort> {
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
         let chronology =
             Chronology::new(snapshot, shared, &policies, &self.period, self.candidate.is_none(), progress)?;
@@ -273,15 +274,23 @@ impl Backtest<'_> {
     fn initial_lists(
         &self,
         policies: &[&Policy],
-        chronology: &Chronology<'_>,
+        chronology: &Chronology,
     ) -> Vec<tollgate_rules::model::ListUse> {
-        let listed_us = |name: &str, wanted: &str| {
-            let is_match = |change: &Change<'_>| match *change {
-                Change::List { list, entry, .. } => list == name && entry == wanted,
-                _ => false,
-            };
-            chronology.changes.iter().find(|(_, change)| is_match(change)).map(|(at_us, _)| *at_us)
-        };
+        let mut first_us = BTreeMap::<&str, BTreeMap<&str, Option<i64>>>::new();
+        for list in policies.iter().flat_map(|policy| &policy.sources.lists) {
+            let entries = list.initial_entries.iter().map(String::as_str).chain([model::LIST_MARKER]);
+            first_us.entry(&list.name).or_default().extend(entries.map(|entry| (entry, None)));
+        }
+
+        for (at_us, bytes) in chronology.changes() {
+            if let Change::List { list, entry, .. } = Change::read(&bytes)
+                && let Some(first) = first_us.get_mut(list).and_then(|entries| entries.get_mut(entry))
+            {
+                first.get_or_insert(at_us);
+            }
+        }
+
+        let listed_us = |list: &str, entry: &str| first_us[list][entry];
         let mut lists: Vec<_> = policies.iter().flat_map(|policy| policy.sources.lists.clone()).collect();
 
         for list in &mut lists {
@@ -296,7 +305,7 @@ impl Backtest<'_> {
     fn historical_policies(
         &self,
         snapshot: &HistorySnapshot<'_>,
-        chronology: &Chronology<'_>,
+        chronology: &Chronology,
     ) -> Result<FxHashMap<Ruleset, Vec<Policy>>, Abort> {
         if self.candidate.is_some() {
             return Ok(FxHashMap::default());
@@ -359,8 +368,8 @@ impl Backtest<'_> {
 }
 
 /// The history of one or more partitions, prepared for replay.
-struct Replay<'v> {
-    chronology: Chronology<'v>,
+struct Replay {
+    chronology: Chronology,
     /// The historical policies, used if there is no candidate.
     historical: FxHashMap<Ruleset, Vec<Policy>>,
     sandbox: Sandbox,
@@ -368,7 +377,7 @@ struct Replay<'v> {
     reads_labels: bool,
 }
 
-impl Replay<'_> {
+impl Replay {
     /// Replays the history, and reports one progress step per decision.
     fn run(
         mut self,
@@ -376,9 +385,9 @@ impl Replay<'_> {
         progress: &mut dyn Progress,
         consumer: Consumer<'_>,
     ) -> Result<(), Abort> {
-        let chronology @ Chronology { changes, end, .. } = &self.chronology;
+        let chronology @ Chronology { end, .. } = &self.chronology;
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
-        let mut changes = changes.iter().peekable();
+        let mut changes = chronology.changes().peekable();
         let mut labels = LabelReplay::new(&self.labels, &policies);
         let mut decisions =
             chronology.decisions().take_while(|decision| Some(decision.position) <= *end).peekable();
@@ -387,13 +396,14 @@ impl Replay<'_> {
         while decisions.peek().is_some() {
             let batch = Vec::from_iter(decisions.by_ref().take(RowPrefetch::KEYS));
             self.sandbox.prefetch(&batch, &policies)?;
+            self.sandbox.expire_entries(policies[0], batch[0].decided_us());
             left -= batch.len();
             for decision in &batch {
                 progress.step()?;
                 while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us())
                 {
                     progress.advance(0)?;
-                    self.sandbox.apply(change, *at_us, &policies)?;
+                    self.sandbox.apply(Change::read(&change), at_us, &policies)?;
                 }
 
                 if self.reads_labels && decision.is_in_period() {
@@ -441,7 +451,7 @@ impl Sandbox {
         &mut self,
         snapshot: &HistorySnapshot<'_>,
         policies: &[&Policy],
-        chronology: &Chronology<'_>,
+        chronology: &Chronology,
         gaps: &mut Gaps,
         progress: &mut dyn Progress,
     ) -> Result<(), Abort> {
@@ -492,10 +502,26 @@ impl Sandbox {
         Ok(())
     }
 
-    fn apply(&mut self, change: &Change<'_>, at: i64, policies: &[&Policy]) -> Result<(), Abort> {
+    /// Frees the list and ledger entries that no later decision can read. They are retained for an extra day,
+    /// because the replayed rules can have a daily cap that the original ones lacked.
+    fn expire_entries(&mut self, policy: &Policy, now_us: i64) {
+        const ROWS_MAX: usize = 1000;
+
+        for table in [TollgateLists::ID, TollgateActiveLedgers::ID] {
+            self.store.expire(
+                policy.sources.system_tables.table_id(table),
+                now_us - MICROS_PER_DAY,
+                ROWS_MAX,
+            );
+        }
+    }
+
+    fn apply(&mut self, change: Change<'_>, at: i64, policies: &[&Policy]) -> Result<(), Abort> {
+        self.expire_entries(policies[0], at);
+
         let tables = &policies[0].sources.system_tables;
         let tx = &mut tables.tx(&mut self.store, at);
-        match *change {
+        match change {
             Change::Unlist { list, entry } => {
                 tx.tollgate_lists().delete(list, entry)?;
             }
@@ -509,14 +535,16 @@ impl Sandbox {
                     at,
                 })?;
             }
-            Change::Revocation(entry) => {
+            Change::Revocation(row) => {
+                let entry = TollgateLedgersRef::from(row);
+
                 // Match by timestamp and decision, because renaming a rule changes its entry IDs.
                 let has_same_origin = |other: &TollgateLedgersRef<'_>| {
                     other.at() == entry.at() && other.decision() == entry.decision()
                 };
                 let all = ledgers::entries(
                     tx.store(),
-                    tables.table_id(TollgateLedgers::ID),
+                    tables.table_id(TollgateActiveLedgers::ID),
                     entry.ledger(),
                     entry.holder(),
                     at,
@@ -531,7 +559,8 @@ impl Sandbox {
             // Ignore duplicate-key errors. If the entry came from a delayed rule that is no longer delayed,
             // the replayed decision has already added it.
             Change::LedgerEntry(row) => {
-                let _ = self.store.insert(tables.table_id(TollgateLedgers::ID), row);
+                let _ = tx.store_mut().insert(tables.table_id(TollgateLedgers::ID), row);
+                ledgers::copy_to_active(tx, TollgateLedgersRef::from(row).id())?;
             }
         }
 

@@ -3,13 +3,12 @@
 //! order. Imported events are ordered by event time, and then by the order of their import.
 
 use crate::{
-    HistorySnapshot, Period, Progress, rows_of,
-    spill::{Sorted, Sorter, ordered, signed},
+    HistorySnapshot, NestedProgress, Period, Progress, rows_of,
+    spill::{Sorted, Sorter, id_key, ordered, signed},
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use std::{
     borrow::Cow,
-    cmp::Ordering,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 use tollgate_procedures::{
@@ -92,23 +91,58 @@ impl PastDecision<'_> {
     }
 }
 
-/// A change to a list or ledger. At equal timestamps, changes apply in variant order.
+/// A change to a list or ledger.
 #[derive(Clone, Copy)]
 pub(crate) enum Change<'v> {
     Unlist { list: &'v str, entry: &'v str },
     List { list: &'v str, entry: &'v str, until: Option<i64> },
     LedgerEntry(RowRef<'v>),
-    Revocation(TollgateLedgersRef<'v>),
+    Revocation(RowRef<'v>),
+}
+
+impl<'v> Change<'v> {
+    /// Adds the change under its time. At equal times, changes sort in variant order.
+    fn insert_into(self, changes: &mut Sorter<3>, at_us: i64) {
+        let (variant, first, second, until): (u8, _, _, _) = match self {
+            Change::Unlist { list, entry } => (0, list.as_bytes(), entry.as_bytes(), None),
+            Change::List { list, entry, until } => (1, list.as_bytes(), entry.as_bytes(), until),
+            Change::LedgerEntry(row) => (2, row.fixed, row.tail, None),
+            Change::Revocation(row) => (3, row.fixed, row.tail, None),
+        };
+
+        let length = u8::try_from(first.len()).expect("list names and fixed columns are short");
+        let until = until.unwrap_or(i64::MIN).to_le_bytes();
+        changes.insert(
+            [ordered(at_us), variant.into(), changes.inserts()],
+            &[&[variant, length], &until, first, second],
+        );
+    }
+
+    /// Decodes an item of [`Chronology::changes`].
+    pub(crate) fn read(bytes: &'v [u8]) -> Change<'v> {
+        let (&[variant, length, until @ ..], rest) =
+            bytes.split_first_chunk::<10>().expect("a change has a header");
+        let (first, second) = rest.split_at(length.into());
+        let until = Some(i64::from_le_bytes(until)).filter(|until| *until != i64::MIN);
+        let text = |bytes: &'v [u8]| str::from_utf8(bytes).expect("a string was written");
+
+        match variant {
+            0 => Change::Unlist { list: text(first), entry: text(second) },
+            1 => Change::List { list: text(first), entry: text(second), until },
+            2 => Change::LedgerEntry(RowRef { fixed: first, tail: second }),
+            _ => Change::Revocation(RowRef { fixed: first, tail: second }),
+        }
+    }
 }
 
 #[derive(Default)]
-pub(crate) struct Chronology<'v> {
+pub(crate) struct Chronology {
     decisions: Option<Sorted<4>>,
     /// The number of decisions.
     pub(crate) count: usize,
     /// The position of the last decision in the period.
     pub(crate) end: Option<Position>,
-    pub(crate) changes: Vec<(i64, Change<'v>)>,
+    changes: Option<Sorted<3>>,
     /// Whether the original decisions are to be reproduced. They saw imported events only after the import.
     pub(crate) is_verification: bool,
     /// The number of imported events.
@@ -147,30 +181,16 @@ pub(crate) fn event_fingerprint(policy: &Policy, at_us: i64, key: &Value) -> (i6
     (at_us, FxBuildHasher.hash_one((policy.event.table, key)))
 }
 
-/// Returns a comparator by `key` that yields periodically. Sorting millions of items takes about a second and
-/// must not starve live decisions.
-fn paced<T, K: Ord>(progress: &mut dyn Progress, key: impl Fn(&T) -> K) -> impl FnMut(&T, &T) -> Ordering {
-    let mut comparisons = 0_u8;
-    move |left, right| {
-        comparisons = comparisons.wrapping_add(1);
-        if comparisons == 0 {
-            progress.pace();
-        }
-        key(left).cmp(&key(right))
-    }
-}
-
-impl<'v> Chronology<'v> {
+impl Chronology {
     pub(crate) fn new(
-        snapshot: &HistorySnapshot<'v>,
-        shared: &SharedHistory<'v>,
+        snapshot: &HistorySnapshot<'_>,
+        shared: &SharedHistory,
         policies: &[&Policy],
         period: &Period,
         is_verification: bool,
         progress: &mut dyn Progress,
-    ) -> Result<Chronology<'v>, Abort> {
-        let mut chronology =
-            Chronology { changes: shared.lists.clone(), is_verification, ..Chronology::default() };
+    ) -> Result<Chronology, Abort> {
+        let mut chronology = Chronology { is_verification, ..Chronology::default() };
         let mut decisions = Sorter::new(&snapshot.scratch);
         progress.begin("reading decisions", Some(snapshot.decisions() as u64));
 
@@ -215,10 +235,7 @@ impl<'v> Chronology<'v> {
 
         chronology.count = decisions.inserts() as usize;
         chronology.decisions = Some(decisions.finish());
-        chronology.add_ledgers(snapshot, shared, &policies[0].id.pack);
-
-        let order = |(at_us, change): &(i64, Change<'_>)| (*at_us, !matches!(change, Change::Unlist { .. }));
-        chronology.changes.sort_by(paced(progress, order));
+        chronology.changes = Some(shared.changes(snapshot, &policies[0].id.pack, progress)?);
         Ok(chronology)
     }
 
@@ -227,15 +244,9 @@ impl<'v> Chronology<'v> {
         self.decisions.iter().flat_map(Sorted::iter).map(|(position, entry)| PastDecision { position, entry })
     }
 
-    fn add_ledgers(&mut self, snapshot: &HistorySnapshot<'v>, shared: &SharedHistory<'_>, pack: &str) {
-        for row in snapshot.system_rows(TollgateLedgers::ID) {
-            let entry = TollgateLedgersRef::from(row);
-            if shared.is_replayed(entry.at(), entry.decision().map(id_of)) {
-                self.changes.extend(entry.revoked_at().map(|at_us| (at_us, Change::Revocation(entry))));
-            } else if entry.ledger().split('.').next() == Some(pack) {
-                self.changes.push((entry.at(), Change::LedgerEntry(row)));
-            }
-        }
+    /// Returns the times and encodings of the list and ledger changes, in execution order.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = (i64, Cow<'_, [u8]>)> {
+        self.changes.iter().flat_map(Sorted::iter).map(|(key, bytes)| (signed(key[0]), bytes))
     }
 }
 
@@ -245,65 +256,122 @@ fn policy_position(policies: &[&Policy], decision: &DecisionHeader<'_>) -> Optio
 
 /// The history that all per-partition replays share. It is collected from all partitions, because a past
 /// decision may have written to lists or ledgers outside its own partition.
-#[derive(Default)]
-pub(crate) struct SharedHistory<'v> {
+pub(crate) struct SharedHistory {
     /// List changes, excluding those that the replay makes again.
-    pub(crate) lists: Vec<(i64, Change<'v>)>,
-    /// The timestamps and IDs of the reevaluated decisions that lists or ledgers may reference.
-    writers: FxHashSet<(i64, DecisionId)>,
+    lists: Sorted<3>,
+    /// The number of those changes.
+    pub(crate) list_changes: usize,
+    writers: Writers,
 }
 
-impl<'v> SharedHistory<'v> {
+impl SharedHistory {
     /// Reads the shared history. `snapshot` must cover all partitions.
     pub(crate) fn new(
-        snapshot: &HistorySnapshot<'v>,
+        snapshot: &HistorySnapshot<'_>,
         policies: &[&Policy],
         period: &Period,
         progress: &mut dyn Progress,
-    ) -> Result<SharedHistory<'v>, Abort> {
+    ) -> Result<SharedHistory, Abort> {
         progress.begin("reading lists and ledgers", None);
-        let ledgers = snapshot.system_rows(TollgateLedgers::ID).map(TollgateLedgersRef::from);
-        let writes = ledgers
-            .map(|entry| entry.decision().map(|_| entry.at()))
-            .chain(listings(snapshot).map(|listing| listing.decision.map(|_| listing.at_us)));
-        let mut times_us = FxHashSet::default();
-        for written_us in writes {
-            progress.pace();
-            if let Some(written_us) = written_us {
-                times_us.insert(written_us);
+        let writers = Writers::find(snapshot, policies, period, progress)?;
+
+        let mut lists = Sorter::new(&snapshot.scratch);
+        visit_listings(snapshot, progress, |Listing { list, entry, at_us, until, decision, removed_us }| {
+            if !writers.contain(at_us, decision) {
+                Change::List { list, entry, until }.insert_into(&mut lists, at_us);
             }
+            if let Some(removed_us) = removed_us {
+                Change::Unlist { list, entry }.insert_into(&mut lists, removed_us);
+            }
+        })?;
+
+        let list_changes = lists.inserts() as usize;
+        Ok(SharedHistory { lists: lists.finish(), list_changes, writers })
+    }
+
+    /// Returns the list changes, together with the changes to a pack's ledgers in `snapshot`.
+    fn changes(
+        &self,
+        snapshot: &HistorySnapshot<'_>,
+        pack: &str,
+        progress: &mut dyn Progress,
+    ) -> Result<Sorted<3>, Abort> {
+        let progress = &mut NestedProgress(progress);
+        let mut changes = Sorter::new(&snapshot.scratch);
+        for (key, bytes) in self.lists.iter() {
+            progress.step()?;
+            changes.insert(key, &[&bytes]);
         }
 
-        let mut shared = SharedHistory::default();
-        if !times_us.is_empty() {
-            snapshot.visit_all(snapshot.tables.decisions(), false, progress, |row| {
-                let row = DecisionRow(row);
-                if times_us.contains(&row.at()) {
-                    let header = DecisionHeader::read(row.decision())?;
-                    if period.contains(&header.at_us) && policy_position(policies, &header).is_some() {
-                        shared.writers.insert((row.at(), id_of(row.id())));
-                    }
+        snapshot.visit(snapshot.tables.table_id(TollgateLedgers::ID), true, progress, |row| {
+            let entry = TollgateLedgersRef::from(row);
+            if self.writers.contain(entry.at(), entry.decision().map(id_of)) {
+                if let Some(at_us) = entry.revoked_at() {
+                    Change::Revocation(row).insert_into(&mut changes, at_us);
                 }
+            } else if entry.ledger().split('.').next() == Some(pack) {
+                Change::LedgerEntry(row).insert_into(&mut changes, entry.at());
+            }
+            Ok(())
+        })?;
 
+        Ok(changes.finish())
+    }
+}
+
+/// The reevaluated decisions that wrote to lists or ledgers. Their writes are not copied into the replay,
+/// because the reevaluated rules decide whether to make them.
+struct Writers(Sorted<3>);
+
+impl Writers {
+    /// Returns a key that starts with the time, so that a scan of the decisions looks up adjacent keys.
+    fn key(at_us: i64, id: &[u8]) -> [u64; 3] {
+        let [high, low, time] = id_key(id, ordered(at_us));
+        [time, high, low]
+    }
+
+    fn find(
+        snapshot: &HistorySnapshot<'_>,
+        policies: &[&Policy],
+        period: &Period,
+        progress: &mut dyn Progress,
+    ) -> Result<Writers, Abort> {
+        let mut all = Sorter::new(&snapshot.scratch);
+        snapshot.visit(snapshot.tables.table_id(TollgateLedgers::ID), true, progress, |row| {
+            let entry = TollgateLedgersRef::from(row);
+            if let Some(id) = entry.decision() {
+                all.insert(Writers::key(entry.at(), id), &[]);
+            }
+            Ok(())
+        })?;
+        visit_listings(snapshot, progress, |listing| {
+            if let Some(id) = listing.decision {
+                all.insert(Writers::key(listing.at_us, &id), &[]);
+            }
+        })?;
+
+        let mut reevaluated = Sorter::new(&snapshot.scratch);
+        if all.inserts() > 0 {
+            let all = all.finish();
+            snapshot.visit_all(snapshot.tables.decisions(), true, progress, |row| {
+                let row = DecisionRow(row);
+                let key = Writers::key(row.at(), row.id());
+                let header = DecisionHeader::read(row.decision())?;
+                if period.contains(&header.at_us)
+                    && policy_position(policies, &header).is_some()
+                    && all.get(key).is_some()
+                {
+                    reevaluated.insert(key, &[]);
+                }
                 Ok(())
             })?;
         }
 
-        for Listing { list, entry, at_us, until, decision, removed_us } in listings(snapshot) {
-            progress.step()?;
-            if !shared.is_replayed(at_us, decision) {
-                shared.lists.push((at_us, Change::List { list, entry, until }));
-            }
-            shared.lists.extend(removed_us.map(|at_us| (at_us, Change::Unlist { list, entry })));
-        }
-
-        Ok(shared)
+        Ok(Writers(reevaluated.finish()))
     }
 
-    /// Returns whether a write came from a decision that is reevaluated. Such a write is not copied into the
-    /// replay, because the reevaluated rules decide whether to make it.
-    fn is_replayed(&self, at_us: i64, decision: Option<DecisionId>) -> bool {
-        decision.is_some_and(|id| self.writers.contains(&(at_us, id)))
+    fn contain(&self, at_us: i64, decision: Option<DecisionId>) -> bool {
+        decision.is_some_and(|id| self.0.get(Writers::key(at_us, &id)).is_some())
     }
 }
 
@@ -318,48 +386,35 @@ struct Listing<'v> {
     removed_us: Option<i64>,
 }
 
-fn listings<'v>(snapshot: &HistorySnapshot<'v>) -> impl Iterator<Item = Listing<'v>> {
+fn visit_listings(
+    snapshot: &HistorySnapshot<'_>,
+    progress: &mut dyn Progress,
+    mut visit: impl FnMut(Listing<'_>),
+) -> Result<(), Abort> {
+    // The entries that expire are also in the archive.
     let current = rows_of(&snapshot.snapshots[0], snapshot.tables.table_id(TollgateLists::ID));
-    let current = current.map(TollgateListsRef::from).map(|row| Listing {
-        list: row.list(),
-        entry: row.entry(),
-        at_us: row.at(),
-        until: row.until(),
-        decision: lists::decision_of(row.author()),
-        removed_us: None,
-    });
-
-    let archived = snapshot.system_rows(TollgateFormerEntries::ID).map(TollgateFormerEntriesRef::from);
-    current.chain(archived.map(|row| Listing {
-        list: row.list(),
-        entry: row.entry(),
-        at_us: row.at(),
-        until: row.until(),
-        decision: lists::decision_of(row.author()),
-        removed_us: (row.was_removed() == 1).then(|| row.ended_at()),
-    }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn digest(fingerprints: &[(i64, u64)]) -> EventDigest {
-        let mut digest = EventDigest::default();
-        for fingerprint in fingerprints {
-            digest.add(*fingerprint);
-        }
-        digest
+    for row in current.map(TollgateListsRef::from).filter(|row| row.until().is_none()) {
+        progress.step()?;
+        visit(Listing {
+            list: row.list(),
+            entry: row.entry(),
+            at_us: row.at(),
+            until: None,
+            decision: lists::decision_of(row.author()),
+            removed_us: None,
+        });
     }
 
-    #[test]
-    fn digest_depends_on_contents_but_not_order() {
-        let known = digest(&[(1, 7), (2, 8), (2, 8)]);
-        assert_eq!(known, digest(&[(2, 8), (1, 7), (2, 8)]));
-
-        for other in [&[(1, 7), (2, 8)][..], &[(1, 7), (1, 7), (2, 8)], &[(2, 7), (1, 8), (2, 8)], &[(1, 7)]]
-        {
-            assert_ne!(known, digest(other), "{other:?}");
-        }
-    }
+    snapshot.visit(snapshot.tables.table_id(TollgateFormerEntries::ID), true, progress, |row| {
+        let row = TollgateFormerEntriesRef::from(row);
+        visit(Listing {
+            list: row.list(),
+            entry: row.entry(),
+            at_us: row.at(),
+            until: row.until(),
+            decision: lists::decision_of(row.author()),
+            removed_us: (row.was_removed() == 1).then(|| row.ended_at()),
+        });
+        Ok(())
+    })
 }

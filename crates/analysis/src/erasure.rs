@@ -11,10 +11,10 @@ use tollgate_procedures::{
     builtin::{
         exports,
         tables::{
-            TollgateAudit, TollgateAuditRef, TollgateComments, TollgateCommentsRef, TollgateDeliveries,
-            TollgateDeliveriesRef, TollgateFormerEntries, TollgateFormerEntriesRef, TollgateLedgers,
-            TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateRelabeled, TollgateSessions,
-            TollgateSessionsRef, TollgateTimers,
+            TollgateActiveLedgers, TollgateAudit, TollgateAuditRef, TollgateComments, TollgateCommentsRef,
+            TollgateDeliveries, TollgateDeliveriesRef, TollgateFormerEntries, TollgateFormerEntriesRef,
+            TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateRelabeled,
+            TollgateSessions, TollgateSessionsRef, TollgateTimers,
         },
     },
     system_call::{message, system_call},
@@ -392,7 +392,7 @@ impl Search<'_, '_> {
         let is_distinctive = key.len() >= WORD_BYTES_MIN && key.parse::<i64>().is_err();
 
         // Entries of other holders are retained unless they mention the subject.
-        self.table(self.snapshot.tables.table_id(TollgateLedgers::ID), |row| {
+        let is_match = |row: RowRef<'_>| {
             let entry = TollgateLedgersRef::from(row);
             let mentions_subject =
                 || entry.counterpart() == Some(&key) || mentions(entry.reason(), word.as_deref());
@@ -407,7 +407,10 @@ impl Search<'_, '_> {
 
             entry.holder() == key && (ledgers.contains(ledger) || is_orphaned())
                 || is_by_decision && mentions_subject()
-        })
+        };
+
+        self.table(self.snapshot.tables.table_id(TollgateActiveLedgers::ID), is_match)?;
+        self.table(self.snapshot.tables.table_id(TollgateLedgers::ID), is_match)
     }
 
     /// Searches the built-in streams and the undelivered webhook messages.

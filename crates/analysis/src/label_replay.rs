@@ -39,7 +39,7 @@ impl LabelSchedule {
     /// Builds the schedule, which is empty unless the rules read labels.
     pub(crate) fn new(
         snapshot: &HistorySnapshot<'_>,
-        chronology: &Chronology<'_>,
+        chronology: &Chronology,
         reads_labels: bool,
         progress: &mut dyn Progress,
     ) -> Result<LabelSchedule, Abort> {

@@ -296,13 +296,14 @@ impl Sandbox {
         }
     }
 
-    /// Moves the rows of all history tables to temporary storage.
+    /// Moves the rows of all history tables and ledgers to temporary storage.
     fn flush(&mut self) {
         let Sandbox { store, scratch, disk, .. } = self;
         let (writer, cache) = disk
             .get_or_insert_with(|| (scratch.create(), SegmentCache::new(2 * scratch.buffer_bytes() as u64)));
         let histories = (0..).zip(&store.catalog().tables).filter_map(|(id, table)| {
-            matches!(table.kind, TableKind::Table(TableOrganization::History { .. })).then_some(id)
+            let is_history = matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
+            (is_history || table.name == "TOLLGATE_LEDGERS").then_some(id)
         });
         let options = FlushOptions { tables: &histories.collect(), bytes_min: 0, cache };
         let flush = or_raise(store.freeze().flush(options, &mut **writer));

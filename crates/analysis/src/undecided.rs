@@ -23,7 +23,7 @@ pub(crate) fn undecided_rows(
     id: TableId,
     policy: &Policy,
     policies: &[&Policy],
-    chronology: &Chronology<'_>,
+    chronology: &Chronology,
     progress: &mut dyn Progress,
 ) -> Result<Sorted<1>, Abort> {
     let table = snapshot.catalog().table(id);

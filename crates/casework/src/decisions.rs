@@ -21,6 +21,7 @@ use tollgate_schema::{
 use tollgate_storage::{
     Store, key,
     tier::{Direction, RowStream},
+    typed::Access,
 };
 
 system_call! {

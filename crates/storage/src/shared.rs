@@ -4,8 +4,14 @@
 //! immutable version, which shares the owner's copy-on-write pages and can be read without a lock.
 
 use crate::{Store, hashed_rows::HashedRows, id_table::SharedIds, keying::Keying, rows::RowPages};
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 use tollgate_schema::{catalog::TableId, row::RowRef};
+
+/// The number of deleted rows that a shared version may always keep in memory.
+const STALE_ROWS_MIN: u64 = 1024;
 
 /// An immutable version of a keyed table.
 #[derive(Debug)]
@@ -13,6 +19,8 @@ pub struct SharedRows {
     pages: RowPages,
     ids: SharedIds,
     keying: Keying,
+    /// Whether the owner has asked the other stores to release this version.
+    is_retired: AtomicBool,
 }
 
 impl SharedRows {
@@ -37,7 +45,12 @@ impl HashedRows {
         }
 
         let ids = self.ids.share(last.map(|last| &last.ids));
-        let rows = SharedRows { pages: self.rows.pages.freeze(), ids, keying: self.keying().clone() };
+        let rows = SharedRows {
+            pages: self.rows.pages.freeze(),
+            ids,
+            keying: self.keying().clone(),
+            is_retired: AtomicBool::new(false),
+        };
         self.shared.insert(Arc::new(rows)).clone()
     }
 }
@@ -62,6 +75,20 @@ impl Store {
     #[inline]
     pub fn shared_rows(&self) -> Option<&Arc<SharedRows>> {
         self.shared.as_ref()
+    }
+
+    /// Releases a shared version once most of its rows have expired in the owner, which cannot share a new
+    /// version on its own. Call this periodically in every store.
+    pub fn release_stale_shared(&mut self) {
+        self.shared.take_if(|rows| rows.is_retired.load(Ordering::Relaxed));
+
+        for table in &mut self.tables {
+            let crate::table::Body::Rows(rows) = &mut table.body else { continue };
+            let limit = 2 * rows.rows.pages.count() + STALE_ROWS_MIN;
+            if let Some(stale) = rows.shared.take_if(|shared| shared.pages.count() > limit) {
+                stale.is_retired.store(true, Ordering::Relaxed);
+            }
+        }
     }
 
     /// Discards the shared rows. Call this when their owner may change without sharing them again.

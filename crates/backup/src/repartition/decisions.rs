@@ -5,7 +5,9 @@ use super::{Mover, homes::Homes};
 use anyhow::{Result, ensure};
 use std::{collections::BTreeSet, ops::Bound};
 use tollgate_casework::search::indexer;
-use tollgate_procedures::builtin::tables::{TollgateComments, TollgateCommentsRef, TollgateLedgersRef};
+use tollgate_procedures::builtin::tables::{
+    TollgateActiveLedgers, TollgateComments, TollgateCommentsRef, TollgateLedgersRef,
+};
 use tollgate_registry::stored_models;
 use tollgate_rules::{
     CompiledCatalog, decision_id, hex,
@@ -147,6 +149,7 @@ impl Mover<'_> {
     }
 
     fn ledgers(&mut self, homes: &Homes) -> Result<()> {
+        let active = SystemTables::new(self.catalog).table_id(TollgateActiveLedgers::ID);
         self.each_row(LEDGERS, |mover, table, source, row| {
             let entry = TollgateLedgersRef::from(row);
             let home = mover.home(source, homes.keys_of_holder(entry.ledger(), entry.holder()));
@@ -155,13 +158,17 @@ impl Mover<'_> {
             mover.warn(unknown, home.is_none().into());
 
             let target = home.unwrap_or(mover.ring.partition_of_bytes(entry.holder().as_bytes()).into());
+            let is_active = IndexKey::new(entry.id()).find(mover.sources[source], active).is_some();
             if mover.insert_unique(target, table, row)?.is_none() {
-                return Ok(());
+                return if is_active { mover.insert(target, active, row) } else { Ok(()) };
             }
 
             let mut values = decode_row(mover.catalog.table(table), row);
             values[0] = Value::Varbinary(decision_id(&hex(&id_of(entry.id())), entry.holder()).to_vec());
             mover.warn("ledger entries that have a new ID, because theirs was taken", 1);
+            if is_active {
+                mover.upsert(target, active, &values)?;
+            }
             mover.upsert(target, table, &values)
         })
     }

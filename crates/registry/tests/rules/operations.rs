@@ -123,12 +123,26 @@ impl Harness {
         })
     }
 
+    /// Removes the expired list and ledger entries from memory, as a server does.
+    pub(super) fn expire_entries(&mut self) {
+        let now_us = self.0.now_us;
+        let catalog = self.0.catalog();
+        for store in self.0.stores_mut() {
+            for name in ["TOLLGATE_LISTS", "TOLLGATE_ACTIVE_LEDGERS"] {
+                let table = catalog.find(name).unwrap();
+                store.expire(table, catalog.table(table).ttl.as_ref().unwrap().cutoff(now_us), 100_000);
+            }
+            store.release_stale_shared();
+        }
+    }
+
     /// Runs a random mix of events and operator actions. Timers, fraud labels and ledger edits depend on
     /// earlier decisions, so disable `with_feedback` when comparing runs with different rules.
     pub(super) fn simulate(&mut self, seed: u64, steps: std::ops::Range<u32>, with_feedback: bool) {
         let mut random = StdRng::seed_from_u64(seed);
         for step in steps {
             self.0.now_us += [1_000, MINUTE_US / 10, MINUTE_US, 120 * MINUTE_US][random.random_range(0..4)];
+            self.expire_entries();
             let now_us = self.0.now_us;
             let earlier = random.random_range(step.saturating_sub(30)..=step).to_string();
             let [wallet, payee, device] =
@@ -789,4 +803,18 @@ fn model_diff_is_summarized() {
     });
     assert_eq!(diff::between(&before, &before), []);
     assert!(diff::between(&before, &after)[0].after.as_ref().is_some_and(|text| text.len() < 99));
+}
+
+#[test]
+fn expired_points_leave_memory_and_remain_in_the_statement() {
+    let mut harness = Harness::new(&wallet_with(&[("give = { trust = 1 }", "give = { heat = 10 }")]));
+    harness.spend("w", "1", 1000, "d");
+    harness.dispute("w", EntryState::Appealed).unwrap();
+    assert_eq!(harness.0.table("TOLLGATE_ACTIVE_LEDGERS"), harness.0.table("TOLLGATE_LEDGERS"));
+
+    harness.0.now_us += 399 * DAY_US;
+    harness.expire_entries();
+    let statement = harness.dispute("w", EntryState::Upheld).unwrap();
+    assert_eq!((statement.balance, statement.entries.len()), (0, 1));
+    assert!(harness.0.table("TOLLGATE_ACTIVE_LEDGERS").rows.is_empty());
 }

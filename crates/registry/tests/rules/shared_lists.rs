@@ -1,7 +1,11 @@
 //! Lists that are stored once per node.
 
-use super::operations::{Harness, wallet_with};
-use tollgate_rules::runtime::timers::TimersFire;
+use super::operations::{DAY_US, Harness, wallet_with};
+use std::sync::Arc;
+use tollgate_rules::runtime::{
+    lists::{ListChange, ListEntry},
+    timers::TimersFire,
+};
 
 fn rows(harness: &Harness) -> Vec<usize> {
     let table = harness.0.catalog().find("TOLLGATE_LISTS").unwrap();
@@ -32,4 +36,41 @@ fn lists_are_stored_in_one_partition() {
     let mut harness = Harness::new(&wallet_with(&[]));
     list_devices(&mut harness);
     assert_eq!(rows(&harness), [5, 0, 0, 0]);
+}
+
+#[test]
+fn expired_entries_leave_the_table_and_its_shared_version() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    let before = rows(&harness);
+    let until_us = Some(harness.0.now_us + DAY_US);
+    let entry =
+        |number| ListEntry { entry: format!("d{number}"), until_us, reason: None, author: None, at_us: 0 };
+    let put = (0..2000).map(entry).collect();
+    harness.0.call_system(&ListChange { list: "crowded_devices".into(), put, remove: Vec::new() }).unwrap();
+    assert_eq!(harness.spend("w", "1", 1, "d7"), "REVIEW");
+    let shared = Arc::downgrade(harness.0.stores_mut()[1].shared_rows().unwrap());
+
+    harness.0.now_us += 2 * DAY_US;
+    harness.expire_entries();
+    assert_eq!(rows(&harness), before);
+    assert!(shared.upgrade().is_none());
+    assert_eq!(harness.0.table("TOLLGATE_FORMER_ENTRIES").rows.len(), 2000);
+    assert_eq!(harness.spend("w", "2", 1, "d7"), "PASS");
+}
+
+#[test]
+fn a_replaced_entry_does_not_outlast_its_successor_in_the_archive() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    let now_us = harness.0.now_us;
+    for days in [3000, 1] {
+        let until_us = Some(now_us + days * DAY_US);
+        let put = vec![ListEntry { entry: "d".into(), until_us, reason: None, author: None, at_us: 0 }];
+        harness
+            .0
+            .call_system(&ListChange { list: "crowded_devices".into(), put, remove: Vec::new() })
+            .unwrap();
+    }
+
+    let table = harness.0.catalog().find("TOLLGATE_FORMER_ENTRIES").unwrap();
+    assert_eq!(harness.0.stores_mut()[0].expire(table, now_us + 2 * DAY_US, 10).rows, 2);
 }

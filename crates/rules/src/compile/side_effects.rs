@@ -7,7 +7,10 @@ use crate::{
     runtime::ledgers::POINTS_MAX,
 };
 use rustc_hash::FxHashMap;
-use tollgate_procedures::{builtin::tables::TollgateLedgers, json};
+use tollgate_procedures::{
+    builtin::tables::{TollgateActiveLedgers, TollgateLedgers},
+    json,
+};
 use tollgate_schema::{catalog::PackDef, duration, suggest::did_you_mean, value::convert};
 use toml::Spanned;
 
@@ -41,6 +44,7 @@ pub(super) fn ledgers_of(
 
         Ok(Ledger {
             table: tables.table_id(TollgateLedgers::ID),
+            active_table: tables.table_id(TollgateActiveLedgers::ID),
             name: name.clone(),
             full_name: format!("{}.{name}", pack.name),
             entity: entity.clone(),

@@ -198,7 +198,10 @@ pub enum LedgerKind {
 /// The declaration of a ledger.
 #[derive(Clone, Debug)]
 pub struct Ledger {
+    /// The table with all entries, most of which are on disk.
     pub(crate) table: TableId,
+    /// The table with the entries that rules read.
+    pub(crate) active_table: TableId,
     pub name: String,
     /// `pack.name`, as stored in rows.
     pub full_name: String,

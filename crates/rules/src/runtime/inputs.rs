@@ -356,7 +356,7 @@ impl RuleInputs for StoreInputs<'_> {
         let is_local = path.is_home || self.all.is_empty();
 
         // Skip formatting the key if the ledger table is empty.
-        if is_local && self.home.count(path.ledgers[ledger].table) == 0 {
+        if is_local && self.home.count(path.ledgers[ledger].active_table) == 0 {
             return self.is_known(entity).then_some(0);
         }
 

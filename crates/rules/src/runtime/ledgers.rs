@@ -8,7 +8,7 @@ use super::{
     buffers::with_key,
     routing::{former_partition, key_footprint},
     stored_decision::IdentifiedDecision,
-    system_tables::{IndexKey, Partitions, id_of, random_id},
+    system_tables::{IndexKey, Partitions, find_by_id, id_of, random_id},
 };
 use crate::model::{
     DataSources, DecisionId, EntityPath, Ledger, LedgerKind, Policies, clip, decision_id, hex, iso,
@@ -16,15 +16,22 @@ use crate::model::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::ops::Bound;
 use tollgate_procedures::{
     Footprint,
     abort::Abort,
-    builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef},
+    builtin::tables::{Tables, TollgateActiveLedgers, TollgateLedgers, TollgateLedgersRef},
     system_call::{message, system_call},
     transaction::{MultiTx, Tx},
 };
-use tollgate_schema::{catalog::TableId, ring::Ring, suggest::did_you_mean, timestamp::MICROS_PER_DAY};
-use tollgate_storage::{Store, key, typed::Access};
+use tollgate_schema::{
+    catalog::TableId, ring::Ring, row::RowRef, suggest::did_you_mean, timestamp::MICROS_PER_DAY,
+};
+use tollgate_storage::{
+    Store, key,
+    tier::{Direction, RowStream},
+    typed::Access,
+};
 use utoipa::ToSchema;
 
 /// The highest allowed cap. Each entry has at least one point, so this also bounds the entries that a rule
@@ -34,7 +41,7 @@ pub(crate) const POINTS_MAX: i64 = 10_000;
 /// The maximum number of entries in a response.
 pub(crate) const SHOWN_MAX: usize = 200;
 
-/// The index numbers of the ledger table.
+/// The index numbers of the ledger table. The table of active entries has only the first.
 const BY_HOLDER: usize = 0;
 const BY_STATE: usize = 1;
 
@@ -117,6 +124,8 @@ pub(crate) struct NewEntry<'a> {
     pub(crate) holder: &'a str,
     pub(crate) points: i64,
     pub(crate) duration_us: i64,
+    /// Whether the entry counts toward a daily cap, even after it has expired.
+    pub(crate) is_capped_daily: bool,
     pub(crate) decision: Option<&'a DecisionId>,
     pub(crate) rule: Option<&'a str>,
     pub(crate) counterpart: Option<&'a str>,
@@ -127,7 +136,9 @@ pub(crate) struct NewEntry<'a> {
 impl NewEntry<'_> {
     pub(crate) fn write(self, tx: &mut Tx<'_>, ledger: &str) -> Result<(), Abort> {
         let at = tx.now_us();
-        Ok(tx.tollgate_ledgers().insert(TollgateLedgers {
+        let needed_us =
+            if self.is_capped_daily { self.duration_us.max(MICROS_PER_DAY) } else { self.duration_us };
+        tx.tollgate_ledgers().insert(TollgateLedgers {
             id: &self.id,
             ledger,
             holder: clip(self.holder),
@@ -144,11 +155,29 @@ impl NewEntry<'_> {
             ruling: None,
             ruled_by: None,
             revoked_at: None,
-        })?)
+            needed_until: at + needed_us,
+        })?;
+
+        copy_to_active(tx, &self.id)
     }
 }
 
-/// Returns a holder's entries that expire after `after_us`, including revoked ones.
+/// Makes a new or changed entry visible to rules, unless it can no longer affect a decision.
+pub fn copy_to_active(tx: &mut Tx<'_>, id: &[u8]) -> Result<(), Abort> {
+    let table = tx.tables()[usize::from(TollgateActiveLedgers::ID)];
+    tx.tollgate_active_ledgers().delete(id)?;
+
+    let Some(entry) = tx.read().tollgate_ledgers().get(id) else { return Ok(()) };
+    if entry.needed_until() > tx.now_us() {
+        let row = RowRef::from(entry).to_buf();
+        tx.store_mut().insert(table, row.as_ref())?;
+    }
+
+    Ok(())
+}
+
+/// Returns a holder's entries that expire after `after_us`, including revoked ones. `table` holds either all
+/// entries, mostly on disk, or the active ones.
 pub fn entries<'s>(
     store: &'s Store,
     table: TableId,
@@ -173,8 +202,17 @@ pub(crate) fn may_have_entries(store: &Store, table: TableId, ledger: &str, hold
     })
 }
 
+/// Returns the entries of all holders.
+pub(crate) fn all_entries<'s>(
+    store: &'s Store,
+    table: TableId,
+    ledger: &str,
+) -> impl Iterator<Item = TollgateLedgersRef<'s>> + use<'s> {
+    IndexKey::new(ledger).all(store, table, BY_HOLDER).map(TollgateLedgersRef::from)
+}
+
 /// Returns all entries of a ledger that are in `state`, oldest first.
-pub(crate) fn entries_in_state<'s>(
+fn entries_in_state<'s>(
     store: &'s Store,
     table: TableId,
     ledger: &str,
@@ -197,7 +235,7 @@ pub(crate) fn revoke_all(
     reason: Option<&str>,
     author: Option<&str>,
 ) -> Result<(), Abort> {
-    let table = tx.tables()[usize::from(TollgateLedgers::ID)];
+    let table = tx.tables()[usize::from(TollgateActiveLedgers::ID)];
     let now_us = tx.now_us();
     let active = entries(tx.store(), table, ledger, holder, now_us).filter(|entry| is_active(entry, now_us));
     let ids: Vec<_> = active.map(|entry| id_of(entry.id())).collect();
@@ -225,16 +263,16 @@ pub fn set_state(
         }
     })?;
 
-    Ok(())
+    copy_to_active(tx, id)
 }
 
 impl Ledger {
     pub(crate) fn balance(&self, store: &Store, holder: &str, now_us: i64) -> i64 {
-        if !may_have_entries(store, self.table, &self.full_name, holder) {
+        if !may_have_entries(store, self.active_table, &self.full_name, holder) {
             return 0;
         }
 
-        let mut entries = entries(store, self.table, &self.full_name, holder, now_us);
+        let mut entries = entries(store, self.active_table, &self.full_name, holder, now_us);
         match self.kind {
             LedgerKind::Tag => entries.any(|entry| is_active(&entry, now_us)).into(),
             _ => entries.map(|entry| self.current_points(&entry, now_us)).sum::<i64>().min(self.max_points),
@@ -260,7 +298,8 @@ impl Ledger {
     pub(crate) fn add_entry(&self, tx: &mut Tx<'_>, mut new: NewEntry<'_>) -> Result<bool, Abort> {
         let store = tx.store();
         let now_us = tx.now_us();
-        let expiring_after = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
+        let expiring_after =
+            |time_us| entries(store, self.active_table, &self.full_name, new.holder, time_us);
 
         // A counterpart earns nothing if it is blank, is the holder, or already has an unexpired entry.
         let is_farmed = new.counterpart.is_some_and(|other| {
@@ -307,19 +346,29 @@ impl Ledger {
             return Ok(false);
         }
 
+        new.is_capped_daily = self.max_points_per_day.is_some();
         new.write(tx, &self.full_name)?;
         Ok(true)
     }
 
+    /// Streams all entries of a holder, latest expiry first, without keeping those from disk in memory.
+    fn history<'s>(&self, store: &'s Store, holder: &str) -> RowStream<'s> {
+        let key = IndexKey::new(&self.full_name).text(clip(holder)).into_bytes();
+        let bound = Bound::Included(&key[..]);
+        store.reader(self.table).index_range(BY_HOLDER, bound, bound, Direction::Backward)
+    }
+
     fn statement(&self, tx: &mut MultiTx<'_>, partitions: &[usize], holder: String) -> HolderStatement {
         let now_us = tx.now_us();
+
         let mut balance = 0;
         let mut shown = Vec::new();
         for &partition in partitions {
             let tx = tx.partition(partition);
-            let all: Vec<_> = entries(tx.store(), self.table, &self.full_name, &holder, 0).collect();
-            let latest = all.iter().rev().take(SHOWN_MAX);
-            shown.extend(latest.map(|entry| (entry.until(), self.describe(entry, now_us))));
+            for row in self.history(tx.store(), &holder).take(SHOWN_MAX) {
+                let entry = TollgateLedgersRef::from(row.row());
+                shown.push((entry.until(), self.describe(&entry, now_us)));
+            }
             balance += self.balance(tx.store(), &holder, now_us);
         }
 
@@ -523,9 +572,10 @@ pub(crate) fn add_points(
         });
 
         if let Some(id) = id {
-            let mut existing = entries(tx.store(), ledger.table, &ledger.full_name, holder, 0);
-            match existing.find(|entry| entry.id().starts_with(&id[..HALF_ID])) {
-                Some(entry) if *entry.id() == id => return Ok(()),
+            let mut existing =
+                ledger.history(tx.store(), holder).map(|row| id_of(TollgateLedgersRef::from(row.row()).id()));
+            match existing.find(|other| other.starts_with(&id[..HALF_ID])) {
+                Some(other) if other == id => return Ok(()),
                 Some(_) => {
                     return Err(Abort::user(
                         "the Idempotency-Key was already used with different points, duration or reason; \
@@ -572,17 +622,32 @@ pub(crate) fn dispute(
 
     call.holding.change(policies, tx, |tx, partitions, ledger, holder| {
         let now_us = tx.now_us();
-        let is_selected = |entry: &TollgateLedgersRef<'_>| match &call.entry {
-            Some(id) => parse_id(id) == Some(id_of(entry.id())),
-            // An appeal still needs a ruling after its entry has expired.
-            None => is_active(entry, now_us) || entry.state() == Appealed as i8,
-        };
-
         let mut has_selected = false;
         let mut ids = Vec::new();
         for &partition in partitions {
             let tx = tx.partition(partition);
-            for entry in entries(tx.store(), ledger.table, &ledger.full_name, holder, 0).filter(is_selected) {
+            let store = tx.store();
+            let table = ledger.table;
+            let name = ledger.full_name.as_str();
+
+            // Neither lookup reads the holder's expired entries, except for pending appeals.
+            let selected = match &call.entry {
+                Some(id) => Vec::from_iter(
+                    parse_id(id).and_then(|id| find_by_id(store, table, &id)).map(TollgateLedgersRef::from),
+                ),
+                None => {
+                    let active = entries(store, ledger.active_table, name, holder, now_us)
+                        .filter(|entry| is_active(entry, now_us));
+                    // An appeal still needs a ruling after its entry has expired.
+                    let appealed = entries_in_state(store, table, name, Appealed)
+                        .filter(|entry| !is_active(entry, now_us));
+                    active.chain(appealed).collect()
+                }
+            };
+
+            for entry in
+                selected.iter().filter(|entry| entry.ledger() == name && entry.holder() == clip(holder))
+            {
                 has_selected = true;
                 if from.iter().any(|state| *state as i8 == entry.state()) {
                     ids.push((partition, id_of(entry.id())));

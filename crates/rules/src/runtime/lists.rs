@@ -20,7 +20,7 @@ use tollgate_procedures::{
     system_call::{message, system_call},
     transaction::{MultiTx, Tx},
 };
-use tollgate_schema::{suggest::did_you_mean, value::Value};
+use tollgate_schema::{suggest::did_you_mean, timestamp::MICROS_PER_DAY, value::Value};
 use tollgate_storage::{Store, dynamic, key, typed::Access};
 use utoipa::openapi::{self, Object, OneOf, RefOr, Schema};
 
@@ -29,6 +29,9 @@ const BY_LIST_AND_ENTRY: usize = 0;
 
 /// The maximum number of entries in one change or response.
 pub const ENTRIES_MAX: usize = 10_000;
+
+/// The TTL of `TOLLGATE_FORMER_ENTRIES`.
+const ARCHIVE_US: i64 = 400 * MICROS_PER_DAY;
 
 /// The author prefix of entries added by a rule. The decision ID follows it.
 const BY_DECISION: &str = "decision ";
@@ -59,11 +62,32 @@ pub(crate) fn add_for_decision(
     // Only partition 0 stores the entry, but publishing it to the others requires holding them all.
     partitions.require(partitions.every());
 
-    archive_entry(&mut partitions.at(0), row.list, row.entry, false)?;
     let author = format!("{BY_DECISION}{}", hex(id));
-    partitions.at(0).tollgate_lists().upsert(TollgateLists { author: Some(&author), ..row })?;
+    put_entry(&mut partitions.at(0), TollgateLists { author: Some(&author), ..row })?;
     partitions.publish_lists();
     Ok(true)
+}
+
+/// Adds or replaces an entry. One that expires is archived in advance, so that its expiry takes no work.
+fn put_entry(tx: &mut Tx<'_>, row: TollgateLists<'_>) -> Result<(), Abort> {
+    let TollgateLists { list, entry, at, until, author, .. } = row;
+    archive_entry(tx, list, entry, false)?;
+    tx.tollgate_lists().upsert(row)?;
+
+    if let Some(until_us) = until {
+        let ended_at = until_us.max(at);
+        tx.tollgate_former_entries().upsert(TollgateFormerEntries {
+            list,
+            entry,
+            at,
+            until,
+            author,
+            ended_at,
+            was_removed: 0,
+        })?;
+    }
+
+    Ok(())
 }
 
 /// Archives an entry before it is replaced or removed, so that backtests can reconstruct the list.
@@ -73,7 +97,15 @@ fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> 
     let Some(row) = read.tollgate_lists().get(list, entry) else { return Ok(()) };
 
     // An entry with this timestamp was written by this transaction (invariant 5), so it has no past.
-    if entry == LIST_MARKER || row.at() == ended_at {
+    if row.at() == ended_at {
+        tx.tollgate_former_entries().delete(ended_at, list, entry)?;
+        return Ok(());
+    }
+
+    // An entry that expires is archived already. Renewing it does not read that row from disk, unless
+    // backtests would consider it active again once its successor has left the archive.
+    let ends_in_time = row.until().is_some_and(|until_us| until_us <= ended_at + ARCHIVE_US);
+    if entry == LIST_MARKER || ends_in_time && !is_removed {
         return Ok(());
     }
 
@@ -234,9 +266,6 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
     }
 
     let now_us = tx.now_us();
-    for entry in &put {
-        archive_entry(&mut tx.partition(0), &list, &entry.entry, false)?;
-    }
     for entry in &remove {
         archive_entry(&mut tx.partition(0), &list, entry, true)?;
     }
@@ -249,14 +278,17 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
     }
 
     for entry in put.iter().filter(|entry| entry.entry != LIST_MARKER) {
-        tx.tollgate_lists().upsert(TollgateLists {
-            list: &list,
-            entry: &entry.entry,
-            until: entry.until_us,
-            reason: entry.reason.as_deref(),
-            author: entry.author.as_deref(),
-            at: now_us,
-        })?;
+        put_entry(
+            &mut tx,
+            TollgateLists {
+                list: &list,
+                entry: &entry.entry,
+                until: entry.until_us,
+                reason: entry.reason.as_deref(),
+                author: entry.author.as_deref(),
+                at: now_us,
+            },
+        )?;
     }
 
     Ok(removed)

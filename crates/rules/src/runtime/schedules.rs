@@ -62,7 +62,7 @@ pub fn entity_keys(
     if policy.logic.reads_ledgers_of(0) {
         let table = policy.sources.system_tables.table_id(TollgateLedgers::ID);
         let ledgers = &policy.sources.entities[0].ledgers;
-        for row in snapshots.iter().flat_map(|snapshot| snapshot.scan(table)) {
+        for row in snapshots.iter().flat_map(|snapshot| snapshot.stream_rows(table)) {
             pause();
             let entry = TollgateLedgersRef::from(row.row());
             if ledgers.iter().any(|ledger| ledger.full_name == entry.ledger()) {

@@ -19,7 +19,7 @@ pub fn publish(stores: &mut [&mut Store]) {
 }
 
 /// Looks up an entry by its encoded key, from any partition. Restarts the transaction with all partitions if
-/// the lists have not been published in this leader epoch.
+/// the lists have not been published in this leader epoch, or were released after most entries had expired.
 #[inline]
 pub(super) fn find<'s>(store: &'s Store, table: TableId, key: &[u8]) -> Option<RowRef<'s>> {
     match (store.shared_rows(), store.placement()) {

@@ -154,7 +154,7 @@ fn apply_one(
                 rule: Some(name),
                 counterpart: counterpart.as_deref(),
                 reason: reason.as_deref(),
-                author: None,
+                ..NewEntry::default()
             };
 
             ledger.add_entry(&mut partitions.for_key(key), entry)

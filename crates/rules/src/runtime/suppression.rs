@@ -2,14 +2,14 @@
 //! succeeds. Each policy stores them in a ledger of its first entity.
 
 use super::{
-    ledgers::{self, EntryState, NewEntry},
+    ledgers::{self, NewEntry},
     system_tables::random_id,
 };
 use crate::model::{DataSources, EventTable, Policies, PolicyName, Rule, iso, json_message, with_text_of};
 use serde::{Deserialize, Serialize};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateLedgers, TollgateLedgersRef},
+    builtin::tables::{TollgateActiveLedgers, TollgateLedgersRef},
     system_call::system_call,
     transaction::MultiTx,
 };
@@ -87,7 +87,7 @@ pub(crate) fn list(
 ) -> Result<SuppressionList, Abort> {
     let policy = policies.find(&call.policy)?;
     let now_us = tx.now_us();
-    let table = policy.sources.system_tables.table_id(TollgateLedgers::ID);
+    let table = policy.sources.system_tables.table_id(TollgateActiveLedgers::ID);
     let ledger = &policy.sources.suppressions;
     let key =
         call.holder.as_ref().zip(policy.sources.entities.first()).map(|(holder, entity)| entity.key(holder));
@@ -97,7 +97,7 @@ pub(crate) fn list(
     for store in tx.stores() {
         match &holder {
             Some(holder) => active.extend(ledgers::entries(store, table, ledger, holder, now_us)),
-            None => active.extend(ledgers::entries_in_state(store, table, ledger, EntryState::Given)),
+            None => active.extend(ledgers::all_entries(store, table, ledger)),
         }
     }
 
@@ -156,7 +156,7 @@ pub(crate) fn suppress(
     let stays_suppressed = |rule: Option<&str>| {
         lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
     };
-    let table = policy.sources.system_tables.table_id(TollgateLedgers::ID);
+    let table = policy.sources.system_tables.table_id(TollgateActiveLedgers::ID);
     let now_us = tx.now_us();
     let ended = ledgers::entries(tx.store(), table, ledger, holder, now_us)
         .filter(|entry| ledgers::is_active(entry, now_us) && !stays_suppressed(entry.rule_name()))
@@ -211,7 +211,7 @@ fn suppressions_of<'s>(
     holder: &Value,
     now_us: i64,
 ) -> Vec<TollgateLedgersRef<'s>> {
-    let table = sources.system_tables.table_id(TollgateLedgers::ID);
+    let table = sources.system_tables.table_id(TollgateActiveLedgers::ID);
     if home.count(table) == 0 {
         return Vec::new();
     }

@@ -8,7 +8,7 @@ use super::{
     system_tables::{Partitions, id_of},
 };
 use crate::model::{FollowUp, Policies, SystemTables, hex};
-use std::ops::Bound;
+use std::{collections::BTreeMap, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateTimers, TollgateTimersRef},
@@ -147,6 +147,13 @@ pub(crate) fn fire(
         if let Err(error) = result {
             report.failures.push(format!("{} after decision {}: {error}", rules.id.full_name, hex(&id)));
         }
+    }
+
+    // Without a cutoff, the next call would scan past the deleted timers that are still in data files.
+    let cutoffs =
+        BTreeMap::from_iter(timers[..due].iter().map(|&(due_us, partition, ..)| (partition, due_us)));
+    for (partition, cutoff_us) in cutoffs {
+        tx.stores()[partition].expire(tables.table_id(TollgateTimers::ID), cutoff_us, TIMERS_MAX);
     }
 
     Ok(report)
