@@ -124,6 +124,11 @@ fn set_period(catalog: &mut Catalog, table: TableId, period_us: i64) {
     catalog.tables[usize::from(table)].ttl.as_mut().expect("the table has a TTL").period_us = period_us;
 }
 
+/// Returns the `TTL_BASE` of a row in any kind of table.
+pub fn ttl_base(row: RowRef<'_>) -> i64 {
+    row.integer(8, 8)
+}
+
 /// A row of [`DecisionTable::Decisions`]. It holds enough to respond to a retry, and to explain the decision
 /// after rules, lists and history tables have changed.
 #[derive(Clone, Copy, Debug)]
@@ -141,7 +146,7 @@ impl<'a> DecisionRow<'a> {
 
     /// Returns the time from which the TTL counts, in microseconds since the Unix epoch.
     pub fn ttl_base(&self) -> i64 {
-        self.0.integer(8, 8)
+        ttl_base(self.0)
     }
 
     /// Returns the encoded decision.

@@ -2,11 +2,15 @@
 //!
 //! The leader advances each table's cutoff in an ordinary transaction. See [`Store::expire`].
 
+#[cfg(test)]
+mod decision_tests;
+
 use crate::{idempotency, limits};
 use tollgate_procedures::builtin::{self, exports};
 use tollgate_rules::runtime::{cases, notifications};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, Ttl},
+    decision_tables,
     row::RowBuf,
 };
 use tollgate_storage::{Expired, Store, dynamic, tier::DiskError};
@@ -137,7 +141,8 @@ impl Expiry {
 
     /// Returns whether any table needs more than one run per second.
     pub(crate) fn needs_ticks(&self) -> bool {
-        self.tables.iter().any(|expiring| expiring.ttl.max_frequency > 1)
+        let is_behind = |expiring: &TtlTable| expiring.due_us == expiring.expired.last_us + 1;
+        self.tables.iter().any(|expiring| expiring.ttl.max_frequency > 1 || is_behind(expiring))
     }
 
     /// Deletes the rows that have expired at `now_us`, within the limits of each table's pace.
@@ -155,6 +160,7 @@ impl Expiry {
         }
 
         store.release_pins();
+        store.release_stale_shared();
         self.trim_streams(store, retention);
         self.expire_notifications(store, now_us, retention);
 
@@ -219,8 +225,8 @@ impl TtlTable {
     fn expire_batch(&mut self, store: &mut Store, now_us: i64) {
         let cutoff = self.ttl.cutoff(now_us);
         let rows_max = self.ttl.batch_size as usize;
-        let Expired { rows, is_complete } = if store.catalog().table(self.table).name == "TOLLGATE_REVIEWS" {
-            expire_reviews(store, self.table, cutoff, rows_max, now_us)
+        let Expired { rows, is_complete } = if cases::tracks_reviews(store.catalog().table(self.table)) {
+            expire_reviews(store, self.table, cutoff, now_us)
         } else {
             store.expire(self.table, cutoff, rows_max)
         };
@@ -239,8 +245,11 @@ impl TtlTable {
 }
 
 /// Expires reviews one by one, because each must also leave its case.
-fn expire_reviews(store: &mut Store, table: TableId, cutoff: i64, rows_max: usize, now_us: i64) -> Expired {
-    let reviews = store.expired_rows(table, cutoff, rows_max);
+fn expire_reviews(store: &mut Store, table: TableId, cutoff: i64, now_us: i64) -> Expired {
+    /// A review can take several disk reads, during which the partition decides nothing.
+    const REVIEWS_MAX: usize = 100;
+
+    let reviews = store.expired_rows(table, cutoff, REVIEWS_MAX);
     if let Err(error) = cases::before_delete(store, table, reviews.iter().map(RowBuf::as_ref), now_us) {
         tracing::error!(%error, "cannot remove expired reviews from their cases");
     }
@@ -250,8 +259,9 @@ fn expire_reviews(store: &mut Store, table: TableId, cutoff: i64, rows_max: usiz
     }
 
     // The cutoff lets later runs skip the tombstones.
-    let is_complete = reviews.len() < rows_max && store.expire(table, cutoff, rows_max).is_complete;
-    Expired { rows: reviews.len() as u64, is_complete }
+    let last = reviews.get(REVIEWS_MAX - 1).map(|row| decision_tables::ttl_base(row.as_ref()));
+    store.expire(table, last.unwrap_or(cutoff), REVIEWS_MAX);
+    Expired { rows: reviews.len() as u64, is_complete: last.is_none() }
 }
 
 #[cfg(test)]

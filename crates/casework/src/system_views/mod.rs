@@ -209,12 +209,12 @@ struct PolicyReader {
 }
 
 impl Viewer {
-    fn tables(&self) -> &SystemTables {
+    fn system_tables(&self) -> &SystemTables {
         self.tables.get_or_init(|| SystemTables::new(&self.catalog))
     }
 
     fn table(&self, table: TableId) -> TableId {
-        self.tables().table_id(table)
+        self.system_tables().table_id(table)
     }
 
     fn readers(&self) -> &[PolicyReader] {

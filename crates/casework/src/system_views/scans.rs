@@ -54,7 +54,7 @@ fn get<'a>(table: TableReader<'a>, id: &[u8]) -> Option<RowCow<'a>> {
 }
 
 fn find_decision<'a>(viewer: &Viewer, home: &'a ReadSnapshot, id: &[u8]) -> Option<RowCow<'a>> {
-    viewer.tables().decisions().iter().find_map(|table| get(home.reader(*table), id))
+    viewer.system_tables().decisions().iter().find_map(|table| get(home.reader(*table), id))
 }
 
 /// Reads a range of the table's first index, which consists of an optional integer and a timestamp.
@@ -108,7 +108,7 @@ pub(super) fn decisions(
     filter: &ViewFilter<'_>,
     sink: ViewSink<'_>,
 ) -> Result<(), SqlError> {
-    for (home, row) in candidates(viewer, partitions, viewer.tables().decisions(), filter) {
+    for (home, row) in candidates(viewer, partitions, viewer.system_tables().decisions(), filter) {
         let decision = Decision::read(viewer, partitions, home, row.row())?;
         emit!(sink, Some(&|name| decision.column(name)));
     }
@@ -184,7 +184,7 @@ pub(super) fn labels(
     filter: &ViewFilter<'_>,
     sink: ViewSink<'_>,
 ) -> Result<(), SqlError> {
-    for (home, row) in candidates(viewer, partitions, viewer.tables().labels(), filter) {
+    for (home, row) in candidates(viewer, partitions, viewer.system_tables().labels(), filter) {
         let label = LabelRow(row.row());
         let Some(row) = find_decision(viewer, home, label.id()) else {
             emit!(sink, None);
@@ -202,7 +202,7 @@ pub(super) fn labels(
         return Ok(());
     }
 
-    for (home, row) in candidates(viewer, partitions, viewer.tables().decisions(), filter) {
+    for (home, row) in candidates(viewer, partitions, viewer.system_tables().decisions(), filter) {
         emit!(sink, None);
         let decision = Decision::read(viewer, partitions, home, row.row())?;
         let log = &decision.stored.extras.labels;
@@ -331,7 +331,7 @@ pub(super) fn totals<const BY_RULE: bool>(
             let stored = in_range(table(TollgateTotals::ID), Some(MINUTE_US), &filter.times);
 
             let decisions = viewer
-                .tables()
+                .system_tables()
                 .decisions()
                 .iter()
                 .map(|&table| in_range(home.reader(table), None, &uncounted));

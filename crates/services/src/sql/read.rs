@@ -120,7 +120,7 @@ fn scan(
     request: &Request,
 ) -> Result<Vec<StatementResult>, Reason> {
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
-    let tables: Vec<_> = queries.iter().flat_map(|query| query.tables()).collect();
+    let tables: Vec<_> = queries.iter().flat_map(|query| query.snapshot_tables()).collect();
     let board = &job.service.board;
     let disk_bytes =
         board.sum_tables(|usage| if tables.contains(&usage.table) { usage.disk_bytes } else { 0 });
