@@ -86,7 +86,7 @@ pub struct TableDef {
     /// Expression indexes and partial indexes, sorted by name.
     pub expression_indexes: Vec<ExpressionIndex>,
     pub ttl: Option<Ttl>,
-    /// Whether the table is declared `TIERED`, which lets the rows of a history table move to disk.
+    /// Whether the table is declared `TIERED`, which moves its rows to disk even if no policy uses it.
     pub tiered: bool,
 }
 

@@ -81,6 +81,29 @@ fn new_index_on_disk_rows_starts_a_flush() {
 }
 
 #[test]
+fn event_table_with_a_key_and_a_view_moves_to_disk() {
+    let sections = "[snapshot]\ninline_bytes = 0\n[limits]\nschema_change_disk_rows = 5\n";
+    let mut server = Server::with(&Settings { sections, ..settings() });
+    let view =
+        |name| format!("CREATE VIEW {name} AS SELECT account, id, COUNT(*) FROM pays GROUP BY account, id");
+    deploy(&server);
+    for statement in ["ALTER TABLE pays ADD PRIMARY KEY (account, id)", &view("early")] {
+        assert_eq!(server.http_sql(statement).status, 200, "{statement}");
+    }
+
+    pay(&server, 0..20);
+    snapshot(&server);
+    server.kill();
+    server.restart();
+    assert_eq!(server.http_sql("ALTER TABLE pays ADD COLUMN note TEXT").status, 200);
+    assert_eq!(server.http_sql("DELETE FROM pays WHERE id >= 15").status, 200);
+    assert_rows(&server, "early", 15);
+
+    let reply = server.http_sql(&view("late"));
+    assert!(reply.body.contains("about 15 rows are read from disk"), "{}", reply.body);
+}
+
+#[test]
 fn acknowledged_decisions_survive_kills_during_flushes() {
     let mut server = Server::with(&settings());
     let mut count = 0;

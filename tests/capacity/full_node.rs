@@ -32,6 +32,7 @@ fn out_of_memory_node_serves_retries_and_recovers() {
     for remedy in [
         "DELETE FROM ballast WHERE MOD(id, 3) > 0 LIMIT 2000",
         "ALTER TABLE ballast ALTER USING TTL 1 SECONDS ON COLUMN at",
+        "ALTER TABLE ballast SET TIERED",
         "DROP TABLE ballast",
     ] {
         let server =
@@ -92,6 +93,7 @@ fn low_disk_node_accepts_only_deletes_and_compacts() {
         [("insert", 1), ("insert", 2), ("delete", 1)].map(|(verb, id)| note(&server, verb, id)),
         [200, 503, 200]
     );
+    assert_eq!(server.http_sql("ALTER TABLE notes ADD USING TTL 1 SECONDS ON COLUMN id").status, 200);
     assert_eq!(server.http_sql("TRUNCATE TABLE ballast").status, 200);
     wait_until_small("snapshots");
 }

@@ -188,7 +188,8 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
             schema += &format!(
                 "CREATE TABLE {format}_{table} (id BIGINT NOT NULL, at TIMESTAMP NOT NULL, amount DECIMAL,
                    device_os VARCHAR(9), tagged TINYINT, pan VARCHAR(64 BYTES));
-                 PARTITION TABLE {format}_{table} ON COLUMN id;"
+                 PARTITION TABLE {format}_{table} ON COLUMN id;
+                 CREATE INDEX {format}_{table}_in_order ON {format}_{table} (id, at);"
             );
         }
 

@@ -9,7 +9,8 @@ use crate::support::{
 use serde_json::{Value as Json, json};
 
 const SCHEMA: &str = "CREATE TABLE visits (at TIMESTAMP NOT NULL, id VARCHAR(9) NOT NULL,
-    user_name VARCHAR(9), home VARCHAR(9) NOT NULL, points BIGINT); PARTITION TABLE visits ON COLUMN home;";
+    user_name VARCHAR(9), home VARCHAR(9) NOT NULL, points BIGINT); PARTITION TABLE visits ON COLUMN home;
+    CREATE INDEX visits_in_order ON visits (home, at);";
 
 /// Applying the expression for `id` twice would give a different result.
 const POLICY: &str = r#"policy = "Visit"

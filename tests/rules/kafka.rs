@@ -324,7 +324,8 @@ fn events_without_ids_get_unique_decision_ids_across_partitions() {
     const EVENTS: usize = 400;
 
     let schema = "CREATE TABLE uses (who BIGINT NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(32));
-        PARTITION TABLE uses ON COLUMN who;";
+        PARTITION TABLE uses ON COLUMN who;
+        CREATE INDEX uses_in_order ON uses (who, at);";
     let policy = "policy = 'uses'\nevent = { table = 'uses', time = 'at', columns.id = 'decision.id' }
         kafka.topic = 'used'\notherwise.action = 'PASS'";
     let server = Server::with(&Settings::default());

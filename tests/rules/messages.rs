@@ -135,7 +135,8 @@ fn transfers_are_evaluated_in_order_and_once() {
 #[test]
 fn json_and_csv_are_tokenized_and_require_the_key() {
     let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
-        PARTITION TABLE uses ON COLUMN pan; CREATE TOPIC lines EXECUTE PROCEDURE Uses;
+        PARTITION TABLE uses ON COLUMN pan;
+        CREATE INDEX uses_in_order ON uses (pan, at); CREATE TOPIC lines EXECUTE PROCEDURE Uses;
         CREATE TOPIC past_lines EXECUTE PROCEDURE uses.insert;
         CREATE STREAM outbox PARTITION ON COLUMN pan (pan VARCHAR(36) NOT NULL);";
     let policy = "policy = 'Uses'\nevent = { table = 'uses', time = 'at', tokens = ['pan'] }\n\
@@ -182,7 +183,8 @@ fn json_and_csv_are_tokenized_and_require_the_key() {
 #[test]
 fn rollback_cannot_disable_tokenization() {
     let schema = "CREATE TABLE uses (pan VARCHAR(36) NOT NULL, at TIMESTAMP NOT NULL);
-        PARTITION TABLE uses ON COLUMN pan;";
+        PARTITION TABLE uses ON COLUMN pan;
+        CREATE INDEX uses_in_order ON uses (pan, at);";
     let plaintext = "policy = 'Uses'\nevent = { table = 'uses', time = 'at' }\n\
         entities.card = 'pan'\notherwise.action = 'PASS'\nhttp = { path = '/uses', body = { pan = 'pan' } }";
     let with_tokens = plaintext.replace("time = 'at'", "time = 'at', tokens = ['pan']");

@@ -7,7 +7,8 @@ use tollgate_rules::model_store;
 const SCHEMA: &str = "
     CREATE TABLE pays (payer INTEGER NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(9) NOT NULL, cents INTEGER)
       USING TTL 30 DAYS ON COLUMN at;
-    PARTITION TABLE pays ON COLUMN payer;";
+    PARTITION TABLE pays ON COLUMN payer;
+    CREATE INDEX pays_in_order ON pays (payer, at);";
 
 const POLICY: &str = "policy = 'pays'
     event = { table = 'pays', time = 'at', id = 'id' }

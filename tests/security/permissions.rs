@@ -443,7 +443,8 @@ fn only_listed_system_procedures_are_callable() {
 fn dry_run_requires_its_own_grant_and_personal_for_personal_features() {
     let server = Server::with(&secured());
     let schema = "CREATE TABLE pays (who BIGINT NOT NULL, age BIGINT PERSONAL, at TIMESTAMP NOT NULL);
-        PARTITION TABLE pays ON COLUMN who;";
+        PARTITION TABLE pays ON COLUMN who;
+        CREATE INDEX pays_in_order ON pays (who, at);";
     let policy = "policy = 'Pay'\nevent = { table = 'pays', time = 'at' }\notherwise = { action = 'PASS' }
         http = { path = '/pay', answer = { ok = 'adult' } }\nfeatures = { adult = 'age >= 18' }";
 

@@ -12,7 +12,8 @@ use std::fs;
 const SCHEMA: &str = "
 CREATE TABLE pays (payer INTEGER NOT NULL, at TIMESTAMP NOT NULL, id VARCHAR(9) NOT NULL, cents INTEGER,
   ip VARCHAR(40)) USING TTL 30 DAYS ON COLUMN at;
-PARTITION TABLE pays ON COLUMN payer; -- no newline";
+PARTITION TABLE pays ON COLUMN payer;
+CREATE INDEX pays_in_order ON pays (payer, at); -- no newline";
 
 /// Returns a pack whose two rules have the given limits.
 fn files(large: u32, small: u32) -> Json {

@@ -247,14 +247,14 @@ impl Backtest<'_> {
         }
 
         let catalog = self.candidate.map_or(snapshot.catalog(), |candidate| candidate);
-        let mut sandbox = Sandbox::new(catalog, &snapshot.scratch);
+        let readers: Vec<&Policy> = policies.iter().copied().chain(historical.values().flatten()).collect();
+        let mut sandbox = Sandbox::new(catalog, &readers, &snapshot.scratch);
 
         // Initial list entries also apply to events that predate the list.
         if self.candidate.is_some() {
             lists::create_missing(&mut sandbox.store, &self.initial_lists(&policies, &chronology), 0)?;
         }
 
-        let readers: Vec<&Policy> = policies.iter().copied().chain(historical.values().flatten()).collect();
         sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
         let reads_labels = readers.iter().any(|policy| !policy.sources.labeled.is_empty());
 

@@ -8,7 +8,7 @@ use crate::{
     offline::histories::{History, PrebuiltInputs},
     spill::{Scratch, or_raise},
 };
-use std::{mem, rc::Rc, sync::Arc};
+use std::{collections::BTreeSet, mem, rc::Rc, sync::Arc};
 use tollgate_cel::Observations;
 use tollgate_procedures::{abort::Abort, interrupt::Checkpoint};
 use tollgate_rules::{
@@ -25,9 +25,10 @@ use tollgate_rules::{
         suppression,
         system_tables::Partitions,
     },
+    tiering,
 };
 use tollgate_schema::{
-    catalog::{Catalog, TableKind, TableOrganization},
+    catalog::{Catalog, TableId},
     value::Value,
 };
 use tollgate_storage::{
@@ -87,17 +88,22 @@ pub(crate) struct Sandbox {
     effects: Vec<u8>,
     /// The size of the effects since the last flush, which approximates the growth of the store.
     written_bytes: usize,
+    /// The tables that move to temporary storage.
+    tiered: BTreeSet<TableId>,
     scratch: Rc<dyn Scratch>,
     disk: Option<(Box<dyn DiskWriter>, Arc<SegmentCache>)>,
 }
 
 impl Sandbox {
-    pub(crate) fn new(catalog: &Arc<Catalog>, scratch: &Rc<dyn Scratch>) -> Sandbox {
+    /// Creates an empty store. `TIERED` tables and those of `policies` move to `scratch` as they grow.
+    pub(crate) fn new(catalog: &Arc<Catalog>, policies: &[&Policy], scratch: &Rc<dyn Scratch>) -> Sandbox {
+        let declared = (0..).zip(&catalog.tables).filter(|(_, table)| table.tiered).map(|(id, _)| id);
         Sandbox {
             store: Store::new(catalog.clone()),
             buffers: Buffers::default(),
             effects: Vec::new(),
             written_bytes: 0,
+            tiered: declared.chain(policies.iter().copied().flat_map(tiering::tables_of)).collect(),
             scratch: scratch.clone(),
             disk: None,
         }
@@ -296,16 +302,12 @@ impl Sandbox {
         }
     }
 
-    /// Moves the rows of all history tables and ledgers to temporary storage.
+    /// Moves the rows of the tiered tables to temporary storage.
     fn flush(&mut self) {
-        let Sandbox { store, scratch, disk, .. } = self;
+        let Sandbox { store, tiered, scratch, disk, .. } = self;
         let (writer, cache) = disk
             .get_or_insert_with(|| (scratch.create(), SegmentCache::new(2 * scratch.buffer_bytes() as u64)));
-        let histories = (0..).zip(&store.catalog().tables).filter_map(|(id, table)| {
-            let is_history = matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
-            (is_history || table.name == "TOLLGATE_LEDGERS").then_some(id)
-        });
-        let options = FlushOptions { tables: &histories.collect(), bytes_min: 0, cache };
+        let options = FlushOptions { tables: tiered, bytes_min: 0, cache };
         let flush = or_raise(store.freeze().flush(options, &mut **writer));
 
         store.install(flush);

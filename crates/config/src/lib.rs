@@ -179,6 +179,8 @@ pub struct Limits {
     /// The longest timeout that a client can set for an ad hoc SQL statement. 0 means no limit.
     #[serde(deserialize_with = "units::milliseconds")]
     pub sql_timeout_ms: u64,
+    /// Maximum rows that a schema change can read from disk while it blocks all calls. 0 means no limit.
+    pub schema_change_disk_rows: u64,
 }
 
 /// Retention of the responses that are stored for idempotency keys.
@@ -326,6 +328,7 @@ impl Default for Limits {
             stream_rows: 1_000_000,
             model_bytes: 1 << 30,
             sql_timeout_ms: 600_000,
+            schema_change_disk_rows: 250_000,
         }
     }
 }

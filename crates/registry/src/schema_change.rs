@@ -24,6 +24,7 @@ use tollgate_rules::{
     },
     model::{ListUse, Ruleset},
     runtime::{backfill, lists, retention},
+    tiering::{self, TieringError},
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
@@ -81,6 +82,15 @@ pub enum SchemaChangeError {
 impl From<PackError> for SchemaChangeError {
     fn from(error: PackError) -> SchemaChangeError {
         SchemaChangeError::Registry(error.into())
+    }
+}
+
+impl From<TieringError> for SchemaChangeError {
+    fn from(error: TieringError) -> SchemaChangeError {
+        match error {
+            TieringError::Policy(error) => error.into(),
+            TieringError::Declared { .. } => SchemaChangeError::Declaration(error.to_string()),
+        }
     }
 }
 
@@ -228,6 +238,7 @@ impl SchemaChange {
 
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
         path_conflicts::check(&before, &after)?;
+        tiering::check(&after)?;
 
         let rules = NewRules::new(&before, &after);
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {

@@ -1,31 +1,141 @@
 //! The tiering rule: a table that grows with events moves to disk.
+//!
+//! Such a table stores the events of a policy, is read as a history by one, or is declared `TIERED`. Every
+//! schema change must pass [`check`], so none of them stays in memory unnoticed.
 
-use crate::Policies;
+use crate::{CompiledCatalog, PackError, Policies, Policy, deploy::conflicts::Conflict};
 use std::collections::BTreeSet;
-use tollgate_schema::catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization};
-use tollgate_storage::tier;
+use tollgate_schema::{
+    catalog::{Catalog, TableDef, TableId},
+    row::HISTORY_ROW_BYTES_MAX,
+    types::Type,
+};
+use tollgate_storage::tier::{self, Obstacle};
+
+/// A table that must move to disk but cannot.
+#[derive(Debug, thiserror::Error)]
+pub enum TieringError {
+    /// A policy uses the table. The error is located in the policy's file.
+    #[error(transparent)]
+    Policy(PackError),
+    #[error("{table} cannot be TIERED because {explanation}")]
+    Declared { table: String, explanation: String },
+}
 
 /// Returns the tables whose rows move to disk.
 pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId> {
-    let mut used = BTreeSet::new();
-    let storing = policies.iter().filter(|policy| policy.stores_decisions());
-    for policy in storing.flat_map(|policy| policy.with_follow_ups()) {
-        let histories = policy.sources.entities.iter().flat_map(|entity| &entity.histories);
-        used.extend(histories.map(|history| history.table).chain([policy.event.table]));
+    let mut tables = BTreeSet::from_iter(declared_tables(catalog));
+    tables.extend(policies.iter().flat_map(|policy| tables_of(policy)));
+
+    // Calls are scheduled more cheaply while nothing is on disk, so system tables never move on their own.
+    if tables.is_empty() && policies.iter().all(|policy| policy.trigger.is_custom_procedure) {
+        return tables;
     }
 
-    let is_wanted = |id: TableId| used.contains(&id) || catalog.table(id).tiered;
-    let is_tiered = |table: &TableDef, id| match (&table.kind, table.name.as_str()) {
-        (TableKind::Table(TableOrganization::History { .. }), _) => {
-            is_wanted(id) || table.copy_source().is_some_and(is_wanted)
+    for (id, table) in (0..).zip(&catalog.tables) {
+        if table.tiered || table.derived_from().is_some_and(|source| tables.contains(&source)) {
+            tables.insert(id);
         }
-        _ if table.is_internal() && table.tiered => !used.is_empty(),
-        _ => table.decision_ids_source().is_some(),
+    }
+
+    tables
+}
+
+/// Returns the tables that grow with the events of a policy. A custom procedure manages its own tables, which
+/// move only if they are declared `TIERED`.
+pub fn tables_of(policy: &Policy) -> BTreeSet<TableId> {
+    let mut tables = BTreeSet::new();
+    if policy.trigger.is_custom_procedure {
+        return tables;
+    }
+
+    if policy.stores_decisions() {
+        tables.insert(policy.event.table);
+    }
+    for reader in policy.with_follow_ups() {
+        for (number, entity) in reader.sources.entities.iter().enumerate() {
+            tables.extend(entity.histories_read(number, &reader.logic.program).map(|history| history.table));
+        }
+    }
+
+    tables
+}
+
+fn declared_tables(catalog: &Catalog) -> impl Iterator<Item = TableId> {
+    (0..).zip(&catalog.tables).filter(|(_, table)| table.tiered && !table.is_internal()).map(|(id, _)| id)
+}
+
+/// Checks that every table that grows with events can move to disk.
+pub fn check(catalog: &CompiledCatalog) -> Result<(), TieringError> {
+    for (pack, compiled) in catalog.packs() {
+        for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
+            for id in tables_of(policy) {
+                let table = catalog.table(id);
+                let event = &policy.event;
+                let time = if id == event.table { event.column_of(event.time) } else { None };
+                let Some(explanation) = explain_obstacle(table, time) else { continue };
+
+                let name = table.name.to_ascii_lowercase();
+                let message =
+                    format!("{name} would fill the memory: it cannot move to disk because {explanation}");
+                return Err(TieringError::Policy(Conflict { subject: &name, message }.error(pack, policy)));
+            }
+        }
+    }
+
+    for table in declared_tables(catalog).map(|id| catalog.table(id)) {
+        if let Some(explanation) = explain_obstacle(table, None) {
+            return Err(TieringError::Declared { table: table.name.clone(), explanation });
+        }
+    }
+
+    Ok(())
+}
+
+/// Returns why a table cannot move to disk, and the remedy. `time` is the column of its event time, if known.
+fn explain_obstacle(table: &TableDef, time: Option<usize>) -> Option<String> {
+    if let Obstacle::UniqueExpressions { index } = tier::obstacle(table)? {
+        return Some(format!(
+            "its unique index {index} has an expression or a WHERE clause; use a unique index on \
+             plain columns"
+        ));
+    }
+
+    let time = time.or_else(|| table.columns.iter().position(|column| column.column_type == Type::Timestamp));
+    let remedy = match table.partition_column.zip(time) {
+        _ if table.layout.stored_width() > HISTORY_ROW_BYTES_MAX => {
+            return Some(format!(
+                "its fixed-width columns exceed {HISTORY_ROW_BYTES_MAX} bytes; add a primary key, or use \
+                 fewer columns"
+            ));
+        }
+        Some((key, time)) => {
+            let name = table.name.to_ascii_lowercase();
+            let [key, time] = [key, time].map(|column| table.columns[column].name.to_ascii_lowercase());
+            format!("add CREATE INDEX {name}_in_order ON {name} ({key}, {time})")
+        }
+        None => "add one of them first".to_string(),
     };
 
-    let tables = catalog.tables.iter().zip(0..);
-    tables
-        .filter(|&(table, id)| is_tiered(table, id) && tier::can_tier(catalog, id))
-        .map(|(_, id)| id)
-        .collect()
+    Some(format!(
+        "it has neither a primary key nor an index on its partitioning column and a TIMESTAMP column; \
+         {remedy}"
+    ))
+}
+
+/// Returns a warning for each materialized view that keeps the values of a tiered table in memory.
+pub fn view_warnings(catalog: &Catalog, policies: &Policies) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::new();
+    for source in tiered_tables(catalog, policies) {
+        for view in tier::views_retaining_values(catalog, source) {
+            warnings.insert(format!(
+                "view {} keeps each distinct input of its MIN, MAX and COUNT(DISTINCT) in memory, even after \
+                 the rows of {} move to disk; use COUNT and SUM if there are many",
+                view.name,
+                catalog.table(source).name
+            ));
+        }
+    }
+
+    warnings
 }

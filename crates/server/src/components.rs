@@ -93,6 +93,7 @@ impl Core {
             executors.clone(),
             replication.clone(),
             board.clone(),
+            config.limits.schema_change_disk_rows,
         ));
 
         Ok(Core {

@@ -6,10 +6,9 @@
 
 use crate::{
     RowCow, Store, UniqueKey, WriteError,
-    conversion::{Conversion, Order},
+    conversion::{Conversion, Order, Part},
     effect,
     index::Index,
-    pages::TablePages,
     shape::{Shape, shapes},
     table::{Body, Table, index_definitions},
     tier::Direction,
@@ -20,7 +19,7 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc};
 use thiserror::Error;
 use tollgate_schema::{
-    catalog::{Catalog, ColumnDef, TableDef, TableId, TableKind, ViewDef},
+    catalog::{Catalog, ColumnDef, TableDef, TableId, TableKind},
     ddl,
     fingerprint::fingerprint,
     record::default_value,
@@ -119,6 +118,13 @@ pub(crate) enum RowsMigration {
     Rewrite,
 }
 
+/// The occasion of a catalog switch.
+#[derive(Clone, Copy)]
+enum Switch {
+    Change { now_us: i64 },
+    Rollback,
+}
+
 /// The effect of a schema change on a table.
 #[allow(clippy::large_enum_variant, reason = "there is only one per table, and only during a catalog change")]
 enum TableMigration {
@@ -194,7 +200,7 @@ impl Store {
         self.replaced.clear();
         let undo_position = self.undo.end();
         let before = self.catalog.clone();
-        let replaced = self.switch_catalog(next.catalog, prebuilt, now_us)?;
+        let replaced = self.switch_catalog(next.catalog, prebuilt, Switch::Change { now_us })?;
         self.fingerprint = next.fingerprint.into();
 
         if self.is_recording {
@@ -213,10 +219,10 @@ impl Store {
     fn check_columns(&self, next: &Catalog) -> Result<(), CatalogChangeError> {
         for (table, (old, new)) in (0..).zip(self.catalog.tables.iter().zip(&next.tables)) {
             let is_table = matches!((&old.kind, &new.kind), (TableKind::Table(_), TableKind::Table(_)));
-            if !is_table || old.name != new.name || self.count(table) == 0 {
+            if !is_table || old.name != new.name {
                 continue;
             }
-            if !has_same_key_hash(old, new) {
+            if !has_same_key_hash(old, new) && !self.is_empty(table) {
                 return Err(CatalogChangeError::Partitioning { table });
             }
 
@@ -224,7 +230,9 @@ impl Store {
             let lacks_value = |column: &ColumnDef| {
                 !column.nullable && default_value(column, 0).is_null() && old.column(&column.name).is_none()
             };
-            if let Some(column) = new.columns.iter().position(lacks_value) {
+            if let Some(column) = new.columns.iter().position(lacks_value)
+                && !self.is_empty(table)
+            {
                 return Err(CatalogChangeError::NoDefault { table, column: column as u16 });
             }
         }
@@ -238,8 +246,7 @@ impl Store {
             .earlier_catalogs
             .pop_back()
             .expect("the previous catalog is retained until the change is released");
-        // Every rewritten table was retained, so no default is evaluated and the timestamp is unused.
-        let undone = self.switch_catalog(earlier.catalog, earlier.replaced, 0);
+        let undone = self.switch_catalog(earlier.catalog, earlier.replaced, Switch::Rollback);
         let undone = undone.expect("the restored rows were valid under the previous catalog");
         self.replaced.extend(undone.into_values());
     }
@@ -266,7 +273,7 @@ impl Store {
         &mut self,
         catalog: Arc<Catalog>,
         mut prebuilt: BTreeMap<TableId, StoredTable>,
-        now_us: i64,
+        switch: Switch,
     ) -> Result<BTreeMap<TableId, StoredTable>, CatalogChangeError> {
         // Fast path: most deployments change only rules, and calls are blocked in the meantime.
         if prebuilt.is_empty() && catalog.tables == self.catalog.tables {
@@ -279,9 +286,15 @@ impl Store {
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
         let mut migrations: Vec<TableMigration> = Vec::with_capacity(shapes.len());
         for id in 0..shapes.len() as TableId {
-            let migration = match prebuilt.remove(&id) {
-                Some(table) => Ok(TableMigration::Replaced(table)),
-                None => self.migration(&catalog, &shapes, &migrations, id, now_us),
+            let migration = match (prebuilt.remove(&id), switch) {
+                (Some(table), _) => Ok(TableMigration::Replaced(table)),
+                (None, Switch::Change { now_us }) => {
+                    self.migration(&catalog, &shapes, &migrations, id, now_us)
+                }
+                // The change left these rows in place. Earlier undo records refer to them, so they must stay.
+                (None, Switch::Rollback) => self
+                    .migrate_indexes(id, self.catalog.table(id), catalog.table(id))
+                    .map(TableMigration::Reused),
             };
 
             match migration {
@@ -322,9 +335,10 @@ impl Store {
         // Tables beyond the end of the new catalog are retained too, because a rollback needs them.
         replaced.extend((self.tables.len() as TableId..).zip(before));
 
-        // Views may have been added or dropped, so link them to their sources again.
-        for (id, view) in (0..).zip(&self.views) {
-            if let Some(view) = view {
+        // Views and columns may have been added or dropped, so link the views to their sources again.
+        for ((id, view), table) in (0..).zip(&mut self.views).zip(&catalog.tables) {
+            if let (Some(view), TableKind::View(definition)) = (view, &table.kind) {
+                view.plan = Arc::new(ViewPlan::new(&catalog, table, definition));
                 self.tables[usize::from(view.plan.source)].views.push(id);
             }
         }
@@ -355,7 +369,9 @@ impl Store {
         if let TableKind::View(view) = &new.kind {
             // A source has a lower ID than its views, so its migration is already known.
             let is_source_reused = matches!(migrations[usize::from(view.source)], TableMigration::Reused(_));
-            if is_source_reused && old.is_some_and(|old| is_same_view(&self.catalog, old, catalog, new)) {
+            let is_unchanged =
+                is_source_reused && old.is_some_and(|old| is_same_view(&self.catalog, old, catalog, new));
+            if is_unchanged || keeps_groups(&self.catalog, catalog, id) {
                 return Ok(TableMigration::Reused(Vec::new()));
             }
 
@@ -380,7 +396,7 @@ impl Store {
             return Err(CatalogChangeError::Stream { table: id });
         }
         // Rows would have to move between partitions, and a store sees only its own.
-        if !has_same_partition_column(old, new) && self.count(id) > 0 {
+        if !has_same_partition_column(old, new) && !self.is_empty(id) {
             return Err(CatalogChangeError::Partitioning { table: id });
         }
 
@@ -395,19 +411,24 @@ impl Store {
         replaced(Table { disk: self.migrate_disk_rows(catalog, id, now_us), ..table })
     }
 
-    /// Builds a view that is new or whose source was rewritten. A view over a stream starts empty, because
+    /// Builds a view that is new or whose source was converted. A view over a stream starts empty, because
     /// the stream's oldest rows may have been trimmed.
     fn new_view(&self, catalog: &Catalog, id: TableId, source: &TableMigration) -> Result<View, WriteError> {
         let TableKind::View(view_def) = &catalog.table(id).kind else { unreachable!("the table is a view") };
-        if catalog.table(view_def.source).is_stream() {
-            return Ok(View::new(ViewPlan::new(catalog, catalog.table(id), view_def), true));
+        let is_over_stream = catalog.table(view_def.source).is_stream();
+        let mut view = View::new(ViewPlan::new(catalog, catalog.table(id), view_def), is_over_stream);
+        if is_over_stream {
+            return Ok(view);
         }
 
         let source = match source {
             TableMigration::Reused(_) => self.table(view_def.source),
             TableMigration::Replaced(source) => &source.table,
         };
-        build_view(catalog, id, view_def, source.pages(), &mut || ())
+        let rows = source.pages().iter().map(RowCow::Stored).chain(source.stream_disk_rows());
+        fill_view(&mut view, id, rows)?;
+
+        Ok(view)
     }
 
     /// Computes the index migrations of a table whose rows stay in place.
@@ -474,30 +495,38 @@ fn has_same_key_hash(old: &TableDef, new: &TableDef) -> bool {
 }
 
 /// Returns whether `old` in catalog `before` and `new` in catalog `after` define the same view.
-pub(crate) fn is_same_view(before: &Catalog, old: &TableDef, after: &Catalog, new: &TableDef) -> bool {
+fn is_same_view(before: &Catalog, old: &TableDef, after: &Catalog, new: &TableDef) -> bool {
     old.is_view() && ddl::table_text(before, old) == ddl::table_text(after, new)
 }
 
-/// Builds a materialized view from the rows of its source table.
-pub(crate) fn build_view(
-    catalog: &Catalog,
+/// Returns whether `id` is a stored view whose groups stay valid, because neither its definition nor any
+/// value of its source changes. The source can gain and lose columns.
+pub(crate) fn keeps_groups(before: &Catalog, after: &Catalog, id: TableId) -> bool {
+    let Some(old) = before.tables.get(usize::from(id)) else { return false };
+    let new = after.table(id);
+    let (TableKind::View(old_view), TableKind::View(new_view)) = (&old.kind, &new.kind) else { return false };
+    let is_stored = !ViewPlan::is_virtual(before, old_view) && !ViewPlan::is_virtual(after, new_view);
+    let source = new_view.source;
+    if !is_stored || old_view.source != source || !is_same_view(before, old, after, new) {
+        return false;
+    }
+
+    let conversion = Conversion::new(source, before.table(source), after.table(source), 0);
+    !conversion.parts.iter().any(|part| matches!(part, Part::Value { .. }))
+}
+
+/// Adds rows of its source table to a materialized view that is being built.
+pub(crate) fn fill_view<'r>(
+    view: &mut View,
     id: TableId,
-    view_def: &ViewDef,
-    rows: TablePages<'_>,
-    pause: &mut dyn FnMut(),
-) -> Result<View, WriteError> {
-    let mut view = View::new(ViewPlan::new(catalog, catalog.table(id), view_def), false);
-    for row in rows.iter() {
-        pause();
-        view.add_unchecked(row).map_err(|error| error.for_view(id))?;
+    rows: impl Iterator<Item = RowCow<'r>>,
+) -> Result<(), WriteError> {
+    for row in rows {
+        view.add_unchecked(row.row()).map_err(|error| error.for_view(id))?;
     }
 
     // Check only the final sums: whether a partial sum overflows depends on the physical row order.
-    if !view.check_sums() {
-        return Err(WriteError::SumOverflow { view: id });
-    }
-
-    Ok(view)
+    if view.check_sums() { Ok(()) } else { Err(WriteError::SumOverflow { view: id }) }
 }
 
 /// Converts `rows` into a new table with different columns or a different organization.
@@ -556,9 +585,19 @@ fn build_index(
     pause: &mut dyn FnMut(),
 ) -> Result<Index, WriteError> {
     let mut index = new_index(definition, position);
-    match body {
-        Body::Rows(rows) => index.fill(rows.rows.pages.iter().inspect(|_| pause())),
-        Body::History(history) => {
+    match (body, index.unique) {
+        (Body::Rows(rows), _) => index.fill(rows.rows.pages.iter().inspect(|_| pause())),
+        // Duplicates with the same key and timestamp would share an entry, so a bulk load would miss them.
+        (Body::History(history), Some(key)) => {
+            for row in history.keys().flatten() {
+                pause();
+                if index.has_conflict(row, None) {
+                    return Err(WriteError::Duplicate { table: id, key });
+                }
+                index.insert(row, 0);
+            }
+        }
+        (Body::History(history), None) => {
             index.fill(history.keys().flatten().map(|row| (0, row)).inspect(|_| pause()))
         }
         _ => unreachable!("only tables have indexes"),

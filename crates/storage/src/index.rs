@@ -321,7 +321,8 @@ impl Index {
         }
     }
 
-    fn may_repeat(&self, key: &[u8]) -> bool {
+    /// Returns whether a unique index allows duplicates of an encoded key.
+    pub(crate) fn may_repeat(&self, key: &[u8]) -> bool {
         self.nulls_distinct && key::has_null(&self.columns, key)
     }
 

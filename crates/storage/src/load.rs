@@ -121,6 +121,12 @@ impl Loader {
             return Err("the recorded row counts do not match the loaded rows".into());
         }
 
+        // The catalog may have more views than the snapshot, but loading reads no disk rows to fill them.
+        let mut added_views = self.store.views[tables..].iter().flatten();
+        if added_views.any(|view| self.store.has_disk_rows(view.plan.source)) {
+            return Err("a view over a table with disk rows is missing".into());
+        }
+
         self.is_ended = true;
         Ok(())
     }
@@ -201,15 +207,15 @@ impl Loader {
         Ok(())
     }
 
-    fn stream_view(&mut self, table: TableId) -> Result<&mut View, String> {
+    fn saved_view(&mut self, table: TableId) -> Result<&mut View, String> {
         match &mut self.store.views[usize::from(table)] {
-            Some(view) if self.store.catalog.table(view.plan.source).is_stream() => Ok(view),
-            _ => Err(format!("unexpected data for view {table}: snapshots store only views over streams")),
+            Some(view) if self.store.tables[usize::from(view.plan.source)].has_saved_views() => Ok(view),
+            _ => Err(format!("unexpected data for view {table}, which is rebuilt from its source")),
         }
     }
 
     fn view_rows(&mut self, table: TableId, shape: &Shape, mut bytes: &[u8]) -> Result<(), String> {
-        let view = self.stream_view(table)?;
+        let view = self.saved_view(table)?;
 
         // Stored view rows have internal aggregate state after the visible columns.
         let layout = Layout { fixed_width: view.plan.stored_width, ..shape.layout.clone() };
@@ -229,7 +235,7 @@ impl Loader {
     }
 
     fn view_values(&mut self, table: TableId, mut bytes: &[u8]) -> Result<(), String> {
-        let view = self.stream_view(table)?;
+        let view = self.saved_view(table)?;
         while !bytes.is_empty() {
             let (count, rest) = bytes.split_first_chunk().ok_or("truncated value count")?;
             let (length, rest) = rest.split_first_chunk().ok_or("truncated value length")?;
@@ -247,7 +253,7 @@ impl Loader {
 }
 
 impl Store {
-    /// Rebuilds the data that snapshots omit: secondary indexes and views over tables.
+    /// Rebuilds the data that snapshots omit: secondary indexes and views over tables in memory.
     fn rebuild_derived_data(&mut self) -> Result<(), String> {
         for (id, table) in self.tables.iter_mut().enumerate() {
             for index in &mut table.indexes {
@@ -267,14 +273,14 @@ impl Store {
             for view_id in &table.views {
                 let view = self.views[usize::from(*view_id)].as_mut().expect("the view is stored");
                 let added = match &table.body {
+                    _ if table.has_saved_views() => Ok(()),
                     Body::Rows(rows) => {
                         rows.rows.pages.iter().try_for_each(|(_, row)| view.add_unchecked(row))
                     }
                     Body::History(history) => {
                         history.keys().flatten().try_for_each(|row| view.add_unchecked(row))
                     }
-                    // Views over streams were loaded from the snapshot.
-                    _ => Ok(()),
+                    _ => unreachable!("a view's source is a table or a stream"),
                 };
 
                 added.map_err(|error| error.for_view(*view_id).message(&self.catalog))?;

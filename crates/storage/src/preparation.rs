@@ -11,7 +11,7 @@
 use crate::{
     CatalogChangeError, NextCatalog, ReadSnapshot, RowCow, Store, WriteError,
     catalog_change::{
-        RowsMigration, StoredTable, build_view, has_new_indexes, has_same_partition_column, is_same_view,
+        RowsMigration, StoredTable, fill_view, has_new_indexes, has_same_partition_column, keeps_groups,
         rewrite_table, rows_migration,
     },
     conversion::{Conversion, Order},
@@ -43,7 +43,7 @@ pub struct Preparation {
     tables: Vec<PreparedTable>,
     /// The first error. A preparation that has failed cannot be used.
     failure: Option<CatalogChangeError>,
-    /// Whether the prepared tables have been moved into the store.
+    /// Whether a transaction has consumed the prepared tables.
     is_used: bool,
     tracking: ChangeTracking,
 }
@@ -324,9 +324,6 @@ impl Preparation {
     }
 
     fn take_tables(&mut self) -> BTreeMap<TableId, StoredTable> {
-        debug_assert!(!self.is_used, "the prepared tables can be taken only once");
-        self.is_used = true;
-
         let mut tables = BTreeMap::new();
         for PreparedTable { id, table, views, .. } in &mut self.tables {
             if let Some(table) = table.take() {
@@ -360,13 +357,23 @@ impl Store {
         }
 
         preparation.copy_remaining(self)?;
-        let mut tables = preparation.take_tables();
-        // Disk rows are attached only now, because deletes kept adding tombstones during the preparation.
-        for (id, prepared) in &mut tables {
-            prepared.table.disk = self.migrate_disk_rows(&after.catalog, *id, now_us);
+
+        // Disk rows are added only now, because deletes kept adding tombstones during the preparation.
+        preparation.is_used = true;
+        for PreparedTable { id, table, views, .. } in &mut preparation.tables {
+            if let Some(table) = table {
+                table.disk = self.migrate_disk_rows(&after.catalog, *id, now_us);
+            }
+
+            let source = table.as_ref().unwrap_or(self.table(*id));
+            if source.disk.is_some() {
+                for (view_id, view) in views {
+                    fill_view(view, *view_id, source.stream_disk_rows())?;
+                }
+            }
         }
 
-        self.change_catalog_with(after, now_us, tables)
+        self.change_catalog_with(after, now_us, preparation.take_tables())
     }
 }
 
@@ -389,25 +396,16 @@ fn prepare_view(
     id: TableId,
     view_def: &ViewDef,
 ) {
-    let old = before.tables.get(usize::from(id));
-    let new = after.table(id);
     let source = after.table(view_def.source);
-    if source.is_stream() || ViewPlan::is_virtual(after, view_def) {
+    if source.is_stream() || ViewPlan::is_virtual(after, view_def) || keeps_groups(before, after, id) {
         return;
     }
 
-    let view = || (id, View::new(ViewPlan::new(after, new, view_def), false));
-    let is_changed = || !old.is_some_and(|old| is_same_view(before, old, after, new));
-
-    // A view is rebuilt if its source is rewritten or its definition has changed.
+    let view = (id, View::new(ViewPlan::new(after, after.table(id), view_def), false));
     if let Some(prepared) = tables.iter_mut().find(|prepared| prepared.id == view_def.source) {
-        if prepared.table.is_some() || is_changed() {
-            prepared.views.push(view());
-        }
-    } else if rows_migration(before.tables.get(usize::from(view_def.source)), source) == RowsMigration::Keep
-        && is_changed()
-    {
-        tables.push(PreparedTable { views: vec![view()], ..PreparedTable::new(view_def.source, None) });
+        prepared.views.push(view);
+    } else if rows_migration(before.tables.get(usize::from(view_def.source)), source) == RowsMigration::Keep {
+        tables.push(PreparedTable { views: vec![view], ..PreparedTable::new(view_def.source, None) });
     }
 }
 
@@ -463,10 +461,8 @@ impl PreparedTable {
 
         let images = self.table.as_ref().map_or(rows, Table::pages);
         for (id, view) in &mut self.views {
-            let TableKind::View(view_def) = &after.table(*id).kind else {
-                unreachable!("the table is a view")
-            };
-            *view = build_view(after, *id, view_def, images, pause)?;
+            *view = View::new(ViewPlan::clone(&view.plan), false);
+            fill_view(view, *id, images.iter().inspect(|_| pause()).map(RowCow::Stored))?;
         }
 
         Ok(rows.count())

@@ -183,7 +183,7 @@ impl ReadSnapshot {
                 }
                 Contents::Stream(_) => self.write_stream(id as TableId, sink)?,
                 Contents::View { .. } => {
-                    self.write_view(id as TableId, sink)?;
+                    self.write_view(id as TableId, flush, sink)?;
                     0
                 }
                 Contents::Runs(_) => 0,
@@ -221,11 +221,12 @@ impl ReadSnapshot {
         Ok(next - first)
     }
 
-    /// Writes a view over a stream, which cannot be recomputed once rows are trimmed. Views over tables are
-    /// skipped and rebuilt on load.
-    fn write_view<E>(&self, id: TableId, sink: Sink<'_, E>) -> Result<(), E> {
+    /// Writes a view unless loading can rebuild it from the other sections. Those lack the trimmed rows of a
+    /// stream and the disk rows of a flushed table.
+    fn write_view<E>(&self, id: TableId, flush: Option<&Flush>, sink: Sink<'_, E>) -> Result<(), E> {
         let Contents::View { plan, rows, values } = &self.tables[usize::from(id)] else { return Ok(()) };
-        if !self.catalog.table(plan.source).is_stream() {
+        let is_flushed = flush.is_some_and(|flush| flush.table(plan.source).is_some());
+        if !is_flushed && !self.catalog.table(plan.source).is_stream() {
             return Ok(());
         }
 

@@ -138,6 +138,11 @@ impl Table {
         }
     }
 
+    /// Returns whether snapshots store the views over this source, because they lack some of its rows.
+    pub(crate) fn has_saved_views(&self) -> bool {
+        self.disk.is_some() || matches!(self.body, Body::Stream(_))
+    }
+
     /// Returns the rows of a keyed table or heap.
     #[inline]
     pub(crate) fn rows(&self) -> &HashedRows {

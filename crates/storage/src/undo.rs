@@ -37,7 +37,7 @@ pub(crate) enum Inverse {
     ViewInsert,
     /// Restores the previous catalog. No payload.
     Catalog,
-    /// Removes the tombstone of a disk row. Payload: row image, locator, length of the locator.
+    /// Reverts the deletion or move of a disk row. Payload: row image, locator, length of the locator.
     DiskRestore,
     /// Makes expired disk rows visible again. Payload: former cutoff.
     Cutoff,

@@ -62,7 +62,7 @@ pub(crate) fn has_constraints(table: &TableDef) -> bool {
 }
 
 /// Returns whether a row that is valid in `old` could be invalid after its conversion to `new`.
-fn needs_validation(old: &TableDef, new: &TableDef) -> bool {
+pub(crate) fn needs_validation(old: &TableDef, new: &TableDef) -> bool {
     let needs_scan = |column: &ColumnDef| {
         let is_retyped = |position: usize| old.columns[position].declared_type() != column.declared_type();
         (column.declared_type().is_json() || !new.checks.is_empty())

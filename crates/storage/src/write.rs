@@ -171,7 +171,7 @@ impl Store {
         row: RowRef<'_>,
     ) -> Result<bool, WriteError> {
         // Among equal rows, those in memory were inserted last.
-        let is_found = self.delete_from_memory(table, row)? || self.delete_from_disk(table, row);
+        let is_found = self.delete_from_memory(table, row)? || self.delete_from_disk(table, row)?;
         if is_found && self.is_recording {
             Effect::DeleteEqual { table, row }.push(&mut self.effects);
             self.queue_copy_change(table, Some(row), None);

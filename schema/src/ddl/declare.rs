@@ -12,7 +12,7 @@ use super::{
     render::{create_topic_key, is_exported, non_table_objects, table_text, table_text_with_indexes},
     statement::{Column, CreateTable, Name, Statement},
 };
-use crate::catalog::{Catalog, TableDef, TableKind, TableOrganization, TopicDef, TopicSource, Ttl};
+use crate::catalog::{Catalog, TableDef, TableKind, TopicDef, TopicSource, Ttl};
 
 /// The canonical DDL of each object, keyed by kind and name, such as `table CARDS`.
 pub type Declarations = BTreeMap<String, String>;
@@ -139,22 +139,7 @@ pub fn declare_except(
 
 /// Returns warnings about possibly unintended effects of a schema change.
 pub fn change_warnings(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
-    moved_columns(before, after).chain(shorter_ttls(before, after)).chain(ineffective_tiering(after))
-}
-
-/// Warns about `TIERED` tables that are not history tables. A later index can still make them one.
-fn ineffective_tiering(catalog: &Catalog) -> impl Iterator<Item = String> {
-    let is_history =
-        |table: &TableDef| matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
-    let declared = catalog.tables.iter().filter(|table| table.tiered && !table.is_internal());
-
-    declared.filter(move |table| !is_history(table)).map(|table| {
-        format!(
-            "{} is declared TIERED but stays in memory: it must have no primary key, and an index that \
-             starts with its partitioning column and a TIMESTAMP column",
-            table.name
-        )
-    })
+    moved_columns(before, after).chain(shorter_ttls(before, after))
 }
 
 /// Warns about new or shortened TTLs, because a mistyped TTL deletes rows irreversibly.

@@ -31,7 +31,7 @@ pub(super) struct State<'r> {
 
 impl<'r> State<'r> {
     pub(super) fn new(run: &'r OfflineRun<'r>) -> Result<State<'r>, Abort> {
-        let mut sandbox = Sandbox::new(run.catalog, &MemoryScratch::unlimited());
+        let mut sandbox = Sandbox::new(run.catalog, &[], &MemoryScratch::unlimited());
         for policy in run.policies.of_pack(&run.log.policies[0].id.pack) {
             lists::create_missing(&mut sandbox.store, &policy.sources.lists, 0)?;
         }

@@ -3,13 +3,14 @@
 //! Changes run one at a time. Each is planned and prepared in the background, committed as a multi-partition
 //! transaction, and then announced to the components that depend on the schema.
 
+mod disk_cost;
+
 use super::{
     CallError, forwarded, models,
     router::{AdmissionError, CallRouter},
     system::SystemCalls,
 };
 use crate::runtime::{
-    disk_tier,
     executors::{Executors, READ_SNAPSHOT_TIMEOUT},
     mailbox::RunOn,
     replication::Replication,
@@ -35,8 +36,14 @@ use tollgate_registry::{
     schema_change::{CONFIGURED_AT_START, CollectReplaced, PreparationStep, SchemaChange, SchemaChangeError},
     seed_rows, stored_models,
 };
-use tollgate_rules::{CompiledCatalog, deploy::change_warnings, formats::tokens, model_store::ModelSet};
-use tollgate_schema::{catalog::Catalog, ddl, ring::Ring};
+use tollgate_rules::{
+    CompiledCatalog, deploy::change_warnings, formats::tokens, model_store::ModelSet, tiering,
+};
+use tollgate_schema::{
+    catalog::{Catalog, TableDef},
+    ddl,
+    ring::Ring,
+};
 use tollgate_storage::{RowCounts, Store};
 use tollgate_sys::{
     clock,
@@ -66,6 +73,8 @@ pub struct SchemaChanges {
     executors: Executors,
     replication: Replication,
     board: Arc<StatusBoard>,
+    /// The value of `limits.schema_change_disk_rows`.
+    disk_rows_max: u64,
     dependents: Mutex<Vec<Weak<dyn SchemaDependent>>>,
     change_lock: tokio::sync::Mutex<()>,
     changed: Notify,
@@ -110,6 +119,7 @@ impl SchemaChanges {
         executors: Executors,
         replication: Replication,
         board: Arc<StatusBoard>,
+        disk_rows_max: u64,
     ) -> SchemaChanges {
         let dependent: Weak<CallRouter> = Arc::downgrade(&router);
         SchemaChanges {
@@ -117,6 +127,7 @@ impl SchemaChanges {
             executors,
             replication,
             board,
+            disk_rows_max,
             dependents: Mutex::new(vec![dependent]),
             change_lock: tokio::sync::Mutex::default(),
             changed: Notify::new(),
@@ -228,6 +239,7 @@ impl SchemaChanges {
             dependents: dependents.clone(),
             executors: self.executors.clone(),
             board: self.board.clone(),
+            disk_rows_max: self.disk_rows_max,
             partitions: self.router.ring().partitions(),
         };
 
@@ -530,33 +542,47 @@ fn require_space(router: &CallRouter) -> Result<(), CallError> {
     }
 }
 
+/// Returns whether the tables that both catalogs have differ at most in their TTLs.
+fn changes_only_ttls(before: &Catalog, after: &Catalog) -> bool {
+    let mut tables = before.tables.iter().zip(&after.tables);
+    tables.all(|(old, new)| *new == TableDef { ttl: new.ttl.clone(), ..old.clone() })
+}
+
 struct Planner {
     router: Arc<CallRouter>,
     registry: Arc<Registry>,
     dependents: Vec<Arc<dyn SchemaDependent>>,
     executors: Executors,
     board: Arc<StatusBoard>,
+    disk_rows_max: u64,
     partitions: u16,
 }
 
 impl Planner {
     fn plan(&self, build_change: ChangeBuilder) -> Result<Plan, SchemaRejection> {
-        let (mut change, warnings) = build_change(&self.registry, clock::wall_us())?;
+        let (mut change, mut warnings) = build_change(&self.registry, clock::wall_us())?;
         let next = Arc::new(self.registry.bind(change.after().clone()));
 
         for dependent in &self.dependents {
             dependent.check(&next).map_err(|error| SchemaRejection::User(format!("{error:#}")))?;
         }
-        disk_tier::check_schema_change(&self.executors, &self.board, next.catalog())
-            .map_err(|error| SchemaRejection::User(error.to_string()))?;
+        self.check_disk_cost(next.catalog())?;
 
-        let is_prepared = change.begin_preparation(self.partitions);
+        let known = tiering::view_warnings(self.registry.catalog(), self.registry.policies());
+        warnings.extend(tiering::view_warnings(next.catalog(), next.policies()).difference(&known).cloned());
+
+        // A new TTL is a remedy for a shortage. Its index is then built in place, without copying the table.
+        let is_remedy =
+            self.router.shortage().is_some() && changes_only_ttls(self.registry.catalog(), next.catalog());
+        let is_prepared = !is_remedy && change.begin_preparation(self.partitions);
         // Other changes stay possible during a shortage, because dropping a table is a remedy for it.
         if is_prepared || next.catalog().tables.len() > self.registry.catalog().tables.len() {
             require_space(&self.router)?;
         }
         if change.needs_snapshots() {
             self.prepare(&mut change)?;
+            // A flush may have moved the prepared rows to disk in the meantime.
+            self.check_disk_cost(next.catalog())?;
         }
 
         Ok(Plan { change, next, is_prepared, warnings })

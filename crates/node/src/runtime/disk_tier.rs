@@ -6,8 +6,8 @@
 pub(super) mod compactor;
 mod scratch;
 
-use super::{executors::Executors, snapshot_thread::log_reserve_bytes, status_board::StatusBoard};
-use anyhow::{Result, ensure};
+use super::snapshot_thread::log_reserve_bytes;
+use anyhow::Result;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -25,7 +25,7 @@ use tollgate_disk::{DataFile, RealDisk, WriteThrottle, parse_data_file_name};
 use tollgate_engine::call::PartitionId;
 use tollgate_lsm::{DataFiles, Engine, Fill, Lease, LsmEngine, Tree};
 use tollgate_rules::{CompiledCatalog, tiering::tiered_tables};
-use tollgate_schema::catalog::{Catalog, TableId};
+use tollgate_schema::catalog::TableId;
 use tollgate_storage::{
     ReadSnapshot, Store,
     tier::{DiskError, DiskView, DiskWriter, Flush, FlushOptions, SegmentCache},
@@ -104,40 +104,6 @@ pub fn pin_files(directory: &Path) -> io::Result<File> {
     let lock = File::open(directory)?;
     lock.lock_shared()?;
     Ok(lock)
-}
-
-/// Rejects a change to the catalog `next` if it would load more rows from disk than the caches have room for.
-pub(crate) fn check_schema_change(
-    executors: &Executors,
-    board: &StatusBoard,
-    next: &Arc<Catalog>,
-) -> Result<()> {
-    let stats = *board.disk_tier.lock();
-    if stats.files == 0 {
-        return Ok(());
-    }
-
-    let (reply, sizes) = crossbeam::channel::unbounded();
-    for id in 0..executors.partitions() {
-        let reply = reply.clone();
-        let next = next.clone();
-        executors.visit(id, move |partition| {
-            let _ = reply.send(partition.store().bytes_to_load(&next));
-        })?;
-    }
-
-    // The sum ends once every sender is gone.
-    drop(reply);
-    let bytes: u64 = sizes.iter().sum();
-    ensure!(
-        bytes <= stats.cache_capacity_bytes,
-        "this change would load {} MiB of rows from disk back into memory, but only {} MiB are available; \
-         add a new column or table instead, delete rows, or raise limits.memory_bytes",
-        bytes >> 20,
-        stats.cache_capacity_bytes >> 20
-    );
-
-    Ok(())
 }
 
 impl DiskTier {

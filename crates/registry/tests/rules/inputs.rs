@@ -9,7 +9,8 @@ use tollgate_rules::{
 const SCHEMA: &str = "CREATE TABLE orders (card VARCHAR(12) NOT NULL, at TIMESTAMP NOT NULL,
     id VARCHAR(8) NOT NULL, email VARCHAR(16) PERSONAL, cents BIGINT NOT NULL,
     currency VARCHAR(3) DEFAULT 'EUR', base BIGINT NOT NULL, label VARCHAR(9));
-    PARTITION TABLE orders ON COLUMN card;";
+    PARTITION TABLE orders ON COLUMN card;
+    CREATE INDEX orders_in_order ON orders (card, at);";
 
 const POLICY: &str = r#"policy = "Order"
 entities = { card = "card", mailbox = "email" }

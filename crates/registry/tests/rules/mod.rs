@@ -22,6 +22,8 @@ mod registry;
 mod scan_limit;
 mod search;
 mod shapes;
+mod tiering;
+
 mod shared_lists;
 mod verdicts;
 mod warnings;

@@ -193,7 +193,8 @@ fn label_finds_its_event_with_any_index_and_id_type() {
         assert_eq!(database.table("e").column::<Option<String>>("label").iter().flatten().count(), 1);
     }
 
-    let message = first_error(&pack_over(&schema("BIGINT", partitioning), event, "", "k > 1"));
+    let unindexed = format!(", PRIMARY KEY (k, id, action){partitioning}");
+    let message = first_error(&pack_over(&schema("BIGINT", &unindexed), event, "", "k > 1"));
     assert!(message.starts_with("labels need an index to find their events; add CREATE INDEX"), "{message}");
 }
 

@@ -6,6 +6,7 @@ use super::{
     DiskError, DiskTable, DiskWriter, Generation, SegmentCache, TableReader, Trees,
     block::image_bytes,
     cache::TableCache,
+    can_tier,
     disk_table::history_columns,
     format::{Metadata, Position},
     reader::Heads,
@@ -15,35 +16,22 @@ use super::{
 };
 use crate::{
     ReadSnapshot,
-    expiry::has_stored_view,
     key::KeyColumn,
     pages::Pages,
     read_snapshot::{Contents, HistoryPages},
     shape::key_column,
-    table::index_definitions,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
-    catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
+    catalog::{TableDef, TableId},
     row::RowRef,
     types::Type,
 };
 
-/// Returns whether a table can have rows on disk: it is a keyed or history table with no unique index and no
-/// stored view.
-pub fn can_tier(catalog: &Catalog, table: TableId) -> bool {
-    let has_view = has_stored_view(catalog, table);
-    let table = catalog.table(table);
-
-    matches!(table.kind, TableKind::Table(TableOrganization::Keyed | TableOrganization::History { .. }))
-        && index_definitions(table).all(|(_, unique)| unique.is_none())
-        && !has_view
-}
-
 /// The settings of a flush. A table that already has disk rows is always flushed.
 #[derive(Clone, Copy, Debug)]
 pub struct FlushOptions<'a> {
-    /// The tables to move to disk. Those that fail [`can_tier`] are ignored.
+    /// The tables to move to disk. Those with an [obstacle](super::obstacle) are ignored.
     pub tables: &'a BTreeSet<TableId>,
     /// The total size of its rows at which a table is first moved to disk.
     pub bytes_min: u64,

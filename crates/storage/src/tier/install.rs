@@ -57,6 +57,11 @@ impl Store {
         }
 
         let mut disk = DiskRows::new(Arc::new(flushed.disk.clone()));
+        // If a unique index is newer than the snapshot, each insert would have to scan the disk rows.
+        if old.indexes.iter().any(|index| index.unique.is_some() && !disk.is_indexed_by(index.columns())) {
+            return false;
+        }
+
         if let Some(old) = &old.disk {
             // If the snapshot was not committed, the flush may have deleted a row that exists again.
             if flushed.tombstones.difference(&old.tombstones).next().is_some()
@@ -99,9 +104,10 @@ impl Store {
         true
     }
 
-    /// Replaces a table by one with the same rows, which inherits the running totals.
+    /// Replaces a table by one with the same rows, which inherits the views and running totals.
     fn swap_table(&mut self, id: TableId, mut new: Table) -> Table {
         let table = self.table_mut(id);
+        new.views = std::mem::take(&mut table.views);
         new.totals = std::mem::take(&mut table.totals);
         std::mem::replace(table, new)
     }

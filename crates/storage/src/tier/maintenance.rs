@@ -10,11 +10,7 @@ use super::{
     table_writer::{TableWriter, empty_tree},
 };
 use crate::{
-    Store,
-    expiry::has_stored_view,
-    index::IndexKey,
-    key::KeyColumn,
-    shape::{key_column, key_columns},
+    Store, expiry::has_stored_view, index::IndexKey, key::KeyColumn, shape::key_columns,
     table::declared_indexes,
 };
 use tollgate_schema::{catalog::Catalog, types::Type};
@@ -39,11 +35,11 @@ impl DiskTable {
             wanted.push((columns, prefix_columns));
         }
 
-        // A view must retract each row that expires.
-        if let Some(ttl) = &definition.ttl
+        // A view must retract each row that expires, also under a TTL that is added later.
+        if let Some(time) = self.metadata.time
             && has_stored_view(catalog, self.id)
         {
-            wanted.push((vec![key_column(definition, ttl.column)], 0));
+            wanted.push((vec![time], 0));
         }
 
         wanted.retain(|(columns, _)| !self.is_ordered_by(columns));

@@ -2,6 +2,7 @@
 //!
 //! Rows stay on disk if the change cannot fail for any of them: it only adds or drops columns and non-unique
 //! indexes. Any other change loads them into memory, so its result does not depend on which rows were there.
+//! [`Store::disk_scans`] lets the caller reject a change that would take too long.
 
 use super::{
     DiskRows, DiskTable,
@@ -12,33 +13,102 @@ use super::{
 };
 use crate::{
     Store,
-    catalog_change::{RowsMigration, rows_migration},
+    catalog_change::{RowsMigration, keeps_groups, rows_migration},
     conversion::{Conversion, Part},
+    index::IndexKey,
     key::KeyColumn,
     shape::key_column,
+    table::declared_indexes,
+    validation::needs_validation,
+    view_plan::ViewPlan,
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, fmt, sync::Arc};
 use tollgate_schema::{
-    catalog::{Catalog, TableId},
+    catalog::{Catalog, TableDef, TableId, TableKind},
     row::ROW_BYTES_MAX,
 };
 
 /// The estimated memory that a row needs for each index or hash table.
 const LOOKUP_BYTES: u64 = 48;
 
+/// A pass over the disk rows of a table, made by the transaction that changes the catalog.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskScan {
+    pub table: TableId,
+    pub reason: ScanReason,
+    /// The estimated number of rows.
+    pub rows: u64,
+    /// The estimated memory that the rows need, or 0 if they stay on disk.
+    pub loaded_bytes: u64,
+}
+
+/// The purpose of a [`DiskScan`]. It is displayed as a phrase that precedes the table's name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScanReason {
+    Check,
+    View,
+    UniqueIndex,
+    Rewrite,
+}
+
+impl fmt::Display for ScanReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ScanReason::Check => "validating the constraints of",
+            ScanReason::View => "building a materialized view over",
+            ScanReason::UniqueIndex => "building a unique index on",
+            ScanReason::Rewrite => "changing the key, a column type or the TTL column of",
+        })
+    }
+}
+
+/// Returns whether `new` has a unique index on columns that `old` does not enforce.
+fn adds_unique_index(old: &TableDef, new: &TableDef) -> bool {
+    fn unique_indexes(table: &TableDef) -> BTreeSet<(Vec<&str>, bool)> {
+        let indexes = declared_indexes(table).filter_map(|(key, unique)| {
+            let IndexKey::Columns(columns) = key else { return None };
+            let names = Vec::from_iter(columns.iter().map(|column| table.columns[*column].name.as_str()));
+            Some((names, unique?.has_distinct_nulls(table)))
+        });
+        indexes.collect()
+    }
+
+    !unique_indexes(new).is_subset(&unique_indexes(old))
+}
+
 impl Store {
-    /// Estimates the memory needed for the disk rows that a change to catalog `next` would load.
-    pub fn bytes_to_load(&self, next: &Catalog) -> u64 {
-        let mut bytes = 0;
-        for (id, (table, new)) in (0..).zip(self.tables.iter().zip(&next.tables)) {
-            if let Some(disk) = &table.disk
-                && self.must_load(next, id)
-            {
-                bytes += disk.image_bytes()
-                    + disk.estimated_count() * LOOKUP_BYTES * (1 + new.indexes.len() as u64);
+    /// Returns every pass over disk rows that a change to the catalog `next` would make. Performs no I/O.
+    pub fn disk_scans(&self, next: &Catalog) -> Vec<DiskScan> {
+        let mut scans = Vec::new();
+        for (table, (old, new)) in (0..).zip(self.catalog.tables.iter().zip(&next.tables)) {
+            let Some(disk) = self.disk(table) else { continue };
+            let rows = disk.estimated_count();
+            let mut add = |reason, loaded_bytes| scans.push(DiskScan { table, reason, rows, loaded_bytes });
+
+            if needs_validation(old, new) {
+                add(ScanReason::Check, 0);
+            }
+
+            if self.must_load(next, table) {
+                let reason =
+                    if adds_unique_index(old, new) { ScanReason::UniqueIndex } else { ScanReason::Rewrite };
+                let lookups = 1 + declared_indexes(new).count() as u64;
+                add(reason, disk.image_bytes() + rows * lookups * LOOKUP_BYTES);
+                continue;
+            }
+
+            for (id, other) in (0..).zip(&next.tables) {
+                if let TableKind::View(view) = &other.kind
+                    && view.source == table
+                    && !ViewPlan::is_virtual(next, view)
+                    && !keeps_groups(&self.catalog, next, id)
+                {
+                    add(ScanReason::View, 0);
+                }
             }
         }
-        bytes
+
+        scans
     }
 
     /// Returns whether a table has disk rows that a change to `next` loads into memory.
@@ -56,14 +126,13 @@ impl Store {
         now_us: i64,
     ) -> Option<Box<DiskRows>> {
         let current = self.tables.get(usize::from(id))?.disk.as_ref()?;
-        if !can_tier(next, id) {
+        let old = self.catalog.table(id);
+        let new = next.table(id);
+        if !can_tier(next, id) || adds_unique_index(old, new) {
             return None;
         }
 
         let mut disk = current.freeze();
-
-        let old = self.catalog.table(id);
-        let new = next.table(id);
         if rows_migration(Some(old), new) == RowsMigration::Keep {
             return disk.table.supports_ttl(new).then_some(disk);
         }

@@ -15,6 +15,7 @@ mod counts;
 mod disk;
 mod disk_rows;
 mod disk_table;
+mod eligibility;
 mod flush;
 mod format;
 mod histogram;
@@ -37,14 +38,17 @@ pub use disk::{
     ALL_TIMES, Batch, Change, Direction, DiskCursor, DiskError, DiskTree, DiskWriter, Entry, NEVER, Scan,
     TIME_BYTES, TreeId, Trees, encode_time, time_of_key,
 };
-pub use flush::{Flush, FlushOptions, can_tier};
+pub use eligibility::{Obstacle, obstacle, views_retaining_values};
+pub use flush::{Flush, FlushOptions};
 pub use history::History;
 pub use memory_disk::MemoryDisk;
+pub use migration::{DiskScan, ScanReason};
 pub use read_ahead::ReadAhead;
 pub use reader::{RowStream, TableReader};
 
 pub(crate) use disk_rows::{DiskRows, Generation};
 pub(crate) use disk_table::DiskTable;
+pub(crate) use eligibility::can_tier;
 pub(crate) use flush::FlushedTable;
 pub(crate) use install::StoreTier;
 pub(crate) use reader::FrozenTier;

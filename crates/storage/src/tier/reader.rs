@@ -395,6 +395,11 @@ impl<'a> TableReader<'a> {
 }
 
 impl Table {
+    /// Streams the rows that are on disk.
+    pub(crate) fn stream_disk_rows(&self) -> impl Iterator<Item = RowCow<'_>> {
+        self.disk.iter().flat_map(|disk| disk.rows(KeyRange::default(), Direction::Forward))
+    }
+
     /// Streams the rows of both tiers that lie between the bounds of an index.
     pub(crate) fn index_rows<'a>(
         &'a self,

@@ -4,8 +4,13 @@
 //! where the ordinary write applies. Every write finishes reading before it changes anything, and rollback
 //! never reads.
 
-use super::DiskRows;
-use crate::{RowId, Store, UniqueKey, WriteError, key, table::Table, undo::Inverse};
+use super::{ALL_TIMES, Direction, DiskRows};
+use crate::{
+    RowId, Store, UniqueKey, WriteError, key,
+    table::{Body, Table},
+    undo::Inverse,
+};
+use std::{iter, ops::Bound};
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
 /// In a table with disk rows, the IDs from this one on refer to pinned rows.
@@ -61,6 +66,41 @@ impl Table {
         })
     }
 
+    /// Returns the first unique constraint that `row` violates in either tier. `old` is the row that it
+    /// replaces, if any.
+    #[inline(never)]
+    fn violated_key(&self, row: RowRef<'_>, old: Option<RowRef<'_>>) -> Option<UniqueKey> {
+        if let Body::Rows(rows) = &self.body
+            && old.is_none_or(|old| !rows.same_key(old, row))
+            && self.find_matching(row).is_some()
+        {
+            return Some(UniqueKey::Primary);
+        }
+
+        for index in self.indexes.iter().filter(|index| index.unique.is_some()) {
+            let columns = index.columns();
+            let key = key::of_row(row, columns);
+            if index.may_repeat(&key) || old.is_some_and(|old| key::equals(old, columns, &key)) {
+                continue;
+            }
+
+            let bounds = [Bound::Included(&key[..]); 2];
+            let mut on_disk = self.disk_rows().index_range(
+                columns,
+                bounds,
+                ALL_TIMES,
+                Direction::Forward,
+                Box::new(iter::empty()),
+            );
+            // Memory is checked here too, so that the reported constraint does not depend on residency.
+            if index.has_conflict(row, None) || on_disk.next().is_some() {
+                return index.unique;
+            }
+        }
+
+        None
+    }
+
     /// Hides exactly the disk rows whose time is before `cutoff`.
     pub(crate) fn set_cutoff(&mut self, cutoff: i64) {
         self.disk_rows_mut().tombstones.cutoff = cutoff;
@@ -76,15 +116,22 @@ impl Table {
 }
 
 impl Store {
-    /// Rolls back the deletion of a disk row.
+    /// Rolls back the deletion of a history row from disk, or the move of a keyed row to memory.
     pub(crate) fn restore_disk_row(&mut self, id: TableId, row: RowRef<'_>, locator: &[u8]) {
         let table = &mut self.tables[usize::from(id)];
         table.disk_rows_mut().tombstones.remove(locator);
         table.totals.insert(row, &table.body);
+
+        if let Body::Rows(rows) = &mut table.body {
+            let moved_id = rows.find_matching(row).expect("later writes to the row were rolled back");
+            rows.remove(moved_id);
+            table.remove_from_indexes(row, moved_id);
+        } else {
+            self.change_views(id, row, false).expect("the views had this row before");
+        }
     }
 
-    /// Checks that the primary key of `row` is unused, if the table has one and has disk rows. `old` is the
-    /// row that it replaces, if any.
+    /// Checks the unique constraints of a table with disk rows. `old` is the row that `row` replaces, if any.
     #[inline(always)]
     pub(crate) fn check_tiered_key(
         &self,
@@ -92,22 +139,16 @@ impl Store {
         row: RowRef<'_>,
         old: Option<RowRef<'_>>,
     ) -> Result<(), WriteError> {
-        #[inline(never)]
-        fn is_duplicate(table: &Table, row: RowRef<'_>, old: Option<RowRef<'_>>) -> bool {
-            !table.disk_rows().table.shape.key.is_empty()
-                && old.is_none_or(|old| !table.rows().same_key(old, row))
-                && table.find_matching(row).is_some()
+        let table = self.table(id);
+        if table.disk.is_none() {
+            return Ok(());
         }
 
-        let table = self.table(id);
-        if table.disk.is_some() && is_duplicate(table, row, old) {
-            Err(WriteError::Duplicate { table: id, key: UniqueKey::Primary })
-        } else {
-            Ok(())
-        }
+        table.violated_key(row, old).map_or(Ok(()), |key| Err(WriteError::Duplicate { table: id, key }))
     }
 
-    /// Moves a keyed row to memory if it is on disk, and returns its ID there. This produces no effect.
+    /// Moves a keyed row to memory if it is on disk, and returns its ID there. This produces no effect and
+    /// changes no view.
     pub(crate) fn move_to_memory(&mut self, table: TableId, id: RowId) -> Result<RowId, WriteError> {
         if !self.table(table).is_pinned(id) {
             return Ok(id);
@@ -121,10 +162,8 @@ impl Store {
 
         let locator = disk.table.locator(row.as_ref());
         // Insert before adding the tombstone, because only the insert can fail.
-        let id = self.add(table, row.as_ref())?;
-        if self.is_recording {
-            self.undo.push(Inverse::Remove, table, &[&id.to_le_bytes()]);
-        }
+        let id = self.table_mut(table).insert(table, row.as_ref())?;
+        self.table_mut(table).add_to_indexes(row.as_ref(), id);
 
         self.add_tombstone(table, row.as_ref(), &locator);
         // The caller may still hold the pinned ID, which must now lead to the row in memory.
@@ -134,10 +173,14 @@ impl Store {
 
     /// Deletes the last disk row of a history table that equals `row`, and returns whether there was one. The
     /// caller records the effect.
-    pub(crate) fn delete_from_disk(&mut self, history: TableId, row: RowRef<'_>) -> bool {
-        let Some(locator) = self.disk(history).and_then(|disk| disk.locate_equal(row)) else { return false };
+    pub(crate) fn delete_from_disk(&mut self, history: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
+        let Some(locator) = self.disk(history).and_then(|disk| disk.locate_equal(row)) else {
+            return Ok(false);
+        };
+
+        self.change_views(history, row, true)?;
         self.add_tombstone(history, row, &locator);
-        true
+        Ok(true)
     }
 
     fn add_tombstone(&mut self, table: TableId, row: RowRef<'_>, locator: &[u8]) {

@@ -134,3 +134,11 @@ fn random_schemas_match_model() {
         Workload::new(Arc::new(catalog), seed).run(6);
     }
 }
+
+#[test]
+fn random_tiered_schemas_match_model() {
+    for seed in 0..4 {
+        let catalog = any_schema(&mut SmallRng::seed_from_u64(seed));
+        Workload::tiered(Arc::new(catalog), seed).run(24);
+    }
+}

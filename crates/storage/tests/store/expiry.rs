@@ -12,12 +12,13 @@ use tollgate_storage::{Store, dynamic};
 
 /// The key, the TTL column and its offset of each table: histories that expire by their timestamp or by
 /// another column, and keyed tables in key or time order.
-const TABLES: [(&str, &str, usize); 5] = [
+const TABLES: [(&str, &str, usize); 6] = [
     ("", "at", 8),
     ("", "seen", 16),
     ("", "at", 8),
     (", PRIMARY KEY (k, n)", "at", 8),
     (", PRIMARY KEY (k, n)", "seen", 16),
+    (", PRIMARY KEY (k, n)", "at", 8),
 ];
 const HISTORIES: u16 = 3;
 
@@ -34,6 +35,9 @@ fn new_store() -> Store {
     }
 
     text += "CREATE INDEX in_order ON t4 (at);
+        CREATE UNIQUE INDEX once ON t4 (k, seen);
+        CREATE VIEW counts (k, total) AS SELECT k, COUNT(*) FROM t5 GROUP BY k;
+
         CREATE VIEW sums (n, total, latest) AS SELECT n, SUM(k), MAX(seen) FROM t2 GROUP BY n;";
     Store::new(Arc::new(ddl::parse(&text).unwrap()))
 }

@@ -78,7 +78,14 @@ pub(crate) fn catalog() -> Arc<Catalog> {
     Arc::new(ddl::parse(DDL).expect("the DDL is valid"))
 }
 
-/// Returns the catalog without the stored views and constraints that keep its tables in memory.
+/// Returns the catalog with unique indexes on a history table and on a table that is stored in time order.
+pub(crate) fn constrained_catalog() -> Arc<Catalog> {
+    let indexes = "CREATE UNIQUE INDEX notes_once ON notes (owner, words, grade);
+        CREATE UNIQUE INDEX pairs_once ON pairs (n, a);";
+    Arc::new(ddl::parse(&[DDL, indexes].concat()).unwrap())
+}
+
+/// Returns the catalog without stored views and unique constraints, which make writes read disk rows.
 pub(crate) fn tiered_catalog() -> Arc<Catalog> {
     let is_retained = |statement: &&str| {
         !statement.contains("VIEW") || statement.contains("tap_seconds") || statement.contains("tap_windows")

@@ -18,5 +18,7 @@ mod prepared_changes;
 mod random_ddl;
 mod random_work;
 mod tiered;
+mod tiered_schemas;
+
 mod validation;
 mod view_expressions;

@@ -285,16 +285,14 @@ fn prepared_change_matches_direct_change() {
 
 #[test]
 fn prepared_change_of_tiered_tables_matches_direct_change() {
-    for (seed, statement) in (0..32).zip(CHANGES.iter().cycle()) {
+    for (seed, statement) in (0..64).zip(CHANGES.iter().cycle()) {
         let mut run = Run::new(seed);
         let mut flusher = Flusher::new(seed);
-        let catalog = changed(run.store.catalog(), "DROP VIEW sums; DROP VIEW per_s; DROP INDEX keyed_n");
-        run.store.change_catalog(&catalog, NOW_US).unwrap();
         run.work(150);
         flusher.spill(&mut run.store);
         run.flusher = Some(flusher);
         run.work(30);
-        run.change(statement.trim_start_matches("DROP VIEW sums; "));
+        run.change(statement);
     }
 }
 

@@ -51,6 +51,11 @@ impl Workload {
         }
     }
 
+    /// Creates a workload whose leader and follower flush independently.
+    pub(crate) fn tiered(catalog: Arc<Catalog>, seed: u64) -> Workload {
+        Workload { flushers: Some([seed, !seed].map(Flusher::new)), ..Workload::new(catalog, seed) }
+    }
+
     fn any_table(&mut self) -> TableId {
         loop {
             let table = self.random.random_range(0..self.catalog.tables.len()) as TableId;
@@ -304,9 +309,10 @@ fn work(seed: u64, steps: u32) {
 
 #[test]
 fn tiered_workload_matches_model() {
-    for seed in 0..2 {
-        let mut work = Workload::new(generate::tiered_catalog(), seed);
-        work.flushers = Some([seed, !seed].map(Flusher::new));
+    for seed in 0..4 {
+        let catalog = if seed < 2 { generate::tiered_catalog() } else { generate::constrained_catalog() };
+        let mut work = Workload::tiered(catalog, seed);
+
         work.run(300);
         assert!((0..6).all(|table| work.store.has_disk_rows(table)));
     }
