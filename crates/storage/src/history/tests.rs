@@ -31,7 +31,7 @@ fn key_history(history: &HistoryRows, key: i32) -> MemoryHistory<'_> {
 fn check(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
     for (key, rows) in model.iter().enumerate() {
         let found = key_history(history, key as i32);
-        assert_eq!(found.len(), rows.len());
+        assert_eq!(found.count(), rows.len());
 
         let probe = history.keying.probe_integer(key as i64).expect("an integer key");
         assert!(rows.len() < 1000 || history.directories.get(history.head(probe)).is_some());
