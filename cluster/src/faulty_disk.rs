@@ -38,6 +38,7 @@ struct State {
     crash_at: Option<u64>,
     fail_at: Option<u64>,
     crashed: bool,
+    stays_readable: bool,
     capacity_bytes: u64,
 }
 
@@ -75,6 +76,7 @@ impl FaultyDisk {
             crash_at: None,
             fail_at: None,
             crashed: false,
+            stays_readable: false,
             capacity_bytes: u64::MAX,
         })))
     }
@@ -86,7 +88,7 @@ impl FaultyDisk {
     /// Locks the state, or fails if the power was cut.
     fn powered_state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.state();
-        if state.crashed { Err(power_cut()) } else { Ok(state) }
+        if state.crashed && !state.stays_readable { Err(power_cut()) } else { Ok(state) }
     }
 
     /// Returns the number of mutating operations so far.
@@ -104,6 +106,11 @@ impl FaultyDisk {
     /// Cuts the power now.
     pub fn crash(&self) {
         self.state().crashed = true;
+    }
+
+    /// Lets reads succeed after a power loss, so that only the next write notices it.
+    pub fn stay_readable(&self) {
+        self.state().stays_readable = true;
     }
 
     /// Returns whether the power was cut.

@@ -136,7 +136,7 @@ fn snapshot_matches_golden_file() {
         created_us: 1_700_000_000_123_456,
         state_us: -1,
         manifest: Bytes::from_static(b"the manifest"),
-        files: vec![DataFile { id: u64::MAX, number: 1, bytes: 2, crc: 3 }],
+        files: vec![DataFile { id: u64::MAX, bytes: 2, crc: 3 }],
     };
 
     let mut throttle = |_| Ok(());

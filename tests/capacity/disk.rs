@@ -206,7 +206,7 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
     deploy(&cluster.nodes[leader]);
 
     let follower = (leader + 1) % 3;
-    for (round, expected) in [(0, "fetched=2 reused=0"), (1, "fetched=2 reused=1")] {
+    for round in 0..2 {
         cluster.nodes[follower].kill();
         if round == 0 {
             fs::remove_dir_all(cluster.nodes[follower].data_directory()).unwrap();
@@ -223,8 +223,18 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
             snapshot(&cluster.nodes[leader]);
         }
 
+        let names = |server: &Server| -> BTreeSet<_> {
+            data_files(server).iter().map(|path| path.file_name().unwrap().to_owned()).collect()
+        };
+        let existing = if round == 0 { BTreeSet::new() } else { names(&cluster.nodes[follower]) };
+        let offered = names(&cluster.nodes[leader]);
+        let reused = offered.intersection(&existing).count();
+        assert_eq!(reused > 0, round > 0);
+
+        // The manifest of the older snapshot is not needed.
+        let fetched = offered.len() - reused - 1;
         cluster.nodes[follower].spawn();
-        cluster.nodes[follower].wait_for_log(expected);
+        cluster.nodes[follower].wait_for_log(&format!("fetched={fetched} reused={reused}"));
         cluster.leader();
     }
 

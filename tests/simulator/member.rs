@@ -274,9 +274,10 @@ impl Member {
 
     /// Kills the process. `retention` determines which unsynced writes survive.
     pub(super) fn crash(&mut self, retention: CrashRetention, seed: u64) {
+        // Replace the disk first, because a killed process does not remove its unfinished files.
+        self.disk = self.disk.after_crash(retention, seed);
         self.up = None;
         self.incarnation += 1;
-        self.disk = self.disk.after_crash(retention, seed);
     }
 
     /// Corrupts the newest snapshot of a random partition, provided that recovery remains possible. The

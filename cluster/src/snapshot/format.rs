@@ -17,7 +17,7 @@ pub(super) const SECTION_HEADER_BYTES: usize = 24;
 pub(super) const FOOTER_BYTES: usize = 32;
 pub(super) const ALIGN: u64 = 8;
 
-const DATA_FILE_BYTES: usize = 28;
+const DATA_FILE_BYTES: usize = 20;
 const FILE_MAGIC: [u8; 8] = *b"TOLLSNAP";
 const SECTION_MAGIC: [u8; 4] = *b"TSEC";
 const FOOTER_MAGIC: [u8; 8] = *b"TOLLDONE";
@@ -82,7 +82,7 @@ pub(super) fn encode_head(head: &SnapshotHeader) -> Vec<u8> {
     let mut bytes = vec![0u8; FILE_HEADER_BYTES];
     bytes.extend((head.files.len() as u32).to_le_bytes());
     for file in &head.files {
-        bytes.extend([file.id, file.number, file.bytes].into_iter().flat_map(u64::to_le_bytes));
+        bytes.extend([file.id, file.bytes].into_iter().flat_map(u64::to_le_bytes));
         bytes.extend(file.crc.to_le_bytes());
     }
 
@@ -237,9 +237,8 @@ fn decode_data_files(head: &[u8]) -> Option<(Vec<DataFile>, &[u8])> {
     let (list, rest) = head.split_at_checked(u32::from_le_bytes(*count) as usize * DATA_FILE_BYTES)?;
     let decode = |entry: &[u8; DATA_FILE_BYTES]| DataFile {
         id: read_u64(entry, 0),
-        number: read_u64(entry, 8),
-        bytes: read_u64(entry, 16),
-        crc: read_u32(entry, 24),
+        bytes: read_u64(entry, 8),
+        crc: read_u32(entry, 16),
     };
 
     Some((list.as_chunks().0.iter().map(decode).collect(), rest))

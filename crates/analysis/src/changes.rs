@@ -17,7 +17,7 @@ use tollgate_rules::{
     model::{Evaluation, iso, outcome_name, text_of},
     runtime::stored_decision::StoredDecision,
 };
-use tollgate_storage::tier::{Direction, DiskError, DiskView};
+use tollgate_storage::tier::{DiskError, DiskTree, Scan};
 use utoipa::{IntoParams, ToSchema};
 
 /// The amount of stored data that one page may scan.
@@ -131,7 +131,7 @@ impl ChangeFilter {
 
 /// The changed decisions of a backtest, newest first. Dropping the last clone deletes them.
 #[derive(Clone, Debug)]
-pub struct ChangeLog(Option<Arc<dyn DiskView>>);
+pub struct ChangeLog(Option<Arc<dyn DiskTree>>);
 
 impl ChangeLog {
     /// Returns up to `limit` matches from `position` on, and the position at which to continue, if any. The
@@ -148,8 +148,8 @@ impl ChangeLog {
     ) -> Result<(Vec<ChangedDecision>, Option<u128>), DiskError> {
         let mut found = Vec::new();
         let mut scanned_bytes = 0;
-        let Some(view) = &self.0 else { return Ok((found, None)) };
-        let mut cursor = view.range(&position.to_be_bytes(), &[u8::MAX; 17], Direction::Forward);
+        let Some(tree) = &self.0 else { return Ok((found, None)) };
+        let mut cursor = tree.scan(&Scan { from: &position.to_be_bytes(), ..Scan::ALL });
 
         while let Some((key, value)) = cursor.next()? {
             let change = serde_json::from_slice(value).map_err(|error| DiskError(error.to_string()))?;
@@ -228,7 +228,7 @@ impl Backtest<'_> {
                 Ok(())
             })?;
 
-        Ok((result, changes.map(|changes| ChangeLog(changes.into_view()))))
+        Ok((result, changes.map(|changes| ChangeLog(changes.into_tree()))))
     }
 
     /// Returns the decisions of the active version that differ from the recorded ones.

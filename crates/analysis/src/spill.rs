@@ -4,11 +4,13 @@
 //! [`DiskError`], like reads of a table's disk rows.
 
 use std::{borrow::Cow, num::NonZeroUsize, rc::Rc, sync::Arc};
-use tollgate_storage::tier::{Direction, DiskError, DiskView, DiskWriter, MemoryDisk};
+use tollgate_storage::tier::{
+    Batch, Change, DiskError, DiskTree, DiskWriter, MemoryDisk, NEVER, Scan, encode_time,
+};
 
 /// Temporary storage for an analysis.
 pub trait Scratch {
-    /// Creates an empty tree, which is deleted when it and its views are dropped.
+    /// Creates a writer of trees that are deleted when they are dropped.
     fn create(&self) -> Box<dyn DiskWriter>;
     /// Returns the size at which a buffer is written to a tree. An analysis has several buffers.
     fn buffer_bytes(&self) -> usize;
@@ -97,7 +99,7 @@ impl<const N: usize> Buffer<N> {
 pub(crate) struct Sorter<const N: usize> {
     scratch: Rc<dyn Scratch>,
     buffer: Buffer<N>,
-    tree: Option<Box<dyn DiskWriter>>,
+    tree: Option<Arc<dyn DiskTree>>,
     inserts: u64,
 }
 
@@ -135,39 +137,44 @@ impl<const N: usize> Sorter<N> {
     fn spill(&mut self) {
         let Sorter { scratch, buffer, tree, .. } = self;
         buffer.sort(&**scratch);
-        or_raise(tree.get_or_insert_with(|| scratch.create()).write(&mut |put| {
-            buffer.entries.iter().try_for_each(|(key, offset)| {
-                scratch.pace();
-                put(encode(*key).as_flattened(), Some(buffer.value(*offset)))
-            })
-        }));
 
-        buffer.entries.clear();
-        buffer.values.clear();
+        let mut batch = Batch::default();
+        let mut key = Vec::new();
+        for (parts, offset) in &buffer.entries {
+            scratch.pace();
+            encode(*parts).as_flattened().clone_into(&mut key);
+            key.extend(encode_time(NEVER));
+            batch.push(Change {
+                key: &key,
+                prefix_len: size_of_val(parts),
+                value: Some(buffer.value(*offset)),
+            });
+        }
+
+        *buffer = Buffer::default();
+        *tree = Some(or_raise(scratch.create().write(tree.as_ref(), i64::MIN, &batch)));
     }
 
     /// Moves all entries to a tree that other threads can read. Returns `None` if there are none.
-    pub(crate) fn into_view(mut self) -> Option<Arc<dyn DiskView>> {
+    pub(crate) fn into_tree(mut self) -> Option<Arc<dyn DiskTree>> {
         if !self.buffer.entries.is_empty() {
             self.spill();
         }
-        self.tree.map(|mut tree| or_raise(tree.view()))
+        self.tree
     }
 
     pub(crate) fn finish(mut self) -> Sorted<N> {
         if self.tree.is_some() {
             self.spill();
-            self.buffer = Buffer::default();
         }
 
         self.buffer.sort(&*self.scratch);
-        Sorted { view: self.tree.as_mut().map(|tree| or_raise(tree.view())), sorter: self }
+        Sorted { sorter: self }
     }
 }
 
 /// An immutable ordered map from `N` integers to bytes, either in memory or in a temporary tree.
 pub(crate) struct Sorted<const N: usize> {
-    view: Option<Arc<dyn DiskView>>,
     sorter: Sorter<N>,
 }
 
@@ -176,8 +183,8 @@ pub(crate) type Entries<'a, const N: usize> = Box<dyn Iterator<Item = ([u64; N],
 
 impl<const N: usize> Sorted<N> {
     pub(crate) fn get(&self, key: [u64; N]) -> Option<Cow<'_, [u8]>> {
-        if let Some(view) = &self.view {
-            return or_raise(view.get(encode(key).as_flattened())).map(Cow::Owned);
+        if self.sorter.tree.is_some() {
+            return self.with_prefix(&key).next().map(|(_, value)| value);
         }
 
         let buffer = &self.sorter.buffer;
@@ -193,15 +200,18 @@ impl<const N: usize> Sorted<N> {
     pub(crate) fn with_prefix(&self, prefix: &[u64]) -> Entries<'_, N> {
         let [first, last]: [[u64; N]; 2] =
             [0, u64::MAX].map(|rest| std::array::from_fn(|part| prefix.get(part).copied().unwrap_or(rest)));
-        let Some(view) = &self.view else {
+        let Some(tree) = &self.sorter.tree else {
             let buffer = &self.sorter.buffer;
             let entries = &buffer.entries[buffer.entries.partition_point(|(key, _)| *key < first)..];
             let entries = &entries[..entries.partition_point(|(key, _)| *key <= last)];
             return Box::new(entries.iter().map(|(key, offset)| (*key, buffer.value(*offset).into())));
         };
 
-        let end = [encode(last).as_flattened(), &[0]].concat();
-        let mut cursor = view.range(encode(first).as_flattened(), &end, Direction::Forward);
+        let start = encode(first);
+        let from = start.as_flattened();
+        let end = [encode(last).as_flattened(), &encode_time(NEVER), &[0]].concat();
+        let mut cursor =
+            tree.scan(&Scan { from, to: Some(&end), prefix: (first == last).then_some(from), ..Scan::ALL });
         let next = move || {
             self.sorter.scratch.pace();
             or_raise(cursor.next()).map(|(key, value)| (decode(key), value.to_vec().into()))
@@ -211,7 +221,7 @@ impl<const N: usize> Sorted<N> {
 
     /// Replaces every key and sorts the entries again.
     pub(crate) fn map_keys(mut self, map: impl Fn([u64; N]) -> [u64; N]) -> Sorted<N> {
-        if self.view.is_none() {
+        if self.sorter.tree.is_none() {
             for (key, _) in self.sorter.buffer.entries.iter_mut() {
                 *key = map(*key);
             }

@@ -7,8 +7,6 @@ const SUFFIX: &str = ".sst";
 pub struct DataFile {
     /// A random number, which determines the [file name](data_file_name).
     pub id: u64,
-    /// The storage engine's number for the file.
-    pub number: u64,
     /// Length of the file in bytes.
     pub bytes: u64,
     /// CRC-32C of the whole file.

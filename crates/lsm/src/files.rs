@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
+    fmt::Display,
     io,
     path::{Path, PathBuf},
     sync::{
@@ -12,8 +13,8 @@ use std::{
 };
 use tollgate_disk::{DataFile, Disk, DiskFile, data_file_name};
 
-/// Size of each read during verification, and of the work between two checks during a compaction.
-pub(crate) const CHUNK_BYTES: u64 = 256 << 10;
+/// Size of each read during verification.
+const CHUNK_BYTES: u64 = 256 << 10;
 
 /// The data files of all partitions.
 pub struct DataFiles {
@@ -22,6 +23,7 @@ pub struct DataFiles {
     pub counters: Counters,
     next_id: AtomicU64,
     leases: Mutex<BTreeMap<u64, Weak<()>>>,
+    corrupt: Mutex<BTreeMap<u64, (u32, DataFile)>>,
 }
 
 /// Totals since startup.
@@ -29,9 +31,9 @@ pub struct DataFiles {
 pub struct Counters {
     pub flushed_bytes: AtomicU64,
     pub compacted_bytes: AtomicU64,
-    /// Size of the tables that compactions have replaced.
+    /// Size of the files that a checkpoint has listed and that no tree uses anymore.
     pub replaced_bytes: AtomicU64,
-    /// Lookups and range scans, including those that the block cache serves.
+    /// Scans that no filter in memory could answer, including those that the block cache serves.
     pub reads: AtomicU64,
     pub read_errors: AtomicU64,
 }
@@ -51,6 +53,7 @@ impl DataFiles {
             counters: Counters::default(),
             next_id: first_id.into(),
             leases: Mutex::default(),
+            corrupt: Mutex::default(),
         })
     }
 
@@ -71,6 +74,23 @@ impl DataFiles {
         Lease { _shared: shared }
     }
 
+    /// Returns whether a tree or a transfer uses a file.
+    pub fn is_leased(&self, id: u64) -> bool {
+        self.leases.lock().get(&id).is_some_and(|lease| lease.strong_count() > 0)
+    }
+
+    /// Records that a file is corrupt or missing. Temporary files have no other copy, and are ignored.
+    pub fn report_corrupt(&self, partition: u32, file: DataFile) {
+        if partition != crate::TEMPORARY {
+            self.corrupt.lock().insert(file.id, (partition, file));
+        }
+    }
+
+    /// Returns the files that were reported as corrupt since the last call, with their partitions.
+    pub fn take_corrupt(&self) -> Vec<(u32, DataFile)> {
+        std::mem::take(&mut *self.corrupt.lock()).into_values().collect()
+    }
+
     /// Removes a file that no snapshot references. Returns `false` if it is still in use.
     pub fn remove_unused(&self, partition: u32, id: u64) -> io::Result<bool> {
         let mut leases = self.leases.lock();
@@ -85,13 +105,17 @@ impl DataFiles {
         }
     }
 
+    pub(crate) fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let created = self.disk.create_dir(&self.directory).and_then(|()| self.disk.create(path));
+        created.map_err(|error| describe("create", path, &error))
+    }
+
     /// Writes a new data file, reads it back, and syncs it and the directory.
-    pub fn write(&self, partition: u32, number: u64, content: &[u8]) -> io::Result<DataFile> {
-        let entry =
-            DataFile { id: self.new_id(), number, bytes: content.len() as u64, crc: crc32c::crc32c(content) };
+    pub(crate) fn write(&self, partition: u32, content: &[u8]) -> io::Result<DataFile> {
+        let entry = DataFile { id: self.new_id(), bytes: content.len() as u64, crc: crc32c::crc32c(content) };
         let path = self.path(partition, entry.id);
-        let written =
-            self.disk.create(&path).and_then(|file| file.write_at(0, content).and_then(|()| file.sync()));
+        let file = self.create(&path)?;
+        let written = file.write_at(0, content).and_then(|()| file.sync());
         written.map_err(|error| describe("write", &path, &error))?;
 
         verify(&*self.disk, &path, entry)?;
@@ -103,11 +127,7 @@ impl DataFiles {
 /// Reads a whole data file, and fails unless it has the expected length and checksum.
 pub fn verify(disk: &dyn Disk, path: &Path, expected: DataFile) -> io::Result<()> {
     let compare = |file: Arc<dyn DiskFile>| {
-        if checksum(&*file, &mut io::sink())? == expected.crc {
-            Ok(())
-        } else {
-            Err(io::Error::other("the file is corrupt: checksum mismatch"))
-        }
+        if checksum(&*file)? == expected.crc { Ok(()) } else { Err(corrupt("checksum mismatch")) }
     };
 
     open_complete(disk, path, expected).and_then(compare).map_err(|error| describe("read", path, &error))
@@ -122,12 +142,12 @@ pub(crate) fn open_complete(
     let file = disk.open(path)?;
     match file.len()? {
         bytes if bytes == expected.bytes => Ok(file),
-        bytes => Err(io::Error::other(format!("the file has {bytes} bytes instead of {}", expected.bytes))),
+        bytes => Err(corrupt(format_args!("it has {bytes} bytes instead of {}", expected.bytes))),
     }
 }
 
-/// Returns the CRC of a file, and passes its content to `copy`.
-pub(crate) fn checksum(file: &dyn DiskFile, copy: &mut dyn io::Write) -> io::Result<u32> {
+/// Returns the CRC of a file.
+fn checksum(file: &dyn DiskFile) -> io::Result<u32> {
     let bytes = file.len()?;
     let mut buffer = Vec::new();
     let mut crc = 0;
@@ -135,12 +155,30 @@ pub(crate) fn checksum(file: &dyn DiskFile, copy: &mut dyn io::Write) -> io::Res
     for offset in (0..bytes).step_by(CHUNK_BYTES as usize) {
         buffer.resize(CHUNK_BYTES.min(bytes - offset) as usize, 0);
         file.read_at(offset, &mut buffer)?;
-        copy.write_all(&buffer)?;
         crc = crc32c::crc32c_append(crc, &buffer);
     }
     Ok(crc)
 }
 
+/// Returns whether a failed read means that the content of a data file is lost. Other failures, such as a
+/// lack of file descriptors, are transient.
+pub fn is_corruption(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
+    matches!(kind_of(error), InvalidData | NotFound | UnexpectedEof)
+}
+
+/// Classifies an error. The standard library has no kinds for bad sectors and file system corruption.
+fn kind_of(error: &io::Error) -> io::ErrorKind {
+    match error.raw_os_error() {
+        Some(libc::EIO | libc::EBADMSG | libc::EUCLEAN) => io::ErrorKind::InvalidData,
+        _ => error.kind(),
+    }
+}
+
+pub(crate) fn corrupt(reason: impl Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("the file is corrupt: {reason}"))
+}
+
 pub(crate) fn describe(operation: &str, path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("cannot {operation} {}: {error}", path.display()))
+    io::Error::new(kind_of(error), format!("cannot {operation} {}: {error}", path.display()))
 }

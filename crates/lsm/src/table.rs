@@ -1,85 +1,220 @@
-//! A table of `lsm-tree`, with its identity as a data file.
+//! Reading of table files, which hold sorted entries. See `docs/internals/storage-format.md` for the format.
+//!
+//! The footer stays in memory. It points to index blocks, which point to data blocks.
 
 use crate::{
-    engine::WorkingTree,
-    files::{checksum, describe},
-    io_error,
+    DataFiles, Engine, Lease,
+    block::Block,
+    distribution::Span,
+    encoding::{
+        checksum, put_bytes, put_number, put_time, take_bytes, take_length, take_list, take_number, take_time,
+    },
+    files::{corrupt, describe, open_complete},
+    filter::Line,
+    is_corruption,
 };
-use lsm_tree::{
-    AbstractTree, CompressionType, GlobalTableId, SeqNo, Table,
-    checksum::ChecksummedWriter,
-    table::{
-        Block, IndexBlock,
-        filter::{block::FilterBlock, standard_bloom::Builder as Bloom},
+use parking_lot::RwLock;
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
-use std::{fs::File, io, sync::OnceLock};
-use tollgate_disk::{DataFile, Disk};
+use tollgate_disk::DataFile;
 
-pub(crate) struct TableFile {
-    pub(crate) table: Table,
-    /// The [`DataFile::id`].
-    pub(crate) id: u64,
-    pub(crate) bytes: u64,
-    crc: OnceLock<u32>,
-    cache_key: GlobalTableId,
-    /// The index of the Bloom filter's partitions.
-    filters: IndexBlock,
+/// The location and time range of a block.
+#[derive(Clone, Copy)]
+pub(crate) struct Pointer {
+    pub(crate) offset: u64,
+    pub(crate) bytes: usize,
+    pub(crate) times: Span,
 }
 
-impl TableFile {
-    /// Wraps a table. `listed` is its entry in the checkpoint, unless the table is new.
-    pub(crate) fn new(tree: &WorkingTree, table: &Table, listed: Option<DataFile>) -> io::Result<TableFile> {
-        let file = File::open(&*table.path)?;
-        let filters = table.regions.filter_tli.ok_or_else(|| io::Error::other("a table has no filter"))?;
-        Ok(TableFile {
-            table: table.clone(),
-            id: listed.map_or_else(|| tree.files.new_id(), |file| file.id),
-            bytes: file.metadata()?.len(),
-            crc: listed.map(|file| file.crc.into()).unwrap_or_default(),
-            cache_key: (tree.engine.id(), table.id()).into(),
-            filters: IndexBlock::new(
-                Block::from_file(&file, filters, CompressionType::None).map_err(io_error)?,
-            ),
+impl Pointer {
+    pub(crate) fn encode(self, output: &mut Vec<u8>) {
+        put_number(output, self.offset);
+        put_number(output, self.bytes as u64);
+        put_time(output, self.times.first, 0);
+        put_time(output, self.times.last, self.times.first);
+    }
+
+    pub(crate) fn decode(mut input: &[u8]) -> Option<Pointer> {
+        let offset = take_number(&mut input)?;
+        let bytes = take_length(&mut input)?;
+        let first = take_time(&mut input, 0)?;
+        Some(Pointer { offset, bytes, times: Span { first, last: take_time(&mut input, first)? } })
+    }
+}
+
+/// The metadata of a table file.
+#[derive(Default)]
+pub(crate) struct Footer {
+    /// The number of entries, including tombstones.
+    pub(crate) entries: u64,
+    pub(crate) tombstones: u64,
+    /// The uncompressed size of the entries.
+    pub(crate) raw_bytes: u64,
+    pub(crate) filter_offset: u64,
+    pub(crate) filter_lines: usize,
+    pub(crate) first_key: Vec<u8>,
+    pub(crate) last_key: Vec<u8>,
+    pub(crate) times: Span,
+    /// Ascending times, each of which represents an equal share of `raw_bytes`.
+    pub(crate) quantiles: Vec<i64>,
+}
+
+impl Footer {
+    pub(crate) fn encode(&self, output: &mut Vec<u8>) {
+        for number in
+            [self.entries, self.tombstones, self.raw_bytes, self.filter_offset, self.filter_lines as u64]
+        {
+            put_number(output, number);
+        }
+        put_bytes(output, &self.first_key);
+        put_bytes(output, &self.last_key);
+        put_time(output, self.times.first, 0);
+        put_time(output, self.times.last, 0);
+
+        put_number(output, self.quantiles.len() as u64);
+        for &time in &self.quantiles {
+            put_time(output, time, self.times.first);
+        }
+    }
+
+    fn decode(input: &mut &[u8]) -> Option<Footer> {
+        let mut footer = Footer {
+            entries: take_number(input)?,
+            tombstones: take_number(input)?,
+            raw_bytes: take_number(input)?,
+            filter_offset: take_number(input)?,
+            filter_lines: take_length(input)?,
+            first_key: take_bytes(input)?.into(),
+            last_key: take_bytes(input)?.into(),
+            times: Span { first: take_time(input, 0)?, last: take_time(input, 0)? },
+            quantiles: Vec::new(),
+        };
+        footer.quantiles = take_list(input, |input| take_time(input, footer.times.first))?;
+        Some(footer)
+    }
+}
+
+/// A data file in use. Dropping it removes the file, unless a checkpoint has listed it.
+pub(crate) struct OwnedFile {
+    pub(crate) partition: u32,
+    pub(crate) entry: DataFile,
+    pub(crate) is_listed: AtomicBool,
+    files: Arc<DataFiles>,
+    lease: Option<Lease>,
+}
+
+impl OwnedFile {
+    pub(crate) fn new(files: &Arc<DataFiles>, partition: u32, entry: DataFile, is_listed: bool) -> OwnedFile {
+        let lease = Some(files.lease(entry.id));
+        OwnedFile { partition, entry, is_listed: is_listed.into(), files: files.clone(), lease }
+    }
+
+    /// Reads and decodes a range. `decode` returns `None` if the bytes are corrupt.
+    pub(crate) fn read<T>(
+        &self,
+        engine: &Engine,
+        offset: u64,
+        length: usize,
+        decode: impl FnOnce(&[u8]) -> Option<T>,
+    ) -> io::Result<T> {
+        let path = || self.files.path(self.partition, self.entry.id);
+        let open = || open_complete(&*self.files.disk, &path(), self.entry);
+        let outcome = engine.descriptors.get_or_insert_with(&self.entry.id, open).and_then(|file| {
+            let mut bytes = vec![0; length];
+            file.read_at(offset, &mut bytes)?;
+            decode(&bytes).ok_or_else(|| corrupt(format_args!("checksum mismatch at offset {offset}")))
+        });
+
+        outcome.map_err(|error| {
+            // A repair may replace the file.
+            engine.descriptors.remove(&self.entry.id);
+            self.files.counters.read_errors.fetch_add(1, Relaxed);
+            if is_corruption(&error) {
+                self.files.report_corrupt(self.partition, self.entry);
+            }
+            describe("read", &path(), &error)
         })
     }
 
-    /// Returns the table's entry for a checkpoint. A new table is first read back and verified (invariant
-    /// 16).
-    pub(crate) fn data_file(&self, disk: &dyn Disk) -> io::Result<DataFile> {
-        let crc = match self.crc.get() {
-            Some(&crc) => crc,
-            None => {
-                let mut copy = ChecksummedWriter::new(io::sink());
-                let crc = checksum(&*disk.open(&self.table.path)?, &mut copy)?;
-                if copy.checksum() != self.table.checksum() {
-                    return Err(describe(
-                        "read back",
-                        &self.table.path,
-                        &io::Error::other("checksum mismatch"),
-                    ));
-                }
+    /// Returns the bytes from `offset` without their trailing checksum, if it matches.
+    pub(crate) fn verified<'a>(&self, offset: u64, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let (content, crc) = bytes.split_last_chunk()?;
+        (checksum(self.entry.id, offset, content) == *crc).then_some(content)
+    }
+}
 
-                *self.crc.get_or_init(|| crc)
-            }
-        };
+impl Drop for OwnedFile {
+    fn drop(&mut self) {
+        self.lease = None;
+        if self.is_listed.load(Relaxed) {
+            self.files.counters.replaced_bytes.fetch_add(self.entry.bytes, Relaxed);
+        } else {
+            // After a failure, garbage collection removes the file.
+            let _ = self.files.remove_unused(self.partition, self.entry.id);
+        }
+    }
+}
 
-        Ok(DataFile { id: self.id, number: self.table.id(), bytes: self.bytes, crc })
+/// An open table file.
+pub(crate) struct Table {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) file: OwnedFile,
+    pub(crate) footer: Footer,
+    /// The last key of each index block, with its [`Pointer`].
+    pub(crate) root: Arc<Block>,
+    pub(crate) filter: RwLock<Option<Box<[Line]>>>,
+    /// A decaying count of the filter's probes.
+    pub(crate) probes: AtomicU64,
+}
+
+impl Table {
+    /// Checks the length of a file, and reads its footer.
+    pub(crate) fn open(engine: &Arc<Engine>, file: OwnedFile) -> io::Result<Arc<Table>> {
+        let end = file.entry.bytes.saturating_sub(4);
+        let start = file.read(engine, end, 4, |length| {
+            end.checked_sub(u32::from_le_bytes(*length.first_chunk()?).into())
+        })?;
+        let (footer, root) = file.read(engine, start, (end - start) as usize, |bytes| {
+            let mut input = file.verified(start, bytes)?;
+            Some((Footer::decode(&mut input)?, Arc::new(Block::decode(input)?)))
+        })?;
+
+        let table = Arc::new(Table {
+            engine: engine.clone(),
+            file,
+            footer,
+            root,
+            filter: RwLock::default(),
+            probes: 0.into(),
+        });
+        engine.tables.lock().push(Arc::downgrade(&table));
+        Ok(table)
     }
 
-    /// Returns `false` if the key range or a cached Bloom filter excludes the key.
-    pub(crate) fn may_contain(&self, key: &[u8]) -> bool {
-        if !self.table.metadata.key_range.contains_key(key) {
-            return false;
+    pub(crate) fn block(&self, pointer: Pointer, fills_cache: bool) -> io::Result<Arc<Block>> {
+        let key = (self.file.entry.id, pointer.offset);
+        if let Some(block) = self.engine.blocks.get(&key) {
+            return Ok(block);
         }
 
-        let mut filters = self.filters.iter();
-        filters.seek(key, SeqNo::MAX);
-        let cached =
-            filters.next().and_then(|filter| self.table.cache.get_block(self.cache_key, filter.offset));
+        let decode = |bytes: &[u8]| Block::decode(self.file.verified(pointer.offset, bytes)?);
+        let block = Arc::new(self.file.read(&self.engine, pointer.offset, pointer.bytes, decode)?);
+        if fills_cache {
+            self.engine.blocks.insert(key, block.clone());
+        }
+        Ok(block)
+    }
+}
 
-        cached.is_none_or(|block| {
-            FilterBlock::new(block).maybe_contains_hash(Bloom::get_hash(key)).unwrap_or(true)
-        })
+impl Drop for Table {
+    fn drop(&mut self) {
+        self.evict_filter();
+        // An open descriptor would keep the content of a removed file on disk.
+        self.engine.descriptors.remove(&self.file.entry.id);
     }
 }

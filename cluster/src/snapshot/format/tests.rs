@@ -12,9 +12,7 @@ fn head(manifest: Vec<u8>) -> SnapshotHeader {
         meta: SnapshotMeta { index: 11, term: 2, members },
         created_us: -5,
         state_us: i64::MAX,
-        files: (0..manifest.len() as u64 % 4)
-            .map(|id| DataFile { id, number: 9, bytes: !id, crc: 5 })
-            .collect(),
+        files: (0..manifest.len() as u64 % 4).map(|id| DataFile { id, bytes: !id, crc: 5 }).collect(),
         manifest: manifest.into(),
     }
 }

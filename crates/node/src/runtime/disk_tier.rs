@@ -1,10 +1,10 @@
-//! The node's disk tier: one LSM tree per partition, the caches, and the removal of unreferenced data files.
+//! The node's disk tier: the trees of each partition, the caches, and the removal of unreferenced data files.
 //!
 //! The tier is local to the node and is never logged. The snapshot thread flushes rows into it, and the
 //! `compactor` merges its files.
 
 pub(super) mod compactor;
-mod scratch;
+mod writer;
 
 use super::snapshot_thread::log_reserve_bytes;
 use anyhow::Result;
@@ -20,26 +20,23 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
-use tollgate_cluster::snapshot::{self, SnapshotHeader};
+use tollgate_cluster::snapshot;
 use tollgate_disk::{DataFile, RealDisk, WriteThrottle, parse_data_file_name};
 use tollgate_engine::call::PartitionId;
-use tollgate_lsm::{DataFiles, Engine, Fill, Lease, LsmEngine, Tree};
+use tollgate_lsm::{DataFiles, Engine, Lease, Purge, Sizes, Space, TEMPORARY, Tree};
 use tollgate_rules::{CompiledCatalog, tiering::tiered_tables};
 use tollgate_schema::catalog::TableId;
 use tollgate_storage::{
     ReadSnapshot, Store,
-    tier::{DiskError, DiskView, DiskWriter, Flush, FlushOptions, SegmentCache},
+    tier::{Flush, FlushOptions, SegmentCache, TreeId, Trees},
 };
 use tollgate_sys::{clock, usage};
+use writer::FlushWriter;
 
 pub use tollgate_lsm::verify as verify_file;
 
 /// The block cache may use one part in this many of the memory limit.
 const BLOCK_CACHE_DIVISOR: u64 = 32;
-/// Size of the entries that a flush writes between two calls to its throttle.
-const THROTTLE_STEP_BYTES: u64 = 256 << 10;
-/// Disk space beyond the reserve that a compaction step needs in order to start, unless the tree is smaller.
-const COMPACTION_BYTES: u64 = 1 << 30;
 
 /// The trees and caches of all partitions.
 pub struct DiskTier {
@@ -48,32 +45,20 @@ pub struct DiskTier {
     pub cache: Arc<SegmentCache>,
     /// The effective value of `limits.memory_bytes`.
     pub memory_limit_bytes: u64,
-    engine: Box<dyn Engine>,
-    limits: Arc<CompactionLimits>,
-    /// The trees of the partitions that have rows on disk.
-    trees: Mutex<BTreeMap<PartitionId, Arc<dyn Tree>>>,
+    pub(super) engine: Arc<Engine>,
+    /// The value of `limits.disk_free_bytes`.
+    disk_free_bytes: AtomicU64,
+    is_stopping: AtomicBool,
+    /// The trees of each partition's latest flush or loaded snapshot.
+    trees: Mutex<BTreeMap<PartitionId, Trees>>,
     /// The arguments of the last call to [`DiskTier::select`].
     selection: Mutex<Option<(BTreeSet<TableId>, u64)>>,
     /// Partitions that may have unreferenced files.
     uncollected: Mutex<BTreeSet<u32>>,
+    /// Unreferenced files that were in use at the last collection, by partition and ID.
+    leased: Mutex<BTreeSet<(u32, u64)>>,
     /// The files of the snapshots that are being fetched. They are retained between attempts.
     pub(crate) incoming: Mutex<BTreeMap<PartitionId, Vec<Lease>>>,
-}
-
-/// The conditions that postpone or abort compactions.
-#[derive(Default)]
-struct CompactionLimits {
-    /// The value of `limits.disk_free_bytes`.
-    disk_free_bytes: AtomicU64,
-    is_stopping: AtomicBool,
-}
-
-impl CompactionLimits {
-    /// Returns the free space at which a compaction is aborted. It is below the point where the node rejects
-    /// writes, because compaction is how deletions free space.
-    fn floor_bytes(&self) -> u64 {
-        2 * log_reserve_bytes(self.disk_free_bytes.load(Relaxed))
-    }
 }
 
 /// The size and activity of the disk tier. Counters are totals since startup.
@@ -84,7 +69,7 @@ pub struct DiskTierStats {
     pub files: u64,
     /// Memory that the next snapshot can free.
     pub unflushed_bytes: u64,
-    /// Memory used by the history cache and the block cache.
+    /// Memory used by the history cache, the block cache and Bloom filters.
     pub cache_bytes: u64,
     pub cache_capacity_bytes: u64,
     /// Reads that the history cache served.
@@ -111,33 +96,22 @@ impl DiskTier {
     pub fn open(directory: &Path, memory_limit_bytes: u64) -> Arc<DiskTier> {
         let limit = usage::memory_max(usage::usage(directory), memory_limit_bytes);
         let files = DataFiles::new(Arc::new(RealDisk), directory.into(), clock::entropy());
-        let limits = Arc::new(CompactionLimits::default());
-
-        let shared = limits.clone();
-        let directory = directory.to_owned();
-        let check = move || {
-            if shared.is_stopping.load(Relaxed) {
-                Err(io::Error::other("the node is shutting down"))
-            } else {
-                require_free(&directory, shared.floor_bytes())
-            }
-        };
-
-        let engine = LsmEngine::new(files.clone(), limit / BLOCK_CACHE_DIVISOR, check);
-        Arc::new(DiskTier { limits, ..DiskTier::new(files, Box::new(engine), limit) })
+        Arc::new(DiskTier::new(files, Sizes::DEFAULT, limit))
     }
 
     /// Creates a tier that has no trees until snapshots are loaded or rows are flushed.
-    pub fn new(files: Arc<DataFiles>, engine: Box<dyn Engine>, memory_limit_bytes: u64) -> DiskTier {
+    pub fn new(files: Arc<DataFiles>, sizes: Sizes, memory_limit_bytes: u64) -> DiskTier {
         DiskTier {
+            engine: Engine::new(files.clone(), sizes, memory_limit_bytes / BLOCK_CACHE_DIVISOR),
             files,
             cache: SegmentCache::new(memory_limit_bytes / 8),
             memory_limit_bytes,
-            engine,
-            limits: Arc::default(),
+            disk_free_bytes: 0.into(),
+            is_stopping: false.into(),
             trees: Mutex::default(),
             selection: Mutex::default(),
             uncollected: Mutex::default(),
+            leased: Mutex::default(),
             incoming: Mutex::default(),
         }
     }
@@ -151,40 +125,45 @@ impl DiskTier {
     /// Keeps compactions and temporary files from making the node reject writes. `disk_free_bytes` is the
     /// value of `limits.disk_free_bytes`.
     pub fn reserve_disk_space(&self, disk_free_bytes: u64) {
-        self.limits.disk_free_bytes.store(disk_free_bytes, Relaxed);
+        self.disk_free_bytes.store(disk_free_bytes, Relaxed);
     }
 
     /// Aborts the compactions in progress, for shutdown.
     pub(super) fn stop(&self) {
-        self.limits.is_stopping.store(true, Relaxed);
+        self.is_stopping.store(true, Relaxed);
     }
 
-    pub(super) fn tree(&self, partition: PartitionId) -> Option<Arc<dyn Tree>> {
-        self.trees.lock().get(&partition).cloned()
-    }
-
-    fn trees(&self) -> BTreeMap<PartitionId, Arc<dyn Tree>> {
-        self.trees.lock().clone()
-    }
-
-    /// Opens the tree of a snapshot, if it has one.
-    pub(super) fn open_tree(&self, head: &SnapshotHeader) -> io::Result<Option<Arc<dyn Tree>>> {
-        if head.files.is_empty() {
-            return Ok(None);
+    fn trees(&self) -> Vec<(PartitionId, TreeId, Arc<Tree>)> {
+        let mut all = Vec::new();
+        for (&partition, trees) in self.trees.lock().iter() {
+            all.extend(trees.iter().map(|(&id, tree)| (partition, id, Tree::downcast(tree))));
         }
-        self.engine.open(head.group, &head.files).map(Some)
+        all
     }
 
-    /// Replaces the tree that a partition is flushed to.
-    pub(super) fn set_tree(&self, partition: PartitionId, tree: Option<Arc<dyn Tree>>) {
-        match tree {
-            Some(tree) => self.trees.lock().insert(partition, tree),
-            None => self.trees.lock().remove(&partition),
-        };
+    /// Returns the files of the current trees, with their partitions.
+    pub fn current_files(&self) -> Vec<(u32, DataFile)> {
+        let mut all = Vec::new();
+        for (partition, _, tree) in self.trees() {
+            all.extend(tree.files().into_iter().map(|file| (u32::from(partition), file)));
+        }
+        all
     }
 
-    /// Writes the changes of the tiered tables to the partition's tree. Returns `None` if the rows need no
-    /// tree. The caller should install the result in the partition's store before the next flush.
+    /// Returns a current tree that the latest purge has not covered.
+    pub(super) fn unpurged_tree(&self, purge: Purge) -> Option<Arc<Tree>> {
+        self.trees().into_iter().map(|(_, _, tree)| tree).find(|tree| tree.needs_purge(purge))
+    }
+
+    /// Replaces the trees of a partition that are compacted.
+    pub(super) fn set_trees(&self, partition: PartitionId, trees: Trees) {
+        // Dropping a tree can remove files, so release the lock first.
+        let replaced = self.trees.lock().insert(partition, trees);
+        drop(replaced);
+    }
+
+    /// Writes the changes of the tiered tables to new trees. Returns `None` if the rows need no trees. The
+    /// caller should install the result in the partition's store, or the next flush repeats the work.
     pub(super) fn flush(
         &self,
         partition: PartitionId,
@@ -200,44 +179,69 @@ impl DiskTier {
         tables.retain(|&id| usize::from(id) < catalog.tables.len());
 
         let options = FlushOptions { tables: &tables, bytes_min, cache: &self.cache };
-        // Even without a flush, the new snapshot displaces an old one whose files may become garbage.
-        self.uncollected.lock().insert(partition.into());
+        // Even without a flush, the new snapshot displaces an old one whose files may become garbage. An
+        // earlier process may also have left temporary files.
+        self.uncollected.lock().extend([partition.into(), TEMPORARY]);
         if !rows.needs_flush(options) {
-            self.set_tree(partition, None);
+            self.set_trees(partition, Trees::new());
             return Ok(None);
         }
 
         self.files.disk.create_dir(&self.files.directory)?;
-        let tree = match self.tree(partition) {
-            Some(tree) => tree,
-            None => self.engine.open(partition.into(), &[])?,
-        };
-        self.set_tree(partition, Some(tree.clone()));
-        Ok(Some(rows.flush(options, &mut ThrottledWriter { tree: &*tree, throttle })?))
+        let flush =
+            rows.flush(options, &mut FlushWriter { tier: self, partition: partition.into(), throttle })?;
+        self.set_trees(partition, flush.trees());
+        Ok(Some(flush))
     }
 
     /// Moves rows to disk without writing a snapshot, for recovery and offline tools. The store must have no
     /// uncommitted writes.
     pub fn spill(&self, partition: PartitionId, store: &mut Store) -> Result<()> {
         let flush = self.flush(partition, &store.freeze(), &mut |_| self.require_disk_space())?;
-        if let Some(flush) = flush
-            && let Some(tree) = self.tree(partition)
-        {
-            store.install(flush);
-            drop(store.take_replaced());
-            while self.compact(&*tree)? {}
+        let Some(flush) = flush else { return Ok(()) };
+        let trees = flush.trees();
+        store.install(flush);
+        drop(store.take_replaced());
+
+        for tree in trees.values().map(Tree::downcast) {
+            while self.compact(&tree)? {}
         }
+        self.engine.balance_filters();
         Ok(())
     }
 
+    /// Runs one step of compaction on each tree, in place of the compaction thread.
+    pub fn compact_all(&self) -> io::Result<()> {
+        self.engine.balance_filters();
+        self.trees().iter().try_for_each(|(_, _, tree)| self.compact(tree).map(drop))
+    }
+
     /// Runs one step of compaction if the disk has room. Returns whether the tree changed.
-    fn compact(&self, tree: &dyn Tree) -> io::Result<bool> {
-        let needed_bytes = self.reserve_bytes().saturating_add(tree.size().live_bytes.min(COMPACTION_BYTES));
-        Ok(require_free(&self.files.directory, needed_bytes).is_ok() && tree.compact()?)
+    fn compact(&self, tree: &Tree) -> io::Result<bool> {
+        let free_bytes = usage::disk_free_bytes(&self.files.directory);
+        let space = Space {
+            merge_bytes: free_bytes.saturating_sub(self.reserve_bytes()),
+            reclaim_bytes: free_bytes.saturating_sub(self.floor_bytes()),
+        };
+        tree.compact(space, &mut |_| self.check_compaction(self.floor_bytes()))
+    }
+
+    /// Fails if a compaction must be aborted.
+    fn check_compaction(&self, free_bytes_min: u64) -> io::Result<()> {
+        if self.is_stopping.load(Relaxed) {
+            return Err(io::Error::other("the node is shutting down"));
+        }
+        require_free(&self.files.directory, free_bytes_min)
+    }
+
+    /// Returns the free space at which a compaction is aborted. It is below the point where the node rejects
+    /// writes, because compaction is how deletions free space.
+    fn floor_bytes(&self) -> u64 {
+        2 * log_reserve_bytes(self.disk_free_bytes.load(Relaxed))
     }
 
     fn reserve_bytes(&self) -> u64 {
-        usage::disk_resume_bytes(self.limits.disk_free_bytes.load(Relaxed))
+        usage::disk_resume_bytes(self.disk_free_bytes.load(Relaxed))
     }
 
     /// Fails if the disk has no space beyond the reserve.
@@ -253,17 +257,19 @@ impl DiskTier {
         self.uncollected.lock().insert(partition.into());
     }
 
-    /// Switches a partition to the tree of a snapshot from another node.
-    pub(super) fn adopt(&self, partition: PartitionId, tree: Option<Arc<dyn Tree>>) {
-        self.set_tree(partition, tree);
+    /// Switches a partition to the trees of a snapshot from another node.
+    pub(super) fn adopt(&self, partition: PartitionId, trees: Trees) {
+        self.set_trees(partition, trees);
         self.incoming.lock().remove(&partition);
         self.uncollected.lock().insert(partition.into());
     }
 
-    /// Removes the data files that no snapshot lists and no transfer uses. Must not be called while a
+    /// Removes the data files that no snapshot lists and no tree or transfer uses. Must not be called while a
     /// snapshot is being written or adopted.
     pub fn collect_garbage(&self) -> io::Result<()> {
-        let partitions = std::mem::take(&mut *self.uncollected.lock());
+        let mut partitions = std::mem::take(&mut *self.uncollected.lock());
+        let is_released = |&(_, id): &(u32, u64)| !self.files.is_leased(id);
+        partitions.extend(self.leased.lock().extract_if(.., is_released).map(|(partition, _)| partition));
         if partitions.is_empty() {
             return Ok(());
         }
@@ -309,8 +315,10 @@ impl DiskTier {
         }
 
         for (partition, id) in garbage {
-            if is_pinned || !self.files.remove_unused(partition, id)? {
+            if is_pinned {
                 self.uncollected.lock().insert(partition);
+            } else if !self.files.remove_unused(partition, id)? {
+                self.leased.lock().insert((partition, id));
             }
         }
 
@@ -322,20 +330,19 @@ impl DiskTier {
         Ok(snapshot::read_header(&*self.files.disk.open(&self.files.directory.join(name))?)?.files)
     }
 
-    /// Returns the data files and working files that are not tables of a current tree.
+    /// Returns the data files that are not part of a current tree.
     pub(super) fn obsolete_files(&self) -> io::Result<BTreeSet<PathBuf>> {
         let names = self.files.disk.list(&self.files.directory)?;
         let names = names.iter().filter(|name| parse_data_file_name(name).is_some());
         let mut paths: BTreeSet<_> = names.map(|name| self.files.directory.join(name)).collect();
-        paths.extend(self.engine.working_files());
 
-        for path in self.trees().values().flat_map(|tree| tree.paths()) {
-            paths.remove(&path);
+        for (partition, file) in self.current_files() {
+            paths.remove(&self.files.path(partition, file.id));
         }
         Ok(paths)
     }
 
-    /// Returns the total input size of the finished compactions.
+    /// Returns the total size of the files that were compacted or expired after a snapshot had listed them.
     pub(super) fn replaced_bytes(&self) -> u64 {
         self.files.counters.replaced_bytes.load(Relaxed)
     }
@@ -348,13 +355,15 @@ impl DiskTier {
     pub fn stats(&self) -> DiskTierStats {
         let cache = self.cache.stats();
         let counters = &self.files.counters;
-        let sizes: Vec<_> = self.trees().values().map(|tree| tree.size()).collect();
+        let files = self.current_files();
 
         DiskTierStats {
-            bytes: sizes.iter().map(|size| size.bytes).sum(),
-            files: sizes.iter().map(|size| size.files).sum(),
+            bytes: files.iter().map(|(_, file)| file.bytes).sum(),
+            files: files.len() as u64,
             cache_bytes: cache.bytes + self.engine.cached_bytes(),
-            cache_capacity_bytes: cache.capacity_bytes + self.block_cache_capacity(),
+            cache_capacity_bytes: cache.capacity_bytes
+                + self.block_cache_capacity()
+                + self.engine.filter_bytes(),
             cache_hits: cache.hits,
             cache_misses: cache.misses,
             flushed_bytes: counters.flushed_bytes.load(Relaxed),
@@ -374,34 +383,4 @@ fn require_free(directory: &Path, bytes: u64) -> io::Result<()> {
 
     let text = format!("writing data files needs {bytes} free bytes, but the disk has only {free_bytes}");
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
-}
-
-fn disk_error(error: io::Error) -> DiskError {
-    DiskError(error.to_string())
-}
-
-/// A writer that reports the uncompressed size of its entries to a throttle.
-struct ThrottledWriter<'a> {
-    tree: &'a dyn Tree,
-    throttle: &'a mut WriteThrottle<'a>,
-}
-
-impl DiskWriter for ThrottledWriter<'_> {
-    fn view(&mut self) -> Result<Arc<dyn DiskView>, DiskError> {
-        self.tree.view().map_err(disk_error)
-    }
-
-    fn write(&mut self, fill: Fill<'_>) -> Result<(), DiskError> {
-        let mut bytes = 0;
-        (self.throttle)(0).map_err(disk_error)?;
-        self.tree.write(&mut |put| {
-            fill(&mut |key, value| {
-                bytes += (key.len() + value.map_or(0, <[u8]>::len)) as u64;
-                if bytes >= THROTTLE_STEP_BYTES {
-                    (self.throttle)(std::mem::take(&mut bytes)).map_err(disk_error)?;
-                }
-                put(key, value)
-            })
-        })
-    }
 }

@@ -21,9 +21,11 @@ use tollgate_engine::{
     call::PartitionId,
     partition::{PartitionState, PositionedSnapshot},
 };
-use tollgate_lsm::Tree;
 use tollgate_schema::{catalog::Catalog, ddl};
-use tollgate_storage::{Store, tier::Flush};
+use tollgate_storage::{
+    Store,
+    tier::{Flush, Trees},
+};
 
 /// Maximum size of the data files of one partition that recovery verifies in full.
 const VERIFIED_BYTES_MAX: u64 = 16 << 20;
@@ -78,17 +80,15 @@ impl SnapshotDirectory {
             let Some(snapshot) = newest.snapshot else { return Ok(None) };
             let catalog = self.catalog_of(&snapshot)?;
             match self.verify_new_files(&snapshot.head).and_then(|()| self.load(&snapshot, catalog)) {
-                Ok((state, tree)) => {
-                    self.tier.set_tree(partition, tree);
+                Ok((state, trees)) => {
+                    self.tier.set_trees(partition, trees);
                     return Ok(Some((state, snapshot.head)));
                 }
                 // An older snapshot would fail in the same way, and this one is not corrupt.
                 Err(error) if is_environmental(&error) => {
-                    return Err(error.context(format!(
-                        "cannot open the data files in {}, which must be writable, have free space and \
-                         support hard links",
-                        self.path.display()
-                    )));
+                    return Err(
+                        error.context(format!("cannot open the data files in {}", self.path.display()))
+                    );
                 }
                 Err(error) => skip(&format_args!("{error:#}")),
             }
@@ -117,21 +117,17 @@ impl SnapshotDirectory {
         Ok(())
     }
 
-    fn load(
-        &self,
-        snapshot: &Snapshot,
-        catalog: Arc<Catalog>,
-    ) -> Result<(PartitionState, Option<Arc<dyn Tree>>)> {
+    fn load(&self, snapshot: &Snapshot, catalog: Arc<Catalog>) -> Result<(PartitionState, Trees)> {
         let Snapshot { head, sections, path, .. } = snapshot;
-        let tree = self.tier.open_tree(head)?;
-        let view = tree.as_ref().map(|tree| tree.view()).transpose()?;
+        let trees = self.tier.engine.open(head.group, &head.files)?;
+        let disk = (!head.files.is_empty()).then(|| (trees.clone(), self.tier.cache.clone()));
 
         let sections = sections.iter().map(|section| (section.kind, section.data.clone()));
-        let store = Store::load_tiered(catalog, sections, view.map(|view| (view, self.tier.cache.clone())));
+        let store = Store::load_tiered(catalog, sections, disk);
         let store = store.with_context(|| path.display().to_string())?;
         let SnapshotMeta { index, term, .. } = head.meta;
 
-        Ok((PartitionState { store, position: Position { term, index }, timestamp_us: head.state_us }, tree))
+        Ok((PartitionState { store, position: Position { term, index }, timestamp_us: head.state_us }, trees))
     }
 
     /// Returns the catalog of a snapshot. An error means that the file is intact but does not match this
@@ -161,7 +157,7 @@ impl SnapshotDirectory {
         self.write_flushed(view, flush.as_ref(), members, created_us, throttle)
     }
 
-    /// Takes a checkpoint of the partition's tree, and writes the snapshot file that lists it.
+    /// Takes a checkpoint of the flushed trees, and writes the snapshot file that lists it.
     fn write_flushed(
         &self,
         view: PositionedSnapshot,
@@ -171,8 +167,8 @@ impl SnapshotDirectory {
         throttle: &mut WriteThrottle<'_>,
     ) -> Result<Snapshot> {
         // Data files must be durable before a snapshot lists them (invariant 16).
-        let files = match self.tier.tree(view.partition) {
-            Some(tree) => tree.checkpoint()?,
+        let files = match flush {
+            Some(flush) => self.tier.engine.checkpoint(view.partition.into(), &flush.trees())?,
             None => Vec::new(),
         };
 
@@ -216,9 +212,7 @@ impl SnapshotDirectory {
 
 /// Returns whether an error is due to permissions or resources, and so does not indicate corruption.
 fn is_environmental(error: &anyhow::Error) -> bool {
-    use std::io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull, Unsupported};
-    let kind = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
-    matches!(kind, Some(PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull | Unsupported))
+    error.downcast_ref::<std::io::Error>().is_some_and(|error| !tollgate_lsm::is_corruption(error))
 }
 
 /// Parses a snapshot manifest, which is the catalog's canonical DDL.
@@ -265,7 +259,7 @@ impl SnapshotFiles {
 
         let flush = self.directory.tier.flush(view.partition, &view.rows, throttle)?;
         let written = self.directory.write_flushed(view, flush.as_ref(), members, created_us, throttle);
-        // The tree has changed even if writing the file failed, and the store must stay in step with it.
+        // The flush frees memory even if writing the file failed.
         if let Some(flush) = flush {
             install(flush);
         }
@@ -287,10 +281,10 @@ impl SnapshotFiles {
         );
 
         // Load the file first, so that recovery never finds an unusable snapshot under its final name.
-        let (state, tree) = self.directory.load(&snapshot, self.directory.catalog_of(&snapshot)?)?;
+        let (state, trees) = self.directory.load(&snapshot, self.directory.catalog_of(&snapshot)?)?;
         disk.rename(file, &path.join(snapshot::file_name(head.group, head.meta.index)))?;
         disk.sync_dir(path)?;
-        self.directory.tier.adopt(partition, tree);
+        self.directory.tier.adopt(partition, trees);
 
         // Only log errors after the rename. Returning one would leave the partition's in-memory state older
         // than its snapshot file.

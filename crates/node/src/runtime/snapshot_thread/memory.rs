@@ -64,7 +64,7 @@ impl MemoryState {
     }
 }
 
-/// The capacity of the history cache and the size of unflushed rows that starts a snapshot.
+/// The memory for cached histories and filters, and the size of unflushed rows that starts a snapshot.
 struct Budget {
     cache_bytes: u64,
     flush_bytes: u64,
@@ -102,7 +102,10 @@ impl Snapshots {
                 used.saturating_sub(unflushed_bytes + stats.cache_bytes) + tier.block_cache_capacity();
             let budget = Budget::new(limit, other_bytes);
 
-            tier.cache.set_capacity(budget.cache_bytes);
+            // Every decision probes Bloom filters, so they have the first claim on half of the cache.
+            let filter_capacity = budget.cache_bytes / 2;
+            tier.engine.set_filter_capacity(filter_capacity);
+            tier.cache.set_capacity(budget.cache_bytes - tier.engine.filter_bytes().min(filter_capacity));
             self.memory.is_short = unflushed_bytes >= budget.flush_bytes;
 
             // Waiting is pointless while snapshots fail.

@@ -3,7 +3,7 @@
 //! The WAL switches to a new segment, and snapshots are taken until both retained ones cover the old
 //! segments. Normal truncation then removes those segments, so durability is never reduced.
 //!
-//! By then, the deletions have been flushed to the disk tier. Its trees are merged, and snapshots are taken
+//! By then, the deletions have been flushed to the disk tier. Its trees are purged, and snapshots are taken
 //! until none lists a replaced data file.
 
 use super::Snapshots;
@@ -35,7 +35,7 @@ pub(super) struct Seal {
 
 /// The stage of a scrub in the disk tier.
 pub(super) enum Purge {
-    Merging(Receiver<io::Result<()>>),
+    Merging(Receiver<io::Result<BTreeSet<PathBuf>>>),
     /// Waiting for the removal of `files`, which snapshots up to `last_index` may list.
     Removing {
         files: BTreeSet<PathBuf>,
@@ -118,18 +118,24 @@ impl Snapshots {
             Some(Purge::Merging(outcome)) => {
                 let Ok(outcome) = outcome.try_recv() else { return Ok(false) };
                 self.purge = None;
-                if let Err(error) = outcome {
+                let replaced = outcome.inspect_err(|_| {
                     // Start over, so that the next attempt includes the rows that are deleted meanwhile.
                     self.seal = None;
                     self.source.board.snapshots.lock().failed += 1;
-                    return Err(error.into());
-                }
+                })?;
 
                 // The files of an unfinished transfer may contain deleted rows too.
                 tier.incoming.lock().clear();
                 let newest = (0..self.source.config.partitions).map(|id| self.files.newest_index(id));
                 let last_index = newest.max().unwrap_or(0);
-                self.purge = Some(Purge::Removing { files: tier.obsolete_files()?, last_index });
+
+                // Each thread sees the unfinished files of the other as obsolete.
+                let files = &replaced & &tier.obsolete_files()?;
+                self.purge = Some(Purge::Removing { files, last_index });
+            }
+            // A store that did not install its flush continues from trees that the purge did not see.
+            Some(Purge::Removing { .. }) if tier.unpurged_tree(tollgate_lsm::Purge::All).is_some() => {
+                self.purge = None
             }
             Some(Purge::Removing { files, .. }) if files.is_disjoint(&tier.obsolete_files()?) => {
                 // The removed files must not reappear after a crash.
