@@ -18,11 +18,12 @@ use crate::{
     policies_with_decisions,
     replay::{Origin, ReplayOutcome, Replayed, Sandbox, StoredOrigin},
     results::{BacktestResult, PolicyBacktest},
+    scope,
     scores::{Observed, RankingOptions, Scores},
     spill::Scratch,
     undecided::undecided_rows,
 };
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
@@ -40,12 +41,13 @@ use tollgate_rules::{
         guards::{self, ByRule},
         ledgers::{self, EntryState},
         lists,
-        stored_decision::{IdentifiedDecision, StoredDecision},
+        stored_decision::{DecisionHeader, IdentifiedDecision, StoredDecision},
         system_tables::id_of,
     },
 };
 use tollgate_schema::{
     catalog::{TableDef, TableId},
+    decision_tables::DecisionRow,
     record::{column_value, default_value},
     timestamp::MICROS_PER_DAY,
 };
@@ -149,10 +151,11 @@ impl Backtest<'_> {
         let policies = policies_with_decisions(&all, self.pack)?;
         self.ranking.check(&policies)?;
 
+        let snapshot = &self.prune(snapshot, &policies, progress)?;
         let shared = SharedHistory::new(snapshot, &policies, &self.period, progress)?;
         let mut tallies: Vec<_> =
             policies.iter().map(|policy| self.tally(policy, &snapshot.scratch)).collect();
-        let mut gaps = Gaps::default();
+        let mut gaps = Gaps { is_pruned: !snapshot.ranges.is_empty(), ..Gaps::default() };
 
         if !is_ordered && self.can_replay_per_partition(snapshot, &policies, &shared) {
             progress.begin("judging", Some(snapshot.decisions() as u64));
@@ -186,6 +189,40 @@ impl Backtest<'_> {
         }));
 
         Ok(result)
+    }
+
+    /// Returns a snapshot without the events that cannot affect those in the period.
+    fn prune<'v>(
+        &self,
+        snapshot: &HistorySnapshot<'v>,
+        policies: &[&Policy],
+        progress: &mut dyn Progress,
+    ) -> Result<HistorySnapshot<'v>, Abort> {
+        let in_period = snapshot.during(self.active, policies, &self.period);
+        if in_period.ranges.is_empty() {
+            return Ok(in_period);
+        }
+
+        let mut rulesets = FxHashSet::default();
+        if self.candidate.is_none() {
+            in_period.visit_decisions(progress, |row| {
+                rulesets.insert(DecisionHeader::read(DecisionRow(row).decision())?.ruleset);
+                Ok(())
+            })?;
+        }
+
+        let historical = rulesets.into_iter().filter_map(|ruleset| snapshot.policies(self.pack, ruleset));
+        let historical = Vec::from_iter(historical.flatten().filter(Policy::stores_decisions));
+        let readers = Vec::from_iter(policies.iter().copied().chain(&historical));
+        let catalog = self.candidate.map_or(snapshot.catalog(), |candidate| candidate);
+
+        let times = match scope::reach_us(catalog, &readers) {
+            Some(reach_us) => {
+                self.period.start.saturating_sub(reach_us)..self.period.end.saturating_add(reach_us)
+            }
+            None => i64::MIN..i64::MAX,
+        };
+        Ok(snapshot.during(self.active, policies, &times))
     }
 
     fn tally<'p>(&self, policy: &'p Policy, scratch: &Rc<dyn Scratch>) -> PolicyResults<'p> {
@@ -609,7 +646,7 @@ impl Sandbox {
     }
 }
 
-fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
+pub(crate) fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
     let mut tables = BTreeSet::new();
     for policy in policies {
         for (entity, path) in policy.sources.entities.iter().enumerate() {

@@ -1,9 +1,14 @@
 //! Data erasure: finds and deletes the rows that a pack stores about one entity (the *subject*). A second
 //! search that finds nothing verifies the erasure. This module does not modify the WAL, snapshots or backups.
+//!
+//! The rows in memory are scanned, whereas those on disk are looked up by key wherever an index allows it.
+//! Matches are deleted in small batches while the search runs.
+
+mod decisions;
 
 use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
-use rustc_hash::FxHashSet;
+use decisions::DecisionIds;
 use std::collections::{BTreeMap, BTreeSet};
 use tollgate_casework::webhooks::payload::EventType;
 use tollgate_procedures::{
@@ -13,8 +18,8 @@ use tollgate_procedures::{
         tables::{
             TollgateActiveLedgers, TollgateAudit, TollgateAuditRef, TollgateComments, TollgateCommentsRef,
             TollgateDeliveries, TollgateDeliveriesRef, TollgateFormerEntries, TollgateFormerEntriesRef,
-            TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateRelabeled,
-            TollgateSessions, TollgateSessionsRef, TollgateTimers,
+            TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef, TollgateSessions,
+            TollgateSessionsRef,
         },
     },
     system_call::{message, system_call},
@@ -23,9 +28,9 @@ use tollgate_procedures::{
 use tollgate_rules::{
     Policies, Policy,
     compile::reason_templates,
-    model::{DecisionId, EntityPath, ListUse, SystemTables, clip, text_of},
+    model::{EntityPath, ListUse, SystemTables, clip, text_of},
     parse_id,
-    runtime::{cases, decision_ids, lists, stored_decision::DecisionHeader, system_tables::id_of},
+    runtime::{cases, decision_ids, lists, system_tables::id_of},
 };
 use tollgate_schema::{
     catalog::{GroupExpr, PackDef, TableDef, TableId, TableKind},
@@ -34,9 +39,16 @@ use tollgate_schema::{
     record::column_value,
     row::RowRef,
     suggest::did_you_mean,
+    types::Type,
     value::Value,
 };
-use tollgate_storage::{Store, dynamic};
+use tollgate_storage::{
+    Store, dynamic, key,
+    tier::{RowStream, TableReader},
+};
+
+/// The number of rows per transaction. It is small because the transaction blocks all partitions.
+const BATCH_ROWS: usize = 128;
 
 /// The minimum key length for free-text search. Shorter keys would match by coincidence.
 const WORD_BYTES_MIN: usize = 5;
@@ -92,9 +104,8 @@ system_call! {
 #[derive(Default)]
 pub struct ErasureMatches {
     pub fingerprint: u32,
-    /// The matching rows. Decisions come last, because they are needed to find their related rows if the
-    /// erasure is interrupted.
-    pub rows: Vec<MatchedRow>,
+    /// Whether any row was deleted.
+    pub has_deleted: bool,
     /// The number of matching rows per table.
     pub in_tables: BTreeMap<String, u64>,
     /// The number of matching rows, per stream or view, that cannot be deleted individually. Stream rows
@@ -106,13 +117,14 @@ pub struct ErasureMatches {
     pub in_audit_log: u64,
 }
 
-type DecisionIds = FxHashSet<DecisionId>;
-
-/// A set of decisions, keyed by partition and ID. The ID alone is ambiguous: two events with the same ID in
-/// different partitions produce two decisions with the same ID.
-type DecisionLocations = FxHashSet<(u16, DecisionId)>;
+/// A callback that runs a call in the database.
+pub type Delete<'d> = &'d mut dyn FnMut(Erase) -> Result<(), Abort>;
 
 struct Search<'a, 'v> {
+    now_us: i64,
+    delete: Delete<'a>,
+    /// The matches that have not been deleted yet.
+    batch: Vec<MatchedRow>,
     snapshot: &'a HistorySnapshot<'v>,
     progress: &'a mut dyn Progress,
     key: String,
@@ -153,16 +165,19 @@ impl<'p> KeyColumns<'p> {
     }
 }
 
-/// Finds all data that a pack stores about the entity with this name and key.
+/// Passes all data that a pack stores about the entity with this name and key to `delete`. `now_us` must not
+/// precede the snapshot.
 ///
 /// # Errors
 ///
 /// Fails if the entity is unknown, the key is invalid, or `progress` cancels the search.
-pub fn search(
+pub fn run(
     snapshot: &HistorySnapshot<'_>,
     policies: &Policies,
     pack: &PackDef,
     (entity, key): (&str, &str),
+    now_us: i64,
+    delete: Delete<'_>,
     progress: &mut dyn Progress,
 ) -> Result<ErasureMatches, Abort> {
     let all = || {
@@ -181,7 +196,7 @@ pub fn search(
         return Err(Abort::user(format!("key must not be empty; specify the {entity} to erase")));
     }
 
-    progress.begin("searching", None);
+    progress.begin("searching and deleting", None);
     let mut matches =
         ErasureMatches { fingerprint: fingerprint(snapshot.catalog()), ..ErasureMatches::default() };
 
@@ -191,11 +206,18 @@ pub fn search(
     let columns = KeyColumns::new(&paths);
     for key in BTreeSet::from_iter(spellings.map(|key| key.to_string())) {
         let word = is_searchable_in_reasons(&key, pack).then(|| key.clone());
-        let mut search = Search { snapshot, progress: &mut *progress, key, word, matches };
-        search.tables(pack, &columns)?;
+        let mut search = Search {
+            now_us,
+            delete: &mut *delete,
+            batch: Vec::new(),
+            snapshot,
+            progress: &mut *progress,
+            key,
+            word,
+            matches,
+        };
 
-        let decisions = search.find_decisions(policies, pack, &paths, &columns)?;
-        let ids = decisions.iter().map(|(_, id)| *id).collect();
+        let ids = search.find_decisions(policies, pack, &paths, &columns)?;
         search.lists(
             policies.of_pack(&pack.name).flat_map(|policy| &policy.sources.lists),
             &columns.all,
@@ -205,7 +227,11 @@ pub fn search(
         search.replies(&paths, &ids)?;
         search.notifications(&pack.name, entity, &ids)?;
         search.comments(pack, entity)?;
-        search.decisions(&decisions)?;
+        search.decisions(&ids)?;
+
+        // The event rows come last, because they lead to the decisions if the erasure is interrupted.
+        search.tables(pack, &columns)?;
+        search.delete_batch()?;
         search.audit_log()?;
         matches = search.matches;
     }
@@ -220,7 +246,7 @@ fn is_searchable_in_reasons(key: &str, pack: &PackDef) -> bool {
         && !reason_templates(pack).any(|reason| has_word(&reason, key))
 }
 
-impl Search<'_, '_> {
+impl<'v> Search<'_, 'v> {
     /// Searches the pack's tables. Tables of other packs are skipped, because a column with the same name may
     /// identify a different entity.
     fn tables(&mut self, pack: &PackDef, key_columns: &KeyColumns<'_>) -> Result<(), Abort> {
@@ -248,10 +274,13 @@ impl Search<'_, '_> {
                         )
                 };
 
-                // A copy can outlive its source row, because each table expires at its own pace.
-                self.table(id, is_match)?;
+                self.indexed_table(
+                    id,
+                    |_, reader| disk_rows_with_key(reader, table, &columns, &key),
+                    |_, row| is_match(row),
+                )?;
                 for copy in catalog.copies_of(id) {
-                    self.table(copy, is_match)?;
+                    self.copy(copy, table, &columns)?;
                 }
                 if table.is_stream() {
                     self.groups(id, &columns)?;
@@ -260,6 +289,22 @@ impl Search<'_, '_> {
         }
 
         Ok(())
+    }
+
+    /// Searches an entity copy for rows that outlived their source, because each table expires at its own
+    /// pace. The other rows are deleted together with their source.
+    fn copy(&mut self, copy: TableId, source: &TableDef, columns: &[usize]) -> Result<(), Abort> {
+        let key = self.key.clone();
+        let table = self.snapshot.catalog().table(copy);
+        let columns =
+            Vec::from_iter(columns.iter().filter_map(|column| table.column(&source.columns[*column].name)));
+        let cutoff = table.ttl.as_ref().map_or(i64::MIN, |ttl| ttl.cutoff(self.now_us));
+
+        self.indexed_table(
+            copy,
+            |_, reader| Some(reader.prune(i64::MIN..=cutoff).disk_rows()),
+            |_, row| columns.iter().any(|column| is_key(&column_value(table, row, *column), &key)),
+        )
     }
 
     /// Searches the views over a stream, whose groups outlive the stream's rows.
@@ -308,65 +353,20 @@ impl Search<'_, '_> {
             is_key(row.list(), row.entry()) || mentions(row.reason(), word.as_deref()) && is_by_decision()
         })?;
 
-        self.table(self.snapshot.tables.table_id(TollgateFormerEntries::ID), |row| {
-            let row = TollgateFormerEntriesRef::from(row);
-            is_key(row.list(), row.entry())
-        })
-    }
-
-    fn find_decisions(
-        &mut self,
-        policies: &Policies,
-        pack: &PackDef,
-        paths: &[(&Policy, &EntityPath)],
-        columns: &KeyColumns<'_>,
-    ) -> Result<DecisionLocations, Abort> {
-        // For an active policy, a decision is erased whenever its event row is.
-        let key_values = |policy: &Policy| {
-            let columns =
-                columns.positions(policy.event.table, self.snapshot.catalog().table(policy.event.table));
-            let is_key = |value: &usize| {
-                policy.event.column_of(*value).is_some_and(|column| columns.contains(&column))
-            };
-            (0..policy.event.names.len()).filter(is_key).collect::<Vec<_>>()
-        };
-
-        let active =
-            Vec::from_iter(policies.of_pack(&pack.name).map(|policy| (&**policy, key_values(policy))));
-        let former: Vec<_> = paths.iter().map(|(policy, path)| (*policy, vec![path.value])).collect();
-        let mut decisions = DecisionLocations::default();
-
-        for (partition, view) in (0..).zip(self.snapshot.snapshots) {
-            let tables = self.snapshot.tables.decisions().iter();
-            for (table, row) in tables.flat_map(|&table| view.stream_rows(table).map(move |row| (table, row)))
-            {
-                let row = DecisionRow(row.row());
-                self.progress.step()?;
-                let decision = DecisionHeader::read(row.decision())?;
-                let is_own = decision.pack == pack.name;
-                let known = active.iter().find(|(policy, _)| is_own && policy.id.name == decision.policy);
-
-                // The pack or policy may have been renamed.
-                let candidates = match known {
-                    Some(known) => std::slice::from_ref(known),
-                    None if is_own || policies.of_pack(&decision.pack).next().is_none() => &former,
-                    None => continue,
-                };
-
-                for (policy, value) in candidates
-                    .iter()
-                    .flat_map(|(policy, values)| values.iter().map(move |value| (policy, *value)))
-                {
-                    if is_key(&decision.value_at(&policy.event, value)?, &self.key)
-                        && (is_own || policy.sources.records.decisions == table)
-                    {
-                        decisions.insert((partition, id_of(row.id())));
-                    }
-                }
-            }
-        }
-
-        Ok(decisions)
+        let former = self.snapshot.tables.table_id(TollgateFormerEntries::ID);
+        let definition = self.snapshot.catalog().table(former);
+        let forms = BTreeSet::from_iter(entries.iter().map(|(_, form)| encode(form.as_bytes())));
+        self.indexed_table(
+            former,
+            |_, reader| {
+                let with_entry = reader.disk_lookup(definition.column("ENTRY")?)?;
+                Some(Box::new(forms.iter().flat_map(move |form| with_entry(form))))
+            },
+            |_, row| {
+                let row = TollgateFormerEntriesRef::from(row);
+                is_key(row.list(), row.entry())
+            },
+        )
     }
 
     fn ledgers(
@@ -410,7 +410,22 @@ impl Search<'_, '_> {
         };
 
         self.table(self.snapshot.tables.table_id(TollgateActiveLedgers::ID), is_match)?;
-        self.table(self.snapshot.tables.table_id(TollgateLedgers::ID), is_match)
+
+        let table = self.snapshot.tables.table_id(TollgateLedgers::ID);
+        let definition = self.snapshot.catalog().table(table);
+        let holder = key.as_str();
+        self.indexed_table(
+            table,
+            |_, reader| {
+                let held = reader.disk_lookup(definition.column("HOLDER")?)?(&encode(holder.as_bytes()));
+                let by_decision = reader.disk_lookup(definition.column("DECISION")?)?;
+                let given = ids.iter().flat_map(move |(_, id)| by_decision(&encode(&id)));
+                let to_others =
+                    given.filter(move |row| TollgateLedgersRef::from(row.row()).holder() != holder);
+                Some(Box::new(held.chain(to_others)))
+            },
+            |_, row| is_match(row),
+        )
     }
 
     /// Searches the built-in streams and the undelivered webhook messages.
@@ -464,26 +479,6 @@ impl Search<'_, '_> {
         })
     }
 
-    /// Collects the decisions with their labels, timers and reviews.
-    fn decisions(&mut self, decisions: &DecisionLocations) -> Result<(), Abort> {
-        if decisions.is_empty() {
-            return Ok(());
-        }
-
-        let snapshot = self.snapshot;
-        let shared = [TollgateRelabeled::ID, TollgateTimers::ID].map(|id| snapshot.tables.table_id(id));
-        let by_event_table =
-            DecisionTable::ALL.into_iter().flat_map(|kind| snapshot.catalog().decision_tables(kind));
-        for table in shared.into_iter().chain(by_event_table) {
-            // The decision ID is the first column of all these tables.
-            self.table_by_partition(table, |partition, row| {
-                row.tail_value(0).is_some_and(|id| decisions.contains(&(partition, id_of(id))))
-            })?;
-        }
-
-        Ok(())
-    }
-
     /// Counts matching audit events. They cannot be deleted, because the audit log is a hash chain.
     fn audit_log(&mut self) -> Result<(), Abort> {
         for row in self.snapshot.system_rows(TollgateAudit::ID).map(TollgateAuditRef::from) {
@@ -494,16 +489,33 @@ impl Search<'_, '_> {
     }
 
     fn table(&mut self, table: TableId, is_match: impl Fn(RowRef<'_>) -> bool) -> Result<(), Abort> {
-        self.table_by_partition(table, |_, row| is_match(row))
+        self.indexed_table(table, |_, _| None, |_, row| is_match(row))
     }
 
-    fn table_by_partition(
+    fn delete_batch(&mut self) -> Result<(), Abort> {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+
+        self.matches.has_deleted = true;
+        (self.delete)(Erase {
+            fingerprint: self.matches.fingerprint,
+            matches: std::mem::take(&mut self.batch),
+        })
+    }
+
+    /// Searches a table in each partition. `look_up` returns the disk rows that may match, or `None` if they
+    /// must all be scanned.
+    fn indexed_table<'r>(
         &mut self,
         table: TableId,
+        look_up: impl Fn(u16, TableReader<'r>) -> Option<RowStream<'r>>,
         is_match: impl Fn(u16, RowRef<'_>) -> bool,
-    ) -> Result<(), Abort> {
+    ) -> Result<(), Abort>
+    where
+        'v: 'r,
+    {
         let snapshot = self.snapshot;
-        let matches = &mut self.matches;
         let is_replicated =
             snapshot.catalog().is_replicated(table) || table == snapshot.tables.table_id(TollgateLists::ID);
         let views = if is_replicated { &snapshot.snapshots[..1] } else { snapshot.snapshots };
@@ -512,8 +524,17 @@ impl Search<'_, '_> {
             definition.is_stream() || definition.is_view() && !snapshot.catalog().has_deletable_groups(table);
 
         for (partition, view) in (0..).zip(views) {
+            let rows: RowStream<'r> = if !definition.is_view()
+                && view.has_disk_rows(table)
+                && let Some(on_disk) = look_up(partition, view.reader(table))
+            {
+                Box::new(view.reader(table).memory_rows().chain(on_disk))
+            } else {
+                view.stream_rows(table)
+            };
+
             let mut last_index = None;
-            for (index, row) in (0..).zip(view.stream_rows(table)) {
+            for (index, row) in (0..).zip(rows) {
                 let row = row.row();
                 self.progress.step()?;
                 if !is_match(partition, row) {
@@ -521,18 +542,22 @@ impl Search<'_, '_> {
                 }
 
                 last_index = Some(index);
+                let matches = &mut self.matches;
                 let counts = if is_undeletable { &mut matches.in_streams } else { &mut matches.in_tables };
                 if let Some(name) = reported_name(definition) {
                     *counts.entry(name.to_string()).or_default() += 1;
                 }
 
                 if !is_undeletable {
-                    matches.rows.push(MatchedRow {
+                    self.batch.push(MatchedRow {
                         partition: (!is_replicated).then_some(partition),
                         table,
                         fixed: Bytes::copy_from_slice(row.fixed),
                         tail: Bytes::copy_from_slice(row.tail),
                     });
+                }
+                if self.batch.len() == BATCH_ROWS {
+                    self.delete_batch()?;
                 }
             }
 
@@ -540,12 +565,48 @@ impl Search<'_, '_> {
                 && let Some(index) = last_index
             {
                 let offset = view.stream_bounds(table).0 + index;
-                matches.stream_ends.push(MatchedStreamRow { partition, stream: table, offset });
+                self.matches.stream_ends.push(MatchedStreamRow { partition, stream: table, offset });
             }
         }
 
         Ok(())
     }
+}
+
+/// Encodes a string or binary key.
+fn encode(bytes: &[u8]) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    key::push_text(Some(bytes), &mut encoded);
+    encoded
+}
+
+/// Returns the disk rows that have `key` in one of the `columns`, or `None` if that takes a scan.
+fn disk_rows_with_key<'r>(
+    reader: TableReader<'r>,
+    table: &'r TableDef,
+    columns: &'r [usize],
+    key: &'r str,
+) -> Option<RowStream<'r>> {
+    let mut streams = Vec::new();
+    for (position, &column) in columns.iter().enumerate() {
+        let column_type = table.columns[column].column_type;
+        let mut encoded = Vec::new();
+        match (column_type, key.parse()) {
+            (Type::Varchar { .. } | Type::Uuid, _) => key::push_text(Some(key.as_bytes()), &mut encoded),
+            _ if !column_type.is_integer() => return None,
+            (_, Ok(number)) if column_type.can_hold(number) => {
+                key::push_integer(number, column_type, &mut encoded)
+            }
+            _ => continue,
+        }
+
+        // A row with the key in several columns is returned only for the first.
+        streams.push(reader.disk_lookup(column)?(&encoded).filter(move |row| {
+            !columns[..position].iter().any(|earlier| is_key(&column_value(table, row.row(), *earlier), key))
+        }));
+    }
+
+    Some(Box::new(streams.into_iter().flatten()))
 }
 
 /// Returns the name under which the rows of a table are counted, or `None` if they duplicate other rows.
@@ -599,7 +660,7 @@ pub(crate) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
         {
             let row = RowRef { fixed: &matched.fixed, tail: &matched.tail };
             cases::before_delete(store, matched.table, [row], now_us)?;
-            dynamic::delete_row(store, matched.table, row)?;
+            store.without_edit_tracking(|store| dynamic::delete_row(store, matched.table, row))?;
         }
     }
 

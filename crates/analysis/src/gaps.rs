@@ -9,6 +9,8 @@ pub(crate) struct Gaps {
     /// The number of stored decisions, including imported events.
     pub(crate) stored: usize,
     pub(crate) imported: usize,
+    /// Whether the counts omit events that cannot affect the period.
+    pub(crate) is_pruned: bool,
     pub(crate) has_events_in_period: bool,
     /// The number of event rows without a decision.
     pub(crate) undecided_rows: usize,
@@ -24,6 +26,7 @@ impl Gaps {
         let Gaps { stored, undecided_rows, without_label_time, .. } = self;
         if !self.has_events_in_period {
             let problem = match stored {
+                _ if self.is_pruned => "none of its decisions is in the period".to_string(),
                 0 if undecided_rows == 0 => "it has no decisions".to_string(),
                 0 => format!("its rows ({undecided_rows}) were loaded without decisions"),
                 _ if is_verification && self.imported == stored => {

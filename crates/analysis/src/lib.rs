@@ -24,18 +24,20 @@ pub mod ranking;
 mod replay;
 pub mod report;
 pub mod results;
+mod scope;
 mod scores;
 mod spill;
 pub mod times;
 pub mod training;
 mod undecided;
 
+pub use scope::narrow;
 pub use scores::RankingOptions;
 pub use spill::{MemoryScratch, Scratch};
 
 use rustc_hash::FxBuildHasher;
 use spill::{Sorted, Sorter, id_key};
-use std::{hash::BuildHasher, rc::Rc, sync::Arc};
+use std::{collections::BTreeMap, hash::BuildHasher, ops::RangeInclusive, rc::Rc, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{TollgateModelChunks, TollgateRulesets, TollgateRulesetsRef},
@@ -53,7 +55,10 @@ use tollgate_schema::{
     row::RowRef,
     value::Value,
 };
-use tollgate_storage::{ReadSnapshot, RowCow, prefetch_bytes, tier::Direction};
+use tollgate_storage::{
+    ReadSnapshot, RowCow, prefetch_bytes,
+    tier::{Direction, TableReader},
+};
 
 /// The system procedures that import and erase data.
 pub const PROCEDURES: ProcedureFactory = ProcedureFactory {
@@ -122,20 +127,28 @@ impl Labels {
 }
 
 /// A point-in-time snapshot of all partitions, or of a single one.
+#[derive(Clone)]
 pub struct HistorySnapshot<'v> {
     snapshots: &'v [ReadSnapshot],
     tables: SystemTables,
     scratch: Rc<dyn Scratch>,
+    /// For each table that is read only in part, a timestamp column and its range.
+    ranges: BTreeMap<TableId, (usize, RangeInclusive<i64>)>,
 }
 
 impl<'v> HistorySnapshot<'v> {
     pub fn new(snapshots: &'v [ReadSnapshot], scratch: Rc<dyn Scratch>) -> HistorySnapshot<'v> {
-        HistorySnapshot { snapshots, tables: SystemTables::new(snapshots[0].catalog()), scratch }
+        HistorySnapshot {
+            snapshots,
+            tables: SystemTables::new(snapshots[0].catalog()),
+            scratch,
+            ranges: BTreeMap::new(),
+        }
     }
 
     /// Returns a separate snapshot for each partition, including the replicated tables.
     fn partitions(&self) -> impl Iterator<Item = HistorySnapshot<'v>> {
-        self.snapshots.chunks(1).map(|partition| HistorySnapshot::new(partition, self.scratch.clone()))
+        self.snapshots.chunks(1).map(|snapshots| HistorySnapshot { snapshots, ..self.clone() })
     }
 
     fn catalog(&self) -> &'v Arc<Catalog> {
@@ -147,11 +160,35 @@ impl<'v> HistorySnapshot<'v> {
         if self.catalog().is_replicated(table) { &self.snapshots[..1] } else { self.snapshots }
     }
 
+    /// Returns the readers of a table, which skip the data files outside its range.
+    fn readers(&self, table: TableId) -> impl Iterator<Item = TableReader<'v>> + use<'v> {
+        let range = self.ranges.get(&table).cloned();
+        self.snapshots_for(table).iter().map(move |snapshot| {
+            let reader = snapshot.reader(table);
+            match &range {
+                Some((column, times)) if reader.time_column() == Some(*column) => reader.prune(times.clone()),
+                _ => reader,
+            }
+        })
+    }
+
+    /// Returns a predicate for the rows in a table's range.
+    fn range_filter(&self, table: TableId) -> impl Fn(RowRef<'_>) -> bool + use<'v> {
+        let range = self.ranges.get(&table).cloned();
+        let definition = self.catalog().table(table);
+        move |row| {
+            range.as_ref().is_none_or(|(column, times)| {
+                matches!(column_value(definition, row, *column), Value::Timestamp(time) if times.contains(&time))
+            })
+        }
+    }
+
     /// Returns the rows of a table. History tables are grouped by key, oldest first.
     fn rows(&self, table: TableId) -> impl Iterator<Item = RowCow<'v>> + use<'v> {
-        self.snapshots_for(table)
-            .iter()
-            .flat_map(move |snapshot| snapshot.reader(table).rows(Direction::Forward))
+        let is_in_range = self.range_filter(table);
+        self.readers(table)
+            .flat_map(|reader| reader.rows(Direction::Forward))
+            .filter(move |row| is_in_range(row.row()))
     }
 
     /// Visits the rows of a table in arbitrary order, which is several times faster than
@@ -166,8 +203,9 @@ impl<'v> HistorySnapshot<'v> {
     ) -> Result<(), Abort> {
         const BATCH_ROWS: usize = 8;
 
-        self.snapshots_for(table).iter().try_for_each(|snapshot| {
-            snapshot.reader(table).visit(&mut |rows| {
+        let is_in_range = self.range_filter(table);
+        self.readers(table).try_for_each(|reader| {
+            reader.visit(&mut |rows| {
                 if with_strings {
                     for row in rows.iter() {
                         prefetch_bytes(row.tail);
@@ -176,7 +214,7 @@ impl<'v> HistorySnapshot<'v> {
 
                 for batch in rows.chunks(BATCH_ROWS) {
                     progress.advance(batch.len() as u64)?;
-                    for row in batch {
+                    for row in batch.iter().filter(|row| is_in_range(**row)) {
                         visit(*row)?;
                     }
                 }

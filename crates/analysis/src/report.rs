@@ -38,12 +38,16 @@ pub fn run(
     progress: &mut dyn Progress,
 ) -> Result<PackReport, Abort> {
     let mut reports = Vec::new();
-    let policies = policies_with_decisions(policies, pack)?;
+    let active = policies;
+    let policies = policies_with_decisions(active, pack)?;
+    let in_period = snapshot.during(active, &policies, period);
     ranking.check(&policies)?;
 
     for policy in policies {
+        // The statistics of the reviewers are not limited to the period.
+        let labeled = if policy.outputs.reviews_per_day.is_some() { snapshot } else { &in_period };
         let report = Report {
-            labels: snapshot.labels(policy, progress)?,
+            labels: labeled.labels(policy, progress)?,
             imported: 0,
             all: Scorecard::default(),
             scores: Scores::new(ranking, &snapshot.scratch),
@@ -54,7 +58,7 @@ pub fn run(
         reports.push((policy, report));
     }
 
-    snapshot.visit_decisions(progress, |row| {
+    in_period.visit_decisions(progress, |row| {
         let row = DecisionRow(row);
         let decision = StoredDecision::read(row.decision())?;
         let entry =

@@ -23,7 +23,7 @@ use tollgate_rules::{
         path_conflicts,
     },
     model::{ListUse, Ruleset},
-    runtime::{backfill, lists, retention},
+    runtime::{backfill, lists, orphans, retention},
     tiering::{self, TieringError},
 };
 use tollgate_schema::{
@@ -387,6 +387,7 @@ impl Task for SchemaChange {
                 .map_err(|error| Abort::SchemaChange(constraints::existing_rows_error(error, &self.after)))?;
 
             retention::rebase(store, &self.before, &self.after.policies())?;
+            orphans::record_schema_change(store, &self.before, self.now_us)?;
             if let Some(declared) = &self.declared {
                 store_declarations(store, declared, self.now_us)?;
             }

@@ -407,6 +407,7 @@ impl Database {
         let mut violation = None;
         for store in stores.iter_mut() {
             violation = violation.or(store.unguard());
+            tollgate_rules::runtime::orphans::record_edits(store, now_us).expect("a counter can be written");
         }
 
         let wrote = stores.iter().zip(&marks).any(|(store, mark)| store.mark() != *mark);

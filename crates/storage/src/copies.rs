@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use std::ops::{Bound, Deref};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TableOrganization},
+    decision_tables::DecisionTable,
     ring::Ring,
     row::{RowBuf, RowRef, Slot},
 };
@@ -49,9 +50,13 @@ pub(crate) struct CopyShape {
     tie_breakers: Vec<KeyColumn>,
 }
 
-/// Links the shapes of copies and their sources.
+/// Links the shapes of copies and their sources, and marks the event tables.
 pub(crate) fn link_shapes(catalog: &Catalog, shapes: &mut [Shape]) {
     for id in 0..shapes.len() {
+        let table = &catalog.tables[id];
+        shapes[id].has_decisions = !table.is_internal()
+            && catalog.decision_table_of(DecisionTable::Decisions, &table.name).is_some();
+
         if let Some(copy) = CopyShape::new(catalog, shapes, id as TableId) {
             shapes[usize::from(copy.source)].copies.push(id as TableId);
             shapes[id].copy = Some(Box::new(copy));

@@ -86,6 +86,7 @@ impl Store {
 
         let rows_before = self.estimated_count(table);
         let copy_changes = self.copy_changes.len();
+        let edits = self.edits.len();
         let mut is_complete = excess.is_none();
 
         // A cutoff cannot split rows with equal times, or skip a row whose removal overflows a view's sum.
@@ -97,6 +98,7 @@ impl Store {
         }
 
         self.copy_changes.truncate(copy_changes);
+        self.edits.truncate(edits);
         let rows = rows_before.saturating_sub(self.estimated_count(table));
         Expired { rows: if has_views { rows.min(due.len() as u64) } else { rows }, is_complete }
     }

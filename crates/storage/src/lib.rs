@@ -18,6 +18,7 @@ mod differences;
 mod digest;
 mod directories;
 pub mod dynamic;
+mod edits;
 mod effect;
 mod entry_set;
 mod exact_sum;

@@ -55,6 +55,8 @@ pub struct Store {
     pub(crate) shared: Option<Arc<crate::SharedRows>>,
     /// The writes that have not been delivered to entity copies.
     pub(crate) copy_changes: Vec<crate::copies::CopyChange>,
+    /// The edited event tables, each with the end of the undo log after its first edit.
+    pub(crate) edits: Vec<(u64, TableId)>,
     /// A reusable buffer for encoding new rows.
     pub(crate) spare_row: RowBuf,
 }
@@ -98,6 +100,7 @@ impl Store {
             tier: StoreTier::default(),
             shared: None,
             copy_changes: Vec::new(),
+            edits: Vec::new(),
             spare_row: RowBuf::default(),
         }
     }

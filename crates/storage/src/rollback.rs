@@ -69,6 +69,7 @@ impl Store {
         self.is_recording = was_recording;
 
         // Forget the deferred work of the writes that were undone.
+        self.edits.retain(|(undo_end, _)| *undo_end <= position);
         self.copy_changes.truncate(self.copy_changes.partition_point(|change| change.undo_end <= position));
         while self.trims.back().is_some_and(|(before, ..)| *before >= position) {
             self.trims.pop_back();

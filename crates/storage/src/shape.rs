@@ -27,6 +27,8 @@ pub(crate) struct Shape {
     pub(crate) has_ttl: bool,
     /// Set if new rows must be validated.
     pub(crate) validator: Option<LazyValidator>,
+    /// Whether this is an event table with stored decisions.
+    pub(crate) has_decisions: bool,
     /// The entity copies of this table.
     pub(crate) copies: Vec<TableId>,
     /// Set if this table is an entity copy.
@@ -114,6 +116,7 @@ impl Shape {
             has_added_columns,
             has_ttl: table.ttl.is_some(),
             validator: has_constraints(table).then(LazyValidator::new),
+            has_decisions: false,
             copies: Vec::new(),
             copy: None,
         }

@@ -60,6 +60,7 @@ impl Store {
             self.push_delete(table, old.as_ref(), moved);
             Effect::Put { table, row }.push(&mut self.effects);
             self.queue_copy_change(table, Some(old.as_ref()), Some(row));
+            self.track_edit(table);
         }
 
         Ok(())
@@ -99,6 +100,7 @@ impl Store {
             || !target.views.is_empty()
             || self.shapes[usize::from(table)].validator.is_some()
             || !self.shapes[usize::from(table)].copies.is_empty()
+            || self.shapes[usize::from(table)].has_decisions
             || !rows.same_key(old, new)
             || target.is_indexed && target.indexes.iter().any(|index| !index.same_entry(old, new))
             || !key_is_fixed;
@@ -131,6 +133,7 @@ impl Store {
             self.undo.push(Inverse::Insert, table, &[&old.fixed, &old.tail, &id.0.to_le_bytes()]);
             self.push_delete(table, old.as_ref(), true);
             self.queue_copy_change(table, Some(old.as_ref()), None);
+            self.track_edit(table);
         }
 
         Ok(())
@@ -175,6 +178,7 @@ impl Store {
         if is_found && self.is_recording {
             Effect::DeleteEqual { table, row }.push(&mut self.effects);
             self.queue_copy_change(table, Some(row), None);
+            self.track_edit(table);
         }
         Ok(is_found)
     }

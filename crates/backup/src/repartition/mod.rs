@@ -174,8 +174,8 @@ impl Mover<'_> {
                 self.route(name, |from, row| target_of(ring, table, from, row))
             }
             _ if !table.is_internal() => self.replicate(name, all),
-            // Some counters are read in every partition.
-            "TOLLGATE_DECLARATIONS" | "TOLLGATE_COUNTERS" => self.replicate(name, all),
+            "TOLLGATE_DECLARATIONS" => self.replicate(name, all),
+            "TOLLGATE_COUNTERS" => self.counters(table),
             "TOLLGATE_LISTS" => self.replicate(name, 1),
             "TOLLGATE_TOPICS"
             | "TOLLGATE_SCHEMAS"
@@ -237,6 +237,19 @@ impl Mover<'_> {
         self.each_row(table, |mover, id, source, row| match source {
             0 => (0..count).try_for_each(|target| mover.insert(target, id, row)),
             _ => Ok(()),
+        })
+    }
+
+    /// Copies the highest value of each counter to all targets, because some are read in every partition.
+    fn counters(&mut self, table: &TableDef) -> Result<()> {
+        self.each_row(&table.name, |mover, id, _, row| {
+            let values = decode_row(table, row);
+            let known = dynamic::find(&mover.targets[0], id, &values[..1])?;
+            if known.is_some_and(|known| known[1].as_integer() >= values[1].as_integer()) {
+                return Ok(());
+            }
+
+            (0..mover.targets.len()).try_for_each(|target| mover.upsert(target, id, &values))
         })
     }
 

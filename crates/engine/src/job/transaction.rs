@@ -21,6 +21,7 @@ use tollgate_procedures::{
     Abort, MultiTx, PartitionSet, Results, Tx, interrupt::Interrupted, partitions::NeedsPartitions,
     procedure::Code, transaction::Decision,
 };
+use tollgate_rules::runtime::orphans;
 use tollgate_rules::runtime::shared_lists;
 use tollgate_schema::codec::response;
 use tollgate_storage::{
@@ -302,6 +303,9 @@ impl Job {
         }
         if has_copy_changes {
             self.deliver_copies(request)?;
+        }
+        for &id in &scope.ids {
+            orphans::record_edits(self.partition(id).store_mut(), time_us)?;
         }
 
         check_effect_bytes(self.effect_bytes(scope))?;

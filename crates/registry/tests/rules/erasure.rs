@@ -10,17 +10,13 @@ impl Harness {
     /// Erases the `(entity, key)` in `subject`, and returns the tables that had matching rows.
     pub(super) fn erase(&mut self, pack: &PackDef, subject: (&str, &str)) -> Vec<String> {
         let snapshots = self.0.read_snapshots();
-        let policies = self.0.registry().policies();
-        let found = erasure::search(
-            &HistorySnapshot::new(&snapshots, small_scratch()),
-            policies,
-            pack,
-            subject,
-            &mut NoProgress,
-        )
-        .unwrap();
+        let policies = self.0.registry().policies().clone();
+        let history = HistorySnapshot::new(&snapshots, small_scratch());
+        let now_us = self.0.now_us;
+        let mut delete = |call: erasure::Erase| self.0.call_system(&call);
 
-        self.0.call_system(&erasure::Erase { fingerprint: found.fingerprint, matches: found.rows }).unwrap();
+        let found =
+            erasure::run(&history, &policies, pack, subject, now_us, &mut delete, &mut NoProgress).unwrap();
         found.in_tables.into_keys().collect()
     }
 }

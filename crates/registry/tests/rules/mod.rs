@@ -4,6 +4,7 @@
 mod budget;
 mod cases;
 mod copies;
+mod disk_reads;
 mod edge_cases;
 mod erasure;
 mod evasion;

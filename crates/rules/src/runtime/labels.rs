@@ -551,7 +551,8 @@ pub fn write_label(
         return Ok(Some(false));
     }
 
-    dynamic::change_rows(store, event_table.table, &[RowChange { old, new: Some(new) }])?;
+    let change = RowChange { old, new: Some(new) };
+    store.without_edit_tracking(|store| dynamic::change_rows(store, event_table.table, &[change]))?;
     Ok(Some(true))
 }
 

@@ -20,6 +20,7 @@ mod late_events;
 pub mod ledgers;
 pub mod lists;
 pub mod notifications;
+pub mod orphans;
 pub mod output_rows;
 mod overflow;
 pub mod precedence;

@@ -30,6 +30,14 @@ pub fn base_us(policy: &Policy, decision: &StoredDecision<'_>) -> i64 {
     row_us.max(decision.decided_us.saturating_sub(age_max_us))
 }
 
+/// Returns the time by which a decision outlives its event's row.
+pub(super) fn lateness_us(policy: &Policy, decision: &StoredDecision<'_>) -> i64 {
+    let row_us = policy.event.ttl.as_ref().map_or(decision.at_us, |ttl| {
+        row_base_us(&policy.event, ttl, decision).max(decision.decided_us.saturating_sub(ttl.period_us))
+    });
+    base_us(policy, decision).saturating_sub(row_us)
+}
+
 /// Returns the time in the TTL column of an event's row, assuming that the row is not updated.
 fn row_base_us(event: &EventTable, ttl: &Ttl, decision: &StoredDecision<'_>) -> i64 {
     let default_us = event.is_ttl_from_now.then_some(decision.decided_us);

@@ -40,6 +40,9 @@ impl Policy {
         id: &DecisionId,
         decision: &StoredDecision<'_>,
     ) -> Result<(), Abort> {
+        let late_us = retention::lateness_us(self, decision);
+        super::orphans::record_lateness(store, &self.sources.system_tables, &self.event.table_name, late_us)?;
+
         let now_us = decision.decided_us;
         Ok(dynamic::insert_columns(store, self.sources.records.decisions, now_us, |position, writer| {
             debug_assert_eq!(writer.column.name, ["ID", "AT", "TTL_BASE", "DECISION"][position]);

@@ -22,7 +22,7 @@ use tollgate_analysis::{
     HistorySnapshot, Period, Progress, RankingOptions, Scratch,
     backtest::Backtest,
     changes::{Baseline, ChangeLog},
-    report,
+    narrow, report,
     results::{BacktestResult, PackReport},
 };
 use tollgate_node::{
@@ -51,7 +51,7 @@ use utoipa::ToSchema;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Number of entities or rows per transaction. It is small because the transaction blocks all partitions.
+/// Number of entities per transaction. It is small because the transaction blocks all partitions.
 const BATCH_SIZE: usize = 128;
 
 /// A progress update or the final result of a job.
@@ -159,6 +159,19 @@ impl Scratch for JobScratch {
     }
 }
 
+/// Calls a system procedure from the network thread. Holding an executor on a job's low-priority thread would
+/// cause priority inversion.
+fn call<C: SystemCall<Answer: Send> + Send>(
+    runtime: &tokio::runtime::Handle,
+    service: &RulesService,
+    call: C,
+) -> Result<C::Answer> {
+    let router = service.router.clone();
+    let (reply, result) = oneshot::channel();
+    runtime.spawn(async move { drop(reply.send(system::call(&router, None, call).await)) });
+    Ok(result.blocking_recv()??)
+}
+
 impl Job {
     /// Runs `work` on a new thread and returns its events. Dropping the receiver cancels the job.
     pub fn start<T: Send + 'static>(
@@ -259,14 +272,9 @@ impl Job {
         Rc::new(JobScratch { service, buffer_bytes, throttle })
     }
 
-    /// Calls a system procedure from the network thread. Holding an executor on this low-priority thread
-    /// would cause priority inversion.
-    fn call<C: SystemCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
+    fn call<C: SystemCall<Answer: Send> + Send>(&self, request: C) -> Result<C::Answer> {
         self.check_revoked()?;
-        let router = self.service.router.clone();
-        let (reply, result) = oneshot::channel();
-        self.runtime.spawn(async move { drop(reply.send(system::call(&router, None, call).await)) });
-        Ok(result.blocking_recv()??)
+        call(&self.runtime, &self.service, request)
     }
 
     /// Backtests `candidate` over `period`. If it has no files, each event is evaluated with the rules that
@@ -281,7 +289,7 @@ impl Job {
         stores_changes: bool,
     ) -> Result<(BacktestResult, Option<ChangeLog>)> {
         let _models = self.runtime.block_on(models::load(&self.service.router, candidate))?;
-        let (views, registry) = self.snapshot()?;
+        let (mut views, registry) = self.snapshot()?;
         let change = if candidate.files.is_empty() {
             None
         } else {
@@ -290,6 +298,15 @@ impl Job {
         let pack = &candidate.name;
         let candidate = change.as_ref().map(|(change, _)| change.after());
 
+        match candidate {
+            Some(next) => narrow(
+                &mut views,
+                pack,
+                &[(registry.catalog(), registry.policies()), (next, &next.policies())],
+            ),
+            None => narrow(&mut views, pack, &[]),
+        }
+
         let backtest = Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking };
         let history = HistorySnapshot::new(&views, self.scratch());
         Ok(backtest.compare(&history, self, baseline, stores_changes)?)
@@ -297,7 +314,9 @@ impl Job {
 
     /// Builds the report of a pack's decisions during `period`.
     pub fn report(&mut self, pack: &str, period: &Period, ranking: &RankingOptions) -> Result<PackReport> {
-        let (views, registry) = self.snapshot()?;
+        let (mut views, registry) = self.snapshot()?;
+        narrow(&mut views, pack, &[(registry.catalog(), registry.policies())]);
+
         let history = HistorySnapshot::new(&views, self.scratch());
         Ok(report::run(&history, registry.policies(), pack, period, ranking, self)?)
     }
@@ -310,8 +329,10 @@ impl Job {
         period_us: i64,
         is_due: bool,
     ) -> Result<ScheduledRunResult> {
-        let (views, registry) = self.snapshot()?;
+        let (mut views, registry) = self.snapshot()?;
         let policy = registry.policies().find(name)?;
+        narrow(&mut views, &policy.id.pack, &[(registry.catalog(), registry.policies())]);
+
         let keys = schedules::entity_keys(policy, &views, &mut || self.throttle.step())?;
         drop(views);
 

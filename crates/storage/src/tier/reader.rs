@@ -238,6 +238,30 @@ impl<'a> TableReader<'a> {
         self.pages
     }
 
+    /// Streams the rows that are in memory.
+    pub fn memory_rows(self) -> RowStream<'a> {
+        Box::new(self.pages.iter().map(RowCow::Stored))
+    }
+
+    /// Returns a function that streams the disk rows with an [encoded](crate::key) value in `column`. Returns
+    /// `None` if the table has no disk rows, or if neither its key nor a built index starts with that column.
+    pub fn disk_lookup(self, column: usize) -> Option<impl Fn(&[u8]) -> RowStream<'a>> {
+        let disk = self.disk?;
+        let indexes = index_definitions(self.definition).filter_map(|(key, _)| match key {
+            IndexKey::Columns(columns) if columns.first() == Some(&column) => {
+                Some(key_columns(self.definition, columns))
+            }
+            _ => None,
+        });
+        let mut paths = [key_columns(self.definition, &[column])].into_iter().chain(indexes);
+        let columns = paths.find(|columns| disk.is_indexed_by(columns))?;
+
+        Some(move |value: &[u8]| {
+            let bounds = [Bound::Included(value); 2];
+            disk.index_range(&columns, bounds, self.times(), Direction::Forward, Box::new(empty()))
+        })
+    }
+
     /// Streams the rows that are on disk.
     pub fn disk_rows(self) -> RowStream<'a> {
         match self.disk {

@@ -1,7 +1,7 @@
 //! The data erasure job. It deletes an entity's rows from tables and optionally from streams, then has every
 //! node replace its log and snapshots.
 
-use super::{BATCH_SIZE, Job, PROGRESS_INTERVAL};
+use super::{Job, PROGRESS_INTERVAL};
 use crate::rules::deployment::active_pack;
 use anyhow::{Result, bail, ensure};
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,8 @@ use tollgate_analysis::{
 };
 use tollgate_cluster::consensus::Consensus;
 use tollgate_node::settings;
+use tollgate_procedures::Abort;
+use tollgate_sys::clock;
 use utoipa::ToSchema;
 
 /// Maximum number of search passes. An entity that remains active creates new rows between passes.
@@ -63,17 +65,9 @@ impl Job {
         let mut deleted = BTreeMap::<String, u64>::new();
         let mut trimmed = None;
         for _ in 0..SEARCHES_MAX {
-            let ErasureMatches { fingerprint, rows, in_tables, in_streams, stream_ends, in_audit_log } =
-                self.search(pack, request)?;
-            if !rows.is_empty() {
-                self.begin("deleting", Some(rows.len() as u64));
-                for batch in rows.chunks(BATCH_SIZE) {
-                    self.call(Erase { fingerprint, matches: batch.to_vec() })?;
-                    for _ in batch {
-                        self.step()?;
-                    }
-                }
-
+            let ErasureMatches { fingerprint, has_deleted, in_tables, in_streams, stream_ends, in_audit_log } =
+                self.search_and_delete(pack, request)?;
+            if has_deleted {
                 for (table, rows) in in_tables {
                     *deleted.entry(table).or_default() += rows;
                 }
@@ -97,11 +91,26 @@ impl Job {
         bail!("new events keep arriving for this {}; stop them and run the erasure again", request.entity)
     }
 
-    fn search(&mut self, pack: &str, Erasure { entity, key, .. }: &Erasure) -> Result<ErasureMatches> {
+    fn search_and_delete(
+        &mut self,
+        pack: &str,
+        Erasure { entity, key, .. }: &Erasure,
+    ) -> Result<ErasureMatches> {
         let (views, registry) = self.snapshot()?;
         let pack = active_pack(&registry, pack)?;
         let history = HistorySnapshot::new(&views, self.scratch());
-        Ok(erasure::search(&history, registry.policies(), pack, (entity, key), self)?)
+
+        let runtime = self.runtime.clone();
+        let service = self.service.clone();
+        let mut failure = None;
+        let mut delete = |call: Erase| {
+            super::call(&runtime, &service, call)
+                .map_err(|error| Abort::user(failure.insert(error).to_string()))
+        };
+
+        let subject = (entity.as_str(), key.as_str());
+        erasure::run(&history, registry.policies(), pack, subject, clock::wall_us(), &mut delete, self)
+            .map_err(|error| failure.unwrap_or_else(|| error.into()))
     }
 
     fn exporters(&self) -> Vec<Exporter> {

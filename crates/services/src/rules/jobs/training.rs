@@ -4,7 +4,7 @@ use super::Job;
 use anyhow::Result;
 use std::io::Write;
 use tollgate_analysis::{
-    HistorySnapshot, Period, select_policy,
+    HistorySnapshot, Period, narrow, select_policy,
     training::{HistoryExport, TrainingSet},
 };
 use tollgate_formats::columnar::{DatasetWriter, Field, RowGroup};
@@ -25,7 +25,7 @@ impl Job {
         out: Box<dyn Write + Send>,
     ) -> Result<()> {
         let _models = self.runtime.block_on(models::load(&self.service.router, candidate))?;
-        let (views, registry) = self.snapshot()?;
+        let (mut views, registry) = self.snapshot()?;
         let catalog = &if candidate.files.is_empty() {
             CompiledCatalog::from(registry.catalog().clone())
         } else {
@@ -33,6 +33,8 @@ impl Job {
         };
 
         let policies = catalog.policies();
+        narrow(&mut views, &candidate.name, &[(catalog, &policies)]);
+
         let set = &TrainingSet::new(select_policy(&policies, &candidate.name, policy)?)?;
         let fields: Vec<_> =
             set.columns.iter().map(|&(name, column_type)| Field::new(name, column_type)).collect();

@@ -1,0 +1,159 @@
+//! Tests that erasures and analyses read only the disk rows that they need, and still find all of them.
+
+use super::operations::{DAY_US, Harness, NoProgress, small_scratch};
+use tollgate_analysis::{HistorySnapshot, backtest::Backtest, report};
+use tollgate_registry::schema_change::SchemaChange;
+use tollgate_schema::{catalog::PackDef, value::Value};
+use tollgate_storage::tier::{FlushOptions, MemoryDisk, SegmentCache};
+
+const EVENTS: i64 = 300;
+
+const SCHEMA: &str = "
+    CREATE TABLE pays (card BIGINT NOT NULL, shop BIGINT NOT NULL, id BIGINT, at TIMESTAMP NOT NULL,
+        label VARCHAR(8)) USING TTL 400 DAYS ON COLUMN at;
+    PARTITION TABLE pays ON COLUMN card;
+    CREATE INDEX of_card ON pays (card, at);
+    CREATE INDEX of_shop ON pays (shop, at);
+    CREATE PROCEDURE Remove AS DELETE FROM pays WHERE card = ?;
+    CREATE PROCEDURE Anonymize AS UPDATE pays SET shop = -1 WHERE shop = ?;";
+
+const POLICY: &str = r#"
+    policy = 'pay'
+    event = { table = 'pays', time = 'at', id = 'id', label = 'label', time_mode = 'replay' }
+    entities = { buyer = 'card', seller = 'shop' }
+    otherwise.action = 'PASS'
+    [[rule]]
+    name = 'busy'
+    when = 'seller.pays.within("3d").size() >= 2'
+    action = 'STOP'"#;
+
+struct Fixture {
+    harness: Harness,
+    pack: PackDef,
+    disk: MemoryDisk,
+}
+
+impl Fixture {
+    /// Creates one payment per day, each with its own card. Ten consecutive payments share a shop.
+    fn new() -> Fixture {
+        let files = [("pay.toml", POLICY), ("schema.sql", SCHEMA)];
+        let files = files.map(|(name, text)| (name.to_string(), text.to_string())).into();
+        let pack = PackDef { name: "p".to_string(), files };
+
+        let mut fixture = Fixture { harness: Harness::new(&pack), pack, disk: MemoryDisk::default() };
+        for card in 0..EVENTS {
+            fixture.harness.0.now_us += DAY_US;
+            fixture.pay(card, card / 10, 0);
+        }
+        fixture
+    }
+
+    fn pay(&mut self, card: i64, shop: i64, age_us: i64) {
+        let at = Value::Timestamp(self.harness.0.now_us - age_us);
+        self.harness.0.call("pay", (card, shop, card, at)).unwrap();
+    }
+
+    fn flush(&mut self) {
+        let catalog = self.harness.0.catalog();
+        let tables = (0..).zip(&catalog.tables).filter(|(_, table)| table.name.contains("PAYS"));
+        let tables = &tables.map(|(id, _)| id).collect();
+        for store in self.harness.0.stores_mut() {
+            let options = FlushOptions { tables, bytes_min: 0, cache: &SegmentCache::new(0) };
+            store.release_to(store.mark());
+            assert!(store.install(store.freeze().flush(options, &mut self.disk).unwrap()));
+        }
+    }
+
+    /// Erases a subject from disk, checks the number of erased decisions, and returns the number of reads.
+    fn erase(&mut self, subject: (&str, &str), decisions: usize) -> u64 {
+        self.flush();
+        let count = self.harness.0.table("TOLLGATE_DECISIONS").rows.len();
+
+        let before = self.disk.reads();
+        self.harness.erase(&self.pack, subject);
+        let reads = self.disk.reads() - before;
+
+        assert_eq!(count - self.harness.0.table("TOLLGATE_DECISIONS").rows.len(), decisions, "{subject:?}");
+        reads
+    }
+}
+
+#[test]
+fn erasure_reads_only_the_rows_of_its_subject() {
+    let mut fixture = Fixture::new();
+    fixture.pay(1000, 1000, 0);
+    fixture.harness.0.call("pay.label", (7, "fraud")).unwrap();
+
+    for subject in [("buyer", "7"), ("seller", "1000")] {
+        let reads = fixture.erase(subject, 1);
+        assert!(reads < EVENTS as u64 / 2, "{subject:?}: {reads} reads");
+    }
+    assert!(fixture.harness.0.table("TOLLGATE_LABELS").rows.is_empty());
+    assert_eq!(fixture.harness.0.table("PAYS").rows.len(), EVENTS as usize - 1);
+}
+
+#[test]
+fn erasure_of_a_large_subject_spans_several_transactions() {
+    let mut fixture = Fixture::new();
+    for card in 1000..1200 {
+        fixture.pay(card, 1000, 0);
+    }
+    fixture.erase(("seller", "1000"), 200);
+}
+
+#[test]
+fn erasure_finds_decisions_whose_rows_were_edited() {
+    for (procedure, entity, decisions) in [("Remove", "buyer", 1), ("Anonymize", "seller", 10)] {
+        let mut fixture = Fixture::new();
+        fixture.harness.0.call(procedure, (7,)).unwrap();
+        fixture.erase((entity, "7"), decisions);
+    }
+}
+
+#[test]
+fn erasure_finds_decisions_whose_rows_have_expired() {
+    let mut fixture = Fixture::new();
+    fixture.pay(1000, 1000, 500 * DAY_US);
+
+    let cutoff_us = fixture.harness.0.now_us - 400 * DAY_US;
+    for store in fixture.harness.0.stores_mut() {
+        let table = store.catalog().find("PAYS").unwrap();
+        assert!(store.expire(table, cutoff_us, 100).is_complete);
+    }
+
+    assert!(fixture.erase(("buyer", "1000"), 1) < EVENTS as u64 / 2);
+}
+
+#[test]
+fn analyses_read_only_their_period_and_its_windows() {
+    let analyze = |Fixture { harness: Harness(database), pack, .. }: &Fixture| {
+        let snapshots = database.read_snapshots();
+        let history = HistorySnapshot::new(&snapshots, small_scratch());
+        let active = database.registry().policies();
+        let period = database.now_us - 105 * DAY_US..database.now_us - 102 * DAY_US;
+        let (change, _) = SchemaChange::by_pack(database.registry(), pack, 0).unwrap();
+
+        let backtests = [None, Some(change.after())].map(|candidate| {
+            let backtest = Backtest {
+                pack: "p",
+                active,
+                candidate,
+                reinstates: false,
+                period: period.clone(),
+                ranking: Default::default(),
+            };
+            backtest.run(&history, &mut NoProgress).unwrap()
+        });
+        let report =
+            report::run(&history, active, "p", &period, &Default::default(), &mut NoProgress).unwrap();
+        serde_json::json!([backtests, report])
+    };
+
+    let mut fixture = Fixture::new();
+    let expected = analyze(&fixture);
+    fixture.flush();
+
+    let before = fixture.disk.reads();
+    assert_eq!(analyze(&fixture), expected);
+    assert!(fixture.disk.reads() - before < EVENTS as u64, "{} reads", fixture.disk.reads() - before);
+}
