@@ -105,8 +105,15 @@ async fn stream_backup(
     // Unlike a snapshot, a backup shares the network thread with client calls, so its rate limit is lower.
     let bytes_per_second = context.config.snapshot.bytes_per_second.div_ceil(4);
     let opened = tokio::task::spawn_blocking(move || {
-        let AdminContext { config, replication, identity, .. } = &*context;
-        Source::open(&config.data_dir, config.partitions, replication, identity.cluster_start_ms, &request)
+        let AdminContext { config, replication, identity, disk_tier, .. } = &*context;
+        Source::open(
+            &config.data_dir,
+            disk_tier,
+            config.partitions,
+            replication,
+            identity.cluster_start_ms,
+            &request,
+        )
     });
     let source = match opened.await {
         Ok(source) => source.map_err(|error| ApiError::internal(format!("{error:#}")))?,

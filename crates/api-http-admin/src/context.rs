@@ -6,8 +6,8 @@ use tollgate_export::webhooks::WebhookService;
 use tollgate_node::{
     peers::cluster::Cluster,
     runtime::{
-        clock_monitor::ClockMonitor, replication::Replication, snapshot_thread::SnapshotTrigger,
-        status_board::StatusBoard,
+        clock_monitor::ClockMonitor, disk_tier::DiskTier, replication::Replication,
+        snapshot_thread::SnapshotTrigger, status_board::StatusBoard,
     },
 };
 use tollgate_services::status::{
@@ -23,6 +23,7 @@ pub struct AdminContext {
     /// `None` on a single node.
     pub cluster: Option<Arc<Cluster>>,
     pub board: Arc<StatusBoard>,
+    pub disk_tier: Arc<DiskTier>,
     pub clock: Arc<ClockMonitor>,
     pub snapshots: SnapshotTrigger,
     pub status: Arc<StatusSource>,

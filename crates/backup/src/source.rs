@@ -3,14 +3,12 @@
 //!
 //! Open files remain readable after deletion, and the log does not recycle segments that a backup has
 //! borrowed. Logging and snapshots can therefore continue, but the disk space of obsolete files is not freed
-//! until the backup ends. If too many data files are missing from the backup to hold them all open, their
-//! removal is suspended instead.
+//! until the backup ends. Data files are too numerous to hold open, so it leases those that it must copy.
 
 use crate::protocol::{self, FileState, Offer, OfferedFile, Request};
 use anyhow::{Context, Result, bail};
 use std::{
     collections::BTreeMap,
-    fs::File,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::Arc,
@@ -23,8 +21,14 @@ use tollgate_cluster::{
     snapshot,
 };
 use tollgate_config::limits;
-use tollgate_disk::{Disk, DiskFile, RealDisk, data_file_name};
-use tollgate_node::runtime::{directory, disk_tier, log_thread, replication::Replication};
+use tollgate_disk::{DataFile, Disk, DiskFile, RealDisk, data_file_name};
+use tollgate_lsm::Lease;
+use tollgate_node::runtime::{
+    directory,
+    disk_tier::{self, DiskTier},
+    log_thread,
+    replication::Replication,
+};
 use tollgate_sys::clock;
 
 /// Timeout for borrowing the segments. The log thread responds between rounds, so only a failing disk takes
@@ -33,8 +37,6 @@ const BORROW_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of attempts to open a consistent set of files. An attempt fails only if two snapshots
 /// complete between opening the snapshots and borrowing the log.
 const ATTEMPTS_MAX: u32 = 10;
-/// Maximum number of data files that a backup holds open.
-const OPEN_DATA_FILES_MAX: usize = 128;
 
 /// A consistent set of open files, ready to be backed up.
 pub struct Source {
@@ -42,10 +44,9 @@ pub struct Source {
     files: BTreeMap<String, Arc<dyn DiskFile>>,
     /// The checksums of the data files, according to the snapshots.
     pub(crate) checksums: BTreeMap<String, u32>,
-    /// The directory of the data files that are not in `files`.
+    /// The directory of the data files.
     directory: PathBuf,
-    /// A lock that prevents the removal of data files.
-    pin: Option<File>,
+    leases: Vec<Lease>,
     /// A committed entry that the offered log contains.
     pub(crate) committed: Option<Position>,
     replication: Replication,
@@ -66,6 +67,7 @@ impl Source {
     /// that does not need to be sent.
     pub fn open(
         data_dir: &Path,
+        tier: &DiskTier,
         partitions: u16,
         replication: &Replication,
         cluster_start_ms: i64,
@@ -78,7 +80,7 @@ impl Source {
             let taken_us = clock::wall_us();
             let directory = data_dir.join("snapshots");
             let pin = RealDisk.create_dir(&directory).and_then(|()| disk_tier::pin_files(&directory));
-            let pin = Some(pin.with_context(|| format!("cannot lock {}", directory.display()))?);
+            let _pin = pin.with_context(|| format!("cannot lock {}", directory.display()))?;
 
             // Open the snapshots first, so that none is ahead of the log (invariant 24).
             let snapshots = open_snapshots(&RealDisk, &directory)?;
@@ -116,12 +118,12 @@ impl Source {
                 files,
                 checksums: BTreeMap::new(),
                 directory,
-                pin,
+                leases: Vec::new(),
                 committed,
                 replication: replication.clone(),
                 log,
             };
-            source.add_data_files(&snapshots, &existing)?;
+            source.add_data_files(tier, &snapshots, &existing)?;
             for SnapshotFile { group, index, file } in snapshots {
                 let name = snapshot::file_name(group, index);
                 source.offer.files.push(self::offer(name.clone(), &file, file.len()?, &existing)?);
@@ -134,9 +136,14 @@ impl Source {
         bail!("snapshots are too frequent to take a consistent backup; increase snapshot.log_bytes")
     }
 
-    /// Offers the data files of `snapshots`, and releases the pin if all files to be copied are open.
-    fn add_data_files(&mut self, snapshots: &[SnapshotFile], existing: &ExistingFiles<'_>) -> Result<()> {
-        let mut sizes = BTreeMap::new();
+    /// Offers the data files of `snapshots`, and leases those to be copied. The directory must be pinned.
+    fn add_data_files(
+        &mut self,
+        tier: &DiskTier,
+        snapshots: &[SnapshotFile],
+        existing: &ExistingFiles<'_>,
+    ) -> Result<()> {
+        let mut listed = BTreeMap::new();
         for SnapshotFile { group, index, file } in snapshots {
             let files = match snapshot::read_header(&**file) {
                 // Verification reports a corrupt snapshot, and a restore uses the previous one.
@@ -152,12 +159,11 @@ impl Source {
             for file in files {
                 let name = data_file_name(*group, file.id);
                 self.checksums.insert(name.clone(), file.crc);
-                sizes.insert(name, file.bytes);
+                listed.insert(name, file);
             }
         }
 
-        let mut missing = 0;
-        for (name, bytes) in sizes {
+        for (name, DataFile { id, bytes, .. }) in listed {
             // The name of a data file identifies its content.
             if let Some(&file) = existing.get(name.as_str()).filter(|file| file.bytes == bytes) {
                 self.offer.files.push(OfferedFile { file: file.clone(), from: bytes });
@@ -167,15 +173,9 @@ impl Source {
             let failed = || format!("cannot read the data file {name}");
             let file = RealDisk.open(&self.directory.join(&name)).with_context(failed)?;
             self.offer.files.push(offer(name.clone(), &file, bytes, existing).with_context(failed)?);
-            missing += 1;
-            if missing <= OPEN_DATA_FILES_MAX {
-                self.files.insert(name, file);
-            }
+            self.leases.push(tier.files.lease(id));
         }
 
-        if missing <= OPEN_DATA_FILES_MAX {
-            self.pin = None;
-        }
         Ok(())
     }
 

@@ -114,6 +114,7 @@ pub(super) fn http_admin(
         replication: core.replication.clone(),
         cluster: core.cluster.clone(),
         board: core.board.clone(),
+        disk_tier: services.rules.disk_tier.clone(),
         clock: core.clock.clone(),
         snapshots: core.snapshots.clone(),
         status: services.status.clone(),

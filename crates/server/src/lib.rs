@@ -505,7 +505,7 @@ impl Threads {
             log: start_log(&core, writer, log_requests)?,
             executors: start_executors(&core, partitions, retention)?,
             snapshots: SnapshotThread::start(source, files, growth, (to_snapshots, snapshot_requests))?,
-            backup: start_backup(&core)?,
+            backup: start_backup(&core, &services)?,
             watchdog: core.watchdog.start()?,
             peers: transport.map(PeersThread::start).transpose()?,
         };
@@ -557,8 +557,9 @@ fn start_log(
     })
 }
 
-fn start_backup(core: &Core) -> Result<Option<BackupThread>> {
+fn start_backup(core: &Core, services: &Services) -> Result<Option<BackupThread>> {
     BackupThread::start(BackupParts {
+        disk_tier: services.rules.disk_tier.clone(),
         config: core.config.clone(),
         replication: core.replication.clone(),
         cluster_start_ms: core.identity.cluster_start_ms,

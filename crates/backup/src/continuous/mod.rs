@@ -29,6 +29,7 @@ use std::{
 use tollgate_cluster::{consensus::LeaderEpoch, log::Position};
 use tollgate_config::{Config, StorageLocation};
 use tollgate_node::runtime::{
+    disk_tier::DiskTier,
     replication::Replication,
     status_board::{BackupStatus, StatusBoard},
     thread::join,
@@ -61,6 +62,7 @@ struct PruningState {
 pub struct BackupParts {
     pub config: Arc<Config>,
     pub replication: Replication,
+    pub disk_tier: Arc<DiskTier>,
     pub cluster_start_ms: i64,
     pub board: Arc<StatusBoard>,
 }
@@ -124,8 +126,14 @@ impl BackupParts {
 
     fn open(&self, request: &Request) -> Result<Source> {
         let Config { data_dir, partitions, .. } = &*self.config;
-        let mut source =
-            Source::open(data_dir, *partitions, &self.replication, self.cluster_start_ms, request)?;
+        let mut source = Source::open(
+            data_dir,
+            &self.disk_tier,
+            *partitions,
+            &self.replication,
+            self.cluster_start_ms,
+            request,
+        )?;
 
         // A position identifies an entry only within a cluster epoch. Standalone nodes that were restored
         // from one backup reach the same positions with different entries.
