@@ -452,3 +452,10 @@ CREATE TABLE TOLLGATE_ACTIVE_LEDGERS (
   PRIMARY KEY (ID)
 ) USING TTL 1 SECONDS ON COLUMN NEEDED_UNTIL;
 CREATE INDEX TOLLGATE_ACTIVE_LEDGERS_OF_HOLDER ON TOLLGATE_ACTIVE_LEDGERS (LEDGER, HOLDER, UNTIL);
+
+-- The decision tables whose base times this partition is recomputing, after a TTL moved to another column.
+CREATE TABLE TOLLGATE_REBASES (
+  DECISIONS      INTEGER             NOT NULL,  -- the table ID
+  FROM_US        BIGINT,                        -- the decision time at which to resume, or NULL at the start
+  PRIMARY KEY (DECISIONS)
+);

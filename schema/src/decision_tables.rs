@@ -18,12 +18,13 @@ pub const TTL_BASE: usize = 2;
 /// organized by `TTL_BASE` when a TTL is added.
 const FOREVER_US: i64 = 36_500_000 * 86_400_000_000;
 
-/// The kind of a table. All rows of a decision are in the partition of its event.
+/// The kind of a table. All rows of a decision are in the partition of its event. The tables of one event
+/// table have consecutive IDs, in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecisionTable {
     /// One [`DecisionRow`] per event. Index 0 is on the decision time.
     Decisions,
-    /// One [`LabelRow`] per label change. The event's row holds only the latest label.
+    /// One [`LabelRow`] per label change. The event's row holds only the latest label. Index 0 is on the ID.
     Labels,
     /// One row per review. Its expiry deletes the review, whose queue can span several event tables.
     ReviewTimes,
@@ -48,21 +49,20 @@ impl DecisionTable {
     fn definition(self, events: &str) -> TableDef {
         let name = self.name_for(events);
         let (rest, indexed) = match self {
-            Self::Decisions => ("DECISION VARBINARY(1048576) NOT NULL, PRIMARY KEY (ID)", Some("AT")),
+            Self::Decisions => ("DECISION VARBINARY(1048576) NOT NULL, PRIMARY KEY (ID)", "AT"),
             Self::Labels => (
                 "COLUMN_NAME VARCHAR(1024 BYTES) NOT NULL, LABEL VARCHAR(1024 BYTES),
                  PRIMARY KEY (ID, AT, COLUMN_NAME)",
-                None,
+                "ID",
             ),
-            Self::ReviewTimes => ("PRIMARY KEY (ID)", Some("TTL_BASE")),
+            Self::ReviewTimes => ("PRIMARY KEY (ID)", "TTL_BASE"),
         };
 
         let index_name = ddl::shorten_name(format!("{name}_IN_ORDER"));
-        let index = indexed.map(|column| format!("CREATE INDEX {index_name} ON {name} ({column});"));
         let text = format!(
             "CREATE TABLE {name} (ID VARBINARY(16) NOT NULL, AT TIMESTAMP NOT NULL,
-             TTL_BASE TIMESTAMP NOT NULL, {rest}) TIERED USING TTL 1 ON COLUMN TTL_BASE; {}",
-            index.unwrap_or_default()
+             TTL_BASE TIMESTAMP NOT NULL, {rest}) TIERED USING TTL 1 ON COLUMN TTL_BASE;
+             CREATE INDEX {index_name} ON {name} ({indexed});"
         );
         ddl::parse(&text).expect("the generated DDL is valid").tables.remove(0)
     }

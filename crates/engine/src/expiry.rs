@@ -7,7 +7,7 @@ mod decision_tests;
 
 use crate::{idempotency, limits};
 use tollgate_procedures::builtin::{self, exports};
-use tollgate_rules::runtime::{cases, notifications};
+use tollgate_rules::runtime::{cases, notifications, retention};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, Ttl},
     decision_tables,
@@ -223,6 +223,10 @@ impl TtlTable {
     }
 
     fn expire_batch(&mut self, store: &mut Store, now_us: i64) {
+        if retention::is_rebasing(store, self.table) {
+            return;
+        }
+
         let cutoff = self.ttl.cutoff(now_us);
         let rows_max = self.ttl.batch_size as usize;
         let Expired { rows, is_complete } = if cases::tracks_reviews(store.catalog().table(self.table)) {

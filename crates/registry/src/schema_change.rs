@@ -386,7 +386,7 @@ impl Task for SchemaChange {
             changed
                 .map_err(|error| Abort::SchemaChange(constraints::existing_rows_error(error, &self.after)))?;
 
-            retention::rebase(store, &self.before, &self.after.policies())?;
+            retention::schedule_rebase(store, &self.before, &self.after.policies())?;
             orphans::record_schema_change(store, &self.before, self.now_us)?;
             if let Some(declared) = &self.declared {
                 store_declarations(store, declared, self.now_us)?;

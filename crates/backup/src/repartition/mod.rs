@@ -204,6 +204,10 @@ impl Mover<'_> {
                 let values = [column_value(table, row, 0), Value::Varbinary(Vec::new())];
                 (0..all).try_for_each(|target| mover.upsert(target, id, &values))
             }),
+            "TOLLGATE_REBASES" => self.each_row(name, |mover, _, _, row| {
+                let values = [column_value(table, row, 0), Value::Null];
+                (0..all).try_for_each(|target| mover.upsert(target, id, &values))
+            }),
             _ if [decisions::TABLES, streams::TABLES, topics::TABLES].concat().contains(&name) => Ok(()),
             _ => {
                 bail!("cannot redistribute the unknown system table {name}; use a newer version of tollgate")

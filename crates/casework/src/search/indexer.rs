@@ -21,7 +21,11 @@ use tollgate_procedures::{
     system_call::system_call,
     transaction::Tx,
 };
-use tollgate_rules::{Policies, Policy, model::DecisionId, runtime::system_tables::id_of};
+use tollgate_rules::{
+    Policies, Policy,
+    model::DecisionId,
+    runtime::{retention, system_tables::id_of},
+};
 use tollgate_schema::decision_tables::DecisionRow;
 use tollgate_storage::{Store, tier::Direction};
 
@@ -81,7 +85,10 @@ pub(super) fn step(
     if progress != before {
         save(tx, &progress)?;
     }
-    Ok(has_more_labels || new_rest.is_some() || !progress.stale.is_empty())
+    // This is the one background pass over decisions, and it runs after every schema change and failover.
+    let is_rebasing = retention::rebase_step(policies, tx, (work / LOOKUP_WORK) as usize)?;
+
+    Ok(is_rebasing || has_more_labels || new_rest.is_some() || !progress.stale.is_empty())
 }
 
 fn save(tx: &mut Tx<'_>, progress: &Progress) -> Result<(), Abort> {

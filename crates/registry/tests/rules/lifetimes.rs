@@ -2,8 +2,12 @@
 //! current TTL.
 
 use super::*;
+use tollgate_casework::search::indexer::IndexStep;
 use tollgate_registry::schema_change::SchemaChange;
-use tollgate_rules::runtime::labels::{EventLabel, Label};
+use tollgate_rules::runtime::{
+    labels::{EventLabel, Label},
+    retention,
+};
 use tollgate_schema::{decision_tables::DecisionTable, record::column_value};
 use tollgate_storage::typed::Access;
 
@@ -23,7 +27,10 @@ fn with_event(action: &str, age_us: i64) -> Database {
     );
     pack.files[1].1 = pack.files[1].1.replace("STOP", action) + "[review]\na_day = 1";
 
-    let registry = Registry::new().pack(&pack).unwrap_or_else(|error| panic!("{error}"));
+    let registry = Registry::new()
+        .with_factory(tollgate_casework::PROCEDURES)
+        .pack(&pack)
+        .unwrap_or_else(|error| panic!("{error}"));
     let mut database = Database::new(registry.bind(registry.catalog().clone()));
     let at = Value::Timestamp(database.now_us - age_us);
     let due = Value::Timestamp(database.now_us + 50 * DAY_US);
@@ -38,6 +45,16 @@ fn with_event(action: &str, age_us: i64) -> Database {
 fn alter(database: &mut Database, ddl: &str) {
     let change = SchemaChange::by_ddl(database.registry(), ddl, database.now_us);
     database.change(change.unwrap_or_else(|error| panic!("{error}")).0);
+
+    let catalog = database.catalog();
+    let labels = catalog.decision_table_of(DecisionTable::Labels, "THINGS").unwrap();
+    let is_paused = retention::is_rebasing(database.partition_of(1).store(), labels);
+    assert_eq!(is_paused, ddl.contains("ON COLUMN") && !ddl.ends_with("ON COLUMN at"), "{ddl}");
+
+    for partition in 0..4 {
+        while database.call_system_in(partition, &IndexStep { work: 8 }).unwrap() {}
+    }
+    assert!(!retention::is_rebasing(database.partition_of(1).store(), labels));
 }
 
 /// Returns whether each decision, label and review row will have expired `time_us` from now.

@@ -3,17 +3,25 @@
 //! Decisions, labels and reviews are retained as long as the event's row. They store only this *base time*,
 //! and their [tables](tollgate_schema::decision_tables) supply the period.
 
-use super::{stored_decision::StoredDecision, system_tables::find_by_id};
-use crate::model::{ColumnSource, EventTable, NEVER_US, Policies, Policy};
-use std::collections::BTreeSet;
-use tollgate_procedures::abort::Abort;
+use super::{
+    stored_decision::StoredDecision,
+    system_tables::{IndexKey, find_by_id},
+};
+use crate::model::{ColumnSource, EventTable, NEVER_US, Policies, Policy, SystemTables};
+use std::{ops::Bound, sync::Arc};
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateRebases},
+    transaction::Tx,
+};
 use tollgate_schema::{
-    catalog::{Catalog, TableDef, Ttl},
-    decision_tables::{DecisionRow, TTL_BASE},
-    record::{column_value, decode_row},
+    catalog::{Catalog, TableDef, TableId, Ttl},
+    decision_tables::{DecisionRow, TTL_BASE, ttl_base},
+    record::decode_row,
+    types::Type,
     value::Value,
 };
-use tollgate_storage::{Store, dynamic, tier::Direction};
+use tollgate_storage::{Store, dynamic, key, typed::Access};
 
 /// The minimum retention of a decision. The row of an event older than the table's TTL expires immediately,
 /// but retries must still be detected.
@@ -55,59 +63,103 @@ fn row_base_us(event: &EventTable, ttl: &Ttl, decision: &StoredDecision<'_>) -> 
     base_us.map_or(NEVER_US, |base_us| base_us.min(NEVER_US))
 }
 
-/// Recomputes the base times of the event tables whose TTL a schema change has moved to another column.
-/// Such a change also rewrites the event table. A change of the period needs no work.
-pub fn rebase(store: &mut Store, before: &Catalog, policies: &Policies) -> Result<(), Abort> {
-    let mut seen = BTreeSet::new();
-    for policy in policies.iter().filter(|policy| policy.stores_decisions()) {
-        let event = &policy.event;
+/// Starts to recompute the base times of the event tables whose TTL a schema change has moved to another
+/// column. A change of the period needs no work.
+pub fn schedule_rebase(store: &mut Store, before: &Catalog, policies: &Policies) -> Result<(), Abort> {
+    let catalog = store.catalog().clone();
+    let tables = SystemTables::new(&catalog);
+    let mut tx = tables.tx(store, 0);
+
+    for table in tables.decisions() {
+        let decisions = i32::from(*table);
+        let Some(Policy { event, .. }) = writers(policies, decisions).next() else {
+            // Only a policy can interpret the stored events.
+            tx.tollgate_rebases().delete(decisions)?;
+            continue;
+        };
+
         let origin = |table: &TableDef| match &table.ttl {
             Some(ttl) => (Some(table.columns[ttl.column].name.to_ascii_lowercase()), ttl.unit_us),
             None => (event.names.get(event.time).cloned(), 1),
         };
-
-        if seen.insert(event.table)
-            && let Some(old) = before.find(&event.table_name)
-            && origin(before.table(old)) != origin(store.catalog().table(event.table))
+        if let Some(old) = before.find(&event.table_name)
+            && origin(before.table(old)) != origin(catalog.table(event.table))
+            && !tx.store().is_empty(*table)
         {
-            rebase_table(store, policy, policies)?;
+            tx.tollgate_rebases().upsert(TollgateRebases { decisions, from_us: None })?;
         }
     }
 
     Ok(())
 }
 
-fn rebase_table(store: &mut Store, first: &Policy, policies: &Policies) -> Result<(), Abort> {
+/// Returns the policies that store their decisions in a table.
+fn writers(policies: &Policies, decisions: i32) -> impl Iterator<Item = &Policy> {
+    let storing = policies.iter().map(Arc::as_ref).filter(|policy| policy.stores_decisions());
+    storing.filter(move |policy| i32::from(policy.sources.records.decisions) == decisions)
+}
+
+/// Returns whether a table must not expire, because some of its base times are out of date.
+pub fn is_rebasing(store: &Store, table: TableId) -> bool {
+    let catalog = store.catalog();
+    let Some(kind) = catalog.table(table).decision_table() else { return false };
+
+    let decisions = table - kind as TableId;
+    catalog
+        .find("TOLLGATE_REBASES")
+        .is_some_and(|rebases| store.find_int(rebases, decisions.into()).is_some())
+}
+
+/// Recomputes the base times of about `rows_max` decisions. Returns `false` if there was nothing to do.
+pub fn rebase_step(policies: &Policies, tx: &mut Tx<'_>, rows_max: usize) -> Result<bool, Abort> {
+    let pending = tx.read().tollgate_rebases().scan().map(|row| (row.decisions(), row.from_us())).min();
+    let Some((decisions, from_us)) = pending else { return Ok(false) };
+    let Some(first) = writers(policies, decisions).next() else { return Ok(false) };
+
+    let mut from = Vec::new();
+    key::push_integer(from_us.unwrap_or(i64::MIN), Type::Timestamp, &mut from);
     let records = first.sources.records;
-    for table in [records.decisions, records.labels, records.review_times] {
-        let definition = store.catalog().table(table);
-        let mut changed = Vec::new();
+    let store = tx.store();
+    let rows = store.index_range(records.decisions, 0, Bound::Included(&from), Bound::Unbounded);
 
-        for row in store.reader(table).rows(Direction::Forward) {
-            let row = row.row();
-            let id = row.tail_value(0).unwrap_or_default();
-            let Some(stored) = find_by_id(store, records.decisions, id) else { continue };
-            let mut decision = StoredDecision::read(DecisionRow(stored).decision())?;
-
-            // The policy may have been renamed or moved to another table.
-            let policy = match policies.get(&decision.pack, &decision.policy) {
-                Some(policy) if policy.event.table == first.event.table => &**policy,
-                _ => first,
-            };
-            decision.adapt_to(&policy.event);
-
-            let base = Value::Timestamp(base_us(policy, &decision));
-            if column_value(definition, row, TTL_BASE) != base {
-                let mut values = decode_row(definition, row);
-                values[TTL_BASE] = base;
-                changed.push(values);
-            }
+    let mut changes = Vec::new();
+    let mut last_us = None;
+    let mut next_us = None;
+    for (count, row) in rows.map(DecisionRow).enumerate() {
+        // The cursor is only a timestamp, so a step cannot end between decisions of the same time.
+        if count > rows_max && last_us != Some(row.at()) {
+            next_us = Some(row.at());
+            break;
         }
+        last_us = Some(row.at());
 
-        for values in changed {
-            dynamic::upsert(store, table, &values, &[], 0)?;
+        // The policy may have been renamed or moved to another table.
+        let mut decision = StoredDecision::read(row.decision())?;
+        let by_name = writers(policies, decisions)
+            .find(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack);
+        let policy = by_name.unwrap_or(first);
+        decision.adapt_to(&policy.event);
+        let base_us = base_us(policy, &decision);
+
+        let labels = IndexKey::new(row.id()).all(store, records.labels, 0).map(|row| (records.labels, row));
+        let review = find_by_id(store, records.review_times, row.id()).map(|row| (records.review_times, row));
+        let related = labels.chain(review).chain([(records.decisions, row.0)]);
+        for (table, row) in related.filter(|(_, row)| ttl_base(*row) != base_us) {
+            let mut values = decode_row(store.catalog().table(table), row);
+            values[TTL_BASE] = Value::Timestamp(base_us);
+            changes.push((table, values));
         }
     }
 
-    Ok(())
+    for (table, values) in changes {
+        dynamic::upsert(tx.store_mut(), table, &values, &[], 0)?;
+    }
+
+    if next_us.is_some() {
+        tx.tollgate_rebases().upsert(TollgateRebases { decisions, from_us: next_us })?;
+    } else {
+        tx.tollgate_rebases().delete(decisions)?;
+    }
+
+    Ok(true)
 }
