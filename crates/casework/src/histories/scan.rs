@@ -113,7 +113,7 @@ impl Events<'_> {
     /// Returns whether an entity has no index and its table is too large to scan.
     pub(super) fn is_partial(&self, entity: usize) -> bool {
         !self.is_indexed(entity)
-            && self.store.reader(self.policy.event.table).count() > UNINDEXED_ROWS_MAX as u64
+            && self.store.estimated_count(self.policy.event.table) > UNINDEXED_ROWS_MAX as u64
     }
 
     /// Visits an entity's events at or before `until_us`, newest first, until `visit` returns false.

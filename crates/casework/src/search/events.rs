@@ -92,7 +92,7 @@ impl<'a> Search<'a> {
 
         let keys = filter.entity.as_ref().map(|entity| entity.keys(events.policy));
         let can_match = !outcomes.is_empty()
-            && events.store.count(events.policy.event.table) > 0
+            && events.store.may_have_rows(events.policy.event.table)
             && keys.as_ref().is_none_or(|keys| !keys.is_empty())
             && filter.scores().is_none()
             && filter.label_states()?.contains(&None)
