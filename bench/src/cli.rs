@@ -45,6 +45,8 @@ pub(crate) enum Command {
     Taps(TapsArgs),
     /// Compare the CPU cost of systems on a policy with three entities and skewed keys
     Checkout(CheckoutArgs),
+    /// Plot CPU time, memory and disk space under constant load for several TTL periods
+    Soak(SoakArgs),
     /// Measure memory use per card and per stored tap
     Memory(NodeArgs),
     /// Measure crash recovery time from the write-ahead log and from a snapshot
@@ -200,7 +202,34 @@ pub(crate) struct CheckoutArgs {
     pub(crate) tollgate: TollgateArgs,
 }
 
-#[derive(Args, Default)]
+#[derive(Args, Clone)]
+pub(crate) struct SoakArgs {
+    /// Checkouts per second
+    #[arg(long, default_value_t = 4_000, value_parser = clap::value_parser!(u32).range(100..=500_000))]
+    pub(crate) rate: u32,
+    /// TTL of the checkouts
+    #[arg(long, default_value_t = 900, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) ttl_seconds: u32,
+    /// Duration of the run, in TTL periods
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..))]
+    pub(crate) periods: u16,
+    /// Memory limit of the node
+    #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) memory_mib: u32,
+    /// Length of a random text to store with each checkout, so that a short run retains more data
+    #[arg(long, default_value_t = 0)]
+    pub(crate) note_bytes: u16,
+    /// File to write the chart to
+    #[arg(long, value_name = "PATH", default_value = "target/soak.svg")]
+    pub(crate) chart: PathBuf,
+    /// Seed for the generated checkouts
+    #[arg(long, default_value_t = 1)]
+    pub(crate) seed: u64,
+    #[command(flatten)]
+    pub(crate) tollgate: TollgateArgs,
+}
+
+#[derive(Args, Clone, Default)]
 pub(crate) struct TollgateArgs {
     /// Tollgate binary [default: `tollgate` in the same directory as `bench`]
     #[arg(long = "tollgate", value_name = "PATH")]

@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     fs::File,
     os::unix::fs::FileExt as _,
+    path::Path,
     process::Command,
     sync::mpsc::{self, TryRecvError},
     time::Duration,
@@ -78,6 +79,20 @@ fn sync_ns(file: &File) -> std::io::Result<u64> {
     file.write_all_at(&before_ns.to_le_bytes(), 0)?;
     file.sync_data()?;
     Ok(clock::now_ns() - before_ns)
+}
+
+/// Returns the total length of the files under a directory.
+pub(crate) fn directory_bytes(directory: &Path) -> u64 {
+    let mut bytes = 0;
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => bytes += directory_bytes(&entry.path()),
+            Ok(metadata) => bytes += metadata.len(),
+            Err(_) => {}
+        }
+    }
+
+    bytes
 }
 
 /// Returns the resident set size of a process, or 0 if it has exited.

@@ -4,6 +4,7 @@
 //! protocol clients. Rule evaluation, decisions and authorization are also measured in process.
 
 mod cards;
+mod chart;
 mod checkout;
 mod cli;
 mod clock;
@@ -66,6 +67,7 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
     match command {
         Command::Taps(args) => measure_taps(args, samples)?,
         Command::Checkout(args) => checkout::run(args, samples)?,
+        Command::Soak(args) => checkout::soak::run(args, samples)?,
         Command::Memory(args) => {
             report::memory(samples, &node::memory::run(&args.history(), &args.tollgate.options())?)
         }

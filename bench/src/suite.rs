@@ -4,6 +4,7 @@
 //! that file, and a test rejects manual edits to them.
 
 use crate::{
+    chart,
     cli::SuiteArgs,
     machine, report,
     samples::{Samples, format_number},
@@ -147,16 +148,11 @@ fn chart(samples: &Samples) -> Result<String> {
     let bar = |(row, label)| Some((label, samples.summary(table, row, column)?));
     let bars: Vec<_> = SYSTEMS.into_iter().filter_map(bar).collect();
     let scale = 400.0 / bars.iter().map(|(_, summary)| summary.max).fold(1.0, f64::max);
-    let mut svg = format!(
-        "<svg xmlns='http://www.w3.org/2000/svg' width='700' height='{}' font-family='sans-serif' font-size='14'>\n\
-         <rect width='100%' height='100%' rx='6' fill='white'/>\n\
-         <text x='16' y='28' font-weight='bold'>Transit tap decisions per second (median and range)</text>\n",
-        56 + 32 * bars.len()
-    );
+    let mut svg = String::new();
 
     for (index, (label, summary)) in bars.iter().enumerate() {
         let [median, min, max] = [summary.median, summary.min, summary.max].map(|value| value * scale);
-        let color = if index == 0 { "#3b82f6" } else { "#b6c0cf" };
+        let color = if index == 0 { chart::PRIMARY_COLOR } else { "#b6c0cf" };
         writeln!(
             svg,
             "<g transform='translate(200 {})'><text x='-10' y='16' text-anchor='end'>{label}</text><rect \
@@ -167,7 +163,7 @@ fn chart(samples: &Samples) -> Result<String> {
         )?;
     }
 
-    Ok(svg + "</svg>\n")
+    Ok(chart::document("Transit tap decisions per second (median and range)", 56 + 32 * bars.len(), &svg))
 }
 
 fn path(name: &str) -> PathBuf {

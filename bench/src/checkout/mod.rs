@@ -2,6 +2,7 @@
 //! and PostgreSQL. Every system receives the same requests, and every response is compared with a reference
 //! model.
 
+pub(crate) mod soak;
 mod systems;
 mod workload;
 

@@ -32,7 +32,7 @@ pub(super) struct Traffic {
     cards: u32,
     shared_devices: u32,
     merchants: u32,
-    interval_ms: i64,
+    pub(super) interval_ms: i64,
 }
 
 /// Few keys and a fast clock, so that counts often cross their thresholds and events leave all windows.
@@ -45,8 +45,8 @@ pub(super) const TIMED: Traffic =
 pub(super) struct Workload {
     random: Random,
     now_ms: i64,
-    /// The time, amount and card number of the checkouts of each card, device and merchant.
-    histories: BTreeMap<String, Vec<(i64, u32, u32)>>,
+    /// The time, amount and card of the checkouts of each card, device and merchant.
+    histories: BTreeMap<String, Vec<(i64, u32, String)>>,
 }
 
 impl Workload {
@@ -77,7 +77,8 @@ impl Workload {
         f64::from(count + 1).powf(self.uniform()) as u32
     }
 
-    fn checkout(&mut self, traffic: &Traffic) -> Checkout {
+    /// Returns a new checkout without an expected response. The model does not store it.
+    pub(super) fn generate(&mut self, traffic: &Traffic) -> Checkout {
         self.now_ms += traffic.interval_ms;
         let number = (self.uniform().powi(2) * f64::from(traffic.cards)) as u32;
         let device = if self.random.one_in(10) {
@@ -89,22 +90,20 @@ impl Workload {
         let card = format!("card{number:08}");
         let merchant = format!("shop{:06}", self.zipf(traffic.merchants));
         let cents = 100 * (1 + self.random.below(200));
-        let at_ms = self.now_ms;
-        let expected = self.decide(&card, &device, &merchant, cents);
+        let id = format!("{:016x}", self.random.next_u64());
+        Checkout { id, card, device, merchant, cents, at_ms: self.now_ms, expected: String::new() }
+    }
 
-        for key in [&card, &device, &merchant] {
-            self.histories.entry(key.clone()).or_default().push((at_ms, cents, number));
+    fn checkout(&mut self, traffic: &Traffic) -> Checkout {
+        let checkout = self.generate(traffic);
+        let Checkout { card, device, merchant, cents, at_ms, .. } = &checkout;
+        let expected = self.decide(card, device, merchant, *cents);
+
+        for key in [card, device, merchant] {
+            self.histories.entry(key.clone()).or_default().push((*at_ms, *cents, card.clone()));
         }
 
-        Checkout {
-            id: format!("{:016x}", self.random.next_u64()),
-            card,
-            device,
-            merchant,
-            cents,
-            at_ms,
-            expected,
-        }
+        Checkout { expected, ..checkout }
     }
 
     fn decide(&self, card: &str, device: &str, merchant: &str, cents: u32) -> String {

@@ -1,4 +1,4 @@
-//! Parses the per-table gauges from a node's Prometheus endpoint, `/metrics`.
+//! Parses the gauges from a node's Prometheus endpoint, `/metrics`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,8 +18,18 @@ pub(crate) struct TableSize {
 
 /// Returns the size of each table, keyed by lowercase name and summed over all other labels.
 pub(crate) fn tables(http_address: SocketAddr) -> anyhow::Result<BTreeMap<String, TableSize>> {
-    let text = http::request(http_address, "GET", "/metrics", Duration::from_secs(30))?;
-    Ok(parse(&text))
+    Ok(parse(&fetch(http_address)?))
+}
+
+/// Returns all metrics in the Prometheus text format.
+pub(crate) fn fetch(http_address: SocketAddr) -> anyhow::Result<String> {
+    http::request(http_address, "GET", "/metrics", Duration::from_secs(30))
+}
+
+/// Returns the sum of the series whose name and labels start with `prefix`.
+pub(crate) fn sum(text: &str, prefix: &str) -> f64 {
+    let lines = text.lines().filter(|line| line.starts_with(prefix));
+    lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok()).sum()
 }
 
 fn parse(text: &str) -> BTreeMap<String, TableSize> {

@@ -11,10 +11,11 @@ use crate::{
         tollgate::{START_LIMIT, Tollgate},
     },
     load::single::Caller,
+    machine,
     transit::{reference::Outcome, stream::TapStream},
 };
 use anyhow::{Context, ensure};
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 /// Timeout for taking a full snapshot.
 pub(crate) const SNAPSHOT_LIMIT: Duration = Duration::from_secs(300);
@@ -34,7 +35,7 @@ pub(crate) struct Recovery {
 
 pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Recovery> {
     let mut filled = history.fill(history.start(options)?)?;
-    let directory_mib = directory_bytes(&filled.node.data_dir()) >> 20;
+    let directory_mib = machine::directory_bytes(&filled.node.data_dir()) >> 20;
     let log_only_s = crash_and_recover(&mut filled, history.taps).context("recovering from the log")?;
 
     let start_ns = clock::now_ns();
@@ -82,17 +83,4 @@ pub(super) fn wait_until_serving(node: &Tollgate, stream: &mut TapStream) -> any
 
 pub(super) fn seconds_since(start_ns: u64) -> f64 {
     (clock::now_ns() - start_ns) as f64 / 1e9
-}
-
-fn directory_bytes(directory: &Path) -> u64 {
-    let mut bytes = 0;
-    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-        match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => bytes += directory_bytes(&entry.path()),
-            Ok(metadata) => bytes += metadata.len(),
-            Err(_) => {}
-        }
-    }
-
-    bytes
 }
