@@ -7,9 +7,9 @@ use crate::{
     moments::FLOATING_ROWS_MAX,
     sample::Sample,
     scalar::{Kind, Scalar},
-    scan_limit::{LimitedScan, NESTED_FACTOR, SCANNED_ROWS},
+    scan_limit::{LimitedScan, NESTED_FACTOR, RowBudget, SCANNED_ROWS},
 };
-use std::{cmp::Ordering, collections::BTreeSet};
+use std::{cmp::Ordering, collections::BTreeSet, ops::RangeInclusive};
 use tollgate_schema::{row::RowRef, value::Decimal};
 
 /// Budget steps for finding the first row of a history.
@@ -72,6 +72,12 @@ impl Range {
         })
     }
 
+    /// Returns the timestamps in the range.
+    #[inline]
+    pub(crate) fn times(self) -> RangeInclusive<i64> {
+        self.after_us.saturating_add(1)..=self.until_us
+    }
+
     fn intersect(self, other: Range) -> Range {
         Range { after_us: self.after_us.max(other.after_us), until_us: self.until_us.min(other.until_us) }
     }
@@ -85,6 +91,36 @@ impl Range {
     #[inline]
     pub(crate) fn at(self, at_us: i64) -> Range {
         Range { after_us: at_us.saturating_add(self.after_us), until_us: at_us.saturating_add(self.until_us) }
+    }
+}
+
+impl Aggregate {
+    /// Visits the rows in `range`, newest first, until `visit` returns false.
+    pub(crate) fn visit<'a>(
+        &self,
+        scope: &Scope<'a>,
+        range: Range,
+        mut visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        let mut visit_in_range = |row| self.time_of(row) > range.after_us && visit(row);
+        scope.source.visit_history(
+            self.entity.into(),
+            self.history.into(),
+            range.times(),
+            &mut visit_in_range,
+        );
+    }
+
+    /// Returns whether `range` has more rows than a [`RowBudget`] of `rows` admits.
+    pub(crate) fn has_more_than(&self, scope: &Scope<'_>, range: Range, rows: usize) -> bool {
+        let mut budget = RowBudget::new(rows);
+        self.visit(scope, range, |row| budget.admits(row));
+        budget.is_exceeded()
+    }
+
+    /// Returns whether a single row can determine the result.
+    pub(crate) fn may_stop_early(&self) -> bool {
+        matches!(self.reducer, Reducer::Exists | Reducer::Newest | Reducer::OfNewestRow)
     }
 }
 
@@ -150,12 +186,10 @@ impl<'a> AggregateState<'a> {
     pub(crate) fn evaluate(scope: &Scope<'a>, aggregate: &'a Aggregate) -> Outcome<Scalar<'a>> {
         budget::charge(SEEK_STEPS);
         let state = AggregateState::new(aggregate, scope)?;
-        let until_us = state.range.until_us;
-        let entity = usize::from(aggregate.entity);
-        let history = usize::from(aggregate.history);
+        let range = state.range;
         let mut scan = LimitedScan::new(aggregate, state, scope.code.scan_limit());
 
-        scope.source.visit_history(entity, history, until_us, &mut |row| scan.add(row));
+        aggregate.visit(scope, range, |row| scan.add(row));
         scan.finish()
     }
 

@@ -4,6 +4,7 @@ use crate::{
     Compiler, ExpressionError, ExpressionId, Missing, Names, Program, RuleInputs, code::Node,
     evaluate::NoValue, scalar::Kind,
 };
+use std::ops::RangeInclusive;
 use tollgate_schema::{row::RowRef, value::Value};
 
 /// An expression whose result depends only on its variables.
@@ -66,7 +67,14 @@ impl RuleInputs for NoData {
         None
     }
 
-    fn visit_history<'a>(&'a self, _: usize, _: usize, _: i64, _: impl FnMut(RowRef<'a>) -> bool) {}
+    fn visit_history<'a>(
+        &'a self,
+        _: usize,
+        _: usize,
+        _: RangeInclusive<i64>,
+        _: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+    }
 
     fn is_listed(&self, _: usize, _: &Value) -> bool {
         false

@@ -1,6 +1,8 @@
 //! The data that expressions read in addition to the event. It is backed by a store, or by plain lists in
 //! tests.
 
+use crate::WINDOW_LIMIT;
+use std::ops::RangeInclusive;
 use tollgate_schema::{row::RowRef, value::Value};
 use tollgate_storage::{History, Timeline};
 
@@ -17,18 +19,24 @@ pub trait RuleInputs {
         None
     }
 
-    /// Calls `visit` for each history row at or before `until_us`, newest first, until it returns false. The
-    /// rows borrow from `self`, so the visitor may collect them and process them in batches.
+    /// Calls `visit` for each history row within `times`, newest first, until it returns false. The visitor
+    /// stops at an earlier row, so inputs that are entirely in memory may ignore the start. The rows borrow
+    /// from `self`, so the visitor may collect them and process them in batches.
     fn visit_history<'a>(
         &'a self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         visit: impl FnMut(RowRef<'a>) -> bool,
     );
 
     /// Returns the same rows as [`RuleInputs::visit_history`] if they are stored contiguously.
-    fn contiguous_rows(&self, _entity: usize, _history: usize, _until_us: i64) -> Option<History<'_>> {
+    fn contiguous_rows(
+        &self,
+        _entity: usize,
+        _history: usize,
+        _times: RangeInclusive<i64>,
+    ) -> Option<History<'_>> {
         None
     }
 
@@ -39,12 +47,12 @@ pub trait RuleInputs {
         &'a self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        match self.contiguous_rows(entity, history, until_us) {
+        match self.contiguous_rows(entity, history, times.clone()) {
             Some(rows) => rows.visit_without_strings(visit),
-            None => self.visit_history(entity, history, until_us, visit),
+            None => self.visit_history(entity, history, times, visit),
         }
     }
 
@@ -52,6 +60,18 @@ pub trait RuleInputs {
     /// [`RuleInputs::visit_history`] visits. Without one, every window is scanned.
     fn timeline(&self, _entity: usize, _history: usize) -> Option<Timeline<'_>> {
         None
+    }
+
+    /// Returns the [`WINDOW_LIMIT`]. Offline jobs return `usize::MAX`, so that incremental aggregates always
+    /// have a value.
+    fn window_limit(&self) -> usize {
+        WINDOW_LIMIT
+    }
+
+    /// Returns whether a visit since the last call has ended at rows that the inputs could not provide within
+    /// the window limit.
+    fn take_truncation(&self) -> bool {
+        false
     }
 
     /// Returns whether the list at index `list` contains `value`.
@@ -67,7 +87,7 @@ pub trait Source<'a> {
         &self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         visit: &mut dyn FnMut(RowRef<'a>) -> bool,
     );
     fn is_listed(&self, list: usize, value: &Value) -> bool;
@@ -90,10 +110,10 @@ impl<'a, F: RuleInputs> Source<'a> for &'a F {
         &self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         visit: &mut dyn FnMut(RowRef<'a>) -> bool,
     ) {
-        F::visit_history(self, entity, history, until_us, visit);
+        F::visit_history(self, entity, history, times, visit);
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {
@@ -118,7 +138,14 @@ impl<'a> Source<'a> for NoInputs {
         None
     }
 
-    fn visit_history(&self, _: usize, _: usize, _: i64, _: &mut dyn FnMut(RowRef<'a>) -> bool) {}
+    fn visit_history(
+        &self,
+        _: usize,
+        _: usize,
+        _: RangeInclusive<i64>,
+        _: &mut dyn FnMut(RowRef<'a>) -> bool,
+    ) {
+    }
 
     fn is_listed(&self, _: usize, _: &Value) -> bool {
         false

@@ -70,4 +70,4 @@ pub use program::{ConditionResults, Missing, Part, Program, Truth};
 pub use reads::{HistoryUse, HistoryWindow, Read};
 pub use regions::{Gap, Regions};
 pub use scalar::{Kind, format_duration};
-pub use scan_limit::{SCAN_LIMIT, SCAN_LIMIT_MIN};
+pub use scan_limit::{RowBudget, SCAN_LIMIT, SCAN_LIMIT_MIN, WINDOW_LIMIT};

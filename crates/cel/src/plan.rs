@@ -67,7 +67,7 @@ impl Step {
             && let Some(rows_max) = others.shared_rows_max(timeline)
             && let Some(rows) = scan.observe(scope, inputs, rows_max, self.first, results)
         {
-            totals.build_if_long(timeline, scope, rows);
+            totals.build_if_long(timeline, scope, rows, inputs.window_limit());
             return;
         }
 
@@ -115,6 +115,9 @@ impl Plan {
             let scope = Scope::new(code, event, at_us, computed, &inputs);
             let pending = &mut pending[..step.count];
             step.observe(&scope, inputs, pending);
+            if inputs.take_truncation() {
+                pending.fill(Observed::ScanLimit);
+            }
 
             for &(query, other) in &step.dependencies {
                 if matches!(computed[other], Observed::ScanLimit) {

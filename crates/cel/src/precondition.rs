@@ -63,13 +63,13 @@ impl Precondition {
         let entity = usize::from(self.entity);
         let history = usize::from(self.history);
 
-        inputs.visit_history_without_strings(entity, history, range.until_us, |row| {
+        inputs.visit_history_without_strings(entity, history, range.times(), |row| {
             let Some(limit) = limits.next() else { return false };
             let time_us = row.integer(self.time_offset, 8);
             is_met = limit.is_some_and(|after_us| time_us > at_us.saturating_add(after_us));
             !is_met && time_us > range.after_us
         });
-        is_met
+        inputs.take_truncation() || is_met
     }
 }
 

@@ -234,14 +234,14 @@ impl HistoryScan {
     fn gather<'a>(
         &self,
         inputs: &'a impl RuleInputs,
-        Range { after_us, until_us }: Range,
+        range: Range,
         rows: &mut Batch<'a>,
         flush: &mut dyn FnMut(&mut Batch<'a>, i64) -> bool,
     ) {
         let time_offset = self.time_offset;
         let take = move |row: RowRef<'a>| {
             let time_us = row.integer(time_offset, 8);
-            let is_taken = time_us > after_us && (!rows.rows.is_full() || flush(rows, time_us));
+            let is_taken = time_us > range.after_us && (!rows.rows.is_full() || flush(rows, time_us));
             if is_taken {
                 rows.push(row, time_us);
             }
@@ -250,9 +250,9 @@ impl HistoryScan {
         };
 
         if self.reads_strings {
-            inputs.visit_history(self.entity, self.history, until_us, take)
+            inputs.visit_history(self.entity, self.history, range.times(), take)
         } else {
-            inputs.visit_history_without_strings(self.entity, self.history, until_us, take)
+            inputs.visit_history_without_strings(self.entity, self.history, range.times(), take)
         }
     }
 

@@ -1,4 +1,4 @@
-//! The limit on the number of rows that one aggregate scans.
+//! The limits on the number of rows that one aggregate reads.
 
 use crate::{
     aggregate::AggregateState,
@@ -15,12 +15,45 @@ pub const SCAN_LIMIT: u32 = 10_000;
 /// The lowest valid scan limit. It exceeds one batch of rows, which is always read whole.
 pub const SCAN_LIMIT_MIN: u32 = 100;
 
+/// The number of rows that a transaction may read for an incremental aggregate, to build its totals or
+/// summary or to do without them. A higher scan limit raises it.
+pub const WINDOW_LIMIT: usize = 100_000;
+
+/// The average row size for which a [`RowBudget`] allows memory.
+const ROW_BYTES: usize = 256;
+
 /// The scans nested in one aggregate may together read this many times the scan limit.
 pub(crate) const NESTED_FACTOR: usize = 100;
 
 thread_local! {
     /// The rows read by all finished scans of this thread. Only differences are meaningful.
     pub(crate) static SCANNED_ROWS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// A limit on the rows of a scan. It also limits their size, because rows from disk stay in memory until the
+/// transaction ends.
+#[derive(Debug)]
+pub struct RowBudget {
+    /// The remaining rows and bytes, or `None` once a row has been refused.
+    left: Option<(usize, usize)>,
+}
+
+impl RowBudget {
+    pub fn new(rows: usize) -> RowBudget {
+        RowBudget { left: Some((rows, rows.max(WINDOW_LIMIT).saturating_mul(ROW_BYTES))) }
+    }
+
+    /// Counts a row, and returns whether it is within the budget.
+    #[inline]
+    pub fn admits(&mut self, row: RowRef<'_>) -> bool {
+        let size = row.fixed.len() + row.tail.len();
+        self.left = self.left.and_then(|(rows, bytes)| rows.checked_sub(1).zip(bytes.checked_sub(size)));
+        self.left.is_some()
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.left.is_none()
+    }
 }
 
 /// An aggregate that fails with [`NoValue::ScanLimit`] if it needs too many rows.

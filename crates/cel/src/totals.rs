@@ -1,8 +1,9 @@
 //! Window counts and sums for long histories, computed from running totals that the store maintains. The
-//! results equal those of a `HistoryScan`, so totals affect only performance.
+//! results equal those of a `HistoryScan`. While the totals of a very large key are being built, its queries
+//! are subject to the scan limit.
 
 use crate::{
-    aggregate::Range,
+    aggregate::{AggregateState, Range},
     budget,
     code::{Aggregate, Code, ColumnLocation, Node, NodeId, Reducer, Step, Window},
     column_sums::write_result,
@@ -35,7 +36,6 @@ pub(crate) const SUMMAND_STEPS: u64 = 100_000;
 /// The plan for executing one history's queries with running totals.
 #[derive(Debug)]
 pub(crate) struct WindowTotals {
-    time_offset: usize,
     /// The definition of the totals. Its *edges* are the timestamps at which totals are read: the start of
     /// each window, followed by `ends_us`.
     measure: Measure,
@@ -54,6 +54,8 @@ pub(crate) struct WindowTotals {
 #[derive(Debug)]
 struct Output {
     query: usize,
+    /// An index into `Code::aggregates`.
+    aggregate: usize,
     reducer: Reducer,
     kind: Kind,
     window: usize,
@@ -66,6 +68,8 @@ impl WindowTotals {
     /// Builds the plan from pairs of query ID and index into `Code::aggregates`. Returns `None` if there are
     /// none. Every aggregate must have a signature.
     pub(crate) fn new(code: &Arc<Code>, queries: &[(usize, usize)]) -> Option<WindowTotals> {
+        let scan = HistoryScan::new(code, queries)?;
+
         // Terms and windows are ordered by their signatures, so that the order of rules does not matter.
         let mut terms = BTreeMap::new();
         let mut windows = BTreeMap::new();
@@ -82,17 +86,17 @@ impl WindowTotals {
                 aggregate.reducer == Reducer::Sum,
             ];
             terms.extend(are_sums.map(|is_sum| ((selection, is_sum), Term::new(code, index, is_sum))));
-            outputs.push((query, aggregate, window, are_sums.map(|is_sum| (selection, is_sum))));
+            outputs.push((query, index, window, are_sums.map(|is_sum| (selection, is_sum))));
         }
 
-        let first = outputs.first()?.1;
         let (term_keys, terms): (Vec<_>, Vec<_>) = terms.into_iter().unzip();
         let (window_keys, windows): (Vec<_>, Vec<_>) = windows.into_iter().unzip();
-        let outputs = outputs.into_iter().map(|(query, aggregate, window, keys)| {
+        let outputs = outputs.into_iter().map(|(query, index, window, keys)| {
+            let aggregate = &code.aggregates[index];
             let [sum, count] = keys.map(|key| term_keys.partition_point(|other| *other < key));
             let window = window_keys.partition_point(|other| *other < window);
             let kind = aggregate.element.map_or(Kind::Integer, |element| code.kind(element));
-            Output { query, reducer: aggregate.reducer, kind, window, sum, count }
+            Output { query, aggregate: index, reducer: aggregate.reducer, kind, window, sum, count }
         });
 
         let offsets_us = windows.iter().map(|windows| Range::fixed_offsets(windows).until_us.min(0));
@@ -100,7 +104,6 @@ impl WindowTotals {
         let ends = offsets_us.map(|end_us| ends_us.partition_point(|other| *other < end_us)).collect();
 
         Some(WindowTotals {
-            time_offset: first.time_offset as usize,
             measure: Measure {
                 signature: signature((&term_keys, &window_keys)),
                 width: terms.len() + 1,
@@ -112,7 +115,7 @@ impl WindowTotals {
             windows,
             ends_us,
             ends,
-            scan: HistoryScan::new(code, queries)?,
+            scan,
         })
     }
 
@@ -132,64 +135,92 @@ impl WindowTotals {
         results: &mut [Observed],
     ) {
         let timeline = self.scan.timeline(inputs);
-        if self.read(timeline, scope, first, results) {
-            return;
+        let limit = inputs.window_limit().max(scope.code.scan_limit());
+
+        if !self.is_cached(timeline) {
+            let rows_max =
+                if timeline.is_none() && limit == usize::MAX { limit } else { scope.code.scan_limit() };
+            let scan = || self.scan.observe(scope, inputs, rows_max, first, results);
+            match budget::measure(budget::remaining(), scan) {
+                (Ok(Some(rows)), steps) => {
+                    self.build_if_long(timeline, scope, rows, limit);
+
+                    // The event must not fail merely because the totals were not cached yet.
+                    if steps < SUMMAND_STEPS || !self.is_cached(timeline) {
+                        budget::charge(steps);
+                        return;
+                    }
+                }
+                (Err(_), _) if timeline.is_none() => budget::exhausted(),
+                _ => {}
+            }
         }
 
-        let scan = || self.scan.observe(scope, inputs, usize::MAX, first, results);
-        let (rows, steps) = budget::measure(budget::remaining(), scan);
-        self.build_if_long(timeline, scope, rows.ok().flatten().unwrap_or(usize::MAX));
+        let edges_us = self.edges_us(scope);
+        if let Some(timeline) = timeline {
+            match budget::limit(budget::SETUP_STEPS, || timeline.totals(&self.measure, &edges_us, limit)) {
+                Ok(Some(totals)) if self.compute(&totals, first, results) => return,
+                Ok(Some(_)) => {}
+                Ok(None) => return self.scan_each(scope, first, results),
+                Err(_) => budget::exhausted(),
+            }
+        }
 
-        // The event must not fail merely because the totals were not cached yet.
-        match rows {
-            Ok(_) if steps < SUMMAND_STEPS => budget::charge(steps),
-            _ if self.read(timeline, scope, first, results) => {}
-            Ok(_) => budget::charge(steps),
-            Err(_) => budget::exhausted(),
+        let aggregate = &scope.code.aggregates[self.outputs[0].aggregate];
+        if limit < usize::MAX && aggregate.has_more_than(scope, range_of(&edges_us, scope), limit) {
+            self.scan_each(scope, first, results);
+        } else {
+            self.scan.observe(scope, inputs, usize::MAX, first, results);
         }
     }
 
-    /// Computes the results from cached totals. Returns false if the history must be scanned.
+    /// Executes each query separately within the scan limit, so that those on short windows have a value.
+    #[cold]
+    fn scan_each(&self, scope: &Scope<'_>, first: usize, results: &mut [Observed]) {
+        for output in &self.outputs {
+            let aggregate = &scope.code.aggregates[output.aggregate];
+
+            // Counting rows is much cheaper than evaluating them.
+            let is_too_long = !aggregate.may_stop_early()
+                && Range::for_event(&aggregate.windows, scope)
+                    .is_ok_and(|range| aggregate.has_more_than(scope, range, scope.code.scan_limit()));
+            results[output.query - first] = if is_too_long {
+                Observed::ScanLimit
+            } else {
+                AggregateState::evaluate(scope, aggregate).into()
+            };
+        }
+    }
+
+    /// Builds the entity's totals if a scan of `rows` rows justifies it. Reads about `limit` rows at most.
     #[inline]
-    fn read(
+    pub(crate) fn build_if_long(
         &self,
         timeline: Option<Timeline<'_>>,
         scope: &Scope<'_>,
-        first: usize,
-        results: &mut [Observed],
-    ) -> bool {
-        match timeline {
-            Some(timeline) if timeline.has_totals(&self.measure) => {
-                self.compute(&timeline.totals(&self.measure, &self.edges_us(scope)), first, results)
-            }
-            _ => false,
-        }
-    }
-
-    /// Builds the entity's totals if a scan of `rows` rows justifies it.
-    #[inline]
-    pub(crate) fn build_if_long(&self, timeline: Option<Timeline<'_>>, scope: &Scope<'_>, rows: usize) {
+        rows: usize,
+        limit: usize,
+    ) {
         if let Some(timeline) = timeline
             && let Some(rows_needed) = timeline.rows_for_totals(&self.measure, rows)
         {
             // If even this budget is too small, the next event scans again.
-            let _ = budget::limit(budget::SETUP_STEPS, || self.build(timeline, scope, rows_needed));
+            let _ = budget::limit(budget::SETUP_STEPS, || self.build(timeline, scope, rows_needed, limit));
         }
     }
 
     /// Builds the entity's totals if its windows hold at least `rows_needed` rows.
-    fn build(&self, timeline: Timeline<'_>, scope: &Scope<'_>, mut rows_needed: usize) {
+    fn build(&self, timeline: Timeline<'_>, scope: &Scope<'_>, mut rows_needed: usize, limit: usize) {
         // Count the rows in these windows. The scan may have read many more rows on behalf of queries that
         // cannot use totals.
         let edges_us = self.edges_us(scope);
-        let after_us = edges_us.iter().copied().fold(scope.at_us, i64::min);
-        timeline.visit(scope.at_us, |row| {
-            let is_inside = row.integer(self.time_offset, 8) > after_us;
-            rows_needed -= usize::from(is_inside);
-            is_inside && rows_needed > 0
+        timeline.visit(range_of(&edges_us, scope).times(), |_| {
+            rows_needed -= 1;
+            rows_needed > 0
         });
+
         if rows_needed == 0 {
-            timeline.totals(&self.measure, &edges_us);
+            timeline.totals(&self.measure, &edges_us, limit);
         }
     }
 
@@ -215,7 +246,7 @@ impl WindowTotals {
             return false;
         }
 
-        for &Output { query, reducer, kind, window, sum, count } in &self.outputs {
+        for &Output { query, reducer, kind, window, sum, count, .. } in &self.outputs {
             let sum = total(window, sum);
             let count = total(window, count) as i64;
             let output = &mut results[query - first];
@@ -228,6 +259,11 @@ impl WindowTotals {
 
         true
     }
+}
+
+/// Returns the range from the earliest edge to the event.
+fn range_of(edges_us: &[i64], scope: &Scope<'_>) -> Range {
+    Range { after_us: edges_us.iter().copied().fold(scope.at_us, i64::min), until_us: scope.at_us }
 }
 
 /// The terms to total. An extra, final total counts *irregular* rows, whose value is too large or whose

@@ -11,7 +11,7 @@ use crate::{
     shape::{Partitioning, Shape, key_columns},
 };
 use smallvec::SmallVec;
-use std::ops::{Bound, Deref};
+use std::ops::{Bound, Deref, RangeInclusive};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TableOrganization},
     decision_tables::DecisionTable,
@@ -160,7 +160,11 @@ impl<'a> Timeline<'a> {
     ///
     /// If too many rows share a timestamp, stops before them and returns it. Sorting them would be slow for a
     /// caller that needs only a few, so the caller must continue in the source.
-    pub fn visit_copy(&self, until_us: i64, mut visit: impl FnMut(RowRef<'a>) -> bool) -> Option<i64> {
+    pub fn visit_copy(
+        &self,
+        times: RangeInclusive<i64>,
+        mut visit: impl FnMut(RowRef<'a>) -> bool,
+    ) -> Option<i64> {
         let (shape, ring) = self.stores[0].copy_shape(self.table);
         let time_of = |row: RowRef<'_>| row.integer(shape.time_offset, 8);
         let mut ties = SmallVec::<[RowRef<'a>; 4]>::new();
@@ -171,7 +175,7 @@ impl<'a> Timeline<'a> {
             wants_more
         };
 
-        self.visit(until_us, |row| {
+        self.visit(times, |row| {
             // A group of ties can be sorted only once an older row shows that it is complete.
             if ties.last().is_some_and(|last| time_of(*last) != time_of(row)) && !flush(&mut ties) {
                 return false;

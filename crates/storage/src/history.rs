@@ -48,17 +48,37 @@ impl TimeColumn {
 pub(crate) struct ScanEnd {
     pub(crate) until_us: i64,
     pub(crate) more_times: usize,
+    /// The number of rows after which the scan ends early, once it has finished the current timestamp.
+    pub(crate) rows_max: usize,
 }
 
 impl ScanEnd {
+    pub(crate) fn at(until_us: i64) -> ScanEnd {
+        ScanEnd { until_us, more_times: 0, rows_max: usize::MAX }
+    }
+
+    /// Returns whether a scan that stopped before a row at `next_us` has reached `until_us`.
+    pub(crate) fn is_reached(self, next_us: i64) -> bool {
+        next_us > self.until_us || next_us == i64::MAX
+    }
+
     /// Returns whether the scan includes the next row, whose timestamp is `time_us`.
     #[inline]
     pub(crate) fn admits(&mut self, time_us: i64) -> bool {
         if time_us > self.until_us && self.more_times > 0 {
             // Extending the end to this timestamp also admits its other rows, so ties are never split.
-            *self = ScanEnd { until_us: time_us, more_times: self.more_times - 1 };
+            *self = ScanEnd { until_us: time_us, more_times: self.more_times - 1, ..*self };
         }
-        time_us <= self.until_us
+        if time_us > self.until_us {
+            return false;
+        }
+
+        self.rows_max = self.rows_max.saturating_sub(1);
+        if self.rows_max == 0 {
+            *self = ScanEnd::at(time_us);
+        }
+
+        true
     }
 }
 

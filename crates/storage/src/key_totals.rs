@@ -3,6 +3,9 @@
 //! The total of a time window is the difference between the running totals at its two edges. Each edge has a
 //! cursor that passes each row once as time advances. When a cursor has to jump, for example for a late event
 //! or at midnight, checkpoints limit the number of rows to scan.
+//!
+//! Every read has a budget of rows. One that exhausts it leaves valid points behind, from which the next
+//! read continues.
 
 use crate::{history::ScanEnd, local_timeline::LocalTimeline, totals::Measure};
 use smallvec::{SmallVec, smallvec};
@@ -12,6 +15,9 @@ use tollgate_schema::row::RowRef;
 /// Maximum number of distinct timestamps that a cursor reads ahead of its edge. Lookups are bound by memory
 /// latency, so a batch costs little more than a single row.
 const READ_AHEAD_MAX: usize = 24;
+
+/// Number of rows by which the totals grow backward if they cannot reach an earlier edge at once.
+const BACKWARD_ROWS: usize = 1024;
 
 /// Number of totals stored without a heap allocation. Most rules need only a count and a sum.
 const INLINE_WIDTH: usize = 3;
@@ -137,7 +143,7 @@ impl Cursor {
         // The rows passed on the way back become steps. Those beyond the limit are only summed.
         let mut steps = Vec::new();
         let mut excess = Point::zero(measure, edge_us);
-        let end = ScanEnd { until_us: self.point.time_us, more_times: 0 };
+        let end = ScanEnd::at(self.point.time_us);
 
         local.scan(edge_us, end, &mut self.hint, |time_us, row| {
             if excess.rows == 0 && steps.len() < ahead_max {
@@ -190,6 +196,8 @@ pub(crate) struct KeyTotals {
     rows: i64,
     /// The size last recorded in the owner's memory accounting.
     pub(crate) counted_bytes: usize,
+    /// The number of the last expiry that the owner has applied.
+    pub(crate) expiry: u64,
 }
 
 /// Returns the number of rows between checkpoints, chosen so that they cost half a byte per row.
@@ -219,11 +227,18 @@ fn point_bytes(measure: &Measure) -> usize {
 }
 
 impl KeyTotals {
-    /// Computes the totals in a single pass from the earliest edge to the latest.
-    pub(crate) fn new(local: LocalTimeline<'_, '_>, measure: &Measure, edges_us: &[i64]) -> KeyTotals {
+    /// Computes the totals in a single pass from the earliest edge to the latest, as far as `rows_left`
+    /// allows.
+    pub(crate) fn new(
+        local: LocalTimeline<'_, '_>,
+        measure: &Measure,
+        edges_us: &[i64],
+        rows_left: &mut usize,
+    ) -> KeyTotals {
         let first = Point::zero(measure, edges_us.iter().copied().min().unwrap_or(0));
         let cursors = vec![Cursor::at(&first); edges_us.len()].into();
-        let mut totals = KeyTotals { checkpoints: [first].into(), cursors, rows: 0, counted_bytes: 0 };
+        let mut totals =
+            KeyTotals { checkpoints: [first].into(), cursors, rows: 0, counted_bytes: 0, expiry: 0 };
 
         let mut order: Vec<usize> = (0..edges_us.len()).collect();
         order.sort_unstable_by_key(|edge| edges_us[*edge]);
@@ -231,7 +246,7 @@ impl KeyTotals {
         for pair in order.windows(2) {
             totals.cursors[pair[1]] = totals.cursors[pair[0]].clone();
             if !totals.cursors[pair[1]].is_at(edges_us[pair[1]]) {
-                totals.seek(local, measure, pair[1], edges_us[pair[1]]);
+                totals.seek(local, measure, pair[1], edges_us[pair[1]], rows_left);
             }
         }
 
@@ -239,21 +254,22 @@ impl KeyTotals {
         totals
     }
 
-    /// Adds the totals at each edge to `sums`.
+    /// Adds the totals at each edge to `sums`. Returns `false` if that takes more than `rows_left` rows.
     pub(crate) fn read(
         &mut self,
         local: LocalTimeline<'_, '_>,
         measure: &Measure,
         edges_us: &[i64],
+        rows_left: &mut usize,
         sums: &mut [i128],
-    ) {
+    ) -> bool {
         for (edge, edge_us) in edges_us.iter().enumerate() {
             let cursor = &mut self.cursors[edge];
             // The edge has usually moved only slightly. Leave the last step to `seek`, which adds any
             // checkpoint that is due.
             cursor.take_steps(*edge_us, 1, |_| {});
-            if !cursor.is_at(*edge_us) {
-                self.seek(local, measure, edge, *edge_us);
+            if !cursor.is_at(*edge_us) && !self.seek(local, measure, edge, *edge_us, rows_left) {
+                return false;
             }
 
             for (sum, total) in sums[edge * measure.width..].iter_mut().zip(&self.cursors[edge].point.totals)
@@ -261,12 +277,36 @@ impl KeyTotals {
                 *sum = sum.wrapping_add(*total);
             }
         }
+
+        true
     }
 
-    /// Moves the cursor for `edge` to `edge_us`, adding checkpoints along the way.
-    fn seek(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge: usize, edge_us: i64) {
-        if edge_us < self.checkpoints[0].time_us {
-            self.extend_back(local, measure, edge_us);
+    /// Moves the cursor for `edge` toward `edge_us`, adding checkpoints along the way. Returns whether it
+    /// arrived.
+    fn seek(
+        &mut self,
+        local: LocalTimeline<'_, '_>,
+        measure: &Measure,
+        edge: usize,
+        edge_us: i64,
+        rows_left: &mut usize,
+    ) -> bool {
+        if *rows_left == 0 {
+            return false;
+        }
+
+        let first_us = self.checkpoints[0].time_us;
+        if edge_us < first_us && !self.extend_back(local, measure, edge_us, rows_left) {
+            // A scan is useful only if it reaches the first checkpoint, so start closer to that.
+            let closer_us = local.time_before(edge_us + 1..=first_us, BACKWARD_ROWS);
+            let mut unlimited = usize::MAX;
+            self.extend_back(
+                local,
+                measure,
+                closer_us.map_or(edge_us, |time_us| time_us - 1),
+                &mut unlimited,
+            );
+            return false;
         }
 
         // Limit the read-ahead memory to about one byte per row.
@@ -284,14 +324,16 @@ impl KeyTotals {
         // Move back from the cursor if that is short. Otherwise, restart from the checkpoint if it is closer.
         if from_us > edge_us && is_nearer && cursor.point.rows - floor.rows <= 2 * spacing {
             cursor.retreat(local, measure, edge_us, 2 * more_times);
-            return;
+            return true;
         }
         if from_us > edge_us || floor.rows - cursor.point.rows > cursor.ahead.len() as i64 {
             *cursor = Cursor::at(floor);
         }
 
         let mut due_rows = floor.rows + spacing;
-        cursor.advance(local, measure, ScanEnd { until_us: edge_us, more_times }, |point| {
+        let rows_before = cursor.point.rows;
+        let end = ScanEnd { until_us: edge_us, more_times, rows_max: *rows_left };
+        cursor.advance(local, measure, end, |point| {
             if point.rows >= due_rows {
                 checkpoints.insert(position, point.clone());
                 position += 1;
@@ -301,15 +343,73 @@ impl KeyTotals {
 
         cursor.checkpoints = position;
         self.rows = self.rows.max(cursor.point.rows - checkpoints[0].rows);
+        *rows_left = rows_left.saturating_sub((cursor.point.rows - rows_before) as usize);
+        end.is_reached(cursor.horizon_us)
     }
 
-    /// Adds a new first checkpoint at the earlier timestamp `time_us`.
-    fn extend_back(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, time_us: i64) {
-        let mut first = Cursor::at(&self.checkpoints[0]);
-        first.retreat(local, measure, time_us, 0);
-        self.rows += self.checkpoints[0].rows - first.point.rows;
-        self.checkpoints.push_front(first.point);
-        self.thin_out(measure, 1);
+    /// Adds checkpoints from the earlier timestamp `time_us` on. Returns `false`, and adds none, if that
+    /// takes more than `rows_left` rows.
+    fn extend_back(
+        &mut self,
+        local: LocalTimeline<'_, '_>,
+        measure: &Measure,
+        time_us: i64,
+        rows_left: &mut usize,
+    ) -> bool {
+        let end = ScanEnd { rows_max: *rows_left, ..ScanEnd::at(self.checkpoints[0].time_us) };
+        let mut points = vec![Point::zero(measure, time_us)];
+        let mut cursor = Cursor::at(&points[0]);
+        cursor.advance(local, measure, end, |point| {
+            if point.rows >= points[points.len() - 1].rows + spacing(measure) {
+                points.push(point.clone());
+            }
+        });
+
+        *rows_left = rows_left.saturating_sub(cursor.point.rows as usize);
+        if !end.is_reached(cursor.horizon_us) {
+            return false;
+        }
+
+        // The new points started from zero, and must get the offset of the existing ones.
+        let mut offset = self.checkpoints[0].clone();
+        offset.add(&cursor.point, -1);
+        let added = points.len();
+        for mut point in points.into_iter().rev() {
+            point.add(&offset, 1);
+            self.checkpoints.push_front(point);
+        }
+
+        self.rows += cursor.point.rows;
+        self.thin_out(measure, added);
+        true
+    }
+
+    /// Discards the points before `time_us`, because rows up to that time have disappeared. The differences
+    /// between the other points do not include such rows.
+    pub(crate) fn discard_before(&mut self, measure: &Measure, time_us: i64) {
+        let stale = self.checkpoints.partition_point(|point| point.time_us < time_us);
+        if stale == 0 {
+            return;
+        }
+
+        let rows_before = self.checkpoints[0].rows;
+        self.checkpoints.drain(..stale);
+        if self.checkpoints.capacity() > 4 * self.checkpoints.len() {
+            self.checkpoints.shrink_to(1);
+        }
+
+        let Some(first) = self.checkpoints.front() else {
+            let first = Point::zero(measure, time_us);
+            self.cursors.fill(Cursor::at(&first));
+            self.checkpoints.push_back(first);
+            self.rows = 0;
+            return;
+        };
+
+        self.rows = (self.rows - (first.rows - rows_before)).max(0);
+        for cursor in self.cursors.iter_mut().filter(|cursor| cursor.point.time_us < first.time_us) {
+            *cursor = Cursor::at(first);
+        }
     }
 
     /// Updates the totals for a row. `sign` is 1 for an insert and -1 for a delete.

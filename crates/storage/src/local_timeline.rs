@@ -23,17 +23,36 @@ pub(crate) struct LocalTimeline<'a, 'k> {
     pub(crate) key: &'k [u8],
 }
 
+impl Table {
+    /// Returns the timeline of a key, or `None` if the index on `columns` has been dropped.
+    pub(crate) fn timeline<'k>(
+        &self,
+        columns: TimelineColumns,
+        key: &'k [u8],
+    ) -> Option<LocalTimeline<'_, 'k>> {
+        let clustered = LocalTimeline { table: self, index: None, key };
+        if matches!(self.body, Body::History(_)) && clustered.columns() == columns {
+            return Some(clustered);
+        }
+
+        let index = self.indexes.iter().find(|index| columns_of(index) == Some(columns))?;
+        Some(LocalTimeline { index: Some(index), ..clustered })
+    }
+}
+
+fn columns_of(index: &Index) -> Option<TimelineColumns> {
+    let [key, KeyColumn { slot: Slot::Fixed { offset }, .. }, ..] = *index.columns() else { return None };
+    Some(TimelineColumns { key, time: TimeColumn { offset: offset as usize } })
+}
+
 impl<'a> LocalTimeline<'a, '_> {
     pub(crate) fn columns(&self) -> TimelineColumns {
         let Some(index) = self.index else {
             let history = self.table.history();
             return TimelineColumns { key: history.keying.columns()[0], time: history.time };
         };
-        let [key, KeyColumn { slot: Slot::Fixed { offset }, .. }, ..] = *index.columns() else {
-            panic!("the index must start with a key and a timestamp")
-        };
 
-        TimelineColumns { key, time: TimeColumn { offset: offset as usize } }
+        columns_of(index).expect("the index starts with a key and a timestamp")
     }
 
     /// Returns whether each row needs a separate lookup.

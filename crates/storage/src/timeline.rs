@@ -11,6 +11,7 @@ use crate::{
     totals::Measure,
 };
 use smallvec::{SmallVec, smallvec};
+use std::ops::RangeInclusive;
 use tollgate_schema::{catalog::TableId, row::RowRef, value::Value};
 
 /// The rows of one key in a set of partitions, which must all have the same catalog.
@@ -31,13 +32,12 @@ const SCAN_ROWS_MAX: usize = 16;
 pub type EdgeTotals = SmallVec<[i128; 40]>;
 
 impl<'a> Timeline<'a> {
-    /// Visits the rows at or before `until_us`, newest first, until `visit` returns `false`. For equal
-    /// timestamps, rows from later partitions come first.
-    pub fn visit(&self, until_us: i64, mut visit: impl FnMut(RowRef<'a>) -> bool) {
+    /// Visits the rows within `times`, newest first, until `visit` returns `false`. For equal timestamps,
+    /// rows from later partitions come first. Disk rows stay in memory until the transaction ends.
+    pub fn visit(&self, times: RangeInclusive<i64>, mut visit: impl FnMut(RowRef<'a>) -> bool) {
         let Some(key) = self.encoded_key() else { return };
-        let end = successor(with_time(&key, until_us));
         let mut readers = Vec::with_capacity(self.stores.len());
-        readers.extend(self.locals(&key).filter_map(|local| Reader::new(local, until_us, end.as_deref())));
+        readers.extend(self.locals(&key).filter_map(|local| Reader::new(local, times.clone())));
 
         // `max_by_key` returns the last maximum, so later partitions win ties.
         while let Some(newest) = (0..readers.len()).max_by_key(|reader| readers[*reader].time_us) {
@@ -80,20 +80,25 @@ impl<'a> Timeline<'a> {
     /// meaningful by itself: to get the total of a window, subtract the values at its two edges with wrapping
     /// arithmetic. Partitions with enough rows cache the totals for later calls.
     ///
+    /// Returns `None` after reading about `rows_max` rows. Later calls and [`Store::build_windows`] continue
+    /// from there.
+    ///
     /// # Panics
     ///
     /// Panics if the length of `edges_us` differs from `measure.edges`.
-    pub fn totals(&self, measure: &Measure, edges_us: &[i64]) -> EdgeTotals {
+    pub fn totals(&self, measure: &Measure, edges_us: &[i64], rows_max: usize) -> Option<EdgeTotals> {
         assert_eq!(edges_us.len(), measure.edges, "wrong number of edges for the measure");
 
         let mut totals = smallvec![0; measure.edges * measure.width];
-        if let Some(key) = self.encoded_key() {
-            for local in self.locals(&key) {
-                local.table.totals.read(local, measure, edges_us, &mut totals);
-            }
+        let Some(key) = self.encoded_key() else { return Some(totals) };
+
+        let mut rows_left = rows_max;
+        let mut is_complete = true;
+        for local in self.locals(&key) {
+            is_complete &= local.table.totals.read(local, measure, edges_us, &mut rows_left, &mut totals);
         }
 
-        totals
+        is_complete.then_some(totals)
     }
 
     pub(crate) fn locals<'k>(&self, key: &'k [u8]) -> impl Iterator<Item = LocalTimeline<'a, 'k>> {
@@ -122,10 +127,23 @@ impl<'a> Timeline<'a> {
     }
 }
 
+impl LocalTimeline<'_, '_> {
+    /// Returns the timestamp of the row that precedes the newest `rows` rows within `times`.
+    pub(crate) fn time_before(self, times: RangeInclusive<i64>, rows: usize) -> Option<i64> {
+        let mut reader = Reader::new(self, times)?;
+        for _ in 0..rows {
+            reader.advance()?;
+        }
+
+        Some(reader.time_us)
+    }
+}
+
 /// A reverse reader for one partition. Index entries contain the timestamp, so rows are looked up only when
 /// they are visited.
 struct Reader<'a, 'k> {
     local: LocalTimeline<'a, 'k>,
+    from_us: i64,
     time_us: i64,
     position: Position<'a>,
 }
@@ -138,20 +156,27 @@ enum Position<'a> {
 }
 
 impl<'a, 'k> Reader<'a, 'k> {
-    /// Creates a reader at the newest row at or before `until_us`, if there is one. `end` is the
-    /// corresponding exclusive index bound.
-    fn new(local: LocalTimeline<'a, 'k>, until_us: i64, end: Option<&[u8]>) -> Option<Reader<'a, 'k>> {
+    /// Creates a reader at the newest row within `times`, if there is one.
+    fn new(local: LocalTimeline<'a, 'k>, times: RangeInclusive<i64>) -> Option<Reader<'a, 'k>> {
+        let (from_us, until_us) = times.into_inner();
+        if from_us > until_us {
+            return None;
+        }
+
         // The position starts with a placeholder, which `advance` replaces by the first row.
         let no_row = RowRef { fixed: &[], tail: &[] };
         let position = match local.index {
             Some(index) if local.table.disk.is_some() => {
-                Position::Tiers(no_row, local.index_rows(index, i64::MIN..=until_us, Direction::Backward))
+                Position::Tiers(no_row, local.index_rows(index, from_us..=until_us, Direction::Backward))
             }
-            Some(index) => Position::Entry(index, &[], index.entries_before(end)),
-            None => Position::Row(no_row, local.table.history_up_to(local.key, until_us)),
+            Some(index) => {
+                let end = successor(with_time(local.key, until_us));
+                Position::Entry(index, &[], index.entries_before(end.as_deref()))
+            }
+            None => Position::Row(no_row, local.table.history_up_to(local.key, until_us).since(from_us)),
         };
 
-        let mut reader = Reader { local, time_us: until_us, position };
+        let mut reader = Reader { local, from_us, time_us: until_us, position };
         reader.advance()?;
         Some(reader)
     }
@@ -172,7 +197,7 @@ impl<'a, 'k> Reader<'a, 'k> {
             }
         };
 
-        Some(())
+        (self.time_us >= self.from_us).then_some(())
     }
 
     fn visit(&self, mut visit: impl FnMut(RowRef<'a>) -> bool) -> bool {

@@ -1,7 +1,7 @@
 //! A per-table cache of running totals, by measure and key.
 //!
-//! Reads populate the cache and writes keep it up to date. It is neither logged nor stored in snapshots, and
-//! losing it affects only performance.
+//! Reads populate the cache and writes keep it up to date. It is neither logged nor stored in snapshots. The
+//! totals of a very large key are built in steps, and reads return nothing until they are complete.
 //!
 //! A key stays cached while its totals use less than [`ROW_BYTES_MAX`] bytes per row. A key with too few rows
 //! for that can still be slow to scan through an index, so it may be cached *temporarily*, within a
@@ -9,15 +9,17 @@
 //! cached again.
 
 use crate::{
+    Store,
     history::TimeColumn,
     key::{self, KeyColumn},
     key_totals::KeyTotals,
     local_timeline::LocalTimeline,
     summaries::TableSummaries,
-    table::Body,
+    table::{Body, Table},
 };
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::{
+    collections::BTreeMap,
     fmt::Debug,
     sync::{Arc, Mutex, MutexGuard, OnceLock},
 };
@@ -37,6 +39,10 @@ const TEMPORARY_KEYS_MAX: usize = 1024;
 /// Temporary keys are evicted after this many writes multiplied by the number of such keys. This amortizes
 /// the cost of recomputing their totals.
 const TEMPORARY_KEY_CHANGES: usize = 2048;
+
+/// A read that continues an unfinished build may use only one part in this many of its budget. It probably
+/// cannot finish either, and a hot key is read often.
+pub(crate) const RESUME_DIVISOR: usize = 64;
 
 /// A pure function that computes a row's contribution to a set of totals.
 pub trait Summands: Debug + Send + Sync {
@@ -99,9 +105,86 @@ struct MeasureTotals {
     temporary_keys: FxHashSet<Box<[u8]>>,
     /// The number of writes to the table since temporary keys were last evicted.
     changes_since_eviction: usize,
+    /// Whether the table had disk rows when a key was last added.
+    is_tiered: bool,
+    /// The keys whose last read exhausted its budget, with the edges of that read.
+    unfinished: BTreeMap<Box<[u8]>, Vec<i64>>,
+    expiries: Expiries,
+}
+
+/// The expiries of disk rows, which each key applies when it is next used. An entry holds the number of an
+/// expiry and the latest timestamp that it affected. Numbers ascend and timestamps descend.
+#[derive(Debug, Default)]
+struct Expiries(Vec<(u64, i64)>);
+
+impl Expiries {
+    fn latest(&self) -> u64 {
+        self.0.last().map_or(0, |(number, _)| *number)
+    }
+
+    fn push(&mut self, until_us: i64) {
+        let number = self.latest() + 1;
+        self.0.retain(|(_, other_us)| *other_us > until_us);
+        self.0.push((number, until_us));
+    }
+
+    fn apply(&self, totals: &mut KeyTotals, measure: &Measure) {
+        if let Some((_, until_us)) = self.0.iter().find(|(number, _)| *number > totals.expiry) {
+            totals.discard_before(measure, *until_us);
+            totals.expiry = self.latest();
+        }
+    }
+}
+
+impl Store {
+    /// Reads about `rows_max` rows for running totals or a summary that a read has left unfinished. Returns
+    /// `false` if there was nothing to do. Call this between transactions.
+    pub fn build_windows(&mut self, rows_max: usize) -> bool {
+        let mut tables = self.tables.iter().filter(|table| table.totals.is_used());
+        let has_worked = tables.any(|table| table.build_totals(rows_max) || table.build_summary(rows_max));
+        self.release_pins();
+        has_worked
+    }
+}
+
+impl Table {
+    /// Updates the totals and summaries just before the disk rows that match `is_expired` disappear.
+    /// `affected_until` returns an inclusive bound on a timestamp column of those rows.
+    pub(crate) fn expire_totals(
+        &self,
+        affected_until: &dyn Fn(TimeColumn) -> i64,
+        is_expired: &dyn Fn(RowRef<'_>) -> bool,
+    ) {
+        if self.totals.has_measures() {
+            for cached in self.totals.lock().iter_mut() {
+                cached.expiries.push(affected_until(cached.columns.time));
+            }
+        }
+
+        self.expire_summaries(affected_until, is_expired);
+    }
+
+    /// Continues the unfinished totals of one key, and returns whether there were any.
+    fn build_totals(&self, mut rows_left: usize) -> bool {
+        self.totals.has_measures()
+            && self.totals.lock().iter_mut().any(|cached| {
+                let Some((key, edges_us)) = cached.unfinished.pop_first() else { return false };
+                if let Some(local) = self.timeline(cached.columns, &key) {
+                    let mut sums = vec![0; cached.measure.edges * cached.measure.width];
+                    cached.read(local, &edges_us, &mut rows_left, &mut sums);
+                }
+
+                true
+            })
+    }
 }
 
 impl TableTotals {
+    /// Discards everything. A summary that other partitions share is replaced by its next read.
+    pub(crate) fn clear(&mut self) {
+        *self = TableTotals::default();
+    }
+
     #[inline]
     pub(crate) fn is_used(&self) -> bool {
         self.has_measures() || self.summaries.is_used()
@@ -135,29 +218,34 @@ impl TableTotals {
         }
     }
 
-    /// Adds the key's totals at each edge to `sums`.
+    /// Adds the key's totals at each edge to `sums`. Returns `false` if that takes more than `rows_left`
+    /// rows.
     pub(crate) fn read(
         &self,
         local: LocalTimeline<'_, '_>,
         measure: &Measure,
         edges_us: &[i64],
+        rows_left: &mut usize,
         sums: &mut [i128],
-    ) {
+    ) -> bool {
         let mut measures = self.lock();
-        let mut read =
-            |totals: &mut KeyTotals, measure: &Measure| totals.read(local, measure, edges_us, sums);
-        if find(&mut measures, local, measure).is_some_and(|cached| cached.update(local.key, &mut read)) {
-            return;
+        if let Some(cached) = find(&mut measures, local, measure) {
+            let mut step_rows = rows_left.div_ceil(RESUME_DIVISOR);
+            let is_resumed = cached.unfinished.remove(local.key).is_some();
+            let budget = if is_resumed { &mut step_rows } else { &mut *rows_left };
+            if let Some(is_complete) = cached.read(local, edges_us, budget, sums) {
+                return is_complete;
+            }
         }
 
-        let mut totals = KeyTotals::new(local, measure, edges_us);
-        read(&mut totals, measure);
+        let mut totals = KeyTotals::new(local, measure, edges_us, rows_left);
+        let is_complete = totals.read(local, measure, edges_us, rows_left, sums);
 
-        // The result is complete. The rest decides whether to cache the totals for the next read.
+        // The rest decides whether to cache the totals for the next read.
         let bytes = slot_bytes(local.key.len()) + totals.bytes(measure);
-        let is_compact = bytes < ROW_BYTES_MAX * totals.rows();
-        if !is_compact && !has_budget(&mut measures, local, measure) {
-            return;
+        let is_temporary = is_complete && bytes >= ROW_BYTES_MAX * totals.rows();
+        if is_temporary && !has_budget(&mut measures, local, measure) {
+            return true;
         }
 
         if find(&mut measures, local, measure).is_none() {
@@ -169,12 +257,19 @@ impl TableTotals {
 
         let cached = find(&mut measures, local, measure).expect("the measure was just added");
         totals.counted_bytes = bytes;
+        totals.expiry = cached.expiries.latest();
         cached.bytes += bytes;
+        cached.is_tiered = local.table.disk.is_some();
         let previous = cached.keys.insert(local.key.into(), Box::new(totals));
         debug_assert!(previous.is_none(), "a cached key would have been read above");
-        if !is_compact {
+
+        if is_temporary {
             cached.temporary_keys.insert(local.key.into());
+        } else if !is_complete {
+            cached.unfinished.insert(local.key.into(), edges_us.to_vec());
         }
+
+        is_complete
     }
 
     #[inline]
@@ -198,7 +293,12 @@ impl TableTotals {
             measures.retain_mut(|cached| {
                 let key = key::of_row(row, &[cached.columns.key]);
                 let time_us = cached.columns.time.read(row.fixed);
-                cached.update(&key, |totals, measure| totals.change(measure, time_us, row, sign));
+                if let Some(totals) = cached.keys.get_mut(&key[..]) {
+                    cached.expiries.apply(totals, &cached.measure);
+                    totals.change(&cached.measure, time_us, row, sign);
+                    cached.account(&key);
+                }
+
                 cached.count_change(table_rows);
                 !cached.keys.is_empty() && cached.idle_changes < IDLE_CHANGES + cached.bytes
             });
@@ -215,16 +315,23 @@ impl TableTotals {
     /// bound their memory if the rows are on disk.
     pub(crate) fn shrink_to(&mut self, bytes_max: usize) {
         let Some(Ok(measures)) = self.measures.get_mut().map(Mutex::get_mut) else { return };
-        let mut rows_min = 64;
-        while measures.iter().map(|cached| cached.bytes).sum::<usize>() > bytes_max
-            && rows_min <= LARGE_KEY_ROWS
-        {
-            for MeasureTotals { keys, bytes, .. } in measures.iter_mut() {
-                keys.retain(|_, totals| totals.rows() >= rows_min);
+
+        // The first pass evicts only the keys whose rows have expired.
+        let mut rows_min = 1;
+        while rows_min <= LARGE_KEY_ROWS {
+            for MeasureTotals { measure, keys, bytes, unfinished, expiries, .. } in measures.iter_mut() {
+                keys.retain(|key, totals| {
+                    expiries.apply(totals, measure);
+                    totals.rows() >= rows_min || unfinished.contains_key(key)
+                });
                 keys.shrink_to(2 * keys.len());
                 *bytes = keys.values().map(|totals| totals.counted_bytes).sum();
             }
-            rows_min *= 2;
+
+            if measures.iter().map(|cached| cached.bytes).sum::<usize>() <= bytes_max {
+                return;
+            }
+            rows_min = (2 * rows_min).max(64);
         }
     }
 
@@ -260,11 +367,12 @@ fn find<'t>(
     Some(found)
 }
 
-/// Returns whether another temporary key fits in the budget of `ROW_BYTES_MAX / 2` bytes per table row.
+/// Returns whether another temporary key fits in the budget of `ROW_BYTES_MAX / 2` bytes per table row. In a
+/// tiered table, where few rows are in memory, [`TableTotals::shrink_to`] limits the size instead.
 fn has_budget(measures: &mut [MeasureTotals], local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
     let bytes = measures.iter().map(|cached| cached.bytes).sum::<usize>() + KeyTotals::bytes_min(measure);
     local.is_scattered()
-        && bytes < ROW_BYTES_MAX / 2 * local.table_rows()
+        && (local.table.disk.is_some() || bytes < ROW_BYTES_MAX / 2 * local.table_rows())
         && find(measures, local, measure)
             .is_none_or(|cached| cached.temporary_keys.len() < TEMPORARY_KEYS_MAX)
 }
@@ -279,6 +387,9 @@ impl MeasureTotals {
             idle_changes: 0,
             temporary_keys: FxHashSet::default(),
             changes_since_eviction: 0,
+            is_tiered: false,
+            unfinished: BTreeMap::new(),
+            expiries: Expiries::default(),
         }
     }
 
@@ -288,33 +399,52 @@ impl MeasureTotals {
         self.idle_changes += 1;
         self.changes_since_eviction += 1;
         if self.changes_since_eviction > TEMPORARY_KEY_CHANGES * self.temporary_keys.len()
-            || self.bytes >= ROW_BYTES_MAX * table_rows
+            || !self.is_tiered && self.bytes >= ROW_BYTES_MAX * table_rows
         {
             self.changes_since_eviction = 0;
-            // An empty update evicts the key, unless it now has enough rows to stay.
+            // This evicts the key, unless it now has enough rows to stay.
             for key in std::mem::take(&mut self.temporary_keys) {
-                self.update(&key, |_, _| {});
+                self.account(&key);
             }
         }
     }
 
-    /// Applies `update` to a key's totals, then evicts them if they exceed the memory limit. Returns whether
-    /// the key was cached.
-    fn update(&mut self, key: &[u8], update: impl FnOnce(&mut KeyTotals, &Measure)) -> bool {
-        let Some(totals) = self.keys.get_mut(key) else { return false };
-        update(totals, &self.measure);
+    /// Reads the totals of a key, if it is cached, and returns whether `rows_left` sufficed.
+    fn read(
+        &mut self,
+        local: LocalTimeline<'_, '_>,
+        edges_us: &[i64],
+        rows_left: &mut usize,
+        sums: &mut [i128],
+    ) -> Option<bool> {
+        let totals = self.keys.get_mut(local.key)?;
+        self.expiries.apply(totals, &self.measure);
+
+        let is_complete = totals.read(local, &self.measure, edges_us, rows_left, sums);
+        if !is_complete {
+            self.unfinished.insert(local.key.into(), edges_us.to_vec());
+        }
+
+        self.account(local.key);
+        Some(is_complete)
+    }
+
+    /// Records the size of a key's totals, or evicts them if they exceed the memory limit.
+    fn account(&mut self, key: &[u8]) {
+        let Some(totals) = self.keys.get_mut(key) else { return };
         debug_assert!(totals.counted_bytes <= self.bytes, "the measure's size includes every key");
 
         self.bytes -= totals.counted_bytes;
         totals.counted_bytes = slot_bytes(key.len()) + totals.bytes(&self.measure);
 
-        if totals.counted_bytes < ROW_BYTES_MAX * totals.rows() || self.temporary_keys.contains(key) {
+        if totals.counted_bytes < ROW_BYTES_MAX * totals.rows()
+            || self.temporary_keys.contains(key)
+            || self.unfinished.contains_key(key)
+        {
             self.bytes += totals.counted_bytes;
         } else {
             self.keys.remove(key);
             self.keys.shrink_to(2 * self.keys.len());
         }
-
-        true
     }
 }

@@ -1,12 +1,12 @@
 //! Evaluates the aggregates that running totals cannot compute, at a cost that is bounded for hot keys.
 //!
 //! A short history is read by one shared scan. On a long history, each query runs separately:
-//! - If it has a [`Layout`], it reads a sliding-window summary that the store maintains. Without a summary,
-//!   it scans the whole window and yields the same result.
+//! - If it has a [`Layout`], it reads a sliding-window summary that the store maintains. If the summary is
+//!   unfinished or too large, the scan limit applies. If it cannot serve this event, the window limit does.
 //! - Any other query scans, subject to the scan limit.
 //!
 //! Scans skip the rows that conditions on the row alone exclude, and count only the remaining *candidates*.
-//! Whether the limit is exceeded therefore depends only on the query, the event and the rows.
+//! Without a summary of those, the skipped rows count toward the window limit.
 
 mod conditions;
 mod layout;
@@ -23,7 +23,7 @@ use crate::{
     observed::Observed,
     scalar::{Kind, Scalar},
     scan::HistoryScan,
-    scan_limit::LimitedScan,
+    scan_limit::{LimitedScan, RowBudget},
     totals::{Signatures, signature},
 };
 use conditions::{Conditions, Conjunct, with_row};
@@ -31,7 +31,7 @@ use layout::{Layout, Payload, Selection};
 use std::sync::Arc;
 use summaries::{Candidates, Values};
 use tollgate_schema::row::RowRef;
-use tollgate_storage::{Summary, Timeline};
+use tollgate_storage::{NoSummary, Summary, Timeline};
 
 /// The number of rows that a query reads before it builds a summary.
 const SHORT_ROWS: usize = 128;
@@ -90,8 +90,9 @@ impl HotQueries {
         let timeline = self.scan.timeline(inputs);
         let rows_max = self.shared_rows_max(timeline);
         if rows_max.and_then(|rows| self.scan.observe(scope, inputs, rows, first, results)).is_none() {
+            let window_limit = inputs.window_limit().max(self.scan_limit);
             for (id, query) in &self.queries {
-                results[id - first] = query.evaluate(scope, timeline).into();
+                results[id - first] = query.evaluate(scope, timeline, window_limit).into();
             }
         }
     }
@@ -160,27 +161,6 @@ impl Query {
         self.prefilter.is_empty() || with_row(&self.code, self.aggregate(), row, passes) != Ok(false)
     }
 
-    fn visit<'a>(&self, scope: &Scope<'a>, range: Range, mut visit: impl FnMut(RowRef<'a>) -> bool) {
-        let aggregate = self.aggregate();
-        let mut visit_in_range = |row| aggregate.time_of(row) > range.after_us && visit(row);
-        scope.source.visit_history(
-            aggregate.entity.into(),
-            aggregate.history.into(),
-            range.until_us,
-            &mut visit_in_range,
-        );
-    }
-
-    /// Returns whether `range` has more than `rows` rows.
-    fn has_more_than(&self, scope: &Scope<'_>, range: Range, rows: usize) -> bool {
-        let mut count = 0;
-        self.visit(scope, range, |_| {
-            count += 1;
-            count <= rows
-        });
-        count > rows
-    }
-
     /// Returns the part of `window` that the conditions on time select, unless one of them can fail.
     fn narrow(&self, scope: &Scope<'_>, window: Range) -> Option<Range> {
         let is_age = |conjunct| matches!(conjunct, Conjunct::Time(_, bound) if self.code.kind(bound) == Kind::Duration);
@@ -188,7 +168,7 @@ impl Query {
         let ancient = Range { until_us: scope.at_us.saturating_add(i64::MIN), ..window };
         let overflows = ancient.after_us < ancient.until_us
             && self.conditions.conjuncts().any(is_age)
-            && self.has_more_than(scope, ancient, 0);
+            && self.aggregate().has_more_than(scope, ancient, 0);
 
         let narrowed = self.conditions.narrow(window, scope).ok()?;
         if overflows { None } else { Some(narrowed) }
@@ -198,6 +178,7 @@ impl Query {
         self: &Arc<Self>,
         scope: &Scope<'a>,
         timeline: Option<Timeline<'_>>,
+        window_limit: usize,
     ) -> Outcome<Scalar<'a>> {
         let aggregate = &scope.code.aggregates[self.index];
         let mut state = AggregateState::new(aggregate, scope)?;
@@ -205,6 +186,7 @@ impl Query {
         let range = narrowed.unwrap_or(state.range());
         let is_rounded = aggregate.is_rounded(scope.code);
         let mut is_unsatisfiable = false;
+        let mut is_unavailable = false;
 
         if let Some(layout) = &self.layout
             && let Some(timeline) = timeline
@@ -213,7 +195,7 @@ impl Query {
             if !timeline.has_summary(&[self.values_id]) {
                 let mut probe = AggregateState::new(aggregate, scope)?;
                 let mut rows = 0;
-                self.visit(scope, range, |row| {
+                aggregate.visit(scope, range, |row| {
                     rows += 1;
                     rows <= SHORT_ROWS && probe.add(row)
                 });
@@ -232,37 +214,58 @@ impl Query {
                 }
             };
 
-            match summarize(timeline, self.values_id, range, || Values::new(self.clone()), read).flatten() {
+            match summarize(timeline, self.values_id, range, window_limit, || Values::new(self.clone()), read)
+            {
                 // Only the store knows the order of rows with equal timestamps.
-                Some(Ok(Scalar::Time(until_us))) if matches!(layout.payload, Payload::Time { .. }) => {
-                    self.visit(scope, Range { after_us: until_us - 1, until_us }, |row| state.add(row));
+                Ok(Some(Ok(Scalar::Time(until_us)))) if matches!(layout.payload, Payload::Time { .. }) => {
+                    aggregate.visit(scope, Range { after_us: until_us - 1, until_us }, |row| state.add(row));
                     return state.finish();
                 }
-                Some(result) => return result,
-                None => {}
+                Ok(Some(result)) => return result,
+                Ok(None) | Err(NoSummary::Distant) => {}
+                Err(NoSummary::Unfinished | NoSummary::TooLarge) => {
+                    is_unavailable = window_limit < usize::MAX
+                }
+            }
+
+            // This can affect every event of the key, and counting rows is much cheaper than evaluating them.
+            if is_unavailable
+                && !aggregate.may_stop_early()
+                && matches!(selection, Selection::Ranges(_))
+                && aggregate.has_more_than(scope, range, scope.code.scan_limit())
+            {
+                return Err(NoValue::ScanLimit);
             }
         }
 
-        if is_rounded && !self.prefilter.is_empty() && self.has_more_than(scope, range, FLOATING_ROWS_MAX) {
+        if is_rounded
+            && !self.prefilter.is_empty()
+            && aggregate.has_more_than(scope, range, FLOATING_ROWS_MAX)
+        {
             state.mark_long();
         }
 
         let limit = if self.layout.is_some() { usize::MAX } else { scope.code.scan_limit() };
         let mut scan = LimitedScan::new(aggregate, state, limit);
-        self.visit_candidates(scope, timeline, range, |row| {
+        let rows_max = if is_unavailable { scope.code.scan_limit() } else { window_limit };
+        self.visit_candidates(scope, timeline.filter(|_| !is_unavailable), range, rows_max, |row| {
             scan.add(row) && !(is_unsatisfiable && scan.has_failed())
-        });
+        })?;
+
         scan.finish()
     }
 
     /// Visits the candidates in `range`, newest first. Long runs of other rows are skipped with a summary.
+    /// Fails after `rows_max` rows that the scan limit does not account for.
     fn visit_candidates<'a>(
         self: &Arc<Self>,
         scope: &Scope<'a>,
         mut timeline: Option<Timeline<'_>>,
         range: Range,
+        rows_max: usize,
         mut visit: impl FnMut(RowRef<'a>) -> bool,
-    ) {
+    ) -> Outcome<()> {
+        let mut row_budget = RowBudget::new(rows_max);
         let is_cached = timeline.is_some_and(|timeline| timeline.has_summary(&[self.candidates_id]));
         let gap_max = if is_cached { GAP_ROWS } else { SHORT_ROWS };
         let mut resume_us = Some(range.until_us);
@@ -270,9 +273,15 @@ impl Query {
         while let Some(until_us) = resume_us.take() {
             let mut gap = 0;
             let mut candidate_us = until_us;
-            self.visit(scope, Range { until_us, ..range }, |row| {
+            self.aggregate().visit(scope, Range { until_us, ..range }, |row| {
                 let time_us = self.aggregate().time_of(row);
-                if self.is_candidate(row) {
+                let is_candidate = self.is_candidate(row);
+                let is_counted = self.layout.is_some() || !is_candidate && timeline.is_none();
+                if is_counted && !row_budget.admits(row) {
+                    return false;
+                }
+
+                if is_candidate {
                     gap = 0;
                     candidate_us = time_us;
                     return visit(row);
@@ -287,14 +296,21 @@ impl Query {
 
             if let Some((rows, until_us)) = timeline.zip(resume_us) {
                 let create = || Candidates::new(self.clone());
-                match summarize(rows, self.candidates_id, range, create, |candidates, _| {
+                match summarize(rows, self.candidates_id, range, rows_max, create, |candidates, _| {
                     candidates.latest(until_us)
                 }) {
-                    Some(latest_us) => resume_us = latest_us,
-                    None => timeline = None,
+                    Ok(latest_us) => resume_us = latest_us,
+                    Err(reason) => {
+                        timeline = None;
+                        if reason != NoSummary::Distant && rows_max < usize::MAX {
+                            row_budget = RowBudget::new(scope.code.scan_limit());
+                        }
+                    }
                 }
             }
         }
+
+        if row_budget.is_exceeded() { Err(NoValue::ScanLimit) } else { Ok(()) }
     }
 }
 
@@ -303,9 +319,10 @@ fn summarize<S: Summary, T>(
     timeline: Timeline<'_>,
     signature: u128,
     Range { after_us, until_us }: Range,
+    rows_max: usize,
     create: impl FnOnce() -> S,
     read: impl FnOnce(&mut S, usize) -> T,
-) -> Option<T> {
-    let work = || timeline.summarize(signature, (after_us, until_us), create, read);
-    budget::limit(budget::SETUP_STEPS, work).ok()?
+) -> Result<T, NoSummary> {
+    let work = || timeline.summarize(signature, (after_us, until_us), rows_max, create, read);
+    budget::limit(budget::SETUP_STEPS, work).unwrap_or(Err(NoSummary::TooLarge))
 }

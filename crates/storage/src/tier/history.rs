@@ -321,7 +321,7 @@ impl<'a> LocalTimeline<'a, '_> {
 
                 // First visit the rows in memory that precede this disk row.
                 while memory_us < time_us {
-                    let part = ScanEnd { until_us: end.until_us.min(time_us - 1), more_times: 0 };
+                    let part = ScanEnd::at(end.until_us.min(time_us - 1));
                     memory_us = history.scan(probe, memory_us - 1, part, hint, &mut *visit);
                     if memory_us < time_us && !end.admits(memory_us) {
                         return memory_us;
