@@ -74,7 +74,7 @@ fn buy(tx: &mut Tx<'_>, code: String, product: String) -> Result<Receipt, Abort>
 /// Returns up to 20 of a voucher's sales, newest first.
 fn statement(tx: &mut Tx<'_>, code: String, since: Option<Timestamp>) -> Result<Rows, Abort> {
     let since_us = since.map_or(i64::MIN, |since| since.0);
-    Ok(tx.sales().history(&code).take_while(|sale| sale.at() >= since_us).take(20).collect())
+    Ok(tx.sales().history_since(&code, since_us).take(20).collect())
 }
 
 /// Returns the total balance and the number of vouchers.

@@ -83,7 +83,7 @@ pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<Activit
         let limit = rows.len() + STEP_ROWS.div_ceil(sources.len());
         let mut last_us = call.before_us;
         let timeline = Timeline { stores: &stores, table: event.table, index, key };
-        timeline.visit(call.before_us.saturating_sub(1), |row| {
+        timeline.visit(from_us..=call.before_us.saturating_sub(1), |row| {
             let at_us = events.time_of(row);
             if rows.len() >= limit && (from_us..last_us).contains(&at_us) {
                 from_us = at_us + 1;

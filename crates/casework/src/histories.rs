@@ -17,6 +17,7 @@ use crate::{
 use bytes::Bytes;
 use std::{
     cell::{Cell, OnceCell},
+    ops::RangeInclusive,
     ptr,
     sync::Arc,
 };
@@ -269,7 +270,7 @@ impl Events<'_> {
         let mut scanned = 0;
         let mut last_us = call.before_us;
         let mut next_page_us = None;
-        self.visit(entity, key, call.before_us.saturating_sub(1), |row| {
+        self.visit(entity, key, i64::MIN..=call.before_us.saturating_sub(1), |row| {
             let at_us = self.time_of(row);
             let is_full = rows.len() >= limit && at_us != last_us || rows.len() >= DECISIONS_MAX;
             if is_full || scanned >= HISTORY_ROWS_MAX {
@@ -302,12 +303,9 @@ impl Events<'_> {
     /// Returns the first entity's rows with this timestamp, in arrival order.
     fn rows_at<'k>(&'k self, key: &'k Value, at_us: i64) -> Vec<RowRef<'k>> {
         let mut rows = Vec::new();
-        self.visit(0, key, at_us, |row| {
-            let has_time = self.time_of(row) == at_us && rows.len() < DECISIONS_MAX;
-            if has_time {
-                rows.push(row);
-            }
-            has_time
+        self.visit(0, key, at_us..=at_us, |row| {
+            rows.push(row);
+            rows.len() < DECISIONS_MAX
         });
 
         rows.reverse();
@@ -526,6 +524,10 @@ impl RuleInputs for InputsBefore<'_> {
         self.current.balance(entity, ledger)
     }
 
+    fn take_truncation(&self) -> bool {
+        self.current.take_truncation()
+    }
+
     fn is_listed(&self, list: usize, value: &Value) -> bool {
         self.current.is_listed(list, value)
     }
@@ -534,14 +536,14 @@ impl RuleInputs for InputsBefore<'_> {
         &'a self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let policy = self.events.policy;
         let is_event_table = policy.sources.entities[entity].histories[history].table == policy.event.table;
         let mut is_before = !is_event_table;
 
-        self.current.visit_history(entity, history, until_us.min(self.at_us), |row| {
+        self.current.visit_history(entity, history, *times.start()..=self.at_us.min(*times.end()), |row| {
             self.events.evaluated_rows.update(|rows| rows + 1);
             if is_before || self.events.time_of(row) < self.at_us {
                 is_before = true;

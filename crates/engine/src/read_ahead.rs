@@ -2,11 +2,17 @@
 //! delays only the calls that must run after it. Reading ahead only fills a cache and never affects results.
 
 use crate::{partition::Partition, prefetch::Stores, queue::EntryId};
+use std::ops::RangeInclusive;
 use tollgate_rules::{Policy, runtime::routing::KeyRead};
-use tollgate_schema::ring::Ring;
+use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
 use tollgate_storage::tier::ReadAhead;
 
-pub(crate) struct DiskRead(ReadAhead, KeyRead);
+pub(crate) struct DiskRead {
+    disk: ReadAhead,
+    table: TableId,
+    key: Value,
+    times: RangeInclusive<i64>,
+}
 
 /// A call that waits for rows on disk.
 pub struct ParkedCall {
@@ -18,8 +24,8 @@ impl ParkedCall {
     /// Loads the rows into the cache, blocking on the disk. If that fails, the call repeats the read and
     /// reports the error.
     pub fn load(&mut self) {
-        for DiskRead(disk, read) in self.reads.drain(..) {
-            if disk.load(read.table, &read.key, read.times).is_err() {
+        for DiskRead { disk, table, key, times } in self.reads.drain(..) {
+            if disk.load(table, &key, times).is_err() {
                 break;
             }
         }
@@ -34,10 +40,14 @@ pub(crate) fn missing(
     parameters: &[u8],
     now_us: i64,
 ) -> Vec<DiskRead> {
-    let uncached = |read: KeyRead| {
-        let store = partitions.store(read.partition)?;
-        let times = store.uncached_times(read.table, &read.key, read.times.clone())?;
-        Some(DiskRead(store.read_ahead().clone(), KeyRead { times, ..read }))
-    };
-    policy.reads(ring, parameters, now_us).into_iter().filter_map(uncached).collect()
+    let mut reads = Vec::new();
+    policy.visit_reads(ring, parameters, now_us, |KeyRead { partition, table, key, times }| {
+        if let Some(store) = partitions.store(partition)
+            && let Some(times) = store.uncached_times(table, key, times)
+        {
+            reads.push(DiskRead { disk: store.read_ahead().clone(), table, key: key.clone(), times });
+        }
+    });
+
+    reads
 }

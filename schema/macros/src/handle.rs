@@ -59,7 +59,7 @@ impl Table<'_> {
                 [self.keyed_reads(), self.table_reads()].into_iter().flatten().collect()
             }
             TableKind::Table(TableOrganization::History { key, .. }) => {
-                [vec![self.history(&self.columns[*key])], self.table_reads()].into_iter().flatten().collect()
+                [self.history_reads(&self.columns[*key]), self.table_reads()].into_iter().flatten().collect()
             }
             TableKind::Table(TableOrganization::Heap) => self.table_reads(),
             TableKind::Stream { .. } => Vec::new(),
@@ -118,28 +118,35 @@ impl Table<'_> {
         }
     }
 
-    fn history(&self, key: &Column<'_>) -> Method {
+    fn history_reads(&self, key: &Column<'_>) -> Vec<Method> {
         let row_ref = &self.row_ref;
         let name = &key.name;
         let parameters = parameters(&[key]);
-        let body = if key.def.column_type.is_integer() {
-            quote!(self.store.history(self.id, i64::from(#name)).map(#row_ref::from))
+        let iterator = quote!(impl ::core::iter::Iterator<Item = #row_ref<'t>> + use<'t>);
+        let rows = if key.def.column_type.is_integer() {
+            quote!(self.store.history(self.id, i64::from(#name)))
         } else {
             let encode = encode_key(&[key]);
             quote! {
                 #encode
-                self.store.history_bytes(self.id, &__key).map(#row_ref::from)
+                self.store.history_bytes(self.id, &__key)
             }
         };
 
-        Method {
-            doc: "Returns the rows with the given key, newest first.",
-            signature: quote! {
-                history(self, #parameters) -> impl ::core::iter::Iterator<Item = #row_ref<'t>> + use<'t>
+        vec![
+            Method {
+                doc: "Returns the rows with the given key, newest first.",
+                signature: quote!(history(self, #parameters) -> #iterator),
+                body: quote!(#rows.map(#row_ref::from)),
+                call: quote!(history(#name)),
             },
-            body,
-            call: quote!(history(#name)),
-        }
+            Method {
+                doc: "Returns the key's rows at or after a timestamp, newest first. Reads no older row.",
+                signature: quote!(history_since(self, #parameters __from_us: i64) -> #iterator),
+                body: quote!(#rows.since(__from_us).map(#row_ref::from)),
+                call: quote!(history_since(#name, __from_us)),
+            },
+        ]
     }
 
     fn table_reads(&self) -> Vec<Method> {

@@ -1,7 +1,7 @@
 //! Fuzz targets for rule expressions and packs. Inputs that compile are also evaluated.
 
 use crate::{ACCEPTED, Decoder, text};
-use std::sync::OnceLock;
+use std::{ops::RangeInclusive, sync::OnceLock};
 use tollgate_cel::{
     Compiler, Entity, EventHistory, ExpressionError, ExpressionId, Names, Observations, Program, RuleInputs,
     Truth, Variable,
@@ -93,8 +93,14 @@ impl RuleInputs for Fixture {
         Some(self.account.as_ref())
     }
 
-    fn visit_history<'a>(&'a self, _: usize, _: usize, until_us: i64, visit: impl FnMut(RowRef<'a>) -> bool) {
-        let until = self.payments.partition_point(|(at, _)| *at <= until_us);
+    fn visit_history<'a>(
+        &'a self,
+        _: usize,
+        _: usize,
+        times: RangeInclusive<i64>,
+        visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        let until = self.payments.partition_point(|(at, _)| at <= times.end());
         self.payments[..until].iter().rev().map(|(_, row)| row.as_ref()).all(visit);
     }
 

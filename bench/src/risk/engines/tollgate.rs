@@ -8,7 +8,7 @@ use super::{
 };
 use crate::clock;
 use anyhow::Context as _;
-use std::fmt::Write as _;
+use std::{fmt::Write as _, ops::RangeInclusive};
 use tollgate_cel::{
     Compiler, Entity, EventHistory, ExpressionId, Names, Observations, Program, RuleInputs, Variable,
 };
@@ -114,14 +114,19 @@ impl RuleInputs for Payments<'_> {
         &'a self,
         _entity: usize,
         _history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        self.store.history(PAYMENTS, self.user).up_to(until_us).visit(visit);
+        self.store.history(PAYMENTS, self.user).up_to(*times.end()).visit(visit);
     }
 
-    fn contiguous_rows(&self, _entity: usize, _history: usize, until_us: i64) -> Option<History<'_>> {
-        Some(self.store.history(PAYMENTS, self.user).up_to(until_us))
+    fn contiguous_rows(
+        &self,
+        _entity: usize,
+        _history: usize,
+        times: RangeInclusive<i64>,
+    ) -> Option<History<'_>> {
+        Some(self.store.history(PAYMENTS, self.user).up_to(*times.end()))
     }
 
     fn is_listed(&self, _list: usize, _value: &Value) -> bool {

@@ -6,7 +6,7 @@
 
 use super::log::{Entry, EventLog};
 use rustc_hash::FxHashMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use tollgate_cel::RuleInputs;
 use tollgate_rules::{
     Policy,
@@ -279,6 +279,10 @@ impl RuleInputs for PrebuiltInputs<'_> {
         self.store.balance(entity, ledger)
     }
 
+    fn window_limit(&self) -> usize {
+        self.store.window_limit()
+    }
+
     fn is_listed(&self, list: usize, value: &Value) -> bool {
         self.store.is_listed(list, value)
     }
@@ -288,7 +292,7 @@ impl RuleInputs for PrebuiltInputs<'_> {
         &'a self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let found = self.histories.iter().find(|known| known.source == (entity, history));
@@ -302,7 +306,7 @@ impl RuleInputs for PrebuiltInputs<'_> {
         let mut end = spans[self.index].end as usize;
         let timed = if known_us.is_empty() { unlabeled } else { labeled };
 
-        while end > start && timed.get(end - 1).integer(*time_offset, 8) > until_us {
+        while end > start && timed.get(end - 1).integer(*time_offset, 8) > *times.end() {
             end -= 1;
         }
 

@@ -11,6 +11,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     ops::Bound::Unbounded,
+    ops::RangeInclusive,
 };
 use tollgate_procedures::{
     abort::Abort,
@@ -116,19 +117,19 @@ impl Events<'_> {
             && self.store.estimated_count(self.policy.event.table) > UNINDEXED_ROWS_MAX as u64
     }
 
-    /// Visits an entity's events at or before `until_us`, newest first, until `visit` returns false.
+    /// Visits an entity's events within `times`, newest first, until `visit` returns false.
     pub(super) fn visit<'k>(
         &'k self,
         entity: usize,
         key: &'k Value,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         mut visit: impl FnMut(RowRef<'k>) -> bool,
     ) {
         match self.timeline(entity, key) {
-            Some(timeline) => timeline.visit(until_us, visit),
+            Some(timeline) => timeline.visit(times, visit),
             None => {
                 let rows = self.unindexed_rows(entity, std::slice::from_ref(key)).into_iter().flatten();
-                for row in rows.filter(|row| self.time_of(*row) <= until_us) {
+                for row in rows.filter(|row| times.contains(&self.time_of(*row))) {
                     if !visit(row) {
                         break;
                     }
@@ -154,7 +155,7 @@ impl Events<'_> {
             let customers = self.customers.get_or_init(|| self.recent_customers(value, keys));
             for timeline in customers.iter().filter_map(|customer| self.timeline(0, customer)) {
                 let mut left = UNINDEXED_ROWS_MAX / customers.len();
-                timeline.visit(i64::MAX, |row| {
+                timeline.visit(i64::MIN..=i64::MAX, |row| {
                     examine(row);
                     left -= 1;
                     left > 0
@@ -209,14 +210,11 @@ impl Events<'_> {
         let mut next = None;
         let mut scanned = 0;
         let mut previous: Option<Position> = None;
-        self.visit(entity, &key, call.start.at_us, |row| {
+        self.visit(entity, &key, call.from_us..=call.start.at_us, |row| {
             let at_us = self.time_of(row);
             let ordinal = previous.filter(|last| last.at_us == at_us).map_or(0, |last| last.ordinal + 1);
             previous = Some(Position { at_us, ordinal });
 
-            if at_us < call.from_us {
-                return false;
-            }
             if at_us == call.start.at_us && ordinal < call.start.ordinal {
                 return true;
             }
@@ -244,7 +242,7 @@ impl Events<'_> {
             call.keys.iter().map(|key| self.policy.key(entity, key).unwrap_or(Value::Null)).collect();
         let rows_of = |key| {
             let mut rows = Vec::new();
-            self.visit(entity, key, i64::MAX, |row| {
+            self.visit(entity, key, i64::MIN..=i64::MAX, |row| {
                 rows.push(row);
                 rows.len() <= call.rows_max as usize
             });

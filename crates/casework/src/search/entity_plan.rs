@@ -96,9 +96,9 @@ fn look_up(
     if !event.uses_caller_time() {
         let mut times = Vec::new();
         let limit = limit.div_ceil(LOOKUP_WORK as usize);
-        timeline.visit(candidates.range.end - 1, |row| {
+        timeline.visit(candidates.range.start..=candidates.range.end - 1, |row| {
             times.push(row.integer(path.time_offset, 8));
-            times.len() < limit && times.last() >= Some(&candidates.range.start)
+            times.len() < limit
         });
         candidates.add(&times, limit);
         return Some(());
@@ -106,7 +106,7 @@ fn look_up(
 
     // The caller's times do not determine the order of the decisions, so all events are needed.
     let mut rows = Vec::new();
-    timeline.visit(i64::MAX, |row| {
+    timeline.visit(i64::MIN..=i64::MAX, |row| {
         rows.push(row);
         rows.len() <= limit
     });

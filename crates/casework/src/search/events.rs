@@ -36,15 +36,18 @@ pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<
     let mut queue = BinaryHeap::from_iter((0..keys.len()).map(|number| (times.end - 1, number)));
     while let Some((at_us, number)) = queue.pop().filter(|(at_us, _)| *at_us >= times.start) {
         let mut ties = Vec::new();
-        Timeline { stores, table: policy.event.table, index, key: &keys[number] }.visit(at_us, |row| {
-            let time_us = events.time_of(row);
-            if time_us == at_us {
-                ties.push(row)
-            } else {
-                queue.push((time_us, number))
-            }
-            time_us == at_us
-        });
+        Timeline { stores, table: policy.event.table, index, key: &keys[number] }.visit(
+            times.start..=at_us,
+            |row| {
+                let time_us = events.time_of(row);
+                if time_us == at_us {
+                    ties.push(row)
+                } else {
+                    queue.push((time_us, number))
+                }
+                time_us == at_us
+            },
+        );
 
         for (ordinal, row) in ties.into_iter().rev().enumerate().rev() {
             // Cursors are not masked, so a position must not derive from the event's key.

@@ -8,6 +8,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::{
     cell::Cell,
     collections::BTreeSet,
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -58,10 +59,10 @@ impl RuleInputs for Inputs<'_> {
         &'a self,
         _: usize,
         _: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        self.timeline.visit(until_us, |row| {
+        self.timeline.visit(times, |row| {
             self.visited.update(|rows| rows + 1);
             visit(row)
         });
@@ -172,7 +173,7 @@ impl Fixture {
             let expected: Observed = self.with_inputs(false, |inputs| {
                 let scope = Scope::new(code, event, at_us, &found, &inputs);
                 let mut state = AggregateState::new(&code.aggregates[index as usize], &scope).unwrap();
-                inputs.visit_history(0, 0, i64::MAX, |row| state.add(row));
+                inputs.visit_history(0, 0, i64::MIN..=i64::MAX, |row| state.add(row));
                 state.finish().into()
             });
             if found[query] != Observed::ScanLimit || self.rows.len() <= program.scan_limit() {
@@ -433,8 +434,11 @@ fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
     let slide = |fixture: &Fixture, second: i64| {
         let span = (NOW + (second - 50) * SECOND, NOW + second * SECOND);
         let create = || Probe(changes.clone(), BYTES as usize);
-        let rows =
-            fixture.with_inputs(true, |inputs| inputs.timeline.summarize(1, span, create, |_, rows| rows))?;
+        let rows = fixture
+            .with_inputs(true, |inputs| {
+                inputs.timeline.summarize(1, span, usize::MAX, create, |_, rows| rows)
+            })
+            .ok()?;
         assert_eq!(rows, 50);
         Some(changes.swap(0, Relaxed))
     };

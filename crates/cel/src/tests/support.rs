@@ -3,6 +3,7 @@
 use crate::{
     Compiler, Entity, EventHistory, ExpressionId, Names, Observations, Program, RuleInputs, Truth, Variable,
 };
+use std::ops::RangeInclusive;
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     ddl, record,
@@ -44,12 +45,12 @@ impl RuleInputs for World {
         &'a self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let rows = &self.entities[entity].histories[history];
-        let end = rows.partition_point(|(time, _)| *time <= until_us);
-        for (_, row) in rows[..end].iter().rev() {
+        let end = rows.partition_point(|(time, _)| time <= times.end());
+        for (_, row) in rows[..end].iter().rev().take_while(|(time, _)| time >= times.start()) {
             if !visit(row.as_ref()) {
                 break;
             }

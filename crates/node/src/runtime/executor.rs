@@ -17,7 +17,11 @@ use super::{
 };
 use anyhow::Result;
 use parking_lot::{MutexGuard, RwLock};
-use std::{sync::Arc, thread::JoinHandle, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    thread::JoinHandle,
+    time::Duration,
+};
 use tollgate_cluster::consensus::ReplicatedLog;
 use tollgate_config::limits;
 use tollgate_engine::{
@@ -25,6 +29,7 @@ use tollgate_engine::{
     read_ahead::ParkedCall,
 };
 use tollgate_registry::SharedRegistry;
+use tollgate_storage::tier::DiskError;
 use tollgate_sys::{
     clock,
     threads::{self, CpuSet},
@@ -38,6 +43,12 @@ const HELPER_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// Factor by which ticks slow down on an idle node, where wake-ups account for nearly all CPU use.
 const IDLE_TICKS: u32 = 10;
+
+/// Time per tick that a partition spends on the unfinished totals and summaries of hot keys.
+const WINDOW_BUILD_TIME: Duration = Duration::from_millis(10);
+
+/// Number of rows that such a build reads between looks at the clock.
+const WINDOW_BUILD_ROWS: usize = 512;
 
 /// State shared by all executors of a node.
 pub struct ExecutorContext {
@@ -214,7 +225,20 @@ pub(super) fn maintain(context: &ExecutorContext, partition: &mut Partition, mea
         }
     }
 
+    build_windows(context, partition);
     context.board.publish(partition, measures_memory);
+}
+
+/// Continues the totals and summaries that were too large for one transaction. After a disk error, the key's
+/// next decision repeats the read and reports it.
+fn build_windows(context: &ExecutorContext, partition: &mut Partition) {
+    let deadline = clock::now() + WINDOW_BUILD_TIME;
+    while DiskError::catch(|| partition.store_mut().build_windows(WINDOW_BUILD_ROWS)).unwrap_or(false) {
+        if clock::now() >= deadline {
+            context.executors.0.is_building_windows.store(true, Relaxed);
+            return;
+        }
+    }
 }
 
 /// Moves a long call to a new thread. Returns the job if it is not a long call or no thread can be spawned.

@@ -36,6 +36,8 @@ pub(super) struct Shared {
     pub is_tiered: AtomicBool,
     pub queue_depth: AtomicUsize,
     pub heartbeat: AtomicBool,
+    /// Set while a partition builds totals or summaries, so that ticks do not slow down.
+    pub is_building_windows: AtomicBool,
 }
 
 /// Timeout for read snapshots requested by background threads. A snapshot is normally ready after a few log
@@ -66,6 +68,7 @@ impl Executors {
             is_tiered: AtomicBool::new(false),
             queue_depth: AtomicUsize::new(0),
             heartbeat: AtomicBool::new(false),
+            is_building_windows: AtomicBool::new(false),
         }))
     }
 

@@ -332,7 +332,8 @@ impl Scheduler {
     pub(super) fn tick(&mut self) {
         self.ticks += 1;
         self.engine.tick();
-        self.quiet_ticks = if self.engine.needs_ticks() { 0 } else { self.quiet_ticks + 1 };
+        let is_building = self.context.executors.0.is_building_windows.swap(false, Relaxed);
+        self.quiet_ticks = if is_building || self.engine.needs_ticks() { 0 } else { self.quiet_ticks + 1 };
         self.context.board.publish_counters(&self.engine.counters);
 
         // Withholding the heartbeat reports a stuck job to the progress monitor (invariant 33).

@@ -6,7 +6,7 @@
 mod fraud_rules;
 
 use rand::{Rng, SeedableRng, rngs::SmallRng};
-use std::{fmt::Write, hint::black_box, sync::Arc};
+use std::{fmt::Write, hint::black_box, ops::RangeInclusive, sync::Arc};
 use tollgate_cel::{Compiler, Entity, EventHistory, Names, Observations, Program, RuleInputs, Variable};
 use tollgate_metro::metro;
 use tollgate_schema::{
@@ -89,8 +89,16 @@ impl RuleInputs for StoreInputs<'_> {
         None
     }
 
-    fn visit_history<'a>(&'a self, _: usize, _: usize, until_us: i64, visit: impl FnMut(RowRef<'a>) -> bool) {
+    fn visit_history<'a>(
+        &'a self,
+        _: usize,
+        _: usize,
+        times: RangeInclusive<i64>,
+        visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
         let rows = self.store.history(self.table, self.key);
+        let until_us = *times.end();
+
         // Late events are rare, so checking the newest row usually avoids a search.
         let is_late = { rows }.next().is_some_and(|row| row.integer(self.time_offset, 8) > until_us);
         let _ = if is_late { rows.up_to(until_us) } else { rows }.all(visit);

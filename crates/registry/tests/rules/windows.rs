@@ -4,6 +4,7 @@
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{
     cell::Cell,
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -104,11 +105,11 @@ impl RuleInputs for ListInputs<'_> {
         &'a self,
         entity: usize,
         _: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         self.scans.set(self.scans.get() + 1);
-        self.rows[entity].iter().rev().copied().skip_while(|row| time_of(*row) > until_us).all(visit);
+        self.rows[entity].iter().rev().copied().filter(|row| times.contains(&time_of(*row))).all(visit);
     }
 
     fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
@@ -412,7 +413,7 @@ fn work_and_memory_are_bounded() {
         let work = |model: &Model, after_us: i64, until_us: i64| {
             let timeline =
                 Timeline { stores: &[&model.leaders[0]], table: model.table, index, key: &Value::BigInt(2) };
-            let totals = timeline.totals(&measure, &[after_us, until_us]);
+            let totals = timeline.totals(&measure, &[after_us, until_us], usize::MAX).unwrap();
             assert_eq!(totals[1] - totals[0], i128::from(until_us - after_us));
             counter.0.swap(0, Ordering::Relaxed)
         };
@@ -490,7 +491,7 @@ fn totals_for_small_keys_are_limited_by_table_size_and_evicted() {
         let stores = &[&model.leaders[0]];
         let key = &Value::BigInt(shop);
         let timeline = Timeline { stores, table: model.table, index: Some(1), key };
-        let totals = timeline.totals(&measure, &[-1, 20 * SHOPS - 1]);
+        let totals = timeline.totals(&measure, &[-1, 20 * SHOPS - 1], usize::MAX).unwrap();
         assert!(totals[1] - totals[0] <= 20);
         timeline.has_totals(&measure)
     };

@@ -8,7 +8,8 @@ use super::{
     shared_lists,
 };
 use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, clip, with_text_of};
-use tollgate_cel::RuleInputs;
+use std::{cell::Cell, ops::RangeInclusive};
+use tollgate_cel::{RuleInputs, WINDOW_LIMIT};
 use tollgate_procedures::{
     interrupt::Checkpoint,
     partitions::{PartitionSet, restart_with},
@@ -32,18 +33,26 @@ pub struct Stores<'a> {
     pub now_us: i64,
     /// The cancellation point for long reads. Nested history scans could otherwise run for hours.
     pub(crate) checkpoint: Checkpoint<'a>,
+    /// See [`RuleInputs::window_limit`].
+    pub(crate) window_limit: usize,
 }
 
 impl<'a> Stores<'a> {
     /// Returns the stores of a single-partition transaction.
     #[inline(always)]
     pub fn from_transaction(tx: &'a Tx<'_>) -> Stores<'a> {
-        Stores { home: tx.store(), all: &[], now_us: tx.now_us(), checkpoint: tx.checkpoint() }
+        Stores {
+            home: tx.store(),
+            all: &[],
+            now_us: tx.now_us(),
+            checkpoint: tx.checkpoint(),
+            window_limit: WINDOW_LIMIT,
+        }
     }
 
-    /// Returns stores for reading outside a transaction, without cancellation.
+    /// Returns stores for reading outside a transaction, without cancellation or a window limit.
     pub fn without_transaction(home: &'a Store, all: &'a [&'a Store], now_us: i64) -> Stores<'a> {
-        Stores { home, all, now_us, checkpoint: Checkpoint::NEVER }
+        Stores { home, all, now_us, checkpoint: Checkpoint::NEVER, window_limit: usize::MAX }
     }
 }
 
@@ -58,13 +67,26 @@ pub struct StoreInputs<'a> {
     checkpoint: Checkpoint<'a>,
     /// The histories with labels that were not yet known at the event's time. Usually empty.
     earlier: Vec<EarlierRows>,
+    window_limit: usize,
+    /// See [`RuleInputs::take_truncation`].
+    is_truncated: Cell<bool>,
 }
 
 impl<'a> StoreInputs<'a> {
     #[inline]
     pub fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoreInputs<'a> {
-        let Stores { home, all, now_us, checkpoint } = stores;
-        let mut inputs = StoreInputs { sources, home, all, event, now_us, checkpoint, earlier: Vec::new() };
+        let Stores { home, all, now_us, checkpoint, window_limit } = stores;
+        let mut inputs = StoreInputs {
+            sources,
+            home,
+            all,
+            event,
+            now_us,
+            checkpoint,
+            earlier: Vec::new(),
+            window_limit,
+            is_truncated: Cell::new(false),
+        };
         if !sources.labeled.is_empty() {
             inputs.hide_later_labels(&StoredLogs { tables: &sources.system_tables, home });
         }
@@ -86,7 +108,8 @@ impl<'a> StoreInputs<'a> {
 
                 // No label takes longer than the horizon's delay, so those of older rows were all known.
                 let since_us = at_us.saturating_sub(horizon.delay_us);
-                let earlier = EarlierRows::find(history, rows, store_of, logs, since_us, at_us);
+                let earlier =
+                    EarlierRows::find(history, rows, store_of, logs, since_us, at_us, self.window_limit);
                 self.earlier.extend(earlier);
             }
         }
@@ -98,23 +121,30 @@ impl<'a> StoreInputs<'a> {
         &'s self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         is_skipped: impl Fn(RowRef<'s>) -> bool,
         mut visit: impl FnMut(RowRef<'s>) -> bool,
     ) {
         self.checkpoint.check_canceled();
         let earlier = self.earlier_rows(entity, history);
-        let mut visit =
-            |row| is_skipped(row) || visit(earlier.map_or(row, |earlier| earlier.version_of(row)));
+        let mut visit = |row| match earlier.map_or(Some(row), |earlier| earlier.version_of(row)) {
+            Some(version) => is_skipped(row) || visit(version),
+            None => {
+                self.is_truncated.set(true);
+                false
+            }
+        };
+
         let HistoryPath { table, index, is_ordered, .. } = self.sources.entities[entity].histories[history];
         let rows = self.stored_rows(entity, history);
 
         if rows.table == table || !is_ordered {
-            rows.visit(until_us, visit);
-        } else if let Some(until_us) = rows.visit_copy(until_us, &mut visit) {
+            rows.visit(times, visit);
+        } else if let Some(until_us) = rows.visit_copy(times.clone(), &mut visit) {
             // The copy could not establish the order of the remaining rows, so read them from the source
             // table (invariant 35).
-            Timeline { stores: self.everywhere(), table, index, ..rows }.visit(until_us, visit);
+            Timeline { stores: self.everywhere(), table, index, ..rows }
+                .visit(*times.start()..=until_us, visit);
         }
     }
 
@@ -295,18 +325,23 @@ impl RuleInputs for StoreInputs<'_> {
         &'a self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        if let Some(rows) = self.contiguous_rows(entity, history, until_us) {
+        if let Some(rows) = self.contiguous_rows(entity, history, times.clone()) {
             rows.visit(visit);
         } else {
-            self.visit_except(entity, history, until_us, |_| false, visit);
+            self.visit_except(entity, history, times, |_| false, visit);
         }
     }
 
     #[inline(always)]
-    fn contiguous_rows(&self, entity: usize, history: usize, until_us: i64) -> Option<History<'_>> {
+    fn contiguous_rows(
+        &self,
+        entity: usize,
+        history: usize,
+        times: RangeInclusive<i64>,
+    ) -> Option<History<'_>> {
         // Every history scan starts here, so check for cancellation.
         self.checkpoint.check_canceled();
         let path = &self.sources.entities[entity];
@@ -332,12 +367,20 @@ impl RuleInputs for StoreInputs<'_> {
             value => store.history(table, value.as_integer()?),
         };
 
-        Some(rows.up_to(until_us))
+        Some(rows.up_to(*times.end()).since(*times.start()))
     }
 
     #[inline]
     fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
         self.earlier_rows(entity, history).is_none().then(|| self.stored_rows(entity, history))
+    }
+
+    fn window_limit(&self) -> usize {
+        self.window_limit
+    }
+
+    fn take_truncation(&self) -> bool {
+        self.is_truncated.take()
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {

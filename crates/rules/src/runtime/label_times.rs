@@ -14,6 +14,7 @@ use crate::model::{DecisionId, LabeledHistory, SystemTables, decision_id, hex, t
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use smallvec::SmallVec;
 use std::hash::BuildHasher;
+use tollgate_cel::RowBudget;
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateCounters, TollgateCountersRef},
@@ -140,6 +141,9 @@ pub(crate) struct EarlierRows {
     pub(crate) source: (usize, usize),
     /// Each stored row with its earlier version, by the hash of the stored row.
     rows: FxHashMap<u64, Vec<[RowBuf; 2]>>,
+    time_offset: usize,
+    /// The timestamp of the newest row that the window limit left unchecked.
+    unchecked_us: Option<i64>,
 }
 
 impl EarlierRows {
@@ -153,27 +157,45 @@ impl EarlierRows {
         logs: &dyn LabelLogs,
         since_us: i64,
         at_us: i64,
+        window_limit: usize,
     ) -> Option<EarlierRows> {
+        let time_offset = history.path.time_offset;
+        let mut unchecked_us = None;
         let mut rows = FxHashMap::<_, Vec<_>>::default();
 
         // Visit one store at a time, because a merged scan would not reveal where each row came from.
         for stores in timeline.stores.chunks(1) {
-            Timeline { stores, ..timeline }.visit(i64::MAX, |row| {
+            let mut budget = RowBudget::new(window_limit / timeline.stores.len());
+            Timeline { stores, ..timeline }.visit(since_us..=i64::MAX, |row| {
+                if !budget.admits(row) {
+                    unchecked_us = unchecked_us.max(Some(row.integer(time_offset, 8)));
+                    return false;
+                }
+
                 let log_of = |id: &DecisionId| logs.log(store_of(stores[0], row), id, row);
                 if let Some(earlier) = earlier_row(history, stores[0], row, log_of, at_us) {
                     rows.entry(hash_of(row)).or_default().push([row.to_buf(), earlier]);
                 }
-                row.integer(history.path.time_offset, 8) > since_us
+                true
             });
         }
 
-        (!rows.is_empty()).then_some(EarlierRows { source: history.source, rows })
+        let may_differ = !rows.is_empty() || unchecked_us.is_some();
+        may_differ.then_some(EarlierRows { source: history.source, rows, time_offset, unchecked_us })
     }
 
-    /// Returns the version of a stored row that the event sees.
-    pub(crate) fn version_of<'a>(&'a self, row: RowRef<'a>) -> RowRef<'a> {
+    /// Returns the version of a stored row that the event sees, or `None` if it is unknown.
+    pub(crate) fn version_of<'a>(&'a self, row: RowRef<'a>) -> Option<RowRef<'a>> {
+        if Some(row.integer(self.time_offset, 8)) <= self.unchecked_us {
+            return None;
+        }
+
         let mut candidates = self.rows.get(&hash_of(row)).into_iter().flatten();
-        candidates.find(|[stored, _]| stored.as_ref() == row).map_or(row, |[_, earlier]| earlier.as_ref())
+        Some(
+            candidates
+                .find(|[stored, _]| stored.as_ref() == row)
+                .map_or(row, |[_, earlier]| earlier.as_ref()),
+        )
     }
 }
 

@@ -603,13 +603,11 @@ pub fn find_row(
 
     let time = event_table.column_of(event_table.time).zip(at_us);
     let rows = Timeline { stores: &[store], table: event_table.table, index, key: value(key) };
-    rows.visit(until_us.unwrap_or(i64::MAX), |row| {
+    rows.visit(until_us.map_or(i64::MIN..=i64::MAX, |at_us| at_us..=at_us), |row| {
         let has_time = time
             .is_none_or(|(time, at_us)| record::column_value(table, row, time) == Value::Timestamp(at_us));
         found = (has_time && is_wanted(row)).then(|| row.to_buf());
-
-        // A scan that starts at the event's time can stop at the first older row.
-        found.is_none() && (has_time || until_us.is_none())
+        found.is_none()
     });
 
     Ok(found)

@@ -12,6 +12,7 @@ use super::{
     system_tables::{self, Partitions},
 };
 use crate::model::{DataSources, Evaluation, Policy, RuleLogic, text_of};
+use std::ops::RangeInclusive;
 use tollgate_cel::{Observations, RuleInputs};
 use tollgate_procedures::abort::Abort;
 use tollgate_schema::{
@@ -51,7 +52,7 @@ pub(crate) fn later_decisions(
     };
 
     let key = encoded(&late.event[policy.event.home], policy.sources.entities[0].key_type);
-    let rows = store.history_bytes(policy.event.table, &key).take(DECISIONS_MAX);
+    let rows = store.history_bytes(policy.event.table, &key).since(late.at_us).take(DECISIONS_MAX);
     let time = |row| value(row, policy.event.time);
     let is_newer = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
     let newer: Vec<_> = rows.take_while(|row| is_newer(*row)).collect();
@@ -167,11 +168,15 @@ impl RuleInputs for WithoutRows<'_> {
         &'a self,
         entity: usize,
         history: usize,
-        until_us: i64,
+        times: RangeInclusive<i64>,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let is_unseen = |row| self.rows.iter().any(|unseen| unseen.as_ref() == row);
-        self.inputs.visit_except(entity, history, until_us, is_unseen, visit);
+        self.inputs.visit_except(entity, history, times, is_unseen, visit);
+    }
+
+    fn take_truncation(&self) -> bool {
+        self.inputs.take_truncation()
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {

@@ -11,11 +11,11 @@ use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
 
 /// A lookup that a decision is expected to make.
 #[derive(Clone, Debug, PartialEq)]
-pub struct KeyRead {
+pub struct KeyRead<'a> {
     pub partition: u16,
     pub table: TableId,
     /// The key of a history, or a primary key.
-    pub key: Value,
+    pub key: &'a Value,
     /// The timestamps of the history rows, in microseconds since the Unix epoch.
     pub times: RangeInclusive<i64>,
 }
@@ -54,32 +54,34 @@ impl Policy {
         Some(footprint)
     }
 
-    /// Returns the lookups of a decision at `now_us` that may have to read from disk.
-    pub fn reads(&self, ring: &Ring, parameters: &[u8], now_us: i64) -> Vec<KeyRead> {
+    /// Visits the lookups of a decision at `now_us` that may have to read from disk.
+    pub fn visit_reads(
+        &self,
+        ring: &Ring,
+        parameters: &[u8],
+        now_us: i64,
+        mut visit: impl FnMut(KeyRead<'_>),
+    ) {
         let routing = &self.trigger.routing;
-        let mut reads = Vec::new();
         self.with_event(ring, parameters, now_us, |event, home| {
-            reads.extend(routing.histories.iter().filter_map(|history| {
-                let key = event.values[history.key].clone();
+            for history in &routing.histories {
+                let key = &event.values[history.key];
                 let from_us =
                     history.reach_us.map_or(i64::MIN, |reach_us| event.at_us.saturating_sub(reach_us));
-                let partition = ring.partition_of_value(&key)?;
-                Some(KeyRead { partition, table: history.table, key, times: from_us..=event.at_us })
-            }));
+                if let Some(partition) = ring.partition_of_value(key) {
+                    visit(KeyRead { partition, table: history.table, key, times: from_us..=event.at_us });
+                }
+            }
 
             let Some(id) = event.id else { return };
             let decisions = (home, self.sources.records.decisions);
             let ids = routing.decision_ids.map(|table| (ring.partition_of_bytes(&id), table));
 
-            reads.extend([decisions].into_iter().chain(ids).map(|(partition, table)| KeyRead {
-                partition,
-                table,
-                key: Value::Varbinary(id.to_vec()),
-                times: i64::MIN..=i64::MAX,
-            }));
+            let key = &Value::Varbinary(id.to_vec());
+            for (partition, table) in [decisions].into_iter().chain(ids) {
+                visit(KeyRead { partition, table, key, times: i64::MIN..=i64::MAX });
+            }
         });
-
-        reads
     }
 
     /// Calls `work` with the event and its partition, unless the parameters are invalid.

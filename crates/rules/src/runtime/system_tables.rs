@@ -187,7 +187,13 @@ impl<'a, 's> Partitions<'a, 's> {
     /// [`Partitions::held_stores`].
     pub fn stores_for<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
         debug_assert_eq!(all.len(), self.stores.len(), "the stores are not those of the held partitions");
-        Stores { home: all[self.position(home)], all, now_us: self.now_us, checkpoint: self.checkpoint }
+        Stores {
+            home: all[self.position(home)],
+            all,
+            now_us: self.now_us,
+            checkpoint: self.checkpoint,
+            window_limit: tollgate_cel::WINDOW_LIMIT,
+        }
     }
 
     /// Returns the stores of all partitions.

@@ -70,14 +70,15 @@ impl Summands for SumOfN {
 
 fn total(store: &Store, index: Option<usize>, key: &str, edges_us: [i64; 2]) -> i128 {
     let measure = Measure { signature: 1, width: 1, edges: 2, summands: Arc::new(SumOfN) };
-    let totals =
-        Timeline { stores: &[store], table: EVENTS, index, key: &key.into() }.totals(&measure, &edges_us);
+    let totals = Timeline { stores: &[store], table: EVENTS, index, key: &key.into() }
+        .totals(&measure, &edges_us, usize::MAX)
+        .unwrap();
     totals[1] - totals[0]
 }
 
 fn newest(store: &Store, index: Option<usize>, key: &str, until_us: i64) -> Vec<RowBuf> {
     let mut rows = Vec::new();
-    Timeline { stores: &[store], table: EVENTS, index, key: &key.into() }.visit(until_us, |row| {
+    Timeline { stores: &[store], table: EVENTS, index, key: &key.into() }.visit(i64::MIN..=until_us, |row| {
         rows.push(row.to_buf());
         rows.len() < 20
     });
