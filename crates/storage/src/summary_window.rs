@@ -99,10 +99,15 @@ impl Reservation {
         self.pool.load(Relaxed) > CAPACITY_BYTES.load(Relaxed) / 2
     }
 
-    /// Changes the size. Returns false if it grew and the capacity is now exceeded.
+    /// Changes the size, unless it would grow beyond the capacity. Returns whether it did.
     fn resize(&mut self, bytes: usize) -> bool {
         // Rounding keeps most changes away from the counter that all threads share.
         let bytes = bytes.next_multiple_of(512);
+        if bytes > self.bytes && self.pool.load(Relaxed) + (bytes - self.bytes) > CAPACITY_BYTES.load(Relaxed)
+        {
+            return false;
+        }
+
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes != before {
             // When the size shrinks, the wrapped difference subtracts.
@@ -110,7 +115,7 @@ impl Reservation {
             self.pool.fetch_add(bytes.wrapping_sub(before), Relaxed);
         }
 
-        bytes <= before || self.pool.load(Relaxed) <= CAPACITY_BYTES.load(Relaxed)
+        true
     }
 }
 

@@ -19,12 +19,13 @@ use tollgate_schema::{
     value::{Decimal, Value},
 };
 use tollgate_storage::{
-    Store, Summary, Timeline, dynamic,
+    NoSummary, Store, Summary, Timeline, dynamic,
     tier::{FlushOptions, MemoryDisk, SegmentCache},
 };
 
 const DDL: &str = "CREATE TABLE sales (owner BIGINT NOT NULL, at TIMESTAMP NOT NULL, shop BIGINT NOT NULL,
-        cents BIGINT, price DECIMAL, rate FLOAT, card VARCHAR(8), label VARCHAR(8));
+        cents BIGINT, price DECIMAL, rate FLOAT, card VARCHAR(8), label VARCHAR(8))
+        USING TTL 1 HOURS ON COLUMN at;
     PARTITION TABLE sales ON COLUMN owner;
     CREATE INDEX of_owner ON sales (owner, at);
     CREATE INDEX of_shop ON sales (shop, at);";
@@ -43,6 +44,7 @@ struct Fixture {
 struct Inputs<'a> {
     timeline: Timeline<'a>,
     has_cache: bool,
+    window_limit: usize,
     visited: Cell<usize>,
 }
 
@@ -72,6 +74,10 @@ impl RuleInputs for Inputs<'_> {
         self.has_cache.then_some(self.timeline)
     }
 
+    fn window_limit(&self) -> usize {
+        self.window_limit
+    }
+
     fn is_listed(&self, _: usize, _: &Value) -> bool {
         false
     }
@@ -79,7 +85,11 @@ impl RuleInputs for Inputs<'_> {
 
 impl Fixture {
     fn new(partitions: usize, seed: u64) -> Fixture {
-        let policy = Policy::new(DDL, "sales", &[]).entity("key", None, &[("sales", "sales", "at")]);
+        Fixture::with_schema(DDL, partitions, seed)
+    }
+
+    fn with_schema(ddl: &str, partitions: usize, seed: u64) -> Fixture {
+        let policy = Policy::new(ddl, "sales", &[]).entity("key", None, &[("sales", "sales", "at")]);
         let catalog = Arc::new(policy.catalog.clone());
         let (stores, disks) =
             (0..partitions).map(|_| (Store::new(catalog.clone()), MemoryDisk::default())).unzip();
@@ -138,8 +148,12 @@ impl Fixture {
 
     /// Commits all writes and moves the rows to disk.
     fn flush(&mut self) {
+        self.flush_with_cache(1 << 20);
+    }
+
+    fn flush_with_cache(&mut self, cache_bytes: u64) {
         let tables = &BTreeSet::from([self.policy.table("sales")]);
-        let cache = &SegmentCache::new(1 << 20);
+        let cache = &SegmentCache::new(cache_bytes);
         for (store, disk) in self.stores.iter_mut().zip(&mut self.disks) {
             store.release_to(store.mark());
             let flush = store.freeze().flush(FlushOptions { tables, bytes_min: 0, cache }, disk).unwrap();
@@ -151,7 +165,45 @@ impl Fixture {
         let stores = &Vec::from_iter(&self.stores);
         let index = (self.stores.len() > 1).then_some(1);
         let timeline = Timeline { stores, table: self.policy.table("sales"), index, key: &Value::BigInt(0) };
-        work(&Inputs { timeline, has_cache, visited: Cell::new(0) })
+        work(&Inputs { timeline, has_cache, window_limit: usize::MAX, visited: Cell::new(0) })
+    }
+
+    fn disk_reads(&self) -> u64 {
+        self.disks.iter().map(MemoryDisk::reads).sum()
+    }
+
+    /// Expires the rows of one partition before `second`, without updating `rows`.
+    fn expire(&mut self, partition: usize, second: i64) {
+        let table = self.policy.table("sales");
+        assert!(self.stores[partition].expire(table, NOW + second * SECOND, 100_000).is_complete);
+    }
+
+    fn finish_builds(&mut self) {
+        for store in &mut self.stores {
+            assert!((0..1000).any(|_| !store.build_windows(100)), "the builds do not end");
+        }
+    }
+
+    /// Evaluates with a window limit of 600 rows, and asserts that every value equals that of an unlimited
+    /// scan. Returns the number of aggregates without a value, and the number of disk reads.
+    fn observe_limited(&self, program: &Program, second: i64) -> (usize, u64) {
+        let event = &self.policy.event(&numbered_sale(second));
+        let observe = |inputs: &Inputs<'_>| program.observe(event, NOW + second * SECOND, inputs).values;
+        let reads_before = self.disk_reads();
+        let found = self.with_inputs(true, |inputs| {
+            observe(&Inputs { window_limit: 600, visited: Cell::new(0), ..*inputs })
+        });
+        let reads = self.disk_reads() - reads_before;
+
+        for (found, exact) in found.iter().zip(self.with_inputs(false, observe)) {
+            assert_ne!(exact, Observed::ScanLimit);
+            assert!(
+                *found == exact || *found == Observed::ScanLimit,
+                "{found:?} is not {exact:?} at {second}"
+            );
+        }
+
+        (found.iter().filter(|found| **found == Observed::ScanLimit).count(), reads)
     }
 
     /// Returns the observations and the number of rows scanned. Asserts that they do not depend on the cache,
@@ -407,6 +459,130 @@ fn nested_scans_share_a_larger_limit() {
     }
 }
 
+/// Aggregates that need running totals or a summary of a long window.
+const LONG_CHAINS: [&str; 7] = [
+    ".size()",
+    ".within('2000s').sum(p, p.cents)",
+    ".map(p, p.card).distinct().size()",
+    ".within('2000s').min(p, p.cents)",
+    ".within('1d').median(p, p.cents)",
+    ".first().at",
+    ".filter(p, p.label == 'bad').exists(p, p.cents + cents < 0)",
+];
+
+/// Returns a key with one row per second, nearly none of which stay in memory.
+fn key_on_disk(partitions: usize, rows: i64) -> Fixture {
+    let mut fixture = Fixture::new(partitions, 0);
+    for second in 0..rows {
+        fixture.insert(second, numbered_sale(second));
+    }
+
+    fixture.flush_with_cache(16 << 10);
+    fixture
+}
+
+#[test]
+fn a_very_large_key_is_read_in_steps_and_then_follows_expiry() {
+    const ROWS: i64 = 6000;
+
+    for partitions in [1, 3] {
+        for chain in LONG_CHAINS {
+            let mut fixture = key_on_disk(partitions, ROWS);
+            let program = fixture.program(&[chain, ".within('50s').size()"], 100);
+            let (missing, first_reads) = fixture.observe_limited(&program, ROWS);
+            assert_eq!(missing, 1, "{chain}");
+
+            let reads_before = fixture.disk_reads();
+            fixture.finish_builds();
+            assert!(first_reads < fixture.disk_reads() - reads_before, "{chain}");
+
+            for step in 1..4 {
+                for partition in 0..partitions {
+                    fixture.expire(partition, 4 * step);
+                }
+
+                // A rebuild would exceed the window limit.
+                let (missing, _) = fixture.observe_limited(&program, ROWS + step);
+                assert_eq!(missing, 0, "{chain} in {partitions} partitions");
+            }
+        }
+    }
+}
+
+#[test]
+fn decisions_alone_finish_a_build() {
+    let fixture = key_on_disk(1, 800);
+    let program = fixture.program(&LONG_CHAINS, 100);
+    assert!((0..50).any(|_| fixture.observe_limited(&program, 800).0 == 0));
+}
+
+#[test]
+fn totals_grow_backward_in_steps() {
+    let mut fixture = key_on_disk(1, 4000);
+    let program = fixture.program(&[".within('1000s').sum(p, p.cents)"], 100);
+    for second in [4000, 1000] {
+        assert_eq!(fixture.observe_limited(&program, second).0, 1);
+        fixture.finish_builds();
+        assert_eq!(fixture.observe_limited(&program, second).0, 0);
+    }
+}
+
+#[test]
+fn unfinished_builds_match_a_plain_scan_under_writes_expiry_and_rollback() {
+    for seed in 0..6 {
+        let ttl_column = if seed < 4 { "COLUMN at" } else { "COLUMN seen" };
+        let ddl =
+            DDL.replace("COLUMN at", ttl_column).replace("rate FLOAT", "rate FLOAT, seen TIMESTAMP NOT NULL");
+        let mut fixture = Fixture::with_schema(&ddl, 1 + seed as usize % 2, seed);
+        let mut random = SmallRng::seed_from_u64(seed);
+        let program = fixture.program(&LONG_CHAINS, 100);
+        let insert = |fixture: &mut Fixture, second: i64| {
+            let seen = Value::Timestamp(NOW + (second + fixture.random.random_range(-50..50)) * SECOND);
+            fixture.insert(second, [numbered_sale(second), vec![("seen", seen)]].concat());
+        };
+
+        for row in 0..1350 {
+            insert(&mut fixture, row / 3 * 5);
+        }
+        fixture.flush_with_cache(16 << 10);
+
+        let mut exact_rounds = 0;
+        for now in (2250..2850).step_by(10) {
+            let partition = random.random_range(0..fixture.stores.len());
+            let mark = fixture.stores[partition].mark();
+            insert(&mut fixture, now);
+            insert(&mut fixture, random.random_range(0..now));
+            fixture.expire(partition, now - random.random_range(2200..2250));
+
+            let second = now - [0, 0, 0, 0, 30, -30, 1500].choose(&mut random).unwrap();
+            fixture.observe_limited(&program, second);
+            match random.random_range(0..8) {
+                0 => fixture.stores[partition].rollback_to(mark),
+                1 => fixture.flush_with_cache(16 << 10),
+                2 | 3 => fixture.finish_builds(),
+                _ => _ = fixture.stores[partition].build_windows(70),
+            }
+
+            exact_rounds += usize::from(fixture.observe_limited(&program, now).0 == 0);
+        }
+
+        assert!(exact_rounds > 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_window_after_the_rows_on_disk_reads_none_of_them() {
+    let mut fixture = key_on_disk(1, 1000);
+    let chains = Vec::from_iter(REDUCERS.iter().map(|reducer| format!(".within('1h'){reducer}")));
+    let program = fixture.program(&chains, 1000);
+    for second in 10_000..10_200 {
+        if second % 90 == 10 {
+            assert_eq!(fixture.observe_limited(&program, second), (0, 0));
+        }
+        fixture.insert(second, numbered_sale(second));
+    }
+}
+
 /// A summary that counts its changes and claims a fixed size.
 #[derive(Debug)]
 struct Probe(Arc<AtomicUsize>, usize);
@@ -457,4 +633,19 @@ fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
 
     assert!(bytes(&fixture) < BYTES);
     assert_eq!(slide(&fixture, 100), Some(50));
+}
+
+#[test]
+fn a_summary_that_does_not_fit_is_not_attempted_by_every_read() {
+    let fixture = key_on_disk(1, 200);
+    let changes = Arc::new(AtomicUsize::new(0));
+    for _ in 0..20 {
+        let create = || Probe(changes.clone(), 1 << 40);
+        let result = fixture.with_inputs(true, |inputs| {
+            inputs.timeline.summarize(1, (0, i64::MAX), 100, create, |_, rows| rows)
+        });
+        assert_eq!(result, Err(NoSummary::TooLarge));
+    }
+
+    assert_eq!(changes.load(Relaxed), 1);
 }
