@@ -185,7 +185,6 @@ impl Store {
         }
         due.iter().try_for_each(|row| self.delete_expired(id, row.as_ref()))?;
 
-        let column = self.ttl_column(id);
         let table = &self.tables[usize::from(id)];
         let Some(disk) = table.disk.as_ref().filter(|disk| disk.may_have_rows_before(cutoff)) else {
             return Ok(());
@@ -195,9 +194,7 @@ impl Store {
         if self.is_recording {
             self.undo.push(Inverse::Cutoff, id, &[&disk.cutoff().to_le_bytes()]);
         }
-        table.expire_totals(&|timestamp| disk.latest_before(cutoff, timestamp), &|row| {
-            time_of(row, column) < cutoff
-        });
+        table.expire_totals(disk, cutoff);
 
         self.table_mut(id).set_cutoff(cutoff);
         Ok(())

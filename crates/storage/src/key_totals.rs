@@ -462,6 +462,11 @@ impl KeyTotals {
         }
     }
 
+    /// Returns whether a window started before `time_us` at the last read.
+    pub(crate) fn reaches(&self, time_us: i64) -> bool {
+        self.cursors.iter().any(|cursor| cursor.point.time_us < time_us)
+    }
+
     pub(crate) fn rows(&self) -> usize {
         self.rows as usize
     }

@@ -8,13 +8,12 @@
 //! and reads return nothing until it is complete.
 
 use crate::{
-    Timeline,
-    history::TimeColumn,
-    key,
+    Timeline, key,
     local_timeline::LocalTimeline,
     summary_window::{IDLE_WRITES, NoSummary, ROWS_MIN, Reservation, Span, Summary, Window, count_rows},
     table::Table,
-    totals::TimelineColumns,
+    tier::DiskRows,
+    totals::{EXPIRY_ROWS_MAX, TimelineColumns},
 };
 use rustc_hash::FxHashMap;
 use std::{
@@ -28,8 +27,6 @@ use tollgate_schema::row::RowRef;
 
 /// Half of the capacity is reserved for windows with at least this many rows.
 const LARGE_ROWS: usize = 4096;
-/// The number of rows that one expiry may read for the summaries of a table.
-const EXPIRY_ROWS_MAX: usize = 100_000;
 /// The approximate memory of a window and its map entries, per partition.
 const WINDOW_BYTES: usize = 384;
 
@@ -141,20 +138,15 @@ impl Table {
     }
 
     /// Implements [`Table::expire_totals`] for the summaries.
-    pub(crate) fn expire_summaries(
-        &self,
-        affected_until: &dyn Fn(TimeColumn) -> i64,
-        is_expired: &dyn Fn(RowRef<'_>) -> bool,
-    ) {
+    pub(crate) fn expire_summaries(&self, disk: &DiskRows, cutoff: i64) {
         let Some(mut windows) = self.totals.summaries.0.get().map(lock) else { return };
         let mut rows_left = EXPIRY_ROWS_MAX;
 
         for (columns, keys) in &mut windows.timelines {
-            let until_us = affected_until(columns.time);
             keys.retain(|key, key_windows| {
                 let Some(local) = self.timeline(*columns, key) else { return false };
                 key_windows.retain(|_, (window, part)| {
-                    lock(window).expire(local, *part, until_us, is_expired, &mut rows_left)
+                    lock(window).expire(local, *part, disk, cutoff, &mut rows_left)
                 });
                 !key_windows.is_empty()
             });

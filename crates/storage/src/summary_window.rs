@@ -4,7 +4,11 @@
 //! retract expiring ones without the others.
 
 use crate::{
-    Timeline, history::ScanEnd, local_timeline::LocalTimeline, tier::DiskError, totals::RESUME_DIVISOR,
+    Timeline,
+    history::ScanEnd,
+    local_timeline::LocalTimeline,
+    tier::{DiskError, DiskRows},
+    totals::RESUME_DIVISOR,
 };
 use std::{
     any::Any,
@@ -240,35 +244,42 @@ impl Window {
         stays
     }
 
-    /// Retracts the rows of one partition that match `is_expired`, none of which is later than `until_us`.
-    /// Returns whether the window should stay in the cache, which it cannot if `rows_left` does not suffice.
+    /// Retracts the disk rows of one partition that `cutoff` is about to hide. Returns whether the window
+    /// should stay in the cache, which it cannot if `rows_left` does not suffice.
     pub(crate) fn expire(
         &mut self,
         local: LocalTimeline<'_, '_>,
         part: usize,
-        until_us: i64,
-        is_expired: &dyn Fn(RowRef<'_>) -> bool,
+        disk: &DiskRows,
+        cutoff: i64,
         rows_left: &mut usize,
     ) -> bool {
+        let time = local.columns().time;
+        let latest_us = disk.latest_before(cutoff, time);
         let affected =
-            self.contents.take_if(|contents| contents.parts[part].0 < until_us.min(contents.parts[part].1));
+            self.contents.take_if(|contents| contents.parts[part].0 < latest_us.min(contents.parts[part].1));
         let Some(mut contents) = affected else { return true };
 
-        let span = contents.parts[part];
-        let end = ScanEnd { rows_max: ROWS_MIN.max(*rows_left), ..ScanEnd::at(until_us.min(span.1)) };
-        let mut oldest_us = i64::MAX;
-        let next_us = local.scan(span.0, end, &mut 0, |time_us, row| {
-            *rows_left = rows_left.saturating_sub(1);
-            if is_expired(row) {
+        let (after_us, until_us) = contents.parts[part];
+        let is_complete = if disk.expires_by(time) {
+            let end = ScanEnd { rows_max: ROWS_MIN.max(*rows_left), ..ScanEnd::at(latest_us.min(until_us)) };
+            let next_us = local.scan(after_us, end, &mut 0, |_, row| {
+                *rows_left = rows_left.saturating_sub(1);
                 contents.change(row, -1);
-            } else {
-                oldest_us = oldest_us.min(time_us);
-            }
-        });
+            });
 
-        // Later expiries can skip the window until they reach its oldest row.
-        contents.parts[part].0 = (oldest_us.min(next_us) - 1).min(span.1);
-        let stays = end.is_reached(next_us) && contents.rows >= ROWS_MIN;
+            // Later expiries can skip the window until they reach its oldest row.
+            contents.parts[part].0 = (next_us - 1).min(until_us);
+            end.is_reached(next_us)
+        } else {
+            local.visit_expiring(disk, cutoff, rows_left, |time_us, row| {
+                if after_us < time_us && time_us <= until_us {
+                    contents.change(row, -1);
+                }
+            })
+        };
+
+        let stays = is_complete && contents.rows >= ROWS_MIN;
         if stays {
             self.restore(contents);
         }

@@ -16,6 +16,7 @@ use crate::{
     local_timeline::LocalTimeline,
     summaries::TableSummaries,
     table::{Body, Table},
+    tier::DiskRows,
 };
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::{
@@ -39,6 +40,11 @@ const TEMPORARY_KEYS_MAX: usize = 1024;
 /// Temporary keys are evicted after this many writes multiplied by the number of such keys. This amortizes
 /// the cost of recomputing their totals.
 const TEMPORARY_KEY_CHANGES: usize = 2048;
+
+/// The number of rows that one expiry may read for a measure, or for the summaries of a table.
+pub(crate) const EXPIRY_ROWS_MAX: usize = 100_000;
+/// The size from which a key retracts the rows that expire out of order, instead of being built again.
+const RETRACTING_KEY_ROWS: usize = 1024;
 
 /// A read that continues an unfinished build may use only one part in this many of its budget. It probably
 /// cannot finish either, and a hot key is read often.
@@ -148,20 +154,15 @@ impl Store {
 }
 
 impl Table {
-    /// Updates the totals and summaries just before the disk rows that match `is_expired` disappear.
-    /// `affected_until` returns an inclusive bound on a timestamp column of those rows.
-    pub(crate) fn expire_totals(
-        &self,
-        affected_until: &dyn Fn(TimeColumn) -> i64,
-        is_expired: &dyn Fn(RowRef<'_>) -> bool,
-    ) {
+    /// Updates the totals and summaries just before `cutoff` hides some of the table's disk rows.
+    pub(crate) fn expire_totals(&self, disk: &DiskRows, cutoff: i64) {
         if self.totals.has_measures() {
             for cached in self.totals.lock().iter_mut() {
-                cached.expiries.push(affected_until(cached.columns.time));
+                cached.expire(self, disk, cutoff);
             }
         }
 
-        self.expire_summaries(affected_until, is_expired);
+        self.expire_summaries(disk, cutoff);
     }
 
     /// Continues the unfinished totals of one key, and returns whether there were any.
@@ -407,6 +408,30 @@ impl MeasureTotals {
                 self.account(&key);
             }
         }
+    }
+
+    /// Records an expiry. If the TTL is on another column, the expiring rows can be anywhere in a timeline,
+    /// so large keys retract them instead of discarding all points that might be affected.
+    fn expire(&mut self, table: &Table, disk: &DiskRows, cutoff: i64) {
+        let until_us = disk.latest_before(cutoff, self.columns.time);
+
+        if !disk.expires_by(self.columns.time) {
+            let mut rows_left = EXPIRY_ROWS_MAX;
+            for (key, totals) in &mut self.keys {
+                self.expiries.apply(totals, &self.measure);
+                if totals.rows() >= RETRACTING_KEY_ROWS
+                    && totals.reaches(until_us)
+                    && let Some(local) = table.timeline(self.columns, key)
+                    && local.visit_expiring(disk, cutoff, &mut rows_left, |time_us, row| {
+                        totals.change(&self.measure, time_us, row, -1);
+                    })
+                {
+                    totals.expiry = self.expiries.latest() + 1;
+                }
+            }
+        }
+
+        self.expiries.push(until_us);
     }
 
     /// Reads the totals of a key, if it is cached, and returns whether `rows_left` sufficed.

@@ -509,6 +509,35 @@ fn a_very_large_key_is_read_in_steps_and_then_follows_expiry() {
     }
 }
 
+/// Returns an empty fixture with a second timestamp, `seen`, and a TTL on `column`.
+fn expiring_by(column: &str, partitions: usize, seed: u64) -> Fixture {
+    let ddl = DDL.replace("rate FLOAT", "rate FLOAT, seen TIMESTAMP NOT NULL");
+    Fixture::with_schema(&ddl.replace("COLUMN at", &format!("COLUMN {column}")), partitions, seed)
+}
+
+#[test]
+fn a_very_large_key_follows_rows_that_expire_out_of_order() {
+    const ROWS: i64 = 3000;
+
+    for partitions in [1, 2] {
+        let mut fixture = expiring_by("seen", partitions, 0);
+        for second in 0..ROWS {
+            let seen = Value::Timestamp(NOW + second * 997 % ROWS * SECOND);
+            fixture.insert(second, [numbered_sale(second), vec![("seen", seen)]].concat());
+        }
+        fixture.flush_with_cache(16 << 10);
+
+        let program = fixture.program(&LONG_CHAINS, 100);
+        fixture.observe_limited(&program, ROWS);
+        fixture.finish_builds();
+
+        for step in 1..6 {
+            fixture.expire(step as usize % partitions, 40 * step);
+            assert_eq!(fixture.observe_limited(&program, ROWS + step).0, 0);
+        }
+    }
+}
+
 #[test]
 fn decisions_alone_finish_a_build() {
     let fixture = key_on_disk(1, 800);
@@ -530,10 +559,7 @@ fn totals_grow_backward_in_steps() {
 #[test]
 fn unfinished_builds_match_a_plain_scan_under_writes_expiry_and_rollback() {
     for seed in 0..6 {
-        let ttl_column = if seed < 4 { "COLUMN at" } else { "COLUMN seen" };
-        let ddl =
-            DDL.replace("COLUMN at", ttl_column).replace("rate FLOAT", "rate FLOAT, seen TIMESTAMP NOT NULL");
-        let mut fixture = Fixture::with_schema(&ddl, 1 + seed as usize % 2, seed);
+        let mut fixture = expiring_by(if seed < 4 { "at" } else { "seen" }, 1 + seed as usize % 2, seed);
         let mut random = SmallRng::seed_from_u64(seed);
         let program = fixture.program(&LONG_CHAINS, 100);
         let insert = |fixture: &mut Fixture, second: i64| {

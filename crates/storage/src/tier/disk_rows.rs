@@ -82,9 +82,14 @@ impl DiskRows {
         cutoff > self.cutoff() && self.buckets().first().is_some_and(|bucket| bucket.first < cutoff)
     }
 
+    /// Returns whether the cutoff applies to this column.
+    pub(crate) fn expires_by(&self, column: TimeColumn) -> bool {
+        self.table.is_time_column(Slot::Fixed { offset: column.offset as _ })
+    }
+
     /// Returns an upper bound on a timestamp column of the rows that `cutoff` would hide.
     pub(crate) fn latest_before(&self, cutoff: i64, column: TimeColumn) -> i64 {
-        if self.table.is_time_column(Slot::Fixed { offset: column.offset as _ }) {
+        if self.expires_by(column) {
             return cutoff - 1;
         }
         if self.table.history_timestamp() != Some(column) {

@@ -280,6 +280,32 @@ impl<'a> LocalTimeline<'a, '_> {
         self.table.index_rows(index, [Bound::Included(&from), Bound::Included(&to)], ALL_TIMES, direction)
     }
 
+    /// Visits the disk rows that `cutoff` would hide, with their timestamps. Reads only the blocks that can
+    /// hold such rows. Returns `false` if there are more than `rows_left`.
+    pub(crate) fn visit_expiring(
+        &self,
+        disk: &DiskRows,
+        cutoff: i64,
+        rows_left: &mut usize,
+        mut visit: impl FnMut(i64, RowRef<'_>),
+    ) -> bool {
+        let columns = self.index.map_or(&disk.table.clustering[..], Index::columns);
+        let bounds = [Bound::Included(self.key); 2];
+        let in_memory = Box::new(std::iter::empty());
+        let time = self.columns().time;
+
+        for row in disk.index_range(columns, bounds, i64::MIN..=cutoff - 1, Direction::Forward, in_memory) {
+            if *rows_left == 0 {
+                return false;
+            }
+
+            *rows_left -= 1;
+            visit(time.read(row.row().fixed), row.row());
+        }
+
+        true
+    }
+
     /// Implements [`LocalTimeline::scan`] for a table with disk rows. Pins nothing.
     pub(crate) fn scan_tiers(
         &self,
