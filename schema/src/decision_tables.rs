@@ -116,7 +116,7 @@ pub fn reconcile(catalog: &mut Catalog, event_tables: &BTreeSet<TableId>) {
     }
 }
 
-fn period_of(catalog: &Catalog, table: TableId) -> i64 {
+pub(crate) fn period_of(catalog: &Catalog, table: TableId) -> i64 {
     catalog.table(table).ttl.as_ref().map_or(FOREVER_US, |ttl| ttl.period_us)
 }
 

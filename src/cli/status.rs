@@ -16,6 +16,7 @@ use tollgate_node::{
     peers::report::ClusterReport,
     runtime::{disk_tier::DiskTierStats, watchdog::LongCall},
 };
+use tollgate_rules::deploy::deployments::DeploymentProgress;
 use tollgate_services::status::{
     calls::{CallStatus, ProcedureStatus, RecentLatency},
     capacity::{CapacityStatus, Projection},
@@ -51,6 +52,7 @@ struct Report {
     storage: StorageStatus,
     disk_tier: DiskTierStats,
     capacity: CapacityStatus,
+    deployments: Vec<DeploymentProgress>,
     log: LogStatus,
     ports: PortsStatus,
     process: ProcessStatus,
@@ -70,7 +72,11 @@ impl Status {
         } else {
             print_line(&format!("{http}  {}", health_text(&health)))?;
             if health.status != ServiceState::Recovering {
-                print_line(&format!("\n{}", text(&fetch_report(&http)?).trim_end()))?;
+                let report = fetch_report(&http)?;
+                for pending in &report.deployments {
+                    print_line(&super::rules::pending::text(pending))?;
+                }
+                print_line(&format!("\n{}", text(&report).trim_end()))?;
             }
         }
 
@@ -95,6 +101,7 @@ fn add_statistics(line: &mut Map<String, Json>, node: &ServerAddress, host_id: i
     let report = fetch_report(node)?;
     line.insert("disk_tier".to_string(), json!(report.disk_tier));
     line.insert("capacity".to_string(), json!(report.capacity));
+    line.insert("deployments".to_string(), json!(report.deployments));
     line.insert("storage".to_string(), json!({ "tables": report.storage.tables }));
 
     // The leader answers `@Statistics`, with the rows of all members.

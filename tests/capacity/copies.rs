@@ -1,6 +1,6 @@
 //! Entity copies on a real server: backfill from disk, crash recovery and concurrent decisions.
 
-use crate::support::{Server, Settings, http};
+use crate::support::{Server, Settings, http, wait};
 use serde_json::json;
 use std::{net::SocketAddr, ops::Range, thread};
 
@@ -60,19 +60,20 @@ fn backfill_survives_restart_and_races_have_one_winner() {
     sql("INSERT INTO visits SELECT n, -n, MOD(n, 100), NOW FROM GENERATE_SERIES(1, 10000) AS g(n)");
     http::post_ok(address, "/api/v1/admin/snapshot", &json!({}));
 
-    sql("CREATE INDEX of_device ON visits (device, at)");
-    deploy(&format!("{POLICY}{RULE}"));
+    // The server stops while the client is still waiting for the activation.
+    let schema = format!("{SCHEMA} CREATE INDEX of_device ON visits (device, at);");
+    let request =
+        json!({ "files": { "schema.sql": schema, "visit.toml": format!("{POLICY}{RULE}") } }).to_string();
+    let client =
+        thread::spawn(move || http::post(address, "/api/v1/packs/p", "application/json", &request).is_ok());
     server.wait_for_log("building entity copies");
-    race(address, 0..1, 100);
     server.kill();
-
-    // On a busy machine, the backfill can finish before the kill.
-    let was_complete = server.log().contains("entity copies are complete");
+    client.join().expect("the client ends");
     server.restart();
-    race(address, 1..10, 100);
-    if !was_complete {
-        server.wait_for_log("entity copies are complete");
-    }
+
+    let progress = || http::get(address, "/api/v1/packs/p/pending").expect("a response").json();
+    wait::until_true(|| progress() == json!({ "pending": null })).expect("the rules are activated");
+    race(address, 0..10, 100);
 
     for device in 0..100 {
         assert_eq!(visit(address, 6, device), if device < 10 { 106 } else { 100 }, "device {device}");

@@ -131,6 +131,8 @@ for action in ["/report", "/rollback"]:
     send("post", PACK + action, {})
 send("post", PACK + "/export", {"policy": "unknown"}, status=422)
 send("get", PACK + "/history")
+for method in ["get", "delete"]:
+    send(method, PACK + "/pending")
 send("post", POLICY + "/run", policy="nightly")
 send("post", PACK + "/erase", {"entity": "wallet", "key": "w"})
 MODEL, sha256 = "model-files/{sha256}", hashlib.sha256(b"abc").hexdigest()

@@ -81,6 +81,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("http", "PUT /api/v1/packs/bonus/drafts/a", "rules"),
     ("http", "POST /api/v1/packs/bonus/export", "rules"),
     ("http", "POST /api/v1/packs/bonus/rollback", "rules"),
+    ("http", "DELETE /api/v1/packs/bonus/pending", "rules"),
     ("http", "POST /api/v1/packs/bonus/erase", ""),
     ("http", "GET /api/v1/packs/bonus/policies/claims/reviews", "review"),
     ("http", "POST /api/v1/packs/bonus/policies/claims/labels", "review"),

@@ -27,7 +27,10 @@ use tollgate_rules::{
     Diagnostic,
     compile::costs,
     deploy::{
-        deployments::{DeploymentEntry, DeploymentKind, DeploymentTerms, DeploymentsRead, common_base},
+        deployments::{
+            DeploymentEntry, DeploymentKind, DeploymentProgress, DeploymentTerms, DeploymentsRead,
+            common_base,
+        },
         diff::Difference,
     },
     model::{Guard, Ruleset, iso},
@@ -37,6 +40,7 @@ use tollgate_schema::catalog::PackDef;
 use tollgate_services::rules::{
     conflict::WorkingCopy,
     deployment::{DeployRequest, Receipt, active_pack, active_ruleset, version},
+    pending,
 };
 use utoipa::ToSchema;
 
@@ -53,6 +57,8 @@ pub(crate) fn routes() -> Routes {
         route!(diff_pack, Read(Rules), Leader, Retry),
         route!(shadow_pack, Change(Rules), Leader, Retry),
         route!(roll_back_pack, Change(Rules), Leader, Retry),
+        route!(get_pending_deployment, Read(Decisions), Leader, Retry),
+        route!(cancel_pending_deployment, Change(Rules), Leader, Retry),
         route!(get_pack_history, Read(Decisions), Leader, Retry),
     ]
 }
@@ -324,6 +330,8 @@ pub struct DeployResult {
     pub before: Option<String>,
     /// Whether the change awaits approval by a second user.
     pub proposal: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<DeploymentProgress>,
     pub guards: Vec<RuleGuard>,
     pub warnings: Vec<String>,
 }
@@ -343,11 +351,12 @@ async fn deploy_response(
         version: versions.and_then(|versions| versions.number(receipt.ruleset)),
         before: active_pack(before, name).ok().map(|pack| active_ruleset(before, pack).to_string()),
         proposal: receipt.is_proposal,
+        pending: receipt.pending,
         guards: active_pack(&context.router.registry(), name).map(guards_of).unwrap_or_default(),
         warnings: receipt.warnings,
     };
 
-    (if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, Json(body))
+    (if body.proposal || body.pending.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK }, Json(body))
 }
 
 /// A pack to deploy.
@@ -401,7 +410,7 @@ pub struct GuardSettings {
     request_body = PackDeployment,
     responses(
         (status = 200, description = "The pack is active.", body = DeployResult),
-        (status = 202, description = "The change awaits approval by a second user.", body = DeployResult),
+        (status = 202, description = "The change awaits approval, or is pending.", body = DeployResult),
     ),
 )]
 async fn deploy_pack(
@@ -568,6 +577,8 @@ pub struct ShadowResult {
     pub pack: String,
     /// The version that runs in shadow mode, or null if the shadow was stopped.
     pub ruleset: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<DeploymentProgress>,
     pub warnings: Vec<String>,
 }
 
@@ -583,7 +594,10 @@ pub struct ShadowResult {
         ("If-Match" = Option<String>, Header, nullable = false, description = "The expected active ruleset."),
     ),
     request_body = PackCandidate,
-    responses((status = 200, description = "The shadow was started or stopped.", body = ShadowResult)),
+    responses(
+        (status = 200, description = "The shadow was started or stopped.", body = ShadowResult),
+        (status = 202, description = "The shadow waits for its entity copies.", body = ShadowResult),
+    ),
 )]
 async fn shadow_pack(
     State(context): AppState,
@@ -591,7 +605,7 @@ async fn shadow_pack(
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
     JsonBody(request): JsonBody<PackCandidate>,
-) -> Result<Json<ShadowResult>> {
+) -> Result<(StatusCode, Json<ShadowResult>)> {
     let name = deployed_pack(&context, &name)?.name;
     let stops_shadow = request.files.is_empty();
     let receipt = deploy_request((&context, &name), &caller, &headers, request.author, request.note)
@@ -599,11 +613,14 @@ async fn shadow_pack(
         .shadow(&context.rules, candidate(name.clone(), request.files)?)
         .await?;
 
-    Ok(Json(ShadowResult {
+    let result = ShadowResult {
         pack: name,
         ruleset: (!stops_shadow).then(|| receipt.ruleset.to_string()),
+        pending: receipt.pending,
         warnings: receipt.warnings,
-    }))
+    };
+
+    Ok((if result.pending.is_some() { StatusCode::ACCEPTED } else { StatusCode::OK }, Json(result)))
 }
 
 /// The target of a rollback.
@@ -631,7 +648,7 @@ pub struct RollbackRequest {
     request_body = RollbackRequest,
     responses(
         (status = 200, description = "The earlier version is active.", body = DeployResult),
-        (status = 202, description = "The change awaits approval by a second user.", body = DeployResult),
+        (status = 202, description = "The change awaits approval, or is pending.", body = DeployResult),
     ),
 )]
 async fn roll_back_pack(
@@ -689,4 +706,40 @@ async fn get_pack_history(State(context): AppState, Path(name): Path<String>) ->
         history: lines.iter().map(|line| line.describe(&versions)).collect(),
         guards: guards_of(&pack),
     }))
+}
+
+/// A pack's pending or failed deployment, which is null if it has none.
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct PendingResult {
+    pub pending: Option<DeploymentProgress>,
+}
+
+/// Get the progress of a pending deployment
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs/{pack}/pending",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name.")),
+    responses((status = 200, description = "The deployment, if any.", body = PendingResult)),
+)]
+async fn get_pending_deployment(
+    State(context): AppState,
+    Path(name): Path<String>,
+) -> Result<Json<PendingResult>> {
+    Ok(Json(PendingResult { pending: pending::progress(&context.rules, &name).await? }))
+}
+
+/// Cancel a pending deployment
+#[utoipa::path(
+    delete,
+    path = "/api/v1/packs/{pack}/pending",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name.")),
+    responses((status = 200, description = "The canceled deployment, if any.", body = PendingResult)),
+)]
+async fn cancel_pending_deployment(
+    State(context): AppState,
+    Path(name): Path<String>,
+) -> Result<Json<PendingResult>> {
+    Ok(Json(PendingResult { pending: pending::cancel(&context.rules, &name).await? }))
 }

@@ -198,18 +198,27 @@ impl Program {
     /// Returns whether any expression may read a column of a history. `source` holds the indexes of the
     /// entity and its history, whose table is `table`.
     pub fn reads_column(&self, source: (usize, usize), table: &TableDef, column: usize) -> bool {
+        self.history_columns(source, table).contains(&column)
+    }
+
+    /// Returns all columns for which [`Program::reads_column`] holds.
+    pub fn history_columns(&self, source: (usize, usize), table: &TableDef) -> Vec<usize> {
         let code = self.code();
         let mut roots = Vec::new();
-        let wanted = ColumnLocation::new(table.layout.slots[column], table.columns[column].column_type);
         for aggregate in self.aggregates_over(source) {
             aggregate.visit_row_parts(|part| roots.push(part));
         }
 
         // Include nested scans, which can refer to the enclosing row.
         let parts = reachable(roots, |id, pending| code.visit_parts(id, |part| pending.push(part)));
-        parts
-            .into_iter()
-            .any(|id| matches!(code.node(id), Node::Column { location, .. } if *location == wanted))
+        let is_read = |column: &usize| {
+            let wanted = ColumnLocation::new(table.layout.slots[*column], table.columns[*column].column_type);
+            parts
+                .iter()
+                .any(|id| matches!(code.node(*id), Node::Column { location, .. } if *location == wanted))
+        };
+
+        (0..table.columns.len()).filter(is_read).collect()
     }
 
     /// Returns how expressions read a history. `source` holds the indexes of the entity and its history.

@@ -3,7 +3,9 @@
 //! A change comes from DDL, a pack deployment or the schema files at startup. The last applied declarations
 //! are stored in a system table, so a restart applies only those that have changed.
 
+pub mod builds;
 pub(crate) mod derived;
+mod staging;
 mod start;
 mod topic_owners;
 
@@ -53,6 +55,9 @@ pub struct SchemaChange {
     emptied_logs: Vec<i64>,
     /// The packs whose deployed version takes precedence over a different version in the schema files.
     retained_packs: Vec<String>,
+    /// The purpose of the change, for [`SchemaChange::stage`].
+    request: Option<builds::Request>,
+    staged: builds::Staged,
 }
 
 /// The `configured_us` value for a standalone server. It is later than any stored deployment, so the server's
@@ -221,11 +226,26 @@ impl SchemaChange {
     fn new(
         registry: &Registry,
         before: Arc<Catalog>,
-        after: Catalog,
+        mut after: Catalog,
         declared: Option<Declarations>,
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
+        // Rules must not depend on the temporary indexes of a pending deployment.
+        for table in &mut after.tables {
+            staging::remove_temporary_indexes(table);
+        }
+
         let after = derived::with_derived_tables(&before, Arc::new(after).into());
+        SchemaChange::validated(registry, before, after, declared, now_us)
+    }
+
+    fn validated(
+        registry: &Registry,
+        before: Arc<Catalog>,
+        after: CompiledCatalog,
+        declared: Option<Declarations>,
+        now_us: i64,
+    ) -> Result<SchemaChange, SchemaChangeError> {
         registry.check(&after)?;
         if let Some(error) = constraints::broken_by_change(&before, &after) {
             return Err(RegistryError::Sql(error).into());
@@ -263,12 +283,35 @@ impl SchemaChange {
             rules,
             emptied_logs: Vec::new(),
             retained_packs: Vec::new(),
+            request: None,
+            staged: builds::Staged::default(),
         })
     }
 
     /// Returns whether the change adds or drops a pack, or modifies a pack's rules, shadow or guards.
     pub fn changes_packs(&self) -> bool {
         !self.rules.deployments.is_empty() || self.before.packs.len() != self.after.packs.len()
+    }
+
+    /// Returns whether the change affects anything but packs and the system objects that come with them.
+    pub fn changes_schema(&self) -> bool {
+        let Catalog { tables, topics, procedures, query_views, tasks, roles, packs: _ } = &*self.before;
+        let after = &self.after;
+        let [old, new] = [tables, &after.tables].map(|tables| {
+            let mut tables = tables.clone();
+            for table in &mut tables {
+                staging::remove_temporary_indexes(table);
+            }
+
+            tables.into_iter().enumerate().filter(|(_, table)| !table.is_internal())
+        });
+
+        old.ne(new)
+            || *topics != after.topics
+            || *procedures != after.procedures
+            || *query_views != after.query_views
+            || *tasks != after.tasks
+            || *roles != after.roles
     }
 
     /// Returns the packs that [`SchemaChange::by_schemas`] leaves unchanged even though their files differ.
@@ -376,6 +419,7 @@ impl Task for SchemaChange {
             return Err(Abort::Row("the schema was changed concurrently; try again".to_string()));
         }
 
+        backfill::align_expiry(stores, &self.after)?;
         for (partition, store) in stores.iter_mut().enumerate() {
             let changed = match self.prepared.get(partition) {
                 Some(prepared) => {
@@ -393,6 +437,7 @@ impl Task for SchemaChange {
             }
             if partition == 0 {
                 self.rules.persist(store, self.now_us)?;
+                self.staged.persist(store, self.now_us)?;
                 stored_models::record_change(store, &self.before, self.now_us)?;
             }
 
@@ -402,7 +447,7 @@ impl Task for SchemaChange {
         }
 
         lists::deploy(stores, &self.rules.lists, self.now_us)?;
-        backfill::schedule(stores, &self.before)?;
+        backfill::schedule(&self.after.policies(), stores, &self.before, self.staged.inline_rows_max)?;
         Ok(vec![0])
     }
 }

@@ -296,7 +296,7 @@ fn read(tx: &mut Tx<'_>, ModelRead { sha256, chunk }: ModelRead) -> Result<Optio
 
 /// Marks a file as deployed. A file of a pack in the server's configuration is stored here, all at once,
 /// because those packs are applied before clients are admitted.
-fn retain(tx: &mut Tx<'_>, sha256: &str) -> Result<(), Abort> {
+pub(crate) fn retain(tx: &mut Tx<'_>, sha256: &str) -> Result<(), Abort> {
     let model = match find(tx, sha256) {
         Some(model) if model.is_verified => model,
         partial => {

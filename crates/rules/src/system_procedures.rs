@@ -4,7 +4,7 @@ use crate::{
     deploy::deployments,
     event_reader::EventReaders,
     model::Policies,
-    runtime::{backfill, labels, ledgers, lists, routing::key_footprint, schedules, suppression, timers},
+    runtime::{labels, ledgers, lists, routing::key_footprint, schedules, suppression, timers},
 };
 use tollgate_procedures::{
     Footprint, abort::Abort, procedure::Procedure, system_call::SystemCall, transaction::MultiTx,
@@ -29,7 +29,6 @@ pub fn system_procedures() -> Vec<Procedure> {
 /// Returns the system procedures that must be rebuilt when the deployed policies change.
 pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
     vec![
-        with_policies(policies, backfill::step).bounded(),
         with_footprint(policies, labels::label, labels::footprint),
         with_footprint(policies, ledgers::statement, |policies, ring, call| {
             call.holding.footprint(policies, ring)

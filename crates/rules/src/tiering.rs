@@ -26,6 +26,7 @@ pub enum TieringError {
 pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId> {
     let mut tables = BTreeSet::from_iter(declared_tables(catalog));
     tables.extend(policies.iter().flat_map(|policy| tables_of(policy)));
+    tables.extend((0..).zip(&catalog.tables).filter_map(|(id, table)| table.derived_from().and(Some(id))));
 
     // Calls are scheduled more cheaply while nothing is on disk, so system tables never move on their own.
     if tables.is_empty() && policies.iter().all(|policy| policy.trigger.is_custom_procedure) {
@@ -33,7 +34,7 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
     }
 
     for (id, table) in (0..).zip(&catalog.tables) {
-        if table.tiered || table.derived_from().is_some_and(|source| tables.contains(&source)) {
+        if table.tiered {
             tables.insert(id);
         }
     }

@@ -9,14 +9,18 @@ use crate::{
     dynamic::{self, RowChange},
     key::{self, KeyColumn},
     shape::{Partitioning, Shape, key_columns},
+    tier::Direction,
 };
 use smallvec::SmallVec;
 use std::ops::{Bound, Deref, RangeInclusive};
 use tollgate_schema::{
     catalog::{Catalog, TableId, TableKind, TableOrganization},
     decision_tables::DecisionTable,
+    derived::CUTOFFS,
+    record,
     ring::Ring,
-    row::{RowBuf, RowRef, Slot},
+    row::{RowBuf, RowRef, Slot, split_tail_value},
+    value::Value,
 };
 
 /// The reason that queued changes were not delivered. The transaction must be rolled back.
@@ -48,6 +52,10 @@ pub(crate) struct CopyShape {
     time_offset: usize,
     /// The columns by which that index sorts rows with the same key and timestamp.
     tie_breakers: Vec<KeyColumn>,
+    /// The offset and the encoded NULL of each omitted fixed-width column.
+    omitted_fixed: Vec<(usize, Vec<u8>)>,
+    /// Whether the copy omits each variable-length column, in storage order.
+    omitted_tail: Vec<bool>,
 }
 
 /// Links the shapes of copies and their sources, and marks the event tables.
@@ -72,11 +80,20 @@ impl CopyShape {
         let Slot::Fixed { offset } = copy.layout.slots[time] else { return None };
 
         let table = catalog.tables.get(usize::from(source))?;
-        let index = table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?;
-        let mut tie_breakers = table.indexes[index].columns[2..].to_vec();
-        if let TableKind::Table(TableOrganization::History { key, time }) = table.kind {
-            // The entries of a history index end with the source's own clustering key and timestamp.
-            tie_breakers.extend([key, time]);
+        let index = table.history_index(key, time)?;
+
+        let mut omitted_fixed = Vec::new();
+        let mut omitted_tail = vec![false; copy.layout.tail_columns];
+        for (position, column) in copy.columns.iter().enumerate() {
+            match copy.layout.slots[position] {
+                _ if !column.is_omitted() => {}
+                Slot::Tail { ordinal } => omitted_tail[ordinal as usize] = true,
+                Slot::Fixed { offset } => {
+                    let mut null = RowBuf::default();
+                    record::write(&Value::Null, column.column_type, &mut null.fixed, &mut null.tail);
+                    omitted_fixed.push((offset as usize, null.fixed));
+                }
+            }
         }
 
         Some(CopyShape {
@@ -85,8 +102,56 @@ impl CopyShape {
             index,
             key_and_time: key_columns(copy, &[key, time]),
             time_offset: offset as usize,
-            tie_breakers: key_columns(table, &tie_breakers),
+            tie_breakers: key_columns(table, &table.tie_breakers(index)),
+            omitted_fixed,
+            omitted_tail,
         })
+    }
+
+    /// Writes the copy of a source row to `image`.
+    fn project<'i>(&self, row: RowRef<'_>, image: &'i mut RowBuf) -> RowRef<'i> {
+        image.fixed.clear();
+        image.fixed.extend_from_slice(row.fixed);
+        for (offset, null) in &self.omitted_fixed {
+            image.fixed[*offset..][..null.len()].copy_from_slice(null);
+        }
+
+        image.tail.clear();
+        let mut tail = row.tail;
+        for &is_omitted in &self.omitted_tail {
+            let (value, rest) = split_tail_value(tail);
+            image.push_tail(value.filter(|_| !is_omitted));
+            tail = rest;
+        }
+
+        RowBuf::as_ref(image)
+    }
+
+    fn copy_of(&self, row: RowRef<'_>) -> RowBuf {
+        let mut image = RowBuf::default();
+        self.project(row, &mut image);
+        image
+    }
+
+    /// Returns the changes that affect the copy.
+    fn relevant<'c>(&self, changes: &'c [CopyChange]) -> SmallVec<[&'c CopyChange; 4]> {
+        let is_same = |old: &RowBuf, new: &RowBuf| self.copy_of(old.as_ref()) == self.copy_of(new.as_ref());
+        let mut relevant = SmallVec::<[&CopyChange; 4]>::new();
+
+        for change in changes.iter().filter(|change| change.source == self.source) {
+            match (relevant.last().copied(), &change.old, &change.new) {
+                (_, Some(old), Some(new)) if is_same(old, new) => {}
+                // An update of a history table deletes its rows, and then inserts them in the opposite order.
+                (Some(CopyChange { old: Some(old), new: None, .. }), None, Some(new))
+                    if is_same(old, new) =>
+                {
+                    relevant.pop();
+                }
+                _ => relevant.push(change),
+            }
+        }
+
+        relevant
     }
 
     /// Sorts rows with equal timestamps, given newest first, as a reverse scan of the source's index in all
@@ -146,23 +211,49 @@ impl Store {
         partition_of(self.shapes[usize::from(table)].partitioning, self.placement()?.0, row)
     }
 
+    /// Returns a source row as the entity copy `copy` holds it.
+    pub fn copied_row(&self, copy: TableId, row: RowRef<'_>) -> RowBuf {
+        self.copy_shape(copy).0.copy_of(row)
+    }
+
+    /// Returns the position of the source's index that [`backfill_copy`] reads.
+    pub fn backfill_index(&self, copy: TableId) -> usize {
+        self.copy_shape(copy).0.index
+    }
+
+    /// Returns a cutoff that covers all rows that this partition has expired from `table`. See [`CUTOFFS`].
+    pub fn recorded_cutoff(&self, table: TableId) -> Option<i64> {
+        let cutoffs = self.catalog.find(CUTOFFS)?;
+        let row = self.row(cutoffs, self.find_int(cutoffs, table.into())?);
+        record::column_value(self.catalog.table(cutoffs), row, 1).as_integer()
+    }
+
+    /// Records that rows before `cutoff` have expired, if `table` is derived or has copies.
+    pub(crate) fn record_cutoff(&mut self, table: TableId, cutoff: i64) {
+        let has_copies = !self.shapes[usize::from(table)].copies.is_empty();
+        if (has_copies || self.catalog.table(table).derived_from().is_some())
+            && self.recorded_cutoff(table) < Some(cutoff)
+            && let Some(cutoffs) = self.catalog.find(CUTOFFS)
+        {
+            let row = [Value::Integer(table.into()), Value::BigInt(cutoff)];
+            dynamic::upsert(self, cutoffs, &row, &[], 0).expect("expiry may write during a shortage");
+        }
+    }
+
     fn copy_shape(&self, copy: TableId) -> (&CopyShape, &Ring) {
         let shape = self.shapes[usize::from(copy)].copy.as_ref().expect("the table is a copy");
         (shape, self.placement().expect("only partitions use copies").0)
     }
 }
 
-/// The maximum number of rows with equal timestamps that a reader of a copy sorts.
-const TIES_MAX: usize = 256;
-
 impl<'a> Timeline<'a> {
     /// Works like [`Timeline::visit`] on a copy, but visits equal timestamps in the order of the source.
     ///
-    /// If too many rows share a timestamp, stops before them and returns it. Sorting them would be slow for a
-    /// caller that needs only a few, so the caller must continue in the source.
+    /// If more than `ties_max` rows share a timestamp, stops before them and returns it.
     pub fn visit_copy(
         &self,
         times: RangeInclusive<i64>,
+        ties_max: usize,
         mut visit: impl FnMut(RowRef<'a>) -> bool,
     ) -> Option<i64> {
         let (shape, ring) = self.stores[0].copy_shape(self.table);
@@ -181,10 +272,10 @@ impl<'a> Timeline<'a> {
                 return false;
             }
             ties.push(row);
-            ties.len() <= TIES_MAX
+            ties.len() <= ties_max
         });
 
-        if ties.len() > TIES_MAX {
+        if ties.len() > ties_max {
             return Some(time_of(ties[0]));
         }
 
@@ -206,9 +297,18 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
         }
 
         let shapes = stores[from].shapes.clone();
-        for CopyChange { source, old, new, .. } in std::mem::take(&mut stores[from].copy_changes) {
-            for &copy in &shapes[usize::from(source)].copies {
-                let [old, new] = [&old, &new].map(|row| {
+        let changes = std::mem::take(&mut stores[from].copy_changes);
+        let mut old_image = RowBuf::default();
+        let mut new_image = std::mem::take(&mut stores[from].spare_row);
+
+        let mut sources: SmallVec<[TableId; 4]> = changes.iter().map(|change| change.source).collect();
+        sources.sort_unstable();
+        sources.dedup();
+
+        for &copy in sources.iter().flat_map(|source| &shapes[usize::from(*source)].copies) {
+            let shape = shapes[usize::from(copy)].copy.as_ref().expect("the table is a copy");
+            for CopyChange { old, new, .. } in shape.relevant(&changes) {
+                let [old, new] = [(old, &mut old_image), (new, &mut new_image)].map(|(row, image)| {
                     let row = row.as_ref()?.as_ref();
                     let partition = stores[from].partition_of_row(copy, row)?;
                     let position = position_of(stores, partition);
@@ -216,7 +316,7 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
                         missing.push(partition);
                     }
 
-                    Some((position?, row))
+                    Some((position?, shape.project(row, image)))
                 });
 
                 // Once a partition is missing, the loop continues only to report all missing ones together.
@@ -225,6 +325,8 @@ pub fn deliver_copies(stores: &mut [&mut Store]) -> Result<(), DeliveryError> {
                 }
             }
         }
+
+        stores[from].spare_row = new_image;
     }
 
     missing.sort_unstable();
@@ -258,8 +360,11 @@ fn apply_change(
     Ok(())
 }
 
-/// Copies about `rows_max` source rows of one partition, starting at index key `from`. Returns the key at
-/// which to resume, or `None` at the end. `stores` must hold all partitions.
+/// The approximate limit on the rows that one step of a backfill writes.
+const STEP_BYTES_MAX: usize = 1 << 20;
+
+/// Copies about `rows_max` source rows of one partition, starting at index key `from`. Returns their number,
+/// and the key at which to resume unless they were the last. `stores` must hold all partitions.
 ///
 /// Repeating a step is harmless, and the source may change between steps.
 pub fn backfill_copy(
@@ -268,46 +373,57 @@ pub fn backfill_copy(
     partition: u16,
     from: &[u8],
     rows_max: usize,
-) -> Result<Option<Vec<u8>>, WriteError> {
+) -> Result<(usize, Option<Vec<u8>>), WriteError> {
     let store = &*stores[usize::from(partition)];
     let (shape, _) = store.copy_shape(copy);
     let mut groups = Vec::<(Vec<u8>, Vec<RowBuf>)>::new();
     let mut next = None;
-    let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
+
+    // Rows without a key come first, and are not copied.
+    let mut null = Vec::new();
+    dynamic::push_value(&Value::Null, shape.key_and_time[0].column_type, &mut null);
+    let from = if from.is_empty() { Bound::Excluded(&null[..]) } else { Bound::Included(from) };
+    let rows =
+        store.reader(shape.source).index_range(shape.index, from, Bound::Unbounded, Direction::Forward);
 
     // Stop only between groups of equal key and timestamp, because the next step resumes at a key.
-    for (count, row) in store.index_range(shape.source, shape.index, from, Bound::Unbounded).enumerate() {
-        let key = key::of_row(row, &shape.key_and_time);
+    for (count, row) in rows.enumerate() {
+        let row = shape.copy_of(row.row());
+        let key = key::of_row(row.as_ref(), &shape.key_and_time);
         match groups.last_mut() {
-            Some((last, rows)) if *last == key => rows.push(row.to_buf()),
+            Some((last, rows)) if *last == key => rows.push(row),
             _ if count >= rows_max => {
                 next = Some(key);
                 break;
             }
-            _ => groups.push((key, vec![row.to_buf()])),
+            _ => groups.push((key, vec![row])),
         }
     }
 
+    let mut copied = 0;
+    let mut bytes_left = STEP_BYTES_MAX;
     for (key, rows) in groups {
         // An incomplete group is repeated by the next step, which skips the rows that it already has.
         if let Some(target) = stores[0].partition_of_row(copy, rows[0].as_ref())
-            && !backfill_group(stores[usize::from(target)], copy, partition, &rows, rows_max)?
+            && !backfill_group(stores[usize::from(target)], copy, partition, &rows, &mut bytes_left)?
         {
-            return Ok(Some(key));
+            return Ok((copied, Some(key)));
         }
+
+        copied += rows.len();
     }
 
-    Ok(next)
+    Ok((copied, next))
 }
 
 /// Makes the copy agree with `rows`: all source rows of one partition, key and timestamp, in index order.
-/// Returns `false` if that needs more than `rows_max` inserts and is therefore incomplete.
+/// Returns `false` if that exhausts `bytes_left` and is therefore incomplete.
 fn backfill_group(
     target: &mut Store,
     copy: TableId,
     partition: u16,
     rows: &[RowBuf],
-    rows_max: usize,
+    bytes_left: &mut usize,
 ) -> Result<bool, WriteError> {
     debug_assert!(!rows.is_empty(), "a group is created with its first row");
 
@@ -325,8 +441,14 @@ fn backfill_group(
         target.delete_equal(copy, row.as_ref())?;
     }
 
-    for row in rows[matching..].iter().take(rows_max) {
+    for row in &rows[matching..] {
+        if *bytes_left == 0 {
+            return Ok(false);
+        }
+
         target.insert(copy, row.as_ref())?;
+        *bytes_left = bytes_left.saturating_sub(row.fixed.len() + row.tail.len());
     }
-    Ok(rows.len() - matching <= rows_max)
+
+    Ok(true)
 }

@@ -87,6 +87,7 @@ impl Store {
         let rows_before = self.estimated_count(table);
         let copy_changes = self.copy_changes.len();
         let edits = self.edits.len();
+        let start = self.mark();
         let mut is_complete = excess.is_none();
 
         // A cutoff cannot split rows with equal times, or skip a row whose removal overflows a view's sum.
@@ -95,6 +96,10 @@ impl Store {
             for row in &due {
                 is_complete &= self.delete_expired(table, row.as_ref()).is_ok();
             }
+        }
+
+        if self.mark() != start {
+            self.record_cutoff(table, cutoff + i64::from(excess.is_some()));
         }
 
         self.copy_changes.truncate(copy_changes);

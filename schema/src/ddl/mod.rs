@@ -28,7 +28,7 @@ pub use compare::difference;
 pub use declare::{Declarations, change_warnings, declarations, declare, declare_except, topic_key};
 pub use error::{DdlError, DdlErrorKind, DdlWarning, Position, Result};
 pub use migration::{Migration, migration};
-pub use render::{pack_text, public_statements, render, table_clauses, table_text};
+pub use render::{column_text, pack_text, public_statements, render, table_clauses, table_text};
 pub use script::{
     CallSyntaxError, FindFile, Piece, PieceKind, Source, join_preserving_positions, parse_call, pieces,
 };

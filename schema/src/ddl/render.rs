@@ -221,7 +221,8 @@ pub(super) fn ttl_text(table: &TableDef) -> Option<String> {
     ))
 }
 
-pub(super) fn column_text(column: &ColumnDef) -> String {
+/// Renders the definition of a column.
+pub fn column_text(column: &ColumnDef) -> String {
     render_to_string(|out| write_columns(out, std::slice::from_ref(column)))
 }
 

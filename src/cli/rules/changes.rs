@@ -2,7 +2,7 @@
 
 use super::{
     api::{Api, Attribution, Column, cell, path, table},
-    html_report, models, pull, replay, reports,
+    html_report, models, pending, pull, replay, reports,
 };
 use crate::cli::{explain::version_suffix, options, output::sanitized, time};
 use anyhow::{Context, Result, ensure};
@@ -77,6 +77,14 @@ pub(super) enum Change {
         to: Option<String>,
         #[command(flatten)]
         attribution: Attribution,
+    },
+    /// Show the progress of a deployment that waits for indexes or entity copies
+    Pending {
+        #[command(flatten)]
+        pack: Pack,
+        /// Cancel the deployment and keep the active rules
+        #[arg(long)]
+        cancel: bool,
     },
     /// Show a pack's change history
     History(Pack),
@@ -168,9 +176,12 @@ impl LocalPack {
     fn shadow(&self, end: bool, attribution: Attribution) -> Result<ExitCode> {
         let files = if end { Files::new() } else { self.upload()? };
         let request = PackCandidate { files, author: attribution.author(), note: attribution.reason };
-        let result = self.api.post(&self.path(&["shadow"]), &request)?;
+        let mut result: ShadowResult = self.api.post(&self.path(&["shadow"]), &request)?;
+        if let Some(progress) = result.pending.take() {
+            pending::wait(&self.api, &progress)?;
+        }
 
-        self.api.print(&result, |ShadowResult { pack, ruleset, warnings }| {
+        self.api.print(&result, |ShadowResult { pack, ruleset, warnings, .. }| {
             if end {
                 return format!("{pack}: shadow mode ended");
             }
@@ -213,8 +224,9 @@ impl Change {
             Change::Rollback { pack, to, attribution } => {
                 let to = to.map(VersionReference::Text);
                 let request = RollbackRequest { to, author: attribution.author(), note: attribution.reason };
-                pack.api.print(&pack.api.post(&pack.path("rollback"), &request)?, deployment_text)
+                finish_deployment(&pack.api, pack.api.post(&pack.path("rollback"), &request)?)
             }
+            Change::Pending { pack, cancel } => pending::run(&pack.api, &pack.path("pending"), cancel),
             Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, history),
             Change::Report { pack, period: Period { since, until }, options } => {
                 let request = ReportRequest { since, until, ranking: options.ranking() };
@@ -246,7 +258,7 @@ impl Deploy {
                 "warning: {error:#}; the next deployment cannot distinguish your changes from those of others"
             );
         }
-        self.local.api.print(&result, deployment_text)
+        finish_deployment(&self.local.api, result)
     }
 
     /// Runs a backtest to predict how often each changed rule declines.
@@ -269,6 +281,20 @@ fn print_warnings(warnings: &[String]) {
         let lines: Vec<_> = warning.lines().map(sanitized).collect();
         eprintln!("warning: {}", lines.join("\n"));
     }
+}
+
+/// Waits for a deployment if it is pending, and prints its result.
+fn finish_deployment(api: &Api, mut result: DeployResult) -> Result<ExitCode> {
+    if let Some(progress) = result.pending.take() {
+        // The user can still cancel the deployment because of a warning.
+        print_warnings(&result.warnings);
+
+        let active = pending::wait(api, &progress)?;
+        result.version = active.version;
+        result.guards = active.guards;
+    }
+
+    api.print(&result, deployment_text)
 }
 
 fn deployment_text(result: &DeployResult) -> String {

@@ -7,6 +7,7 @@ mod changes;
 mod html_report;
 mod import;
 mod models;
+pub(super) mod pending;
 mod pull;
 mod replay;
 mod reports;

@@ -2,11 +2,24 @@
 
 import { ownDraftName } from "../lib/draft.js";
 import { dateTime, number, plural } from "../lib/format.js";
+import { useQuery } from "../lib/hooks.js";
+import { get, remove } from "../lib/http.js";
 import { consoleUrl } from "../lib/links.js";
-import { shortId, versionLabel } from "../lib/packs.js";
+import { packPath, shortId, versionLabel } from "../lib/packs.js";
 import { urlWith } from "../lib/router.js";
-import { html } from "../vendor/preact.js";
-import { ActionError, Badge, Button, Notice, PageHeader, Select, Tabs, openDialog } from "./index.js";
+import { hasPermission } from "../lib/session.js";
+import { html, useEffect } from "../vendor/preact.js";
+import {
+  ActionError,
+  Badge,
+  Button,
+  Notice,
+  PageHeader,
+  Progress,
+  Select,
+  Tabs,
+  openDialog,
+} from "./index.js";
 
 const byAuthor = (entry) => (entry?.author ? ` by ${entry.author}` : "");
 
@@ -42,6 +55,7 @@ export function PackHeader({ pack, draft, tab, onChanged, children }) {
       html`<${DraftBar} pack=${pack} draft=${draft} tab=${tab} onChanged=${onChanged} />
       <${DraftProblem} pack=${pack} draft=${draft} onChanged=${onChanged} />`
     }
+    ${pack.pending && html`<${PendingDeployment} pack=${pack} onChanged=${onChanged} />`}
     <${PackNotices} pack=${pack} />`;
 }
 
@@ -120,6 +134,35 @@ async function update(draft, active, onChanged) {
       onSubmit: rebase,
     });
   }
+}
+
+/** The progress of a deployment that waits for indexes or entity copies. Reloads the pack when it ends. */
+function PendingDeployment({ pack, onChanged }) {
+  const path = packPath(pack.pack, "pending");
+  const { data } = useQuery(() => get(path), [path, pack.pending.requested_at], { pollMs: 1000 });
+  const { pending } = data ?? pack;
+  useEffect(() => {
+    if (!pending) onChanged?.();
+  }, [!pending]);
+  if (!pending) return null;
+
+  const { kind, ruleset, phase, rows_done, rows_total, error } = pending;
+  const subject = `${kind} of ${versionLabel(pack, ruleset)}`;
+  const discard = () =>
+    openDialog({
+      title: `Discard the ${subject}`,
+      description: "The active rules are not affected.",
+      submit: "Discard",
+      danger: true,
+      onSubmit: () => remove(path).then(() => onChanged?.()),
+    });
+  const actions = hasPermission("RULES") && html`<${Button} small onClick=${discard}>Discard…<//>`;
+  if (error) {
+    return html`<${Notice} tone="danger" title="The ${subject} failed" actions=${actions}>${error}<//>`;
+  }
+  return html`<${Notice} tone="info" title="The ${subject} is pending" actions=${actions}>
+    The active rules decide until its indexes and entity copies are built.
+    <${Progress} progress=${phase} done=${rows_done} of=${rows_total} /><//>`;
 }
 
 function PackNotices({ pack }) {

@@ -13,15 +13,16 @@ export function versionLabel(pack, ruleset) {
   return version ? `version ${version}` : `ruleset ${shortId(ruleset)}`;
 }
 
-/** Adds `history`, the latest `deployment`, the pending `proposals` and the `drafts` to a pack. */
+/** Adds `history`, the latest `deployment`, the `pending` one, the `proposals` and the `drafts`. */
 async function withDetails(pack) {
-  const [{ history }, { drafts = [] }] = await Promise.all([
+  const [{ history }, { pending }, { drafts = [] }] = await Promise.all([
     get(packPath(pack.pack, "history")),
+    get(packPath(pack.pack, "pending")),
     hasPermission("RULES") ? get(packPath(pack.pack, "drafts")) : {},
   ]);
   const last = history.findLastIndex(isActivation);
   const proposals = history.slice(last + 1).filter(({ kind }) => kind === "proposal");
-  return { ...pack, history, proposals, drafts, deployment: history[last] ?? null };
+  return { ...pack, history, pending, proposals, drafts, deployment: history[last] ?? null };
 }
 
 /** Fetches the active packs that `isWanted` selects. */

@@ -29,7 +29,7 @@ use tollgate_registry::stored_models;
 use tollgate_rules::{CompiledCatalog, tiering};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
-    derived::BACKFILLS,
+    derived::{BACKFILLS, CUTOFFS, PENDING_DEPLOYMENTS},
     record::{column_value, decode_row},
     ring::Ring,
     row::RowRef,
@@ -181,6 +181,7 @@ impl Mover<'_> {
             | "TOLLGATE_SCHEMAS"
             | "TOLLGATE_RULESETS"
             | "TOLLGATE_DEPLOYMENTS"
+            | PENDING_DEPLOYMENTS
             | "TOLLGATE_DRAFTS"
             | "TOLLGATE_FORMER_ENTRIES"
             | "TOLLGATE_RUNS"
@@ -199,9 +200,16 @@ impl Mover<'_> {
                 Ok(())
             }
             "TOLLGATE_SESSIONS" => self.sessions(id),
+            // Only the latest cutoff of all partitions matters.
+            CUTOFFS => self.each_row(name, |mover, _, _, row| {
+                let target = column_value(table, row, 0);
+                let expired = target.as_integer().unwrap_or_default() as TableId;
+                let latest = mover.sources.iter().filter_map(|store| store.recorded_cutoff(expired)).max();
+                mover.upsert(0, id, &[target, latest.map_or(Value::Null, Value::BigInt)])
+            }),
             // A backfill is idempotent, so it can start over.
             BACKFILLS => self.each_row(name, |mover, _, _, row| {
-                let values = [column_value(table, row, 0), Value::Varbinary(Vec::new())];
+                let values = [column_value(table, row, 0), Value::Varbinary(Vec::new()), Value::BigInt(0)];
                 (0..all).try_for_each(|target| mover.upsert(target, id, &values))
             }),
             "TOLLGATE_REBASES" => self.each_row(name, |mover, _, _, row| {

@@ -3,6 +3,7 @@
 //! Changes run one at a time. Each is planned and prepared in the background, committed as a multi-partition
 //! transaction, and then announced to the components that depend on the schema.
 
+mod builds;
 mod disk_cost;
 
 use super::{
@@ -33,11 +34,19 @@ use tollgate_procedures::{
 };
 use tollgate_registry::{
     Registry,
-    schema_change::{CONFIGURED_AT_START, CollectReplaced, PreparationStep, SchemaChange, SchemaChangeError},
+    schema_change::{
+        CONFIGURED_AT_START, CollectReplaced, PreparationStep, SchemaChange, SchemaChangeError,
+        builds::Builds,
+    },
     seed_rows, stored_models,
 };
 use tollgate_rules::{
-    CompiledCatalog, deploy::change_warnings, formats::tokens, model_store::ModelSet, tiering,
+    CompiledCatalog,
+    deploy::{change_warnings, deployments::DeploymentProgress},
+    formats::tokens,
+    model::Ruleset,
+    model_store::ModelSet,
+    tiering,
 };
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
@@ -81,6 +90,13 @@ pub struct SchemaChanges {
     /// The registry replaced by the last change. It is retained so that a request does not drop the last
     /// reference on the network thread, where freeing 1,000 rules takes about 1 ms.
     previous_registry: Mutex<Option<Arc<Registry>>>,
+}
+
+/// The outcome of a schema change.
+pub struct Applied {
+    pub warnings: Vec<String>,
+    /// Set if the change is a deployment that has only started its builds.
+    pub pending: Option<DeploymentProgress>,
 }
 
 /// The reason a schema change was rejected.
@@ -173,7 +189,7 @@ impl SchemaChanges {
             Ok((change, warnings.iter().map(ToString::to_string).collect()))
         };
 
-        self.apply_plan(plan).await
+        Ok(self.apply_plan(plan).await?.warnings)
     }
 
     /// Loads the models that the `CREATE PACK` statements in `text` reference.
@@ -217,7 +233,7 @@ impl SchemaChanges {
     pub async fn apply_plan(
         self: &Arc<Self>,
         build_change: impl FnOnce(&Registry, i64) -> PlanResult + Send + 'static,
-    ) -> Result<Vec<String>, SchemaRejection> {
+    ) -> Result<Applied, SchemaRejection> {
         // A separate task survives the caller's cancellation, so a committed change is always announced.
         let changes = self.clone();
         tokio::spawn(forwarded::scope(forwarded::current(), async move {
@@ -227,13 +243,14 @@ impl SchemaChanges {
         .unwrap_or_else(|_| Err(internal_error()))
     }
 
-    async fn change(&self, build_change: ChangeBuilder) -> Result<Vec<String>, SchemaRejection> {
+    async fn change(&self, build_change: ChangeBuilder) -> Result<Applied, SchemaRejection> {
         let _guard = self.change_lock.lock().await;
         let started = clock::now();
         let leader_epoch = self.replication.leadership().leader_epoch;
         let dependents: Vec<_> = self.dependents.lock().iter().filter_map(Weak::upgrade).collect();
 
         let planner = Planner {
+            builds: self.builds().await?,
             registry: self.router.registry(),
             router: self.router.clone(),
             dependents: dependents.clone(),
@@ -246,6 +263,8 @@ impl SchemaChanges {
         let plan = move || planner.plan(build_change).map(|plan| (plan, planner));
         let (Plan { mut change, next, is_prepared, warnings }, planner) = run_in_background(plan).await??;
         let registry = self.router.registry();
+
+        let pending = change.deferred().next().map(|pending| planner.builds.describe(pending));
 
         let mut rows_left = 0;
         let hold = LongestHold::default();
@@ -280,7 +299,7 @@ impl SchemaChanges {
             tracing::info!(
                 kind = entry.kind.name(),
                 pack = entry.pack,
-                ruleset = %tollgate_rules::model::Ruleset(entry.ruleset),
+                ruleset = %Ruleset(entry.ruleset),
                 author = entry.author,
                 "rules changed"
             );
@@ -302,7 +321,7 @@ impl SchemaChanges {
         })
         .await?;
 
-        Ok(warnings)
+        Ok(Applied { warnings, pending })
     }
 
     /// Copies the rows written since the change was prepared, until few enough remain for a short final
@@ -549,6 +568,7 @@ fn changes_only_ttls(before: &Catalog, after: &Catalog) -> bool {
 }
 
 struct Planner {
+    builds: Builds,
     router: Arc<CallRouter>,
     registry: Arc<Registry>,
     dependents: Vec<Arc<dyn SchemaDependent>>,
@@ -560,8 +580,8 @@ struct Planner {
 
 impl Planner {
     fn plan(&self, build_change: ChangeBuilder) -> Result<Plan, SchemaRejection> {
-        let (mut change, mut warnings) = build_change(&self.registry, clock::wall_us())?;
-        let next = Arc::new(self.registry.bind(change.after().clone()));
+        let (change, mut warnings) = build_change(&self.registry, clock::wall_us())?;
+        let mut next = Arc::new(self.registry.bind(change.after().clone()));
 
         for dependent in &self.dependents {
             dependent.check(&next).map_err(|error| SchemaRejection::User(format!("{error:#}")))?;
@@ -570,6 +590,23 @@ impl Planner {
 
         let known = tiering::view_warnings(self.registry.catalog(), self.registry.policies());
         warnings.extend(tiering::view_warnings(next.catalog(), next.policies()).difference(&known).cloned());
+
+        // The checks above cover the final state, so that a deployment does not fail only after its builds.
+        let mut change = change.stage(&self.registry, &self.builds)?;
+        if !Arc::ptr_eq(next.catalog(), change.after()) {
+            next = Arc::new(self.registry.bind(change.after().clone()));
+        }
+
+        for ended in change.ended().iter().filter_map(|pack| self.builds.find(pack)) {
+            let is_continued = change.deferred().any(|pending| pending.ruleset == ended.ruleset)
+                || change.deployments().iter().any(|entry| entry.ruleset == ended.ruleset);
+            if !is_continued && ended.error.is_none() {
+                warnings.push(format!(
+                    "the pending deployment of ruleset {} is canceled",
+                    Ruleset(ended.ruleset)
+                ));
+            }
+        }
 
         // A new TTL is a remedy for a shortage. Its index is then built in place, without copying the table.
         let is_remedy =
@@ -743,7 +780,8 @@ impl Task for StartupTask {
         }
 
         let given_us = self.given_us.unwrap_or(CONFIGURED_AT_START);
-        let change = SchemaChange::by_schemas(&self.registry, stores[0], given_us, clock::wall_us());
+        let builds = Builds::read(stores);
+        let change = SchemaChange::at_startup(&self.registry, stores[0], &builds, given_us, clock::wall_us());
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
             let before = stores[0].catalog().clone();
             change.run(stores)?;
@@ -756,6 +794,13 @@ impl Task for StartupTask {
 
             for warning in skipped {
                 tracing::warn!("{warning}");
+            }
+
+            for pending in change.deferred() {
+                tracing::warn!(
+                    "pack {} will be updated from this node's files once its indexes and entity copies are built",
+                    pending.pack
+                );
             }
 
             for pack in change.retained_packs() {

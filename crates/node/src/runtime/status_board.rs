@@ -17,6 +17,8 @@ pub struct StatusBoard {
     pub snapshots: Mutex<SnapshotMetrics>,
     pub backup: Mutex<BackupStatus>,
     pub recovery: Mutex<RecoveryMetrics>,
+    /// The pending deployments, while this node is the leader.
+    pub deployments: Mutex<Vec<tollgate_rules::deploy::deployments::DeploymentProgress>>,
     pub disk_tier: Mutex<super::disk_tier::DiskTierStats>,
 }
 

@@ -3,7 +3,11 @@
 //! Only declarations that changed since the last start are applied. Changes made to the running server are
 //! preserved unless the files also change the same object.
 
-use super::{SchemaChange, SchemaChangeError, TopicTransfer, stored_declarations};
+use super::{
+    SchemaChange, SchemaChangeError, TopicTransfer,
+    builds::{Builds, DeployOptions},
+    stored_declarations,
+};
 use crate::{registry::Registry, stored_models};
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_rules::{
@@ -51,6 +55,56 @@ impl SchemaChange {
         configured_us: i64,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
+        SchemaChange::by_schemas_except(registry, store, configured_us, now_us, &[])
+    }
+
+    /// Like [`SchemaChange::by_schemas`], but makes a pending deployment of each pack that must wait for
+    /// indexes or derived tables.
+    pub fn at_startup(
+        registry: &Registry,
+        store: &Store,
+        builds: &Builds,
+        configured_us: i64,
+        now_us: i64,
+    ) -> Result<Option<SchemaChange>, SchemaChangeError> {
+        let plan = |skipped: &[String]| {
+            SchemaChange::by_schemas_except(registry, store, configured_us, now_us, skipped)
+        };
+        let newer = builds
+            .pending
+            .iter()
+            .filter(|pending| pending.is_release() && pending.requested_us > configured_us);
+        let mut skipped = Vec::from_iter(newer.map(|pending| pending.pack.clone()));
+        let Some(full) = plan(&skipped)? else { return Ok(None) };
+
+        let mut deferred = Vec::new();
+        for pack in registry.declared().packs.iter().filter(|pack| full.changes_ruleset(&pack.name)) {
+            let options = DeployOptions { changes_schema: true, ..DeployOptions::default() };
+            if let Some(pending) = full.deferral(pack, options, builds) {
+                skipped.push(pack.name.clone());
+                deferred.push((pending, pack.clone()));
+            }
+        }
+
+        // If the earlier rules cannot run on the other new schemas, the new rules must take over at once.
+        if !deferred.is_empty()
+            && let Ok(Some(rest)) = plan(&skipped)
+        {
+            return rest.reserve(registry, builds, Vec::new(), deferred, &full.after).map(Some);
+        }
+
+        let future = full.after.clone();
+        full.reserve(registry, builds, Vec::new(), Vec::new(), &future).map(Some)
+    }
+
+    /// Plans the change, recording the declarations of the `skipped` packs without applying them.
+    fn by_schemas_except(
+        registry: &Registry,
+        store: &Store,
+        configured_us: i64,
+        now_us: i64,
+        skipped: &[String],
+    ) -> Result<Option<SchemaChange>, SchemaChangeError> {
         let schemas = registry.declared();
         let mut declared = ddl::declarations(schemas);
         let last = stored_declarations(store);
@@ -68,7 +122,7 @@ impl SchemaChange {
         let _models = stored_models::load(store);
         let mut start = StartupPlan::new(store, &declared, &last);
         for pack in registry.declared().packs.iter() {
-            start.add_pack(pack, configured_us, now_us);
+            start.add_pack(pack, skipped.contains(&pack.name), configured_us, now_us);
         }
 
         let StartupPlan { present, applied, additive_only, record, retained_packs, .. } = start;
@@ -156,7 +210,7 @@ impl<'a> StartupPlan<'a> {
         }
     }
 
-    fn add_pack(&mut self, pack: &PackDef, configured_us: i64, now_us: i64) {
+    fn add_pack(&mut self, pack: &PackDef, is_skipped: bool, configured_us: i64, now_us: i64) {
         let key = format!("pack {}", pack.name);
         let since = format!("{FILES_SINCE}{}", pack.name);
         if self.last.get(&key) == self.declared.get(&key) {
@@ -189,10 +243,10 @@ impl<'a> StartupPlan<'a> {
         let keys: Vec<_> = pack_schema::declaration_keys(pack).chain([key]).collect();
 
         self.record.insert(since, now_us.to_string());
-        if is_in_history {
+        if is_in_history || is_skipped {
             self.applied
                 .extend(keys.iter().filter_map(|key| Some((key.clone(), self.declared.get(key)?.clone()))));
-            if differs {
+            if differs && !is_skipped {
                 self.retained_packs.push(pack.name.clone());
             }
         } else if active.is_some()

@@ -6,7 +6,7 @@ use tollgate_registry::{Registry, schema_change::SchemaChange, testing::Database
 use tollgate_rules::{
     PolicyName,
     runtime::{
-        backfill::BackfillStep,
+        backfill,
         labels::{EventLabel, Label},
         ledgers::{EntryState, Holding, LedgerAddPoints, LedgerDispute, LedgerStatement},
     },
@@ -14,7 +14,7 @@ use tollgate_rules::{
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};
 
 /// Returns a pack whose response depends on the rows of a device, their labels and their order.
-fn pack(primary_key: &str, reads_device: bool) -> PackDef {
+pub(super) fn pack(primary_key: &str, reads_device: bool) -> PackDef {
     let schema = format!(
         "CREATE TABLE pays (card BIGINT NOT NULL, id BIGINT NOT NULL, device VARCHAR(8), shop INTEGER,
             at TIMESTAMP NOT NULL, label VARCHAR(8){primary_key}) USING TTL 30 DAYS ON COLUMN at;
@@ -48,7 +48,7 @@ fn without_copies() -> Database {
     Database::new(registry.bind(registry.catalog().clone()))
 }
 
-fn derived_tables(database: &Database) -> Vec<String> {
+pub(super) fn derived_tables(database: &Database) -> Vec<String> {
     let catalog = database.catalog();
     assert_eq!(ddl::parse(&ddl::render(&catalog)).unwrap(), *catalog);
     catalog
@@ -59,7 +59,7 @@ fn derived_tables(database: &Database) -> Vec<String> {
         .collect()
 }
 
-fn assert_copies_match(database: &Database) {
+pub(super) fn assert_copies_match(database: &Database) {
     let catalog = database.catalog();
     let copies = Vec::from_iter(catalog.copies_of(catalog.find("pays").unwrap()));
     assert_eq!(copies.len(), 2);
@@ -68,20 +68,32 @@ fn assert_copies_match(database: &Database) {
         let mut expected = database.table("pays");
         expected.rows.retain(|row| !row[copy.partition_column.unwrap()].is_null());
         assert!(!expected.rows.is_empty());
-        assert_eq!(database.table(&copy.name), expected);
+
+        for row in &mut expected.rows {
+            for (value, _) in row.iter_mut().zip(&copy.columns).filter(|(_, column)| column.is_omitted()) {
+                *value = Value::Null;
+            }
+        }
+
+        let [actual, expected] = [database.table(&copy.name).rows, expected.rows].map(|mut rows| {
+            rows.sort_by_cached_key(|row| format!("{row:?}"));
+            rows
+        });
+        assert_eq!(actual, expected);
     }
 }
 
-fn alter(database: &mut Database, text: &str) {
+pub(super) fn alter(database: &mut Database, text: &str) {
     database.change(SchemaChange::by_ddl(database.registry(), text, database.now_us).unwrap().0);
 }
 
-fn backfill(database: &mut Database, rows: u32) -> bool {
-    database.call_system(&BackfillStep { rows }).unwrap()
+pub(super) fn backfill(database: &mut Database, rows: usize) -> bool {
+    let policies = database.registry().policies().clone();
+    backfill::step(&policies, &mut Vec::from_iter(database.stores_mut()), rows).unwrap()
 }
 
 /// Makes one random call and returns its outcome. Many events share a timestamp, and some share an ID.
-fn random_call(database: &mut Database, seed: u64, moves_rows: bool) -> String {
+pub(super) fn random_call(database: &mut Database, seed: u64, moves_rows: bool) -> String {
     let mut random = SmallRng::seed_from_u64(seed);
     let card = random.random_range(0..9_i64);
     let id = random.random_range(0..400_i64);
@@ -129,7 +141,7 @@ fn copies_match_source_and_preserve_answers() {
             assert_eq!(actual, expected, "call {seed}");
         }
 
-        assert!((50..400).contains(&steps), "{steps} backfill steps");
+        assert!((20..400).contains(&steps), "{steps} backfill steps");
         assert_eq!(both.each_ref().map(|harness| derived_tables(&harness.0).len()), [3, 3]);
         assert!(backfill(&mut both[1].0, 1));
 
@@ -164,7 +176,9 @@ fn copies_follow_schema_changes_and_erasure() {
         ("DROP COLUMN note", false),
         ("ALTER COLUMN device VARCHAR(20)", false),
         ("ALTER USING TTL 20 DAYS ON COLUMN at", false),
-        ("ALTER USING TTL 40 DAYS ON COLUMN at", true),
+        ("ALTER USING TTL 40 DAYS ON COLUMN at", false),
+        ("DROP TTL", false),
+        ("ADD USING TTL 40 DAYS ON COLUMN at", false),
         ("ALTER COLUMN shop VARCHAR(20)", true),
     ] {
         alter(&mut harness.0, &format!("ALTER TABLE pays {change}"));
@@ -207,6 +221,90 @@ fn calls_lock_few_partitions_once_the_copies_are_built() {
         let error = database.call("pay", (card, 0, "a", 1, Value::Timestamp(database.now_us))).unwrap_err();
         assert!(error.to_string().contains("already decided with a different card"), "{error}");
     }
+}
+
+#[test]
+fn copies_hold_only_read_columns_and_ignore_updates_of_others() {
+    for primary_key in ["", ", PRIMARY KEY (card, id)"] {
+        let Harness(mut database) = Harness::new(&pack(primary_key, true));
+        alter(&mut database, "ALTER TABLE pays ADD COLUMN note VARCHAR(8)");
+        alter(
+            &mut database,
+            "CREATE PROCEDURE Annotate PARTITION ON TABLE pays COLUMN card AS
+                UPDATE pays SET note = 'seen' WHERE card = ?",
+        );
+
+        let catalog = database.catalog();
+        let held = catalog.copies_of(catalog.find("pays").unwrap()).map(|copy| {
+            let columns = catalog.table(copy).columns.iter().filter(|column| !column.is_omitted());
+            Vec::from_iter(columns.map(|column| column.name.as_str())).join(" ")
+        });
+        assert_eq!(Vec::from_iter(held), ["CARD ID DEVICE AT LABEL", "CARD ID SHOP AT"]);
+
+        for id in 0..20 {
+            let at = Value::Timestamp(database.now_us - id / 2);
+            database.call("PAYS.insert", (1, id, "a", id, at, Value::Null, "new")).unwrap();
+        }
+
+        database.call("Annotate", (1,)).unwrap();
+        assert_eq!(database.last_held().len(), 1);
+        assert_copies_match(&database);
+    }
+}
+
+#[test]
+fn later_label_is_hidden_in_a_copy_that_omits_a_required_column() {
+    let mut pack = pack("", true);
+    pack.files[1].1 = pack.files[1].1.replace("shop INTEGER", "shop INTEGER NOT NULL");
+    let Harness(mut database) = Harness::new(&pack);
+    let start_us = database.now_us - 3_000_000;
+    database.call("pay", (1, 7, "a", 1, Value::Timestamp(start_us))).unwrap();
+
+    let labels =
+        vec![EventLabel { delay_us: Some(2_000_000), ..EventLabel::new("7".to_string(), Some("fraud")) }];
+    let policy = PolicyName { pack: "p".into(), policy: "pay".into() };
+    database.call_system(&Label { policy, column: None, labels }).unwrap();
+
+    let answer = database.call("pay", (2, 8, "a", 1, Value::Timestamp(start_us + 1))).unwrap();
+    assert!(format!("{answer:?}").contains("7 0 7"), "{answer:?}");
+}
+
+#[test]
+fn keyed_table_is_read_from_a_copy_in_the_home_partition() {
+    let mut pack = pack(", PRIMARY KEY (card, id)", true);
+    pack.files[0].1 = pack.files[0].1.replace("'d.pays", "'c.pays").replace("'s.pays", "'c.pays");
+    let Harness(mut database) = Harness::new(&pack);
+    assert_eq!(derived_tables(&database).len(), 1);
+
+    for (id, reason) in [(1, "0 0 0"), (2, "1 0 1"), (3, "3 0 3"), (4, "5 0 6")] {
+        let answer = database.call("pay", (1, id, "a", 1, Value::Timestamp(database.now_us))).unwrap();
+        assert!(format!("{answer:?}").contains(reason), "{answer:?}");
+        assert_eq!(database.last_held().len(), 1);
+    }
+}
+
+#[test]
+fn longer_ttl_expires_all_copies_only_as_far_as_the_most_advanced() {
+    const DAY_US: i64 = 86_400_000_000;
+
+    let Harness(mut database) = Harness::new(&pack("", true));
+    let now_us = database.now_us;
+    for days in 0..50 {
+        let at = Value::Timestamp(now_us - days * DAY_US);
+        database.call("PAYS.insert", (days, days, "a", 1, at, Value::Null)).unwrap();
+    }
+
+    let catalog = database.catalog();
+    let copy = catalog.copies_of(catalog.find("pays").unwrap()).next().unwrap();
+    for store in database.stores_mut() {
+        store.expire(copy, now_us - 40 * DAY_US, 100);
+    }
+
+    let before = derived_tables(&database);
+    alter(&mut database, "ALTER TABLE pays ALTER USING TTL 90 DAYS ON COLUMN at");
+    assert_eq!(derived_tables(&database), before);
+    assert_eq!(database.table("pays").rows.len(), 41);
+    assert_copies_match(&database);
 }
 
 #[test]

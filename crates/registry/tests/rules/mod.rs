@@ -18,6 +18,7 @@ mod lifecycle;
 mod lifetimes;
 mod models;
 mod operations;
+mod pending;
 mod recovery;
 mod registry;
 mod scan_limit;

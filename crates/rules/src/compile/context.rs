@@ -258,7 +258,7 @@ impl<'a> PolicyCompiler<'a> {
                 let table = catalog.table(history.table);
                 let path = table
                     .column(&column)
-                    .and_then(|key| HistoryPath::with_copy(catalog, history.table, key, history.time));
+                    .and_then(|key| HistoryPath::find(table, history.table, key, history.time));
 
                 if path.is_none() && program.reads_history(position, number) {
                     let name = table.name.to_ascii_lowercase();

@@ -116,8 +116,8 @@ fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
         }
     };
 
-    match path.filter(|path| path.is_scattered) {
-        Some(path) if path.wanted_copy.is_some() => format!("{text}, in an entity copy"),
+    match path.filter(|path| path.is_scattered || path.wants_copy) {
+        Some(path) if path.wants_copy => format!("{text}, in an entity copy"),
         Some(_) => format!("{text}, in all partitions"),
         None if sources.entities[entity].is_home => text,
         None => format!("{text}, in another partition"),

@@ -325,7 +325,7 @@ impl PolicyCompiler<'_> {
         self.messages(&event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program);
 
-        let policy = Policy {
+        let mut policy = Policy {
             id: self.id(ruleset),
             trigger: Trigger {
                 procedure: self.procedure_name(),
@@ -343,6 +343,7 @@ impl PolicyCompiler<'_> {
                 system_tables: self.context.system_tables.clone(),
                 records: RecordTables::new(self.context.catalog, &event.table.table_name),
                 backfills: self.context.catalog.find(tollgate_schema::derived::BACKFILLS),
+                wanted_copies: Default::default(),
                 entities,
                 lists: self.lists(&event),
                 lists_table: self.context.lists_table(),
@@ -372,6 +373,7 @@ impl PolicyCompiler<'_> {
             event: event.table,
         };
 
+        routing::bind_copies(self.context.catalog, &mut policy);
         self.validate(&policy, &event.types);
         Some(policy)
     }

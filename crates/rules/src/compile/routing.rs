@@ -4,26 +4,67 @@ use crate::model::{ColumnSource, HistoryRead, Policy, Routing, SideEffect};
 use std::collections::BTreeSet;
 use tollgate_schema::{
     catalog::{Catalog, TableId},
-    derived::Derived,
+    derived::{self, Derived, Wanted},
 };
 
-/// Returns the derived tables without which the policies would lock all partitions.
-pub fn wanted_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> BTreeSet<Derived> {
-    let mut wanted = BTreeSet::new();
+/// Returns the derived tables that the policies need. All readers of an entity's history share one copy.
+pub fn wanted_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> Wanted {
+    let mut wanted = Wanted::new();
     for policy in policies.filter(|policy| policy.stores_decisions()) {
         if policy.checks_ids_globally() {
-            wanted.insert(Derived::DecisionIds { source: policy.event.table });
+            wanted.insert(Derived::DecisionIds { source: policy.event.table }, BTreeSet::new());
         }
 
         for rules in policy.with_follow_ups().chain(policy.shadow.as_deref()) {
-            for (number, entity) in rules.sources.entities.iter().enumerate() {
-                let read = entity.histories_read(number, &rules.logic.program);
-                wanted.extend(read.filter_map(|path| path.wanted_copy));
+            for (copy, columns) in &rules.sources.wanted_copies {
+                wanted.entry(copy.clone()).or_default().extend(columns.iter().cloned());
             }
         }
     }
 
     wanted
+}
+
+/// Determines the entity copies that a policy's rules need, and makes them read those that exist.
+pub(super) fn bind_copies(catalog: &Catalog, policy: &mut Policy) {
+    if policy.trigger.is_custom_procedure {
+        return;
+    }
+
+    for (entity, history) in indexed_reads(policy) {
+        let path = &mut policy.sources.entities[entity].histories[history];
+        let table = catalog.table(path.table);
+        let Some(index) = path.index.filter(|_| table.partition_column.is_some()) else { continue };
+        let indexed = &table.indexes[index].columns;
+        let Some(copy) = Derived::copy(catalog, path.table, indexed[0], indexed[1]) else { continue };
+
+        // The event ID leads to the times of a row's labels, and distinguishes rows with equal timestamps.
+        let mut columns = policy.logic.program.history_columns((entity, history), table);
+        let labeled = policy.sources.labeled.iter().find(|labeled| labeled.source == (entity, history));
+        columns.extend(labeled.and_then(|labeled| labeled.id));
+        if path.table == policy.event.table && (path.is_ordered || policy.outputs.alerts_if_late) {
+            columns.extend(policy.event.id.and_then(|id| policy.event.column_of(id)));
+        }
+
+        let names = BTreeSet::from_iter(columns.into_iter().map(|column| table.columns[column].name.clone()));
+        path.wants_copy = true;
+        path.copy = copy.find(catalog, &names);
+        policy.sources.wanted_copies.entry(copy).or_default().extend(names);
+    }
+}
+
+/// Returns the entity and history of each read of a table that is not clustered by that entity.
+pub fn indexed_reads(rules: &Policy) -> Vec<(usize, usize)> {
+    let mut reads = Vec::new();
+    for (number, entity) in rules.sources.entities.iter().enumerate() {
+        for (history, path) in entity.histories.iter().enumerate() {
+            if path.index.is_some() && rules.logic.program.reads_history(number, history) {
+                reads.push((number, history));
+            }
+        }
+    }
+
+    reads
 }
 
 /// Returns the tables whose events the policies store together with decisions.
@@ -35,10 +76,7 @@ pub fn event_tables<'p>(policies: impl Iterator<Item = &'p Policy>) -> BTreeSet<
 pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
     let wanted = wanted_tables(policies.iter());
     // Include the tables that do not exist yet, so that creating them does not replace the procedures.
-    let sources =
-        wanted.iter().map(|(Derived::Copy { source, .. } | Derived::DecisionIds { source })| *source);
-    let sources =
-        BTreeSet::from_iter(sources.chain(catalog.tables.iter().filter_map(|table| table.derived_from())));
+    let sources = derived::remote_sources(catalog, wanted);
 
     for policy in policies.iter_mut().filter(|policy| policy.stores_decisions()) {
         let decision_ids = policy.event.id.and(catalog.decision_ids_of(policy.event.table));
@@ -48,6 +86,7 @@ pub(super) fn attach(catalog: &Catalog, policies: &mut [Policy]) {
             is_single_partition: policy.trigger.is_local && !sources.contains(&policy.event.table),
             needs_all: policy.checks_ids_globally() && decision_ids.is_none(),
             decision_ids,
+            indexed: indexed_reads(policy),
             ..Routing::default()
         };
 

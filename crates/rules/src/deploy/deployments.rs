@@ -159,6 +159,34 @@ pub struct DeploymentEntry {
     pub terms: Option<ProposalTerms>,
 }
 
+/// A deployment that waits for its indexes and entity copies. The earlier rules decide meanwhile.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct DeploymentProgress {
+    pub pack: String,
+    /// The version that will be activated.
+    pub ruleset: String,
+    /// One of `deployment`, `rollback` and `shadow`.
+    pub kind: String,
+    pub author: Option<String>,
+    /// The time of the request.
+    pub requested_at: String,
+    /// One of `building indexes`, `building entity copies`, `activating` and `failed`.
+    pub phase: String,
+    /// The number of rows that the phase has processed.
+    pub rows_done: u64,
+    /// The estimated number of rows in the phase.
+    pub rows_total: u64,
+    /// The reason that the rules could not be activated.
+    pub error: Option<String>,
+}
+
+impl DeploymentProgress {
+    /// Returns whether the rules will run in shadow mode.
+    pub fn is_shadow(&self) -> bool {
+        self.kind == DeploymentKind::Shadow.name()
+    }
+}
+
 /// The options of a proposal, which its approver must repeat.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ProposalTerms {

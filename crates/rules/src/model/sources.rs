@@ -7,7 +7,7 @@ use tollgate_procedures::{abort::Abort, builtin, parameter::ValueError, transact
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
     decision_tables::DecisionTable,
-    derived::Derived,
+    derived::Wanted,
     row::Slot,
     types::Type,
     value::{Value, convert},
@@ -28,6 +28,8 @@ pub struct DataSources {
     pub records: RecordTables,
     /// The table that lists incomplete derived tables.
     pub(crate) backfills: Option<TableId>,
+    /// The entity copies that the rules read once they exist.
+    pub(crate) wanted_copies: Wanted,
     /// The name of the ledger that stores suppressions.
     pub suppressions: String,
 }
@@ -99,31 +101,22 @@ pub struct HistoryPath {
     pub time_offset: usize,
     /// Whether the table is partitioned by another column, so that a key's rows can be in any partition.
     pub is_scattered: bool,
-    /// The entity copy that would gather those rows in the key's own partition, if one is possible.
-    pub(crate) wanted_copy: Option<Derived>,
-    /// That copy, if it exists.
+    /// Whether an entity copy can replace the index.
+    pub(crate) wants_copy: bool,
+    /// That copy, if it exists and holds the columns that the rules read.
     pub copy: Option<TableId>,
     /// Whether the rules depend on the order of rows with equal timestamps.
     pub(crate) is_ordered: bool,
 }
 
 impl HistoryPath {
-    /// Like [`HistoryPath::find`], but also looks for an entity copy.
-    pub(crate) fn with_copy(catalog: &Catalog, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
-        let kind = TableKind::Table(TableOrganization::History { key, time });
-        let copy = catalog.copies_of(id).find(|copy| catalog.table(*copy).kind == kind);
-        let path = HistoryPath::find(catalog.table(id), id, key, time)?;
-        let wanted_copy = if path.is_scattered { Derived::copy(catalog, id, key, time) } else { None };
-        Some(HistoryPath { wanted_copy, copy, ..path })
-    }
-
     /// Returns the access path by key and time, or `None` if only a full scan would work.
     pub fn find(table: &TableDef, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
         let Slot::Fixed { offset } = table.layout.slots[time] else { return None };
         let index = if table.kind == TableKind::Table(TableOrganization::History { key, time }) {
             None
         } else {
-            Some(table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?)
+            Some(table.history_index(key, time)?)
         };
 
         let is_scattered = table.partition_column.is_some_and(|column| column != key);

@@ -28,7 +28,7 @@ pub struct Trigger {
 /// The partitions that a decision needs. Indexes refer to the event's values.
 #[derive(Debug, Default)]
 pub struct Routing {
-    /// Whether the rules are local and the event table has no derived tables to maintain.
+    /// Whether the rules are local and the event table has no derived tables in other partitions.
     pub is_single_partition: bool,
     /// Whether every decision locks all partitions, because a derived table is missing.
     pub needs_all: bool,
@@ -37,6 +37,8 @@ pub struct Routing {
     /// The keys of entities, other than the first, whose ledgers may be read.
     pub(crate) holders: BTreeSet<usize>,
     pub(crate) histories: BTreeSet<HistoryRead>,
+    /// The entity and history of each read that uses an index unless it has a complete entity copy.
+    pub(crate) indexed: Vec<(usize, usize)>,
     /// The table that records the decision IDs.
     pub(crate) decision_ids: Option<TableId>,
 }

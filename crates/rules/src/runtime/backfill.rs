@@ -1,32 +1,42 @@
 //! Fills new [derived tables](tollgate_schema::derived) from existing data, in short transactions.
 //!
 //! Writes maintain a derived table from its creation, but nothing reads it while it is listed in
-//! [`BACKFILLS`]. Until then, its readers search all partitions instead.
+//! [`BACKFILLS`]. A deployment waits for that. If DDL replaces a table under active rules, for example by
+//! changing the type of its key, they search all partitions meanwhile.
 
 use super::{
-    decision_ids,
+    decision_ids, retention,
     stored_decision::StoredDecision,
     system_tables::{Partitions, id_of},
 };
 use crate::model::{DataSources, Policies};
-use std::ops::Bound;
-use tollgate_procedures::{abort::Abort, system_call::system_call, transaction::MultiTx};
+use std::{collections::BTreeMap, ops::Bound};
+use tollgate_procedures::{abort::Abort, transaction::MultiTx};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     decision_tables::{DecisionRow, DecisionTable},
-    derived::BACKFILLS,
-    record::decode_row,
+    derived::{BACKFILLS, CUTOFFS},
+    record::column_value,
     types::Type,
     value::Value,
 };
 use tollgate_storage::{Store, backfill_copy, dynamic, key};
 
-system_call! {
-    /// Advances the oldest unfinished backfill. Returns `false` if there is none.
-    BackfillStep("@BackfillStep") -> bool {
-        /// The approximate number of source rows to process.
-        rows: u32,
-    }
+/// The number of rows up to which a transaction may read a whole table.
+pub const SMALL_TABLE_ROWS: u64 = 2_000;
+
+/// The maximum number of overdue rows that a change of a TTL expires, per table and partition.
+const OVERDUE_ROWS_MAX: usize = 100_000;
+
+/// The column of [`BACKFILLS`] that counts the processed rows.
+const ROWS_DONE: usize = 2;
+
+/// Returns whether a lookup would scan a large table, because this node is still building the index.
+pub fn needs_scan(store: &Store, table: TableId, index: usize) -> bool {
+    store.has_disk_rows(table)
+        && !store.catalog().table(table).is_view()
+        && !store.reader(table).is_index_built(index)
+        && store.estimated_count(table) > SMALL_TABLE_ROWS
 }
 
 /// Returns whether a derived table is still incomplete. Every partition gives the same answer.
@@ -37,29 +47,131 @@ pub(super) fn is_pending(sources: &DataSources, store: &Store, table: TableId) -
         .is_some_and(|pending| store.count(pending) > 0 && store.find_int(pending, table.into()).is_some())
 }
 
+/// Returns the table from which `target` is filled, or `None` if it is not derived.
+pub fn input_of(catalog: &Catalog, target: TableId) -> Option<TableId> {
+    let table = catalog.table(target);
+    table.copy_source().or_else(|| {
+        let events = &catalog.table(table.decision_ids_source()?).name;
+        catalog.decision_table_of(DecisionTable::Decisions, events)
+    })
+}
+
+/// Returns whether `target` is a copy whose key column is new in `after`, and NULL in all existing rows.
+pub fn starts_empty(before: &Catalog, after: &Catalog, target: TableId) -> bool {
+    let table = after.table(target);
+    let Some((source, key)) = table.copy_source().zip(table.partition_column) else { return false };
+
+    let key = &table.columns[key];
+    !key.has_default()
+        && before.tables.get(usize::from(source)).is_none_or(|old| old.column(&key.name).is_none())
+}
+
+/// Returns the number of processed rows for each incomplete table.
+pub fn progress(stores: &[&mut Store]) -> BTreeMap<TableId, u64> {
+    let mut progress = BTreeMap::new();
+    let catalog = stores[0].catalog();
+    let Some(backfills) = catalog.find(BACKFILLS) else { return progress };
+
+    for row in stores.iter().flat_map(|store| store.scan(backfills)) {
+        let number =
+            |column| column_value(catalog.table(backfills), row.row(), column).as_integer().unwrap_or(0);
+        *progress.entry(number(0) as TableId).or_default() += number(ROWS_DONE) as u64;
+    }
+
+    progress
+}
+
+fn ttl_of(catalog: &Catalog, table: TableId) -> Option<(&str, i64, i64)> {
+    let table = catalog.tables.get(usize::from(table))?;
+    table.ttl.as_ref().map(|ttl| (table.columns[ttl.column].name.as_str(), ttl.unit_us, ttl.period_us))
+}
+
+/// Prepares the derived tables for the TTLs of the catalog `after`, so that none must be rebuilt.
+///
+/// Each table and partition expires at its own pace, so a longer TTL would retain different rows in a table
+/// and in those derived from it. This expires all of them as far as the most advanced one, but no further.
+pub fn align_expiry(stores: &mut [&mut Store], after: &Catalog) -> Result<(), Abort> {
+    let before = stores[0].catalog().clone();
+    let Some(cutoffs) = before.find(CUTOFFS) else { return Ok(()) };
+    let ids = 0..before.tables.len() as TableId;
+
+    for source in ids.clone().filter(|id| before.table(*id).derived_from().is_none()) {
+        let Some((column, unit_us, period_us)) = ttl_of(&before, source) else { continue };
+        if ttl_of(after, source).is_some_and(|new| (new.0, new.1) == (column, unit_us) && new.2 <= period_us)
+        {
+            continue;
+        }
+
+        let is_retained =
+            |id: &TableId| input_of(&before, *id) == Some(source) && !after.table(*id).is_dropped();
+        let tables = Vec::from_iter(ids.clone().filter(is_retained).chain([source]));
+        let latest_of =
+            |table: &TableId| stores.iter().filter_map(|store| store.recorded_cutoff(*table)).max();
+        let Some(cutoff) = tables.iter().filter_map(latest_of).max() else { continue };
+
+        // The IDs of decisions with outdated base times are being recorded again.
+        let must_align =
+            tables.len() > 1 && !stores.iter().any(|store| retention::is_rebasing(store, source));
+        for table in tables {
+            if must_align
+                && !stores.iter_mut().all(|store| store.expire(table, cutoff, OVERDUE_ROWS_MAX).is_complete)
+            {
+                let name = &before.table(source).name;
+                return Err(Abort::Unavailable(format!(
+                    "cannot change the TTL while {name} has a large backlog of expired rows; try again later"
+                )));
+            }
+
+            remove(stores, cutoffs, table)?;
+        }
+    }
+
+    Ok(())
+}
+
 /// Schedules the backfills of the tables that a schema change has added to `before`, and cancels those of the
-/// tables that it has dropped. `stores` must hold all partitions.
-pub fn schedule(stores: &mut [&mut Store], before: &Catalog) -> Result<(), Abort> {
+/// tables that it has dropped. Tables of up to `inline_rows_max` rows are filled at once. `stores` must hold
+/// all partitions.
+pub fn schedule(
+    policies: &Policies,
+    stores: &mut [&mut Store],
+    before: &Catalog,
+    inline_rows_max: u64,
+) -> Result<(), Abort> {
     let catalog = stores[0].catalog().clone();
-    let Some(backfills) = catalog.find(BACKFILLS) else { return Ok(()) };
+    let Some((backfills, cutoffs)) = catalog.find(BACKFILLS).zip(catalog.find(CUTOFFS)) else {
+        return Ok(());
+    };
+
     for (target, table) in (0..).zip(&catalog.tables) {
         let was_derived =
             before.tables.get(usize::from(target)).is_some_and(|old| old.derived_from().is_some());
-        if was_derived && table.is_dropped() {
-            remove(stores, backfills, target)?;
-        } else if !was_derived && table.derived_from().is_some() {
-            let decisions = || {
-                let events = &catalog.table(table.decision_ids_source()?).name;
-                catalog.decision_table_of(DecisionTable::Decisions, events)
-            };
-            let source = table.copy_source().or_else(decisions).expect("an event table has a decision table");
+        let Some(input) = input_of(&catalog, target) else {
+            if was_derived {
+                remove(stores, backfills, target)?;
+                remove(stores, cutoffs, target)?;
+            }
+            continue;
+        };
 
-            // With an empty source, the table is already complete. Otherwise, every partition gets a cursor,
-            // even an empty one, because readers check only one partition (invariant 35).
-            if stores.iter().any(|store| store.count(source) > 0) {
-                for store in stores.iter_mut() {
-                    set_cursor(store, backfills, target, Some(Vec::new()))?;
-                }
+        // An ID must not expire before its decision, whose base time depends on the TTL column.
+        let is_outdated = table.decision_ids_source().is_some_and(|events| {
+            ttl_of(before, events) != ttl_of(&catalog, events)
+                && stores.iter().any(|store| retention::is_rebasing(store, input))
+        });
+        let is_complete = if was_derived { !is_outdated } else { starts_empty(before, &catalog, target) };
+        if is_complete || stores.iter().all(|store| store.is_empty(input)) {
+            continue;
+        }
+
+        // Every partition gets a cursor, even an empty one, because readers check only one (invariant 35).
+        for store in stores.iter_mut() {
+            set_cursor(store, backfills, target, Some(Vec::new()), 0)?;
+        }
+
+        if stores.iter().map(|store| store.estimated_count(input)).sum::<u64>().max(1) <= inline_rows_max {
+            for _ in 0..=stores.len() {
+                advance(policies, stores, target, inline_rows_max as usize)?;
             }
         }
     }
@@ -72,53 +184,75 @@ fn set_cursor(
     backfills: TableId,
     target: TableId,
     cursor: Option<Vec<u8>>,
+    rows_done: i64,
 ) -> Result<(), Abort> {
-    let row = [Value::Integer(target.into()), cursor.map_or(Value::Null, Value::Varbinary)];
+    let row = [
+        Value::Integer(target.into()),
+        cursor.map_or(Value::Null, Value::Varbinary),
+        Value::BigInt(rows_done),
+    ];
     Ok(dynamic::upsert(store, backfills, &row, &[], 0)?)
 }
 
-fn remove(stores: &mut [&mut Store], backfills: TableId, target: TableId) -> Result<(), Abort> {
+/// Removes the rows about `target` from a system table.
+fn remove(stores: &mut [&mut Store], table: TableId, target: TableId) -> Result<(), Abort> {
     for store in stores {
-        dynamic::delete(store, backfills, &[Value::Integer(target.into())])?;
+        dynamic::delete(store, table, &[Value::Integer(target.into())])?;
     }
     Ok(())
 }
 
-pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, call: BackfillStep) -> Result<bool, Abort> {
-    let stores = tx.stores();
-    let rows_max = call.rows.max(1) as usize;
+/// Advances the oldest backfill that is not waiting for an index by about `rows_max` rows. Returns `false` if
+/// there is none. `stores` must hold all partitions.
+pub fn step(policies: &Policies, stores: &mut [&mut Store], rows_max: usize) -> Result<bool, Abort> {
+    for target in progress(stores).into_keys() {
+        if advance(policies, stores, target, rows_max)? {
+            return Ok(true);
+        }
+    }
+
+    Ok(false)
+}
+
+fn advance(
+    policies: &Policies,
+    stores: &mut [&mut Store],
+    target: TableId,
+    rows_max: usize,
+) -> Result<bool, Abort> {
     let catalog = stores[0].catalog().clone();
-    let Some(backfills) = catalog.find(BACKFILLS) else { return Ok(false) };
-    let rows = stores[0].scan(backfills).map(|row| decode_row(catalog.table(backfills), row.row()));
-    let Some(target) = rows.filter_map(|row| row[0].as_integer()).min() else { return Ok(false) };
+    let backfills = catalog.find(BACKFILLS).expect("the table is created with the first derived table");
 
     // A partition whose cursor is NULL has finished.
     let unfinished = stores.iter().enumerate().find_map(|(partition, store)| {
-        Some((partition, store.row(backfills, store.find_int(backfills, target)?).tail_value(0)?.to_vec()))
+        let row = store.row(backfills, store.find_int(backfills, target.into())?);
+        let rows_done = column_value(catalog.table(backfills), row, ROWS_DONE).as_integer().unwrap_or(0);
+        Some((partition, row.tail_value(0)?.to_vec(), rows_done))
     });
-    let target = target as TableId;
-    let Some((partition, from)) = unfinished else {
+    let Some((partition, from, rows_done)) = unfinished else {
         // Removing all cursors in one transaction makes the table readable everywhere at once.
         remove(stores, backfills, target)?;
         return Ok(true);
     };
 
-    // Each step would otherwise scan the whole table on disk.
-    if stores[partition].has_unbuilt_indexes() {
-        return Err(Abort::Unavailable("the backfill is waiting for a new index to be built".to_string()));
-    }
-
-    let next = match catalog.table(target).copy_source() {
+    let store = &*stores[partition];
+    let (rows, next) = match catalog.table(target).copy_source() {
+        Some(source) if needs_scan(store, source, store.backfill_index(target)) => return Ok(false),
         Some(_) => backfill_copy(stores, target, partition as u16, &from, rows_max)?,
-        None => record_ids(policies, tx, target, partition, &from, rows_max)?,
+        None => {
+            let ring = store.placement().expect("only partitions use derived tables").0.clone();
+            let stores = stores.iter_mut().map(|store| &mut **store).collect();
+            let mut tx = MultiTx::new(stores, &ring, &[], 0, 0);
+            record_ids(policies, &mut tx, target, partition, &from, rows_max)?
+        }
     };
 
-    set_cursor(tx.stores()[partition], backfills, target, next)?;
+    set_cursor(stores[partition], backfills, target, next, rows_done + rows as i64)?;
     Ok(true)
 }
 
-/// Records the IDs of a partition's decisions, in time order from index key `from`. Returns the key at which
-/// to resume, or `None` at the end.
+/// Records the IDs of a partition's decisions, in time order from index key `from`. Returns their number, and
+/// the key at which to resume unless they were the last.
 fn record_ids(
     policies: &Policies,
     tx: &mut MultiTx<'_>,
@@ -126,7 +260,7 @@ fn record_ids(
     partition: usize,
     from: &[u8],
     rows_max: usize,
-) -> Result<Option<Vec<u8>>, Abort> {
+) -> Result<(usize, Option<Vec<u8>>), Abort> {
     debug_assert!(rows_max > 0, "a step must make progress");
 
     let writers: Vec<_> =
@@ -157,10 +291,11 @@ fn record_ids(
         found.push((policy, id_of(row.id()), decision));
     }
 
+    let count = found.len();
     let mut partitions = Partitions::all(tx, &first.sources);
     for (policy, id, decision) in found {
         decision_ids::record(policy, &mut partitions, partition, &id, &decision)?;
     }
 
-    Ok(next)
+    Ok((count, next))
 }

@@ -346,6 +346,8 @@ pub(super) fn assess<'p>(
     debug_assert!(counted.is_empty(), "the hits of an earlier event would be overwritten");
 
     let inputs = StoreInputs::new(&policy.sources, stores, &event.values);
+    inputs.require_indexes(&policy.trigger.routing)?;
+
     let Stores { home, now_us, .. } = stores;
     let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, now_us);
     let (evaluation, hits) =
@@ -535,8 +537,10 @@ fn evaluate_shadow<'p>(
         suppression::mute_filter(&policy.event, &policy.sources, stores.home, event, stores.now_us);
 
     // Shadow rules must never make the live decision fail.
-    let Ok((evaluation, _)) =
-        evaluation::evaluate(&policy.logic, event, at_us, &inputs, is_muted, &mut Buffers::default())
+    let evaluate = |()| {
+        evaluation::evaluate(&policy.logic, event, at_us, &inputs, is_muted, &mut Buffers::default()).ok()
+    };
+    let Some((evaluation, _)) = inputs.require_indexes(&policy.trigger.routing).ok().and_then(evaluate)
     else {
         let action = OVER_BUDGET.into();
         return ShadowEvaluation {

@@ -7,21 +7,25 @@ use super::{
     routing::former_partition,
     shared_lists,
 };
-use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, clip, with_text_of};
+use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, Routing, clip, with_text_of};
 use std::{cell::Cell, ops::RangeInclusive};
 use tollgate_cel::{RuleInputs, WINDOW_LIMIT};
 use tollgate_procedures::{
+    abort::Abort,
     interrupt::Checkpoint,
     partitions::{PartitionSet, restart_with},
     transaction::Tx,
 };
 use tollgate_schema::{
     catalog::TableId,
-    row::RowRef,
+    row::{RowBuf, RowRef},
     types::Type,
     value::{NULL_BIGINT, Value, compare, convert},
 };
 use tollgate_storage::{History, Store, Timeline, key, position_of, typed::Access};
+
+/// The number of equal timestamps in a copy above which reading the source's index is cheaper than sorting.
+const TIES_MAX: usize = 256;
 
 /// The stores that rules can read in a transaction.
 #[derive(Clone, Copy)]
@@ -135,17 +139,54 @@ impl<'a> StoreInputs<'a> {
             }
         };
 
-        let HistoryPath { table, index, is_ordered, .. } = self.sources.entities[entity].histories[history];
+        let HistoryPath { table, is_ordered, .. } = self.sources.entities[entity].histories[history];
         let rows = self.stored_rows(entity, history);
 
         if rows.table == table || !is_ordered {
             rows.visit(times, visit);
-        } else if let Some(until_us) = rows.visit_copy(times.clone(), &mut visit) {
-            // The copy could not establish the order of the remaining rows, so read them from the source
-            // table (invariant 35).
-            Timeline { stores: self.everywhere(), table, index, ..rows }
-                .visit(*times.start()..=until_us, visit);
+        } else if let Some(until_us) = rows.visit_copy(times.clone(), TIES_MAX, &mut visit) {
+            // Both ways yield the same order (invariant 35). Earlier labels are known only for copied rows.
+            let source = self.source_rows(entity, history);
+            let rest = *times.start()..=until_us;
+            if earlier.is_none() && !needs_scan(&source) {
+                source.visit(rest, visit);
+            } else if rows.visit_copy(rest, self.window_limit, visit).is_some() {
+                self.is_truncated.set(true);
+            }
         }
+    }
+
+    /// Fails if the rules would scan a table, because they read it without a complete copy and this node has
+    /// yet to build the index.
+    #[inline]
+    pub(crate) fn require_indexes(&self, routing: &Routing) -> Result<(), Abort> {
+        for &(entity, history) in &routing.indexed {
+            let path = &self.sources.entities[entity].histories[history];
+            if self.copy_of(path).is_none()
+                && self.is_known(entity)
+                && needs_scan(&self.source_rows(entity, history))
+            {
+                let table = &self.home.catalog().table(path.table).name;
+                return Err(Abort::Unavailable(format!(
+                    "an index on {table} is being built; try again later"
+                )));
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Returns rows of `source` in the form in which a history's entity copy holds them, if it has one.
+    pub(crate) fn copied_rows(
+        &self,
+        entity: usize,
+        history: usize,
+        source: TableId,
+        rows: &[RowBuf],
+    ) -> Vec<RowBuf> {
+        let path = &self.sources.entities[entity].histories[history];
+        let Some(copy) = self.copy_of(path).filter(|_| path.table == source) else { return Vec::new() };
+        rows.iter().map(|row| self.home.copied_row(copy, row.as_ref())).collect()
     }
 
     #[inline(always)]
@@ -156,21 +197,31 @@ impl<'a> StoreInputs<'a> {
     #[inline]
     fn stored_rows(&self, entity: usize, history: usize) -> Timeline<'_> {
         let path = &self.sources.entities[entity];
-        let HistoryPath { table, index, is_scattered, copy, .. } = path.histories[history];
-        let key = &self.event[path.value];
-        match copy.filter(|copy| self.can_read(*copy)) {
-            Some(table) => Timeline { stores: self.owner(path), table, index: None, key },
-            None if is_scattered => Timeline { stores: self.everywhere(), table, index, key },
-            None => Timeline { stores: self.stores(path, table), table, index, key },
+        match self.copy_of(&path.histories[history]) {
+            Some(table) => {
+                Timeline { stores: self.owner(path), table, index: None, key: &self.event[path.value] }
+            }
+            None => self.source_rows(entity, history),
         }
     }
 
-    /// Returns whether an entity copy is complete. Backtests use a single store and do not maintain copies.
     #[inline]
-    fn can_read(&self, copy: TableId) -> bool {
-        !self.all.is_empty()
-            && self.home.placement().is_some()
-            && !backfill::is_pending(self.sources, self.home, copy)
+    fn source_rows(&self, entity: usize, history: usize) -> Timeline<'_> {
+        let path = &self.sources.entities[entity];
+        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
+        let stores = if is_scattered { self.everywhere() } else { self.stores(path, table) };
+        Timeline { stores, table, index, key: &self.event[path.value] }
+    }
+
+    /// Returns a history's entity copy if it is complete. The store of a backtest has no copies.
+    #[inline]
+    fn copy_of(&self, path: &HistoryPath) -> Option<TableId> {
+        let copy = path.copy?;
+        self.home.placement()?;
+
+        // A single-partition transaction updates its copies only when it ends.
+        let is_current = if path.is_scattered { !self.all.is_empty() } else { !self.home.has_copy_changes() };
+        (is_current && !backfill::is_pending(self.sources, self.home, copy)).then_some(copy)
     }
 
     /// Returns the stores to search in a table that is replicated, or partitioned by the entity.
@@ -252,6 +303,11 @@ impl<'a> StoreInputs<'a> {
 
         list.matching.any_entry(text, contains)
     }
+}
+
+fn needs_scan(rows: &Timeline<'_>) -> bool {
+    rows.index
+        .is_some_and(|index| rows.stores.iter().any(|store| backfill::needs_scan(store, rows.table, index)))
 }
 
 /// Converts a number to `number_type`. Returns `None` if it already has that type or the conversion is lossy.
@@ -345,12 +401,12 @@ impl RuleInputs for StoreInputs<'_> {
         // Every history scan starts here, so check for cancellation.
         self.checkpoint.check_canceled();
         let path = &self.sources.entities[entity];
-        let HistoryPath { table, index, copy, is_ordered, .. } = path.histories[history];
+        let HistoryPath { table, index, is_ordered, .. } = path.histories[history];
 
         // Rows that are reached through an index are contiguous only in an entity copy.
         let table = match index {
             None => table,
-            Some(_) => copy.filter(|copy| !is_ordered && self.can_read(*copy))?,
+            Some(_) => self.copy_of(&path.histories[history]).filter(|_| !is_ordered)?,
         };
 
         // Rows with hidden labels must be substituted one at a time.

@@ -20,6 +20,7 @@ use tollgate_procedures::{
     builtin::tables::{Tables, TollgateCounters, TollgateCountersRef},
 };
 use tollgate_schema::{
+    catalog::TableId,
     record::column_value,
     row::{RowBuf, RowRef},
 };
@@ -173,7 +174,7 @@ impl EarlierRows {
                 }
 
                 let log_of = |id: &DecisionId| logs.log(store_of(stores[0], row), id, row);
-                if let Some(earlier) = earlier_row(history, stores[0], row, log_of, at_us) {
+                if let Some(earlier) = earlier_row(history, stores[0], timeline.table, row, log_of, at_us) {
                     rows.entry(hash_of(row)).or_default().push([row.to_buf(), earlier]);
                 }
                 true
@@ -203,20 +204,23 @@ fn hash_of(row: RowRef<'_>) -> u64 {
     FxBuildHasher.hash_one((row.fixed, row.tail))
 }
 
+/// Returns a row with its labels at `at_us`. `found_in` is the history's table or its entity copy.
 fn earlier_row<'l>(
     history: &LabeledHistory,
     store: &Store,
+    found_in: TableId,
     row: RowRef<'_>,
     log_of: impl FnOnce(&DecisionId) -> Vec<LabelRecord<'l>>,
     at_us: i64,
 ) -> Option<RowBuf> {
-    let table = store.catalog().table(history.path.table);
+    let events = &store.catalog().table(history.path.table).name;
+    let table = store.catalog().table(found_in);
     // Removing a label has no time, so NULL is the same for all events.
     if history.columns.iter().all(|column| column_value(table, row, *column).is_null()) {
         return None;
     }
 
-    let id = decision_id(&table.name, &text_of(&column_value(table, row, history.id?))?);
+    let id = decision_id(events, &text_of(&column_value(table, row, history.id?))?);
     let log = log_of(&id);
 
     let mut earlier = None::<RowBuf>;

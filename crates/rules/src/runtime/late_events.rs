@@ -16,6 +16,7 @@ use std::ops::RangeInclusive;
 use tollgate_cel::{Observations, RuleInputs};
 use tollgate_procedures::abort::Abort;
 use tollgate_schema::{
+    catalog::TableId,
     record::column_value,
     row::{RowBuf, RowRef},
     value::Value,
@@ -29,6 +30,8 @@ pub(crate) struct LaterDecision {
     decided: IdentifiedDecision<'static>,
     /// That event's row, and the rows with the same timestamp that arrived after it.
     unseen: Vec<RowBuf>,
+    /// The table of those rows.
+    table: TableId,
 }
 
 /// Returns the decisions on events newer than `late`. Call this before inserting the late event's row.
@@ -72,7 +75,11 @@ pub(crate) fn later_decisions(
 
         // Rows are newest first, so those up to `index` with the same time were not visible to this event.
         let unseen = newer[..=index].iter().filter(|other| time(**other) == time(row));
-        let later = LaterDecision { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
+        let later = LaterDecision {
+            decided,
+            table: policy.event.table,
+            unseen: unseen.map(|row| row.to_buf()).collect(),
+        };
         let (evaluation, _) = reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
         if evaluation.action == later.decided.decision.evaluation.action {
             found.push(later);
@@ -129,7 +136,7 @@ fn reevaluate<'p>(
     let stores = partitions.held_stores();
     let decision = &later.decided.decision;
     let inputs = StoreInputs::new(sources, partitions.stores_for(home, &stores), &decision.event);
-    let inputs = WithoutRows { inputs, rows: &later.unseen };
+    let inputs = WithoutRows { inputs, table: later.table, rows: &later.unseen };
     let mut buffers = Buffers::default();
 
     // Mute the rules that were muted originally, so that an expired suppression cannot cause an alert.
@@ -148,6 +155,7 @@ fn reevaluate<'p>(
 /// Rule inputs that hide the given rows, so that a reevaluated event sees neither itself nor later arrivals.
 struct WithoutRows<'a> {
     inputs: StoreInputs<'a>,
+    table: TableId,
     rows: &'a [RowBuf],
 }
 
@@ -171,7 +179,8 @@ impl RuleInputs for WithoutRows<'_> {
         times: RangeInclusive<i64>,
         visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
-        let is_unseen = |row| self.rows.iter().any(|unseen| unseen.as_ref() == row);
+        let copied = self.inputs.copied_rows(entity, history, self.table, self.rows);
+        let is_unseen = |row| self.rows.iter().chain(&copied).any(|unseen| unseen.as_ref() == row);
         self.inputs.visit_except(entity, history, times, is_unseen, visit);
     }
 

@@ -9,9 +9,8 @@ use tollgate_engine::failure::FailureKind;
 use tollgate_node::calls::{CallError, models, system};
 use tollgate_rules::{
     Policy, PolicyName,
-    runtime::{backfill::BackfillStep, guards::GuardMonitor, schedules::ScheduleRecord, timers::TimerPace},
+    runtime::{guards::GuardMonitor, schedules::ScheduleRecord, timers::TimerPace},
 };
-use tollgate_schema::derived::BACKFILLS;
 use tollgate_sys::clock;
 
 /// Timer polling interval. Timers that become due in the same interval share a transaction.
@@ -21,8 +20,6 @@ const SCHEDULE_TICK: Duration = Duration::from_millis(500);
 const MODEL_EXPIRY_TICK: Duration = Duration::from_secs(600);
 /// Delay before retrying a failed scheduled run. It is long because each run scans all rows.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// Source rows per backfill step. Each step blocks all partitions.
-const BACKFILL_ROWS: u32 = 512;
 
 /// Runs the background tasks whenever this node is the leader. Never returns.
 pub async fn run(service: Arc<RulesService>) {
@@ -33,10 +30,12 @@ pub async fn run(service: Arc<RulesService>) {
             () = fire_timers(&service) => {}
             () = watch_guards(&service) => {}
             () = run_schedules(&service) => {}
-            () = build_derived_tables(&service) => {}
+            () = super::pending::run(&service) => {}
             () = super::indexing::run(&service) => {}
             () = expire_models(&service) => {}
         }
+
+        service.board.deployments.lock().clear();
     }
 }
 
@@ -103,44 +102,6 @@ async fn fire_timers(service: &RulesService) {
         if !is_due(next_us) {
             sleep(TIMER_TICK).await;
         }
-    }
-}
-
-/// Backfills the derived tables that schema changes create.
-async fn build_derived_tables(service: &RulesService) {
-    loop {
-        let next_change = service.schema_changes.next_change();
-        while service.router.is_refusing() {
-            sleep(SCHEDULE_TICK).await;
-        }
-
-        match backfill(service).await {
-            Ok(()) => next_change.await,
-            Err(error) if error.is_temporary() => sleep(SCHEDULE_TICK).await,
-            Err(error) => {
-                tracing::warn!("cannot build entity copies; will retry: {error}");
-                sleep(RETRY_DELAY).await;
-            }
-        }
-    }
-}
-
-async fn backfill(service: &RulesService) -> Result<(), CallError> {
-    let step = || system::call_on_executor(&service.router, None, BackfillStep { rows: BACKFILL_ROWS });
-    if service.router.registry().catalog().find(BACKFILLS).is_none() || !step().await? {
-        return Ok(());
-    }
-
-    tracing::info!("building entity copies; until then, the policies that need them lock all partitions");
-    loop {
-        let started = clock::now();
-        if !step().await? {
-            tracing::info!("entity copies are complete");
-            return Ok(());
-        }
-
-        // Leave at least half of the time to clients.
-        sleep(started.elapsed().min(SCHEDULE_TICK)).await;
     }
 }
 

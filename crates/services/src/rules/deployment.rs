@@ -1,36 +1,41 @@
 //! Pack deployment, rollback, shadow deployment and rule demotion. Each operation is a single schema change,
-//! planned against the pack that is active when the change executes.
+//! planned against the pack that is active when the change executes. If its rules must wait for indexes or
+//! entity copies, it becomes [`pending`], and is planned again when they are complete.
 
-use super::{RulesService, conflict::WorkingCopy, pack_tests};
+use super::{RulesService, conflict::WorkingCopy, pack_tests, pending};
 use std::sync::Arc;
 use tollgate_casework::decisions::RulesetFind;
 use tollgate_node::{
     calls::{
         models,
-        schema_change::{SchemaRejection, run_in_background},
+        schema_change::{Applied, SchemaRejection, run_in_background},
         system,
     },
     security::{Caller, subject},
 };
 use tollgate_registry::{
-    Registry, privileges::Permission, schema_change::SchemaChange, stored_models::ModelRetain,
+    Registry,
+    privileges::Permission,
+    schema_change::{
+        SchemaChange,
+        builds::{DeployOptions, PendingDeployment, Request},
+    },
+    stored_models::ModelRetain,
 };
 use tollgate_rules::{
     Policies, Policy, TEST_SUFFIX,
     compile::shadow,
     deploy::{
         change_warnings,
-        deployments::{self, Deployment, DeploymentKind, DeploymentTerms, DeploymentsRead, Propose},
+        deployments::{
+            self, Deployment, DeploymentKind, DeploymentProgress, DeploymentTerms, DeploymentsRead, Propose,
+        },
     },
     model::{Guard, Ruleset},
     model_store,
     runtime::guards::{self, Breach, ByRule},
 };
-use tollgate_schema::{
-    catalog::{Catalog, PackDef},
-    ddl,
-    suggest::did_you_mean,
-};
+use tollgate_schema::{catalog::PackDef, ddl, suggest::did_you_mean};
 
 /// Warning that another node has newer startup files. A node applies those files when it becomes the leader,
 /// however long ago it read them.
@@ -52,6 +57,8 @@ pub struct DeployRequest {
     pub working_copy: Option<WorkingCopy>,
     /// Whether to deploy without running the pack's test cases.
     pub skips_tests: bool,
+    /// The pending deployment that this request activates.
+    pub resumes: Option<PendingDeployment>,
 }
 
 /// The result of a deployment request.
@@ -60,6 +67,8 @@ pub struct Receipt {
     /// Whether the request was only stored as a proposal. A second user must submit the same request to
     /// approve it.
     pub is_proposal: bool,
+    /// Set if the rules are not active yet, because their indexes or entity copies are being built.
+    pub pending: Option<DeploymentProgress>,
     pub warnings: Vec<String>,
 }
 
@@ -152,24 +161,36 @@ impl DeployRequest {
 
     /// Requires the admin permission if the pack changes the schema. Like any DDL, a pack's DDL could unmask
     /// a table or expose a procedure through a topic.
-    fn check_schema(&self, before: &Catalog, after: &Catalog, pack: &str) -> Result<(), SchemaRejection> {
-        let Catalog { tables, topics, procedures, query_views, tasks, roles, packs: _ } = before;
-        // Derived tables come and go with the rules.
-        let tables = tables.iter().enumerate().filter(|(_, table)| !table.is_internal());
-        let is_same = tables.eq(after.tables.iter().enumerate().filter(|(_, table)| !table.is_internal()))
-            && *topics == after.topics
-            && *procedures == after.procedures
-            && *query_views == after.query_views
-            && *tasks == after.tasks
-            && *roles == after.roles;
+    fn check_schema(&self, change: &SchemaChange, pack: &str) -> Result<(), SchemaRejection> {
+        if !change.changes_schema() {
+            return Ok(());
+        }
 
-        if !is_same && let Some(caller) = &self.caller {
+        if self.resumes.as_ref().is_some_and(|pending| !pending.options.changes_schema) {
+            return Err(SchemaRejection::User(format!(
+                "the schema has changed since {pack} was submitted; deploy it again"
+            )));
+        }
+
+        if let Some(caller) = &self.caller {
             caller.require(
                 Permission::Admin,
                 format_args!("change tables, views, topics or procedures through the schema.sql of {pack}"),
             )?;
         }
         Ok(())
+    }
+
+    /// Returns the request to store if the rules must wait.
+    fn deferrable(&self, pack: PackDef, change: &SchemaChange, is_shadow: bool) -> Request {
+        let options = DeployOptions {
+            is_shadow,
+            author: self.author.clone(),
+            note: self.note.clone(),
+            terms: self.terms.clone(),
+            changes_schema: change.changes_schema(),
+        };
+        Request::Deploy { pack, options, resumes: self.resumes.as_ref().map(|pending| pending.requested_us) }
     }
 
     fn history_entry(&self, pack: &PackDef, kind: DeploymentKind) -> Deployment {
@@ -205,6 +226,7 @@ impl DeployRequest {
             receipt.warnings.extend(pack_tests::store(service, receipt.ruleset, tests).await);
         }
 
+        receipt.pending = pending::wait(service, receipt.pending.take()).await?;
         Ok(receipt)
     }
 
@@ -231,7 +253,9 @@ impl DeployRequest {
 
         self.terms.is_rollback = true;
         // Restore the ruleset's guards too, so that a demoted rule is not silently reinstated.
-        self.activate(service, former, deployments::last_guards(&history, to)).await
+        let mut receipt = self.activate(service, former, deployments::last_guards(&history, to)).await?;
+        receipt.pending = pending::wait(service, receipt.pending.take()).await?;
+        Ok(receipt)
     }
 
     /// Activates a pack, or stores a proposal if approval is still required. For a rollback, `guards` holds
@@ -240,11 +264,9 @@ impl DeployRequest {
         mut self,
         service: &Arc<RulesService>,
         pack: PackDef,
-        mut guards: ByRule<Guard>,
+        guards: ByRule<Guard>,
     ) -> Result<Receipt, SchemaRejection> {
         let (ruleset, pack) = with_ruleset(pack).await?;
-        let is_rollback = self.terms.is_rollback;
-        let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         let _models = models::load(&service.router, &pack).await?;
         let mut overwritten = None;
 
@@ -255,11 +277,25 @@ impl DeployRequest {
         } else if let Approval::Missing { mut warnings } = self.check_approval(service, &pack).await? {
             warnings.extend(self.check_conflicts(service, &pack).await?);
             self.propose(service, pack).await?;
-            return Ok(Receipt { ruleset, is_proposal: true, warnings });
+            return Ok(Receipt { ruleset, is_proposal: true, pending: None, warnings });
         }
 
         self.run_tests(service, &pack).await?;
 
+        let Applied { warnings, pending } = self.apply(service, pack, guards, overwritten).await?;
+        Ok(Receipt { ruleset, is_proposal: false, pending, warnings })
+    }
+
+    /// Makes the schema change of an approved and tested deployment. `overwritten` is a warning to include.
+    async fn apply(
+        mut self,
+        service: &RulesService,
+        pack: PackDef,
+        mut guards: ByRule<Guard>,
+        overwritten: Option<String>,
+    ) -> Result<Applied, SchemaRejection> {
+        let is_rollback = self.terms.is_rollback;
+        let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         let mismatched_nodes =
             service.cluster.as_ref().map(|cluster| cluster.token_key_mismatches()).unwrap_or_default();
         let has_older_files = service.change_control.has_older_files();
@@ -270,7 +306,10 @@ impl DeployRequest {
             self.check(registry, &pack.name)?;
             let (mut change, warnings) = change_by(registry, &pack, now_us)?;
             let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).chain(overwritten).collect();
-            self.check_schema(registry.catalog(), change.after(), &pack.name)?;
+            self.check_schema(&change, &pack.name)?;
+
+            // The other guards are resolved again at the activation, which starts their period.
+            let request = self.deferrable(guards::with_guards(pack.clone(), &guards), &change, false);
 
             let policies = change.after().policies();
             if is_rollback
@@ -315,6 +354,7 @@ impl DeployRequest {
 
             let kind = if is_rollback { DeploymentKind::Rollback } else { DeploymentKind::Deployment };
             change.set_deployment(&self.history_entry(&pack, kind));
+            change.request(request);
             if let Some(record) = planned {
                 record.describe(|| subject::catalog_changes(registry.catalog(), change.after()));
             }
@@ -327,7 +367,7 @@ impl DeployRequest {
             record.finish(outcome.is_ok()).await;
         }
 
-        Ok(Receipt { ruleset, is_proposal: false, warnings: outcome? })
+        outcome
     }
 
     /// Rejects a pack that would overwrite changes that its author has not seen. Reading the history sets
@@ -481,6 +521,25 @@ impl DeployRequest {
         let (ruleset, candidate) = with_ruleset(candidate).await?;
         let before = service.router.registry();
 
+        // A shadow that has not started yet has no end to record.
+        if candidate.files.is_empty()
+            && shadow::pack_of(active_pack(&before, &candidate.name)?).is_none()
+            && pending::progress(service, &candidate.name).await?.is_some_and(|pending| pending.is_shadow())
+        {
+            self.check(&before, &candidate.name)?;
+            pending::cancel(service, &candidate.name).await?;
+            return Ok(Receipt { ruleset, is_proposal: false, pending: None, warnings: Vec::new() });
+        }
+
+        let Applied { warnings, pending } = self.apply_shadow(service, candidate).await?;
+        Ok(Receipt { ruleset, is_proposal: false, pending: pending::wait(service, pending).await?, warnings })
+    }
+
+    async fn apply_shadow(
+        self,
+        service: &RulesService,
+        candidate: PackDef,
+    ) -> Result<Applied, SchemaRejection> {
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &candidate.name)?;
             let pack = active_pack(registry, &candidate.name)?;
@@ -492,14 +551,37 @@ impl DeployRequest {
 
             let mut change = SchemaChange::by_shadow(registry, pack, &candidate.files, now_us)?;
             change.set_deployment(&history_entry);
-            Ok((change, Vec::new()))
+            change.request(self.deferrable(candidate, &change, true));
+
+            let policies = change.after().policies();
+            let warnings =
+                Vec::from_iter(change_warnings::multi_partition_warnings(registry.policies(), &policies));
+            Ok((change, warnings))
         };
 
-        service.schema_changes.apply_plan(plan).await?;
-        let after = service.router.registry();
-        let warnings = change_warnings::multi_partition_warnings(before.policies(), after.policies());
-        Ok(Receipt { ruleset, is_proposal: false, warnings: warnings.collect() })
+        service.schema_changes.apply_plan(plan).await
     }
+}
+
+/// Plans a pending deployment again. It was authorized, approved and tested when it was requested.
+pub(super) async fn resume(
+    service: &RulesService,
+    pending: &PendingDeployment,
+) -> Result<(), SchemaRejection> {
+    let Some(text) = service.schema_changes.pending_ddl(pending.pack.clone()).await? else { return Ok(()) };
+    let pack = run_in_background(move || ddl::parse(&text).ok()?.packs.pop()).await?;
+    let pack = pack.ok_or_else(|| SchemaRejection::User("the stored files cannot be read".to_string()))?;
+    let _models = models::load(&service.router, &pack).await?;
+
+    let DeployOptions { is_shadow, author, note, terms, .. } = pending.options.clone();
+    let request =
+        DeployRequest { author, note, terms, resumes: Some(pending.clone()), ..DeployRequest::default() };
+    if is_shadow {
+        return request.apply_shadow(service, pack).await.map(drop);
+    }
+
+    let restored = guards::from_pack(&pack);
+    request.apply(service, guards::with_guards(pack, &ByRule::new()), restored, None).await.map(drop)
 }
 
 /// Demotes a rule so that it no longer affects decisions. Fails if another ruleset has been deployed since.

@@ -8,6 +8,7 @@ pub mod deployment;
 mod indexing;
 pub mod jobs;
 pub mod pack_tests;
+pub mod pending;
 
 use crate::status::node_status::ProcessMonitor;
 use std::sync::Arc;

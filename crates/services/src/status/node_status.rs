@@ -28,6 +28,7 @@ use tollgate_node::{
     security::{Security, SecurityStatus},
     traces::{Tracer, TracesStatus},
 };
+use tollgate_rules::deploy::deployments::DeploymentProgress;
 use tollgate_sys::{
     clock, logging,
     memory_pool::MemoryPool,
@@ -88,6 +89,8 @@ pub struct NodeStatus {
     pub storage: StorageStatus,
     pub disk_tier: DiskTierStats,
     pub capacity: CapacityStatus,
+    /// The deployments that wait for indexes or entity copies. Empty on followers.
+    pub deployments: Vec<DeploymentProgress>,
     /// One entry per export, stream and partition. Empty on followers.
     pub exports: Vec<PartitionExportStatus>,
     /// The continuous backup status. Present only on a leader with `[backup]` configured.
@@ -185,8 +188,10 @@ pub struct MachineStatus {
 impl NodeStatus {
     pub fn gather(source: &StatusSource) -> NodeStatus {
         let disk_tier = *source.board.disk_tier.lock();
+        let deployments = source.board.deployments.lock().clone();
         NodeStatus {
             timestamp_us: clock::wall_us(),
+            deployments,
             version: env!("CARGO_PKG_VERSION"),
             service: ServiceStatus::gather(&source.health),
             cluster: source.cluster.as_ref().map(|cluster| cluster.report()),

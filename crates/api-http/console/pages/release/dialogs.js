@@ -29,7 +29,7 @@ async function send(
   const request = postSlow(packPath(pack.pack, ...segments), { ...body, author, note: reason }, null, {
     "If-Match": pack.ruleset,
   });
-  const { ruleset, version, proposal, warnings } = await request.catch((failure) => {
+  const { ruleset, version, proposal, pending, warnings } = await request.catch((failure) => {
     if (failure.code !== "ruleset_changed") throw failure;
     throw new Failure(
       "rejected",
@@ -37,7 +37,8 @@ async function send(
     );
   });
   const name = version ? `Version ${version}` : `Ruleset ${shortId(ruleset)}`;
-  toast(`${name} of ${pack.pack} ${proposal ? "becomes active when another user approves it" : state}.`);
+  const outcome = pending ? "takes effect when its indexes and entity copies are built" : state;
+  toast(`${name} of ${pack.pack} ${proposal ? "becomes active when another user approves it" : outcome}.`);
   for (const warning of warnings) toast(warning, { tone: "warning", durationMs: 60_000 });
   // The server removes a deployed draft, unless it changed only tests.
   const isTestDraft = !stored && segments.length === 0 && ruleset === pack.ruleset && !draft.isEmpty;
