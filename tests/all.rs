@@ -13,6 +13,7 @@ mod in_process;
 mod kafka;
 mod kill9;
 mod operations;
+mod payments;
 mod plpgsql;
 mod postgres;
 mod procedures;

@@ -30,8 +30,13 @@ impl SimulatedTier {
         // With the small limit, recovery flushes too.
         let memory_bytes = if rng.random_bool(0.25) { 256 << 10 } else { 1 << 30 };
         let tier = Arc::new(DiskTier::new(files, Sizes::TINY, memory_bytes));
-        let names = ["counters", "recent", "latest"].into_iter().filter(|_| rng.random_bool(0.7));
-        tier.select(names.map(|name| catalog.find(name).expect("the table exists")).collect(), 0);
+
+        // With a policy, the server's tiering rule selects the tables.
+        if catalog.packs.is_empty() {
+            let names = ["counters", "recent", "latest"].into_iter().filter(|_| rng.random_bool(0.7));
+            tier.select(names.map(|name| catalog.find(name).expect("the table exists")).collect(), 0);
+        }
+
         SimulatedTier { tier, to_install: Vec::new(), rng }
     }
 

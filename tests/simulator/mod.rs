@@ -108,10 +108,14 @@ fn five_nodes_are_linearizable_and_converge() {
 }
 
 #[test]
-fn decisions_see_acknowledged_events_labels_and_deployments() {
+fn decisions_match_the_model_across_deployments_and_expiry() {
     let reports = Vec::from_iter(seeds(scale(4, 40)).map(|seed| run_workload(Workload::Policy, 3, seed)));
 
-    let is_complete = |report: &Report| report.labels > 0 && report.deployments > 0 && report.crashes > 0;
+    let is_complete = |report: &Report| {
+        let policy = &report.policy;
+        let counts = [policy.windows_with_labels, policy.windows_with_expiry, report.tiered_crashes];
+        !counts.contains(&0) && !policy.exact_windows.contains(&0)
+    };
     assert!(reports.len() == 1 || reports.iter().any(is_complete), "insufficient coverage: {reports:?}");
 }
 

@@ -1,231 +1,174 @@
-//! The policy workload: decisions that read the histories of a card and a device, fraud labels and
-//! deployments. Each decision reports what it saw, and [`check`] compares that with the client history.
+//! The policy workload: payments, fraud labels, and deployments that add entities and change the TTL.
+//! [`crate::payments`] defines the policy and its model.
 
 use super::{
     oracle::{Observation, Outcome},
     workload::{self, KEYS, Operation},
 };
+use crate::payments::{
+    AUDIT_STREAM, PACK, Versions,
+    model::{Call, Coverage, Decision, Model, Request, Row},
+};
 use rand::{Rng as _, rngs::SmallRng};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tollgate_procedures::{Abort, MultiTx, Procedure, tasks::Task as _};
-use tollgate_registry::{Registry, schema_change::SchemaChange};
-use tollgate_rules::deploy::deployments;
+use tollgate_registry::{
+    Registry,
+    schema_change::{
+        SchemaChange,
+        builds::{self, Builds},
+    },
+};
+use tollgate_rules::{deploy::deployments, runtime::backfill};
 use tollgate_schema::{
-    catalog::{PackDef, TableId},
-    record::decode_row,
+    catalog::{PackDef, TableDef, TableId},
+    record::column_value,
+    row::RowRef,
     value::Value,
 };
 use tollgate_storage::Store;
 
-const PACK: &str = "shop";
+const VERSIONS: Versions = Versions { unit_seconds: 1 };
 
-const SCHEMA: &str = "
-    CREATE TABLE pays (card BIGINT NOT NULL, id BIGINT NOT NULL, device BIGINT NOT NULL,
-        at TIMESTAMP DEFAULT NOW NOT NULL, label VARCHAR(8));
-    PARTITION TABLE pays ON COLUMN card;
-    CREATE INDEX by_card ON pays (card, at);
-    CREATE INDEX by_device ON pays (device, at);";
+/// Every nth operation, if it is a deployment step and no deployment is pending, starts one.
+const DEPLOY_EVERY: i64 = 15;
 
-const ID_COLUMN: usize = 1;
-const LABEL_COLUMN: usize = 4;
+/// The size of a backfill step. It is small, so that faults interrupt most builds.
+const BACKFILL_ROWS: usize = 60;
 
-/// A decision returns its tallies as the digits of one number in this base.
-const BASE: i64 = 10_000;
-
-/// The number of operations from a decision to its label. It is fixed, so that no event is labeled twice, and
-/// small, so that some labels race with their decisions.
-const LABEL_DISTANCE: i64 = 5;
-
-/// A number of earlier operations that a decision reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Tally {
-    CardPayments(i64),
-    DevicePayments(i64),
-    DeviceFrauds(i64),
-    Deployments,
+fn pack(version: i64) -> PackDef {
+    PackDef { name: PACK.to_string(), files: VERSIONS.files(version) }
 }
 
-fn pack(version: usize) -> PackDef {
-    let policy = format!(
-        r#"policy = 'pay'
-        event = {{ table = 'pays', time = 'at', id = 'id', label = 'label' }}
-        entities = {{ holder = 'card', phone = 'device' }}
-        otherwise = {{ action = 'ACCEPT' }}
-
-        [let]
-        of_card = 'holder.pays.within("1d").size()'
-        of_device = 'phone.pays.within("1d").size()'
-        frauds = 'phone.pays.within("1d").filter(p, p.label == "fraud").size()'
-
-        [http]
-        path = '/pay'
-
-        [http.answer]
-        tallies = 'of_card + {BASE} * (of_device + {BASE} * (frauds + {BASE} * {version}))'
-
-        [[rule]]
-        name = 'known_fraud'
-        when = 'frauds > 3'
-        reason = 'the device was used for fraud'
-        action = 'REVIEW'"#
-    );
-
-    let files = vec![("pay.toml".to_string(), policy), ("schema.sql".to_string(), SCHEMA.to_string())];
-    PackDef { name: PACK.to_string(), files }
-}
-
-/// Returns a registry whose catalog has version 0 of the pack, including its entity copy.
+/// Returns a registry whose catalog has version 0 of the pack, including its entity copies.
 pub(super) fn registry() -> Registry {
     let registry = workload::registry_with([Procedure::multi("Deploy", ["operation"], deploy)]);
     let (change, _) = SchemaChange::by_pack(&registry, &pack(0), 0).expect("valid pack");
     registry.bind(change.after().clone())
 }
 
-/// Deploys the next version of the pack, and records the operation in every partition.
+fn active_version(first_partition: &Store) -> i64 {
+    deployments::history(first_partition, PACK).len() as i64
+}
+
+/// Takes one step toward the next version, as the server's background thread does: stages it, builds a part
+/// of its copies, or activates it. Records the operation in every partition, and returns the active version.
 fn deploy(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
+    workload::everywhere(tx, operation)?;
+
     let now_us = tx.now_us();
     let stores = tx.stores();
-    let version = deployments::history(stores[0], PACK).len() + 1;
+    let version = active_version(stores[0]);
+    let mut builds = Builds::read(stores);
+    builds.inline_rows_max = 0;
+    if builds.pending.is_empty() && operation % DEPLOY_EVERY != 0 {
+        return Ok(version);
+    }
+
     let registry = Registry::new().bind(stores[0].catalog().clone());
+    if builds.pending.iter().all(|pending| builds.is_ready(pending)) {
+        let pack = pack(version + 1);
+        let (mut change, _) = SchemaChange::by_pack(&registry, &pack, now_us).expect("valid pack");
+        change.request(builds::Request::Deploy { pack, options: Default::default(), resumes: None });
+        change.stage(&registry, &builds).expect("valid pack").run(stores)?;
+    } else {
+        backfill::step(registry.policies(), stores, BACKFILL_ROWS)?;
+    }
 
-    let (mut change, _) = SchemaChange::by_pack(&registry, &pack(version), now_us).expect("valid pack");
-    change.run(stores)?;
-
-    workload::everywhere(tx, operation)
+    Ok(active_version(stores[0]))
 }
 
 /// Chooses the operation that will have this number.
 pub(super) fn choose(rng: &mut SmallRng, number: i64, history: &BTreeMap<i64, Observation>) -> Operation {
-    let event = number - LABEL_DISTANCE;
+    // A label races with its event, or finds it on disk, or about to expire. The distances are multiples of
+    // three, so no event is labeled twice.
+    let event = number - [6, 150, 600][number as usize % 3];
     let earlier = history.get(&event).map(|observed| observed.operation);
 
-    match (rng.random_range(0..200), earlier) {
+    match (rng.random_range(0..10), earlier) {
         (0, _) => Operation::Deploy,
-        (1..60, Some(Operation::Decide { device, .. })) => Operation::Label { event, device },
-        _ => Operation::Decide { card: rng.random_range(0..=KEYS), device: rng.random_range(0..=KEYS) },
+        (1..4, Some(Operation::Decide { .. })) => Operation::Label { event },
+        _ => Operation::Decide { keys: [4 * KEYS, 2 * KEYS, 3, KEYS].map(|last| rng.random_range(0..=last)) },
     }
 }
 
-/// Checks the client history against the final state of all partitions. `deployed` has the numbers of the
-/// applied deployments as its keys.
+/// Checks the client history against the final state of all partitions, whose latest time is `end_us`.
 ///
 /// # Panics
 ///
 /// Panics with a description of the first violation.
-pub(super) fn check(
-    history: &BTreeMap<i64, Observation>,
-    stores: &[&Store],
-    deployed: &BTreeMap<i64, usize>,
-) {
-    assert_eq!(deployments::history(stores[0], PACK).len(), deployed.len(), "wrong deployment history");
-
+pub(super) fn check(history: &BTreeMap<i64, Observation>, stores: &[&Store], end_us: i64) -> Coverage {
     let catalog = stores[0].catalog();
-    let table = catalog.find("pays").expect("the table exists");
-    let copy = catalog.copies_of(table).next().expect("devices have an entity copy");
-    let events = stored_events(stores, table);
-    assert_eq!(stored_events(stores, copy), events, "the entity copy differs from its source");
-    assert!(events.keys().all(|id| history.contains_key(id)), "an event was stored but never sent");
-
-    let mut writers: BTreeMap<Tally, Vec<&Observation>> = BTreeMap::new();
-    for (number, observed) in history {
-        let (is_applied, tallies) = match observed.operation {
-            Operation::Decide { card, device } => {
-                (events.contains_key(number), vec![Tally::CardPayments(card), Tally::DevicePayments(device)])
-            }
-            Operation::Label { event, device } => {
-                (events.get(&event).is_some_and(|label| !label.is_null()), vec![Tally::DeviceFrauds(device)])
-            }
-            Operation::Deploy => (deployed.contains_key(number), vec![Tally::Deployments]),
-            _ => continue,
-        };
-
-        match (observed.operation, observed.outcome) {
-            (Operation::Label { event, .. }, Outcome::Done(0)) => {
-                assert!(!is_applied, "label {number} found no event but was applied");
-                assert!(!precedes(&history[&event], observed), "label {number} missed its event");
-            }
-            (_, Outcome::Done(_)) => assert!(is_applied, "operation {number} is lost: {observed:?}"),
-            (_, Outcome::NotApplied) => assert!(!is_applied, "operation {number} was rejected but applied"),
-            (_, Outcome::Aborted) => panic!("operation {number} was aborted: {observed:?}"),
-            (_, Outcome::Unknown) => {}
-        }
-
-        if is_applied {
-            for tally in tallies {
-                writers.entry(tally).or_default().push(observed);
-            }
-        }
-    }
-
-    check_tallies(history, &writers);
-}
-
-/// Returns the label of each event in a table, by event ID.
-fn stored_events(stores: &[&Store], table: TableId) -> BTreeMap<i64, Value> {
-    let mut events = BTreeMap::new();
+    let stream = catalog.find(AUDIT_STREAM).expect("the stream exists");
+    let mut decisions = Vec::new();
     for store in stores {
-        for row in store.scan(table) {
-            let values = decode_row(store.catalog().table(table), row.row());
-            let id = values[ID_COLUMN].as_integer().expect("an integer ID");
-            assert_eq!(events.insert(id, values[LABEL_COLUMN].clone()), None, "event {id} was stored twice");
+        for (_, _, row) in store.stream_read(stream, 0, usize::MAX) {
+            decisions.push(Decision::read(|column| integer(catalog.table(stream), row, column)));
         }
     }
 
-    events
-}
+    let calls = Vec::from_iter(history.iter().filter_map(|(number, observed)| call_of(*number, observed)));
+    let model = Model::new(VERSIONS, &calls, decisions, active_version(stores[0]), end_us);
 
-/// Checks that each decision counted all writes that preceded it and none that followed it, and that the
-/// decisions of each entity ran one at a time. `writers` has the applied operations that raised each tally.
-fn check_tallies(history: &BTreeMap<i64, Observation>, writers: &BTreeMap<Tally, Vec<&Observation>>) {
-    let mut positions = BTreeSet::new();
-    for (number, decision) in history {
-        let Operation::Decide { card, device } = decision.operation else { continue };
-        let Outcome::Done(mut digits) = decision.outcome else { continue };
-
-        for tally in [
-            Tally::CardPayments(card),
-            Tally::DevicePayments(device),
-            Tally::DeviceFrauds(device),
-            Tally::Deployments,
-        ] {
-            let seen = (digits % BASE) as usize;
-            digits /= BASE;
-
-            let writes = writers.get(&tally).map(Vec::as_slice).unwrap_or_default();
-            let least = writes.iter().filter(|write| precedes(write, decision)).count();
-            let mut most = writes.iter().filter(|write| !precedes(decision, write)).count();
-            if matches!(tally, Tally::CardPayments(_) | Tally::DevicePayments(_)) {
-                assert!(positions.insert((tally, seen)), "two decisions saw {tally:?} at {seen}");
-                // A decision does not count itself.
-                most -= 1;
-            }
-
-            assert!(
-                (least..=most).contains(&seen),
-                "decision {number} saw {tally:?} at {seen}, expected {least} to {most}"
-            );
-        }
+    let table = catalog.find("pays").expect("the table exists");
+    let backfills = catalog.find(tollgate_schema::derived::BACKFILLS).expect("the table exists");
+    let is_complete = |copy: &TableId| stores[0].find_int(backfills, (*copy).into()).is_none();
+    let copies = Vec::from_iter(catalog.copies_of(table).filter(is_complete));
+    assert!(copies.len() >= 2, "devices and merchants must have complete entity copies");
+    for table in copies.into_iter().chain([table]) {
+        model.check_rows(&catalog.table(table).name, stores.iter().flat_map(|store| rows(store, table)));
     }
+
+    model.check_decisions()
 }
 
-/// Returns whether `first` was acknowledged before `second` was sent.
-fn precedes(first: &Observation, second: &Observation) -> bool {
-    first.replied_us.is_some_and(|replied_us| replied_us < second.invoked_us)
+/// Returns whether a partition has events, entity copies, decisions, IDs or labels that have yet to expire.
+pub(super) fn has_events(store: &Store) -> bool {
+    (0..).zip(&store.catalog().tables).any(|(id, table)| {
+        let expires =
+            table.name == "PAYS" || table.derived_from().is_some() || table.decision_table().is_some();
+        expires && store.count(id) > 0
+    })
 }
 
-#[test]
-#[should_panic(expected = "saw Deployments at 0, expected 1 to 1")]
-fn decision_by_replaced_rules_is_detected() {
-    let mut deployment = Observation::new(Operation::Deploy, 0);
-    deployment.record_reply(1, Outcome::Done(1), 10);
+/// Converts an operation for the model, unless it was rejected or does not concern the policy.
+fn call_of(number: i64, observed: &Observation) -> Option<Call> {
+    let request = match observed.operation {
+        Operation::Decide { keys } => Request::Pay { id: number, keys },
+        Operation::Label { event } => Request::Label { id: event },
+        Operation::Deploy => Request::Deploy,
+        _ => return None,
+    };
 
-    let mut decision = Observation::new(Operation::Decide { card: 0, device: 0 }, 20);
-    decision.record_reply(2, Outcome::Done(0), 30);
+    let result = match observed.outcome {
+        Outcome::Done(result) => Some(result),
+        Outcome::Unknown => None,
+        Outcome::NotApplied => return None,
+        Outcome::Aborted => panic!("operation {number} was aborted: {observed:?}"),
+    };
 
-    let writers = BTreeMap::from([
-        (Tally::CardPayments(0), vec![&decision]),
-        (Tally::DevicePayments(0), vec![&decision]),
-        (Tally::Deployments, vec![&deployment]),
-    ]);
-    check_tallies(&BTreeMap::from([(2, decision.clone())]), &writers);
+    Some(Call { request, sent_us: observed.invoked_us, reply: observed.replied_us.zip(result) })
+}
+
+fn rows(store: &Store, table: TableId) -> Vec<Row> {
+    let definition = store.catalog().table(table);
+    let read = |row: RowRef<'_>| Row {
+        id: integer(definition, row, "id"),
+        at_us: integer(definition, row, "at"),
+        card: integer(definition, row, "card"),
+        is_fraud: !value(definition, row, "label").is_null(),
+    };
+
+    store.scan(table).map(|row| read(row.row())).collect()
+}
+
+fn value(table: &TableDef, row: RowRef<'_>, column: &str) -> Value {
+    column_value(table, row, table.column(column).expect("the column exists"))
+}
+
+fn integer(table: &TableDef, row: RowRef<'_>, column: &str) -> i64 {
+    match value(table, row, column) {
+        Value::BigInt(number) | Value::Timestamp(number) => number,
+        other => panic!("{column} of {} is {other:?}", table.name),
+    }
 }

@@ -1,6 +1,7 @@
 //! The simulated workload: counter increments and reads, multi-partition writes, and occasional schema
 //! changes.
 
+use crate::payments::Keys;
 use std::sync::Arc;
 use tollgate_engine::call::{Batch, Call, PayloadKind, ReplySink, Target};
 use tollgate_procedures::{Abort, Footprint, MultiTx, Procedure, Tx};
@@ -192,8 +193,8 @@ pub(super) enum Operation {
     Pair { key: i64, other: i64 },
     Read { key: i64 },
     Everywhere,
-    Decide { card: i64, device: i64 },
-    Label { event: i64, device: i64 },
+    Decide { keys: Keys },
+    Label { event: i64 },
     Deploy,
 }
 
@@ -217,8 +218,10 @@ pub(super) fn batch(
         Operation::Pair { key, other } => ("Pair", vec![key, other, number]),
         Operation::Read { key } => ("Read", vec![key]),
         Operation::Everywhere => ("Everywhere", vec![number]),
-        Operation::Decide { card, device } => ("pay", vec![card, number, device]),
-        Operation::Label { event, .. } => ("pay.label", vec![event]),
+        Operation::Decide { keys: [card, device, merchant, ip] } => {
+            ("pay", vec![number, card, device, merchant, ip])
+        }
+        Operation::Label { event } => ("pay.label", vec![event]),
         Operation::Deploy => ("Deploy", vec![number]),
     };
 
@@ -229,6 +232,8 @@ pub(super) fn batch(
     }
     if matches!(operation, Operation::Label { .. }) {
         writer.put_str("fraud");
+    } else if matches!(operation, Operation::Decide { .. }) {
+        writer.put_str("note");
     }
     writer.finish();
 

@@ -12,6 +12,7 @@ use super::{
     policy,
     workload::{self, KEYS, Operation},
 };
+use crate::payments::model::Coverage;
 use bytes::Bytes;
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
 use std::{
@@ -57,10 +58,7 @@ pub(super) struct Report {
     /// Number of snapshots fetched from another member.
     pub(super) fetched: u64,
     pub(super) wiped: u64,
-    /// Number of replies that confirmed a label.
-    pub(super) labels: u64,
-    /// Number of replies that confirmed a deployment.
-    pub(super) deployments: u64,
+    pub(super) policy: Coverage,
 }
 
 /// The kind of operations that the clients send.
@@ -330,7 +328,8 @@ impl World {
             }));
             up.engine.run_queued(member_us);
         }
-        if ticks % 20 == 0 && up.consensus.needs_snapshots() {
+        let is_indexing = up.engine.partitions().any(|partition| partition.store().has_unbuilt_indexes());
+        if ticks % 20 == 0 && (up.consensus.needs_snapshots() || is_indexing) {
             self.members[member].freeze(Target::All);
         }
 
@@ -394,6 +393,9 @@ impl World {
         }
 
         let up = member.up.as_ref().expect("the member is running");
+        // No read faults are injected, so this would be a bug that a server hides by repairing itself.
+        assert!(!up.engine.partitions().any(|partition| partition.has_failed()), "a data file is unreadable");
+
         if up.consensus.leader_epoch().is_some() {
             assert_eq!(
                 *self.leaders.entry(up.consensus.term()).or_insert(member.id),
@@ -570,7 +572,7 @@ impl World {
         if self.members[member].running_at(self.now_us).is_some() {
             if self.faults.disk_failure > 0 && chance(&mut self.rng, 50) {
                 let disk = &self.members[member].disk;
-                disk.crash_at(disk.operations() + self.rng.random_range(1..14));
+                disk.crash_at(disk.operations() + self.rng.random_range(1..40));
             }
 
             self.members[member].freeze(if self.rng.random() { single } else { Target::All });
@@ -715,12 +717,6 @@ impl World {
                 _ => {}
             }
 
-            match (observed.operation, outcome) {
-                (Operation::Label { .. }, Outcome::Done(1)) => self.report.labels += 1,
-                (Operation::Deploy, Outcome::Done(_)) => self.report.deployments += 1,
-                _ => {}
-            }
-
             for client in &mut self.clients {
                 if client.waits_for.is_some_and(|(waiting, _)| waiting == number) {
                     client.waits_for = None;
@@ -784,9 +780,18 @@ impl World {
         let final_state = final_state(&self.members[0]);
         oracle::check(&self.history, &final_state);
         if self.workload == Workload::Policy {
-            let stores = Vec::from_iter(stores(&self.members[0]));
-            policy::check(&self.history, &stores, &final_state.everywhere);
+            self.check_policy();
         }
+    }
+
+    fn check_policy(&mut self) {
+        let engine = &self.members[0].up.as_ref().expect("the member is running").engine;
+        let end_us = engine.partitions().map(|partition| partition.last_timestamp_us()).fold(0, i64::max);
+        self.report.policy = policy::check(&self.history, &Vec::from_iter(stores(&self.members[0])), end_us);
+
+        self.run_while("all events have expired", |world| {
+            world.members.iter().flat_map(stores).any(policy::has_events)
+        });
     }
 }
 
