@@ -32,7 +32,7 @@ pub struct LogStatus {
 
 /// A node's progress in removing deleted rows from its files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scrub {
+pub struct PurgeProgress {
     /// Rows deleted up to this log index must be removed.
     pub wanted_index: u64,
     /// Rows deleted up to this log index have been removed.
@@ -70,7 +70,7 @@ pub struct Heartbeat {
     /// The latest pause state that the sender has seen.
     pub pause: Pause,
     /// Its progress in removing deleted rows from its files.
-    pub scrub: Scrub,
+    pub purge: PurgeProgress,
 }
 
 impl Heartbeat {

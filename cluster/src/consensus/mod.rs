@@ -15,7 +15,7 @@
 //! - `snapshots`: log retention and snapshot catch-up.
 //! - `digests`: replica divergence detection.
 //! - `pause`: the cluster-wide write pause.
-//! - `scrub`: removal of deleted rows from files.
+//! - `purge`: removal of deleted rows from files.
 //! - `staleness`: the age of a follower's data.
 //! - `progress`: detection of stalled and slow components.
 //! - `recovery`: rejoining after log truncation.
@@ -28,8 +28,8 @@ mod members;
 mod pause;
 mod peer;
 mod progress;
+mod purge;
 mod recovery;
-mod scrub;
 mod snapshots;
 mod staleness;
 mod view;
@@ -47,11 +47,11 @@ use crate::replica::{
 };
 use peer::{Peer, RecentCommits};
 
-pub use frame::{Digest, Frame, FrameError, Heartbeat, Ineligibility, LogStatus, Pause, Scrub};
+pub use frame::{Digest, Frame, FrameError, Heartbeat, Ineligibility, LogStatus, Pause, PurgeProgress};
 pub use leadership::LeaderChange;
 pub use members::{MembershipError, check_removal};
 pub use progress::{Component, Outage, PROGRESS_CHECK_MS};
-pub use scrub::UnscrubbedMember;
+pub use purge::UnpurgedMember;
 pub use staleness::Staleness;
 pub use view::{ClusterView, MemberView, Role};
 
@@ -192,7 +192,7 @@ pub struct Consensus {
     /// Whether a heartbeat was sent in reply to the leader's. If so, the next periodic one is skipped.
     has_replied_to_heartbeat: bool,
     pause: Pause,
-    scrub: Scrub,
+    purge: PurgeProgress,
     /// Active warnings, keyed by subject.
     warnings: BTreeMap<&'static str, String>,
     commits: RecentCommits,
@@ -249,7 +249,7 @@ impl Consensus {
             is_applying: false,
             has_replied_to_heartbeat: false,
             pause: Pause::default(),
-            scrub: Scrub::default(),
+            purge: PurgeProgress::default(),
             warnings: BTreeMap::new(),
             commits: RecentCommits::at(recovered_index),
             leader_heartbeats: staleness::LeaderHeartbeats::default(),
@@ -293,7 +293,7 @@ impl Consensus {
             Frame::Heartbeat(heartbeat) => {
                 // Both values only grow, so taking the maximum converges in any order of heartbeats.
                 self.pause = self.pause.max(heartbeat.pause);
-                self.scrub.wanted_index = self.scrub.wanted_index.max(heartbeat.scrub.wanted_index);
+                self.purge.wanted_index = self.purge.wanted_index.max(heartbeat.purge.wanted_index);
                 let is_from_leader = !heartbeat.members.is_empty() && self.replica.leader() == Some(from);
                 peer.record_heartbeat(heartbeat, self.ticks, self.now.wall_us);
 
@@ -400,7 +400,7 @@ impl Consensus {
             is_taking_over: self.is_taking_over(),
             peak_delays_ms: self.progress.peak_delays_ms(),
             pause: self.pause,
-            scrub: self.scrub,
+            purge: self.purge,
             warnings: problem.into_iter().chain(self.warnings.values().cloned()).collect(),
             impediment: self.ineligibility(),
             has_clock_jumped: self.leadership.has_clock_jumped,

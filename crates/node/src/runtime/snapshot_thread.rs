@@ -3,11 +3,11 @@
 //!
 //! It works from copy-on-write read snapshots, so the executors keep running. Afterward, the WAL is truncated
 //! up to the previous snapshot. The thread also installs snapshots from other nodes, preallocates WAL
-//! segments, and purges deleted rows from disk (see `scrub`).
+//! segments, and purges deleted rows from disk (see `purge`).
 
 mod compaction;
 mod memory;
-mod scrub;
+mod purge;
 mod spares;
 
 pub(super) use compaction::log_reserve_bytes;
@@ -119,13 +119,13 @@ struct Snapshots {
     stop: Arc<StopSignal>,
     files: SnapshotFiles,
     growth: LogGrowth,
-    /// The WAL boundary of the scrub in progress.
-    seal: Option<scrub::Seal>,
+    /// The WAL boundary of the purge in progress.
+    seal: Option<purge::Seal>,
     /// The largest size of the tables since the last compaction.
     peak_row_bytes: u64,
     compactor: Sender<compactor::Request>,
-    /// The progress of the scrub through the data files.
-    purge: Option<scrub::Purge>,
+    /// The progress of the purge through the data files.
+    purge_stage: Option<purge::Stage>,
     memory: memory::MemoryState,
     /// The total input of finished compactions at the start of each of the last two snapshots, oldest first.
     replaced_bytes: [u64; 2],
@@ -141,8 +141,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay after a failed snapshot.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
 
-/// The delay after a failed scrub. It doubles with each further failure, up to six times.
-const SCRUB_RETRY: Duration = Duration::from_secs(5);
+/// The delay after a failed purge. It doubles with each further failure, up to six times.
+const PURGE_RETRY: Duration = Duration::from_secs(5);
 
 impl SnapshotThread {
     /// Starts the thread. `sender` and `requests` are the two ends of its request channel.
@@ -155,11 +155,11 @@ impl SnapshotThread {
         // Remove partial files left by the previous process.
         snapshot::remove_unfinished(&*files.directory.disk, &files.directory.path)?;
 
-        // Consensus learns here which snapshots exist, and whether a scrub was interrupted.
-        let scrub = scrub::read(&source.config.data_dir)?;
+        // Consensus learns here which snapshots exist, and whether a purge was interrupted.
+        let purge = purge::read(&source.config.data_dir)?;
         source.replication.change(|consensus| {
             files.report(consensus);
-            consensus.record_scrub(scrub);
+            consensus.record_purge(purge);
         });
 
         let stop = Arc::new(StopSignal::default());
@@ -207,7 +207,7 @@ impl Snapshots {
             compactor,
             seal: None,
             peak_row_bytes: 0,
-            purge: None,
+            purge_stage: None,
             memory: memory::MemoryState::default(),
             replaced_bytes: [0; 2],
             last: None,
@@ -217,8 +217,8 @@ impl Snapshots {
 
     fn run(&mut self, requests: &Receiver<Request>) {
         let mut spare = None;
-        let mut next_scrub = clock::now();
-        let mut scrub_failures = 0;
+        let mut next_purge = clock::now();
+        let mut purge_failures = 0;
         self.balance_memory();
 
         loop {
@@ -244,14 +244,14 @@ impl Snapshots {
 
                     self.collect_garbage();
                     self.compact_if_disk_low();
-                    if clock::now() >= next_scrub {
-                        if let Err(error) = self.scrub() {
+                    if clock::now() >= next_purge {
+                        if let Err(error) = self.purge() {
                             tracing::warn!("cannot purge deleted rows from this node's files: {error:#}");
-                            next_scrub = clock::now() + SCRUB_RETRY * (1 << scrub_failures.min(6));
-                            scrub_failures += 1;
+                            next_purge = clock::now() + PURGE_RETRY * (1 << purge_failures.min(6));
+                            purge_failures += 1;
                         } else if self.seal.is_none() {
-                            // Reset the backoff only once the whole scrub has succeeded.
-                            scrub_failures = 0;
+                            // Reset the backoff only once the whole purge has succeeded.
+                            purge_failures = 0;
                         }
                     }
                 }

@@ -59,7 +59,7 @@ impl Compactor<'_> {
         loop {
             match requests.recv_timeout(if is_busy { Duration::ZERO } else { CHECK_INTERVAL }) {
                 Ok(Request::Purge(reply)) => {
-                    // Sending fails if the scrub has started over.
+                    // Sending fails if the purge has started over.
                     let _ = reply.send(self.purge(Purge::All).and_then(|()| self.tier.obsolete_files()));
                 }
                 Ok(Request::Check) | Err(RecvTimeoutError::Timeout) => {}

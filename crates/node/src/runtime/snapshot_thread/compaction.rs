@@ -1,7 +1,7 @@
 //! Reclaiming disk space from the WAL and from replaced data files.
 //!
 //! A node that is low on space rejects writes, so its WAL would never reach `snapshot.log_bytes`. It requests
-//! a [scrub](super::scrub) instead, which replaces both snapshots and removes old and spare WAL segments.
+//! a [purge](super::purge) instead, which replaces both snapshots and removes old and spare WAL segments.
 //! This also works on a follower.
 
 use super::Snapshots;
@@ -41,12 +41,12 @@ impl Snapshots {
         let row_bytes = source.board.row_bytes() + source.board.sum_tables(|table| table.disk_bytes);
         self.peak_row_bytes = self.peak_row_bytes.max(row_bytes);
 
-        let (scrub, (committed_index, _)) =
-            source.replication.read(|consensus| (consensus.scrub(), consensus.committed_and_last_index()));
-        // Another scrub gains nothing while one is running, or if nothing has committed since the last.
+        let (purge, (committed_index, _)) =
+            source.replication.read(|consensus| (consensus.purge(), consensus.committed_and_last_index()));
+        // Another purge gains nothing while one is running, or if nothing has committed since the last.
         if self.has_disk_space(0)
-            || scrub.done_index < scrub.wanted_index
-            || committed_index <= scrub.done_index
+            || purge.done_index < purge.wanted_index
+            || committed_index <= purge.done_index
         {
             return;
         }
@@ -61,7 +61,7 @@ impl Snapshots {
                 deleted_bytes,
                 "disk space is short: compacting the log and the snapshots"
             );
-            source.replication.change(Consensus::request_scrub);
+            source.replication.change(Consensus::request_purge);
             self.peak_row_bytes = row_bytes;
         }
     }

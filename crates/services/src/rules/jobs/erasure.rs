@@ -76,7 +76,7 @@ impl Job {
                 trimmed =
                     Some(self.call(EraseFromStreams { fingerprint, matches: stream_ends, exporters })?);
             } else {
-                let left_on_nodes = if request.keep_files { None } else { Some(self.scrub()?) };
+                let left_on_nodes = if request.keep_files { None } else { Some(self.purge()?) };
                 return Ok(ErasureResult {
                     deleted,
                     trimmed_from_streams: trimmed.unwrap_or(0),
@@ -128,16 +128,16 @@ impl Job {
 
     /// Waits until all live nodes have replaced their log and snapshots. Returns the names of the remaining
     /// nodes, which replace their files when they rejoin.
-    fn scrub(&mut self) -> Result<Vec<String>> {
+    fn purge(&mut self) -> Result<Vec<String>> {
         let service = self.service.clone();
         let failures = || service.board.snapshots.lock().failed;
         let failures_before = failures();
-        let index = service.replication.change(Consensus::request_scrub);
+        let index = service.replication.change(Consensus::request_purge);
         self.begin("replacing the log and the snapshots", None);
 
         loop {
             std::thread::park_timeout(PROGRESS_INTERVAL);
-            let pending = service.replication.read(|consensus| consensus.unscrubbed_members(index));
+            let pending = service.replication.read(|consensus| consensus.unpurged_members(index));
             if !pending.iter().any(|member| member.is_in_progress) {
                 return Ok(pending.into_iter().map(|member| member.name).collect());
             }

@@ -1,4 +1,4 @@
-//! Scrubbing, which purges deleted rows from this node's WAL and snapshots. Backups are not affected.
+//! The purge, which removes deleted rows from this node's WAL and snapshots. Backups are not affected.
 //!
 //! The WAL switches to a new segment, and snapshots are taken until both retained ones cover the old
 //! segments. Normal truncation then removes those segments, so durability is never reduced.
@@ -16,25 +16,25 @@ use std::{
     path::{Path, PathBuf},
 };
 use tollgate_cluster::{
-    consensus::{Consensus, Scrub},
+    consensus::{Consensus, PurgeProgress},
     snapshot,
 };
 
-/// Stores the requested and completed scrub indexes, so that a scrub resumes after a restart.
-const FILE: &str = "scrub.json";
+/// Stores the requested and completed purge indexes, so that a purge resumes after a restart.
+const FILE: &str = "purge.json";
 
 /// The boundary between the WAL segments to remove and the new ones.
 #[derive(Clone, Copy)]
 pub(super) struct Seal {
-    /// The requested scrub index at the time the WAL was sealed.
+    /// The requested purge index at the time the WAL was sealed.
     wanted_index: u64,
     segment: u64,
     /// Upper bound of the entry indexes in the old segments.
     last_index: u64,
 }
 
-/// The stage of a scrub in the disk tier.
-pub(super) enum Purge {
+/// The stage of a purge in the disk tier.
+pub(super) enum Stage {
     Merging(Receiver<io::Result<BTreeSet<PathBuf>>>),
     /// Waiting for the removal of `files`, which snapshots up to `last_index` may list.
     Removing {
@@ -43,10 +43,10 @@ pub(super) enum Purge {
     },
 }
 
-pub(super) fn read(data_dir: &Path) -> Result<Scrub> {
+pub(super) fn read(data_dir: &Path) -> Result<PurgeProgress> {
     let path = data_dir.join(FILE);
     if !path.try_exists()? {
-        return Ok(Scrub::default());
+        return Ok(PurgeProgress::default());
     }
 
     let read = || anyhow::Ok(serde_json::from_slice(&std::fs::read(&path)?)?);
@@ -54,25 +54,25 @@ pub(super) fn read(data_dir: &Path) -> Result<Scrub> {
 }
 
 impl Snapshots {
-    /// Advances a pending scrub by one step.
-    pub(super) fn scrub(&mut self) -> Result<()> {
+    /// Advances a pending purge by one step.
+    pub(super) fn purge(&mut self) -> Result<()> {
         let replication = self.source.replication.clone();
-        let (scrub, (committed_index, last_index)) =
-            replication.read(|consensus| (consensus.scrub(), consensus.committed_and_last_index()));
+        let (purge, (committed_index, last_index)) =
+            replication.read(|consensus| (consensus.purge(), consensus.committed_and_last_index()));
 
-        // A scrubbing member needs two snapshots at different log positions. Only the leader can advance the
-        // log, so it appends an empty block while any member is scrubbing.
-        let is_any_scrubbing = |consensus: &Consensus| {
-            consensus.unscrubbed_members(scrub.wanted_index).iter().any(|node| node.is_in_progress)
+        // A purging member needs two snapshots at different log positions. Only the leader can advance the
+        // log, so it appends an empty block while any member is purging.
+        let is_any_purging = |consensus: &Consensus| {
+            consensus.unpurged_members(purge.wanted_index).iter().any(|node| node.is_in_progress)
         };
-        if scrub.wanted_index > 0
+        if purge.wanted_index > 0
             && replication.leadership().leader_epoch.is_some()
-            && replication.read(is_any_scrubbing)
+            && replication.read(is_any_purging)
         {
             self.source.executors.advance(0)?;
         }
 
-        if scrub.done_index >= scrub.wanted_index || committed_index < scrub.wanted_index {
+        if purge.done_index >= purge.wanted_index || committed_index < purge.wanted_index {
             return Ok(());
         }
 
@@ -80,7 +80,7 @@ impl Snapshots {
             // A tail that was not committed may have been replaced by a shorter one.
             Some(seal) => Seal { last_index: seal.last_index.min(last_index), ..seal },
             // The log may have grown since `last_index` was read, so do not clamp a new seal to it.
-            None => self.seal_log(scrub)?,
+            None => self.seal_log(purge)?,
         };
 
         self.seal = Some(seal);
@@ -94,30 +94,30 @@ impl Snapshots {
         } else if self.source.board.log.lock().stats.first_segment > seal.segment
             && self.purge_data_files()?
         {
-            // A request that arrived after sealing is not covered, and starts another scrub.
-            self.save_scrub(Scrub { done_index: seal.wanted_index, ..scrub })?;
+            // A request that arrived after sealing is not covered, and starts another purge.
+            self.save_purge(PurgeProgress { done_index: seal.wanted_index, ..purge })?;
             self.seal = None;
-            self.purge = None;
+            self.purge_stage = None;
             tracing::info!("purged deleted rows from the log and the snapshots");
         }
 
         Ok(())
     }
 
-    /// Advances the scrub of the disk tier by one step, and returns whether it is complete.
+    /// Advances the purge of the disk tier by one step, and returns whether it is complete.
     fn purge_data_files(&mut self) -> Result<bool> {
         let tier = self.files.directory.tier.clone();
-        match &self.purge {
+        match &self.purge_stage {
             None if tier.stats().files == 0 && tier.obsolete_files()?.is_empty() => return Ok(true),
             None => {
                 let (reply, outcome) = crossbeam::channel::bounded(1);
                 let sent = self.compactor.send(compactor::Request::Purge(reply));
                 sent.ok().context("the compaction thread has stopped")?;
-                self.purge = Some(Purge::Merging(outcome));
+                self.purge_stage = Some(Stage::Merging(outcome));
             }
-            Some(Purge::Merging(outcome)) => {
+            Some(Stage::Merging(outcome)) => {
                 let Ok(outcome) = outcome.try_recv() else { return Ok(false) };
-                self.purge = None;
+                self.purge_stage = None;
                 let replaced = outcome.inspect_err(|_| {
                     // Start over, so that the next attempt includes the rows that are deleted meanwhile.
                     self.seal = None;
@@ -131,18 +131,18 @@ impl Snapshots {
 
                 // Each thread sees the unfinished files of the other as obsolete.
                 let files = &replaced & &tier.obsolete_files()?;
-                self.purge = Some(Purge::Removing { files, last_index });
+                self.purge_stage = Some(Stage::Removing { files, last_index });
             }
             // A store that did not install its flush continues from trees that the purge did not see.
-            Some(Purge::Removing { .. }) if tier.unpurged_tree(tollgate_lsm::Purge::All).is_some() => {
-                self.purge = None
+            Some(Stage::Removing { .. }) if tier.unpurged_tree(tollgate_lsm::Purge::All).is_some() => {
+                self.purge_stage = None
             }
-            Some(Purge::Removing { files, .. }) if files.is_disjoint(&tier.obsolete_files()?) => {
+            Some(Stage::Removing { files, .. }) if files.is_disjoint(&tier.obsolete_files()?) => {
                 // The removed files must not reappear after a crash.
                 tier.files.disk.sync_dir(&tier.files.directory)?;
                 return Ok(true);
             }
-            Some(Purge::Removing { last_index, .. }) => {
+            Some(Stage::Removing { last_index, .. }) => {
                 if self.files.cut_index() <= Some(*last_index) && self.has_new_entries() {
                     self.take()?;
                 }
@@ -153,37 +153,37 @@ impl Snapshots {
     }
 
     /// Prepares for adopting the snapshot `file`, whose data files the sender may not have purged yet. If
-    /// this node has finished a scrub that others are still running, it requests another one.
+    /// this node has finished a purge that others are still running, it requests another one.
     pub(super) fn repeat_purge(&mut self, file: &Path) -> Result<()> {
-        self.purge = None;
-        let scrub = self.source.replication.read(Consensus::scrub);
-        let others = self.source.replication.read(|consensus| consensus.unscrubbed_members(scrub.done_index));
-        if scrub.done_index >= scrub.wanted_index
+        self.purge_stage = None;
+        let purge = self.source.replication.read(Consensus::purge);
+        let others = self.source.replication.read(|consensus| consensus.unpurged_members(purge.done_index));
+        if purge.done_index >= purge.wanted_index
             && others.iter().any(|member| member.is_in_progress)
             && !snapshot::read_header(&*self.files.directory.disk.open(file)?)?.files.is_empty()
         {
-            self.save_scrub(Scrub { wanted_index: scrub.done_index + 1, ..scrub })?;
+            self.save_purge(PurgeProgress { wanted_index: purge.done_index + 1, ..purge })?;
         }
 
         Ok(())
     }
 
-    fn seal_log(&self, scrub: Scrub) -> Result<Seal> {
-        // Record the request first, so that the scrub resumes after a crash.
-        self.save_scrub(scrub)?;
+    fn seal_log(&self, purge: PurgeProgress) -> Result<Seal> {
+        // Record the request first, so that the purge resumes after a crash.
+        self.save_purge(purge)?;
         let (reply, segment) = crossbeam::channel::bounded(1);
         self.source.replication.send_to_log(log_thread::Request::Seal(reply));
 
         let segment = segment.recv().context("the log thread has stopped")?;
         // Read the index after sealing, so that it covers every entry in the old segments.
         let (_, last_index) = self.source.replication.read(Consensus::committed_and_last_index);
-        Ok(Seal { wanted_index: scrub.wanted_index, segment, last_index })
+        Ok(Seal { wanted_index: purge.wanted_index, segment, last_index })
     }
 
-    fn save_scrub(&self, scrub: Scrub) -> Result<()> {
+    fn save_purge(&self, purge: PurgeProgress) -> Result<()> {
         let data_dir = &self.source.config.data_dir;
-        directory::write(data_dir, &data_dir.join(FILE), &serde_json::to_string(&scrub)?)?;
-        self.source.replication.change(|consensus| consensus.record_scrub(scrub));
+        directory::write(data_dir, &data_dir.join(FILE), &serde_json::to_string(&purge)?)?;
+        self.source.replication.change(|consensus| consensus.record_purge(purge));
         Ok(())
     }
 }
